@@ -42,7 +42,7 @@ test: ## The quick tests; needs only Go
 LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet \
 	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
 # Simulations are limited by the processor, so they run without the race detector.
-SIMULATIONS := ./test/faults ./test/simulated ./test/observer ./test/overload
+SIMULATIONS := ./test/faults ./test/simulated ./test/observer ./test/overload ./test/protections
 
 .PHONY: test-ci test-release test-quick test-upgrade test-cross
 test-ci: # the tests of .ci/run

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/daemon"
@@ -36,6 +38,9 @@ type Options struct {
 	// chosen, the preferred one first; give all machines the same list. Host().Duty() reports the
 	// choice. It needs Onelease routers, such as those behind edges.
 	OneAtATime []string
+	// FailoverDelay is how long the chosen machine's Service may be unhealthy before another is chosen: a
+	// minute if 0, and at least 20 s. A restart may take as long, and a minute in any case.
+	FailoverDelay time.Duration
 	// Weight is this machine's share of new visitors, 1 to 65535; 0 means 1.
 	Weight int
 	// Standby gives this machine new visitors only while no other machine is healthy.
@@ -60,7 +65,7 @@ func translate(config onelease.Config, o Options) (upd.Linked, error) {
 	return upd.Linked{
 		Spec: spec, Site: o.Site, Token: o.Token, Address: admin.Address{Admin: o.Admin},
 		ClusterSettings: upd.ClusterSettings{Cluster: o.Address, Listen: o.Listen, Name: o.Name, PassphraseFile: o.PassphraseFile},
-		ServingSettings: upd.ServingSettings{OneAtATime: slices.Clone(o.OneAtATime), Weight: o.Weight, Standby: o.Standby},
+		ServingSettings: upd.ServingSettings{OneAtATime: slices.Clone(o.OneAtATime), FailoverDelay: backend.Duration(o.FailoverDelay), Weight: o.Weight, Standby: o.Standby},
 	}, err
 }
 
@@ -111,6 +116,7 @@ func configError(format string, args ...any) error {
 // fieldNames replaces the flags of "onelease up", which the shared code names in its errors.
 var fieldNames = strings.NewReplacer(
 	"--cluster", "Options.Address", "--listen", "Options.Listen", "--join", "Options.Token", "--name", "Options.Name",
+	"--failover-delay", "Options.FailoverDelay",
 	"--site", "Options.Site", "--one-at-a-time", "Options.OneAtATime", "--weight", "Options.Weight", "--standby", "Options.Standby",
 	"--passphrase-file", "Options.PassphraseFile", "--admin", "Options.Admin",
 	"--dir", "Dir", "--control", "Dir", "--keys or keys", "Keys", "--keys", "Keys",

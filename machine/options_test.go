@@ -44,6 +44,8 @@ func TestSettingsRefused(t *testing.T) {
 		"Options.Weight 70000":            func(_ *site, o *options) { o.Weight = 70000 },
 		"Options.Admin":                   func(_ *site, o *options) { o.Admin = "192.0.2.1:7680" },
 		"Options.OneAtATime cannot be":    func(_ *site, o *options) { o.OneAtATime, o.Standby = []string{"east"}, true },
+		"Options.FailoverDelay applies":   func(_ *site, o *options) { o.FailoverDelay = time.Minute },
+		"Options.FailoverDelay is 1s":     func(_ *site, o *options) { o.OneAtATime, o.FailoverDelay = []string{"east"}, time.Second },
 		"not supported over I2CP":         func(s *site, o *options) { s.Routers, o.OneAtATime = stock, []string{"east"} },
 		"Dir is not set":                  func(s *site, _ *options) { s.Dir = "" },
 		"Routers is empty":                func(s *site, _ *options) { s.Routers = nil },

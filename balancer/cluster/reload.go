@@ -161,6 +161,14 @@ func (c *Conn) ReloadPlugin(ctx context.Context, destination, backend, service s
 	return ReloadResult{r.GetAbsent(), graphicText(r.GetError(), 2000), graphicText(r.GetVersion(), 64), graphicText(r.GetSha256(), 64)}, plainError(err)
 }
 
+// PluginPrograms returns the checksums of the program that a backend's service runs, and of the one that a
+// rollback would run. Each is empty if there is none. The arguments are those of ReloadPlugin.
+func (c *Conn) PluginPrograms(ctx context.Context, destination, backend, service string) (running, earlier string, err error) {
+	request := &reloadpb.ReloadRequest{Destination: destination, Backend: backend, Service: reload.Inspect.Order(service)}
+	r, err := reloadpb.NewReloadsClient(c.conn).Reload(ctx, request)
+	return graphicText(r.GetSha256(), 64), graphicText(r.GetRollbackSha256(), 64), plainError(err)
+}
+
 // graphicText returns up to limit bytes of a backend's text, without characters that control a terminal.
 func graphicText(text string, limit int) string {
 	return strings.Map(func(r rune) rune {

@@ -17,7 +17,6 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/app/daemon"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -42,7 +41,7 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
   onelease plugin reload site --dir /var/lib/onelease/backend-1`,
 	},
 		pluginAddCommand(), pluginListCommand(), pluginInfoCommand(), pluginVerifyCommand(),
-		pluginRemoveCommand(), pluginReloadCommand(),
+		pluginRemoveCommand(), pluginReloadCommand(), pluginRollbackCommand(),
 	)
 }
 
@@ -144,6 +143,9 @@ plugins without TLS support; other users cannot reach a plugin either way.`,
 			if err != nil {
 				return err
 			}
+			if err := tryCopy(cmd.Context(), c, entry, args[0]); err != nil {
+				return err
+			}
 			added, err := addPlugin(c, entry, args[0])
 			if err != nil {
 				return err
@@ -203,9 +205,8 @@ func describe(ctx context.Context, e *catalog.Entry, path string) (example strin
 			return "", err
 		}
 	}
-	d, err := plugin.Describe(ctx, plugin.Config{
-		Name: cmp.Or(e.Name, "new"), Path: path, SHA256: e.SHA256, NoTLS: e.NoTLS, Limits: e.Limits,
-	})
+	config := plugin.Config{Name: cmp.Or(e.Name, "new"), Path: path, SHA256: e.SHA256, NoTLS: e.NoTLS, Limits: e.Limits}
+	d, err := plugin.Describe(ctx, config)
 	if err != nil {
 		return "", err
 	}
@@ -214,6 +215,27 @@ func describe(ctx context.Context, e *catalog.Entry, path string) (example strin
 		return "", fmt.Errorf("the plugin reports the name %.80q: give another --name: %w", e.Name, err)
 	}
 	return d.GetSettings(), nil
+}
+
+// tryCopy checks that a program also runs from the catalog, without the files beside it.
+func tryCopy(ctx context.Context, c *catalog.Catalog, e catalog.Entry, path string) error {
+	dir, err := os.MkdirTemp(c.Dir(), ".trial-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	trial, err := catalog.Open(dir)
+	if err == nil {
+		_, err = trial.Add(e, path)
+	}
+	if err != nil {
+		return err
+	}
+
+	if _, err := plugin.Describe(ctx, plugin.Config{Name: e.Name, Catalog: trial}); err != nil {
+		return fmt.Errorf("a copy of %s does not run: a registered plugin must be one file; use --plugin NAME=PATH for this one: %w", path, err)
+	}
+	return nil
 }
 
 func addPlugin(c *catalog.Catalog, e catalog.Entry, path string) (v addedView, err error) {
@@ -518,71 +540,4 @@ continues, restarts included, and its copy of the program is deleted when it sto
 	return cmd
 }
 
-func pluginReloadCommand() *cobra.Command {
-	var (
-		access     controlFlags
-		asJSON     jsonFlag
-		everywhere bool
-	)
-	cmd := &cobra.Command{
-		Use:   "reload NAME --dir DIR",
-		Short: "Replace a running plugin without interrupting service",
-		Long: `Reload makes the process that runs with --dir restart a plugin, with its current program and
-settings. The new process starts beside the old one, and gets new streams once it is ready.
-If it is still healthy after 5 s, the old one finishes its streams and exits. Otherwise the
-old one keeps serving, also across its restarts, and the command reports why.
-
-NAME is the service's name in "onelease status". SIGHUP does the same for all changed
-plugins, and reports to the log.
-
---cluster reloads the plugin on all backends of a cluster, one at a time, and stops at the
-first failure. --dir is then the directory of an operator or a balancer, and --timeout
-applies to each backend. SITE/NAME selects one Destination. Nothing is copied: first run
-"onelease plugin add" on each machine.
-
-Exit codes: 0 the new process took over, with --cluster everywhere; 1 it did not; 2 invalid
-usage.`,
-		Example: `  onelease plugin add ./site-1.3 --name site && onelease plugin reload site --dir /var/lib/onelease/backend-1
-  onelease plugin reload site --cluster --dir /var/lib/onelease/b1`,
-		Args: oneArg("service's name"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			switch {
-			case everywhere && access.control != "":
-				return wrongUse(cmd, errors.New("--cluster cannot be combined with --control: give the --dir of an operator or a balancer"))
-			case everywhere:
-				return reloadCluster(cmd, &accessFlags{dir: access.dir, timeout: access.timeout}, asJSON, args[0])
-			}
-			return access.withControl(cmd, func(ctx context.Context, control string) error {
-				status, err := daemon.Reload(ctx, control, args[0])
-				if err != nil {
-					return err
-				}
-				return asJSON.show(cmd, reloadedView(status))
-			})
-		},
-	}
-	cmd.Flags().BoolVar(&everywhere, "cluster", false, "reload on all backends of the cluster, one at a time")
-	access.add(cmd)
-	asJSON.add(cmd)
-	return cmd
-}
-
-// A reloadedView is a service's status after a reload.
-type reloadedView daemon.ServiceStatus
-
-func (v reloadedView) text(w io.Writer) {
-	if len(v.Instances) == 0 {
-		fmt.Fprintf(w, "Reloaded %s.\n", v.Name)
-		return
-	}
-	current := v.Instances[0]
-	fmt.Fprintf(w, "Reloaded %s: version %s, process %d, has taken over.\n", v.Name, cmp.Or(current.Version, "unknown"), current.PID)
-	for _, old := range v.Instances[1:] {
-		fmt.Fprintf(w, "Process %d finishes %s and exits.\n", old.PID, counted(uint32(old.Traffic.StreamsOpen), "stream"))
-	}
-}
-
-var (
-	_ view = verifyResultsView{}
-	_ view = reloadedView{}
-)
+var _ view = verifyResultsView{}

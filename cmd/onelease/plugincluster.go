@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/app/upd"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/reload"
 	"github.com/onelease/onelease/internal/cluster/roster"
 )
 
@@ -22,6 +23,7 @@ import (
 type rolloutView struct {
 	Service  string        `json:"service"`
 	Backends []rolloutStep `json:"backends"`
+	verb     reload.Verb
 }
 
 // A rolloutStep is the result of one backend.
@@ -41,15 +43,16 @@ const (
 	stepAbsent   = "absent"  // the backend has no such service
 	stepDown     = "down"    // the backend was not asked
 	stepPending  = "pending" // an earlier backend failed
+	stepSpared   = "spared"  // a rollback found that the release had not reached the backend
 )
 
-// reloadCluster reloads SERVICE or DESTINATION/SERVICE on one backend after another, until one fails.
-func reloadCluster(cmd *cobra.Command, access *accessFlags, asJSON jsonFlag, name string) error {
+// reloadCluster applies a verb to SERVICE or DESTINATION/SERVICE on one backend after another, until one fails.
+func reloadCluster(cmd *cobra.Command, access *accessFlags, asJSON jsonFlag, verb reload.Verb, name string) error {
 	destination, service, qualified := strings.Cut(name, "/")
 	if !qualified {
 		destination, service = "", name
 	}
-	v := rolloutView{Service: service}
+	v := rolloutView{Service: service, verb: verb}
 	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		list, err := leader.Nodes().List(ctx, &nodepb.ListRequest{})
 		if err == nil {
@@ -57,13 +60,16 @@ func reloadCluster(cmd *cobra.Command, access *accessFlags, asJSON jsonFlag, nam
 		}
 		return err
 	})
+	if err == nil && verb == reload.Rollback {
+		err = v.spareUnreached(cmd, access)
+	}
 	if err != nil {
 		return err
 	}
 	for i := range v.Backends {
 		step := &v.Backends[i]
 		if step.Result == stepPending {
-			step.run(cmd, access, service)
+			step.run(cmd, access, verb.Order(service))
 		}
 		if !asJSON.on {
 			step.text(cmd.OutOrStdout(), service)
@@ -73,6 +79,33 @@ func reloadCluster(cmd *cobra.Command, access *accessFlags, asJSON jsonFlag, nam
 		}
 	}
 	return errors.Join(asJSON.show(cmd, v), v.err())
+}
+
+// spareUnreached marks the backends that already run the program to which another one will return. A
+// rollback would take them one version further back.
+func (v rolloutView) spareUnreached(cmd *cobra.Command, access *accessFlags) error {
+	type program struct{ destination, sum string }
+	running, earlier := make([]program, len(v.Backends)), make([]program, len(v.Backends))
+	for i, step := range v.Backends {
+		if step.Result != stepPending {
+			continue
+		}
+		running[i].destination, earlier[i].destination = step.Destination, step.Destination
+		err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+			running[i].sum, earlier[i].sum, err = leader.PluginPrograms(ctx, step.Destination, step.Name, v.Service)
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("backend %s: %w", step.label(), err)
+		}
+	}
+
+	for i, own := range running {
+		if own.sum != "" && own != earlier[i] && slices.Contains(earlier, own) {
+			v.Backends[i].Result = stepSpared
+		}
+	}
+	return nil
 }
 
 // planRollout returns a step for each backend of a Destination, or of all, ordered by name so that a
@@ -126,6 +159,7 @@ func (s rolloutStep) text(w io.Writer, service string) {
 		stepReloaded: fmt.Sprintf("reloaded, version %s, SHA-256 %.16s", cmp.Or(s.Version, "unknown"), s.SHA256),
 		stepFailed:   "FAILED",
 		stepAbsent:   "skipped, has no service " + service,
+		stepSpared:   "skipped, runs the earlier version",
 		stepDown:     "skipped, is down",
 	}[s.Result])
 }
@@ -138,7 +172,7 @@ func (v rolloutView) with(result string) []rolloutStep {
 // text writes the summary. The steps are written as they finish.
 func (v rolloutView) text(w io.Writer) {
 	done := v.with(stepReloaded)
-	fmt.Fprintf(w, "Reloaded %s on %s.\n", v.Service, counted(uint32(len(done)), "backend"))
+	fmt.Fprintf(w, "%s %s on %s.\n", either(v.verb == reload.Rollback, "Rolled back", "Reloaded"), v.Service, counted(uint32(len(done)), "backend"))
 	if slices.ContainsFunc(done, func(s rolloutStep) bool { return s.SHA256 != done[0].SHA256 }) {
 		fmt.Fprintln(w, "Their programs differ. Unless that is intended, run onelease plugin add on each machine, and reload again.")
 	}
@@ -150,7 +184,10 @@ func (v rolloutView) err() error {
 		return fmt.Errorf("stopped at backend %s, with %s left: %s", failed[0].label(), counted(uint32(len(v.with(stepPending))), "backend"), failed[0].Error)
 	}
 	if down := v.with(stepDown); len(down) > 0 {
-		return fmt.Errorf("backend %s is down: reload again when it is back, or remove it from the cluster", down[0].label())
+		return fmt.Errorf("backend %s is down: repeat the command when it is back, or remove it from the cluster", down[0].label())
+	}
+	if len(v.with(stepReloaded)) == 0 && len(v.with(stepSpared)) > 0 {
+		return errors.New("the backends disagree on which version is the earlier one: roll back each without --cluster")
 	}
 	if len(v.with(stepReloaded)) == 0 {
 		return fmt.Errorf("no backend has a service %q: see onelease status on their machines", v.Service)

@@ -79,9 +79,10 @@ func TestReloadCluster(t *testing.T) {
 		do(t, "plugin", "add", program, "--settings", settings, "--plugins", catalog(backend))
 	}
 	backends, next := []string{"k1", "k2", "k3"}, sitePlugin(t, "2.0")
+	first := sitePlugin(t, "1.0")
 	for _, name := range backends {
 		d.join("backend", name)
-		add(name, sitePlugin(t, "1.0"))
+		add(name, first)
 		d.backend("--dir", d.nodeDir(name), "--plugins", catalog(name), "--run", "site").awaitLog("plugin ready")
 		add(name, next)
 	}
@@ -109,6 +110,16 @@ func TestReloadCluster(t *testing.T) {
 		t.Errorf("reload with a bad version on k2 = %+v, want it to stop there", r)
 	}
 	wantVersions("2.0", "1.0", "1.0")
+	if out := try(t, "", "status", "--dir", d.nodeDir("k3")).stdout; !strings.Contains(out, "[!] version site: the registered version") {
+		t.Errorf("status of a backend that the release has not reached does not report that:\n%s", out)
+	}
+
+	add("k3", first)
+	if out := do(t, "plugin", "rollback", "site", "--cluster", "--dir", d.nodeDir("b1")); !strings.Contains(out, "k3: skipped") {
+		t.Errorf("rollback printed %q, want it to skip the backend without the release", out)
+	}
+	wantVersions("1.0", "1.0", "1.0")
+	add("k3", next)
 
 	if r := try(t, "", reload("site", "k1")...); r.code == 0 {
 		t.Errorf("reload with a backend's certificate = %+v, want a failure", r)
@@ -120,6 +131,8 @@ func TestReloadCluster(t *testing.T) {
 		t.Errorf("reload printed %q, want 3 backends with the same program", out)
 	}
 	wantVersions("2.0", "2.0", "2.0")
+	do(t, "plugin", "rollback", "site", "--dir", d.nodeDir("k2"))
+	wantVersions("2.0", "1.0", "2.0")
 }
 
 func TestRolloutReportsBackendsThatAreDown(t *testing.T) {
@@ -128,7 +141,7 @@ func TestRolloutReportsBackendsThatAreDown(t *testing.T) {
 		{Role: "backend", Name: "k1", Destination: "default", State: nodepb.Node_STATE_UP},
 	}}, ""))
 	steps[0].Result = stepReloaded
-	if err := (rolloutView{"site", steps}).err(); err == nil || !strings.Contains(err.Error(), "backend k2 is down") {
+	if err := (rolloutView{Service: "site", Backends: steps}).err(); err == nil || !strings.Contains(err.Error(), "backend k2 is down") {
 		t.Errorf("error = %v, want one that names k2 as down", err)
 	}
 }

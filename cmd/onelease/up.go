@@ -101,6 +101,7 @@ func upCommand() *cobra.Command {
 
 // upFlags holds the flags of the up command.
 type upFlags struct {
+	started     bool // further calls of config are reloads
 	file        configFile
 	values      upd.Config
 	routers     []string
@@ -139,6 +140,7 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	if err := f.json.show(cmd, upViewOf(process, &cfg)); err != nil {
 		return errors.Join(err, process.Close())
 	}
+	f.started = true
 	abort, stop := onSecondSignal()
 	defer stop()
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next upd.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
@@ -163,7 +165,8 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 	if err := cmp.Or(f.edgeAddress.applyToUp(cfg.OwnRouters), f.setNetwork(cmd, &cfg), f.addServices(&cfg)); err != nil {
 		return cfg, wrongUse(cmd, err)
 	}
-	if err := cfg.Check(); err != nil {
+	tolerated := !f.started && cfg.StartsDespiteServices()
+	if err := cfg.Check(); err != nil && !tolerated {
 		if !f.namesServices() && len(f.routers) == 0 {
 			err = f.file.locate(cmd, err)
 		}

@@ -33,7 +33,7 @@ var owners = []struct {
 
 	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage$| TestLoginInABrowser$`)},
 	{"samclients", regexp.MustCompile(`^test/samclients/`)},
-	{"long", regexp.MustCompile(`^test/(faults|simulated|observer|overload)/`)},
+	{"long", regexp.MustCompile(`^test/(faults|simulated|observer|overload|protections)/`)},
 	{"promises", regexp.MustCompile(`^test/released/`)},
 	{quick, regexp.MustCompile(`^tools/`)},
 	{"race", regexp.MustCompile(``)},

@@ -33,16 +33,17 @@ var ErrConfig = errors.New("backend")
 // Config holds the settings of a backend, as in its configuration file. Either Dir or Keys is set.
 // The tags describe the keys, and the reference in docs/ is generated from them: see tomlconf.Key.
 type Config struct {
-	Dir         string   `toml:"dir" value:"directory" example:"/var/lib/onelease/backend-1" shown:"yes" comment:"the backend's directory, from onelease cluster join"`
-	Balancers   []string `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
-	Destination string   `toml:"destination" value:"name" example:"shop" comment:"name or b32 address that dir must be invited for"`
-	Keys        string   `toml:"keys" value:"file" example:"site.dat" comment:"the Destination's private key file, without a cluster"`
-	Name        string   `toml:"name" example:"backend-1" comment:"the backend's name, if several use keys"`
-	Weight      int      `toml:"weight" default:"1" comment:"relative share of new visitors, 1 to 65535"`
-	Standby     bool     `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
-	OneAtATime  []string `toml:"one-at-a-time" value:"name" example:"backend-1,backend-2" comment:"on Onelease routers: name of each backend that may serve, the preferred first; only one does at a time"`
-	SAM         string   `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port for other backends, so that all serve together"`
-	Advertise   string   `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
+	Dir           string           `toml:"dir" value:"directory" example:"/var/lib/onelease/backend-1" shown:"yes" comment:"the backend's directory, from onelease cluster join"`
+	Balancers     []string         `toml:"balancers" flag:"balancer" value:"host:port" example:"10.0.0.1:7660,10.0.0.2:7660" comment:"host:port of a balancer, instead of those in dir"`
+	Destination   string           `toml:"destination" value:"name" example:"shop" comment:"name or b32 address that dir must be invited for"`
+	Keys          string           `toml:"keys" value:"file" example:"site.dat" comment:"the Destination's private key file, without a cluster"`
+	Name          string           `toml:"name" example:"backend-1" comment:"the backend's name, if several use keys"`
+	Weight        int              `toml:"weight" default:"1" comment:"relative share of new visitors, 1 to 65535"`
+	Standby       bool             `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
+	OneAtATime    []string         `toml:"one-at-a-time" value:"name" example:"backend-1,backend-2" comment:"on Onelease routers: name of each backend that may serve, the preferred first; only one does at a time"`
+	FailoverDelay backend.Duration `toml:"failover-delay" value:"duration" example:"5m" comment:"with one-at-a-time: how long the chosen backend's application may fail, or its restart take, before another is chosen; 0s is 1m"`
+	SAM           string           `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port for other backends, so that all serve together"`
+	Advertise     string           `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
 	// Hosts are hosts.txt files that resolve host names for the services. Subscriptions are not
 	// supported, because a backend has no router to fetch them through.
 	Hosts []string `toml:"hosts" value:"file" example:"/etc/onelease/hosts.txt" comment:"hosts.txt file that resolves host names"`
@@ -66,6 +67,8 @@ type Config struct {
 	// Services run concurrently, each on its own ports.
 	Services []Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service to run, with one of plugin, path and builtin; repeatable"`
 
+	// OnFailure applies to NewSet.
+	OnFailure FailurePolicy `toml:"-"`
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
 }

@@ -13,11 +13,9 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/cluster/reloadpb"
 	"github.com/onelease/onelease/internal/lib/accept"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -81,13 +79,14 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 }
 
 // controlHandler returns the handler for the control socket: GET /status and /services, POST
-// /visitors and /reload/NAME, and all routes of package admin.
+// /visitors, /reload/NAME and /rollback/NAME, and all routes of package admin.
 func (d *Daemon) controlHandler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.Status(), nil) })
 	mux.HandleFunc("GET /services", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.set.Describe(), nil) })
 	mux.HandleFunc("POST /visitors", VisitorHandler(d.visitors))
 	mux.HandleFunc("POST /reload/{name}", d.set.ServeReload)
+	mux.HandleFunc("POST /rollback/{name}", d.set.ServeRollback)
 	mux.Handle("/", watcher.Handler())
 	return mux
 }
@@ -112,37 +111,6 @@ func Answer(w http.ResponseWriter, v any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	_ = json.NewEncoder(w).Encode(v) // the client may be gone
-}
-
-// ServeReload reloads the service named in the request's path, whether or not it has changed. It
-// responds when the new instance is running. The reload continues if the client disconnects.
-func (set *Set) ServeReload(w http.ResponseWriter, r *http.Request) {
-	status, err := set.reload(context.WithoutCancel(r.Context()), r.PathValue("name"))
-	Answer(w, status, err)
-}
-
-func (set *Set) reload(ctx context.Context, name string) (ServiceStatus, error) {
-	for _, u := range set.current() {
-		if u.Name == name {
-			err := u.reload(ctx)
-			return u.status(), err
-		}
-	}
-	return ServiceStatus{}, fmt.Errorf("no service %q is running here: %w", name, errUnknownService)
-}
-
-// ReloadPlugin reloads a service for the leader of a cluster. It is a reload.Func.
-func (set *Set) ReloadPlugin(ctx context.Context, name string) *reloadpb.Result {
-	status, err := set.reload(ctx, name)
-	switch {
-	case errors.Is(err, errUnknownService):
-		return &reloadpb.Result{Absent: true}
-	case err != nil:
-		return &reloadpb.Result{Error: strings.ToValidUTF8(err.Error(), "?")}
-	case len(status.Instances) == 0:
-		return &reloadpb.Result{Error: "the new process has exited"}
-	}
-	return &reloadpb.Result{Version: strings.ToValidUTF8(status.Instances[0].Version, "?"), Sha256: status.Instances[0].SHA256}
 }
 
 // ErrNotRunning means that no process listens on the control socket.

@@ -185,6 +185,9 @@ func (c *Config) checkSAM() error {
 	if err != nil {
 		return tomlconf.At(fmt.Errorf("--one-at-a-time %w", err), "one-at-a-time")
 	}
+	if err := site.CheckFailoverDelay(time.Duration(c.FailoverDelay), c.OneAtATime); err != nil {
+		return tomlconf.At(fmt.Errorf("--failover-delay %w", err), "failover-delay")
+	}
 	switch {
 	case c.SAM == "" && c.Advertise != "":
 		return tomlconf.At(errors.New("--advertise requires --sam: give the address to listen on too"), "advertise")
@@ -227,6 +230,7 @@ func (d *Daemon) loadIdentity() (err error) {
 	}
 	d.name, d.b32, d.spec.Cluster = info.Name, dest.Base32(), &site.Cluster{Dir: c.Dir, Balancers: c.Balancers, Standby: c.Standby, Weight: c.Weight, SAM: c.SAM, Advertise: c.Advertise}
 	d.spec.Cluster.OneAtATime = c.OneAtATime
+	d.spec.Cluster.FailoverDelay = time.Duration(c.FailoverDelay)
 	_, err = pki.NewReloader(c.Dir)
 	return err
 }

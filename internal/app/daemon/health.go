@@ -74,6 +74,9 @@ func (u *unit) portNumbers() (all []uint16) {
 }
 
 func (u *unit) health() error {
+	if err := u.startErr.Load(); err != nil {
+		return *err
+	}
 	if u.plugin != nil {
 		return u.plugin.Health()
 	}
@@ -112,6 +115,9 @@ func (n healthNode) Duty() backend.Duty {
 	duty.Unhealthy = n.unit.healthErr != nil
 	return duty
 }
+
+// BeginWork implements the method that backend.BeginWork calls.
+func (n healthNode) BeginWork() func() { return backend.BeginWork(n.Node) }
 
 // CountRequest implements the method that backend.CountRequest calls.
 func (n healthNode) CountRequest(status int, latency time.Duration) {

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -26,7 +27,7 @@ import (
 // backend.Service. The code that changes the services while they run is in servicesreload.go.
 type Set struct {
 	log          *slog.Logger
-	config       Config // only Plugins and DrainLimit are used
+	config       Config // see NewSet
 	ports        portTable
 	linked       bool                 // see NewLinkedSet
 	surroundings samport.Surroundings // see SetSurroundings
@@ -52,13 +53,15 @@ type group struct {
 	err     error         // the first failure; guarded by Set.mu
 }
 
-// NewSet prepares c's Services with its Plugins, DrainLimit and Logger, and starts nothing. The
+// NewSet prepares c's Services with its Dir, Plugins, DrainLimit, OnFailure and Logger, and starts nothing. The
 // caller must Close it. It returns ErrConfig, or an error from package plugin or catalog.
 func NewSet(c Config) (*Set, error) {
 	set := &Set{log: c.Logger, config: c}
 	for _, s := range c.Services {
-		u, err := set.newUnit(s)
-		if err != nil {
+		u, err := set.newUnit(s, c.OnFailure == Stop)
+		if err != nil && c.OnFailure == RetryAll {
+			u = set.newPlaceholder(s, err)
+		} else if err != nil {
 			set.Close()
 			return nil, err
 		}
@@ -67,7 +70,7 @@ func NewSet(c Config) (*Set, error) {
 	return set, nil
 }
 
-func (set *Set) newUnit(s Service) (u *unit, err error) {
+func (set *Set) newUnit(s Service, mustStart bool) (u *unit, err error) {
 	set.mu.Lock()
 	if s.Builtin == "" && set.tempDir == "" {
 		set.tempDir, err = makeTempDir()
@@ -77,7 +80,7 @@ func (set *Set) newUnit(s Service) (u *unit, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return newUnit(set.config, s, tempDir)
+	return newUnit(set.config, s, tempDir, mustStart)
 }
 
 // current returns the configured services.
@@ -151,7 +154,7 @@ func (set *Set) start(u *unit) {
 	go func() {
 		defer stop(nil)
 		set.log.Info("service started", "service", u.Name)
-		u.err = u.impl.Serve(ctx, node)
+		u.err = set.serveUnit(ctx, u, node)
 		set.ports.release(u)
 		set.log.Info("service stopped", "service", u.Name)
 		set.noteExit(g, u)
@@ -237,9 +240,7 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 		if u.plugin != nil {
 			stats := u.plugin.Stats()
 			MeasureService(s, u.Name, stats)
-			if stats.RolledBack != "" {
-				s.Advise("version "+u.Name, false, "", "the last reload was rolled back, and a restart of Onelease would use the version that failed: fix or revert it, and reload: "+stats.RolledBack)
-			}
+			u.checkVersion(s, stats)
 		}
 	}
 }
@@ -260,6 +261,10 @@ type unit struct {
 	addedByReload bool               // the service may be replacing one that still holds its ports
 	released      bool               // the service may not open more ports; guarded by portTable.mu
 
+	placeholder    bool                  // see Set.newPlaceholder
+	startErr       atomic.Pointer[error] // set while a start is to be retried
+	loggedStartErr string
+
 	// Set.start sets these. err is the result once done is closed.
 	stop context.CancelCauseFunc
 	done chan struct{}
@@ -274,8 +279,9 @@ type unit struct {
 	openedPorts []uint16
 }
 
-// newUnit prepares a service. It creates plugin sockets in the directory temp.
-func newUnit(c Config, s Service, temp string) (*unit, error) {
+// newUnit prepares a service. It creates plugin sockets in the directory temp. mustStart is as in
+// plugin.Config.
+func newUnit(c Config, s Service, temp string, mustStart bool) (*unit, error) {
 	u := &unit{Service: s, plugins: c.Plugins}
 	if s.Builtin != "" {
 		return u, u.initBuiltin()
@@ -284,7 +290,14 @@ func newUnit(c Config, s Service, temp string) (*unit, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.MustStart, cfg.DrainLimit, cfg.TempDir, cfg.Probation = true, time.Duration(c.DrainLimit), temp, probation
+	cfg.MustStart = mustStart
+	cfg.DrainLimit = time.Duration(c.DrainLimit)
+	cfg.TempDir = temp
+	cfg.Probation = probation
+	if c.Dir != "" {
+		cfg.Dir = filepath.Join(ServicesDir(c.Dir), s.Name)
+	}
+
 	u.plugin, err = plugin.New(cfg)
 	if err != nil {
 		return nil, markMissing(err)
@@ -400,12 +413,6 @@ func (u *unit) reload(ctx context.Context) error {
 
 // reloadBy passes the current program and settings to a method of the plugin's supervisor.
 func (u *unit) reloadBy(ctx context.Context, method func(*plugin.Supervisor, context.Context, plugin.Config) error) error {
-	if u.linkedHealth != nil {
-		return fmt.Errorf("service %s: %w", u.Name, errLinked)
-	}
-	if u.plugin == nil {
-		return fmt.Errorf("service %s: %w", u.Name, errBuiltin)
-	}
 	s := u.snapshot()
 	next, err := u.fingerprint(&s)
 	if err != nil {

@@ -74,7 +74,7 @@ func (c *Change) planUpdate(u *unit, s Service) bool {
 	if !ok {
 		return false
 	}
-	to, err := c.set.newUnit(s)
+	to, err := c.set.newUnit(s, true)
 	if err != nil {
 		return false // planning a replacement reports it
 	}
@@ -115,7 +115,7 @@ func (set *Set) Plan(next []Service) (*Change, error) {
 
 func (c *Change) plan(s Service) error {
 	for _, u := range c.set.current() {
-		if u.Name != s.Name || u.Builtin != s.Builtin {
+		if u.Name != s.Name || u.Builtin != s.Builtin || u.placeholder {
 			continue
 		}
 		if running := c.set.group != nil && !u.finished.Load(); !running && (u.Plugin != s.Plugin || u.Path != s.Path) {
@@ -137,7 +137,7 @@ func (c *Change) plan(s Service) error {
 		c.next = append(c.next, u)
 		return nil
 	}
-	u, err := c.set.newUnit(s)
+	u, err := c.set.newUnit(s, true)
 	if err == nil {
 		u.addedByReload = true
 		c.next, c.added = append(c.next, u), append(c.added, u)

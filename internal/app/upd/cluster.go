@@ -220,7 +220,7 @@ func (p *Process) startInCluster(ctx context.Context, s *Site) (err error) {
 	spec.Backends, spec.ReloadPlugin = []site.Backend{{Service: backend.ServiceFunc(s.serve)}}, s.set.ReloadPlugin
 	spec.Logger, spec.DrainLimit = s.log, time.Duration(s.drainLimit)
 	spec.Balancer.Policy, spec.AllowShorterTunnels = balancer.Policy{Hops: int(config.Tunnels.Hops)}, true
-	spec.Cluster = &site.Cluster{OneAtATime: s.cfg.OneAtATime, Weight: s.cfg.Weight, Standby: s.cfg.Standby}
+	spec.Cluster = &site.Cluster{OneAtATime: s.cfg.OneAtATime, FailoverDelay: time.Duration(s.cfg.FailoverDelay), Weight: s.cfg.Weight, Standby: s.cfg.Standby}
 	spec.SharedRouters = func() []site.Router { return mirror.Copy[[]site.Router](routersOf(p.routers.current())) }
 	s.member, err = p.machine.StartBackend(ctx, config, spec)
 	if err != nil {

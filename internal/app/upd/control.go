@@ -33,7 +33,8 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("POST /visitors", daemon.VisitorHandler(p.visitors))
 	mux.HandleFunc("POST /clients", p.forSite((*Site).serveClients))
 	mux.HandleFunc("POST /retire/{seconds}", p.forSite((*Site).retire))
-	mux.HandleFunc("POST /reload/{name}", p.reloadService)
+	mux.HandleFunc("POST /reload/{name}", p.forService((*daemon.Set).ServeReload))
+	mux.HandleFunc("POST /rollback/{name}", p.forService((*daemon.Set).ServeRollback))
 	mux.HandleFunc("POST /drain/{name}", p.serveDrain(true))
 	mux.HandleFunc("POST /undrain/{name}", p.serveDrain(false))
 	mux.Handle("/", watcher.Handler())
@@ -77,21 +78,24 @@ func (p *Process) describeServices(w http.ResponseWriter, _ *http.Request) {
 	daemon.Answer(w, all, nil)
 }
 
-// reloadService reloads SITE/SERVICE, or SERVICE if only one site has it.
-func (p *Process) reloadService(w http.ResponseWriter, r *http.Request) {
-	name, service, qualified := strings.Cut(r.PathValue("name"), "/")
-	var err error
-	if !qualified {
-		service = name
-		name, err = p.siteWith(service)
+// forService returns a handler that passes a request for SITE/SERVICE, or SERVICE if only one site has it, to
+// that site's services.
+func (p *Process) forService(serve func(*daemon.Set, http.ResponseWriter, *http.Request)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		name, service, qualified := strings.Cut(r.PathValue("name"), "/")
+		var err error
+		if !qualified {
+			service = name
+			name, err = p.siteWith(service)
+		}
+		s, siteErr := p.site(name)
+		if err = cmp.Or(err, siteErr); err != nil {
+			daemon.Answer(w, nil, err)
+			return
+		}
+		r.SetPathValue("name", service)
+		serve(s.set, w, r)
 	}
-	s, siteErr := p.site(name)
-	if err = cmp.Or(err, siteErr); err != nil {
-		daemon.Answer(w, nil, err)
-		return
-	}
-	r.SetPathValue("name", service)
-	s.set.ServeReload(w, r)
 }
 
 // siteWith returns the name of the only site with that service, or "" if none has it.

@@ -92,7 +92,7 @@ func (p *Process) open(ctx context.Context) error {
 		return err
 	}
 	for _, cfg := range c.sites() {
-		s, err := newSite(c, cfg)
+		s, err := newSite(c, cfg, c.failurePolicy())
 		if err != nil {
 			return err
 		}
@@ -141,12 +141,17 @@ func (p *Process) open(ctx context.Context) error {
 }
 
 // startSite starts all parts of a site but its services, which wait for launch.
-func (p *Process) startSite(ctx context.Context, s *Site, routers []sharedRouter) error {
+func (p *Process) startSite(ctx context.Context, s *Site, routers []sharedRouter) (err error) {
 	s.set.SetSurroundings(p.surroundings(s))
 	if p.machine != nil {
-		return p.startInCluster(ctx, s)
+		err = p.startInCluster(ctx, s)
+	} else {
+		err = s.start(routersOf(routers))
 	}
-	return s.start(routersOf(routers))
+	if err != nil {
+		return err
+	}
+	return s.wrap(s.continueServices(p.cfg.Dir))
 }
 
 // checkDistinct refuses two sites with one Destination, which would overwrite each other's LeaseSet.

@@ -100,7 +100,7 @@ func (p *Process) plan(r *reload, next *Config) error {
 }
 
 func (r *reload) add(next *Config, cfg SiteConfig) error {
-	s, err := newSite(next, cfg)
+	s, err := newSite(next, cfg, min(next.failurePolicy(), daemon.RetryStarts))
 	if err == nil {
 		r.next, r.added = append(r.next, s), append(r.added, s)
 	}

@@ -3,7 +3,9 @@ package upd
 import (
 	"cmp"
 	"fmt"
+	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/affinity"
@@ -13,9 +15,10 @@ import (
 // ServingSettings determine which visitors of one site a machine of a cluster gets. Sites do not
 // inherit them, since they depend on the application.
 type ServingSettings struct {
-	OneAtATime []string `toml:"one-at-a-time" value:"name" example:"east,west,north" comment:"with cluster: name of each machine that may serve the site, the preferred first; only one does at a time"`
-	Weight     int      `toml:"weight" default:"1" comment:"with cluster: this machine's relative share of the site's new visitors, up to 65535; 0 means 1"`
-	Standby    bool     `toml:"standby" default:"false" comment:"with cluster: take the site's new visitors only while no other machine does"`
+	OneAtATime    []string         `toml:"one-at-a-time" value:"name" example:"east,west,north" comment:"with cluster: name of each machine that may serve the site, the preferred first; only one does at a time"`
+	FailoverDelay backend.Duration `toml:"failover-delay" value:"duration" example:"5m" comment:"with one-at-a-time: how long the chosen machine's application may fail, or its restart take, before another is chosen; 0s is 1m"`
+	Weight        int              `toml:"weight" default:"1" comment:"with cluster: this machine's relative share of the site's new visitors, up to 65535; 0 means 1"`
+	Standby       bool             `toml:"standby" default:"false" comment:"with cluster: take the site's new visitors only while no other machine does"`
 }
 
 // firstKey returns the key of a setting that is set, or "".
@@ -39,6 +42,9 @@ func (s *ServingSettings) check(ownRouters bool) error {
 	}
 	if err := site.CheckOneAtATime(s.OneAtATime, ownRouters, s.hasWeight() || s.Standby); err != nil {
 		return tomlconf.At(fmt.Errorf("--one-at-a-time %w", err), "one-at-a-time")
+	}
+	if err := site.CheckFailoverDelay(time.Duration(s.FailoverDelay), s.OneAtATime); err != nil {
+		return tomlconf.At(fmt.Errorf("--failover-delay %w", err), "failover-delay")
 	}
 	return nil
 }

@@ -75,7 +75,7 @@ const stopTimeout = 20 * time.Second
 
 // newSite reads a site's keys and prepares its services, without starting anything. The caller must
 // close the Site.
-func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
+func newSite(c *Config, cfg SiteConfig, onFailure daemon.FailurePolicy) (_ *Site, err error) {
 	s := &Site{
 		name: cfg.Name, dir: SiteDir(c.Dir, cfg.Name), drainLimit: c.DrainLimit, log: c.Logger, cfg: cfg, since: time.Now(),
 		begin: make(chan context.Context, 1), served: make(chan struct{}), done: make(chan struct{}),
@@ -97,7 +97,9 @@ func newSite(c *Config, cfg SiteConfig) (_ *Site, err error) {
 	if err := s.findPredecessor(c.Replaces); err != nil {
 		return nil, s.wrap(err)
 	}
-	s.set, err = daemon.NewSet(daemon.Config{Services: cfg.Services, Plugins: c.Plugins, DrainLimit: c.DrainLimit, Logger: s.log})
+	s.set, err = daemon.NewSet(daemon.Config{
+		Services: cfg.Services, Dir: s.dir, Plugins: c.Plugins, DrainLimit: c.DrainLimit, OnFailure: onFailure, Logger: s.log,
+	})
 	if err != nil {
 		return nil, s.wrap(err)
 	}

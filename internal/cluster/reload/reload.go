@@ -1,11 +1,12 @@
 // Package reload is a backend's side of "onelease plugin reload --cluster". The backend asks the
-// leader for orders, so it needs no open port. An order names a service and nothing else.
+// leader for orders, so it needs no open port. An order names a service and a Verb, and nothing else.
 //
 //	reload.Serve(ctx, search, reloadService)
 package reload
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/cluster/dialer"
@@ -23,8 +24,32 @@ const (
 	maxRetryDelay  = 5 * time.Second
 )
 
-// A Func reloads the named service. If it is nil, the backend has no plugins.
-type Func func(ctx context.Context, service string) *reloadpb.Result
+// A Verb precedes the service's name in an order. An earlier release finds no service of such a name, whereas
+// it would ignore a further field, and reload.
+type Verb string
+
+// The verbs. Inspect changes nothing.
+const (
+	Reload   Verb = ""
+	Rollback Verb = "rollback:"
+	Inspect  Verb = "inspect:"
+)
+
+// Order returns the order that applies v to a service.
+func (v Verb) Order(service string) string { return string(v) + service }
+
+// ParseOrder is the inverse of Verb.Order.
+func ParseOrder(order string) (v Verb, service string) {
+	for _, v := range []Verb{Rollback, Inspect} {
+		if service, ok := strings.CutPrefix(order, string(v)); ok {
+			return v, service
+		}
+	}
+	return Reload, order
+}
+
+// A Func carries out an order. If it is nil, the backend has no plugins.
+type Func func(ctx context.Context, order string) *reloadpb.Result
 
 // Serve carries out the leader's orders, one at a time, until ctx is canceled.
 func Serve(ctx context.Context, search dialer.LeaderSearch, reload Func) {

@@ -1,0 +1,101 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/cluster/reload"
+)
+
+func pluginReloadCommand() *cobra.Command {
+	return replaceCommand(reload.Reload, daemon.Reload, &cobra.Command{
+		Use:   "reload NAME --dir DIR",
+		Short: "Replace a running plugin without interrupting service",
+		Long: `Reload makes the process that runs with --dir restart a plugin, with its current program and
+settings. The new process starts beside the old one, and gets new streams once it has
+served a page. If it is still healthy after 5 s, the old one finishes its streams and exits.
+Otherwise the old one keeps serving, also across restarts, and the command reports why. A
+process that keeps a file locked is stopped first, while new streams wait.
+
+NAME is the service's name in "onelease status". SIGHUP does the same for all changed
+plugins, and reports to the log.
+
+--cluster reloads the plugin on all backends of a cluster, one at a time, and stops at the
+first failure. --dir is then the directory of an operator or a balancer, and --timeout
+applies to each backend. SITE/NAME selects one Destination. Nothing is copied: first run
+"onelease plugin add" on each machine.
+
+Exit codes: 0 the new process took over, with --cluster everywhere; 1 it did not; 2 invalid
+usage.`,
+		Example: `  onelease plugin add ./site-1.3 --name site && onelease plugin reload site --dir /var/lib/onelease/backend-1
+  onelease plugin reload site --cluster --dir /var/lib/onelease/b1`,
+	})
+}
+
+func pluginRollbackCommand() *cobra.Command {
+	return replaceCommand(reload.Rollback, daemon.Rollback, &cobra.Command{
+		Use:   "rollback NAME --dir DIR",
+		Short: "Return a plugin to its last confirmed version",
+		Long: `Rollback runs the last confirmed version before the registered one, from the copy in --dir.
+It replaces the process as "onelease plugin reload" does, and takes the same arguments. That
+version stays, also across restarts, until you reload or register another. The plugin's data
+is not rolled back.
+
+Exit codes: 0 the earlier version runs, with --cluster everywhere; 1 it does not; 2 invalid
+usage.`,
+		Example: `  onelease plugin rollback site --cluster --dir /var/lib/onelease/b1`,
+	})
+}
+
+// replaceCommand completes a command that replaces a plugin's process: by a verb in a cluster, and otherwise
+// by a request to the control socket.
+func replaceCommand(verb reload.Verb, request func(ctx context.Context, control, service string) (daemon.ServiceStatus, error), cmd *cobra.Command) *cobra.Command {
+	var (
+		access     controlFlags
+		asJSON     jsonFlag
+		everywhere bool
+	)
+	cmd.Args = oneArg("service's name")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch {
+		case everywhere && access.control != "":
+			return wrongUse(cmd, errors.New("--cluster cannot be combined with --control: give the --dir of an operator or a balancer"))
+		case everywhere:
+			return reloadCluster(cmd, &accessFlags{dir: access.dir, timeout: access.timeout}, asJSON, verb, args[0])
+		}
+		return access.withControl(cmd, func(ctx context.Context, control string) error {
+			status, err := request(ctx, control, args[0])
+			if err != nil {
+				return err
+			}
+			return asJSON.show(cmd, reloadedView(status))
+		})
+	}
+	cmd.Flags().BoolVar(&everywhere, "cluster", false, "apply to all backends of the cluster, one at a time")
+	access.add(cmd)
+	asJSON.add(cmd)
+	return cmd
+}
+
+// A reloadedView is a service's status after a reload.
+type reloadedView daemon.ServiceStatus
+
+func (v reloadedView) text(w io.Writer) {
+	if len(v.Instances) == 0 {
+		fmt.Fprintf(w, "Reloaded %s.\n", v.Name)
+		return
+	}
+	current := v.Instances[0]
+	fmt.Fprintf(w, "Reloaded %s: version %s, process %d, has taken over.\n", v.Name, cmp.Or(current.Version, "unknown"), current.PID)
+	for _, old := range v.Instances[1:] {
+		fmt.Fprintf(w, "Process %d finishes %s and exits.\n", old.PID, counted(uint32(old.Traffic.StreamsOpen), "stream"))
+	}
+}
+
+var _ view = reloadedView{}

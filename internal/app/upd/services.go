@@ -1,0 +1,70 @@
+package upd
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// failurePolicy returns what becomes of a service that fails when the process starts. A mistake is still an
+// error at a machine's first start, when it has no vote to lose.
+func (c *Config) failurePolicy() daemon.FailurePolicy {
+	switch {
+	case c.Cluster == "":
+		return daemon.Stop
+	case machine.Is(c.Dir):
+		return daemon.RetryAll
+	}
+	return daemon.RetryStarts
+}
+
+// StartsDespiteServices reports whether Start accepts c even if Check refuses its services' settings.
+func (c Config) StartsDespiteServices() bool {
+	_, err := c.complete()
+	return err == nil && c.failurePolicy() == daemon.RetryAll
+}
+
+// servicesOwnerFile, in daemon.ServicesDir, has the address of the site whose data is there.
+const servicesOwnerFile = ".destination"
+
+// continueServices moves the data of a site's plugins along when the site has got another name. The site's
+// address must be known.
+func (s *Site) continueServices(processDir string) error {
+	if !slices.ContainsFunc(s.Services(), func(service daemon.Service) bool { return service.Plugin+service.Path != "" }) {
+		return nil
+	}
+	ownerOf := func(dir string) string {
+		address, _ := os.ReadFile(filepath.Join(dir, servicesOwnerFile))
+		return string(address)
+	}
+
+	own := daemon.ServicesDir(s.dir)
+	switch owner := ownerOf(own); {
+	case owner == s.b32:
+		return nil
+	case owner != "":
+		return userfile.Mistake(fmt.Errorf("%s holds the data of another Destination, %s: move it away, or give this site another name", own, owner))
+	}
+
+	names := []string{""}
+	entries, _ := os.ReadDir(machine.SiteDir(processDir, "")) // there may be no further sites
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+	for _, name := range names {
+		if former := daemon.ServicesDir(SiteDir(processDir, name)); ownerOf(former) == s.b32 {
+			return os.Rename(former, own)
+		}
+	}
+
+	if err := makeDir(own); err != nil {
+		return err
+	}
+	return atomicfile.Replace(filepath.Join(own, servicesOwnerFile), []byte(s.b32), 0o600)
+}

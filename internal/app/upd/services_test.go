@@ -1,0 +1,28 @@
+package upd
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+func TestPluginDataFollowsTheDestination(t *testing.T) {
+	dir := t.TempDir()
+	start := func(name, address string) (data string, err error) {
+		s := &Site{name: name, dir: SiteDir(dir, name), b32: address, cfg: SiteConfig{Services: []daemon.Service{{Plugin: "app"}}}}
+		testkit.Check(t, makeDir(s.dir))
+		return filepath.Join(daemon.ServicesDir(s.dir), "app"), s.continueServices(dir)
+	}
+	testkit.WriteFile(t, testkit.Must(start("blog", "one")), "notes", 0o600)
+	for _, name := range []string{"blog", "diary", "", "blog"} {
+		if !userfile.Exists(testkit.Must(start(name, "one"))) {
+			t.Errorf("the data is missing after a start as %q", name)
+		}
+	}
+	if _, err := start("blog", "two"); err == nil {
+		t.Error("another Destination was given the data")
+	}
+}
