@@ -42,7 +42,7 @@ const (
 // page, the port is unhealthy as with ReportPortHealth.
 //
 // Responses have no Date header unless h sets one, because a clock's offset reveals which services
-// share a host.
+// share a host. Informational responses such as 103 are dropped, since visitors' proxies cannot carry them.
 //
 // When ctx is canceled, the service stops accepting connections and closes idle ones; a handler
 // learns of that from Draining. Requests in flight and hijacked connections get TimeToEnd, usually
@@ -152,8 +152,15 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer g.logPanic(counter)
 	g.server.firstRequests.markArrived(r.Context())
 	r.Context().Value(connKey{}).(*httpConn).handled.Store(true)
+	returned := false
+	defer func() {
+		// Without chunks, only a reset shows that a body is incomplete.
+		if !returned && !r.ProtoAtLeast(1, 1) && w.Header().Get("Content-Length") == "" {
+			Reset(r.Context().Value(connKey{}).(*httpConn).Conn)
+		}
+	}()
 	dateless := datelessWriter{w, counter}
-	defer dateless.omitDate() // if the handler wrote nothing
+	defer dateless.prepareHeader() // if the handler wrote nothing
 	w = dateless
 	var early *earlyResponseWriter
 	if r.Body != http.NoBody {
@@ -163,6 +170,7 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodOptions || r.RequestURI != "*" { // that gets an empty response, as from net/http's general handler
 		g.handler.ServeHTTP(w, r)
 	}
+	returned = true
 	counter.count(http.StatusOK) // if the handler wrote nothing
 	if early != nil {
 		early.finish()

@@ -282,7 +282,7 @@ func TestHTTPAnswersBeforeTheBody(t *testing.T) {
 		status             int
 		closes             bool
 	}{
-		"Expect, accepted":           {"/take", expects + "Content-Length: 5\r\n", "hello", 200, false},
+		"Expect, accepted":           {"/take", expects + "Content-Length: 5\r\n", "hello", 200, true},
 		"Expect, refused":            {"/refuse", expects + "Content-Length: 5\r\n", "", 405, true},
 		"Expect, large body refused": {"/refuse", expects + "Content-Length: 10000000\r\n", "", 405, true},
 		"refused during the body":    {"/refuse", "Content-Length: 100000\r\n", "a part", 405, true},

@@ -87,7 +87,7 @@ func (w *earlyResponseWriter) prepareHeader(status int) {
 	mayBeLarge := w.size < 0 || w.size > smallBody
 	ended := w.body.readDone.Load()
 	w.closing = !w.body.complete.Load() && (ended || continueNotSent || mayBeLarge)
-	if w.closing {
+	if w.closing || w.expectsContinue { // after 100 Continue, i2pd's proxy would not filter further requests
 		w.Header().Set("Connection", "close")
 	}
 }
@@ -115,9 +115,6 @@ func (w *earlyResponseWriter) finish() {
 
 // WriteHeader implements http.ResponseWriter.
 func (w *earlyResponseWriter) WriteHeader(status int) {
-	if status == http.StatusContinue { // from a proxy's target; net/http sends it when the body is read
-		return
-	}
 	w.prepareHeader(status)
 	w.ResponseWriter.WriteHeader(status)
 }

@@ -23,18 +23,28 @@ type datelessWriter struct {
 
 // beginResponse is called before anything is written.
 func (w datelessWriter) beginResponse(status int) {
-	w.omitDate()
+	w.prepareHeader()
 	w.counter.count(status)
 }
 
-func (w datelessWriter) omitDate() {
+// prepareHeader omits the date. It also restores the usual spelling of ETag, the only one that i2pd's
+// address book finds.
+func (w datelessWriter) prepareHeader() {
+	if tag, ok := w.Header()["Etag"]; ok {
+		delete(w.Header(), "Etag")
+		w.Header()["ETag"] = tag
+	}
 	if _, ok := w.Header()["Date"]; !ok {
 		w.Header()["Date"] = nil
 	}
 }
 
-// WriteHeader implements http.ResponseWriter.
+// WriteHeader implements http.ResponseWriter. It drops informational responses, because the HTTP proxies of
+// i2pd and Java I2P take the first header for the response.
 func (w datelessWriter) WriteHeader(status int) {
+	if status/100 == 1 && status != http.StatusSwitchingProtocols {
+		return
+	}
 	w.beginResponse(status)
 	w.ResponseWriter.WriteHeader(status)
 }

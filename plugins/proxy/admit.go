@@ -13,14 +13,15 @@ import (
 // A refusal is why a limit keeps a request from the target.
 type refusal struct {
 	status int
-	reason string // for the log; empty if the visitor has caused it by failing
+	reason string    // for the log; empty if the visitor has caused it by failing
+	until  time.Time // when it ends, if that is known
 }
 
 var (
-	refusedSize    = &refusal{http.StatusRequestEntityTooLarge, "the body exceeds max-body"}
-	refusedMemory  = &refusal{http.StatusServiceUnavailable, "the memory for bodies is full, and max-uploads is reached"}
-	refusedQueue   = &refusal{http.StatusServiceUnavailable, "max-requests was reached for longer than response-timeout"}
-	refusedVisitor = &refusal{http.StatusTooManyRequests, "a visitor has reached max-per-remote"}
+	refusedSize    = &refusal{status: http.StatusRequestEntityTooLarge, reason: "the body exceeds max-body"}
+	refusedMemory  = &refusal{status: http.StatusServiceUnavailable, reason: "the memory for bodies is full, and max-uploads is reached"}
+	refusedQueue   = &refusal{status: http.StatusServiceUnavailable, reason: "max-requests was reached for longer than response-timeout"}
+	refusedVisitor = &refusal{status: http.StatusTooManyRequests, reason: "a visitor has reached max-per-remote"}
 	refusedBroken  = &refusal{status: http.StatusBadRequest}
 )
 
@@ -28,7 +29,7 @@ func (h *handler) refuse(w http.ResponseWriter, why *refusal) {
 	if why.reason != "" {
 		h.refusals.note(h.health.log, "requests refused", why.reason)
 	}
-	writeError(w, why.status)
+	writeErrorUntil(w, why.status, why.until)
 }
 
 // checkLimits applies the limits that need only a request's header.
@@ -40,8 +41,8 @@ func (h *handler) checkLimits(r *http.Request, visitor i2p.Hash) *refusal {
 	if !strings.EqualFold(r.Method, http.MethodPost) {
 		return nil
 	}
-	if setting := h.posts.admit(visitor, limits); setting != "" {
-		return &refusal{http.StatusTooManyRequests, setting + " is exceeded"}
+	if setting, until := h.posts.admit(visitor, limits); setting != "" {
+		return &refusal{http.StatusTooManyRequests, setting + " is exceeded", until}
 	}
 	return nil
 }
@@ -59,6 +60,11 @@ func (h *handler) awaitTurn(w http.ResponseWriter, r *http.Request, visitor i2p.
 	if err := buffer.fill(ctx, r); err != nil {
 		buffer.release()
 		return nil, refusalFor(err)
+	}
+	if buffer.broken { // the visitor is gone, but the target is to get what has arrived
+		ctx, cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+		defer cancel(nil)
+		buffer.commit()
 	}
 	if limits.ResponseTimeout > 0 {
 		defer time.AfterFunc(time.Duration(limits.ResponseTimeout), func() { cancel(errQueueTimeout) }).Stop()

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -16,11 +15,12 @@ import (
 )
 
 // Many servers occupy one of a few workers with a request while its body arrives. The proxy therefore
-// reads a small body before it uses the target. A larger one is an upload, of which only MaxUploads are
-// passed on as they arrive, so that the target can refuse them early. The others keep arriving into
+// reads a small body before it uses the target. A large or slow one is an upload, of which only MaxUploads
+// are passed on as they arrive, so that the target can refuse them early. The others keep arriving into
 // memory, and wait only when that is short.
 const (
 	smallBodySize = 256 << 10
+	slowBodyDelay = 3 * time.Second
 	bodyMemory    = 64 << 20
 	// Memory is taken in growing chunks, so that a visitor must send about as much as it holds.
 	minChunk, maxChunk = 4 << 10, 64 << 10
@@ -61,6 +61,7 @@ type bodyBuffer struct {
 	hold   *admission.Hold
 	chunks net.Buffers
 	size   int64
+	broken bool // the body has ended early
 	// endUpload frees the body's place among the uploads, if it has one.
 	endUpload func()
 
@@ -105,30 +106,29 @@ func (b *bodyBuffer) fill(ctx context.Context, r *http.Request) error {
 	if r.ContentLength == 0 {
 		return nil
 	}
-	// Such a visitor lets the target refuse an upload before it sends anything.
-	asksFirst := r.ContentLength > smallBodySize && strings.EqualFold(r.Header.Get("Expect"), "100-continue")
-	if asksFirst && b.beginUpload() {
+	isUpload := r.ContentLength > smallBodySize || b.h.limits().MaxUploads == noLimit
+	if isUpload && b.beginUpload() {
+		r.Body = uploadBody{r.Body, r.Body, b.endUpload}
 		return nil
 	}
 	r.Header.Del("Expect") // net/http answers it when the body is read
-	for b.size != r.ContentLength {
-		chunk, err := b.nextChunk(ctx, r.ContentLength)
-		if err != nil {
-			return err
-		}
-		if chunk == nil {
-			r.Body = uploadBody{io.MultiReader(&b.chunks, r.Body), r.Body, b.endUpload}
-			return nil
-		}
-		err = b.read(ctx, r.Body, chunk)
-		if err == io.EOF {
-			break
-		}
-		if err != nil {
-			return err
-		}
+
+	source := &readAhead{from: r.Body}
+	err := b.read(ctx, source, r.ContentLength)
+	switch {
+	case err == io.EOF:
+		r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(&b.chunks), b.size, nil
+		return nil
+	case err == nil:
+	case errors.Is(context.Cause(ctx), errNoRoom):
+		return errNoRoom
+	case refusalFor(err) == refusedBroken && b.size >= minChunk: // enough to be worth resuming
+		b.broken = true
+		source.err = err
+	default:
+		return err
 	}
-	r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(&b.chunks), b.size, nil
+	r.Body = uploadBody{io.MultiReader(&b.chunks, source), r.Body, b.endUpload}
 	return nil
 }
 
@@ -162,20 +162,81 @@ func (b *bodyBuffer) nextChunk(ctx context.Context, length int64) ([]byte, error
 	return nil, errNoRoom
 }
 
-// read fills chunk and keeps it. It returns io.EOF at the end of the body.
-func (b *bodyBuffer) read(ctx context.Context, from io.Reader, chunk []byte) (err error) {
-	filled := 0
-	for filled < len(chunk) && err == nil && ctx.Err() == nil {
-		var n int
-		n, err = from.Read(chunk[filled:])
-		filled += n
+// read keeps a body of that length in memory. It returns io.EOF at its end, and nil once it has become an
+// upload.
+func (b *bodyBuffer) read(ctx context.Context, source *readAhead, length int64) (err error) {
+	slow := time.NewTicker(slowBodyDelay)
+	defer slow.Stop()
+	var free []byte // the rest of the last chunk
+	for b.size != length {
+		if len(free) == 0 {
+			free, err = b.nextChunk(ctx, length)
+			if free == nil {
+				return err
+			}
+			b.chunks = append(b.chunks, free[:0])
+		}
+
+		select {
+		case <-slow.C:
+			if b.beginUpload() {
+				return nil
+			}
+			continue
+		case <-source.begin(free):
+		}
+		n, err := source.Read(free)
+		last := &b.chunks[len(b.chunks)-1]
+		*last = (*last)[:len(*last)+n]
+		free = free[n:]
+		b.size += int64(n)
+		if err != nil {
+			return err
+		}
+		if cause := context.Cause(ctx); errors.Is(cause, errNoRoom) {
+			return cause
+		}
 	}
-	b.chunks = append(b.chunks, chunk[:filled])
-	b.size += int64(filled)
-	if ctx.Err() != nil {
-		return context.Cause(ctx)
+	return io.EOF
+}
+
+// A readAhead is a Reader whose next read can be awaited together with other events.
+type readAhead struct {
+	from io.Reader
+	done chan struct{} // nil unless a read has begun, and its data has not been taken
+	data []byte
+	err  error
+}
+
+// begin starts a read into p, unless one has begun. The channel is closed once Read will not block.
+func (r *readAhead) begin(p []byte) <-chan struct{} {
+	if r.done == nil {
+		r.done = make(chan struct{})
+		go func() {
+			defer close(r.done)
+			n, err := r.from.Read(p)
+			r.data, r.err = p[:n], err
+		}()
 	}
-	return err
+	return r.done
+}
+
+func (r *readAhead) Read(p []byte) (n int, err error) {
+	if r.done == nil {
+		if r.err != nil {
+			return 0, r.err
+		}
+		return r.from.Read(p)
+	}
+
+	<-r.done
+	n = copy(p, r.data)
+	r.data = r.data[n:]
+	if len(r.data) > 0 {
+		return n, nil
+	}
+	r.done = nil
+	return n, r.err
 }
 
 // An uploadBody calls done once it has been read, since the target may take long to respond.

@@ -36,6 +36,7 @@ type liveCopy struct {
 }
 
 func newLiveCopy(t *testing.T, s Service, workers int) *liveCopy {
+	s.ResponseTimeout = backend.Duration(time.Minute)
 	c := &liveCopy{duty: backend.Duty{Chosen: true, OneAtATime: true}}
 	startSimSite(t, &s, workers, func(conn net.Conn) { c.serve(t, conn) }, func(n simNode) backend.Node {
 		c.simNode = n

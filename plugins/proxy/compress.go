@@ -1,17 +1,24 @@
 package proxy
 
 import (
+	"crypto/rand"
+	"crypto/sha256"
 	"mime"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
-	"github.com/klauspost/compress/gzhttp"
+	"github.com/klauspost/compress/gzip"
+	"golang.org/x/net/http/httpguts"
+
+	"github.com/onelease/onelease/internal/lib/httpcoding"
 )
 
 // Compression can reveal a secret in a page to somebody who makes the visitor request that page with
-// guesses, and sees the sizes of the responses (BREACH). Two defences apply: gzhttp pads each response by
+// guesses, and sees the sizes of the responses (BREACH). Two defences apply: each response is padded by
 // an unpredictable length, and a request with credentials is compressed only if one of the site's own pages has
 // caused it.
 const (
@@ -21,53 +28,38 @@ const (
 	maxCompressors = 64
 )
 
-// The padding of a response of known length is derived from its first 64 KiB, so that repeating a request
-// cannot average it out. Other responses must not wait for that much, and are padded at random.
-var (
-	gzipWhole  = newGzipWrapper(64 << 10)
-	gzipStream = newGzipWrapper(-1)
+const (
+	// minCompressed is the least length that is worth compressing.
+	minCompressed = 1 << 10
+	// The padding is derived from the first hashedSize bytes, so that repeating a request cannot average it
+	// out. A response that is flushed earlier is padded at random.
+	hashedSize = 64 << 10
 )
 
-// A gzipWrapper calls serve with a writer that compresses to w, or with nil if r does not accept gzip.
-type gzipWrapper func(w http.ResponseWriter, r *http.Request, serve func(*gzhttp.GzipResponseWriter))
-
-func newGzipWrapper(hashed int) gzipWrapper {
-	wrap, err := gzhttp.NewWrapper(gzhttp.EnableZstd(false), gzhttp.ContentTypeFilter(isText), gzhttp.RandomJitter(maxPadding, hashed, true))
-	if err != nil {
-		panic(err)
-	}
-	return func(w http.ResponseWriter, r *http.Request, serve func(*gzhttp.GzipResponseWriter)) {
-		wrap(http.HandlerFunc(func(wrapped http.ResponseWriter, _ *http.Request) {
-			w.Header().Del("Vary") // gzhttp adds it again if it compresses
-			gzipped, _ := wrapped.(*gzhttp.GzipResponseWriter)
-			serve(gzipped)
-		})).ServeHTTP(w, r)
-	}
-}
-
-// forwardCompressed forwards a request, and compresses the response if that is safe and useful.
+// forwardCompressed forwards a request, and compresses the response if that is safe and useful. If the
+// target's response breaks off, the visitor gets what has arrived, without its end.
 func (h *handler) forwardCompressed(w http.ResponseWriter, r *http.Request) {
-	if h.NoGzip || !mayCompressFor(r) {
-		h.reverse.ServeHTTP(w, r)
-		return
-	}
-	gzipWhole(w, r, func(whole *gzhttp.GzipResponseWriter) {
-		if whole == nil {
-			h.reverse.ServeHTTP(w, r)
-			return
+	z := &gzipWriter{ResponseWriter: w, compressors: &h.compressors, allowed: !h.NoGzip && mayCompressFor(r)}
+	defer z.release()
+	complete := false
+	defer func() {
+		if !complete {
+			_ = z.FlushError()
 		}
-		gzipStream(w, r, func(stream *gzhttp.GzipResponseWriter) {
-			chooser := &gzipChooser{ResponseWriter: w, whole: whole, stream: stream, compressors: &h.compressors}
-			defer chooser.release()
-			h.reverse.ServeHTTP(chooser, r)
-		})
-	})
+	}()
+
+	h.reverse.ServeHTTP(z, r)
+	complete = true
+	z.finish()
 }
 
 // mayCompressFor reports whether the response to r may be compressed. Without chunks, as in HTTP/1.0, a
 // visitor could not tell if it were cut off.
 func mayCompressFor(r *http.Request) bool {
 	if r.Method == http.MethodHead || !r.ProtoAtLeast(1, 1) || r.Header.Get("Range") != "" {
+		return false
+	}
+	if !httpcoding.Accepts(r, "gzip") {
 		return false
 	}
 	if r.Header.Get("Cookie") == "" && r.Header.Get("Authorization") == "" {
@@ -93,15 +85,21 @@ func isOwnReferer(referer, host string) bool {
 // length, and stays resumable.
 func isCompressible(status int, h http.Header) bool {
 	switch {
-	case status < http.StatusOK, status == http.StatusPartialContent, status == http.StatusNotModified:
+	case status < http.StatusOK, status == http.StatusNoContent, status == http.StatusPartialContent, status == http.StatusNotModified:
 		return false
 	case h.Get("Content-Encoding") != "", strings.HasPrefix(strings.ToLower(h.Get("Content-Disposition")), "attachment"):
 		return false
 	case strings.Contains(strings.ToLower(strings.Join(h.Values("Cache-Control"), ",")), "no-transform"):
 		return false
+	case h["Content-Md5"] != nil, h["Digest"] != nil, h["Content-Digest"] != nil, h["Repr-Digest"] != nil:
+		return false
 	}
-	length, err := strconv.Atoi(h.Get("Content-Length"))
-	return isText(h.Get("Content-Type")) && (err != nil || length >= gzhttp.DefaultMinSize)
+
+	contentType := h.Get("Content-Type")
+	length, err := strconv.ParseInt(h.Get("Content-Length"), 10, 64)
+	isDownload := h.Get("Accept-Ranges") == "bytes" && httpcoding.IsDownload(contentType, length)
+	isTiny := err == nil && length < minCompressed
+	return isText(contentType) && !isDownload && !isTiny
 }
 
 func isText(contentType string) bool {
@@ -115,35 +113,96 @@ func isText(contentType string) bool {
 	return strings.HasPrefix(mediaType, "text/") || strings.HasSuffix(mediaType, "+xml") || strings.HasSuffix(mediaType, "+json")
 }
 
-// A gzipChooser switches to a compressing writer once it has seen the header of a compressible
-// response. Other responses bypass those writers, which would hold their header back until the body begins.
-type gzipChooser struct {
+var compressorPool = sync.Pool{New: func() any { return gzip.NewWriter(nil) }}
+
+// A gzipWriter compresses a response if its header allows that. The writer of package gzhttp would hold the
+// header back until the body begins.
+type gzipWriter struct {
 	http.ResponseWriter
-	whole, stream http.ResponseWriter
-	compressors   *counter
-	compresses    bool
+	compressors *counter
+	allowed     bool
+
+	compresses bool
+	head       []byte       // the body, until the padding is known
+	gzip       *gzip.Writer // nil until then
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (c *gzipChooser) WriteHeader(status int) {
-	if !c.compresses && isCompressible(status, c.Header()) && c.compressors.begin(maxCompressors) {
-		c.ResponseWriter, c.compresses = c.whole, true
-		if c.Header().Get("Content-Length") == "" {
-			c.ResponseWriter = c.stream
+func (z *gzipWriter) WriteHeader(status int) {
+	h := z.Header()
+	if z.allowed && !z.compresses && isCompressible(status, h) && z.compressors.begin(maxCompressors) {
+		z.compresses = true
+		h.Set("Content-Encoding", "gzip")
+		h.Del("Content-Length")
+		h.Del("Accept-Ranges")
+		if !httpguts.HeaderValuesContainsToken(h["Vary"], "Accept-Encoding") {
+			h.Add("Vary", "Accept-Encoding")
 		}
-		// A weak validator still revalidates the page, but matches no range of the uncompressed one.
-		if tag := c.Header().Get("Etag"); strings.HasPrefix(tag, `"`) {
-			c.Header().Set("Etag", "W/"+tag)
+		if tag := h.Get("Etag"); tag != "" {
+			h.Set("Etag", gzipTag(tag))
 		}
 	}
-	c.ResponseWriter.WriteHeader(status)
+	z.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (z *gzipWriter) Write(b []byte) (int, error) {
+	switch {
+	case !z.compresses:
+		return z.ResponseWriter.Write(b)
+	case z.gzip != nil:
+		return z.gzip.Write(b)
+	}
+	z.head = append(z.head, b...)
+	if len(z.head) >= hashedSize {
+		z.start(z.head[:hashedSize])
+	}
+	return len(b), nil
+}
+
+// start begins the compressed body, with a padding that is derived from seed.
+func (z *gzipWriter) start(seed []byte) {
+	sum := sha256.Sum256(seed)
+	z.gzip = compressorPool.Get().(*gzip.Writer)
+	z.gzip.Reset(z.ResponseWriter)
+	z.gzip.Header = gzip.Header{Comment: strings.Repeat("-", 1+int(sum[0])%maxPadding), ModTime: time.Unix(0, 0)}
+	_, _ = z.gzip.Write(z.head) // later calls return the error
+	z.head = nil
+}
+
+// FlushError supports http.ResponseController.
+func (z *gzipWriter) FlushError() error {
+	if len(z.head) > 0 {
+		z.start([]byte(rand.Text()))
+	}
+	if z.gzip != nil {
+		if err := z.gzip.Flush(); err != nil {
+			return err
+		}
+	}
+	return http.NewResponseController(z.ResponseWriter).Flush()
 }
 
 // Unwrap supports http.ResponseController.
-func (c *gzipChooser) Unwrap() http.ResponseWriter { return c.ResponseWriter }
+func (z *gzipWriter) Unwrap() http.ResponseWriter { return z.ResponseWriter }
 
-func (c *gzipChooser) release() {
-	if c.compresses {
-		c.compressors.end()
+// finish ends a complete body.
+func (z *gzipWriter) finish() {
+	if !z.compresses {
+		return
+	}
+	if z.gzip == nil {
+		z.start(z.head)
+	}
+	_ = z.gzip.Close() // fails only if the visitor is gone
+}
+
+func (z *gzipWriter) release() {
+	if z.gzip != nil {
+		z.gzip.Reset(nil)
+		compressorPool.Put(z.gzip)
+	}
+	if z.compresses {
+		z.compressors.end()
 	}
 }

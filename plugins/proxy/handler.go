@@ -27,6 +27,13 @@ import (
 // After that the body is sent anyway, because some servers do not support the header.
 const expectTimeout = 2 * time.Second
 
+const (
+	// flushInterval is how long a part of a response of known length may wait for more.
+	flushInterval = 200 * time.Millisecond
+	// leftoverTimeout is how long a target may take to read the rest of a body whose visitor is gone.
+	leftoverTimeout = 10 * time.Second
+)
+
 // A handler forwards HTTP requests to the target.
 type handler struct {
 	*proxy
@@ -46,6 +53,7 @@ func (p *proxy) handler() *handler {
 		ModifyResponse: h.modifyResponse,
 		ErrorHandler:   h.handleError,
 		Transport:      h,
+		FlushInterval:  flushInterval,
 		ErrorLog:       slog.NewLogLogger(p.health.log.Handler(), slog.LevelDebug),
 	}
 	return h
@@ -114,7 +122,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusForbidden)
 		return
 	}
-	e := &exchange{visit: h.newVisit(r), url: target}
+	e := &exchange{visit: h.newVisit(r), url: target, ifNoneMatch: strings.Join(r.Header["If-None-Match"], ",")}
 	if visitor := backend.RemoteOf(r.Context()); visitor != nil {
 		e.visitor = visitor.Hash
 	}
@@ -135,7 +143,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer e.answered()
 
-	ctx, cancel := h.outlastMove(r.Context())
+	ctx, cancel := h.outlastVisitor(r, &e.body)
 	defer cancel()
 	r = r.WithContext(ctx)
 	work := h.health.Begin()
@@ -151,16 +159,18 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// outlastMove returns a context that is canceled with the visitor's, unless the site is moving to another
-// machine. The proxy then waits for the target's response, so that the move waits for it too.
-func (h *handler) outlastMove(visitor context.Context) (context.Context, context.CancelFunc) {
-	if !backend.DutyOf(h.node).OneAtATime {
-		return visitor, func() {}
-	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(visitor))
-	stop := context.AfterFunc(visitor, func() {
-		if !backend.DutyOf(h.node).Chosen {
+// outlastVisitor returns a context that is canceled with r's, but later in two cases. The target still gets
+// the part of a body that has arrived, so that an upload can resume. And if the site is moving to another
+// machine, the proxy waits for the target's response, so that the move waits for it too.
+func (h *handler) outlastVisitor(r *http.Request, b *body) (context.Context, context.CancelFunc) {
+	hasBody := r.ContentLength != 0
+	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
+	stop := context.AfterFunc(r.Context(), func() {
+		switch {
+		case !backend.DutyOf(h.node).Chosen:
 			retry.Sleep(ctx, fence.StopTimeout)
+		case hasBody && !b.ended.Load():
+			retry.Sleep(ctx, leftoverTimeout)
 		}
 		cancel()
 	})
@@ -179,10 +189,11 @@ var refusedMethods = setOf(http.MethodConnect, http.MethodTrace, "TRACK")
 // context.
 type exchange struct {
 	*visit
-	url      *url.URL // the URL to request from the target, without a host
-	body     body
-	visitor  i2p.Hash
-	answered func() // see awaitTurn
+	url         *url.URL // the URL to request from the target, without a host
+	body        body
+	ifNoneMatch string // as the visitor sent it
+	visitor     i2p.Hash
+	answered    func() // see awaitTurn
 	// stallTimer makes the target suspect unless it responds in time.
 	stallTimer *time.Timer
 	// abandoned means that the target may still be working on the request.
@@ -197,11 +208,12 @@ func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKe
 // the target.
 type body struct {
 	io.ReadCloser
-	readFailed atomic.Bool
+	ended, readFailed atomic.Bool
 }
 
 func (b *body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
+	b.ended.Store(err != nil)
 	if err != nil && err != io.EOF {
 		b.readFailed.Store(true)
 	}
@@ -218,6 +230,7 @@ func (h *handler) rewrite(r *httputil.ProxyRequest) {
 	h.stripRequest(r.Out.Header)
 	e.rewriteOrigins(r.Out.Header)
 	restoreCookies(r.Out.Header)
+	restoreTags(r.Out.Header)
 	addIdentity(r.Out.Header, visitor)
 	h.addHeaders(r.Out.Header, visitor)
 }
@@ -233,6 +246,9 @@ func (h *handler) modifyResponse(response *http.Response) error {
 	e.abandoned = response.StatusCode == http.StatusGatewayTimeout // from a server in front of the application
 	h.health.recordResponse(response.StatusCode)
 	e.filterResponse(response.Header)
+	if response.StatusCode == http.StatusNotModified {
+		confirmCachedTag(response.Header, e.ifNoneMatch)
+	}
 	if response.StatusCode == http.StatusSwitchingProtocols {
 		response.Status = "" // ReverseProxy forwards the target's reason phrase only for this status
 	} else {
@@ -244,7 +260,7 @@ func (h *handler) modifyResponse(response *http.Response) error {
 
 // handleError responds to the visitor when the request to the target has failed.
 func (h *handler) handleError(w http.ResponseWriter, r *http.Request, err error) {
-	exchangeOf(r).abandoned = r.Context().Err() != nil || (isTimeout(err) && !isDialError(err))
+	exchangeOf(r).abandoned = r.Context().Err() != nil || exchangeOf(r).body.readFailed.Load() || (isTimeout(err) && !isDialError(err))
 	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLarge):

@@ -112,19 +112,16 @@ func TestResponseHeaders(t *testing.T) {
 	}
 	hints := 0
 	r = r.WithContext(httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{
-		Got1xxResponse: func(code int, header textproto.MIMEHeader) error {
+		Got1xxResponse: func(int, textproto.MIMEHeader) error {
 			hints++
-			if len(header) != 1 || code != http.StatusEarlyHints {
-				t.Errorf("informational response = %d with %v, want 103 with only Link", code, header)
-			}
 			return nil
 		},
 	}))
 	resp, body := w.do(r)
 	want := http.Header{"Content-Type": {"text/plain"}, "Content-Length": {"4"}, "Link": {"</style.css>"},
 		"Cache-Control": {"max-age=60"}}
-	if fmt.Sprint(resp.Header) != fmt.Sprint(want) || body != "page" || hints != 1 {
-		t.Errorf("header =\n%v, want\n%v; body = %q and %d early hints, want page and 1", resp.Header, want, body, hints)
+	if fmt.Sprint(resp.Header) != fmt.Sprint(want) || body != "page" || hints != 0 {
+		t.Errorf("header =\n%v, want\n%v; body = %q and %d early hints, want page and none", resp.Header, want, body, hints)
 	}
 }
 

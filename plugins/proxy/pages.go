@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // errorPageText holds the page text for each error status that the proxy itself generates.
@@ -30,13 +31,20 @@ func statusPage(status int) string {
 }
 
 // writeError responds with one of the statuses in errorPageText.
-func writeError(w http.ResponseWriter, status int) {
+func writeError(w http.ResponseWriter, status int) { writeErrorUntil(w, status, time.Time{}) }
+
+// retryUnit is the least time in a Retry-After header. Longer ones are multiples of it.
+const retryUnit = 30 * time.Second
+
+// writeErrorUntil is like writeError, for an error that lasts until a known time.
+func writeErrorUntil(w http.ResponseWriter, status int, until time.Time) {
 	clear(w.Header())
 	w.Header().Set("Content-Type", pageType)
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	if status == http.StatusTooManyRequests || status == http.StatusServiceUnavailable {
-		w.Header().Set("Retry-After", "30")
+		wait := max(retryUnit, (time.Until(until) + retryUnit - 1).Truncate(retryUnit))
+		w.Header().Set("Retry-After", strconv.Itoa(int(wait.Seconds())))
 	}
 	w.WriteHeader(status)
 	fmt.Fprintf(w, "%s<p>%s\n", statusPage(status), errorPageText[status])

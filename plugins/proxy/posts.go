@@ -52,22 +52,22 @@ type postCount struct {
 	windowEnd, bannedTo time.Time
 }
 
-// admit counts a POST request, and returns the setting that refuses it, or "". A request that its
-// visitor's limit refuses does not count towards the total.
-func (l *postLimiter) admit(visitor i2p.Hash, s *Service) (refusedBy string) {
+// admit counts a POST request, and returns the setting that refuses it, or "", and the end of that ban.
+// A request that its visitor's limit refuses does not count towards the total.
+func (l *postLimiter) admit(visitor i2p.Hash, s *Service) (refusedBy string, until time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
 	if s.MaxTotalPosts > 0 && now.Before(l.total.bannedTo) {
-		return "max-total-posts"
+		return "max-total-posts", l.total.bannedTo
 	}
 	if s.MaxPosts > 0 && !l.countOfLocked(visitor).add(now, s.MaxPosts, s.PostWindow, s.PostBan) {
-		return "max-posts"
+		return "max-posts", l.countOfLocked(visitor).bannedTo
 	}
 	if s.MaxTotalPosts > 0 && !l.total.add(now, s.MaxTotalPosts, s.PostWindow, s.TotalPostBan) {
-		return "max-total-posts"
+		return "max-total-posts", l.total.bannedTo
 	}
-	return ""
+	return "", time.Time{}
 }
 
 func (l *postLimiter) countOfLocked(visitor i2p.Hash) *postCount {

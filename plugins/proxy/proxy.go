@@ -67,7 +67,7 @@ type Service struct {
 	TLSInsecure   bool   `toml:"tls-insecure" comment:"do not verify the target's certificate"`
 
 	MaxRequests int `toml:"max-requests" zero:"-1" comment:"requests that an HTTP target works on at once; the others wait, known visitors first; 0 is no limit"`
-	MaxUploads  int `toml:"max-uploads" zero:"-1" comment:"bodies over 256 KiB that are passed on as they arrive; the others arrive into memory; 0 is no limit"`
+	MaxUploads  int `toml:"max-uploads" zero:"-1" comment:"large or slow bodies that are passed on as they arrive; the others arrive into memory; 0 passes on all"`
 
 	MaxPosts      int              `toml:"max-posts" comment:"POST requests per visitor and post-window; 0 is no limit"`
 	MaxTotalPosts int              `toml:"max-total-posts" comment:"POST requests of all visitors per post-window; 0 is no limit"`
@@ -77,6 +77,7 @@ type Service struct {
 
 	ProxyProtocol string `toml:"proxy-protocol" comment:"v1 or v2: tell a TCP target the visitor's {ip} in a PROXY header"`
 	NoGzip        bool   `toml:"no-gzip" comment:"do not compress the text that an HTTP target sends uncompressed"`
+	FileDates     bool   `toml:"file-dates" comment:"pass Last-Modified and conditions on dates, which apt needs to resume; they can identify the machine"`
 }
 
 // noLimit disables a limit whose zero value selects a default.
@@ -89,9 +90,9 @@ const (
 
 // SetDefaults implements backend.Settings.
 func (s *Service) SetDefaults() {
-	s.MaxPerRemote = cmp.Or(s.MaxPerRemote, 32) // a browser opens 6 to 8 connections
-	s.MaxBody = cmp.Or(s.MaxBody, 32<<20)       // half an hour's upload at I2P's usual speeds
-	s.ResponseTimeout = cmp.Or(s.ResponseTimeout, backend.Duration(time.Minute))
+	s.MaxPerRemote = cmp.Or(s.MaxPerRemote, 32)                                      // a browser opens 6 to 8 connections
+	s.MaxBody = cmp.Or(s.MaxBody, 32<<20)                                            // half an hour's upload at I2P's usual speeds
+	s.ResponseTimeout = cmp.Or(s.ResponseTimeout, backend.Duration(150*time.Second)) // long polls wait for up to two minutes
 	s.MaxRequests = cmp.Or(s.MaxRequests, defaultMaxRequests)
 	s.MaxUploads = cmp.Or(s.MaxUploads, defaultMaxUploads)
 	s.PostWindow = cmp.Or(s.PostWindow, defaultPostWindow)
@@ -129,7 +130,7 @@ func (s *Service) check(t target) error {
 		{"web-hosts", len(s.WebHosts) > 0}, {"headers", len(s.Headers) > 0}, {"upgrades", len(s.Upgrades) > 0},
 		{"check-path", s.CheckPath != ""},
 		{"max-requests", s.MaxRequests != defaultMaxRequests}, {"max-uploads", s.MaxUploads != defaultMaxUploads},
-		{"max-posts", s.MaxPosts != 0}, {"max-total-posts", s.MaxTotalPosts != 0}, {"no-gzip", s.NoGzip},
+		{"max-posts", s.MaxPosts != 0}, {"max-total-posts", s.MaxTotalPosts != 0}, {"no-gzip", s.NoGzip}, {"file-dates", s.FileDates},
 	} {
 		if setting.set && !t.http {
 			return fmt.Errorf("setting %s is for HTTP: remove it, or make target http:// instead of %q", setting.name, s.Target)

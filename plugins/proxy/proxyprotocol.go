@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -47,10 +48,13 @@ func (p *proxy) announce(to, stream net.Conn) error {
 	return err
 }
 
+// standInPort replaces I2P's port 0, which servers such as Dovecot refuse.
+const standInPort = 65535
+
 func derivedAddr(addr net.Addr) *net.TCPAddr {
 	a, ok := addr.(*i2p.Addr)
 	if !ok {
 		a = new(i2p.Addr)
 	}
-	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(derivedIP(a.Hash), a.Port))
+	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(derivedIP(a.Hash), cmp.Or(a.Port, standInPort)))
 }

@@ -72,10 +72,6 @@ var (
 		// Java I2P's client uses this header to request the x-i2p-gzip encoding. Java I2P's server
 		// also strips the header.
 		"x-accept-encoding",
-		// With conditional requests, a visitor could find a file's modification time by binary
-		// search. Browsers do not need these headers, because Last-Modified is removed from
-		// responses.
-		"if-modified-since", "if-unmodified-since",
 		// The proxy drops trailers, so it also removes the headers that announce them.
 		"te", "trailer",
 	)
@@ -96,9 +92,8 @@ func (p *proxy) stripRequest(h http.Header) {
 			delete(h, name)
 		}
 	}
-	if condition := h.Get("If-Range"); condition != "" && !strings.HasSuffix(condition, `"`) { // the condition is a date
-		h.Del("If-Range")
-		h.Del("Range")
+	if !p.FileDates {
+		stripDateConditions(h)
 	}
 }
 

@@ -14,8 +14,8 @@ var responseNames = setOf(
 	// Java I2P (I2PTunnelHTTPServer.java, SERVER_SKIPHEADERS) and i2pd (I2PTunnel.cpp,
 	// I2PServerTunnelConnectionHTTP::WriteToStream) remove these headers too.
 	"date", "server", "x-powered-by", "x-runtime", // filterResponse also removes "proxy*"
-	// These headers reveal the machine's clock, its speed, or the modification times of files.
-	"age", "last-modified", "warning", "x-ratelimit-reset", "x-request-start",
+	// These headers reveal the machine's clock or its speed.
+	"age", "warning", "x-ratelimit-reset", "x-request-start",
 	"x-timer", "x-response-time", "server-timing", "x-envoy-upstream-service-time",
 	// These headers identify the server's software.
 	"x-aspnet-version", "x-aspnetmvc-version", "x-varnish", "x-hacker", "x-nananana", "x-generator",
@@ -37,6 +37,9 @@ func (v *visit) filterResponse(h http.Header) {
 		now = time.Now()
 	}
 	replaceExpires(h, now)
+	if !v.FileDates {
+		h.Del("Last-Modified")
+	}
 	for name, values := range h {
 		lower := strings.ToLower(name)
 		for i, value := range values {
@@ -142,9 +145,8 @@ func (b trailerlessBody) Close() error {
 	return err
 }
 
-// A filteredWriter filters informational (1xx) responses, which ReverseProxy forwards without
-// calling ModifyResponse. It also keeps net/http from guessing a Content-Type, and releases the
-// visitors of a failing target.
+// A filteredWriter keeps net/http from guessing a Content-Type, and releases the visitors of a failing
+// target. ReverseProxy does not filter informational responses, but backend.HTTP sends none.
 type filteredWriter struct {
 	http.ResponseWriter
 	visit *visit
@@ -152,9 +154,7 @@ type filteredWriter struct {
 
 // WriteHeader implements http.ResponseWriter.
 func (w filteredWriter) WriteHeader(status int) {
-	if status < http.StatusOK {
-		w.visit.filterResponse(w.Header())
-	} else if _, ok := w.Header()["Content-Type"]; !ok {
+	if _, ok := w.Header()["Content-Type"]; !ok {
 		w.Header()["Content-Type"] = nil
 	}
 	failing := status >= http.StatusInternalServerError || w.visit.health.unhealthy.Load()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/httpcoding"
 )
 
 // maxToGzip is the maximum size of text to compress, in bytes. A compressed response does not
@@ -35,7 +36,7 @@ func (h *handler) serveFile(w http.ResponseWriter, r *http.Request, root *os.Roo
 	if compressible(kind) {
 		w.Header().Set("Vary", "Accept-Encoding")
 		for _, e := range encodings {
-			if accepts(r, e.name) && isFile(root, name+e.suffix) {
+			if httpcoding.Accepts(r, e.name) && isFile(root, name+e.suffix) {
 				h.send(w, r, root, name+e.suffix, e.name, "")
 				return
 			}
@@ -67,7 +68,7 @@ func (h *handler) send(w http.ResponseWriter, r *http.Request, root *os.Root, na
 		return
 	}
 	defer f.Close()
-	if compressible(kind) && h.worthGzip(r, info.Size()) {
+	if compressible(kind) && !httpcoding.IsDownload(kind, info.Size()) && h.worthGzip(r, info.Size()) {
 		sendGzip(w, r, f, tag.hash)
 		return
 	}
@@ -82,7 +83,7 @@ func (h *handler) send(w http.ResponseWriter, r *http.Request, root *os.Root, na
 // worthGzip reports whether text of that size should be compressed for r.
 func (h *handler) worthGzip(r *http.Request, size int64) bool {
 	return !h.NoGzip && backend.Size(size) >= h.MinToGzip && size <= maxToGzip &&
-		r.Header.Get("Range") == "" && accepts(r, "gzip")
+		r.Header.Get("Range") == "" && httpcoding.Accepts(r, "gzip")
 }
 
 var compressors = sync.Pool{New: func() any { return gzip.NewWriter(nil) }}
@@ -108,19 +109,4 @@ func sendGzip(w http.ResponseWriter, r *http.Request, f io.Reader, tag string) {
 		panic(http.ErrAbortHandler) // the browser must not mistake a truncated response for a complete one
 	}
 	_ = z.Close()
-}
-
-// accepts reports whether r's Accept-Encoding names an encoding without q=0. A "*" does not count,
-// because it does not specify which encodings the client can decode.
-func accepts(r *http.Request, encoding string) bool {
-	for part := range strings.SplitSeq(strings.Join(r.Header.Values("Accept-Encoding"), ","), ",") {
-		name, parameter, _ := strings.Cut(part, ";")
-		if !strings.EqualFold(strings.TrimSpace(name), encoding) {
-			continue
-		}
-		q, isQ := strings.CutPrefix(strings.TrimSpace(parameter), "q=")
-		weight, err := strconv.ParseFloat(strings.TrimSpace(q), 64)
-		return !isQ || (err == nil && weight > 0)
-	}
-	return false
 }
