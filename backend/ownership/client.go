@@ -150,8 +150,10 @@ const (
 type Client struct {
 	config Config
 	log    *slog.Logger
-	// lastReceived is when a leader was last heard. Only Run uses it.
+	// lastReceived is when a leader was last heard, and unreachable is as in clusterpb.BackendHello. Only Run
+	// uses them.
 	lastReceived time.Time
+	unreachable  string
 
 	mu      sync.Mutex
 	status  Status
@@ -247,9 +249,18 @@ func (c *Client) Run(ctx context.Context) {
 	watcher.Go(func() { c.watchOwnership(ctx) })
 	defer watcher.Wait()
 	search := dialer.LeaderSearch{Dialer: c.dialer(), Balancers: c.config.Balancers, Discover: c.config.Discover, MinDelay: minRetryDelay, Failed: c.recordFailure}
+	redirectedTo := ""
 	search.Run(ctx, func(balancer string) dialer.Attempt {
 		start := time.Now()
 		leader, connected, err := c.connect(ctx, balancer)
+		switch {
+		case connected:
+			c.unreachable = ""
+		case balancer == redirectedTo && err != nil:
+			c.unreachable = balancer
+		}
+		redirectedTo = leader
+
 		a := dialer.Attempt{Redirect: leader, Led: connected, Err: err, MaxDelay: maxRetryDelay}
 		a.Hung = leader == "" && time.Since(start) >= silenceTimeout
 		if c.Status().Owns {
@@ -306,6 +317,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	hello := &clusterpb.BackendHello{
 		Version: version, Generation: c.owned.Generation, Number: c.owned.Number, Standby: c.config.Standby, KeyPerType: true,
 		RoundTripMs: uint32(l.roundTrip.Milliseconds()), Health: health, Recovering: time.Since(c.lastReceived) > outageTimeout,
+		Unreachable: c.unreachable,
 	}
 	c.mu.Unlock()
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: hello}}); err != nil {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,7 +23,9 @@ import (
 
 // A permitHolder is a backend with the setting one-at-a-time.
 type permitHolder struct {
-	stop context.CancelFunc
+	stop    context.CancelFunc
+	path    *tcptest.Path
+	blocked atomic.Value // the address of a balancer that does not respond to it
 
 	mu      sync.Mutex
 	permits permits
@@ -40,12 +43,16 @@ const stopDuration = 4 * time.Second
 // startPermitHolder starts a backend, and gives it the time to be chosen.
 func startPermitHolder(t *testing.T, balancers *cluster.Local, name string, roundTrip time.Duration) *permitHolder {
 	ctx, stop := context.WithCancel(t.Context())
-	h, path := &permitHolder{stop: stop}, &tcptest.Path{RoundTrip: roundTrip}
+	h := &permitHolder{stop: stop, path: &tcptest.Path{RoundTrip: roundTrip}}
 	client := ownership.New(ownership.Config{
 		Name: name, Balancers: balancers.Addresses(), Exclusive: true, Logger: slog.New(slog.DiscardHandler),
 		TLS: pki.ClientTLS(testkit.Must(balancers.Join(ctx, pki.Backend, name)), pki.Balancer, ""),
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			return path.Connect(balancers.Dial(ctx, addr))
+			if h.blocked.Load() == addr {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return h.path.Connect(balancers.Dial(ctx, addr))
 		},
 		Begin:      func(ownership.Ownership) {},
 		End:        func() {},
@@ -146,4 +153,17 @@ func TestPermitsNeverOverlap(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestBrokenLinkToTheLeaderMovesNothing(t *testing.T) {
+	withBalancers(t, 3, func(t *testing.T, balancers *cluster.Local) {
+		a := startPermitHolder(t, balancers, "a", time.Millisecond)
+		b := startPermitHolder(t, balancers, "b", time.Millisecond)
+		a.blocked.Store(balancers.Leader().Address())
+		a.path.Break()
+		time.Sleep(time.Minute)
+		if time.Until(a.received().until) <= 0 || !b.received().first.IsZero() {
+			t.Errorf("permits of a = %+v, and of b = %+v; want a to stay chosen", a.received(), b.received())
+		}
+	})
 }

@@ -113,6 +113,8 @@ type Node struct {
 	// cutOff says why this balancer has no leader although the others have one; nil otherwise.
 	cutOff atomic.Pointer[cutOff]
 
+	stranded chan string // see noteStranded
+
 	failed   chan struct{} // closed once failure is set
 	failOnce sync.Once
 	failure  error
@@ -140,7 +142,7 @@ func Start(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), failed: make(chan struct{}), syncNow: make(chan struct{}, 1), keyDir: sealedkeys.DirOf(cfg.Dir)}
+	n := &Node{cfg: cfg.withDefaults(info), info: info, opened: make(chan struct{}), failed: make(chan struct{}), stranded: make(chan string), syncNow: make(chan struct{}, 1), keyDir: sealedkeys.DirOf(cfg.Dir)}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.idleReason.Store("starting")
 	n.added.Store(&map[i2p.Hash]*destination{})
@@ -162,6 +164,7 @@ func Start(cfg Config) (*Node, error) {
 	n.running.Go(n.runBalancer)
 	n.running.Go(n.renew)
 	n.running.Go(n.watchIsolation)
+	n.running.Go(n.mediate)
 	n.running.Go(n.closeRefusedConns)
 	n.running.Go(n.first.owners.run)
 	n.running.Go(n.followDestinations)

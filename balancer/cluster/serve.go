@@ -27,6 +27,9 @@ func (s service) Serve(stream clusterpb.Cluster_ServeServer) error {
 		return status.Errorf(codes.FailedPrecondition, "backend protocol version %d, this balancer speaks %d", hello.GetVersion(), serveVersion)
 	}
 	if leader := n.awaitLeader(stream.Context()); !leader.Self {
+		if leader.Addr != "" && hello.GetUnreachable() == leader.Addr {
+			n.noteStranded(stream.Context(), leader.Addr)
+		}
 		return stream.Send(&clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Elsewhere{Elsewhere: &clusterpb.Elsewhere{Leader: leader.Addr}}})
 	}
 	if err := n.requireLeader(stream.Context()); err != nil {

@@ -2374,7 +2374,9 @@ type BackendHello struct {
 	RoundTripMs uint32            `protobuf:"varint,6,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
 	Health      *controlpb.Health `protobuf:"bytes,7,opt,name=health,proto3" json:"health,omitempty"` // unset: the backend plans its LeaseSets itself
 	// The backend has just started, or has had no leader for longer than an election takes.
-	Recovering    bool `protobuf:"varint,8,opt,name=recovering,proto3" json:"recovering,omitempty"`
+	Recovering bool `protobuf:"varint,8,opt,name=recovering,proto3" json:"recovering,omitempty"`
+	// The address to which the backend was last redirected, if it could not reach a balancer there.
+	Unreachable   string `protobuf:"bytes,9,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2463,6 +2465,13 @@ func (x *BackendHello) GetRecovering() bool {
 		return x.Recovering
 	}
 	return false
+}
+
+func (x *BackendHello) GetUnreachable() string {
+	if x != nil {
+		return x.Unreachable
+	}
+	return ""
 }
 
 // Elsewhere redirects the backend to the leader. The address is empty while there is no leader.
@@ -3245,7 +3254,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05alive\x18\a \x01(\v2\x1a.onelease.cluster.v1.AliveH\x00R\x05alive\x122\n" +
 	"\x04plan\x18\b \x01(\v2\x1c.onelease.control.v1.ToOwnerH\x00R\x04plan\x125\n" +
 	"\x06permit\x18\t \x01(\v2\x1b.onelease.cluster.v1.PermitH\x00R\x06permitB\x06\n" +
-	"\x04kind\"\x95\x02\n" +
+	"\x04kind\"\xb7\x02\n" +
 	"\fBackendHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1e\n" +
 	"\n" +
@@ -3259,7 +3268,8 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x06health\x18\a \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x1e\n" +
 	"\n" +
 	"recovering\x18\b \x01(\bR\n" +
-	"recovering\"#\n" +
+	"recovering\x12 \n" +
+	"\vunreachable\x18\t \x01(\tR\vunreachable\"#\n" +
 	"\tElsewhere\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xb7\x01\n" +
 	"\x05Owner\x12\x18\n" +
