@@ -27,7 +27,8 @@ service = [{ builtin = "proxy", settings = { target = "http://127.0.0.1:8000" } 
 [[site]]
 name = "chat"
 one-at-a-time = ["east", "west", "north"]
-service = [{ builtin = "proxy", settings = { target = "tcp://127.0.0.1:6667" } }]
+failover-delay = "20s"  # a chat server has little to lose by a move
+service = [{ builtin = "proxy", settings = { target = "tcp://127.0.0.1:6667", response-timeout = "10s" } }]
 `
 
 const ngircdConfig = `[Global]

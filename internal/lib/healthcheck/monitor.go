@@ -33,6 +33,9 @@ const (
 
 const (
 	defaultWorkTimeout = time.Minute
+	// outweighDuration is how long a page that outweighed one failure makes further ones count as ErrBusy. A
+	// Host does not report shorter recoveries.
+	outweighDuration = 20 * time.Second
 	// followUpInterval replaces RequestInterval for Check.FollowUp.
 	followUpInterval = 10 * time.Second
 )
@@ -281,7 +284,7 @@ func (m *Monitor) verdict(c Check) error {
 	switch {
 	case m.err == nil:
 		return nil
-	case time.Since(m.outweighedAt) < c.workTimeout(), m.load.excuses(c.workTimeout(), isTimeout(m.err)):
+	case time.Since(m.outweighedAt) < outweighDuration, m.load.excuses(c.workTimeout(), isTimeout(m.err)):
 		return MarkBusy(m.err)
 	}
 	return m.err
