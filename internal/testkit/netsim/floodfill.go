@@ -112,6 +112,12 @@ func (p *peer) floodLocked(key i2p.Hash, ls leaseSet) {
 	if !p.putLeaseSetLocked(key, ls) {
 		return
 	}
+	if p.n.config.Reliable {
+		for _, other := range p.n.floodfills {
+			other.putLeaseSetLocked(key, ls)
+		}
+		return
+	}
 	now := time.Now()
 	for _, other := range slices.Concat(
 		p.n.closestLocked(key, now, copies, p.knows), p.n.closestLocked(key, now.Add(handover), copiesForTomorrow, p.knows),

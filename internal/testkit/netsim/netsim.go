@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 const networkID = 99
@@ -49,6 +50,12 @@ type Config struct {
 	// Stored, if set, is called with each LeaseSet that a real router stores at a floodfill. It must
 	// not call the Network.
 	Stored func(Store)
+	// Sealed, if set, is called with each encrypted message for the gateway of an inbound tunnel. It must
+	// neither call the Network nor modify the message.
+	Sealed func(garlic []byte)
+	// Reliable makes all peers fast and reachable. They always run, accept every tunnel and lose nothing,
+	// and no floodfill keeps an outdated LeaseSet, so that every failure is the test's doing.
+	Reliable bool
 }
 
 // A Store is a LeaseSet with all that a floodfill learns when it is stored.
@@ -214,6 +221,7 @@ const lossRate = 0.001
 // sendLocked delivers a copy of m to a peer or a real router after the given delay.
 func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Duration) {
 	m.Body = slices.Clone(m.Body)
+	n.reportSealed(m)
 	if t := n.transports[to]; t != nil {
 		time.AfterFunc(delay, func() { t.receive(from, m) })
 		return
@@ -226,7 +234,7 @@ func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Durat
 	if p == nil {
 		return
 	}
-	if local := p.edge != nil && n.transports[from] != nil; !local && n.rand.Float64() < lossRate {
+	if local := p.edge != nil && n.transports[from] != nil; !local && !n.config.Reliable && n.rand.Float64() < lossRate {
 		return
 	}
 	if sender := n.peers[from]; sender != nil {
@@ -237,4 +245,17 @@ func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Durat
 		delay += extra
 	}
 	time.AfterFunc(delay, func() { p.receive(from, m) })
+}
+
+// gatewayHeader is the size of the tunnel ID and the length that begin a TunnelGateway message.
+const gatewayHeader = 4 + 2
+
+// reportSealed calls Config.Sealed if m is such a message.
+func (n *Network) reportSealed(m i2np.Message) {
+	if n.config.Sealed == nil || m.Type != i2np.TypeTunnelGateway {
+		return
+	}
+	if inner := testkit.Must(i2np.Parse(m.Body[gatewayHeader:])); inner.Type == i2np.TypeGarlic {
+		n.config.Sealed(testkit.Must(i2np.Sealed(inner.Body)))
+	}
 }

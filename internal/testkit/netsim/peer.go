@@ -98,9 +98,17 @@ func (n *Network) newPeerLocked(slot int, generation uint64, joinsAt time.Time) 
 	p.position = binary.BigEndian.Uint64(p.hash[:])
 	n.peers[p.hash] = p
 	if slot < n.config.Crowd { // includes the peers of Introduce, whose slots are negative
-		p.crowd, p.delay, p.quality, p.leavesAt = true, medianDelay/4, math.MaxFloat64, joinsAt.AddDate(100, 0, 0)
+		p.crowd = true
+		p.makeReliable(joinsAt)
 		if slot >= 0 {
 			p.ipv4 = netip.AddrFrom4([4]byte{99, 1, host[2], host[3]})
+		}
+		return p
+	}
+	if n.config.Reliable {
+		p.makeReliable(joinsAt)
+		if !p.floodfill {
+			p.caps = "XR"
 		}
 		return p
 	}
@@ -128,6 +136,13 @@ func (n *Network) newPeerLocked(slot int, generation uint64, joinsAt time.Time) 
 		p.period = 4*time.Hour + time.Duration(r.Int64N(int64(20*time.Hour)))
 	}
 	return p
+}
+
+// makeReliable makes p fast, accept every tunnel, and never leave.
+func (p *peer) makeReliable(joinsAt time.Time) {
+	p.delay = medianDelay / 4
+	p.quality = math.MaxFloat64
+	p.leavesAt = joinsAt.AddDate(100, 0, 0)
 }
 
 // lastSeen returns the latest time, no later than at, when the peer was running.

@@ -79,7 +79,9 @@ func (t *transport) Serve() {
 
 func (t *transport) Close() error {
 	t.n.mu.Lock()
-	delete(t.n.transports, t.config.Router)
+	if t.n.transports[t.config.Router] == t { // a later process may have the same identity
+		delete(t.n.transports, t.config.Router)
+	}
 	t.cancel()
 	t.n.mu.Unlock()
 	t.running.Wait()

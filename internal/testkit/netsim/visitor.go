@@ -115,7 +115,6 @@ func (v *Visitor) renewTunnel() {
 
 // receive handles a message for the gateway of the visitor's tunnel.
 func (v *Visitor) receive(m i2np.Message) {
-	const gatewayHeader = 4 + 2
 	v.mu.Lock()
 	lease := v.lease
 	v.mu.Unlock()
