@@ -135,6 +135,13 @@ func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*cluster
 	if slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.ID == id.Name && m.Addr != r.GetAddress() }) {
 		return &clusterpb.EnterReply{}, n.move(ctx, id.Name, r.GetAddress())
 	}
+	if !n.isMember(id.Name) {
+		// The newcomer adopts the members in the latest snapshot. In an old one, an earlier balancer of
+		// its name may be the only voter, and the newcomer would elect itself.
+		if err := n.store.Snapshot(); err != nil {
+			n.cfg.Logger.Debug("cannot take a snapshot for a new balancer", "err", err) // as after a concurrent join, which has taken one
+		}
+	}
 	if err := n.store.AddMember(ctx, id.Name, r.GetAddress(), r.GetVoter()); err != nil {
 		return nil, grpcError(fmt.Errorf("balancer %s is not a member yet: %w", id.Name, err))
 	}

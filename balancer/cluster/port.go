@@ -433,7 +433,9 @@ func (n *Node) checkPeer(id string, cert *x509.Certificate) error {
 	if err := n.checkCertificate(cert); err != nil {
 		return err
 	}
-	if n.hasMembers() && !n.isMember(id) && n.store.Leader().ID != "" {
+	// A balancer that is catching up may have a list of members from before its leader joined.
+	leader := n.store.Leader().ID
+	if n.hasMembers() && !n.isMember(id) && leader != "" && leader != id {
 		return fmt.Errorf("balancer %q is not a member of the cluster: join again with a new invitation and a new directory; keep the old one, which may hold the sealed keys", id)
 	}
 	return nil
