@@ -1,0 +1,87 @@
+package node_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
+	echoservice "github.com/onelease/onelease/plugins/echo"
+	"github.com/onelease/onelease/test/embedded"
+)
+
+// startOnEmbedded starts a Node on simulated stock routers, and waits until it is ready.
+func startOnEmbedded(t *testing.T, network *embedded.Network, config onelease.Config) *onelease.Node {
+	config.Routers = network.Routers()
+	config.Logger = slog.New(slog.DiscardHandler)
+	node := testkit.Must(onelease.Start(config))
+	t.Cleanup(func() { node.Close() })
+	testkit.Check(t, node.Ready(t.Context()))
+	return node
+}
+
+// holdStreams accepts streams, and never closes them.
+func holdStreams(_ context.Context, ln net.Listener) error {
+	for {
+		if _, err := ln.Accept(); err != nil {
+			return err
+		}
+	}
+}
+
+// TestCloseWaitsForServiceStreams checks which open streams delay a stop.
+func TestCloseWaitsForServiceStreams(t *testing.T) {
+	const servicePort, programPort = 1, 2
+	for port, want := range map[int]time.Duration{servicePort: 30 * time.Second, programPort: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			network := embedded.Start(embedded.Config{})
+			t.Cleanup(network.Close)
+			node := startOnEmbedded(t, network, onelease.Config{Service: backend.Listener(servicePort, holdStreams)})
+			go holdStreams(t.Context(), testkit.Must(node.Listen(programPort)))
+			testkit.Must(node.DialContext(t.Context(), "i2p", fmt.Sprint(node.Address(), ":", port)))
+			synctest.Wait()
+
+			start := time.Now()
+			testkit.Check(t, node.Close())
+			if took := time.Since(start); (took - want).Abs() > 2*time.Second {
+				t.Errorf("Close with both ends of a stream to port %d took %v, want %v", port, took, want)
+			}
+		})
+	}
+}
+
+// TestRepliesOnStockRouters checks that each backend behind two frontends gets the replies to its datagrams.
+func TestRepliesOnStockRouters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := embedded.Start(embedded.Config{})
+		t.Cleanup(network.Close)
+		peer := startOnEmbedded(t, network, onelease.Config{Service: echoservice.Service{Port: 19}})
+		var backends []onelease.Backend
+		for _, name := range []string{"a", "b", "c"} {
+			backends = append(backends, onelease.Backend{Name: name, Service: backend.Listener(80, holdStreams)})
+		}
+		node := startOnEmbedded(t, network, onelease.Config{Backends: backends})
+
+		for i, b := range backends {
+			conn := testkit.Must(node.Backend(b.Name).ListenPacket(backend.Datagram2, uint16(7000+i)))
+			replies := 0
+			for range 10 {
+				conn.SetDeadline(time.Now().Add(10 * time.Second))
+				testkit.Must(conn.WriteTo([]byte("question"), i2p.NewAddr(peer.Destination(), 19)))
+				if _, _, err := conn.ReadFrom(make([]byte, 100)); err == nil {
+					replies++
+				}
+			}
+			if replies != 10 {
+				t.Errorf("backend %s received %d replies, want 10", b.Name, replies)
+			}
+		}
+	})
+}
