@@ -107,7 +107,7 @@ func TestSAMService(t *testing.T) {
 	askSAM(t, addr, "NAMING LOOKUP NAME=site.i2p", keys.Destination.Base64())
 	askSAM(t, addr, "STREAM CONNECT ID=other DESTINATION=site.i2p", "RESULT=OK")
 	testkit.Must(accepted.ReadString('\n'))
-	const metric = `onelease_sam_streams_accepted_total{site="main"} 1`
+	const metric = `onelease_sam_streams_accepted_total 1`
 	if lines := admintest.Lines(t, p.Watch()); !slices.Contains(lines, metric) {
 		t.Errorf("metrics = %q, want %s", lines, metric)
 	}
