@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // TestHijackedConnectionsDrain checks that a WebSocket gets as much time as a request, whether or not
@@ -130,6 +132,27 @@ func TestHTTPCountsRequests(t *testing.T) {
 		}
 		if s.Within[4] != (LatencyCount{time.Second, 3}) || s.Within[5] != (LatencyCount{3 * time.Second, 4}) {
 			t.Errorf("histogram = %v, want 3 within 1s and 4 within 3s", s.Within)
+		}
+	})
+}
+
+func TestDrainingFollowsDuty(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newStreamRig(t, 1, func(c *Config) { c.Failover = true })
+		defer r.stop()
+		signal := newDrainSignal(t.Context(), t.Context(), r.host)
+		for range 2 {
+			draining := signal.update()
+			time.Sleep(time.Minute)
+			if syncutil.IsClosed(draining) {
+				t.Fatal("Draining is closed while the machine is in service")
+			}
+			r.host.SetDrained(true)
+			time.Sleep(2 * dutyPollInterval)
+			if !syncutil.IsClosed(draining) {
+				t.Fatal("Draining is open after a drain")
+			}
+			r.host.SetDrained(false)
 		}
 	})
 }

@@ -342,3 +342,19 @@ func TestRunStopsWhileJoining(t *testing.T) {
 	east.start()
 	west.start() // the directory and the token are still usable
 }
+
+func TestRunIgnoresErrorAfterCancellation(t *testing.T) {
+	t.Parallel()
+	for _, returned := range []error{context.Canceled, http.ErrServerClosed} {
+		ctx, cancel := context.WithCancel(t.Context())
+		p := newProgram(t, "east", idleEdge(t))
+		p.site.Service = backend.ServiceFunc(func(ctx context.Context, _ backend.Node) error {
+			cancel()
+			<-ctx.Done()
+			return returned
+		})
+		if err := machine.Run(ctx, p.site, p.options); err != nil {
+			t.Errorf("Run with a Service that returns %q = %v, want nil", returned, err)
+		}
+	}
+}

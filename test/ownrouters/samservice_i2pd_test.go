@@ -94,7 +94,7 @@ func (s *samSite) checkRecovery(t *testing.T, fault string, at time.Time, limit 
 }
 
 // TestSAMProgramsFailOver runs unmodified servers of two SAM libraries on three machines with the service
-// sam. A browser behind i2pd loses its program, then the first machine, which leads and owns the sites,
+// sam. A browser behind i2pd loses its program, then the machine that created the cluster,
 // and then the machine that serves it.
 func TestSAMProgramsFailOver(t *testing.T) {
 	python := i2pd.RequireTool(t, "/usr/bin/python3")
