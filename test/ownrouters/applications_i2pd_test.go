@@ -186,7 +186,7 @@ func startApplicationMachines(t *testing.T) (w *testNetwork, machines []*applica
 	sites, ircConfig := testkit.TempFile(t, "up.toml", applicationSites, 0o644), testkit.TempFile(t, "ngircd.conf", ngircdConfig, 0o644)
 	i2pd.Namespace(0).Shell(t, "nft add table ip users; nft add chain ip users edges '{ type filter hook output priority 0; }'")
 	for i, name := range []string{"east", "west", "north"} {
-		m := &applicationMachine{machine: w.newMachine(11+i), name: name} // other tests have the lower numbers
+		m := &applicationMachine{machine: w.newMachine(11 + i), name: name} // other tests have the lower numbers
 		m.args = []string{w.program, "up", "--config", sites, "--dir", m.dir, "--router", "a=" + m.edge.Dir(), "--name", name, "--cluster", m.address}
 		m.irc = newServer(t, m.ns, "ngircd of "+name, unprivileged(ngircd, "--nodaemon", "--config", ircConfig)...)
 		m.web = newServer(t, m.ns, "Django of "+name, gunicorn, "--chdir", project, "--bind", "127.0.0.1:8000", "--threads", "4", "--timeout", "0", "--access-logfile", "-", "forum.wsgi")
