@@ -120,11 +120,19 @@ func validAddr(addr string) error {
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	start := time.Now()
 	err := t.NetworkTransport.AppendEntries(id, addr, args, resp)
-	if err == nil {
-		t.nodeInfos.recordReply(id, args, resp)
-		t.nodeInfos.recordRoundTrip(string(id), time.Since(start))
+	if err != nil {
+		return err
 	}
-	return err
+	t.nodeInfos.recordReply(id, args, resp)
+	t.nodeInfos.recordRoundTrip(string(id), time.Since(start))
+
+	// Raft answers every rejection by going back one entry. Once it has passed the start of the follower's
+	// log, it sends the same snapshot again and again. After an error it retries the same entries.
+	logsDiffer, deposed := resp.NoRetryBackoff, resp.Term > args.Term
+	if !resp.Success && !logsDiffer && !deposed {
+		return fmt.Errorf("node %s cannot store entries", id)
+	}
+	return nil
 }
 
 // A Peer describes another node, as reported in its handshake.
