@@ -42,7 +42,7 @@ test: ## The quick tests; needs only Go
 LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet \
 	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
 # Simulations are limited by the processor, so they run without the race detector.
-SIMULATIONS := ./test/faults ./test/simulated ./test/observer ./test/overload ./test/protections
+SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
 
 .PHONY: test-ci test-release test-quick test-upgrade test-cross
 test-ci: # the tests of .ci/run
@@ -79,7 +79,7 @@ test-long: ## Hours of a simulated network, and overload, on a virtual clock
 
 .PHONY: soak-faults
 soak-faults: ## 200 seeds of faults in a whole cluster and 100 hung leaders, on a virtual clock
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|HungLeaderKeepsOwner)$$' ./test/faults
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|NoElectionsAtAnyDistance|LeadingMachineIsLost|HungLeaderKeepsOwner)$$' ./test/faults ./test/roles
 
 .PHONY: soak-disturbances
 soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edges, on a virtual clock

@@ -164,13 +164,12 @@ func TestUpGrowsIntoCluster(t *testing.T) {
 	awaitStatus(t, machines[1].dir, "drain two.edge")
 }
 
-// TestSitesFollowTheFile adds and removes a site and a router on two machines.
-func TestSitesFollowTheFile(t *testing.T) {
+// TestMachinesReload adds a site with a plugin to two machines, and replaces a router.
+func TestMachinesReload(t *testing.T) {
 	w := newEdgeWorld(t)
 	one, two := newUpMachine(t, edgeTable("a", w.a), "one"), newUpMachine(t, edgeTable("b", w.b), "two")
 	one.runInCluster("--name", "one")
 	two.runInCluster("--name", "two", "--join", one.invite(1))
-	w.awaitPages(destinationIn(one.dir), "one", "two") // both backends serve
 	awaitStatus(t, one.dir, "[!] settings: ")
 
 	shop := strings.Replace(siteTable("shop", page(t, "shop")), `builtin = "site"`, fmt.Sprintf("name = \"site\"\npath = %q", sitePlugin(t, "1.0")), 1)
@@ -187,19 +186,6 @@ func TestSitesFollowTheFile(t *testing.T) {
 		return strings.Contains(try(t, "", "plugin", "reload", "shop/site", "--cluster", "--dir", one.dir).stdout, "on 2 backends")
 	})
 
-	two.mustReload(two.tables)
-	two.process.awaitLog("member=backend-shop")
-	w.awaitPages(dest, "shop")
-	one.mustReload(one.tables)
-	one.process.awaitLog("member=backend-shop")
-	one.mustReload(one.tables + siteTable("shop", page(t, "shop again")))
-	w.awaitPages(dest, "shop again") // the cluster has kept the keys, which this machine never had in a file
-
-	other := keyFile(t)
-	if line := two.reload(two.tables + strings.Replace(shop, "[[site.service]]", fmt.Sprintf("keys = %q\n[[site.service]]", other), 1)); !strings.Contains(line, "not reloaded") {
-		t.Errorf("reload with other keys for shop logged %q, want a refusal", line)
-	}
-	one.mustReload(one.tables)
 	two.mustReload(edgeTable("c", edgetest.Start(t, w.network.Network, "edge-c")))
 	two.process.awaitLog("member=frontend-b")
 	testkit.Until(t, "the status names the new router, and not the removed one", func() bool {
@@ -207,10 +193,7 @@ func TestSitesFollowTheFile(t *testing.T) {
 		return strings.Contains(status, "two.c") && !strings.Contains(status, "two.b")
 	})
 	one.awaitPassed("machines")
-
-	two.process.stop()
-	two.runInCluster("--hops", "2")
-	awaitStatus(t, one.dir, "[!] policy: the cluster uses hops 2", "this machine keeps 3 hops")
+	awaitCommand(t, 0, []string{"unencrypted"}, "cluster", "remove", "two", "--dir", one.dir)
 }
 
 // TestSeparateNodesJoinMachines adds a balancer, a frontend and a backend to a machine's cluster.

@@ -13,7 +13,6 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -46,15 +45,15 @@ func (w *edgeWorld) keepVisiting(dest i2p.Destination) (awaitPages func()) {
 }
 
 // threeMachines starts machines m1 to m3 with one command, which names a key file that only the first
-// has. They are returned with a function that starts a further machine.
-func (w *edgeWorld) threeMachines() (machines []*upMachine, dest i2p.Destination, add func(name string, via *upMachine) *upMachine) {
+// has.
+func (w *edgeWorld) threeMachines() (machines []*upMachine, dest i2p.Destination) {
 	content, keys := page(w.T, "home"), keyFile(w.T)
 	prepare := func(name string) *upMachine {
 		m := newUpMachine(w.T, fmt.Sprintf("keys = %q\n", keys)+edgeTable("edge", edgetest.Start(w.T, w.network.Network, "edge-"+name)), "")
 		m.content = content
 		return m
 	}
-	add = func(name string, via *upMachine) *upMachine {
+	add := func(name string, via *upMachine) *upMachine {
 		m := prepare(name)
 		m.runInCluster("--name", name, "--join", via.invite(1))
 		return m
@@ -65,68 +64,18 @@ func (w *edgeWorld) threeMachines() (machines []*upMachine, dest i2p.Destination
 	testkit.Check(w.T, os.Rename(keys, filepath.Join(first.dir, onelease.KeysFile)))
 	machines = []*upMachine{first, add("m2", first), add("m3", first)}
 	awaitStatus(w.T, first.dir, "up is ready", "1 more failure", "[+] machines: 3 of 3 up", "(this machine)")
-	return machines, dest, add
+	return machines, dest
 }
 
-// TestRecipes follows docs/cluster.md under traffic: it reboots a machine, changes an address,
-// replaces a machine, and shrinks the cluster to one.
-func TestRecipes(t *testing.T) {
-	w := newEdgeWorld(t)
-	machines, dest, add := w.threeMachines()
-	m1, m2, m3 := machines[0], machines[1], machines[2]
-	awaitPages := w.keepVisiting(dest)
-	awaitPages()
-
-	m1.process.stop()
-	awaitPages()
-	m1.runInCluster()
-	awaitStatus(t, m2.dir, "1 more failure")
-
-	clone := filepath.Join(t.TempDir(), "clone")
-	testkit.Check(t, os.Mkdir(clone, 0o700))
-	for _, name := range []string{"node.json", "node.crt", "node.key", "ca.crt", "ca.key.sealed", onelease.KeysFile} {
-		testkit.WriteFile(t, filepath.Join(clone, name), string(ct.Must(os.ReadFile(filepath.Join(m3.dir, name)))), 0o600)
-	}
-	fails(t, exitUsage, []string{"is a copy of machine m3"}, "", "up", "--dir", clone, "--config", m3.file, "--site", m3.content, "--cluster", freeAddr(t))
-
-	m3.process.stop()
-	fails(t, exitFailed, []string{"would split the cluster"}, "", "cluster", "recover", "--dir", m3.dir)
-	m3.address = freeAddr(t)
-	m3.runInCluster()
-	awaitStatus(t, m2.dir, m3.address, "1 more failure")
-	awaitPages()
-
-	m1.process.kill()
-	ct.Await(t, "one warning about the lost machine", func() bool {
-		status := try(t, "", "status", "--dir", m2.dir).stdout
-		return strings.Contains(status, "[!] machines: 2 of 3 up; m1 is down") && !strings.Contains(status, "[!] balancers") &&
-			!strings.Contains(status, "[!] frontends") && !strings.Contains(status, "[!] backends") && !strings.Contains(status, "[!] all-routers")
-	})
-	awaitCommand(t, 0, []string{"unencrypted"}, "cluster", "remove", "m1", "--dir", m2.dir)
-	m4 := add("m4", m2)
-	awaitStatus(t, m2.dir, "m4", "1 more failure")
-	awaitPages()
-	testkit.Until(t, "the doctor's list of balancers is current", func() bool {
-		listed := strings.Join(ct.Must(nodedir.Read(m2.dir)).Balancers, " ")
-		return listed == m2.address+" "+m3.address+" "+m4.address
-	})
-
-	for _, m := range []*upMachine{m4, m3} {
-		awaitCommand(t, 0, nil, "cluster", "remove", m.view.Machine, "--dir", m2.dir)
-		m.process.kill()
-	}
-	awaitStatus(t, m2.dir, "up is ready", "[+] machines: 1 of 1 up")
-	w.awaitPages(dest, "home")
-	fails(t, exitUsage, []string{"was removed", "new --dir"}, "", "up", "--dir", m3.dir, "--config", m3.file, "--site", m3.content, "--cluster", m3.address, "--join", m2.invite(1))
-}
-
-// TestRecipeAfterLosingTwo recovers the last of three machines.
+// TestRecipeAfterLosingTwo recovers the last of three machines. test/faults has the other recipes.
 func TestRecipeAfterLosingTwo(t *testing.T) {
 	w := newEdgeWorld(t)
-	machines, dest, _ := w.threeMachines()
+	machines, dest := w.threeMachines()
 	survivor := machines[2]
 	w.keepVisiting(dest)()
 	machines[0].process.kill()
+	awaitStatus(t, survivor.dir, "[+] majority", "m1 is down")
+	fails(t, exitFailed, []string{"would split the cluster"}, "", "cluster", "recover", "--dir", machines[0].dir)
 	machines[1].process.kill()
 	awaitStatus(t, survivor.dir, "[!] majority: no majority")
 	survivor.process.stop()

@@ -1,37 +1,25 @@
 package faults
 
 import (
-	"cmp"
-	"context"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/testkit"
+	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/raftstate"
 )
 
-var (
-	balancers = []string{"b1", "b2", "b3"}
-	frontends = []string{"f1", "f2", "f3"}
-	backends  = []string{"w1", "w2", "w3"}
-	machines  = slices.Concat(balancers, frontends, backends)
-)
-
-// recoveryLimit allows time for two hand-overs away from a leader that is cut off, and for a
-// publication.
-const recoveryLimit = 2 * time.Minute
-
-func TestFaults(t *testing.T) { runSeeds(t, 3) }
+func TestFaults(t *testing.T) {
+	if testing.Short() {
+		t.Skip("simulates a cluster for minutes")
+	}
+	runSeeds(t, 4)
+}
 
 func TestSoakFaults(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") == "" {
@@ -40,247 +28,244 @@ func TestSoakFaults(t *testing.T) {
 	runSeeds(t, 200)
 }
 
-// runSeeds applies rounds of random faults. A seed determines the faults and the latencies, but not
-// the order in which goroutines run.
+// runSeeds applies rounds of random events to three machines. A seed determines the events and the
+// latencies, but not the order in which goroutines run, so a failure may need -count to recur.
 func runSeeds(t *testing.T, seeds uint64) {
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			runCluster(t, 3, 3, 0, func(t *testing.T, c *testCluster) {
-				w := &faultyCluster{testCluster: c, sharing: seed%2 == 1, removed: map[string]bool{}, full: map[string]func(){}}
-				if seed%3 == 2 {
-					w.referee = w.newReferee()
-				}
-				for _, name := range backends {
-					w.addBackend(name)
-				}
-				w.backup = w.takeBackup()
-				random, returningVisitor := rand.New(rand.NewPCG(seed, 0)), w.newVisitor()
-				for range 3 {
-					for range 1 + random.IntN(4) {
-						w.Log.Warn("FAULT " + w.injectFault(random))
-						_, _ = ct.Get(returningVisitor.Host(), w.Keys.Destination, time.Duration(random.IntN(4000))*time.Millisecond)
-					}
-					if w.awaitRecovery(); random.IntN(2) == 0 {
-						w.repair()
-					}
-				}
-				w.repair()
-				w.awaitRecovery()
-				w.awaitRenewed("f1:2 f2:2 f3:1")
-			})
+			t.Parallel()
+			mt.Run(t, seed, func(t *testing.T, w *mt.World) { startTrial(t, w, seed).run() })
 		})
 	}
 }
 
-// A faultyCluster is the cluster of one seed.
-type faultyCluster struct {
-	*testCluster
-	sharing bool              // the backends have SAM addresses
-	backup  []byte            // taken before the first fault
-	removed map[string]bool   // nodes whose removal was requested; repair joins them again
-	full    map[string]func() // frees the disk of a balancer
-	referee *referee          // set if one backend serves at a time
+// A trial is the run of one seed.
+type trial struct {
+	*mt.World
+	t      *testing.T
+	random *rand.Rand
+	site   *mt.Site
+	extra  *mt.Site // added and removed by reloads
+	backup []byte   // older than all protections but privacy and the list
+
+	client, revoked blind.Key // of a private site
+	blocked         *mt.Visitor
+
+	// The changes that repair must undo.
+	brokenEdges      map[*mt.Machine]disturbance
+	drained, removed map[*mt.Machine]bool
 }
 
-func (w *faultyCluster) addBackend(name string) {
-	if w.referee != nil {
-		w.addExclusiveBackend(w.referee, name, w.sharing, backends...)
-		return
-	}
-	if w.sharing {
-		w.addSharingBackend(name, 1, false)
-		return
-	}
-	w.AddBackend(name, nil)
-	w.awaitReady(name)
-}
+// lists are the values of one-at-a-time that the seeds use in turn.
+var lists = [][]string{{"m1", "m2", "m3"}, nil, {"m1", "m3"}, {"m1", "m3", "m2"}, nil, {"m1"}, {"m1", "m2", "m3"}}
 
-// injectFault applies one random fault, and returns its description.
-func (w *faultyCluster) injectFault(random *rand.Rand) string {
-	a, b := machines[random.IntN(9)], machines[random.IntN(9)]
-	if s := w.Status(); random.IntN(3) == 0 {
-		a = cmp.Or([]string{s.GetLeaderName(), s.GetOwner()}[random.IntN(2)], a)
+func startTrial(t *testing.T, w *mt.World, seed uint64) *trial {
+	r := &trial{
+		World: w, t: t, random: rand.New(rand.NewPCG(seed, 0)),
+		site: w.NewSite("notes", lists[seed%uint64(len(lists))]...), extra: w.NewSite("extra"),
+		brokenEdges: map[*mt.Machine]disturbance{}, drained: map[*mt.Machine]bool{}, removed: map[*mt.Machine]bool{},
 	}
-	switch random.IntN(14) {
-	case 0, 1:
-		w.Kill(a)
-		return "kill " + a
-	case 2:
-		w.LAN.Hang(a)
-		return "hang " + a
-	case 3:
-		w.LAN.Block(a, b)
-		return "block " + a + " to " + b
-	case 4:
-		group := [][]string{balancers, frontends, backends}[random.IntN(3)]
-		for _, other := range group {
-			w.LAN.Block(other, a)
-		}
-		return fmt.Sprint("block ", group, " to ", a)
-	case 5, 6:
-		return w.failMachine(a[1:], random.IntN(2) == 0)
-	case 7:
-		owner := w.Status().GetOwner()
-		if !w.Runs(owner) {
-			return "none"
-		}
-		if name := backends[int(b[1]-'1')]; w.referee != nil && w.Leader() != nil && name != owner {
-			return fmt.Sprint("choose ", name, ": ", w.choose(name))
-		}
-		w.Backends[owner].HandOver()
-		return "hand-over by " + owner
-	case 8:
-		if slices.Contains(balancers, a) || w.Leader() == nil {
-			return "none"
-		}
-		w.removed[a] = true
-		return fmt.Sprint("remove ", a, ": ", w.remove(a))
-	case 9:
-		if w.Leader() == nil {
-			return "none"
-		}
-		return fmt.Sprint("restore: ", w.restore(w.backup))
-	case 10:
-		// The other nodes have fixed lists of balancers, so the first two keep their addresses.
-		port := 7660 + random.IntN(3)
-		w.Move("b3", port)
-		return fmt.Sprint("move b3 to port ", port)
-	case 11:
-		w.joinConcurrently(random)
-		return "concurrent joins"
-	case 12:
-		name := "b" + a[1:]
-		w.full[name] = fillDisk(w.Cluster, name)
-		return "full disk of " + name
+	if seed%4 == 3 {
+		r.site.Private = blind.PSK
 	}
-	name, offset := balancers[random.IntN(3)], time.Duration(random.IntN(1200)-600)*time.Second
-	if w.Leader() == nil || w.Node(name).Store().Leader().Self {
-		return "none"
-	}
-	w.SetClock(name, offset)
-	_ = w.change(clusterpb.ChangeRequest_KIND_TRANSFER, name) // the balancer may be dead
-	return fmt.Sprint("clock of ", name, " ", offset)
-}
-
-// joinConcurrently lets several operators join at the same moment. The other faults may make that
-// fail, but not for an invalid token or signature.
-func (w *faultyCluster) joinConcurrently(random *rand.Rand) {
-	ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
-	defer cancel()
-	var joins sync.WaitGroup
-	for range 4 {
-		name := fmt.Sprint("operator-", random.Uint32())
-		joins.Go(func() {
-			if _, err := w.Join(ctx, pki.Operator, name); err != nil && strings.Contains(err.Error(), "signature") {
-				w.t.Errorf("join: %v", err)
-			}
-		})
-	}
-	joins.Wait()
-}
-
-// failMachine kills the balancer, frontend and backend with the given number together, or hangs them.
-func (w *faultyCluster) failMachine(number string, kill bool) string {
-	for _, role := range []string{"b", "f", "w"} {
-		if kill {
-			w.Kill(role + number)
-		} else {
-			w.LAN.Hang(role + number)
+	for range 3 {
+		table := w.NewMachine().File.Add(r.site)
+		if seed%3 == 2 {
+			table.Scheme = "tcp"
 		}
 	}
-	return fmt.Sprint("machine ", number, " fails, killed: ", kill)
+	w.StartAll()
+
+	if r.site.Private != "" {
+		r.client = w.AddClient(r.site, "alice")
+		r.revoked = w.AddClient(r.site, "bob")
+	}
+	r.backup = w.Backup()
+	if r.site.Private != "" {
+		testkit.Check(t, w.Revoke(r.site, "bob"))
+	}
+	r.blocked = r.newVisitor()
+	testkit.Check(t, w.Block(r.site, r.blocked))
+	return r
 }
 
-// remove removes a frontend or backend from the cluster. The node keeps running.
-func (w *faultyCluster) remove(name string) error {
-	if slices.Contains(frontends, name) {
-		return w.change(clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, name)
+func (r *trial) newVisitor() *mt.Visitor {
+	if r.site.Private != "" {
+		return r.NewClient(r.client)
 	}
-	return w.change(clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, name)
+	return r.NewVisitor()
 }
 
-// rejoin replaces a removed node with a new one of the same name.
-func (w *faultyCluster) rejoin(name string) {
-	_ = w.remove(name) // the first request may have failed, or not
-	w.Kill(name)
-	if slices.Contains(frontends, name) {
-		ct.Check(os.RemoveAll(w.Dir(pki.Frontend, name)))
-		w.AddFrontend(name, ct.OnRouter(w.routers[name]))
-		return
-	}
-	ct.Check(os.RemoveAll(w.Dir(pki.Backend, name)))
-	w.Dir(pki.Backend, name)
-	w.Revive(name)
-}
-
-func (w *faultyCluster) repair() {
-	w.Log.Warn("REPAIR")
-	w.LAN.Heal()
-	for _, free := range w.full {
-		free()
-	}
-	clear(w.full)
-	for _, name := range machines {
-		w.Revive(name)
-	}
-	if len(w.removed) == 0 {
-		return
-	}
-	time.Sleep(30 * time.Second) // joining needs a stable leader
-	for _, name := range slices.Sorted(maps.Keys(w.removed)) {
-		w.rejoin(name)
-	}
-	clear(w.removed)
-}
-
-// canServe reports whether a quorum of balancers, a frontend and a backend can all reach each
-// other.
-func (w *faultyCluster) canServe() bool {
-	for i := range 27 {
-		group, connected := []string{balancers[i%3], balancers[(i+1)%3], frontends[i/3%3], backends[i/9]}, true
-		for _, a := range group {
-			for _, b := range group {
-				connected = connected && w.Runs(a) && !w.removed[a] && w.full[a] == nil && w.LAN.Connected(a, b)
-			}
+func (r *trial) run() {
+	defer r.newVisitor().Browse(r.site, 4*time.Second)()
+	for range 3 {
+		for range 1 + r.random.IntN(4) {
+			r.applyEvent()
+			time.Sleep(r.upTo(4 * time.Second))
 		}
-		if connected {
+		r.awaitRecovery()
+		if r.toss() {
+			r.repair()
+		}
+	}
+
+	r.repair()
+	r.awaitRecovery()
+	for _, m := range r.Machines {
+		m.AwaitStatus("up is ready", "3 of 3 up")
+	}
+	r.checkProtections()
+	r.t.Logf("moves: %v", r.Moves(r.site))
+}
+
+func (r *trial) toss() bool { return r.random.IntN(2) == 0 }
+
+func (r *trial) upTo(limit time.Duration) time.Duration {
+	return time.Duration(r.random.Int64N(int64(limit)))
+}
+
+func pick[T any](r *trial, choices ...T) T { return choices[r.random.IntN(len(choices))] }
+
+// repair ends all faults. The files keep their differences.
+func (r *trial) repair() {
+	r.Logf("repair")
+	r.LAN.Heal()
+	for _, m := range r.Machines {
+		r.repairEdge(m)
+		m.SetDiskFull(false)
+		m.Application(r.site).Set(mt.Healthy)
+		r.start(m)
+	}
+
+	for _, m := range r.Machines {
+		if r.removed[m] {
+			r.rejoin(m)
+		}
+		if r.drained[m] {
+			insist(r.World, "the undrain of "+m.Name, m.Undrain)
+			delete(r.drained, m)
+		}
+	}
+}
+
+func (r *trial) repairEdge(m *mt.Machine) {
+	if d := r.brokenEdges[m]; d != nil {
+		d(r.World, m, false)
+		delete(r.brokenEdges, m)
+	}
+}
+
+// start starts a machine, which must succeed unless it was removed.
+func (r *trial) start(m *mt.Machine) {
+	r.t.Helper()
+	if err := m.Start(); err != nil && !r.removed[m] {
+		r.t.Fatalf("start %s: %v", m.Name, err)
+	}
+}
+
+// rejoin replaces a removed machine with a new one of the same name.
+func (r *trial) rejoin(m *mt.Machine) {
+	time.Sleep(20 * time.Second) // the old one gets a chance to return
+	insist(r.World, "the removal of "+m.Name, func() error {
+		if m.Listed() { // the first request may have failed
+			return m.Remove()
+		}
+		return nil
+	})
+	insist(r.World, m.Name+" to join again", m.Join)
+	r.Await(m.Name+" to vote", time.Minute, func() bool {
+		return slices.ContainsFunc(testkit.Must(m.Node().Store().Members()), func(member raftstate.Member) bool { return member.Self && member.Voter })
+	})
+	delete(r.removed, m)
+}
+
+// mustServe reports whether the faults leave enough to serve visitors: two working machines that reach
+// each other, with an edge and an application.
+func (r *trial) mustServe() bool {
+	works := func(m *mt.Machine) bool { return m.Runs() && !m.DiskFull() && !r.removed[m] }
+	hasEdge := func(m *mt.Machine) bool { return r.brokenEdges[m] == nil }
+	for _, m := range r.Machines {
+		if r.applicationMayHoldVisitors(m) {
+			return false
+		}
+	}
+
+	leader := r.Leader()
+	for i, a := range r.Machines {
+		pair := []*mt.Machine{a, r.Machines[(i+1)%len(r.Machines)]}
+		if leader != nil && works(leader) && !slices.Contains(pair, leader) {
+			continue // a leader with a majority is not replaced for the sake of the third machine
+		}
+		isMajority := works(a) && works(pair[1]) && r.LAN.Connected(a.Name, pair[1].Name)
+		if isMajority && slices.ContainsFunc(pair, hasEdge) && slices.ContainsFunc(pair, r.mayServe) {
 			return true
 		}
 	}
 	return false
 }
 
-// reachableCheckPasses reports whether the "reachable" check of "onelease status --check" passes.
-// The other checks fail as soon as a redundant node is down.
-func (w *testCluster) reachableCheckPasses() bool {
-	s := w.Status()
-	return s.GetLeader() && slices.ContainsFunc(watch.LeaderChecks(s, time.Now()), func(c admin.Check) bool { return c.Name == "reachable" && c.OK })
+func (r *trial) mayServe(m *mt.Machine) bool {
+	listed := r.site.OneAtATime == nil || slices.Contains(r.site.OneAtATime, m.Name)
+	return listed && !r.drained[m] && m.Application(r.site).Condition() == mt.Healthy
 }
 
-// awaitRecovery waits until a new visitor is served, if that is possible, and until the status
+// applicationMayHoldVisitors reports whether m's application serves no page in time, without failing
+// its check. A TCP proxy does not read the status of a response.
+func (r *trial) applicationMayHoldVisitors(m *mt.Machine) bool {
+	condition := m.Application(r.site).Condition()
+	return condition == mt.Slow || (condition == mt.Failing && m.File.Table(r.site).Scheme == "tcp")
+}
+
+// leaderSaysReady reports whether the leading machine's status promises pages.
+func (r *trial) leaderSaysReady() bool {
+	leader := r.Leader()
+	return leader != nil && leader.Ready(r.site) && !slices.ContainsFunc(r.Machines, r.applicationMayHoldVisitors)
+}
+
+// maxFalseReady is how many visitors in a row may fail while the status is "ready". A silent edge keeps
+// its leases for 25 s.
+const maxFalseReady = 2
+
+// awaitRecovery waits until a new visitor is served, if that is possible, and checks that the status
 // agrees.
-func (w *faultyCluster) awaitRecovery() {
-	w.t.Helper()
-	defer w.checkRecords()
+func (r *trial) awaitRecovery() {
+	r.t.Helper()
 	start := time.Now()
-	time.Sleep(15 * time.Second)
+	time.Sleep(20 * time.Second)
 	for falseReady := 0; ; time.Sleep(5 * time.Second) {
-		v, passedBefore := w.newVisitor(), w.reachableCheckPasses()
-		_, err := ct.Get(v.Host(), w.Keys.Destination, 15*time.Second)
+		v, wasReady := r.newVisitor(), r.leaderSaysReady()
+		_, err := v.Get(r.site, 15*time.Second)
 		v.Close()
-		passes := w.reachableCheckPasses()
-		if passedBefore && passes && err != nil {
+		ready, dead := r.leaderSaysReady(), r.DeadLeases(r.site)
+		r.Logf("new visitor: %v; ready: %v; dead leases: %d", err, ready, dead)
+		if wasReady && ready && err != nil {
 			falseReady++
+		} else {
+			falseReady = 0
 		}
+
 		switch {
-		case falseReady > 1:
-			w.t.Fatalf("the reachable check passes, but two visitors were not served: %v", err)
-		case err == nil && passes && !strings.Contains(w.publishedLeases(), "dead"):
+		case falseReady > maxFalseReady:
+			r.t.Fatalf("the status is ready, but %d visitors in a row were not served: %v", falseReady, err)
+		case err == nil && dead == 0:
 			return
-		case !w.canServe() && !passes: // the last LeaseSet may still serve, but cannot be renewed
+		case !r.mustServe() && !ready:
 			return
 		case time.Since(start) > recoveryLimit:
-			w.t.Fatalf("no recovery: visitor: %v; check passes: %v; published: %s", err, passes, w.publishedLeases())
+			r.t.Fatalf("no recovery: visitor: %v; ready: %v; dead leases: %d", err, ready, dead)
 		}
+	}
+}
+
+// checkProtections checks that the block and the revocation have outlasted all events.
+func (r *trial) checkProtections() {
+	if page, err := r.blocked.Get(r.site, mt.PageTimeout); err == nil {
+		r.t.Errorf("the blocked visitor got a page from %s", page)
+	}
+	if r.site.Private == "" {
+		return
+	}
+	if page, err := r.NewClient(r.revoked).Get(r.site, mt.PageTimeout); err == nil {
+		r.t.Errorf("the revoked client got a page from %s", page)
 	}
 }

@@ -47,6 +47,13 @@ func (n *LAN) Listen(machine string) net.Listener {
 	return ln
 }
 
+// ListenAt is like Listen, but for only one "machine:port".
+func (n *LAN) ListenAt(address string) net.Listener {
+	ln := memconn.Listen(address)
+	n.Serve(address, ln.Dial)
+	return ln
+}
+
 // SetOpen opens or closes a "machine:port" for new connections from other machines. All are open at
 // first. A node named machine.x is on that machine.
 func (n *LAN) SetOpen(address string, open bool) {
@@ -133,7 +140,10 @@ func (n *LAN) Dial(ctx context.Context, from, address string) (net.Conn, error) 
 		retry.Sleep(ctx, retransmitInterval)
 	}
 	n.mu.Lock()
-	dial := n.listeners[to]
+	dial := n.listeners[address]
+	if dial == nil {
+		dial = n.listeners[to]
+	}
 	if n.closed[address] && !strings.HasPrefix(from, to+".") {
 		dial = nil
 	}

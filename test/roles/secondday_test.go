@@ -1,4 +1,4 @@
-package faults
+package roles
 
 import (
 	"context"
@@ -15,10 +15,8 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/watch"
-	"github.com/onelease/onelease/internal/cluster/fulldisk"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate"
@@ -84,42 +82,6 @@ func TestClosedPortOfFollower(t *testing.T) {
 		c.LAN.SetOpen("b3:7660", true)
 		awaitClusterCheck(t, c, "majority", true, "b1 leads", "b3")
 	})
-}
-
-// TestClosedPortOfLeader checks that a leader which only its own machine can reach says so, and
-// steps down.
-func TestClosedPortOfLeader(t *testing.T) {
-	runMachines(t, 20*time.Millisecond, func(t *testing.T, w *testCluster) {
-		w.LAN.SetOpen("b1:7660", false)
-		w.LAN.Cut("b1")
-		awaitClusterCheck(t, w.Cluster, "machines", false, "cannot connect to the leader at b1:7660", "b1")
-		ct.Await(t, "another leader", func() bool { return w.Leader() != nil && w.Leader().Name() != "b1" })
-		w.timePage(w.newVisitor())
-	})
-}
-
-// fillDisk makes a balancer's writes fail until free is called.
-func fillDisk(c *ct.Cluster, name string) (free func()) {
-	return fulldisk.Fill(filepath.Join(c.BalancerDir(name), "raft"))
-}
-
-// TestVoterThatCannotWrite checks that the others lead, renew the LeaseSet and do not count on a
-// machine whose disk is full.
-func TestVoterThatCannotWrite(t *testing.T) {
-	for role, name := range map[string]string{"leader": "b1", "follower": "b3"} {
-		t.Run(role, func(t *testing.T) {
-			runMachines(t, 0, func(t *testing.T, w *testCluster) {
-				awaitClusterCheck(t, w.Cluster, "tolerance", true, "1 more failure", machineNames...)
-				free := fillDisk(w.Cluster, name)
-				awaitClusterCheck(t, w.Cluster, "machines", false, name+": cannot write to its directory", machineNames...)
-				awaitClusterCheck(t, w.Cluster, "tolerance", true, "no further failure: 2 of 3 voters are up and can write", machineNames...)
-				time.Sleep(i2p.MaxLeaseSetLife)
-				w.timePage(w.newVisitor())
-				free()
-				awaitClusterCheck(t, w.Cluster, "tolerance", true, "1 more failure", machineNames...)
-			})
-		})
-	}
 }
 
 // TestForeignLeaseSet runs a second site with the cluster's keys.

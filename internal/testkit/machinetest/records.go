@@ -1,0 +1,115 @@
+package machinetest
+
+import (
+	"bytes"
+	"reflect"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit/netsim"
+)
+
+// records holds what the I2P network has seen.
+type records struct {
+	// Guarded by World.mu.
+	byTag map[[8]byte][]byte
+
+	mu      sync.Mutex // guards what the referee has yet to check
+	stores  []netsim.Store
+	packets [][]byte
+}
+
+// A history holds a site's LeaseSets.
+type history struct {
+	committed uint32                 // the latest date in any machine's state, in Unix seconds
+	byDate    map[int64]netsim.Store // the first store of each
+}
+
+func (r *records) addStore(s netsim.Store) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stores = append(r.stores, s)
+}
+
+func (r *records) addPacket(garlic []byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.packets = append(r.packets, bytes.Clone(garlic))
+}
+
+func (r *records) take() (stores []netsim.Store, packets [][]byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	stores, packets = r.stores, r.packets
+	r.stores, r.packets = nil, nil
+	return stores, packets
+}
+
+func (w *World) checkRecordsLocked() {
+	stores, packets := w.records.take()
+	for _, packet := range packets {
+		w.checkPacketLocked(packet)
+	}
+	for _, s := range w.Sites {
+		w.noteCommittedLocked(s)
+		for _, store := range stores {
+			if store.Destination.Hash() == s.Keys.Destination.Hash() {
+				w.checkStoreLocked(s, store)
+			}
+		}
+	}
+}
+
+func (w *World) checkPacketLocked(packet []byte) {
+	tag := [8]byte(packet) // it identifies a key and a nonce
+	if other := w.records.byTag[tag]; other != nil && !bytes.Equal(other, packet) {
+		w.violationLocked("tag %x was used for two messages", tag)
+	}
+	w.records.byTag[tag] = packet
+	if bytes.Contains(packet, []byte("HTTP/1.1")) {
+		w.violationLocked("the network has carried plaintext")
+	}
+}
+
+func (w *World) noteCommittedLocked(s *Site) {
+	for _, m := range w.Machines {
+		if node := m.Node(); node != nil {
+			date := node.Store().State().Destination(s.Keys.Destination.Hash()).LastPublished
+			s.history.committed = max(s.history.committed, date)
+		}
+	}
+}
+
+// maxStoreDelay is how much later than its successor a LeaseSet may first reach a floodfill. A paused
+// edge holds messages until they expire.
+const maxStoreDelay = time.Minute
+
+// checkStoreLocked checks a plain LeaseSet that has reached a floodfill.
+func (w *World) checkStoreLocked(s *Site, store netsim.Store) {
+	date := store.Published.Unix()
+	if first, seen := s.history.byDate[date]; seen {
+		if !reflect.DeepEqual(first.LeaseSet2, store.LeaseSet2) {
+			w.violationLocked("two LeaseSets of %s have the date %v", s.Name, store.Published)
+		}
+		return
+	}
+	s.history.byDate[date] = store
+
+	switch ahead := store.Published.Sub(store.At); {
+	case s.Private != "":
+		w.violationLocked("the private site %s has published a plain LeaseSet", s.Name)
+	case store.Verify() != nil || len(store.Leases) > i2p.MaxLeases:
+		w.violationLocked("%s has published an invalid LeaseSet", s.Name)
+	case date > int64(s.history.committed):
+		w.violationLocked("a LeaseSet of %s has the date %v, which was not committed", s.Name, store.Published)
+	case ahead > balancer.MaxAhead:
+		w.violationLocked("a LeaseSet of %s is dated %v ahead, want at most %v", s.Name, ahead, balancer.MaxAhead)
+	}
+	for otherDate, other := range s.history.byDate {
+		if otherDate > date && store.At.Sub(other.At) > maxStoreDelay {
+			w.violationLocked("%s has published a LeaseSet dated %v after one dated %v", s.Name, store.Published, other.Published)
+		}
+	}
+}

@@ -1,0 +1,107 @@
+package machinetest
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/clustertest"
+)
+
+// A Visitor is a Destination with a browser, on a router that no fault affects.
+type Visitor struct {
+	*onelease.Hosted
+	w *World
+}
+
+func (w *World) startHosting() {
+	own := &onelease.OwnRouter{Running: w.network.NewMachineBehindEdge(false).Start(), Length: 1, Tunnels: 2}
+	w.hosting = testkit.Must(onelease.NewHosting(onelease.HostingConfig{
+		Routers: []onelease.Router{{Name: "visitors", Own: own}}, Logger: clustertest.Quiet,
+	}))
+}
+
+// NewVisitor returns a visitor that knows no LeaseSet yet.
+func (w *World) NewVisitor() *Visitor { return w.newVisitor(i2p.Mapping{}) }
+
+// NewClient is like NewVisitor, with a key for private sites.
+func (w *World) NewClient(key blind.Key) *Visitor {
+	return w.newVisitor(i2p.Mapping{privacy.OptionKey: key.Base64()})
+}
+
+func (w *World) newVisitor(options i2p.Mapping) *Visitor {
+	options["inbound.quantity"] = "2"
+	return &Visitor{testkit.Must(w.hosting.Open(w.t.Context(), onelease.Opening{Options: options})), w}
+}
+
+// machineDetail matches the names of machines, and the addresses of their applications.
+var machineDetail = regexp.MustCompile(`\bm\d\b|\.invalid`)
+
+// Get fetches a page on a new stream, and returns the name of the machine that has served it.
+func (v *Visitor) Get(s *Site, timeout time.Duration) (string, error) {
+	browser := http.Client{Transport: &http.Transport{DialContext: v.Host().DialContext, DisableKeepAlives: true}, Timeout: timeout}
+	defer browser.CloseIdleConnections() // cancels a pending dial
+	response, err := browser.Get("http://" + s.Address() + pagePath)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil {
+		return "", err
+	}
+
+	if machineDetail.MatchString(fmt.Sprint(response.Header)) {
+		v.w.t.Errorf("a visitor received headers that identify the machine: %v", response.Header)
+	}
+	if response.StatusCode == http.StatusOK {
+		return string(body), nil
+	}
+	if machineDetail.Match(body) {
+		v.w.t.Errorf("a visitor received an error page that identifies the machine: %q", body)
+	}
+	return "", fmt.Errorf("status %d", response.StatusCode)
+}
+
+// PageTimeout is how long a visitor waits before it reloads a page.
+const PageTimeout = 10 * time.Second
+
+// Await reloads a page until the named machine serves it, or any machine if the name is empty. It
+// returns how long that took, and fails the test at the limit.
+func (v *Visitor) Await(s *Site, machine string, limit time.Duration) time.Duration {
+	v.w.t.Helper()
+	for start := time.Now(); ; time.Sleep(time.Second) {
+		got, err := v.Get(s, PageTimeout)
+		if time.Since(start) > limit {
+			v.w.t.Fatalf("page of %s after %v = %q, %v; want one from %q within %v", s.Name, time.Since(start), got, err, machine, limit)
+		}
+		if err == nil && (machine == "" || got == machine) {
+			return time.Since(start)
+		}
+	}
+}
+
+// Browse fetches pages, with a pause after each, until stop is called.
+func (v *Visitor) Browse(s *Site, pause time.Duration) (stop func()) {
+	ctx, cancel := context.WithCancel(v.w.t.Context())
+	var browsing sync.WaitGroup
+	browsing.Go(func() {
+		for retry.Sleep(ctx, pause) {
+			_, _ = v.Get(s, SlowPage+PageTimeout) // the referee checks where it arrives
+		}
+	})
+	return func() {
+		cancel()
+		browsing.Wait()
+	}
+}
