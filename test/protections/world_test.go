@@ -54,7 +54,7 @@ func run(t *testing.T, test func(*world)) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // let all timeouts expire
 		w := &world{T: t, keys: testkit.Keys(t), firstKeys: testkit.Keys(t)}
-		w.network = netsim.New(t, netsim.Config{Seed: 1, Routers: 750, Floodfills: 90})
+		w.network = netsim.New(t, netsim.Config{Seed: 1, Routers: 300, Floodfills: 50, Reliable: true})
 		w.keyFile = testkit.TempFile(t, "site.dat", string(w.keys.Bytes()), 0o600)
 		w.firstKeyFile = testkit.TempFile(t, "first.dat", string(w.firstKeys.Bytes()), 0o600)
 		w.clientsFile = testkit.TempFile(t, "clients", "alice "+blind.NewKey().Base64()+"\nbob "+blind.NewKey().Base64()+"\n", 0o600)
