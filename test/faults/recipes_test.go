@@ -76,7 +76,7 @@ func TestRecipes(t *testing.T) {
 			status := m2.Status()
 			return strings.Contains(status, "[!] machines: 2 of 3 up; m1 is down") && !consequences.MatchString(status)
 		})
-		insist(w, "the removal of m1", m1.Remove)
+		awaitRemoval(w, m1)
 		m4.File.Name = m4.Name
 		testkit.Check(t, m4.Join())
 		m2.AwaitStatus("3 of 3 up", "1 more failure")
@@ -84,7 +84,7 @@ func TestRecipes(t *testing.T) {
 		v.Await(site, "", recoveryLimit)
 
 		for _, m := range []*mt.Machine{m4, m3} {
-			insist(w, "the removal of "+m.Name, m.Remove)
+			awaitRemoval(w, m)
 			m.Kill()
 		}
 		m2.AwaitStatus("up is ready", "[+] machines: 1 of 1 up")
@@ -110,7 +110,7 @@ func TestFounderIsReplaced(t *testing.T) {
 		w.StartCluster(3, w.NewSite("web"))
 		m1 := w.Machines[0]
 		m1.Kill()
-		insist(w, "the removal of m1", m1.Remove)
+		awaitRemoval(w, m1)
 		testkit.Check(t, m1.Join())
 		w.Await("m1 to receive a snapshot", time.Minute, func() bool { return len(testkit.Must(m1.Node().Store().Members())) > 0 })
 		w.LAN.Cut("m1") // before the log has followed

@@ -11,7 +11,6 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
-	"github.com/onelease/onelease/raftstate"
 )
 
 func TestFaults(t *testing.T) {
@@ -166,16 +165,9 @@ func (r *trial) start(m *mt.Machine) {
 // rejoin replaces a removed machine with a new one of the same name.
 func (r *trial) rejoin(m *mt.Machine) {
 	time.Sleep(20 * time.Second) // the old one gets a chance to return
-	insist(r.World, "the removal of "+m.Name, func() error {
-		if m.Listed() { // the first request may have failed
-			return m.Remove()
-		}
-		return nil
-	})
+	awaitRemoval(r.World, m)
 	insist(r.World, m.Name+" to join again", m.Join)
-	r.Await(m.Name+" to vote", time.Minute, func() bool {
-		return slices.ContainsFunc(testkit.Must(m.Node().Store().Members()), func(member raftstate.Member) bool { return member.Self && member.Voter })
-	})
+	r.AwaitVoters(r.Machines...)
 	delete(r.removed, m)
 }
 

@@ -38,6 +38,16 @@ func insist(w *mt.World, what string, command func() error) {
 	})
 }
 
+// awaitRemoval removes a machine, unless a request whose reply was lost has done so.
+func awaitRemoval(w *mt.World, m *mt.Machine) {
+	insist(w, "the removal of "+m.Name, func() error {
+		if m.Listed() {
+			return m.Remove()
+		}
+		return nil
+	})
+}
+
 // awaitNewVisitor waits until a new visitor gets a page from the named machine.
 func awaitNewVisitor(w *mt.World, site *mt.Site, machine string) {
 	w.Await("a new visitor to get a page from "+machine, recoveryLimit, func() bool {

@@ -119,6 +119,7 @@ func (m *Machine) Kill() {
 		return
 	}
 	m.w.Logf("%s is killed", m.Name)
+	m.w.check() // its state may have a commit that no other machine knows of yet
 	m.Dir = m.CopyDir()
 	p.disconnect()
 	p.terminate()

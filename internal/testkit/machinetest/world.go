@@ -31,6 +31,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/raftstate"
 )
 
 // A World is an I2P network with one cluster in it. Only the test's goroutine may change it.
@@ -146,8 +147,18 @@ func (w *World) StartAll() {
 	for _, m := range w.Machines {
 		m.AwaitStatus("up is ready", fmt.Sprintf("%d of %[1]d up", len(w.Machines)))
 	}
-	if len(w.Machines) >= 3 {
-		w.Machines[0].AwaitStatus("more failure")
+	w.AwaitVoters(w.Machines...)
+}
+
+// AwaitVoters waits until each of the machines knows that they all vote. The leader counts a new voter
+// before that has learned of it.
+func (w *World) AwaitVoters(machines ...*Machine) {
+	w.t.Helper()
+	for _, m := range machines {
+		w.Await(m.Name+" to know all voters", time.Minute, func() bool {
+			voters := slices.DeleteFunc(testkit.Must(m.Node().Store().Members()), func(member raftstate.Member) bool { return !member.Voter })
+			return len(voters) == len(machines)
+		})
 	}
 }
 
