@@ -88,6 +88,9 @@ func (c controlServer) Attach(stream attachStream) error {
 			Redirect: &controlpb.Redirect{Leader: leader.Addr},
 		}})
 	}
+	if err := b.authorize(stream.Context(), RoleFrontend, hello.GetName()); err != nil { // the state is current only now
+		return err
+	}
 	if hello.GetOwn() {
 		return b.serveOwn(stream, hello)
 	}

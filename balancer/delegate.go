@@ -33,6 +33,9 @@ func (c controlServer) Delegate(ctx context.Context, r *controlpb.DelegateReques
 	if leader, ok := b.awaitLeadership(ctx, ""); !ok {
 		return &controlpb.DelegateReply{Redirect: &controlpb.Redirect{Leader: leader.Addr}}, nil
 	}
+	if err := b.authorize(ctx, RoleBackend, r.GetName()); err != nil { // the state is current only now
+		return nil, err
+	}
 	if r.GetHandOver() {
 		return b.handOver(r.GetName())
 	}

@@ -315,12 +315,12 @@ func caller(ctx context.Context) (pki.Identity, *x509.Certificate, bool) {
 }
 
 // authorize implements balancer.Config.Authorize: callers may act only for themselves.
-func authorize(ctx context.Context, role, name string) error {
-	id, _, ok := caller(ctx)
+func (n *Node) authorize(ctx context.Context, role, name string) error {
+	id, cert, ok := caller(ctx)
 	if !ok || string(id.Role) != role || id.Name != name {
 		return fmt.Errorf("the certificate belongs to %s %q, which may not act as %s %.80q", id.Role, id.Name, role, name)
 	}
-	return nil
+	return n.checkCertificate(cert)
 }
 
 var (
@@ -378,6 +378,19 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 	}
 	if id.Role == pki.Balancer && !beforeMembership[method] && !n.isMember(id.Name) {
 		return status.Errorf(codes.PermissionDenied, "balancer %q is not a member of the cluster: start it, and wait until it is", id.Name)
+	}
+	return nil
+}
+
+// recheckCaller checks a caller's certificate again once a new leader has applied the log. After a
+// restart, authorizeCall sees only the last snapshot, which may predate the caller's removal.
+func (n *Node) recheckCaller(ctx context.Context) error {
+	_, cert, ok := caller(ctx)
+	if !ok {
+		return nil // a node that joins has none
+	}
+	if err := n.checkCertificate(cert); err != nil {
+		return status.Error(codes.PermissionDenied, err.Error())
 	}
 	return nil
 }

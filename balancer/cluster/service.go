@@ -38,7 +38,10 @@ func (n *Node) requireLeader(ctx context.Context) error {
 	leader := n.store.Leader()
 	switch {
 	case leader.Self:
-		return grpcError(n.catchUp(ctx))
+		if err := n.catchUp(ctx); err != nil {
+			return grpcError(err)
+		}
+		return n.recheckCaller(ctx)
 	case leader.ID == "":
 		return status.Error(codes.Unavailable, noLeaderMessage)
 	}
