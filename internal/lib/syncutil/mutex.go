@@ -16,5 +16,16 @@ func (m *Mutex) Lock() {
 	m.held <- struct{}{}
 }
 
+// TryLock locks m if it is available, and reports whether it was.
+func (m *Mutex) TryLock() bool {
+	m.once.Do(func() { m.held = make(chan struct{}, 1) })
+	select {
+	case m.held <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
 // Unlock unlocks m, which must be locked.
 func (m *Mutex) Unlock() { <-m.held }
