@@ -200,3 +200,21 @@ func TestRenameKeepsProtections(t *testing.T) {
 		}
 	})
 }
+
+// TestRemovalBindsRestartedLeader restarts all machines, including a removed one. Until there is a
+// leader, the others' state is a snapshot from before the removal.
+func TestRemovalBindsRestartedLeader(t *testing.T) {
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		w.StartCluster(3, w.NewSite("web"))
+		m1, m2, m3 := w.Machines[0], w.Machines[1], w.Machines[2]
+		m3.Kill()
+		m3.ForgetToken()
+		testkit.Check(t, m3.Remove())
+		time.Sleep(20 * time.Second)
+		for range 6 {
+			disturb(w, killedProcess, 0, m1, m2, m3)
+			time.Sleep(8 * time.Second)
+		}
+		m1.AwaitStatus("up is ready", "[+] machines: 2 of 2 up")
+	})
+}
