@@ -177,6 +177,7 @@ func TestLiveCopyAwaitsRestart(t *testing.T) {
 // TestLiveCopyFollowsCommands also checks that neither an undrain nor an older backup moves it back.
 func TestLiveCopyFollowsCommands(t *testing.T) {
 	runNotes(t, "http", func(c *notesCluster) {
+		time.Sleep(10 * time.Second) // a drain needs other routers with tunnels
 		backup := c.Backup()
 		testkit.Check(c.t, c.m1.Drain())
 		c.expectMove(c.m2, mt.Ordered, 5*time.Second)

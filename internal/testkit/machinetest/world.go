@@ -148,6 +148,9 @@ func (w *World) StartAll() {
 		m.AwaitStatus("up is ready", fmt.Sprintf("%d of %[1]d up", len(w.Machines)))
 	}
 	w.AwaitVoters(w.Machines...)
+	if len(w.Machines) >= 3 {
+		w.Machines[0].AwaitStatus("more failure") // several routers have tunnels
+	}
 }
 
 // AwaitVoters waits until each of the machines knows that they all vote. The leader counts a new voter
