@@ -92,6 +92,9 @@ func (m *Machine) Start() error {
 	return err
 }
 
+// stopLimit is far longer than the drain limit and all timeouts of a shutdown.
+const stopLimit = 5 * time.Minute
+
 // Stop sends SIGTERM, and waits for the process to exit.
 func (m *Machine) Stop() {
 	p := m.process.Load()
@@ -101,7 +104,11 @@ func (m *Machine) Stop() {
 	m.w.Logf("%s stops", m.Name)
 	m.update(func() { m.stoppedAt = time.Now() })
 	p.terminate()
-	<-p.exited
+	select {
+	case <-p.exited:
+	case <-time.After(stopLimit):
+		m.w.t.Fatalf("%s has not exited %v after SIGTERM", m.Name, stopLimit)
+	}
 }
 
 // Restart is Stop followed by Start.
