@@ -166,6 +166,12 @@ func (s *Store) shutdown() error {
 // stopRaft rejects new commands and stops raft. It closes the transport concurrently: raft would do
 // that last, after waiting for replies from nodes that may be dead.
 func (s *Store) stopRaft(reason error) error {
+	// A leader whose followers respond but cannot write would wait for its commands forever. Without a
+	// transport it steps down, which fails them.
+	const drainTimeout = 10 * time.Second
+	if s.transport != nil {
+		defer time.AfterFunc(drainTimeout, func() { s.transport.Close() }).Stop()
+	}
 	s.drain(reason)
 	future := s.raft.Shutdown()
 	if s.transport != nil {

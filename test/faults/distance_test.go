@@ -167,3 +167,20 @@ func TestVoterThatCannotWrite(t *testing.T) {
 		}
 	})
 }
+
+// TestLeaderStopsWithoutWritableFollower stops a leader that has a command which cannot be committed.
+func TestLeaderStopsWithoutWritableFollower(t *testing.T) {
+	runWeb(t, 0, func(c *webCluster) {
+		c.Machines[1].SetDiskFull(true)
+		c.Machines[2].SetDiskFull(true)
+		if c.Block(c.site, c.NewVisitor()) == nil {
+			c.t.Error("a block was committed, although no follower can write")
+		}
+
+		start := time.Now()
+		c.Machines[0].Stop()
+		if took := time.Since(start); took > time.Minute {
+			c.t.Errorf("the stop took %v, want at most 1m", took)
+		}
+	})
+}
