@@ -315,6 +315,9 @@ destination = %[2]s
 keys = transient-private-site
 i2cp.leaseSetPrivKey = %[3]s
 
+For a web site, write "type = httpproxy" instead, omit the destination, and use that port as the
+browser's proxy. The site's absolute links then work too.
+
 For Java I2P, add to the keyring at /configkeyring in the console:
 
 Destination:  %[2]s

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -62,7 +63,8 @@ func blockCommand() *cobra.Command {
 		Short: "Block a visitor on all machines, and end its streams",
 		Long: `Block resets a visitor's streams, refuses its new ones and drops its datagrams, for all
 services of a site. Other visitors are not disturbed. VISITOR is a b32 address from
-"onelease visitors", or a hash in base64. A block survives restarts. In a cluster it holds on
+"onelease visitors", a hash in base64, or the IP address that a proxy's target has logged for
+a recent visitor. A block survives restarts. In a cluster it holds on
 all machines, and needs state version 6, which rules out a downgrade of the balancers.
 
 --dir is as for "onelease visitors". If there are several sites, --site must name one, because
@@ -80,7 +82,7 @@ Exit codes: 0 success; 1 failure, or a running backend did not confirm; 2 invali
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().DurationVar(&f.For, "for", 0, "how long the block lasts; by default for good")
+	cmd.Flags().Var((*blockTime)(&f.For), "for", "how long the block lasts, such as 90m or 7d; by default for good")
 	return cmd
 }
 
@@ -117,6 +119,12 @@ func (f *visitorFlags) add(cmd *cobra.Command) {
 
 // change blocks or unblocks a visitor, and prints the result.
 func (f *visitorFlags) change(cmd *cobra.Command, visitor, result string) (err error) {
+	if ip, parseErr := netip.ParseAddr(visitor); parseErr == nil {
+		visitor, err = f.findByStandIn(cmd, ip)
+		if err != nil {
+			return err
+		}
+	}
 	f.Visitor, err = admission.ParseVisitor(visitor)
 	if err != nil || !f.Changes() {
 		return wrongUse(cmd, fmt.Errorf("%.70q is not a visitor: want a b32 address, or a hash in base64", visitor))
@@ -194,12 +202,13 @@ func writeBusiest(w io.Writer, busiest []daemon.VisitorUsage) {
 	if len(busiest[0].Backends) > 0 {
 		rows[0] = append(rows[0], "AT")
 	}
+	rows[0] = append(rows[0], "UNIQUE-LOCAL", "IP")
 	for _, u := range busiest {
 		row := []string{u.Visitor, fmt.Sprint(u.Streams), fmt.Sprint(u.Opened), fmt.Sprint(u.Refused), fmt.Sprint(u.BytesIn / 1000), fmt.Sprint(u.BytesOut / 1000)}
 		if len(u.Backends) > 0 {
 			row = append(row, strings.Join(u.Backends, ","))
 		}
-		rows = append(rows, row)
+		rows = append(rows, append(row, standIns(u.Visitor)...))
 	}
 	table(w, rows)
 }

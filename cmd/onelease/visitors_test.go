@@ -93,6 +93,9 @@ func TestListAndBlockVisitors(t *testing.T) {
 
 	one.mustReload(w.tables + chat(fmt.Sprintf(", block = [%q], max-per-remote = 50", testkit.Keys(t).Destination.Base32())))
 	one.process.awaitLog("service settings applied")
+	fails(t, exitFailed, []string{"no recent or blocked visitor"}, "", "block", "2001:db8::1", "--dir", one.dir)
+	do(t, "block", standIns(name)[0], "--dir", one.dir, "--for", "7d")
+	do(t, "unblock", standIns(name)[1], "--dir", one.dir)
 	do(t, "block", name, "--dir", one.dir, "--for", "1h")
 	isRefused := func() bool {
 		_, err := getAs(abuser, site, "/")

@@ -69,6 +69,7 @@ func (h *handler) awaitTurn(w http.ResponseWriter, r *http.Request, visitor i2p.
 	if limits.ResponseTimeout > 0 {
 		defer time.AfterFunc(time.Duration(limits.ResponseTimeout), func() { cancel(errQueueTimeout) }).Stop()
 	}
+	defer time.AfterFunc(queueWarningDelay, func() { h.refusals.note(h.health.log, "requests delayed", "max-requests is reached") }).Stop()
 	leave := h.queue.enter(ctx, visitor, h.history.Since(visitor))
 	if leave == nil {
 		buffer.release()
@@ -80,6 +81,9 @@ func (h *handler) awaitTurn(w http.ResponseWriter, r *http.Request, visitor i2p.
 		buffer.release()
 	}, nil
 }
+
+// queueWarningDelay is the wait for a turn that is worth logging.
+const queueWarningDelay = time.Second
 
 var errQueueTimeout = errors.New("the request's turn has not come in time")
 

@@ -66,14 +66,16 @@ type visit struct {
 }
 
 // newVisit chooses the site's name for a request. A Host header that is not one of the site's names
-// is replaced by the b32 address, so a visitor can neither select another virtual host nor provoke
+// is replaced by its address, so a visitor can neither select another virtual host nor provoke
 // the target's error page for invalid hosts, which often names the machine.
 func (p *proxy) newVisit(r *http.Request) *visit {
-	v := &visit{proxy: p, requestedHost: r.Host, host: p.b32}
+	v := &visit{proxy: p, requestedHost: r.Host}
 	name, port := splitHost(r.Host)
 	registered := i2pName.MatchString(name) && !strings.Contains(name, ".b32.")
 	if p.isListed(name) || (len(p.Names) == 0 && registered) {
 		v.host = name
+	} else {
+		v.host = p.address()
 	}
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*i2p.Addr)
 	if local != nil && local.Port != 0 && port == strconv.Itoa(int(local.Port)) {
@@ -81,6 +83,14 @@ func (p *proxy) newVisit(r *http.Request) *visit {
 	}
 	v.targetHost = cmp.Or(p.SpoofHost, v.host)
 	return v
+}
+
+// address returns the address at which visitors find the site, as far as the Node knows it.
+func (p *proxy) address() string {
+	if n, ok := p.node.(builtinNode); ok {
+		return n.SiteAddress()
+	}
+	return p.b32
 }
 
 // isListed reports whether name is the b32 or b33 address, or one of Service.Names.

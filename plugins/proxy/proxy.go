@@ -178,6 +178,9 @@ func (p *proxy) serve(ctx context.Context, node backend.Node) error {
 		p.site = node.Destination()
 		p.b32 = p.site.Base32()
 		p.logWarnings()
+		if n, ok := node.(builtinNode); ok {
+			n.WatchQueue(p.queue.length)
+		}
 		h := p.handler()
 		defer h.close()
 		onPort = func(port uint16) backend.Service { return backend.HTTP(port, h) }
@@ -210,6 +213,14 @@ func (p *proxy) logWarnings() {
 	if len(p.Upgrades) > 0 {
 		p.health.log.Warn("upgraded connections bypass the header filters", "upgrades", p.Upgrades)
 	}
+}
+
+// A builtinNode is the Node of a service that is built into the onelease command.
+type builtinNode interface {
+	// SiteAddress returns the b33 address of a private site, and otherwise the b32 address.
+	SiteAddress() string
+	// WatchQueue lets the status show how many requests wait for their turn.
+	WatchQueue(waiting func() int)
 }
 
 // A proxy is a running Service.

@@ -9,6 +9,7 @@ import (
 	"github.com/pires/go-proxyproto"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 var proxyProtocolVersions = map[string]byte{"v1": 1, "v2": 2}
@@ -24,14 +25,6 @@ func (p *proxy) checkProxyProtocol() error {
 		return fmt.Errorf("setting proxy-protocol is for TCP, not for %q: remove it", p.Target)
 	}
 	return nil
-}
-
-// derivedIP returns the address that stands for a Destination. It is in the IPv6 documentation prefix,
-// which no host uses.
-func derivedIP(hash i2p.Hash) netip.Addr {
-	ip := [16]byte{0x20, 0x01, 0x0d, 0xb8}
-	copy(ip[4:], hash[:])
-	return netip.AddrFrom16(ip)
 }
 
 // announce sends the PROXY header for a stream, if the settings ask for one. If stream is nil, the
@@ -56,5 +49,5 @@ func derivedAddr(addr net.Addr) *net.TCPAddr {
 	if !ok {
 		a = new(i2p.Addr)
 	}
-	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(derivedIP(a.Hash), cmp.Or(a.Port, standInPort)))
+	return net.TCPAddrFromAddrPort(netip.AddrPortFrom(admission.StandIn(a.Hash), cmp.Or(a.Port, standInPort)))
 }

@@ -37,6 +37,16 @@ func (q *queue) setLimit(limit int) {
 	q.grantLocked()
 }
 
+// length returns the number of requests that wait.
+func (q *queue) length() (n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, turns := range q.waiting {
+		n += len(turns)
+	}
+	return n
+}
+
 // enter waits for a request's turn. It returns the function that ends the turn, which may be called
 // more than once, or nil if ctx is done first.
 func (q *queue) enter(ctx context.Context, visitor i2p.Hash, knownSince time.Time) (leave func()) {

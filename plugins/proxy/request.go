@@ -9,6 +9,7 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // The headers that identify a visitor to an HTTP target, as in Java I2P (apps/i2ptunnel,
@@ -226,7 +227,7 @@ func (p *proxy) addHeaders(h http.Header, visitor *i2p.Addr) {
 	for _, added := range p.headers {
 		value := added.value
 		if strings.Contains(value, "{") {
-			value = strings.NewReplacer("{b32}", hash.Base32(), "{ip}", derivedIP(hash).String()).Replace(value)
+			value = strings.NewReplacer("{b32}", hash.Base32(), "{ip}", admission.StandIn(hash).String()).Replace(value)
 		}
 		h.Add(added.name, value)
 	}

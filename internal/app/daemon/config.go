@@ -67,8 +67,9 @@ type Config struct {
 	// Services run concurrently, each on its own ports.
 	Services []Service `toml:"service" flag:"-" shown:"yes" reload:"yes" comment:"a service to run, with one of plugin, path and builtin; repeatable"`
 
-	// OnFailure applies to NewSet.
-	OnFailure FailurePolicy `toml:"-"`
+	// OnFailure and SiteAddress apply to NewSet. The latter, if set, returns the address that visitors use.
+	SiteAddress func() string `toml:"-"`
+	OnFailure   FailurePolicy `toml:"-"`
 	// Logger is slog.Default() if nil.
 	Logger *slog.Logger `toml:"-"`
 }

@@ -66,6 +66,12 @@ func New(c Config) (*Daemon, error) {
 }
 
 func (d *Daemon) prepare() (err error) {
+	d.cfg.SiteAddress = func() string {
+		if running := d.site.Load(); running != nil {
+			return running.Address()
+		}
+		return d.b32
+	}
 	d.set, err = NewSet(d.cfg)
 	if err != nil {
 		return err

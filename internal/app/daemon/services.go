@@ -234,6 +234,7 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 		checkService(s, service)
 	}
 	for _, u := range set.current() {
+		u.checkQueue(s)
 		if bridge := u.bridge(); bridge != nil {
 			bridge.Watch(s)
 		}
@@ -265,6 +266,9 @@ type unit struct {
 	startErr       atomic.Pointer[error] // set while a start is to be retried
 	loggedStartErr string
 
+	siteAddress func() string              // may be nil
+	waiting     atomic.Pointer[func() int] // see healthNode.WatchQueue
+
 	// Set.start sets these. err is the result once done is closed.
 	stop context.CancelCauseFunc
 	done chan struct{}
@@ -282,7 +286,7 @@ type unit struct {
 // newUnit prepares a service. It creates plugin sockets in the directory temp. mustStart is as in
 // plugin.Config.
 func newUnit(c Config, s Service, temp string, mustStart bool) (*unit, error) {
-	u := &unit{Service: s, plugins: c.Plugins}
+	u := &unit{Service: s, plugins: c.Plugins, siteAddress: c.SiteAddress}
 	if s.Builtin != "" {
 		return u, u.initBuiltin()
 	}

@@ -98,7 +98,8 @@ func newSite(c *Config, cfg SiteConfig, onFailure daemon.FailurePolicy) (_ *Site
 		return nil, s.wrap(err)
 	}
 	s.set, err = daemon.NewSet(daemon.Config{
-		Services: cfg.Services, Dir: s.dir, Plugins: c.Plugins, DrainLimit: c.DrainLimit, OnFailure: onFailure, Logger: s.log,
+		Services: cfg.Services, Dir: s.dir, Plugins: c.Plugins, DrainLimit: c.DrainLimit, OnFailure: onFailure,
+		SiteAddress: s.Address, Logger: s.log,
 	})
 	if err != nil {
 		return nil, s.wrap(err)

@@ -118,7 +118,8 @@ func readInfo(dir string) (*i2p.RouterInfo, error) {
 func unreadable(dir string, err error) *Finding {
 	fix := "name i2pd's data directory, usually /var/lib/i2pd, and start i2pd once"
 	if errors.Is(err, fs.ErrPermission) {
-		fix = "add this user to i2pd's group (adduser USER i2pd), run chmod -R g+rX " + userfile.Quote(dir) + ", and log in again"
+		fix = fmt.Sprintf("add this user to i2pd's group (adduser USER i2pd), run cd %s && chmod g+x . && chmod -R g+rX %s %s %s, and log in again",
+			userfile.Quote(dir), infoFile, keysFile, NetDB)
 	}
 	return &Finding{Unreadable, true, "cannot read the edge's directory: " + err.Error(), fix}
 }
