@@ -146,9 +146,6 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer g.server.work.endHandler()
 	defer BeginWork(g.server.node)()
 	counter := &requestCounter{request: r.Context(), node: g.server.node, monitor: g.server.monitor, began: time.Now()}
-	if g.server.watchesStalls {
-		defer counter.watchStall()()
-	}
 	defer g.logPanic(counter)
 	g.server.firstRequests.markArrived(r.Context())
 	r.Context().Value(connKey{}).(*httpConn).handled.Store(true)
@@ -166,6 +163,9 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Body != http.NoBody {
 		early = newEarlyResponseWriter(w, r)
 		w = early
+	}
+	if g.server.watchesStalls {
+		defer counter.watchStall(early)()
 	}
 	if r.Method != http.MethodOptions || r.RequestURI != "*" { // that gets an empty response, as from net/http's general handler
 		g.handler.ServeHTTP(w, r)

@@ -64,13 +64,18 @@ func (s *httpService) requestPage(ctx context.Context, node Node) error {
 	})
 }
 
-// watchStall causes a check unless the response begins in time. The caller calls end after the handler.
-func (c *requestCounter) watchStall() (end func()) {
+// watchStall causes a check unless the response begins in time. The caller calls end after the handler. early
+// is nil without a body.
+func (c *requestCounter) watchStall(early *earlyResponseWriter) (end func()) {
 	work := c.monitor.Begin()
 	unwatch := context.AfterFunc(c.request, work.Abandon)
 	stall := time.AfterFunc(healthcheck.StallTimeout, func() {
-		if !c.counted.Load() {
-			c.monitor.Suspect()
+		if c.counted.Load() {
+			return
+		}
+		c.monitor.Suspect()
+		if early != nil && !early.body.readStarted.Load() { // net/http would never notice the visitor leave
+			work.Abandon()
 		}
 	})
 	return func() {

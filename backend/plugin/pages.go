@@ -16,6 +16,8 @@ import (
 // The host requests a page of each new version before that gets visitors. It also follows the responses of a
 // plugin that never reports its health, such as one in another language.
 
+var errNoPages = errors.New("new process does not serve pages")
+
 // browserPort is assumed to speak HTTP.
 const browserPort = 80
 
@@ -75,7 +77,7 @@ func (s *Supervisor) awaitPages(ctx context.Context, i *instance) error {
 		case i.ctx.Err() != nil:
 			return i.exitError()
 		case time.Since(began) >= s.cfg.Probation:
-			return fmt.Errorf("new process does not serve pages: %w", err)
+			return fmt.Errorf("%w: %w", errNoPages, err)
 		case !retry.Sleep(ctx, s.cfg.Probation/attempts):
 			return context.Cause(ctx)
 		}
@@ -95,33 +97,4 @@ func (i *instance) watchPages(ctx context.Context) {
 		return healthcheck.Check{Request: request, Always: duty.Candidate, FollowUp: duty.OneAtATime}
 	}
 	i.monitor.Run(ctx, check, func(err error) { i.pagesErr.Store(&err) })
-}
-
-// watchStream follows a visitor's stream to a port. The caller passes the plugin's first bytes to responded,
-// and calls end after the stream.
-func (i *instance) watchStream(p *streamPort) (responded func([]byte), end func()) {
-	work := i.monitor.Begin()
-	// If the stream ends without a response, the timer still fires.
-	stall := time.AfterFunc(healthcheck.StallTimeout, func() {
-		if p.spokeHTTP.Load() {
-			i.monitor.Suspect()
-		}
-	})
-
-	answered := false
-	responded = func(first []byte) {
-		answered = true
-		stall.Stop()
-		if status := healthcheck.Status(first); status != 0 {
-			p.spokeHTTP.Store(true)
-			i.monitor.Responded(status)
-		}
-	}
-	return responded, func() {
-		if answered {
-			work.End()
-		} else {
-			work.Abandon()
-		}
-	}
 }

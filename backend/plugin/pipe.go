@@ -22,7 +22,7 @@ func (i *instance) acceptStream(conn *pluginwire.Conn, id uint64) {
 		i.join(conn, w.stream, new(traffic), nil)
 		return
 	}
-	responded, end := i.watchStream(w.port.streams)
+	responded, end := i.monitor.WatchStream(&w.port.streams.spokeHTTP)
 	defer end()
 	i.join(conn, w.stream, &i.traffic, responded)
 }

@@ -69,6 +69,7 @@ func (c *liveCopy) serve(t *testing.T, conn net.Conn) {
 	io.WriteString(conn, "HTTP/1.0 200 X\r\n\r\n")
 	switch r.URL.Path {
 	case "/large":
+		time.Sleep(time.Second) // ReverseProxy's flush of the header must not wait for a lock, which stops the clock
 		conn.Write(make([]byte, 16<<20))
 	case "/feed":
 		io.Copy(io.Discard, conn)

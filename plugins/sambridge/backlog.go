@@ -28,9 +28,10 @@ type backlog struct {
 	streams []*pendingStream
 
 	// These show whether the client still listens: see health.
-	accepted     int       // open streams that came from an ACCEPT
-	activeAt     time.Time // when an ACCEPT or its stream last began or ended; zero until the port opens
-	waitingSince time.Time // since when streams have waited without any ACCEPT; zero if none has
+	accepted      int       // open streams that came from an ACCEPT
+	streamEndedAt time.Time // of the last of those streams
+	activeAt      time.Time // when an ACCEPT or its stream last began or ended; zero until the port opens
+	waitingSince  time.Time // since when streams have waited without any ACCEPT; zero if none has
 }
 
 // A pendingAccept is a STREAM ACCEPT that is waiting for a stream.

@@ -32,6 +32,8 @@ type proxyConn struct {
 	repliedAt  time.Time
 	clientSent chan struct{}
 	hasSent    bool // clientSent is closed; used only by the goroutine that reads from the client
+	// responded, unless it is nil, awaits the client's first bytes. The same goroutine uses it.
+	responded func([]byte)
 }
 
 // firstBytesDelay is how long the peer's first bytes are held back after the reply to a CONNECT,
@@ -67,6 +69,10 @@ func newProxyConn(s *session, nc net.Conn, st *streaming.Stream) *proxyConn {
 func (j *proxyConn) run(early []byte) {
 	stop := context.AfterFunc(j.s.ctx, j.abort)
 	defer stop()
+	responded, end := j.s.watchStream(j.st)
+	defer end()
+	j.responded = responded
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -80,7 +86,7 @@ func (j *proxyConn) run(early []byte) {
 // copyOutbound forwards the client's data, and then its EOF.
 func (j *proxyConn) copyOutbound(early []byte) {
 	if len(early) > 0 {
-		j.noteSent()
+		j.noteSent(early)
 	}
 	_, err := j.st.Write(early)
 	if err == nil {
@@ -180,7 +186,11 @@ func (j *proxyConn) copyIn() error {
 
 // noteSent records that the client has sent data. Only the goroutine that reads from the client
 // calls it.
-func (j *proxyConn) noteSent() {
+func (j *proxyConn) noteSent(data []byte) {
+	if j.responded != nil {
+		j.responded(data)
+		j.responded = nil
+	}
 	if j.clientSent != nil && !j.hasSent {
 		j.hasSent = true
 		close(j.clientSent)
@@ -193,7 +203,7 @@ func (j *proxyConn) copyOut() error {
 	for {
 		data, err := from.read()
 		if len(data) > 0 {
-			j.noteSent()
+			j.noteSent(data)
 			if _, werr := j.st.Write(data); werr != nil {
 				err = werr
 			}

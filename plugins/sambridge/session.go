@@ -193,6 +193,8 @@ func (s *session) markReady() error {
 //
 // Fields above mu do not change once the session is ready.
 type session struct {
+	pages sitePages
+
 	b    *Bridge
 	ID   string
 	User string

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -135,6 +136,46 @@ func TestSiteHealthFollowsForward(t *testing.T) {
 		}
 		forward.Close()
 		w.wantHealth("after the FORWARD has closed", "not listening")
+	})
+}
+
+func TestSiteHealthFollowsPages(t *testing.T) {
+	inSiteWorld(t, func(w *siteWorld) {
+		var broken atomic.Bool
+		ln := memconn.Listen("server")
+		defer ln.Close()
+		go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if broken.Load() || r.URL.Path == "/broken" {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+		}))
+		w.bridge.dialServer = func(ctx context.Context, _, _ string) (net.Conn, error) { return ln.Dial(ctx) }
+		w.session(w.siteWords(""))
+		w.hello().roundTrip("STREAM FORWARD ID=site PORT=8080 SILENT=true", "STREAM STATUS RESULT=OK")
+
+		w.visit().send("GET /broken HTTP/1.0\r\n\r")
+		w.wantHealth("after a visitor has found a broken page", "")
+		broken.Store(true)
+		w.visit().send("GET /page HTTP/1.0\r\n\r")
+		w.wantHealth("while all pages fail", "status 500")
+		broken.Store(false)
+		time.Sleep(healthcheck.RequestInterval)
+		w.wantHealth("after the repair", "")
+	})
+}
+
+func TestProgramMayWorkForAVisitorThatHasLeft(t *testing.T) {
+	inSiteWorld(t, func(w *siteWorld) {
+		w.session(w.siteWords(""))
+		w.accept("site")
+		w.visit()
+		w.site.Host().ResetStreams()
+		for _, wantBusy := range []bool{true, false} {
+			time.Sleep(healthcheck.WorkTimeout - time.Second)
+			if err := w.bridge.SiteStatus().Ports[0]; err == nil || errors.Is(err, healthcheck.ErrBusy) != wantBusy {
+				w.t.Errorf("health without an ACCEPT = %v, want a failure that counts as busy: %v", err, wantBusy)
+			}
+		}
 	})
 }
 

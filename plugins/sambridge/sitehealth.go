@@ -65,7 +65,8 @@ func (b *Bridge) SiteStatus() SiteStatus {
 // portHealth reports whether s has ever listened on its port, and if so why it does not now.
 func (s *session) portHealth() (serves bool, err error) {
 	if s.Style == styleStream {
-		return s.backlog.health()
+		serves, err = s.backlog.health()
+		return serves, cmp.Or(err, s.pages.health())
 	}
 	return s.Style.isDatagram(), nil
 }
@@ -92,6 +93,8 @@ func (d *backlog) health() (serves bool, err error) {
 	keepsWaiting := !d.waitingSince.IsZero() && time.Since(d.waitingSince) > acceptTimeout
 	idle := d.accepted == 0 && time.Since(d.activeAt) > acceptTimeout
 	switch {
+	case idle && time.Since(d.streamEndedAt) < healthcheck.WorkTimeout: // its visitor may have left early
+		return true, healthcheck.MarkBusy(errNotAccepting)
 	case idle:
 		return true, errNotAccepting
 	case keepsWaiting: // that must not move the one live copy
@@ -106,6 +109,9 @@ func (d *backlog) countAccepted(delta int) {
 	defer d.mu.Unlock()
 	d.accepted += delta
 	d.activeAt = time.Now()
+	if delta < 0 {
+		d.streamEndedAt = d.activeAt
+	}
 }
 
 // waiting returns the number of streams that wait for an ACCEPT.
@@ -116,10 +122,15 @@ func (d *backlog) waiting() int {
 }
 
 func (f *forward) health() error {
-	if err := f.failure.Load(); err != nil {
-		return fmt.Errorf("the server of the SAM program's FORWARD is unreachable: %w", *err)
+	failure := f.failure.Load()
+	if failure == nil {
+		return nil
 	}
-	return nil
+	err := fmt.Errorf("the server of the SAM program's FORWARD is unreachable: %w", *failure)
+	if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() { // visitors may have filled its queue
+		return healthcheck.MarkBusy(err)
+	}
+	return err
 }
 
 const forwardProbeInterval = time.Second
@@ -133,10 +144,12 @@ func (f *forward) noteFailure(err error) {
 	go func() {
 		defer f.failure.Store(nil)
 		for retry.Sleep(f.s.ctx, forwardProbeInterval) && !f.stopped.Load() {
-			if nc, err := f.dial(); err == nil {
+			nc, err := f.dial()
+			if err == nil {
 				f.finishProbe(nc)
 				return
 			}
+			f.failure.Store(&err)
 		}
 	}()
 }

@@ -1,6 +1,6 @@
 // Package healthcheck derives an application's health from its responses. Anybody can request a page that
 // fails or is slow, so a visitor's request only triggers a check, and only the check decides. The proxy,
-// backend.HTTP and the host of plugins all use it.
+// backend.HTTP, the host of plugins and the SAM bridge all use it.
 //
 //	work := m.Begin()      // for each request or stream
 //	m.Responded(status)
@@ -32,7 +32,8 @@ const (
 )
 
 const (
-	defaultWorkTimeout = time.Minute
+	// WorkTimeout is the default of Check.WorkTimeout.
+	WorkTimeout = time.Minute
 	// outweighDuration is how long a page that outweighed one failure makes further ones count as ErrBusy. A
 	// Host does not report shorter recoveries.
 	outweighDuration = 20 * time.Second
@@ -72,7 +73,7 @@ type Check struct {
 }
 
 func (c Check) workTimeout() time.Duration {
-	return max(cmp.Or(c.WorkTimeout, defaultWorkTimeout), RequestTimeout)
+	return max(cmp.Or(c.WorkTimeout, WorkTimeout), RequestTimeout)
 }
 
 // A Monitor follows one application. The zero value is ready to use. Check, Congested and Due must be

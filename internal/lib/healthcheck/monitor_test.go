@@ -90,3 +90,22 @@ func TestFullQueueIsBusyWhileItMoves(t *testing.T) {
 		}
 	})
 }
+
+func TestSlowWorkExcusesQuickFailures(t *testing.T) {
+	for name, end := range map[string]func(*Work){"completed": (*Work).End, "abandoned": (*Work).Abandon} {
+		synctest.Test(t, func(t *testing.T) {
+			var m Monitor
+			go func(work *Work) {
+				for range 15 {
+					time.Sleep(20 * time.Second)
+					end(work)
+					work = m.Begin()
+				}
+			}(m.Begin())
+			got := busyFor(func() error { return m.Check(t.Context(), Check{Request: fails, Decisive: true}) })
+			if got != 6*time.Minute {
+				t.Errorf("5m of slow requests that were %s excused the failure for %v, want 6m", name, got)
+			}
+		})
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"regexp"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/memconn"
@@ -49,9 +50,14 @@ func (s Stream) RemoteAddr() net.Addr { return s.Site }
 func RequestPage(ctx context.Context, site net.Addr, host string, deliver func(Stream)) error {
 	conn, far := memconn.Pair(host)
 	defer conn.Close()
-	defer context.AfterFunc(ctx, conn.Reset)()
-	fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nUser-Agent: %s\r\nConnection: close\r\n\r\n", host, UserAgent)
 	deliver(Stream{far, site})
+	return GetPage(ctx, conn, host)
+}
+
+// GetPage is like RequestPage, on a connection that the caller has opened, and closes.
+func GetPage(ctx context.Context, conn net.Conn, host string) error {
+	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Now()) })()
+	fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nUser-Agent: %s\r\nConnection: close\r\n\r\n", host, UserAgent)
 
 	lines := bufio.NewScanner(conn)
 	for informational := false; lines.Scan(); informational = true {
@@ -87,6 +93,35 @@ func (m *Monitor) Run(ctx context.Context, check func() Check, report func(error
 			return
 		case <-m.Wakeups():
 		case <-time.After(m.Due(RequestInterval)):
+		}
+	}
+}
+
+// WatchStream follows a stream of an unknown protocol, and sets spokeHTTP if that is HTTP. The caller passes
+// the application's first bytes to responded, and calls end after the stream.
+func (m *Monitor) WatchStream(spokeHTTP *atomic.Bool) (responded func([]byte), end func()) {
+	work := m.Begin()
+	// If the stream ends without a response, the timer still fires.
+	stall := time.AfterFunc(StallTimeout, func() {
+		if spokeHTTP.Load() {
+			m.Suspect()
+		}
+	})
+
+	answered := false
+	responded = func(first []byte) {
+		answered = true
+		stall.Stop()
+		if status := Status(first); status != 0 {
+			spokeHTTP.Store(true)
+			m.Responded(status)
+		}
+	}
+	return responded, func() {
+		if answered {
+			work.End()
+		} else {
+			work.Abandon()
 		}
 	}
 }

@@ -14,6 +14,9 @@ import (
 // The work ahead excuses a failure while a visitor still waits for it. Work that was abandoned may still be
 // running unseen, so each such request excuses for one WorkTimeout more. Later work joins the line only if
 // the application makes progress, so visitors cannot keep a hung application from being found.
+//
+// An overloaded application may also fail the check quickly, as with "database is locked". Any slow work
+// excuses that, since an application that is simply broken fails its visitors quickly too.
 
 // A workload is the visitors' work that may be occupying the application.
 type workload struct {
@@ -27,16 +30,21 @@ type workload struct {
 	since time.Time
 	// heldUntil is when work in the line was last seen to be open.
 	heldUntil  time.Time
-	progressed bool // since the line was closed
+	slowAt     time.Time // when slow work that no check has passed last ended
+	progressed bool      // since the line was closed
 }
 
 // A batch counts the work that began between two checks. It is guarded by workload.mu.
-type batch struct{ open, abandoned int }
+type batch struct {
+	open, abandoned int
+	passed          bool // by a check
+}
 
 // Work is one request or stream that the application has been given.
 type Work struct {
 	load  *workload
 	batch *batch
+	began time.Time
 	count *int // the batch's counter that includes it; nil once it has ended
 }
 
@@ -50,7 +58,7 @@ func (m *Monitor) Begin() *Work {
 		l.current = new(batch)
 	}
 	l.current.open++
-	return &Work{load: l, batch: l.current, count: &l.current.open}
+	return &Work{load: l, batch: l.current, began: time.Now(), count: &l.current.open}
 }
 
 // End records that the application has finished the work. Later calls of End or Abandon do nothing.
@@ -65,6 +73,11 @@ func (w *Work) moveTo(count *int) {
 	if w.count == nil {
 		return
 	}
+	mayBeSlow := count != nil || time.Since(w.began) > StallTimeout
+	if mayBeSlow && !w.batch.passed && !w.load.since.IsZero() {
+		w.load.slowAt = time.Now()
+	}
+
 	*w.count--
 	w.count = count
 	if count != nil {
@@ -122,9 +135,12 @@ func (l *workload) closeLine() bool {
 func (l *workload) clear() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	for _, b := range l.ahead {
+		b.passed = true
+	}
 	l.ahead = nil
 	l.abandoned = 0
-	l.since, l.heldUntil = time.Time{}, time.Time{}
+	l.since, l.heldUntil, l.slowAt = time.Time{}, time.Time{}, time.Time{}
 }
 
 // hasUnchecked reports whether there is work that no check has passed.
@@ -141,6 +157,9 @@ func (l *workload) excuses(workTimeout time.Duration, timedOut bool) bool {
 	defer l.mu.Unlock()
 	if l.since.IsZero() {
 		return timedOut
+	}
+	if !timedOut && time.Since(l.slowAt) < workTimeout {
+		return true
 	}
 
 	requests := l.abandoned
