@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"os"
@@ -197,6 +198,33 @@ func TestConfirmedVersionSurvivesRestarts(t *testing.T) {
 
 	p.put("web-2")
 	startWeb(t, c).expectPage("after a start with a good version", "2")
+}
+
+func TestStartKeepsAVersionThatIsNoWorse(t *testing.T) {
+	t.Parallel()
+	p := install(t, "web-1")
+	c := Config{Path: p.path, Dir: t.TempDir()}
+	startWeb(t, c).stop()
+	testkit.WriteFile(t, filepath.Join(c.Dir, "data", "broken"), "", 0o600)
+	p.put("web-2")
+	startWeb(t, c).expectPage("while every version's pages fail", "2")
+}
+
+func TestStoredSettingsReadmitNobody(t *testing.T) {
+	const own = "allow = ['a', 'b']"
+	s := &Supervisor{log: slog.New(slog.DiscardHandler)}
+	for current, wantErr := range map[string]error{own + "\nnew = 1": nil, "allow = ['a']\nnew = 1": ErrSettings} {
+		stored := &spec{settings: own}
+		err := s.withSettings(stored, current, func() error {
+			if stored.settings != own {
+				return ErrSettings
+			}
+			return nil
+		})
+		if err != wantErr {
+			t.Errorf("start of a version that rejects %q = %v, want %v", current, err, wantErr)
+		}
+	}
 }
 
 func TestRollback(t *testing.T) {

@@ -4,6 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/onelease/onelease/internal/cluster/accesslist"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // A version that is registered need not be the one that runs: it may have been refused, or withdrawn by
@@ -52,7 +57,7 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance, v *versions) (*i
 	defer target.release()
 
 	if i == nil || i.spec.sum != target.sum {
-		err = withSettings(target, registered.settings, func() (err error) {
+		err = s.withSettings(target, registered.settings, func() (err error) {
 			i, err = s.replace(ctx, target.use(), i, v)
 			return err
 		})
@@ -68,16 +73,36 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance, v *versions) (*i
 }
 
 // withSettings calls start with the current settings in a stored version, since they may hold a newer
-// protection. Only if the program rejects them does it get its own again.
-func withSettings(stored *spec, current string, start func() error) error {
+// protection. Only if the program rejects them does it get its own again, provided that they admit the same
+// visitors.
+func (s *Supervisor) withSettings(stored *spec, current string, start func() error) error {
 	own := stored.settings
 	stored.settings = current
 	err := start()
-	if own != current && errors.Is(err, ErrSettings) {
+	if own != current && errors.Is(err, ErrSettings) && sameAccessLists(own, current) {
+		s.log.Warn("stored version rejects the current settings; using its own", "err", err)
 		stored.settings = own
 		err = start()
 	}
 	return err
+}
+
+// sameAccessLists reports whether two settings have the same lists of visitors, under the proxy's keys.
+func sameAccessLists(a, b string) bool {
+	first, _ := tomlconf.ParseTable(a) // invalid settings have no lists
+	second, _ := tomlconf.ParseTable(b)
+	return !slices.ContainsFunc(accesslist.Settings(), func(key string) bool { return !reflect.DeepEqual(first[key], second[key]) })
+}
+
+// pagesFail starts a version without visitors, and reports whether it runs but fails its pages.
+func (s *Supervisor) pagesFail(ctx context.Context, stored *spec) bool {
+	i, err := s.launch(ctx, stored)
+	if err != nil {
+		return false
+	}
+	defer i.stop()
+	i.setState(Candidate)
+	return s.awaitPorts(ctx, i, standard{servesPages: true}) == nil && i.checkPages(ctx) != nil
 }
 
 // resolveAllowed is like Config.resolve, but replaces a program that was withdrawn.
@@ -111,11 +136,16 @@ func (s *Supervisor) startFirst(ctx context.Context, v *versions) (*instance, er
 	onTrial := confirmed != nil && confirmed.sum != next.sum
 	if onTrial {
 		i, err = s.try(ctx, next, standard{alone: true, servesPages: true})
-	} else {
+	}
+	isNoWorse := errors.Is(err, errNoPages) && s.pagesFail(ctx, confirmed) // their database may still be starting
+	if !onTrial || isNoWorse {
 		i, err = s.launch(ctx, next)
 	}
 	switch {
 	case err == nil && onTrial:
+		if !sameAccessLists(confirmed.settings, next.settings) {
+			confirmed.settings = next.settings
+		}
 		*v = versions{current: next.use(), previous: confirmed.use(), onTrial: true}
 		return i, nil
 	case err == nil:
@@ -128,7 +158,7 @@ func (s *Supervisor) startFirst(ctx context.Context, v *versions) (*instance, er
 	}
 
 	s.log.Error("cannot start plugin; returning to the confirmed version", "err", err)
-	fallbackErr := withSettings(confirmed, next.settings, func() (err error) {
+	fallbackErr := s.withSettings(confirmed, next.settings, func() (err error) {
 		i, err = s.launch(ctx, confirmed)
 		return err
 	})

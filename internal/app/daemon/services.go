@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/samport"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -33,7 +34,7 @@ type Set struct {
 	surroundings samport.Surroundings // see SetSurroundings
 
 	// changeMu is held while services are started, replaced or removed. It is acquired before mu.
-	changeMu sync.Mutex
+	changeMu syncutil.Mutex
 	group    *group // nil before Serve
 	stopped  bool   // Serve has returned, or is about to
 

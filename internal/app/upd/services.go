@@ -68,3 +68,24 @@ func (s *Site) continueServices(processDir string) error {
 	}
 	return atomicfile.Replace(filepath.Join(own, servicesOwnerFile), []byte(s.b32), 0o600)
 }
+
+// checkDataCopied refuses to take a site over from the process in another directory, if there is one, while
+// a plugin's data is only there. Onelease cannot copy a database that is in use.
+func (s *Site) checkDataCopied(predecessor string) error {
+	if predecessor == "" {
+		return nil
+	}
+	name, err := s.nameIn(predecessor)
+	if err != nil {
+		return err
+	}
+
+	for _, service := range s.Services() {
+		from := filepath.Join(daemon.ServicesDir(SiteDir(predecessor, name)), service.Name, "data")
+		to := filepath.Join(daemon.ServicesDir(s.dir), service.Name, "data")
+		if entries, _ := os.ReadDir(from); len(entries) > 0 && !userfile.Exists(to) {
+			return userfile.Mistake(fmt.Errorf("service %s has data in %s: copy it to %s, or create that directory to start without it", service.Name, from, to))
+		}
+	}
+	return nil
+}

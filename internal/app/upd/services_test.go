@@ -26,3 +26,13 @@ func TestPluginDataFollowsTheDestination(t *testing.T) {
 		t.Error("another Destination was given the data")
 	}
 }
+
+func TestTakeoverNeedsThePluginData(t *testing.T) {
+	old, s := t.TempDir(), &Site{dir: t.TempDir(), cfg: SiteConfig{Services: []daemon.Service{{Name: "app", Plugin: "app"}}}}
+	testkit.Check(t, makeDir(filepath.Join(daemon.ServicesDir(old), "app", "data", "db")))
+	if s.checkDataCopied(old) == nil {
+		t.Error("a takeover without the plugin's data was accepted")
+	}
+	testkit.Check(t, makeDir(filepath.Join(daemon.ServicesDir(s.dir), "app", "data")))
+	testkit.Check(t, s.checkDataCopied(old))
+}

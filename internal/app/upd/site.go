@@ -97,6 +97,9 @@ func newSite(c *Config, cfg SiteConfig, onFailure daemon.FailurePolicy) (_ *Site
 	if err := s.findPredecessor(c.Replaces); err != nil {
 		return nil, s.wrap(err)
 	}
+	if err := s.checkDataCopied(c.Replaces); err != nil {
+		return nil, s.wrap(err)
+	}
 	s.set, err = daemon.NewSet(daemon.Config{
 		Services: cfg.Services, Dir: s.dir, Plugins: c.Plugins, DrainLimit: c.DrainLimit, OnFailure: onFailure,
 		SiteAddress: s.Address, Logger: s.log,
