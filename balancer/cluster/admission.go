@@ -137,6 +137,9 @@ func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb
 	if err != nil {
 		return nil, err
 	}
+	if id.Role != pki.Balancer && n.banOf(id) != "" { // lifting the ban would readmit the whole machine
+		return nil, status.Errorf(codes.FailedPrecondition, "the name %s belongs to a machine that was removed: choose another", id.Name)
+	}
 	reply, err := n.joinReply(ctx, ca, id, r.GetRequest(), invite.Voter)
 	if err != nil {
 		return nil, err

@@ -70,7 +70,7 @@ func (n *Node) banOf(id pki.Identity) string {
 	return ""
 }
 
-// liftBan ends the ban of a node that has redeemed a token.
+// liftBan ends the ban of a balancer that has redeemed a token.
 func (n *Node) liftBan(ctx context.Context, id pki.Identity) error {
 	ban := n.banOf(id)
 	if ban == "" {

@@ -329,6 +329,11 @@ func (s *State) Restored(current *State, now time.Time) *State {
 		}
 	}
 	s.keepBlocks(current)
+	for _, d := range current.Destinations {
+		if d.Choice.Chosen != "" && !current.IsDrained(d.Choice.Chosen) { // an old drain would move the live copy
+			_ = s.drainBackend(d.Choice.Chosen, false) // only a drain can fail
+		}
+	}
 	s.Nodes = current.Nodes
 	s.keepNodes(s.hasDestinationOf)
 	return s

@@ -18,7 +18,7 @@ func TestChoiceFollowsTheDestination(t *testing.T) {
 		MovedFrom: "m1", MoveReason: "m1 was drained", MovedAt: 7,
 	}
 	shared := applyAll(t, ledger.AddDestination(shop, "shop"))
-	backup := applyAll(t, ledger.AddDestination(shop, "shop"), ledger.PutChoice(shop, first))
+	backup := applyAll(t, ledger.AddDestination(shop, "shop"), ledger.PutChoice(shop, first), ledger.DrainBackend("m2", true))
 	s := applyAll(t, ledger.AddDestination(shop, "shop"), ledger.PutChoice(shop, first), ledger.PutChoice(shop, moved))
 
 	checkRefused(t, s, 1, ledger.PutChoice(shop, moved), ledger.ErrStale)
@@ -41,6 +41,9 @@ func TestChoiceFollowsTheDestination(t *testing.T) {
 		"restoring elsewhere":               s.RestoredAlone(now),
 	} {
 		after = testkit.Must(ledger.Decode(testkit.Must(after.Encode())))
+		if after.IsDrained(moved.Chosen) {
+			t.Errorf("after %s, the chosen backend is drained", name)
+		}
 		if got := after.Destination(shop).Choice; !reflect.DeepEqual(got, moved) || after.Version < ledger.ChoiceVersion {
 			t.Errorf("after %s: %+v in version %d, want %+v in version %d", name, got, after.Version, moved, ledger.ChoiceVersion)
 		}

@@ -219,6 +219,7 @@ func TestListInForce(t *testing.T) {
 		{"some files add a machine", "m1", [3]string{"m1 m2", "m1 m2", "m1"}, nil, "m1"},
 		{"all files add a machine", "m1", [3]string{"m1 m2", "m1 m2", "m1 m2"}, nil, "m1 m2"},
 		{"the stricter machine is away", "m1", [3]string{"m1", "m1 m2", "m1 m2"}, []event{absent(900)}, "m1"},
+		{"it has yet to connect after a rename", "m1", [3]string{"m1", "m2", "m2"}, []event{absent(9), removed, recovered(9, "m2", "m3")}, "m1"},
 		{"the stricter machine is removed", "m1", [3]string{"m1", "m2", "m2"}, []event{absent(900), removed}, "m2"},
 	} {
 		s := newScene(true)

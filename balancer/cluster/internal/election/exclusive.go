@@ -85,11 +85,16 @@ func (e *Election) decideAbsence(stopping bool) Result {
 		return appoint(e.Best(), ReplaceLost)
 	}
 
-	limit := max(e.Choice.FailoverDelay, defaultFailoverDelay)
+	limit := e.returnTimeout()
 	if e.hasLasted(e.AbsentSince, limit) && e.hasLasted(e.Candidates[0].Since, limit) {
 		return appoint(e.Best(), ReplaceOverdue)
 	}
 	return Result{Decision: AwaitReturn}
+}
+
+// returnTimeout returns how long a chosen backend is awaited.
+func (e *Election) returnTimeout() time.Duration {
+	return max(e.Choice.FailoverDelay, defaultFailoverDelay)
 }
 
 // restoreOwnership makes the chosen backend the owner. If it has lost the sessions in a restart, a standby

@@ -57,5 +57,8 @@ func (e *Election) isAgreed(proposer *Candidate, configured []*Candidate) bool {
 		return false
 	}
 	chosen := e.Find(e.Choice.Chosen)
-	return chosen == nil || chosen == proposer || slices.Contains(proposer.List, chosen.Name)
+	if chosen == nil { // Known lacks it after its removal, but also after a rename of the site or a restore
+		return e.Choice.Chosen == "" || e.hasLasted(e.Candidates[0].Since, e.returnTimeout())
+	}
+	return chosen == proposer || slices.Contains(proposer.List, chosen.Name)
 }
