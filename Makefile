@@ -17,7 +17,7 @@ TESTLOG := CGO_ENABLED=0 go -C tools run -trimpath ./testlog
 # Stage NAME is the target test-NAME. tools/testlog/stages.go assigns each test to one.
 CI_STAGES := quick promises concurrent long edges
 I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-mainjob
-RELEASE_STAGES := race page samclients $(I2PD_STAGES) units edge-units upgrade cross
+RELEASE_STAGES := race roles page samclients $(I2PD_STAGES) units edge-units upgrade cross
 STAGES := $(RELEASE_STAGES)
 
 .PHONY: help
@@ -75,7 +75,11 @@ tests: test-race
 
 .PHONY: test-long
 test-long: ## Hours of a simulated network, and overload, on a virtual clock
-	$(PROGRAM) go test -vet=off -timeout 25m $(TESTFLAGS) $(SIMULATIONS)
+	$(PROGRAM) go test -vet=off -timeout 25m $(TESTFLAGS) $(filter-out ./test/roles,$(SIMULATIONS))
+
+.PHONY: test-roles
+test-roles: ## Faults among separate balancers, frontends and backends, on a virtual clock
+	$(PROGRAM) go test -vet=off -timeout 25m $(TESTFLAGS) ./test/roles
 
 .PHONY: soak-faults
 soak-faults: ## 200 seeds of faults in a whole cluster and 100 hung leaders, on a virtual clock

@@ -71,7 +71,7 @@ func TestInternalTypesAreDocumented(t *testing.T) {
 		}
 	}
 	documented := map[string]bool{}
-	page := string(testkit.Must(os.ReadFile("../../docs/go-api.md")))
+	_, page, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../docs/go-api.md"))), "## Names that lead to internal types")
 	for _, row := range regexp.MustCompile("(?m)^\\| (`[^|]+)\\|").FindAllStringSubmatch(page, -1) {
 		for name := range strings.FieldsFuncSeq(row[1], func(r rune) bool { return strings.ContainsRune("`, ", r) }) {
 			if documented[name] = true; found[name] == "" {
