@@ -29,7 +29,7 @@ func TestApache(t *testing.T) {
 
 // etag matches the ETag header, which docs/web-server.md tells operators to disable because it
 // contains a file's modification time.
-var etag = regexp.MustCompile(`Etag: (W/)?\\".*?\\"`)
+var etag = regexp.MustCompile(`ETag: (W/)?\\".*?\\"`)
 
 // compareServers runs a web server with Debian's default configuration on both machines, and
 // compares the responses. Each machine also serves a public site, which is configured as a virtual
@@ -72,7 +72,7 @@ func compareServers(t *testing.T, sites, virtualHost, faults string, server ...s
 			t.Errorf("GET / = %s, want the home page", homePage)
 		}
 		for request, response := range responses {
-			responses[request] = etag.ReplaceAllString(response, "Etag")
+			responses[request] = etag.ReplaceAllString(response, "ETag")
 		}
 		return responses
 	})
