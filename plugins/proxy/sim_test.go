@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -90,6 +91,7 @@ func startSimSite(t *testing.T, s *Service, workers int, serve func(net.Conn), w
 		sim.site.Close()
 		sim.tasks.Wait()
 		time.Sleep(time.Minute)
+		synctest.Wait() // orders the dials of health checks before the close
 		close(sim.backlog)
 	})
 	return sim
