@@ -123,7 +123,7 @@ func TestListAndBlockVisitors(t *testing.T) {
 	one.process.stop()
 
 	one.runInCluster("--name", "one")
-	two := newUpMachine(t, w.extra+chat(""), "home")
+	two := newUpMachine(t, w.extra+chat(", block = []"), "home")
 	two.runInCluster("--name", "two", "--join", one.invite(1))
 	awaitStatus(t, two.dir, "up is ready")
 	testkit.Until(t, "the second machine to have the block", func() bool {

@@ -226,6 +226,8 @@ var plans = map[string]Plan{
 	"docs/sam-extension.md": {Notes: []Note{{Of: "left, right", Not: "an algorithm"}}},
 	"docs/sam.md": {Notes: []Note{
 		{Of: "onelease sam --router", Stop: []string{"onelease demo"}, Before: []string{simnet}},
+		{Of: "onelease key import program.keys", Before: []string{"onelease key generate program.keys"}},
+		{Of: "onelease up --dir site --keys site.dat", Not: "it needs an i2pd; TestSAMProgramsFailOver runs it"},
 		{Of: "onelease sam user add", Typed: []string{"horse", "horse"}},
 		{Of: "onelease sam --config", Stop: []string{"onelease sam"}, Before: []string{
 			"onelease config example sam > sam.toml",
