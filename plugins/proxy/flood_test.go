@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -153,7 +154,9 @@ func TestFloodOfSlowVisitors(t *testing.T) {
 func TestKnownVisitorsGoFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const work = time.Second
-		sim := newSimSite(t, &Service{MaxRequests: 4}, 4, func(http.ResponseWriter, *http.Request) { time.Sleep(work) })
+		// The 320 requests need at least 80 s, so some exceed the timeout in any order of service.
+		service := &Service{MaxRequests: 4, ResponseTimeout: backend.Duration(time.Minute)}
+		sim := newSimSite(t, service, 4, func(http.ResponseWriter, *http.Request) { time.Sleep(work) })
 		timed := func(v *simPeer) time.Duration {
 			began := time.Now()
 			if status, text := v.do("GET", "/", ""); status != http.StatusOK {
