@@ -189,7 +189,7 @@ func TestMachinesReload(t *testing.T) {
 	two.mustReload(edgeTable("c", edgetest.Start(t, w.network.Network, "edge-c")))
 	two.process.awaitLog("member=frontend-b")
 	testkit.Until(t, "the status names the new router, and not the removed one", func() bool {
-		status := try(t, "", "status", "--dir", one.dir).stdout
+		status := try(t, "", "status", "--site", "main", "--dir", one.dir).stdout
 		return strings.Contains(status, "two.c") && !strings.Contains(status, "two.b")
 	})
 	one.awaitPassed("machines")
