@@ -40,7 +40,7 @@ func (b *stallBody) setReadTimeout(timeout time.Duration) {
 
 func (b *stallBody) Read(p []byte) (int, error) {
 	b.readStarted.Store(true)
-	if !b.readDone.Load() { // after the body has ended, net/http reads only to detect a closed connection
+	if !b.readDone.Load() { // after the body's EOF, net/http reads only to detect a closed connection
 		b.setReadTimeout(bodyStallTimeout - b.behind)
 	}
 	began := time.Now()

@@ -63,7 +63,7 @@ func TestPluginLearnsItsDuty(t *testing.T) {
 	node.duty.Store(&backend.Duty{OneAtATime: true})
 	testkit.Until(t, "the plugin's work delays the move", node.working.Load)
 	node.duty.Store(&backend.Duty{OneAtATime: true, Candidate: true})
-	testkit.Until(t, "the work has ended", func() bool {
+	testkit.Until(t, "the work has finished", func() bool {
 		return !node.working.Load() && strings.Contains(fmt.Sprint(sup.Health()), "OneAtATime:true Candidate:true")
 	})
 }

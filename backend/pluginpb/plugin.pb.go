@@ -749,7 +749,7 @@ func (x *Duty) GetOneAtATime() bool {
 }
 
 // Working delays a planned move of the site, for up to 8 s. It is optional. A plugin sends it with active
-// set as soon as it is no longer chosen, and without once its work has ended.
+// set as soon as it is no longer chosen, and without once its work has finished.
 type Working struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Active        bool                   `protobuf:"varint,1,opt,name=active,proto3" json:"active,omitempty"`

@@ -14,7 +14,7 @@ import (
 )
 
 // replacedFile, in the directory of a site that was taken over, names its successor's directory. Dates
-// cannot tell the two apart, because a replaced site still signs LeaseSets for its remaining visitors.
+// cannot distinguish the two, because a replaced site still signs LeaseSets for its remaining visitors.
 const replacedFile = "replaced-by"
 
 // MarkReplaced records that the site in dir has been taken over by the site in successor.

@@ -45,7 +45,7 @@ type Work struct {
 	load  *workload
 	batch *batch
 	began time.Time
-	count *int // the batch's counter that includes it; nil once it has ended
+	count *int // the batch's counter that includes it; nil once it has finished
 }
 
 // Begin records that the application is being given a request or a stream. The caller must call End or

@@ -24,7 +24,7 @@ func (c *Counter) Begin() (end func()) {
 	return sync.OnceFunc(func() { c.active.Add(-1) })
 }
 
-// Wait reports whether all work has ended before ctx was canceled.
+// Wait reports whether all work has finished before ctx was canceled.
 func (c *Counter) Wait(ctx context.Context) bool {
 	for c.active.Load() > 0 {
 		if !retry.Sleep(ctx, pollInterval) {

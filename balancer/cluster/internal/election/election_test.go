@@ -189,7 +189,7 @@ func TestSharedOwnership(t *testing.T) {
 		{"a backup was restored", []event{restored}, Result{Reappoint, "m1"}},
 		{"it is drained, and passes visitors on", []event{drained}, Result{Keep, ""}},
 		{"it is drained, and serves alone", []event{drained, func(s *scene) { s.m1.SharesVisitors = false }}, Result{ReplaceDrained, "m2"}},
-		{"one-at-a-time has ended", []event{func(s *scene) { s.Exclusive = true }}, Result{Reappoint, "m1"}},
+		{"one-at-a-time was disabled", []event{func(s *scene) { s.Exclusive = true }}, Result{Reappoint, "m1"}},
 	} {
 		s := newScene(false)
 		for _, change := range test.events {
@@ -218,7 +218,7 @@ func TestListInForce(t *testing.T) {
 		{"all files exclude it", "m1 m2", [3]string{"m2", "m2", "m2"}, nil, "m2"},
 		{"some files add a machine", "m1", [3]string{"m1 m2", "m1 m2", "m1"}, nil, "m1"},
 		{"all files add a machine", "m1", [3]string{"m1 m2", "m1 m2", "m1 m2"}, nil, "m1 m2"},
-		{"the stricter machine is away", "m1", [3]string{"m1", "m1 m2", "m1 m2"}, []event{absent(900)}, "m1"},
+		{"the stricter machine is absent", "m1", [3]string{"m1", "m1 m2", "m1 m2"}, []event{absent(900)}, "m1"},
 		{"it has yet to connect after a rename", "m1", [3]string{"m1", "m2", "m2"}, []event{absent(9), removed, recovered(9, "m2", "m3")}, "m1"},
 		{"the stricter machine is removed", "m1", [3]string{"m1", "m2", "m2"}, []event{absent(900), removed}, "m2"},
 	} {
@@ -246,6 +246,6 @@ func TestLongestFailoverDelayApplies(t *testing.T) {
 	s.Choice = s.Configured()
 	absent(1)(s)
 	if got := s.Configured().FailoverDelay; got != time.Hour {
-		t.Errorf("delay while its machine is away = %v, want 1h", got)
+		t.Errorf("delay while its machine is absent = %v, want 1h", got)
 	}
 }

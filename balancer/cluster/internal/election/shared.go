@@ -20,7 +20,7 @@ func (e *Election) decideShared() Result {
 		return appoint(next, ReplaceDrained)
 	case !owner.Owns:
 		return e.renewShared(owner)
-	case e.Exclusive: // one-at-a-time has ended
+	case e.Exclusive: // one-at-a-time was disabled
 		return appoint(owner, Reappoint)
 	case !owner.ResignedAt.IsZero():
 		return e.relieve(owner)
