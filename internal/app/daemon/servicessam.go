@@ -27,12 +27,7 @@ func (d *Daemon) surroundings() samport.Surroundings {
 	return samport.Surroundings{
 		Routers: func() []onelease.Router { return routers },
 		IsSite:  func(i2p.Hash) bool { return false },
-		Address: func() string {
-			if running := d.site.Load(); running != nil {
-				return running.Address()
-			}
-			return d.b32
-		},
+		Address: d.cfg.SiteAddress,
 	}
 }
 
