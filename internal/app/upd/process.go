@@ -151,7 +151,7 @@ func (p *Process) startSite(ctx context.Context, s *Site, routers []sharedRouter
 	if err != nil {
 		return err
 	}
-	return s.wrap(s.continueServices(p.cfg.Dir))
+	return s.wrap(s.continueServices(p.cfg.Dir, s.Services()))
 }
 
 // checkDistinct refuses two sites with one Destination, which would overwrite each other's LeaseSet.

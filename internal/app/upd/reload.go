@@ -132,6 +132,9 @@ func (p *Process) prepare(ctx context.Context, r *reload) error {
 		return err
 	}
 	for _, s := range r.kept {
+		if err := s.continueServices(p.cfg.Dir, s.services); err != nil {
+			return s.wrap(err)
+		}
 		if err := s.change.Prepare(ctx); err != nil {
 			return s.wrap(err)
 		}

@@ -34,9 +34,9 @@ func (c Config) StartsDespiteServices() bool {
 const servicesOwnerFile = ".destination"
 
 // continueServices moves the data of a site's plugins along when the site has got another name. The site's
-// address must be known.
-func (s *Site) continueServices(processDir string) error {
-	if !slices.ContainsFunc(s.Services(), func(service daemon.Service) bool { return service.Plugin+service.Path != "" }) {
+// address must be known. It is called before the given services start.
+func (s *Site) continueServices(processDir string, services []daemon.Service) error {
+	if !slices.ContainsFunc(services, func(service daemon.Service) bool { return service.Plugin+service.Path != "" }) {
 		return nil
 	}
 	ownerOf := func(dir string) string {

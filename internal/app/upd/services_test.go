@@ -14,7 +14,7 @@ func TestPluginDataFollowsTheDestination(t *testing.T) {
 	start := func(name, address string) (data string, err error) {
 		s := &Site{name: name, dir: SiteDir(dir, name), b32: address, cfg: SiteConfig{Services: []daemon.Service{{Plugin: "app"}}}}
 		testkit.Check(t, makeDir(s.dir))
-		return filepath.Join(daemon.ServicesDir(s.dir), "app"), s.continueServices(dir)
+		return filepath.Join(daemon.ServicesDir(s.dir), "app"), s.continueServices(dir, s.Services())
 	}
 	testkit.WriteFile(t, testkit.Must(start("blog", "one")), "notes", 0o600)
 	for _, name := range []string{"blog", "diary", "", "blog"} {

@@ -1,0 +1,36 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// TestAddedPluginKeepsItsData renames a site whose first plugin was added by a reload.
+func TestAddedPluginKeepsItsData(t *testing.T) {
+	routers := edgeTable("a", newEdgeWorld(t).a)
+	keys, root := keyFile(t), page(t, "blog")
+	config := func(site, service string) string {
+		const format = "[[site]]\nname = %q\nkeys = %q\n[[site.service]]\n%s\nsettings = { root = %q }\n"
+		return routers + fmt.Sprintf(format, site, keys, service, root)
+	}
+	plugin := fmt.Sprintf("name = \"app\"\npath = %q", sitePlugin(t, "1.0"))
+	m := newUpMachine(t, config("blog", `builtin = "site"`), "home")
+	notesOf := func(site string) string {
+		return filepath.Join(m.dir, "sites", site, "services", "app", "data", "notes")
+	}
+
+	m.run()
+	m.mustReload(config("blog", plugin))
+	testkit.WriteFile(t, notesOf("blog"), "saved", 0o600)
+	m.process.stop()
+
+	testkit.WriteFile(t, m.file, config("diary", plugin), 0o644)
+	m.run()
+	if got, err := os.ReadFile(notesOf("diary")); string(got) != "saved" {
+		t.Errorf("data after the rename = %q, %v; want \"saved\"", got, err)
+	}
+}
