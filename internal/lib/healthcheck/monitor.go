@@ -43,7 +43,7 @@ const (
 
 var (
 	// ErrNoResponse means that a check's request has exceeded RequestTimeout.
-	ErrNoResponse = fmt.Errorf("no response to a check within %v", RequestTimeout)
+	ErrNoResponse = fmt.Errorf("no response within %v", RequestTimeout)
 	// ErrBusy matches a failure that visitors' requests can explain. That is enough to send visitors to an
 	// equal machine, but not to move a site's one live copy.
 	ErrBusy = errors.New("the application may only be busy")
