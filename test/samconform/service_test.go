@@ -50,11 +50,11 @@ var needsGoAPI = regexp.MustCompile(`times out with|SSL=true`)
 
 // TestService runs the suite against the service sam on a machine of a cluster. A row runs once for each
 // session that it creates, which then has the site's keys while the others run on the machine's routers.
+// It does not run in parallel: with the race detector, two such suites overload two cores.
 func TestService(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	t.Parallel()
 	rows := make(chan row)
 	var workers sync.WaitGroup
 	var total, onSite atomic.Int32

@@ -2,6 +2,7 @@ package samconform
 
 import (
 	"fmt"
+	"strconv"
 	"sync"
 	"sync/atomic"
 )
@@ -144,6 +145,22 @@ func (c *check) awaitReachable(style string, from, to *session) {
 		lookup += " OPTIONS=true"
 	}
 	c.until("the session's Destination to be published", func() bool {
-		return from.request("%s", lookup).has("RESULT=OK")
+		from.sendLine("%s", lookup)
+		return from.skipDatagrams().has("RESULT=OK")
 	})
+}
+
+// skipDatagrams returns the next reply that is not a datagram. A site outlives its sessions, so a new one
+// can receive what an earlier row has resent.
+func (s *session) skipDatagrams() reply {
+	for {
+		r := s.readReply()
+		if r.verb != "RAW RECEIVED" && r.verb != "DATAGRAM RECEIVED" {
+			return r
+		}
+		size, err := strconv.Atoi(r.options["SIZE"])
+		s.c.must(err)
+		_, err = s.in.Discard(size)
+		s.c.must(err)
+	}
 }
