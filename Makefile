@@ -61,7 +61,7 @@ test-promises: ## Programs and stored data of the releases; see also apidiff
 
 # The packages whose goroutines share state, and those that run them as whole machines.
 CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... internal/site internal/lib/... \
-	internal/ownrouter/... internal/app/daemon internal/app/machine internal/app/upd \
+	internal/ownrouter/... internal/app/backendprocess internal/app/clustermember internal/app/upprocess \
 	i2p/endpoint i2p/i2cp i2p/ratchet i2p/router/... i2p/sam i2p/streaming)
 
 .PHONY: test-concurrent

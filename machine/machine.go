@@ -43,17 +43,17 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	member "github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // A Machine is a running member of a cluster. It is safe for concurrent use.
 type Machine struct {
-	process *upd.Process
-	member  *member.Machine
-	backend *member.Backend
+	process *upprocess.Process
+	member  *clustermember.Machine
+	backend *clustermember.Backend
 
 	stop context.CancelFunc
 	done chan struct{}
@@ -86,7 +86,7 @@ func start(startCtx context.Context, site onelease.Config, options Options) (*Ma
 	if err != nil {
 		return nil, err
 	}
-	process, err := upd.StartLinked(startCtx, linked)
+	process, err := upprocess.StartLinked(startCtx, linked)
 	if err != nil {
 		return nil, startError(err)
 	}

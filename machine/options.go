@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
@@ -53,19 +53,19 @@ type Options struct {
 	Admin string
 }
 
-// translate validates the arguments of Start as far as package upd does not, and converts them.
-func translate(config onelease.Config, o Options) (upd.Linked, error) {
+// translate validates the arguments of Start as far as package upprocess does not, and converts them.
+func translate(config onelease.Config, o Options) (upprocess.Linked, error) {
 	if err := check(&config, &o); err != nil {
-		return upd.Linked{}, err
+		return upprocess.Linked{}, err
 	}
 	spec, err := site.MachineSpec(config)
 	if err == nil && spec.OwnRouters() && shortensTunnels(&config) {
 		err = configError("Policy.Hops is %d: confirm fewer than %d hops with AllowShorterTunnels", config.Policy.Hops, defaultHops)
 	}
-	return upd.Linked{
+	return upprocess.Linked{
 		Spec: spec, Site: o.Site, Token: o.Token, Address: admin.Address{Admin: o.Admin},
-		ClusterSettings: upd.ClusterSettings{Cluster: o.Address, Listen: o.Listen, Name: o.Name, PassphraseFile: o.PassphraseFile},
-		ServingSettings: upd.ServingSettings{OneAtATime: slices.Clone(o.OneAtATime), FailoverDelay: backend.Duration(o.FailoverDelay), Weight: o.Weight, Standby: o.Standby},
+		ClusterSettings: upprocess.ClusterSettings{Cluster: o.Address, Listen: o.Listen, Name: o.Name, PassphraseFile: o.PassphraseFile},
+		ServingSettings: upprocess.ServingSettings{OneAtATime: slices.Clone(o.OneAtATime), FailoverDelay: backend.Duration(o.FailoverDelay), Weight: o.Weight, Standby: o.Standby},
 	}, err
 }
 
@@ -130,9 +130,9 @@ type fieldError struct{ error }
 func (e fieldError) Error() string { return fieldNames.Replace(e.error.Error()) }
 func (e fieldError) Unwrap() error { return e.error }
 
-// startError converts an error of upd.StartLinked.
+// startError converts an error of upprocess.StartLinked.
 func startError(err error) error {
-	for _, mistake := range []error{upd.ErrConfig, daemon.ErrConfig, admin.ErrConfig, userfile.ErrMistake} {
+	for _, mistake := range []error{upprocess.ErrConfig, backendprocess.ErrConfig, admin.ErrConfig, userfile.ErrMistake} {
 		if errors.Is(err, mistake) {
 			return configError("%w", fieldError{err})
 		}
@@ -140,9 +140,9 @@ func startError(err error) error {
 	return fieldError{err}
 }
 
-// stopError converts the result of upd.Process.RunLinked.
+// stopError converts the result of upprocess.Process.RunLinked.
 func stopError(err error) error {
-	if errors.Is(err, daemon.ErrCut) {
+	if errors.Is(err, backendprocess.ErrCut) {
 		return userfile.Mark(err, onelease.ErrPatience)
 	}
 	return err

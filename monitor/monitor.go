@@ -26,7 +26,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/backendwatch"
+	"github.com/onelease/onelease/internal/app/backendstatus"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
@@ -66,7 +66,7 @@ func (h *Handler) Close() { h.watcher.Close() }
 
 func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
 	parts := node.Status()
-	status := backendwatch.StatusOf(parts.Backend, since)
+	status := backendstatus.StatusOf(parts.Backend, since)
 	status.Destination = node.Destination().Base32()
 	if own := parts.Own; own != nil {
 		status.Owner, status.Copies = own.Owner, own.Copies
@@ -79,14 +79,14 @@ func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
 	s.SetChosen(node.Duty().Chosen)
 	health := node.Host().Health()
 	s.Need("service", health == nil, "healthy", fmt.Sprint(health))
-	backendwatch.Check(s, parts)
+	backendstatus.Check(s, parts)
 	if parts.Delegation == nil { // the balancer is in this process
 		s.Need("disk", parts.StoreErr == nil, "the last write succeeded", fmt.Sprint("no LeaseSet can be signed: ", parts.StoreErr))
 		if parts.Own == nil {
-			backendwatch.CheckLocalLeader(s, parts.Leader)
+			backendstatus.CheckLocalLeader(s, parts.Leader)
 		}
 	}
-	backendwatch.Measure(s, parts.Backend, false)
+	backendstatus.Measure(s, parts.Backend, false)
 	return s
 }
 

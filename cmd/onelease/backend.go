@@ -18,7 +18,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
@@ -44,7 +44,7 @@ another takes over if it fails. All backends with --sam serve together. Without 
 the owner serves, and a handover resets its streams after 5 s. See docs/backends.md.
 
 A service is a plugin registered with "onelease plugin add" (--run), a plugin program
-(--plugin), or built in (--builtin: ` + strings.Join(daemon.Builtins(), ", ") + `). Each opens its own ports. A
+(--plugin), or built in (--builtin: ` + strings.Join(backendprocess.Builtins(), ", ") + `). Each opens its own ports. A
 plugin that exits is restarted. --set overrides single settings of the plugin or of
 --settings.
 
@@ -82,14 +82,14 @@ reset by the limit or a second signal; 2 invalid usage.`,
 				return err
 			}
 			for first := true; ; first = false {
-				d, err := daemon.New(cfg)
+				d, err := backendprocess.New(cfg)
 				if err != nil {
 					return startError(cmd, err)
 				}
 				if first {
 					fmt.Fprintln(cmd.OutOrStdout(), d.Address())
 				}
-				if err := f.serve(cmd, d, cfg); !errors.Is(err, daemon.ErrRouterKind) {
+				if err := f.serve(cmd, d, cfg); !errors.Is(err, backendprocess.ErrRouterKind) {
 					return err
 				}
 				cfg.Logger.Info("cluster uses the other kind of router; restarting")
@@ -105,10 +105,10 @@ reset by the limit or a second signal; 2 invalid usage.`,
 }
 
 // serve runs d. The first SIGINT or SIGTERM drains d, and the second stops it immediately.
-func (f *backendFlags) serve(cmd *cobra.Command, d *daemon.Daemon, cfg daemon.Config) error {
+func (f *backendFlags) serve(cmd *cobra.Command, d *backendprocess.Daemon, cfg backendprocess.Config) error {
 	abort, stop := onSecondSignal()
 	defer stop()
-	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next daemon.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
+	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next backendprocess.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), d.Watch, &d.LastReload, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
 	return asUsageError(cmd, d.Run(cmd.Context(), abort), operatorErrors...)
 }
@@ -135,7 +135,7 @@ func onSecondSignal() (abort context.Context, stop func()) {
 // backendFlags holds the flags of the backend command.
 type backendFlags struct {
 	file      configFile
-	values    daemon.Config
+	values    backendprocess.Config
 	frontends []string
 	routers   []string
 	services  serviceFlags
@@ -151,7 +151,7 @@ func (f *backendFlags) add(cmd *cobra.Command) {
 }
 
 // config reads the configuration file, applies the flags, and validates the result.
-func (f *backendFlags) config(cmd *cobra.Command) (cfg daemon.Config, err error) {
+func (f *backendFlags) config(cmd *cobra.Command) (cfg backendprocess.Config, err error) {
 	if err = f.file.read(cmd, &cfg); err != nil {
 		return cfg, err
 	}
@@ -175,19 +175,19 @@ func (f *backendFlags) config(cmd *cobra.Command) (cfg daemon.Config, err error)
 		if !f.services.any() {
 			err = f.file.locate(cmd, err)
 		}
-		return cfg, asUsageError(cmd, err, daemon.ErrConfig)
+		return cfg, asUsageError(cmd, err, backendprocess.ErrConfig)
 	}
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err
 }
 
-func (f *backendFlags) addFrontends(cfg *daemon.Config) error {
+func (f *backendFlags) addFrontends(cfg *backendprocess.Config) error {
 	for _, text := range f.frontends {
 		name, addr, found := strings.Cut(text, "=")
 		if !found || name == "" || addr == "" {
 			return fmt.Errorf("--frontend %q: want NAME=HOST:PORT", text)
 		}
-		cfg.Frontends = append(cfg.Frontends, daemon.Frontend{Name: name, Address: addr})
+		cfg.Frontends = append(cfg.Frontends, backendprocess.Frontend{Name: name, Address: addr})
 	}
 	for _, text := range f.routers {
 		if _, _, ok := routers.ParseEdge(text); ok {
@@ -220,15 +220,15 @@ func (f *serviceFlags) any() bool {
 }
 
 // applyTo appends the services named by flags, then applies --settings and --set to all services.
-func (f *serviceFlags) applyTo(services *[]daemon.Service) error {
+func (f *serviceFlags) applyTo(services *[]backendprocess.Service) error {
 	for _, name := range f.run {
-		*services = append(*services, daemon.Service{Plugin: name})
+		*services = append(*services, backendprocess.Service{Plugin: name})
 	}
 	for _, text := range f.programs {
 		*services = append(*services, parseProgram(text))
 	}
 	for _, name := range f.builtin {
-		*services = append(*services, daemon.Service{Builtin: name})
+		*services = append(*services, backendprocess.Service{Builtin: name})
 	}
 	for _, text := range f.settings {
 		name, file, found := strings.Cut(text, "=")
@@ -248,17 +248,17 @@ func (f *serviceFlags) applyTo(services *[]daemon.Service) error {
 
 // parseProgram parses PATH or NAME=PATH. If the text before "=" is not a valid name, it is part of
 // the path.
-func parseProgram(text string) daemon.Service {
+func parseProgram(text string) backendprocess.Service {
 	if name, path, found := strings.Cut(text, "="); found && catalog.CheckName(name) == nil {
-		return daemon.Service{Name: name, Path: path}
+		return backendprocess.Service{Name: name, Path: path}
 	}
-	return daemon.Service{Name: filepath.Base(text), Path: text}
+	return backendprocess.Service{Name: filepath.Base(text), Path: text}
 }
 
 // applySetting applies NAME.KEY=VALUE to the named service. Names may contain dots, so the longest
 // matching name is used.
-func applySetting(services []daemon.Service, text string) error {
-	var best *daemon.Service
+func applySetting(services []backendprocess.Service, text string) error {
+	var best *backendprocess.Service
 	for i := range services {
 		s := &services[i]
 		if strings.HasPrefix(text, s.Called()+".") && (best == nil || len(best.Called()) < len(s.Called())) {
@@ -276,7 +276,7 @@ func applySetting(services []daemon.Service, text string) error {
 	return nil
 }
 
-func findService(services []daemon.Service, name string) *daemon.Service {
+func findService(services []backendprocess.Service, name string) *backendprocess.Service {
 	for i := range services {
 		if services[i].Called() == name {
 			return &services[i]
@@ -285,7 +285,7 @@ func findService(services []daemon.Service, name string) *daemon.Service {
 	return nil
 }
 
-func serviceNames(services []daemon.Service) string {
+func serviceNames(services []backendprocess.Service) string {
 	var names []string
 	for _, s := range services {
 		names = append(names, s.Called())
@@ -320,7 +320,7 @@ func (c *controlFlags) withControl(cmd *cobra.Command, query func(ctx context.Co
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), c.timeout)
 	defer cancel()
-	return query(ctx, cmp.Or(c.control, daemon.ControlPath(c.dir)))
+	return query(ctx, cmp.Or(c.control, backendprocess.ControlPath(c.dir)))
 }
 
 func backendStatusCommand() *cobra.Command {
@@ -344,7 +344,7 @@ stalled after a frontend was lost, and each service's processes, restarts and tr
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return watch.run(cmd, asJSON, func() error {
 				return access.withControl(cmd, func(ctx context.Context, control string) error {
-					status, err := daemon.Ask(ctx, control)
+					status, err := backendprocess.Ask(ctx, control)
 					if err != nil {
 						return err
 					}
@@ -360,7 +360,7 @@ stalled after a frontend was lost, and each service's processes, restarts and tr
 }
 
 // A backendView is a backend's status.
-type backendView daemon.Status
+type backendView backendprocess.Status
 
 func (v backendView) text(w io.Writer) {
 	fmt.Fprintf(w, "%s, process %d for %s, %s\n", v.Destination, v.PID, span(time.Since(v.Since)), either(v.Draining, "DRAINING", "running"))
@@ -423,7 +423,7 @@ func (v backendView) lossText(w io.Writer) {
 }
 
 // serviceRows returns a row for each process of the service, or a placeholder row if it has none.
-func serviceRows(s daemon.ServiceStatus) (rows [][]string) {
+func serviceRows(s backendprocess.ServiceStatus) (rows [][]string) {
 	if s.Kind == "builtin" {
 		return [][]string{{s.Name, s.Kind, "running", "-", "-", "-", "-", "-", "-"}}
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -72,7 +72,7 @@ func TestBackend(t *testing.T) {
 	fails(t, exitFailed, []string{`no service "sity"`}, "", "plugin", "reload", "sity", "--dir", worker)
 	fails(t, exitFailed, []string{"another process uses the control socket"}, "", append(append([]string{"backend"}, d.frontends...), "--dir", worker, "--builtin", "echo")...)
 	b.stop()
-	if _, err := os.Stat(daemon.ControlPath(worker)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(backendprocess.ControlPath(worker)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("stat of control socket after exit: %v, want ErrNotExist", err)
 	}
 	fails(t, exitFailed, []string{"backend is not running"}, "", reload...)

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/logtest"
@@ -55,8 +55,8 @@ func (s *sharedSite) backend(name string, args ...string) *process {
 	return b
 }
 
-func (s *sharedSite) status(name string) daemon.Status {
-	return decode[daemon.Status](s.t, do(s.t, "backend", "status", "--dir", s.nodeDir(name), "--json"))
+func (s *sharedSite) status(name string) backendprocess.Status {
+	return decode[backendprocess.Status](s.t, do(s.t, "backend", "status", "--dir", s.nodeDir(name), "--json"))
 }
 
 func (s *sharedSite) awaitPage(want string) {

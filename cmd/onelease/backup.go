@@ -16,9 +16,9 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
@@ -46,7 +46,7 @@ files, plugins and the sites' content are not in the backup.`,
 				return err
 			}
 			if _, err := nodedir.Read(access.dir); errors.Is(err, fs.ErrNotExist) {
-				return backupSingle(cmd, &access, cmp.Or(control, daemon.ControlPath(access.dir)), args[0])
+				return backupSingle(cmd, &access, cmp.Or(control, backendprocess.ControlPath(access.dir)), args[0])
 			}
 			if control != "" {
 				return wrongUse(cmd, errors.New("--control does not apply to a cluster: leave it out"))
@@ -80,8 +80,8 @@ func backupCluster(cmd *cobra.Command, access *accessFlags, path string) error {
 func backupSingle(cmd *cobra.Command, access *accessFlags, control, path string) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), access.timeout)
 	defer cancel()
-	file, err := upd.Backup(ctx, control)
-	if errors.Is(err, daemon.ErrNotRunning) {
+	file, err := upprocess.Backup(ctx, control)
+	if errors.Is(err, backendprocess.ErrNotRunning) {
 		return fmt.Errorf("%s is not the directory of a node, and onelease up is not running there: start it, or give the --dir that it uses: %w", access.dir, err)
 	}
 	if err != nil {
@@ -128,7 +128,7 @@ type restoreFlags struct {
 	offline bool
 	keys    string
 	secret  secretFlags
-	into    machine.Restoration
+	into    clustermember.Restoration
 }
 
 func restoreCommand() *cobra.Command {
@@ -174,7 +174,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, args []string) error {
 	}
 	forNewDir := slices.ContainsFunc([]string{"keys", "name", "address", "passphrase-file", "passphrase-fd", "identity-file"}, cmd.Flags().Changed)
 	switch _, err := nodedir.Read(f.access.dir); {
-	case errors.Is(err, fs.ErrNotExist) || forNewDir || machine.IsSingle(backup):
+	case errors.Is(err, fs.ErrNotExist) || forNewDir || clustermember.IsSingle(backup):
 		return f.restoreNew(cmd, backup)
 	case f.offline:
 		return restoreOffline(cmd, f.access.dir, backup)
@@ -207,7 +207,7 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, backup *raftstate.Backup) 
 	}
 	out, dir := cmd.OutOrStdout(), userfile.Quote(r.Dir)
 	created := backup.Created.UTC().Format("2006-01-02 15:04:05 MST")
-	if machine.IsSingle(backup) {
+	if clustermember.IsSingle(backup) {
 		_, err = fmt.Fprintf(out, "Restored the backup of %s. Next, with your routers and services:\n  onelease up --dir %s\n", created, dir)
 		return err
 	}

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/privacy"
@@ -226,7 +226,7 @@ func (f *clientFlags) send(cmd *cobra.Command, change privacy.Change) (reply *no
 	case errors.Is(readErr, nodedir.ErrInvalid):
 		err = readErr
 	case readErr == nil || len(f.access.balancers) > 0:
-		reply, err = f.sendToLeader(cmd, change, cmp.Or(info.FirstSite, upd.MainSite))
+		reply, err = f.sendToLeader(cmd, change, cmp.Or(info.FirstSite, upprocess.MainSite))
 	default:
 		reply, err = f.sendToProcess(cmd, change)
 	}
@@ -247,15 +247,15 @@ func (f *clientFlags) checkSite(sites []string) error {
 func (f *clientFlags) sendToProcess(cmd *cobra.Command, change privacy.Change) (*nodepb.PrivacyReply, error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
 	defer cancel()
-	control := cmp.Or(f.control, daemon.ControlPath(f.access.dir))
-	running, err := upd.Ask(ctx, control)
-	if errors.Is(err, daemon.ErrNotRunning) && f.control == "" {
+	control := cmp.Or(f.control, backendprocess.ControlPath(f.access.dir))
+	running, err := upprocess.Ask(ctx, control)
+	if errors.Is(err, backendprocess.ErrNotRunning) && f.control == "" {
 		err = fmt.Errorf("nothing is running with --dir %s: start onelease up, or give the --dir that it uses: %w", f.access.dir, err)
 	}
 	if err = cmp.Or(err, f.checkSite(running.SiteNames())); err != nil {
 		return nil, err
 	}
-	return upd.ChangeClients(ctx, control, change.Request(f.site))
+	return upprocess.ChangeClients(ctx, control, change.Request(f.site))
 }
 
 // sendToLeader is given the name that onelease up has for the cluster's first Destination.

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/app/sitestate"
-	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -207,7 +207,7 @@ func destinationListCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				all, err := watch.AskCluster(ctx, leader)
+				all, err := rolestatus.AskCluster(ctx, leader)
 				if list = destinationsOf(statusView(all)); len(visible) > 0 {
 					list[0].Name = visible[0].GetName() // a backend sees only its own Destination
 				}
@@ -236,7 +236,7 @@ type destinationView struct {
 }
 
 func destinationsOf(v statusView) (all destinationsView) {
-	for _, d := range watch.ClusterStatus(v).All() {
+	for _, d := range rolestatus.ClusterStatus(v).All() {
 		row := destinationView{Name: d.Name, Address: cmp.Or(d.PrivateAddress, d.Destination), Unreachable: d.Unreachable}
 		if d.LeaseSet != nil {
 			row.Leases = d.LeaseSet.Leases

@@ -6,11 +6,11 @@ import (
 	"io"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 )
 
 // overviewText writes the tables of a cluster's machines and Destinations, if o is not nil.
-func overviewText(o *watch.Overview, w io.Writer) {
+func overviewText(o *rolestatus.Overview, w io.Writer) {
 	if o == nil {
 		return
 	}
@@ -31,7 +31,7 @@ func overviewText(o *watch.Overview, w io.Writer) {
 }
 
 // machinesText writes the table of a cluster's machines, if o is not nil.
-func machinesText(o *watch.Overview, w io.Writer) {
+func machinesText(o *rolestatus.Overview, w io.Writer) {
 	if o == nil {
 		return
 	}

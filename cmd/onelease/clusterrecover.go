@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/app/clustermember"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
@@ -74,7 +74,7 @@ func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raft
 	next := "onelease balancer --dir " + userfile.Quote(dir)
 	for _, m := range members {
 		names = append(names, m.ID+" at "+m.Addr)
-		if m.ID == before.Name && machine.Is(dir) {
+		if m.ID == before.Name && clustermember.Is(dir) {
 			next = fmt.Sprintf("onelease up --dir %s --cluster %s    (with its other flags, as before)\n", userfile.Quote(dir), m.Addr) +
 				"Then remove each lost machine with \"onelease cluster remove NAME\", and invite new ones.\n" +
 				"Visitors who were here before may need up to 10 minutes to find the site again."
@@ -91,7 +91,7 @@ func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raft
 }
 
 func needMember(cmd *cobra.Command, dir string, given []string) error {
-	if len(given) == 0 && !machine.Is(dir) {
+	if len(given) == 0 && !clustermember.Is(dir) {
 		return wrongUse(cmd, fmt.Errorf("--member is not set: name all members of the recovered cluster, ID=HOST:PORT"))
 	}
 	return nil

@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 )
 
 // errDegraded makes the command fail after it has shown the problems.
@@ -72,32 +72,32 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 }
 
 func (f *clusterStatus) query(cmd *cobra.Command, client *cluster.Client) (statusView, error) {
-	var status watch.ClusterStatus
+	var status rolestatus.ClusterStatus
 	err := f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
 		if f.access.destination == "" {
-			status, err = watch.AskCluster(ctx, leader)
+			status, err = rolestatus.AskCluster(ctx, leader)
 		} else {
 			var reply *controlpb.Status
 			reply, err = leader.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: f.access.destination})
-			status = watch.ClusterStatus(statusOf(reply, time.Now()))
+			status = rolestatus.ClusterStatus(statusOf(reply, time.Now()))
 		}
 		if err != nil {
 			return err
 		}
 		return status.AskNodes(ctx, leader)
 	})
-	return statusView(status), watch.WithExpiry(cmd.Context(), client, err)
+	return statusView(status), rolestatus.WithExpiry(cmd.Context(), client, err)
 }
 
 // failedReload returns a failed check if a node runs in dir and its last reload (SIGHUP) failed.
-func failedReload(ctx context.Context, dir string) (checks []watch.CheckResult) {
+func failedReload(ctx context.Context, dir string) (checks []rolestatus.CheckResult) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second) // a hung node must not delay the leader's status for long
 	defer cancel()
-	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(dir)}
+	client := admin.Client{Addr: admin.Unix + backendprocess.ControlPath(dir)}
 	report, _ := client.Report(ctx) // there may be no node running in dir
 	for _, c := range report.Checks {
 		if c.Name == admin.ReloadCheck {
-			checks = append(checks, watch.CheckResult{Name: c.Name, OK: c.OK, Text: c.Text})
+			checks = append(checks, rolestatus.CheckResult{Name: c.Name, OK: c.OK, Text: c.Text})
 		}
 	}
 	return checks
@@ -107,7 +107,7 @@ func failedReload(ctx context.Context, dir string) (checks []watch.CheckResult) 
 // router. The result has no visitor count, because the leader does not count visitors.
 func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainProgress, err error) {
 	err = a.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-		all, err := watch.AskCluster(ctx, leader)
+		all, err := rolestatus.AskCluster(ctx, leader)
 		d = slowestDrain(all.All(), name)
 		return err
 	})
@@ -116,13 +116,13 @@ func (a *accessFlags) clusterDrained(cmd *cobra.Command, name string) (d drainPr
 
 // drainProgressIn returns the progress of a drain for one Destination, and whether that Destination
 // uses the router.
-func drainProgressIn(s watch.DestinationSummary, name string) (d drainProgress, uses bool) {
-	published := s.LeaseSet != nil && slices.ContainsFunc(s.Frontends, func(f watch.ClusterFrontend) bool {
+func drainProgressIn(s rolestatus.DestinationSummary, name string) (d drainProgress, uses bool) {
+	published := s.LeaseSet != nil && slices.ContainsFunc(s.Frontends, func(f rolestatus.ClusterFrontend) bool {
 		return f.InstalledSeq > 0 && f.InstalledSeq == s.LeaseSet.Seq
 	})
 	for _, f := range s.Frontends {
 		if f.Name == name {
-			listed := slices.ContainsFunc(f.Tunnels, func(t watch.ListedTunnel) bool { return t.Listed })
+			listed := slices.ContainsFunc(f.Tunnels, func(t rolestatus.ListedTunnel) bool { return t.Listed })
 			return drainProgress{
 				visitors: -1, isOwnRouter: f.OwnRouter, unlisted: f.OwnRouter && published && !listed,
 				draining: f.Draining, until: f.DrainUntil, sessionClosed: !f.RouterUp,
@@ -247,13 +247,13 @@ func (v statusView) writeProblems(w io.Writer) {
 var _ view = statusView{}
 
 // A statusView is the leader's status.
-type statusView watch.ClusterStatus
+type statusView rolestatus.ClusterStatus
 
 func statusOf(s *controlpb.Status, now time.Time) statusView {
-	return statusView(watch.ClusterStatusOf(s, now))
+	return statusView(rolestatus.ClusterStatusOf(s, now))
 }
 
-func leaseSetText(l *watch.LeaseSet) string {
+func leaseSetText(l *rolestatus.LeaseSet) string {
 	if l == nil {
 		return "none signed by this leader yet"
 	}
@@ -262,14 +262,14 @@ func leaseSetText(l *watch.LeaseSet) string {
 
 // ageText returns the age of a LeaseSet. Each LeaseSet needs a unique date in whole seconds, so
 // some are dated slightly in the future.
-func ageText(l *watch.LeaseSet) string {
+func ageText(l *rolestatus.LeaseSet) string {
 	if l == nil {
 		return "-"
 	}
 	return span(max(0, time.Duration(l.AgeMS)*time.Millisecond))
 }
 
-func rolesText(f watch.ClusterFrontend) string {
+func rolesText(f rolestatus.ClusterFrontend) string {
 	switch {
 	case f.Member && f.Publisher:
 		return "member, publisher"
@@ -281,7 +281,7 @@ func rolesText(f watch.ClusterFrontend) string {
 	return "member"
 }
 
-func stateText(f watch.ClusterFrontend) string {
+func stateText(f rolestatus.ClusterFrontend) string {
 	switch {
 	case !f.Attached:
 		return "disconnected"
@@ -295,7 +295,7 @@ func stateText(f watch.ClusterFrontend) string {
 	return either(f.Draining, "draining", "up")
 }
 
-func clockText(f watch.ClusterFrontend) string {
+func clockText(f rolestatus.ClusterFrontend) string {
 	if f.ClockOffMS == nil {
 		return "-"
 	}

@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/demo"
-	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/samprocess"
 )
 
 const demoLong = `Demo serves a site on three Onelease routers, in a private network inside this process,
@@ -168,7 +168,7 @@ func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, adminAddr string) err
 	if err := sam.Check(); err != nil {
 		return wrongUse(cmd, err)
 	}
-	return asUsageError(cmd, demo.RunSAM(cmd.Context(), sam), samd.ErrConfig, admin.ErrConfig)
+	return asUsageError(cmd, demo.RunSAM(cmd.Context(), sam), samprocess.ErrConfig, admin.ErrConfig)
 }
 
 // portBelow returns addr with its port decremented, which is where SAM clients send datagrams (7655

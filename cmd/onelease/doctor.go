@@ -17,14 +17,14 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
 	"github.com/onelease/onelease/internal/app/doctor"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/routerprocess"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/app/samd"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/samprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
@@ -140,7 +140,7 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	if err := f.addRouters(cmd, &cfg); err != nil {
 		return cfg, err
 	}
-	if cfg.Dir != "" && userfile.Exists(filepath.Join(cfg.Dir, routerd.AccessFile)) && isRouter(cfg.Dir) {
+	if cfg.Dir != "" && userfile.Exists(filepath.Join(cfg.Dir, routerprocess.AccessFile)) && isRouter(cfg.Dir) {
 		cfg.Dir, cfg.RouterDir = "", cfg.Dir
 	}
 	if cfg.Dir != "" && isSite(cfg.Dir) {
@@ -155,19 +155,19 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 	}
 	switch {
 	case cfg.Dir != "":
-		cfg.Cluster = func(ctx context.Context) (watch.ClusterStatus, error) {
+		cfg.Cluster = func(ctx context.Context) (rolestatus.ClusterStatus, error) {
 			return queryLeaderStatus(ctx, cfg.Dir, cfg.Balancers)
 		}
-		if machine.Is(cfg.Dir) {
-			cfg.Status = checksAt(cmp.Or(f.control, daemon.ControlPath(cfg.Dir)))
+		if clustermember.Is(cfg.Dir) {
+			cfg.Status = checksAt(cmp.Or(f.control, backendprocess.ControlPath(cfg.Dir)))
 		}
 	case cfg.Site != "" && userfile.Exists(cfg.Site):
-		addSite(cmd.Context(), &cfg, cmp.Or(f.control, daemon.ControlPath(cfg.Site)))
+		addSite(cmd.Context(), &cfg, cmp.Or(f.control, backendprocess.ControlPath(cfg.Site)))
 	default:
 		cfg.Site = "" // the site has never been started
 	}
 	if cfg.RouterDir != "" {
-		cfg.Status = checksAt(daemon.ControlPath(cfg.RouterDir))
+		cfg.Status = checksAt(backendprocess.ControlPath(cfg.RouterDir))
 	}
 	f.addServices(cmd.Context(), &cfg)
 	return cfg, nil
@@ -176,34 +176,34 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 // addRouters adds the routers from --config and from each --router. Flags take precedence over the
 // file.
 func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
-	var bridge samd.Config
+	var bridge samprocess.Config
 	if f.file != "" {
 		config, err := readRole(f.file)
 		if err != nil {
 			return wrongUse(cmd, fmt.Errorf("configuration: %w", inFile(f.file, err)))
 		}
 		switch of := config.(type) {
-		case *samd.Config:
+		case *samprocess.Config:
 			bridge = *of
-		case *upd.Config:
+		case *upprocess.Config:
 			bridge.Routers, f.control = of.Written(), of.Control
 			for _, r := range of.OwnRouters {
-				bridge.OwnRouters = append(bridge.OwnRouters, samd.OwnRouter{Name: r.Name, Edge: r.Edge, EdgeAddress: r.EdgeAddress, Access: r.Access})
+				bridge.OwnRouters = append(bridge.OwnRouters, samprocess.OwnRouter{Name: r.Name, Edge: r.Edge, EdgeAddress: r.EdgeAddress, Access: r.Access})
 			}
-		case *daemon.Config:
+		case *backendprocess.Config:
 			for _, r := range of.OwnRouters {
 				cfg.Access = append(cfg.Access, r.Access)
 			}
 		case *frontendFile:
 			r, _ := of.ownRouter()
-			bridge.OwnRouters = []samd.OwnRouter{{Name: r.Name, Edge: r.Edge, EdgeAddress: r.EdgeAddress}}
-		case *routerd.Config:
-			bridge.OwnRouters = []samd.OwnRouter{{Name: routers.Inside, Edge: of.Edge, EdgeAddress: of.EdgeAddress}}
+			bridge.OwnRouters = []samprocess.OwnRouter{{Name: r.Name, Edge: r.Edge, EdgeAddress: r.EdgeAddress}}
+		case *routerprocess.Config:
+			bridge.OwnRouters = []samprocess.OwnRouter{{Name: routers.Inside, Edge: of.Edge, EdgeAddress: of.EdgeAddress}}
 		}
 		addRole(cfg, config)
 	}
 	for _, text := range f.routers {
-		if own, ok := samd.ParseOwnRouter(text); ok && cmp.Or(own.Access, own.Edge) != "" {
+		if own, ok := samprocess.ParseOwnRouter(text); ok && cmp.Or(own.Access, own.Edge) != "" {
 			bridge.OwnRouters = append(bridge.OwnRouters, own)
 			continue
 		}
@@ -218,7 +218,7 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 	}
 	stockRouters, err := bridge.Written()
 	if err != nil {
-		return asUsageError(cmd, err, samd.ErrConfig)
+		return asUsageError(cmd, err, samprocess.ErrConfig)
 	}
 	for _, r := range stockRouters {
 		cfg.Routers = append(cfg.Routers, toDoctorRouter(r))
@@ -228,7 +228,7 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 }
 
 // addOwnRouters adds the access files and edges of Onelease routers.
-func addOwnRouters(cfg *doctor.Config, all []samd.OwnRouter) (err error) {
+func addOwnRouters(cfg *doctor.Config, all []samprocess.OwnRouter) (err error) {
 	for _, r := range all {
 		cfg.Access = appendNonEmpty(cfg.Access, r.Access)
 		if r.Edge == "" {
@@ -268,7 +268,7 @@ func readRole(path string) (config any, err error) {
 func addRole(cfg *doctor.Config, config any) {
 	dir, balancers := "", []string(nil)
 	switch c := config.(type) {
-	case *samd.Config:
+	case *samprocess.Config:
 		dir, balancers = c.Dir, c.Balancers
 		cfg.Secrets = appendNonEmpty(cfg.Secrets, c.TLSKey, c.Users)
 		cfg.Certificates = appendNonEmpty(cfg.Certificates, c.TLSCert)
@@ -286,11 +286,11 @@ func addRole(cfg *doctor.Config, config any) {
 	case *balancerFile:
 		dir = c.Dir
 		cfg.Secrets = appendNonEmpty(cfg.Secrets, c.PassphraseFile, c.IdentityFile)
-	case *daemon.Config:
+	case *backendprocess.Config:
 		dir, balancers = c.Dir, c.Balancers
 		cfg.Keys = appendNonEmpty(cfg.Keys, c.Keys)
 		addConfigured(cfg, "", c.Services)
-	case *upd.Config:
+	case *upprocess.Config:
 		cfg.Site = c.Dir
 		cfg.Keys = appendNonEmpty(cfg.Keys, c.Keys)
 		addConfigured(cfg, "", c.Services)
@@ -298,7 +298,7 @@ func addRole(cfg *doctor.Config, config any) {
 			addConfigured(cfg, s.Name+"/", s.Services)
 			cfg.Keys = appendNonEmpty(cfg.Keys, s.Keys)
 		}
-	case *routerd.Config:
+	case *routerprocess.Config:
 		cfg.RouterDir = c.Dir
 	}
 	cfg.Dir = cmp.Or(cfg.Dir, dir)
@@ -338,20 +338,20 @@ func toDoctorRouter(r routers.Router) doctor.Router {
 
 // queryLeaderStatus returns the leader's status, using the node credentials in dir. All nodes
 // except guests may request it.
-func queryLeaderStatus(ctx context.Context, dir string, balancers []string) (zero watch.ClusterStatus, err error) {
+func queryLeaderStatus(ctx context.Context, dir string, balancers []string) (zero rolestatus.ClusterStatus, err error) {
 	client, err := cluster.NewClient(dir, balancers...)
 	if err != nil {
 		return zero, err
 	}
 	leader, err := client.AwaitLeader(ctx)
 	if err != nil {
-		return zero, watch.WithExpiry(ctx, client, err)
+		return zero, rolestatus.WithExpiry(ctx, client, err)
 	}
 	defer leader.Close()
 	if client.Credentials().Credentials().Identity().Role == pki.Guest {
 		return zero, doctor.ErrNotTold
 	}
-	status, err := watch.AskCluster(ctx, leader)
+	status, err := rolestatus.AskCluster(ctx, leader)
 	if err == nil {
 		err = status.AskNodes(ctx, leader)
 	}
@@ -371,7 +371,7 @@ func isRouter(dir string) bool {
 // contains the control socket or keys that onelease up generated.
 func isSite(dir string) bool {
 	_, err := nodedir.Read(dir)
-	return errors.Is(err, fs.ErrNotExist) && (userfile.Exists(daemon.ControlPath(dir)) || userfile.Exists(filepath.Join(dir, onelease.KeysFile)))
+	return errors.Is(err, fs.ErrNotExist) && (userfile.Exists(backendprocess.ControlPath(dir)) || userfile.Exists(filepath.Join(dir, onelease.KeysFile)))
 }
 
 // addSite adds the checks of a Site to cfg. It queries the control socket immediately, to learn the
@@ -383,7 +383,7 @@ func addSite(ctx context.Context, cfg *doctor.Config, control string) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	cfg.Status = checksAt(control)
-	site, err := upd.Ask(ctx, control)
+	site, err := upprocess.Ask(ctx, control)
 	if hash, parseErr := i2p.ParseBase32(site.Destination); err == nil && parseErr == nil {
 		cfg.Destinations = append(cfg.Destinations, hash)
 	}
@@ -396,7 +396,7 @@ func addSite(ctx context.Context, cfg *doctor.Config, control string) {
 		err = doctor.ErrRetired
 	}
 	site.Balancer.Frontends = frontendsOf(site)
-	cfg.Cluster = func(context.Context) (watch.ClusterStatus, error) { return site.Balancer, err }
+	cfg.Cluster = func(context.Context) (rolestatus.ClusterStatus, error) { return site.Balancer, err }
 }
 
 // checksAt returns a function that asks the process at a control socket for its checks.
@@ -410,7 +410,7 @@ func checksAt(control string) func(context.Context) ([]admin.Check, error) {
 
 // frontendsOf returns a site's frontends as the balancer reports them. If a router is down, it uses
 // the error from the frontend's own status, which is more detailed.
-func frontendsOf(site upd.Status) []watch.ClusterFrontend {
+func frontendsOf(site upprocess.Status) []rolestatus.ClusterFrontend {
 	all := site.Balancer.Frontends
 	for i := range all {
 		for _, f := range site.Frontends {

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/doctor"
-	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/samprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
@@ -89,7 +89,7 @@ func closedPort(t *testing.T) string {
 // samPort starts a SAM bridge and returns its address.
 func samPort(t *testing.T, network *embedded.Network) string {
 	t.Helper()
-	bridge, err := samd.New(samd.Config{Embedded: network.Routers(), Listen: []string{"127.0.0.1:0"}, UDP: samd.NoUDP})
+	bridge, err := samprocess.New(samprocess.Config{Embedded: network.Routers(), Listen: []string{"127.0.0.1:0"}, UDP: samprocess.NoUDP})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,7 +142,7 @@ func TestDoctorConfig(t *testing.T) {
 func TestDoctorControl(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	control, err := daemon.OpenControl(filepath.Join(dir, "c"))
+	control, err := backendprocess.OpenControl(filepath.Join(dir, "c"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 )
 
@@ -102,7 +102,7 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 		return err
 	}
 	if f.control == "" && (err == nil || len(f.access.balancers) > 0) {
-		name = machine.FrontendName(f.access.dir, name)
+		name = clustermember.FrontendName(f.access.dir, name)
 		list, err := f.access.listNodes(cmd)
 		if err != nil {
 			return err
@@ -140,7 +140,7 @@ func (f *siteDrain) socket() string {
 	if f.control != "" {
 		return f.control
 	}
-	return daemon.ControlPath(f.access.dir)
+	return backendprocess.ControlPath(f.access.dir)
 }
 
 func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
@@ -148,11 +148,11 @@ func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 	defer cancel()
 	var err error
 	if f.fast {
-		_, err = upd.DrainFast(ctx, f.socket(), name)
+		_, err = upprocess.DrainFast(ctx, f.socket(), name)
 	} else {
-		_, err = upd.Drain(ctx, f.socket(), name, f.undrain)
+		_, err = upprocess.Drain(ctx, f.socket(), name, f.undrain)
 	}
-	if errors.Is(err, daemon.ErrNotRunning) && f.control == "" {
+	if errors.Is(err, backendprocess.ErrNotRunning) && f.control == "" {
 		return fmt.Errorf("onelease up is not running with --dir %s: start it, or give the --dir that it uses: %w", f.access.dir, err)
 	}
 	return err
@@ -240,7 +240,7 @@ func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (d
 }
 
 // slowestDrain returns the drain progress of the Destination that is furthest behind.
-func slowestDrain(all []watch.DestinationSummary, name string) drainProgress {
+func slowestDrain(all []rolestatus.DestinationSummary, name string) drainProgress {
 	d, known := drainProgress{visitors: -1}, false
 	for _, s := range all {
 		progress, uses := drainProgressIn(s, name)
@@ -253,17 +253,17 @@ func slowestDrain(all []watch.DestinationSummary, name string) drainProgress {
 
 // siteDrained queries onelease up for the progress of a router's drain across all of its sites.
 func siteDrained(ctx context.Context, socket, name string) (drainProgress, error) {
-	status, err := upd.Ask(ctx, socket)
+	status, err := upprocess.Ask(ctx, socket)
 	return upDrain(status, name), err
 }
 
 // upDrain returns the progress of a drain according to the status of onelease up.
-func upDrain(status upd.Status, name string) drainProgress {
+func upDrain(status upprocess.Status, name string) drainProgress {
 	sites := status.Sites
 	if len(sites) == 0 {
-		sites = []upd.SiteStatus{{Parts: status.Parts}}
+		sites = []upprocess.SiteStatus{{Parts: status.Parts}}
 	}
-	var summaries []watch.DestinationSummary
+	var summaries []rolestatus.DestinationSummary
 	for _, s := range sites {
 		summaries = append(summaries, s.Balancer.All()...)
 	}

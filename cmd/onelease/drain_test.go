@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/backendwatch"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/backendstatus"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -38,17 +38,17 @@ func TestDrainedOver(t *testing.T) {
 // TestDrainedOfSites checks that the drain progress counts the router's visitors across all sites.
 func TestDrainedOfSites(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "c")
-	control, err := daemon.OpenControl(socket)
+	control, err := backendprocess.OpenControl(socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var status upd.Status
+	var status upprocess.Status
 	for visitors, up := range []bool{false, true, true, false} {
-		var s upd.SiteStatus
-		s.Frontends, s.Backend.Frontends = []watch.FrontendStatus{{Name: "a", RouterUp: up, Draining: true}}, []backendwatch.FrontendStatus{{Name: "a", Remotes: visitors}}
+		var s upprocess.SiteStatus
+		s.Frontends, s.Backend.Frontends = []rolestatus.FrontendStatus{{Name: "a", RouterUp: up, Draining: true}}, []backendstatus.FrontendStatus{{Name: "a", Remotes: visitors}}
 		status.Sites = append(status.Sites, s)
 	}
-	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { daemon.Answer(w, status, nil) }), slog.Default())()
+	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { backendprocess.Answer(w, status, nil) }), slog.Default())()
 	if d, err := siteDrained(t.Context(), socket, "a"); err != nil || d != (drainProgress{draining: true, visitors: 6}) {
 		t.Errorf("siteDrained = %#v, %v; want draining with 6 visitors", d, err)
 	}
@@ -64,7 +64,7 @@ func TestDrainWaitsForNoHungProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("POST /drain/a", func(w http.ResponseWriter, _ *http.Request) { daemon.Answer(w, upd.Status{}, nil) })
+	mux.HandleFunc("POST /drain/a", func(w http.ResponseWriter, _ *http.Request) { backendprocess.Answer(w, upprocess.Status{}, nil) })
 	mux.HandleFunc("GET /site", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	server := &http.Server{Handler: mux}
 	go server.Serve(ln)
@@ -96,7 +96,7 @@ func TestDrainCluster(t *testing.T) {
 	d.join("frontend", "other")
 	start(t, "frontend", "--dir", d.nodeDir("other"), "--router", ln.Addr().String(), "--member", "--sam", freeAddr(t))
 	testkit.Until(t, "another member has tunnels", func() bool {
-		return slices.ContainsFunc(decode[statusView](t, d.cluster("status", "--json")).Frontends, func(f watch.ClusterFrontend) bool {
+		return slices.ContainsFunc(decode[statusView](t, d.cluster("status", "--json")).Frontends, func(f rolestatus.ClusterFrontend) bool {
 			return f.Name == "other" && f.Leases > 0
 		})
 	})

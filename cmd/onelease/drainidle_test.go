@@ -12,9 +12,9 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/backendwatch"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/backendstatus"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
@@ -62,9 +62,9 @@ func TestDrainWaitsForIdleVisitors(t *testing.T) {
 				cmd.SetErr(io.Discard)
 				ct.Check(awaitDrained(cmd, "a", func(context.Context) (drainProgress, error) {
 					status := node.Status()
-					parts := upd.Parts{Balancer: watch.ClusterStatusOf(status.Leader, time.Now())}
-					parts.Backend.Frontends = []backendwatch.FrontendStatus{{Name: "a"}} // it has no known visitors
-					return upDrain(upd.Status{Parts: parts}, "a"), nil
+					parts := upprocess.Parts{Balancer: rolestatus.ClusterStatusOf(status.Leader, time.Now())}
+					parts.Backend.Frontends = []backendstatus.FrontendStatus{{Name: "a"}} // it has no known visitors
+					return upDrain(upprocess.Status{Parts: parts}, "a"), nil
 				}))
 				if late := time.Since(needed); late < 0 || late > 3*time.Minute {
 					t.Errorf("drain --wait returned %v after the router's last published lease expired, want 0 to 3m", late)

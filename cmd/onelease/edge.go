@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/samd"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/samprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 )
 
@@ -61,7 +61,7 @@ func (f *edgeAddressFlag) apply(edges map[string]*string) error {
 	return nil
 }
 
-func (f *edgeAddressFlag) applyToUp(routers []upd.OwnRouter) error {
+func (f *edgeAddressFlag) applyToUp(routers []upprocess.OwnRouter) error {
 	edges := map[string]*string{}
 	for i, r := range routers {
 		if r.Edge != "" {
@@ -71,7 +71,7 @@ func (f *edgeAddressFlag) applyToUp(routers []upd.OwnRouter) error {
 	return f.apply(edges)
 }
 
-func (f *edgeAddressFlag) applyToSAM(routers []samd.OwnRouter) error {
+func (f *edgeAddressFlag) applyToSAM(routers []samprocess.OwnRouter) error {
 	edges := map[string]*string{}
 	for i, r := range routers {
 		if r.Edge != "" {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/protocol/secretfile"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -211,7 +211,7 @@ func TestDirectRouterByAccessFile(t *testing.T) {
 	}
 	up := start(t, args...)
 	awaitStatus(t, dir, "up is NOT READY", "--allow-direct")
-	if s := ct.Must(upd.Ask(t.Context(), filepath.Join(dir, "control.sock"))); direct.Seen("Publish LeaseSet") || s.Frontends[1].RouterUp {
+	if s := ct.Must(upprocess.Ask(t.Context(), filepath.Join(dir, "control.sock"))); direct.Seen("Publish LeaseSet") || s.Frontends[1].RouterUp {
 		t.Errorf("the direct router has published or is up: %+v", s.Frontends[1])
 	}
 	up.stop()

@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	siteplugin "github.com/onelease/onelease/plugins/site"
@@ -292,7 +292,7 @@ func (d *deployment) wantPage(want string) {
 }
 
 // status returns the status of the backend that runs in dir.
-func (d *deployment) status(dir string) (s daemon.Status) {
+func (d *deployment) status(dir string) (s backendprocess.Status) {
 	d.t.Helper()
 	if err := json.Unmarshal([]byte(do(d.t, "backend", "status", "--dir", dir, "--json")), &s); err != nil {
 		d.t.Fatal(err)

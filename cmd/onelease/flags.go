@@ -21,10 +21,10 @@ import (
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/routerd"
-	"github.com/onelease/onelease/internal/app/samd"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/routerprocess"
+	"github.com/onelease/onelease/internal/app/samprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/hostport"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -99,7 +99,7 @@ func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 // operatorErrors are the service and router errors that an operator must fix. They cause exit code
 // 2, which keeps a service manager from restarting the process.
 var operatorErrors = []error{
-	daemon.ErrConfig, admin.ErrConfig, onelease.ErrConfig, plugin.ErrSettings, plugin.ErrVersion,
+	backendprocess.ErrConfig, admin.ErrConfig, onelease.ErrConfig, plugin.ErrSettings, plugin.ErrVersion,
 	catalog.ErrNotFound, catalog.ErrUnsafe, catalog.ErrChecksum, catalog.ErrInvalid,
 }
 
@@ -134,7 +134,7 @@ func startError(cmd *cobra.Command, err error) error {
 			return usageError{err}
 		}
 	}
-	return asUsageError(cmd, err, append(operatorErrors, samd.ErrConfig, upd.ErrConfig, routerd.ErrConfig)...)
+	return asUsageError(cmd, err, append(operatorErrors, samprocess.ErrConfig, upprocess.ErrConfig, routerprocess.ErrConfig)...)
 }
 
 // checkAddresses returns a usage error if a flag has an invalid host:port.
@@ -156,7 +156,7 @@ func checkAddresses(cmd *cobra.Command) (err error) {
 					continue // the command reports this error itself
 				}
 			}
-			if addr == "" || addr == samd.NoUDP || strings.HasPrefix(addr, admin.Unix) {
+			if addr == "" || addr == samprocess.NoUDP || strings.HasPrefix(addr, admin.Unix) {
 				continue
 			}
 			if reason := hostport.Reason(addr); reason != nil {

@@ -20,9 +20,9 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/routerprocess"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/renew"
@@ -186,9 +186,9 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 	var lastReload admin.LastReload
 	source := func() *admin.Snapshot {
 		snapshot := watchFrontend(f, guestHost)
-		watch.AddFrontendDestinations(snapshot, f.Status(), f.Added(), time.Now())
+		rolestatus.AddFrontendDestinations(snapshot, f.Status(), f.Added(), time.Now())
 		if own := cfg.Router.Own; own != nil {
-			routerd.AddEmbedded(snapshot, cfg.Name, own.Embedded)
+			routerprocess.AddEmbedded(snapshot, cfg.Name, own.Embedded)
 		}
 		return lastReload.AddTo(snapshot)
 	}

@@ -13,13 +13,13 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
 // ownRouter parses --router as an Onelease router, and reports whether the flag names one.
-func (f *frontendFile) ownRouter() (upd.OwnRouter, bool) {
-	r, own := upd.ParseOwnRouter(routers.Inside + "=" + f.Router)
+func (f *frontendFile) ownRouter() (upprocess.OwnRouter, bool) {
+	r, own := upprocess.ParseOwnRouter(routers.Inside + "=" + f.Router)
 	r.Addresses, r.SSU2, r.Bandwidth, r.Network = f.Addresses, f.SSU2, f.Bandwidth, f.Network
 	r.EdgeAddress = f.EdgeAddress
 	return r, own

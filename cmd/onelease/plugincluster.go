@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/reload"
@@ -114,7 +114,7 @@ func planRollout(list *nodepb.NodeList, destination string) (steps []rolloutStep
 	named := func(d *nodepb.Destination) bool { return d.GetName() == destination }
 	switch {
 	case destination == "" || slices.ContainsFunc(list.GetDestinations(), named):
-	case destination == upd.MainSite:
+	case destination == upprocess.MainSite:
 		destination = cluster.FirstDestination
 	default:
 		return nil, fmt.Errorf("the cluster does not serve Destination %.80q: see \"onelease cluster destination list\"", destination)

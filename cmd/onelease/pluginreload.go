@@ -9,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/cluster/reload"
 )
 
 func pluginReloadCommand() *cobra.Command {
-	return replaceCommand(reload.Reload, daemon.Reload, &cobra.Command{
+	return replaceCommand(reload.Reload, backendprocess.Reload, &cobra.Command{
 		Use:   "reload NAME --dir DIR",
 		Short: "Replace a running plugin without interrupting service",
 		Long: `Reload makes the process that runs with --dir restart a plugin, with its current program and
@@ -39,7 +39,7 @@ usage.`,
 }
 
 func pluginRollbackCommand() *cobra.Command {
-	return replaceCommand(reload.Rollback, daemon.Rollback, &cobra.Command{
+	return replaceCommand(reload.Rollback, backendprocess.Rollback, &cobra.Command{
 		Use:   "rollback NAME --dir DIR",
 		Short: "Return a plugin to its last confirmed version",
 		Long: `Rollback runs the last confirmed version before the registered one, from the copy in --dir.
@@ -55,7 +55,7 @@ usage.`,
 
 // replaceCommand completes a command that replaces a plugin's process: by a verb in a cluster, and otherwise
 // by a request to the control socket.
-func replaceCommand(verb reload.Verb, request func(ctx context.Context, control, service string) (daemon.ServiceStatus, error), cmd *cobra.Command) *cobra.Command {
+func replaceCommand(verb reload.Verb, request func(ctx context.Context, control, service string) (backendprocess.ServiceStatus, error), cmd *cobra.Command) *cobra.Command {
 	var (
 		access     controlFlags
 		asJSON     jsonFlag
@@ -84,7 +84,7 @@ func replaceCommand(verb reload.Verb, request func(ctx context.Context, control,
 }
 
 // A reloadedView is a service's status after a reload.
-type reloadedView daemon.ServiceStatus
+type reloadedView backendprocess.ServiceStatus
 
 func (v reloadedView) text(w io.Writer) {
 	if len(v.Instances) == 0 {

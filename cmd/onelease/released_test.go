@@ -18,12 +18,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/demo"
-	"github.com/onelease/onelease/internal/app/routerd"
-	"github.com/onelease/onelease/internal/app/samd"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/routerprocess"
+	"github.com/onelease/onelease/internal/app/samprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -40,9 +40,9 @@ var jsonOutputs = map[string]any{
 	"cluster status": statusView{}, "config check": configView{}, "demo": demo.Report{}, "doctor": doctorView{}, "key": keyView{},
 	"lookup": lookupView{}, "plugin add": addedView{}, "plugin info": infoView{}, "plugin list": pluginsView{},
 	"plugin reload": reloadedView{}, "plugin verify": verifyResultsView{}, "sam": samView{}, "status": nodeView{}, "up": upView{}, "version": versionView{},
-	"/history.json": admin.History{}, "/status.json of a balancer": watch.BalancerStatus{}, "/status.json of a frontend": watch.FrontendStatus{},
-	"/status.json of a backend": daemon.Status{}, "/status.json of sam": samd.Status{}, "/status.json of up": upd.Status{},
-	"/status.json of a router": routerd.Status{},
+	"/history.json": admin.History{}, "/status.json of a balancer": rolestatus.BalancerStatus{}, "/status.json of a frontend": rolestatus.FrontendStatus{},
+	"/status.json of a backend": backendprocess.Status{}, "/status.json of sam": samprocess.Status{}, "/status.json of up": upprocess.Status{},
+	"/status.json of a router": routerprocess.Status{},
 }
 
 // TestReleasedNames checks that every command, flag, key, JSON field, route and metric listed in

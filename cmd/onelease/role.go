@@ -20,12 +20,12 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/guest"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/routerd"
-	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/routerprocess"
+	"github.com/onelease/onelease/internal/app/samprocess"
 	"github.com/onelease/onelease/internal/app/sdnotify"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
@@ -53,9 +53,9 @@ var roles = []role{
 	},
 	{
 		"backend", "runs the services of a Destination",
-		func() any { return new(daemon.Config) },
+		func() any { return new(backendprocess.Config) },
 		func(c any) error {
-			cfg := *c.(*daemon.Config)
+			cfg := *c.(*backendprocess.Config)
 			if cfg.Plugins == "" {
 				cfg.Plugins = defaultPlugins()
 			}
@@ -64,14 +64,14 @@ var roles = []role{
 	},
 	{
 		"sam", "a SAM bridge on several routers",
-		func() any { return new(samd.Config) },
-		func(c any) error { return c.(*samd.Config).Check() },
+		func() any { return new(samprocess.Config) },
+		func(c any) error { return c.(*samprocess.Config).Check() },
 	},
 	{
 		"up", "sites on the routers of one machine",
-		func() any { c := upd.Default(); return &c },
+		func() any { c := upprocess.Default(); return &c },
 		func(c any) error {
-			cfg := *c.(*upd.Config)
+			cfg := *c.(*upprocess.Config)
 			if cfg.Plugins == "" {
 				cfg.Plugins = defaultPlugins()
 			}
@@ -80,8 +80,8 @@ var roles = []role{
 	},
 	{
 		"router", "an Onelease router",
-		func() any { c := routerd.Default(); return &c },
-		func(c any) error { return c.(*routerd.Config).Check() },
+		func() any { c := routerprocess.Default(); return &c },
+		func(c any) error { return c.(*routerprocess.Config).Check() },
 	},
 }
 
@@ -208,7 +208,7 @@ func (c *configFile) changed(prev, next any) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s: %s: %w", c.path, strings.Join(keys, ", "), upd.ErrRestart)
+	return fmt.Errorf("%s: %s: %w", c.path, strings.Join(keys, ", "), upprocess.ErrRestart)
 }
 
 // keyFlags defines a flag for each non-table key in a role's configuration file. The flag has the
@@ -368,7 +368,7 @@ func serveOwnStatus(dir string, source admin.Source, log *slog.Logger) (stop fun
 	if dir == "" {
 		return func() {}
 	}
-	control, err := daemon.OpenControl(daemon.ControlPath(dir))
+	control, err := backendprocess.OpenControl(backendprocess.ControlPath(dir))
 	if err != nil {
 		log.Warn("cannot open control socket; only status --admin will show a failed reload", "err", err)
 	}
@@ -382,7 +382,7 @@ func openAdmin(cmd *cobra.Command, addr admin.Address, log *slog.Logger) (*admin
 }
 
 func watchBalancer(node *cluster.Node) *admin.Snapshot {
-	return watch.BalancerNode(node, time.Now())
+	return rolestatus.BalancerNode(node, time.Now())
 }
 
 // watchFrontend returns the frontend's checks, metrics and status; guests is nil without --guests.
@@ -392,5 +392,5 @@ func watchFrontend(f *frontend.Frontend, guests *guest.Server) *admin.Snapshot {
 		s := guests.Status()
 		status = &s
 	}
-	return watch.Frontend(f.Status(), status, time.Now())
+	return rolestatus.Frontend(f.Status(), status, time.Now())
 }

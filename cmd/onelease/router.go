@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/app/routerprocess"
 )
 
 const routerLong = `Router runs an Onelease router until SIGINT or SIGTERM.
@@ -61,7 +61,7 @@ func routerCommand() *cobra.Command {
 
 type routerFlags struct {
 	file   configFile
-	values routerd.Config
+	values routerprocess.Config
 	log    logFlag
 }
 
@@ -70,12 +70,12 @@ func (f *routerFlags) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	p, err := routerd.Start(cfg)
+	p, err := routerprocess.Start(cfg)
 	if err != nil {
 		return startError(cmd, err)
 	}
 	// No setting can be reloaded: the router reads all of them at startup.
-	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(routerd.Config) error { return nil })
+	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(routerprocess.Config) error { return nil })
 	defer serveManager(cmd.Context(), p.Watch, &p.LastReload, "settings", reload, cfg.Logger)()
 	cfg.Logger.Info("router started", "access", p.Access())
 	defer cfg.Logger.Info("router stopped")
@@ -83,20 +83,20 @@ func (f *routerFlags) run(cmd *cobra.Command, _ []string) error {
 }
 
 // config reads the configuration file, applies the flags, and validates the result.
-func (f *routerFlags) config(cmd *cobra.Command) (routerd.Config, error) {
-	cfg := routerd.Default()
+func (f *routerFlags) config(cmd *cobra.Command) (routerprocess.Config, error) {
+	cfg := routerprocess.Default()
 	if err := f.file.read(cmd, &cfg); err != nil {
 		return cfg, err
 	}
 	if err := cfg.Check(); err != nil {
-		return cfg, asUsageError(cmd, f.file.locate(cmd, err), routerd.ErrConfig)
+		return cfg, asUsageError(cmd, f.file.locate(cmd, err), routerprocess.ErrConfig)
 	}
 	var err error
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err
 }
 
-func routerText(s routerd.Status, w io.Writer) {
+func routerText(s routerprocess.Status, w io.Writer) {
 	fmt.Fprintf(w, "Router       %s\n", s.Router)
 	switch s.Network {
 	case 0: // not reported by routers of earlier versions

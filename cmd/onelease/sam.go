@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/app/samd"
+	"github.com/onelease/onelease/internal/app/samprocess"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/plugins/sambridge"
@@ -89,7 +89,7 @@ func samCommand() *cobra.Command {
 // samFlags holds the flags of the sam command.
 type samFlags struct {
 	file        configFile
-	values      samd.Config
+	values      samprocess.Config
 	routers     []string
 	edgeAddress edgeAddressFlag
 	frontends   []string
@@ -112,7 +112,7 @@ func (f *samFlags) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	b, err := samd.New(cfg)
+	b, err := samprocess.New(cfg)
 	if err != nil {
 		return startError(cmd, err)
 	}
@@ -127,12 +127,12 @@ func (f *samFlags) run(cmd *cobra.Command, _ []string) error {
 }
 
 // config reads the configuration file, applies the flags, and validates the result.
-func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
+func (f *samFlags) config(cmd *cobra.Command) (cfg samprocess.Config, err error) {
 	if err = f.file.read(cmd, &cfg); err != nil {
 		return cfg, err
 	}
 	for _, text := range f.routers {
-		if own, ok := samd.ParseOwnRouter(text); ok {
+		if own, ok := samprocess.ParseOwnRouter(text); ok {
 			cfg.OwnRouters = append(cfg.OwnRouters, own)
 			continue
 		}
@@ -146,14 +146,14 @@ func (f *samFlags) config(cmd *cobra.Command) (cfg samd.Config, err error) {
 		return cfg, wrongUse(cmd, err)
 	}
 	for _, text := range f.frontends {
-		r, err := samd.ParseFrontend(text)
+		r, err := samprocess.ParseFrontend(text)
 		if err != nil {
 			return cfg, wrongUse(cmd, err)
 		}
 		cfg.Frontends = append(cfg.Frontends, r)
 	}
 	if err := cfg.Check(); err != nil {
-		return cfg, asUsageError(cmd, f.file.locate(cmd, err), samd.ErrConfig)
+		return cfg, asUsageError(cmd, f.file.locate(cmd, err), samprocess.ErrConfig)
 	}
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err

@@ -14,11 +14,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/samd"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/samprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -95,7 +95,7 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 			return err
 		}
 		// A running machine reports its own checks as well as the cluster's, even without a leader.
-		running := machine.Is(dir) && userfile.Exists(daemon.ControlPath(dir)) && f.access.destination == "" && len(f.access.balancers) == 0
+		running := clustermember.Is(dir) && userfile.Exists(backendprocess.ControlPath(dir)) && f.access.destination == "" && len(f.access.balancers) == 0
 		if err == nil && node.Role != string(pki.Backend) && !running {
 			if f.site != "" {
 				return wrongUse(cmd, errSiteFlag)
@@ -103,7 +103,7 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 			leader := clusterStatus{access: f.access, watch: f.watch, json: f.json, check: f.check}
 			return leader.run(cmd, args)
 		}
-		f.client.Addr = admin.Unix + daemon.ControlPath(dir)
+		f.client.Addr = admin.Unix + backendprocess.ControlPath(dir)
 	}
 	if f.access.destination != "" {
 		return wrongUse(cmd, errors.New("--destination requires the --dir of a balancer, frontend or operator"))
@@ -159,8 +159,8 @@ var errSiteFlag = errors.New("--site is for onelease up")
 
 // sitesOf returns the sites in the report of an "onelease up" process that has [[site]] tables. It
 // returns nil for any other report.
-func sitesOf(report admin.Report) []upd.SiteStatus {
-	var status upd.Status
+func sitesOf(report admin.Report) []upprocess.SiteStatus {
+	var status upprocess.Status
 	if raw, _ := report.Status.(json.RawMessage); report.Role != admin.RoleUp || json.Unmarshal(raw, &status) != nil {
 		return nil
 	}
@@ -173,10 +173,10 @@ func reportOfSite(report admin.Report, name string) (_ admin.Report, err error) 
 	switch {
 	case report.Role != admin.RoleUp:
 		return report, errSiteFlag
-	case len(sites) == 0 && name == upd.MainSite:
+	case len(sites) == 0 && name == upprocess.MainSite:
 		return report, nil
 	case len(sites) == 0:
-		names = append(names, upd.MainSite)
+		names = append(names, upprocess.MainSite)
 	}
 	for _, s := range sites {
 		if names = append(names, s.Name); s.Name == name {
@@ -239,7 +239,7 @@ func showAs[V any](raw json.RawMessage, w io.Writer, text func(V, io.Writer)) er
 	return err
 }
 
-func frontendText(s watch.FrontendStatus, w io.Writer) {
+func frontendText(s rolestatus.FrontendStatus, w io.Writer) {
 	fmt.Fprintf(w, "Destination  %s\n", either(s.Destination == "", "not known yet", s.Destination))
 	fmt.Fprintf(w, "Backends     %d\n", s.Backends)
 	fmt.Fprintf(w, "Packets      %d in, %d out, %d dropped\n\n", s.PacketsIn, s.PacketsOut, s.Dropped)
@@ -252,7 +252,7 @@ func frontendText(s watch.FrontendStatus, w io.Writer) {
 }
 
 // backendsText writes a table of the backends that share the Destination.
-func backendsText(named []watch.Backend, w io.Writer) {
+func backendsText(named []rolestatus.Backend, w io.Writer) {
 	if len(named) == 0 {
 		return
 	}
@@ -265,7 +265,7 @@ func backendsText(named []watch.Backend, w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-func balancerText(s watch.BalancerStatus, w io.Writer) {
+func balancerText(s rolestatus.BalancerStatus, w io.Writer) {
 	fmt.Fprintf(w, "Leadership   %s\n", s.Office)
 	fmt.Fprintf(w, "Issued       seq %d of term %d\n", s.IssuedSeq, s.IssuedTerm)
 	if s.Cluster == nil {
@@ -279,7 +279,7 @@ func balancerText(s watch.BalancerStatus, w io.Writer) {
 	statusView(*s.Cluster).writeSummary(w)
 }
 
-func samText(s samd.Status, w io.Writer) {
+func samText(s samprocess.Status, w io.Writer) {
 	fmt.Fprintf(w, "%s, %s, %s\n\n", counted(uint32(s.Destinations), "Destination"), counted(uint32(s.Connections), "connection"), counted(uint32(s.Streams), "stream"))
 	rows := [][]string{{"ROUTER", "ROLES", "STATE", "DESTINATIONS"}}
 	for _, r := range s.Routers {
@@ -288,7 +288,7 @@ func samText(s samd.Status, w io.Writer) {
 	table(w, rows)
 }
 
-func upText(s upd.Status, w io.Writer) {
+func upText(s upprocess.Status, w io.Writer) {
 	if len(s.Sites) > 1 {
 		rows := [][]string{{"SITE", "STATE", "STREAMS", "VISITORS", "ADDRESS"}}
 		for _, site := range s.Sites {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/routers"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
@@ -40,7 +40,7 @@ key import" reads. Without it the first start generates keys in --dir: keep a co
 --private makes the site a private one, with a b33 address: see "onelease client".
 
 Services. --proxy forwards to your server, --site serves a directory, and --echo returns all
-data. --run, --plugin, --builtin (` + strings.Join(daemon.Builtins(), ", ") + `), --settings and --set are as in "onelease
+data. --run, --plugin, --builtin (` + strings.Join(backendprocess.Builtins(), ", ") + `), --settings and --set are as in "onelease
 backend". Each service needs a port of its own.
 
 Configuration. --config reads a file, which flags override. Each [[site]] is another
@@ -79,7 +79,7 @@ After the first SIGINT or SIGTERM no new streams are accepted, and open ones may
 Exit codes: 0 stopped, and all streams had finished; 1 failure, or streams reset; 2 invalid usage.`
 
 func upCommand() *cobra.Command {
-	f := upFlags{values: upd.Default()}
+	f := upFlags{values: upprocess.Default()}
 	cmd := &cobra.Command{
 		Use:   "up --dir DIR --router NAME=DIR --proxy URL",
 		Short: "Serve sites on routers of this machine, alone or in a cluster",
@@ -103,7 +103,7 @@ func upCommand() *cobra.Command {
 type upFlags struct {
 	started     bool // further calls of config are reloads
 	file        configFile
-	values      upd.Config
+	values      upprocess.Config
 	routers     []string
 	edgeAddress edgeAddressFlag
 	network     string
@@ -133,7 +133,7 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	process, err := upd.Start(cfg)
+	process, err := upprocess.Start(cfg)
 	if err != nil {
 		return startError(cmd, err)
 	}
@@ -143,14 +143,14 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	f.started = true
 	abort, stop := onSecondSignal()
 	defer stop()
-	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next upd.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
+	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next upprocess.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
 	defer serveManagerDraining(cmd.Context(), process.Watch, &process.LastReload, "settings and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
 	return asUsageError(cmd, process.Run(cmd.Context(), abort), operatorErrors...)
 }
 
 // config returns the validated configuration: the file, overridden by flags.
-func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
-	cfg = upd.Default()
+func (f *upFlags) config(cmd *cobra.Command) (cfg upprocess.Config, err error) {
+	cfg = upprocess.Default()
 	if err = f.file.read(cmd, &cfg); err != nil {
 		return cfg, err
 	}
@@ -170,16 +170,16 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upd.Config, err error) {
 		if !f.namesServices() && len(f.routers) == 0 {
 			err = f.file.locate(cmd, err)
 		}
-		return cfg, asUsageError(cmd, err, upd.ErrConfig, daemon.ErrConfig)
+		return cfg, asUsageError(cmd, err, upprocess.ErrConfig, backendprocess.ErrConfig)
 	}
 	cfg.Logger, err = f.log.logger(cmd)
 	return cfg, err
 }
 
 // parseUpRouters parses the values of --router.
-func parseUpRouters(values []string) (stock []upd.Router, own []upd.OwnRouter, err error) {
+func parseUpRouters(values []string) (stock []upprocess.Router, own []upprocess.OwnRouter, err error) {
 	for _, text := range values {
-		if r, ok := upd.ParseOwnRouter(text); ok {
+		if r, ok := upprocess.ParseOwnRouter(text); ok {
 			own = append(own, r)
 			continue
 		}
@@ -187,13 +187,13 @@ func parseUpRouters(values []string) (stock []upd.Router, own []upd.OwnRouter, e
 		if err != nil {
 			return nil, nil, err
 		}
-		stock = append(stock, upd.Router(r))
+		stock = append(stock, upprocess.Router(r))
 	}
 	return stock, own, nil
 }
 
 // setNetwork applies --network to the embedded routers.
-func (f *upFlags) setNetwork(cmd *cobra.Command, cfg *upd.Config) error {
+func (f *upFlags) setNetwork(cmd *cobra.Command, cfg *upprocess.Config) error {
 	if !cmd.Flags().Changed("network") {
 		return nil
 	}
@@ -210,15 +210,15 @@ func (f *upFlags) setNetwork(cmd *cobra.Command, cfg *upd.Config) error {
 }
 
 // addServices adds the services that flags name.
-func (f *upFlags) addServices(cfg *upd.Config) error {
+func (f *upFlags) addServices(cfg *upprocess.Config) error {
 	if f.proxy != "" {
-		cfg.Services = append(cfg.Services, daemon.Service{Builtin: "proxy", Settings: map[string]any{"target": f.proxy}})
+		cfg.Services = append(cfg.Services, backendprocess.Service{Builtin: "proxy", Settings: map[string]any{"target": f.proxy}})
 	}
 	if f.site != "" {
-		cfg.Services = append(cfg.Services, daemon.Service{Builtin: "site", Settings: map[string]any{"root": f.site}})
+		cfg.Services = append(cfg.Services, backendprocess.Service{Builtin: "site", Settings: map[string]any{"root": f.site}})
 	}
 	if f.echo {
-		cfg.Services = append(cfg.Services, daemon.Service{Builtin: "echo"})
+		cfg.Services = append(cfg.Services, backendprocess.Service{Builtin: "echo"})
 	}
 	return f.services.applyTo(&cfg.Services)
 }
@@ -254,7 +254,7 @@ type upRouterView struct {
 	Roles   []string `json:"roles"`
 }
 
-func upViewOf(process *upd.Process, cfg *upd.Config) upView {
+func upViewOf(process *upprocess.Process, cfg *upprocess.Config) upView {
 	v := upView{Control: process.Control(), Machine: process.Machine(), Routers: []upRouterView{}}
 	for i, site := range process.Sites() {
 		s := upSiteView{Destination: site.Address(), URL: site.URL(), MadeKeys: site.MadeKeys()}

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
@@ -98,10 +98,10 @@ func (w *upWorld) wantPage(b32, want string) {
 	}
 }
 
-func (w *upWorld) status() upd.Status {
+func (w *upWorld) status() upprocess.Status {
 	w.t.Helper()
 	report := decode[struct {
-		Status upd.Status `json:"status"`
+		Status upprocess.Status `json:"status"`
 	}](w.t, try(w.t, "", "status", "--dir", w.dir, "--json").stdout)
 	return report.Status
 }

@@ -17,9 +17,9 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
@@ -91,7 +91,7 @@ func (w *sitesWorld) mustReload(text string) {
 	}
 }
 
-func (w *sitesWorld) site(name string) (s upd.SiteStatus) {
+func (w *sitesWorld) site(name string) (s upprocess.SiteStatus) {
 	for _, s := range w.status().Sites {
 		if s.Name == name {
 			return s
@@ -120,7 +120,7 @@ func (w *sitesWorld) awaitPage(site, port, want string) {
 
 func (w *sitesWorld) metrics() string {
 	w.t.Helper()
-	client := http.Client{Transport: unixsock.Transport(daemon.ControlPath(w.dir))}
+	client := http.Client{Transport: unixsock.Transport(backendprocess.ControlPath(w.dir))}
 	response, err := client.Get("http://up/metrics")
 	if err != nil {
 		w.t.Fatal(err)
@@ -251,7 +251,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	if w.network == nil { // on Onelease routers the stream also survives replacing the embedded router
 		w.mustReload(main + strings.Replace(w.tables, `"a"`, `"e"`, 1) + w.tables + shop)
 		testkit.Until(t, "the new router has tunnels", func() bool {
-			return slices.ContainsFunc(w.status().Frontends, func(f watch.FrontendStatus) bool { return f.Name == "e" && len(f.Tunnels) > 0 })
+			return slices.ContainsFunc(w.status().Frontends, func(f rolestatus.FrontendStatus) bool { return f.Name == "e" && len(f.Tunnels) > 0 })
 		})
 		testkit.Until(t, "the old router drains", func() bool { return try(t, "", "drain", "a", "--dir", w.dir).code == 0 })
 		w.mustReload(main + strings.Replace(w.tables, `"a"`, `"e"`, 1) + shop)

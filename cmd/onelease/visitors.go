@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/visitors"
@@ -87,7 +87,7 @@ Exit codes: 0 success; 1 failure, or a running backend did not confirm; 2 invali
 }
 
 func unblockCommand() *cobra.Command {
-	f := visitorFlags{VisitorRequest: daemon.VisitorRequest{Unblock: true}}
+	f := visitorFlags{VisitorRequest: backendprocess.VisitorRequest{Unblock: true}}
 	cmd := &cobra.Command{
 		Use:   "unblock VISITOR --dir DIR",
 		Short: "Lift a visitor's block",
@@ -105,7 +105,7 @@ Exit codes: 0 success; 1 failure, or the visitor is not blocked; 2 invalid usage
 
 // visitorFlags are the flags of the commands visitors, block and unblock.
 type visitorFlags struct {
-	daemon.VisitorRequest
+	backendprocess.VisitorRequest
 	access  accessFlags
 	control string
 }
@@ -159,8 +159,8 @@ func (f *visitorFlags) send(cmd *cobra.Command) (v visitorsView, err error) {
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
 	defer cancel()
-	v.Sites, err = daemon.AskVisitors(ctx, cmp.Or(f.control, daemon.ControlPath(f.access.dir)), f.VisitorRequest)
-	if errors.Is(err, daemon.ErrNotRunning) && f.control == "" {
+	v.Sites, err = backendprocess.AskVisitors(ctx, cmp.Or(f.control, backendprocess.ControlPath(f.access.dir)), f.VisitorRequest)
+	if errors.Is(err, backendprocess.ErrNotRunning) && f.control == "" {
 		err = fmt.Errorf("nothing is running with --dir %s: start onelease up, or give the --dir that it uses: %w", f.access.dir, err)
 	}
 	return v, err
@@ -168,7 +168,7 @@ func (f *visitorFlags) send(cmd *cobra.Command) (v visitorsView, err error) {
 
 // A visitorsView is the output of "onelease visitors".
 type visitorsView struct {
-	Sites []daemon.SiteVisitors `json:"sites"`
+	Sites []backendprocess.SiteVisitors `json:"sites"`
 }
 
 func (v visitorsView) text(w io.Writer) {
@@ -193,7 +193,7 @@ func (v visitorsView) text(w io.Writer) {
 	}
 }
 
-func writeBusiest(w io.Writer, busiest []daemon.VisitorUsage) {
+func writeBusiest(w io.Writer, busiest []backendprocess.VisitorUsage) {
 	if len(busiest) == 0 {
 		fmt.Fprintln(w, "No recent visitors.")
 		return

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
@@ -69,7 +69,7 @@ func TestListAndBlockVisitors(t *testing.T) {
 		})
 		return session
 	}
-	list := func(dir string) daemon.SiteVisitors {
+	list := func(dir string) backendprocess.SiteVisitors {
 		t.Helper()
 		return decode[visitorsView](t, do(t, "visitors", "--dir", dir, "--json")).Sites[0]
 	}
@@ -127,7 +127,7 @@ func TestListAndBlockVisitors(t *testing.T) {
 	two.runInCluster("--name", "two", "--join", one.invite(1))
 	awaitStatus(t, two.dir, "up is ready")
 	testkit.Until(t, "the second machine to have the block", func() bool {
-		return strings.Contains(try(t, "", "visitors", "--control", daemon.ControlPath(two.dir)).stdout, name)
+		return strings.Contains(try(t, "", "visitors", "--control", backendprocess.ControlPath(two.dir)).stdout, name)
 	})
 	newcomer := w.network.Remote()
 	session = join(newcomer)

@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
@@ -29,7 +29,7 @@ import (
 
 // surveyCluster sends the request to a cluster's leader, for each site that it concerns. firstSite is
 // the name that onelease up has for the first Destination, if it is not the main site.
-func (f *visitorFlags) surveyCluster(cmd *cobra.Command, firstSite string) (all []daemon.SiteVisitors, err error) {
+func (f *visitorFlags) surveyCluster(cmd *cobra.Command, firstSite string) (all []backendprocess.SiteVisitors, err error) {
 	err = f.access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		list, err := leader.Nodes().List(ctx, &nodepb.ListRequest{})
 		if err != nil {
@@ -37,7 +37,7 @@ func (f *visitorFlags) surveyCluster(cmd *cobra.Command, firstSite string) (all 
 		}
 		var known, destinations, sites []string
 		for _, d := range list.GetDestinations() {
-			site := either(d.GetName() == cluster.FirstDestination, cmp.Or(firstSite, upd.MainSite), d.GetName())
+			site := either(d.GetName() == cluster.FirstDestination, cmp.Or(firstSite, upprocess.MainSite), d.GetName())
 			known = append(known, site)
 			if slices.Contains([]string{"", site, d.GetName(), d.GetAddress()}, f.Site) {
 				destinations, sites = append(destinations, d.GetName()), append(sites, site)
@@ -52,7 +52,7 @@ func (f *visitorFlags) surveyCluster(cmd *cobra.Command, firstSite string) (all 
 		if f.Changes() {
 			defer noteStateVersion(ctx, cmd, leader)()
 		}
-		all = make([]daemon.SiteVisitors, len(sites))
+		all = make([]backendprocess.SiteVisitors, len(sites))
 		var group errgroup.Group // concurrently, since each waits for the same silent machines
 		for i, destination := range destinations {
 			group.Go(func() (err error) {
@@ -74,7 +74,7 @@ func needsUpgrade(err error) error {
 }
 
 // survey returns the visitors of one Destination, from all of its backends.
-func (f *visitorFlags) survey(ctx context.Context, leader *cluster.Conn, list *nodepb.NodeList, destination string) (daemon.SiteVisitors, error) {
+func (f *visitorFlags) survey(ctx context.Context, leader *cluster.Conn, list *nodepb.NodeList, destination string) (backendprocess.SiteVisitors, error) {
 	request := &visitorpb.SurveyRequest{Destination: destination, Limit: uint32(f.Top)}
 	if f.Changes() {
 		request.Change = &visitorpb.Change{Visitor: f.Visitor[:], Unblock: f.Unblock, Seconds: uint32(f.For / time.Second)}
@@ -91,7 +91,7 @@ func (f *visitorFlags) survey(ctx context.Context, leader *cluster.Conn, list *n
 	}
 	reply, err := leader.Visitors().Survey(ctx, request)
 	if err != nil {
-		return daemon.SiteVisitors{}, err
+		return backendprocess.SiteVisitors{}, err
 	}
 	sums, backends := map[i2p.Hash]streaming.Usage{}, map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(reply.GetReports())) {
@@ -101,7 +101,7 @@ func (f *visitorFlags) survey(ctx context.Context, leader *cluster.Conn, list *n
 			backends[u.Peer.Base32()] = append(backends[u.Peer.Base32()], name)
 		}
 	}
-	site := daemon.ListVisitors("", streaming.Busiest(slices.Collect(maps.Values(sums)), f.Top), visitors.DecodeBlocks(reply.GetBlocks()))
+	site := backendprocess.ListVisitors("", streaming.Busiest(slices.Collect(maps.Values(sums)), f.Top), visitors.DecodeBlocks(reply.GetBlocks()))
 	for i, u := range site.Busiest {
 		site.Busiest[i].Backends = backends[u.Visitor]
 	}

@@ -22,10 +22,10 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/samd"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/samprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -54,7 +54,7 @@ type deployment struct {
 }
 
 // useStatus makes d read router states and lease counts from status, and returns d.
-func (d *deployment) useStatus(status func() watch.ClusterStatus) *deployment {
+func (d *deployment) useStatus(status func() rolestatus.ClusterStatus) *deployment {
 	d.routersUp = func() map[string]bool {
 		up := map[string]bool{}
 		for _, f := range status().Frontends {
@@ -92,7 +92,7 @@ func startNode(t *testing.T, config onelease.Config) (*onelease.Node, *deploymen
 // deployWithStart deploys a site with onelease.Start.
 func deployWithStart(t *testing.T, k *testNetwork) *deployment {
 	node, d := startNode(t, onelease.Config{Dir: t.TempDir(), Routers: k.routers, Names: k.names, Policy: balancer.Policy{Hops: hops, Tunnels: tunnels, Leases: leases}})
-	return d.useStatus(func() watch.ClusterStatus { return watch.ClusterStatusOf(node.Status().Leader, time.Now()) })
+	return d.useStatus(func() rolestatus.ClusterStatus { return rolestatus.ClusterStatusOf(node.Status().Leader, time.Now()) })
 }
 
 // runInBackground runs a daemon until the test ends.
@@ -104,21 +104,21 @@ func runInBackground(t *testing.T, run func(context.Context) error) {
 
 // deployWithUp deploys a site with the daemon that "onelease up" runs.
 func deployWithUp(t *testing.T, k *testNetwork) *deployment {
-	root, c := t.TempDir(), upd.Default()
+	root, c := t.TempDir(), upprocess.Default()
 	ct.Check(os.WriteFile(filepath.Join(root, "index.html"), []byte(page), 0o644))
 	c.Dir, c.Embedded, c.Hops, c.Tunnels, c.Leases, c.Logger = t.TempDir(), k.routers, hops, tunnels, leases, ct.Quiet
-	c.Services, c.DrainLimit = []daemon.Service{{Builtin: "site", Settings: tomlconf.Table{"root": root}}}, backend.Duration(time.Second)
-	up := ct.Must(upd.Start(c))
+	c.Services, c.DrainLimit = []backendprocess.Service{{Builtin: "site", Settings: tomlconf.Table{"root": root}}}, backend.Duration(time.Second)
+	up := ct.Must(upprocess.Start(c))
 	runInBackground(t, func(ctx context.Context) error { return up.Run(ctx, context.Background()) })
 	d := &deployment{dest: ct.Must(i2p.ReadKeyFile(c.KeptKeys())).Destination, drain: func(router string, on bool) error {
 		if on {
-			_, err := upd.DrainFast(t.Context(), up.Control(), router)
+			_, err := upprocess.DrainFast(t.Context(), up.Control(), router)
 			return err
 		}
-		_, err := upd.Drain(t.Context(), up.Control(), router, true)
+		_, err := upprocess.Drain(t.Context(), up.Control(), router, true)
 		return err
 	}}
-	return d.useStatus(func() watch.ClusterStatus { return ct.Must(upd.Ask(t.Context(), up.Control())).Balancer })
+	return d.useStatus(func() rolestatus.ClusterStatus { return ct.Must(upprocess.Ask(t.Context(), up.Control())).Balancer })
 }
 
 // deployCluster returns a function that deploys a cluster whose leader's clock is five minutes
@@ -147,17 +147,17 @@ func deployCluster(separate bool) func(*testing.T, *testNetwork) *deployment {
 		d.certDir, d.drain = dir, func(router string, on bool) error {
 			return ct.Command(c, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router, Off: !on, Fast: true})
 		}
-		return d.useStatus(func() watch.ClusterStatus { return watch.ClusterStatusOf(c.Status(), time.Now()) })
+		return d.useStatus(func() rolestatus.ClusterStatus { return rolestatus.ClusterStatusOf(c.Status(), time.Now()) })
 	}
 }
 
 // deployWithSAM deploys a site as a session on the SAM bridge.
 func deployWithSAM(t *testing.T, k *testNetwork) *deployment {
-	bridge := ct.Must(samd.New(samd.Config{Listen: []string{"127.0.0.1:0"}, UDP: samd.NoUDP, Embedded: k.routers, Names: k.names, Logger: ct.Quiet}))
+	bridge := ct.Must(samprocess.New(samprocess.Config{Listen: []string{"127.0.0.1:0"}, UDP: samprocess.NoUDP, Embedded: k.routers, Names: k.names, Logger: ct.Quiet}))
 	runInBackground(t, bridge.Run)
 	d := &deployment{hasSubscription: true, options: i2p.Mapping{"_smtp._tcp": "0 86400 25"}, routersUp: func() map[string]bool {
 		up := map[string]bool{}
-		for _, r := range bridge.Watch().Status.(samd.Status).Routers {
+		for _, r := range bridge.Watch().Status.(samprocess.Status).Routers {
 			up[r.Name] = r.Up
 		}
 		return up

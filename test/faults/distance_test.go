@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 )
 
@@ -24,7 +24,7 @@ type webCluster struct {
 func runWeb(t *testing.T, roundTrip time.Duration, test func(*webCluster)) {
 	runWorld(t, func(t *testing.T, w *mt.World) {
 		w.LAN.RoundTrip = func(_, _ string) time.Duration { return roundTrip }
-		c := &webCluster{w, t, w.NewSite(upd.MainSite)}
+		c := &webCluster{w, t, w.NewSite(upprocess.MainSite)}
 		w.StartCluster(3, c.site)
 		w.LAN.SetLoss(0.01)
 		test(c)

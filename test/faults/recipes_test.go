@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/blind"
@@ -48,7 +48,7 @@ func TestRemovedMachineStaysRemoved(t *testing.T) {
 // replaces a machine, and shrinks the cluster to one.
 func TestRecipes(t *testing.T) {
 	runWorld(t, func(t *testing.T, w *mt.World) {
-		site := w.NewSite(upd.MainSite)
+		site := w.NewSite(upprocess.MainSite)
 		w.StartCluster(3, site)
 		m1, m2, m3, v := w.Machines[0], w.Machines[1], w.Machines[2], w.NewVisitor()
 		defer v.Browse(site, time.Second)()
@@ -128,7 +128,7 @@ func TestFounderIsReplaced(t *testing.T) {
 // TestSitesFollowTheFile adds and removes a site on two machines.
 func TestSitesFollowTheFile(t *testing.T) {
 	runWorld(t, func(t *testing.T, w *mt.World) {
-		home, shop := w.NewSite(upd.MainSite), w.NewSite("shop")
+		home, shop := w.NewSite(upprocess.MainSite), w.NewSite("shop")
 		w.StartCluster(2, home)
 		m1, m2 := w.Machines[0], w.Machines[1]
 		awaitNewVisitor(w, home, "m1")
@@ -170,7 +170,7 @@ func TestSitesFollowTheFile(t *testing.T) {
 // files that have none of its settings. The referee checks its privacy and its live copy.
 func TestRenameKeepsProtections(t *testing.T) {
 	runWorld(t, func(t *testing.T, w *mt.World) {
-		home, club := w.NewSite(upd.MainSite), w.NewSite("club", "m1", "m2")
+		home, club := w.NewSite(upprocess.MainSite), w.NewSite("club", "m1", "m2")
 		club.Private = blind.PSK
 		w.StartCluster(2, home, club)
 		alice, bob := w.AddClient(club, "alice"), w.AddClient(club, "bob")

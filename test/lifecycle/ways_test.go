@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
@@ -43,11 +43,11 @@ type way struct {
 }
 
 var ways = []way{
-	{"plugin", feeds | reloads | datagrams, pki.Machine, startPlugin, daemon.ErrCut},
+	{"plugin", feeds | reloads | datagrams, pki.Machine, startPlugin, backendprocess.ErrCut},
 	{"onelease.Run", feeds | datagrams, pki.Backend, startNode, onelease.ErrPatience},
 	{"machine.Run", feeds | datagrams, pki.Machine, startMachine, onelease.ErrPatience},
-	{"SAM", reloads | datagrams, pki.Machine, startSAM, daemon.ErrCut},
-	{"proxy", reloads, pki.Machine, startProxy, daemon.ErrCut},
+	{"SAM", reloads | datagrams, pki.Machine, startSAM, backendprocess.ErrCut},
+	{"proxy", reloads, pki.Machine, startProxy, backendprocess.ErrCut},
 }
 
 func startNode(t *testing.T, s *scene, limit time.Duration) {
@@ -71,31 +71,31 @@ func startMachine(_ *testing.T, s *scene, limit time.Duration) {
 }
 
 // startUp runs "onelease up" with one service. It returns a function that reloads it with other settings.
-func startUp(t *testing.T, s *scene, limit time.Duration, service daemon.Service) (sighup func(tomlconf.Table) error) {
-	config := upd.Default()
+func startUp(t *testing.T, s *scene, limit time.Duration, service backendprocess.Service) (sighup func(tomlconf.Table) error) {
+	config := upprocess.Default()
 	config.Dir = s.dir
-	config.ClusterSettings = upd.ClusterSettings{Name: subject, Cluster: s.addr(clusterPort), Join: testkit.TempFile(s.t, "token", s.token, 0o600)}
-	config.OwnRouters = []upd.OwnRouter{{Name: "a", Edge: s.edge}}
+	config.ClusterSettings = upprocess.ClusterSettings{Name: subject, Cluster: s.addr(clusterPort), Join: testkit.TempFile(s.t, "token", s.token, 0o600)}
+	config.OwnRouters = []upprocess.OwnRouter{{Name: "a", Edge: s.edge}}
 	config.Hops = shortTunnels.Hops
 	config.OneAtATime = s.oneAtATime
 	config.DrainLimit = backend.Duration(limit)
-	config.Services = []daemon.Service{service}
+	config.Services = []backendprocess.Service{service}
 	config.Logger = s.log
 
-	process, err := upd.Start(config)
+	process, err := upprocess.Start(config)
 	testkit.Check(t, err)
 	s.launch(func(ctx context.Context) error { return process.Run(ctx, context.Background()) })
 	return func(settings tomlconf.Table) error {
 		service.Settings = settings
-		config.Services = []daemon.Service{service}
+		config.Services = []backendprocess.Service{service}
 		return process.Reload(s.t.Context(), config)
 	}
 }
 
 func startPlugin(t *testing.T, s *scene, limit time.Duration) {
-	startUp(t, s, limit, daemon.Service{Name: "app", Path: s.plugin})
+	startUp(t, s, limit, backendprocess.Service{Name: "app", Path: s.plugin})
 	s.reload = func(t *testing.T) {
-		_, err := daemon.Reload(t.Context(), daemon.ControlPath(s.dir), "app")
+		_, err := backendprocess.Reload(t.Context(), backendprocess.ControlPath(s.dir), "app")
 		testkit.Check(t, err)
 	}
 }
@@ -112,14 +112,14 @@ func startProxy(t *testing.T, s *scene, limit time.Duration) {
 	newTarget := func() tomlconf.Table {
 		return tomlconf.Table{"port": linesPort, "target": fmt.Sprint("tcp://127.0.0.1:", startServer(s, nil))}
 	}
-	sighup := startUp(t, s, limit, daemon.Service{Builtin: "proxy", Settings: newTarget()})
+	sighup := startUp(t, s, limit, backendprocess.Service{Builtin: "proxy", Settings: newTarget()})
 	s.reload = func(t *testing.T) { testkit.Check(t, sighup(newTarget())) }
 }
 
 func startSAM(t *testing.T, s *scene, limit time.Duration) {
 	users := filepath.Join(s.t.TempDir(), "users")
 	settings := tomlconf.Table{"listen": s.addr(samPort), "users": users}
-	sighup := startUp(t, s, limit, daemon.Service{Builtin: "sam", Settings: settings})
+	sighup := startUp(t, s, limit, backendprocess.Service{Builtin: "sam", Settings: settings})
 	s.reload = func(t *testing.T) {
 		testkit.Check(t, testkit.Must(sambridge.OpenUsers(users)).Add("alice", "secret"))
 		testkit.Check(t, sighup(settings))

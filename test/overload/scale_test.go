@@ -13,7 +13,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/backendwatch"
+	"github.com/onelease/onelease/internal/app/backendstatus"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -138,7 +138,7 @@ func TestLimits(t *testing.T) {
 			time.Sleep(time.Second)
 			_, err := s.dial()
 			var snapshot admin.Snapshot
-			backendwatch.CheckReachable(&snapshot, s.Status().Own)
+			backendstatus.CheckReachable(&snapshot, s.Status().Own)
 			sessionLimitReported := slices.ContainsFunc(snapshot.Checks, func(c admin.Check) bool { return c.Name == "visitor-limit" })
 			if streamLimitReported := s.Host().Stats().Streams.Full; err == nil || streamLimitReported != (limits.MaxStreams > 0) || sessionLimitReported == streamLimitReported {
 				t.Errorf("limits %+v: dial error %v, stream limit reported: %v, session limit reported: %v; want an error, and only the configured limit reported", limits, err, streamLimitReported, sessionLimitReported)

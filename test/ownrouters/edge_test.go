@@ -17,7 +17,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
@@ -180,7 +180,7 @@ func savedIdentities(dir string) (all []*i2p.RouterInfo) {
 
 // ready reports whether the router's status report shows it as ready.
 func (r *ownRouter) ready() bool {
-	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(r.dir)}
+	client := admin.Client{Addr: admin.Unix + backendprocess.ControlPath(r.dir)}
 	report, err := client.Report(r.world.t.Context())
 	return err == nil && report.Ready
 }

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -69,7 +69,7 @@ func TestSoakReplaces(t *testing.T) {
 		if longest := max(pause, page, idlePage); longest > pageTimeout {
 			t.Errorf("move to %s: a visitor waited %v, want at most %v", move.to, longest, pageTimeout)
 		}
-		status, err := upd.Ask(ctx, daemon.ControlPath(s.dir))
+		status, err := upprocess.Ask(ctx, backendprocess.ControlPath(s.dir))
 		if err != nil || status.Retired == nil {
 			t.Errorf("move to %s: the previous site does not report that it is retired (error: %v)", move.to, err)
 		}

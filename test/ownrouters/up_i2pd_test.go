@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -146,7 +146,7 @@ func (s *site) awaitReady() {
 	s.world.t.Helper()
 	ctx, cancel := context.WithTimeout(s.world.t.Context(), time.Minute)
 	defer cancel()
-	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(s.dir)}
+	client := admin.Client{Addr: admin.Unix + backendprocess.ControlPath(s.dir)}
 	err := s.Await(ctx, "become ready", func() error {
 		report, err := client.Report(ctx)
 		if err == nil && !report.Ready {

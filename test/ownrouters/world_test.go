@@ -25,7 +25,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 )
@@ -99,7 +99,7 @@ func (r *ownRouter) awaitReady() {
 	r.world.t.Helper()
 	ctx, cancel := context.WithTimeout(r.world.t.Context(), 2*time.Minute)
 	defer cancel()
-	client := admin.Client{Addr: admin.Unix + daemon.ControlPath(r.dir)}
+	client := admin.Client{Addr: admin.Unix + backendprocess.ControlPath(r.dir)}
 	err := r.Await(ctx, "become ready", func() error {
 		report, err := client.Report(ctx)
 		if err == nil && !report.Ready {

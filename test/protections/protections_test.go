@@ -13,8 +13,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
@@ -89,15 +89,15 @@ var singlePaths = map[string]path{
 		p.protect().renamed("").apply(p.reload)
 		return p.renamed("team").arrive(p.reload)
 	},
-	"table to main site": func(p *place) *place { return p.protect().renamed(upd.MainSite).move() },
+	"table to main site": func(p *place) *place { return p.protect().renamed(upprocess.MainSite).move() },
 	"main site to table": func(p *place) *place {
-		return p.renamed(upd.MainSite).move().protect().renamed("team").move()
+		return p.renamed(upprocess.MainSite).move().protect().renamed("team").move()
 	},
 	"replaces":            func(p *place) *place { return p.protect().successor("wiki").move() },
 	"replaces and rename": func(p *place) *place { return p.protect().successor("team").move() },
 	"replaces a stopped site": func(p *place) *place {
 		p.protect().stop()
-		return p.successor(upd.MainSite).move()
+		return p.successor(upprocess.MainSite).move()
 	},
 	"changed during replaces": func(p *place) *place {
 		next := p.successor("wiki")
@@ -168,7 +168,7 @@ var protections = []protection{
 		return unless(slices.Equal(got, []string{"alice", "carol"}), "got %q, want alice and carol", got)
 	}},
 	{"blocks", false, func(p *place) string {
-		got := testkit.Must(daemon.AskVisitors(p.Context(), p.process.Control(), daemon.VisitorRequest{Site: p.name}))[0].Blocked
+		got := testkit.Must(backendprocess.AskVisitors(p.Context(), p.process.Control(), backendprocess.VisitorRequest{Site: p.name}))[0].Blocked
 		return unless(len(got) == 1 && got[0].Visitor == abuser.Base32(), "got %v, want %s", got, abuser.Base32())
 	}},
 	{"one-at-a-time", true, func(p *place) string {
@@ -237,7 +237,7 @@ func TestSuccessorIsGone(t *testing.T) {
 		next.stop()
 		testkit.Check(w, os.RemoveAll(next.dir))
 
-		marker := filepath.Join(upd.SiteDir(p.dir, p.name), "replaced-by")
+		marker := filepath.Join(upprocess.SiteDir(p.dir, p.name), "replaced-by")
 		w.wantError(p.start(), "delete "+marker)
 		testkit.Check(w, os.Remove(marker))
 		testkit.Check(w, p.start())
@@ -248,7 +248,7 @@ func TestNameOfAnotherSite(t *testing.T) {
 	run(t, func(w *world) {
 		p := w.startSite("")
 		p.renamed("").apply(p.start) // another Destination is the main site
-		w.wantError(p.renamed(upd.MainSite).start(), "rename the directories")
+		w.wantError(p.renamed(upprocess.MainSite).start(), "rename the directories")
 	})
 }
 

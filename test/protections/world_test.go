@@ -18,9 +18,9 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/memconn"
@@ -100,7 +100,7 @@ type place struct {
 	// top, site and service are further lines of TOML.
 	top, site, service string
 
-	process *upd.Process
+	process *upprocess.Process
 	stop    func()
 }
 
@@ -113,7 +113,7 @@ func (w *world) newPlace(name string) *place {
 	return p
 }
 
-func (p *place) config() upd.Config {
+func (p *place) config() upprocess.Config {
 	text := fmt.Sprintf("dir = %q\n%s\nown-router = [{name = 'a', edge = %q}]\n", p.dir, p.top, p.host.Config.Edge)
 	if p.machine != "" {
 		text += fmt.Sprintf("name = %q\ncluster = '%[1]s:7660'\n", p.machine)
@@ -123,7 +123,7 @@ func (p *place) config() upd.Config {
 	}
 
 	table := "service"
-	if p.name != "" && p.name != upd.MainSite {
+	if p.name != "" && p.name != upprocess.MainSite {
 		table = "site.service"
 		text += fmt.Sprintf("[[site]]\nname = %q\n", p.name)
 	}
@@ -132,9 +132,9 @@ func (p *place) config() upd.Config {
 		text += fmt.Sprintf("[[%s]]\nbuiltin = 'proxy'\n[%[1]s.settings]\ntarget = 'http://%s'\n%s\n", table, target, p.service)
 	}
 
-	config := upd.Default()
+	config := upprocess.Default()
 	testkit.Check(p, tomlconf.Decode([]byte(text), &config))
-	config.Environment = upd.Environment{TCP: p.world, I2P: p.host.Config.Network}
+	config.Environment = upprocess.Environment{TCP: p.world, I2P: p.host.Config.Network}
 	config.Logger = slog.New(slog.NewTextHandler(&p.log, nil)).With("in", filepath.Base(p.dir))
 	return config
 }
@@ -142,7 +142,7 @@ func (p *place) config() upd.Config {
 // start starts or restarts the process, and returns before it has tunnels.
 func (p *place) start() error {
 	p.stop()
-	process, err := upd.Start(p.config())
+	process, err := upprocess.Start(p.config())
 	if err != nil {
 		return err
 	}
@@ -185,7 +185,7 @@ func (w *world) wantError(err error, text string) {
 	}
 }
 
-func (p *place) running() *upd.Site {
+func (p *place) running() *upprocess.Site {
 	sites := p.process.Sites()
 	return sites[len(sites)-1]
 }
@@ -207,7 +207,7 @@ func (p *place) clients(change privacy.Change) *nodepb.PrivacyReply {
 	if p.machine != "" {
 		return testkit.Must(p.leader().Nodes().ChangePrivacy(p.Context(), change.Request(p.name)))
 	}
-	return testkit.Must(upd.ChangeClients(p.Context(), p.process.Control(), change.Request(p.name)))
+	return testkit.Must(upprocess.ChangeClients(p.Context(), p.process.Control(), change.Request(p.name)))
 }
 
 // block is "onelease block".
@@ -216,13 +216,13 @@ func (p *place) block(visitor i2p.Hash) {
 		testkit.Check(p, p.running().Member().BlockInCluster(p.Context(), visitor, 0))
 		return
 	}
-	testkit.Must(daemon.AskVisitors(p.Context(), p.process.Control(), daemon.VisitorRequest{Site: p.name, Visitor: visitor}))
+	testkit.Must(backendprocess.AskVisitors(p.Context(), p.process.Control(), backendprocess.VisitorRequest{Site: p.name, Visitor: visitor}))
 }
 
 // backup is "onelease backup".
 func (p *place) backup() []byte {
 	if p.machine == "" {
-		return testkit.Must(upd.Backup(p.Context(), p.process.Control()))
+		return testkit.Must(upprocess.Backup(p.Context(), p.process.Control()))
 	}
 	var file bytes.Buffer
 	testkit.Must(p.leader().BackupTo(p.Context(), &file))
@@ -232,7 +232,7 @@ func (p *place) backup() []byte {
 // restored stops p, and returns a new place with its backup.
 func (p *place) restored() *place {
 	next := p.newPlace(p.name)
-	r := machine.Restoration{Dir: next.dir, Keys: p.keys, Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(p.backup())))}
+	r := clustermember.Restoration{Dir: next.dir, Keys: p.keys, Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(p.backup())))}
 	if p.machine != "" {
 		next.machine = p.machine
 		r.Keys = p.firstKeys
@@ -261,7 +261,7 @@ func (p *place) successor(name string) *place {
 // byKeyFile stops p, and returns a new place that names the key file in p's directory.
 func (p *place) byKeyFile() *place {
 	p.stop()
-	inDir := filepath.Join(upd.SiteDir(p.dir, p.name), "destination.dat")
+	inDir := filepath.Join(upprocess.SiteDir(p.dir, p.name), "destination.dat")
 	testkit.Check(p, os.Rename(p.keyFile, inDir))
 	p.keyFile = inDir
 	return p.newPlace(p.name)

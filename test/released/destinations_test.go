@@ -16,9 +16,9 @@ import (
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
@@ -30,10 +30,10 @@ import (
 // continues its sequence of LeaseSets.
 func TestSeveralSites(t *testing.T) {
 	t.Parallel()
-	dir, stored := copyOf(t, "3aa7bf25/up"), readJSON[struct{ Status upd.Status }](t, "3aa7bf25/up-status.json").Status.Sites
+	dir, stored := copyOf(t, "3aa7bf25/up"), readJSON[struct{ Status upprocess.Status }](t, "3aa7bf25/up-status.json").Status.Sites
 	issued := func() (all []uint64) {
 		for i, name := range []string{"", "blog", "shop"} {
-			store := testkit.Must(solo.Open(upd.SiteDir(dir, name)))
+			store := testkit.Must(solo.Open(upprocess.SiteDir(dir, name)))
 			all = append(all, store.State().Destination(testkit.Must(i2p.ParseBase32(stored[i].Destination))).LastSeq)
 			testkit.Check(t, store.Close())
 		}
@@ -41,12 +41,12 @@ func TestSeveralSites(t *testing.T) {
 	}
 	before := issued()
 	access, _ := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
-	echo := func() []daemon.Service { return []daemon.Service{{Builtin: "echo"}} }
-	cfg := upd.Default()
+	echo := func() []backendprocess.Service { return []backendprocess.Service{{Builtin: "echo"}} }
+	cfg := upprocess.Default()
 	cfg.Dir, cfg.Hops, cfg.Services, cfg.Logger = dir, 2, echo(), quiet(t)
-	cfg.OwnRouters = []upd.OwnRouter{{Name: "a", Access: access}}
-	cfg.Sites = []upd.SiteConfig{{Name: "blog", Services: echo()}, {Name: "shop", Services: echo()}}
-	process, err := upd.Start(cfg)
+	cfg.OwnRouters = []upprocess.OwnRouter{{Name: "a", Access: access}}
+	cfg.Sites = []upprocess.SiteConfig{{Name: "blog", Services: echo()}, {Name: "shop", Services: echo()}}
+	process, err := upprocess.Start(cfg)
 	testkit.Check(t, err)
 	for i, s := range process.Sites() {
 		if s.Name() != stored[i].Name || s.Address() != stored[i].Destination {
@@ -152,7 +152,7 @@ func TestBackupsRestoreIntoNewDirectories(t *testing.T) {
 	for _, name := range []string{"cluster", "3aa7bf25/cluster-v3", "3aa7bf25/cluster-v4"} {
 		released := copyOf(t, name)
 		content := testkit.Must(os.ReadFile(filepath.Join(released, "state.backup")))
-		r := machine.Restoration{
+		r := clustermember.Restoration{
 			Dir: filepath.Join(t.TempDir(), "b1"), Address: "127.0.0.1:7660", Secret: secret,
 			Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content))),
 			Keys:   testkit.Must(keystore.Open(filepath.Join(released, "b1", "destination.age"), secret)),

@@ -11,9 +11,9 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
@@ -27,20 +27,20 @@ const machineAddress = "127.0.0.1:7660"
 
 // runSites runs "onelease up" in dir with a release's three sites. It also returns the address at which
 // a machine of a cluster listens.
-func runSites(t *testing.T, dir string, inCluster bool) (*upd.Process, string) {
+func runSites(t *testing.T, dir string, inCluster bool) (*upprocess.Process, string) {
 	t.Helper()
 	free := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
 	testkit.Check(t, free.Close())
 	access, _ := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
-	echo := func() []daemon.Service { return []daemon.Service{{Builtin: "echo"}} }
-	cfg := upd.Default()
+	echo := func() []backendprocess.Service { return []backendprocess.Service{{Builtin: "echo"}} }
+	cfg := upprocess.Default()
 	cfg.Dir, cfg.Hops, cfg.Services, cfg.Logger = dir, 2, echo(), quiet(t)
 	if inCluster {
 		cfg.Cluster, cfg.Listen = machineAddress, free.Addr().String()
 	}
-	cfg.OwnRouters = []upd.OwnRouter{{Name: "a", Access: access}}
-	cfg.Sites = []upd.SiteConfig{{Name: "blog", Services: echo()}, {Name: "shop", Services: echo()}}
-	process, err := upd.Start(cfg)
+	cfg.OwnRouters = []upprocess.OwnRouter{{Name: "a", Access: access}}
+	cfg.Sites = []upprocess.SiteConfig{{Name: "blog", Services: echo()}, {Name: "shop", Services: echo()}}
+	process, err := upprocess.Start(cfg)
 	testkit.Check(t, err)
 	result := make(chan error, 1)
 	go func() { result <- process.Run(t.Context(), context.Background()) }()
@@ -54,7 +54,7 @@ func runSites(t *testing.T, dir string, inCluster bool) (*upd.Process, string) {
 func runMachine(t *testing.T, dir string) cluster.DialFunc {
 	t.Helper()
 	process, listen := runSites(t, dir, true)
-	stored := readJSON[struct{ Status upd.Status }](t, "98301160/up-status.json").Status.Sites
+	stored := readJSON[struct{ Status upprocess.Status }](t, "98301160/up-status.json").Status.Sites
 	for i, s := range process.Sites() {
 		if s.Address() != stored[i].Destination {
 			t.Errorf("site %s is at %s, want %s", s.Name(), s.Address(), stored[i].Destination)
@@ -116,7 +116,7 @@ func TestStateWithNodeList(t *testing.T) {
 func TestBackupWithCA(t *testing.T) {
 	t.Parallel()
 	content := testkit.Must(os.ReadFile("testdata/98301160/machine.backup"))
-	r := machine.Restoration{
+	r := clustermember.Restoration{
 		Dir: filepath.Join(t.TempDir(), "restored"), Keys: machineKeys(t),
 		Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content))),
 	}

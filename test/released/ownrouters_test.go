@@ -22,7 +22,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/peers"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/ssu2"
-	"github.com/onelease/onelease/internal/app/routerd"
+	"github.com/onelease/onelease/internal/app/routerprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
@@ -60,7 +60,7 @@ func TestRouterDirectory(t *testing.T) {
 
 func testRouterDirectory(t *testing.T, release string) {
 	synctest.Test(t, func(t *testing.T) {
-		stored := readJSON[struct{ Status routerd.Status }](t, release+"/router-status.json").Status
+		stored := readJSON[struct{ Status routerprocess.Status }](t, release+"/router-status.json").Status
 		time.Sleep(time.Until(stored.Since) + 10*time.Minute)
 		network, err := router.ReadNetwork("testdata/" + release + "/network/network.toml")
 		testkit.Check(t, err)

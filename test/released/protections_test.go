@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
 	"github.com/onelease/onelease/internal/app/sitestate"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
@@ -25,7 +25,7 @@ func keysIn(siteDir string) *i2p.Keys {
 
 func restoredCopyOf(t *testing.T, name string) string {
 	content := testkit.Must(os.ReadFile("testdata/" + name))
-	r := machine.Restoration{Dir: t.TempDir(), Keys: keysIn(""), Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content)))}
+	r := clustermember.Restoration{Dir: t.TempDir(), Keys: keysIn(""), Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content)))}
 	testkit.Check(t, r.Run())
 	return r.Dir
 }
@@ -75,7 +75,7 @@ func TestProtections(t *testing.T) {
 				want = 2
 			}
 			testkit.Until(t, "the visitors of blog are blocked", func() bool {
-				sites := testkit.Must(daemon.AskVisitors(t.Context(), process.Control(), daemon.VisitorRequest{Site: "blog"}))
+				sites := testkit.Must(backendprocess.AskVisitors(t.Context(), process.Control(), backendprocess.VisitorRequest{Site: "blog"}))
 				return len(sites[0].Blocked) >= want
 			})
 		})

@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/embedded"
 )
@@ -85,7 +85,7 @@ func checkExpiry(t *testing.T, c *ct.Cluster, visit func() error) {
 	var last time.Time
 	for _, f := range c.Frontends {
 		ct.Await(t, "a frontend to report its expiry", func() bool {
-			return strings.Contains(watch.Frontend(f.Status(), nil, time.Now()).Line(), "the last LeaseSet expires at ")
+			return strings.Contains(rolestatus.Frontend(f.Status(), nil, time.Now()).Line(), "the last LeaseSet expires at ")
 		})
 		if s := f.Status(); s.Publisher {
 			last = s.ServesUntil

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/renew"
@@ -25,7 +25,7 @@ import (
 
 // checkOf returns a check of a balancer's status, or the zero Check if it has no such check.
 func checkOf(c *ct.Cluster, balancer, name string) admin.Check {
-	for _, check := range watch.BalancerNode(c.Node(balancer), time.Now()).Checks {
+	for _, check := range rolestatus.BalancerNode(c.Node(balancer), time.Now()).Checks {
 		if check.Name == name {
 			return check
 		}
@@ -211,7 +211,7 @@ func TestBackendLearnsStockFrontends(t *testing.T) {
 		ct.Check((&testCluster{Cluster: c.Cluster}).change(clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, "f1"))
 		awaitFrontends("f2")
 		ct.Await(t, "the removed frontend to report its removal", func() bool {
-			return strings.Contains(watch.Frontend(c.Frontends["f1"].Status(), nil, time.Now()).Line(), "not ready; member: removed from the cluster")
+			return strings.Contains(rolestatus.Frontend(c.Frontends["f1"].Status(), nil, time.Now()).Line(), "not ready; member: removed from the cluster")
 		})
 	})
 }

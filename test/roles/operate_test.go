@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
@@ -137,7 +137,7 @@ func TestSpareRouters(t *testing.T) {
 		w.addFrontend("f0")
 		time.Sleep(time.Minute)
 		w.awaitPublished("f1:1 f2:1")
-		for _, c := range watch.LeaderChecks(w.Status(), time.Now()) {
+		for _, c := range rolestatus.LeaderChecks(w.Status(), time.Now()) {
 			if !c.OK {
 				t.Errorf("check failed with a spare router: %v", c)
 			}

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate"
 )
@@ -19,7 +19,7 @@ var machineNames = []string{"b1", "b2", "b3"}
 // clusterCheck returns one of the checks that a balancer makes of its cluster.
 func clusterCheck(c *ct.Cluster, balancer, name string) admin.Check {
 	var snap admin.Snapshot
-	watch.AddCluster(&snap, c.Node(balancer).Nodes(), time.Now())
+	rolestatus.AddCluster(&snap, c.Node(balancer).Nodes(), time.Now())
 	for _, check := range snap.Checks {
 		if check.Name == name {
 			return check

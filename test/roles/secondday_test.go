@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate"
@@ -88,7 +88,7 @@ func TestClosedPortOfFollower(t *testing.T) {
 func TestForeignLeaseSet(t *testing.T) {
 	runCluster(t, 1, 1, 1, func(t *testing.T, w *testCluster) {
 		reported := func() bool {
-			return slices.ContainsFunc(watch.LeaderChecks(w.Status(), time.Now()), func(c admin.Check) bool { return c.Name == "duplicate" && !c.OK })
+			return slices.ContainsFunc(rolestatus.LeaderChecks(w.Status(), time.Now()), func(c admin.Check) bool { return c.Name == "duplicate" && !c.OK })
 		}
 		time.Sleep(5 * time.Minute)
 		if reported() {

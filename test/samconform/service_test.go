@@ -19,8 +19,8 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
@@ -107,7 +107,7 @@ func startServices(t *testing.T, sites int) (targets []*target) {
 	network := embedded.Start(embedded.Config{Profile: simnet.JavaI2P, Names: []string{host}})
 	t.Cleanup(network.Close)
 	loopback := fmt.Sprintf("127.78.%d.%d", rand.N(256), 1+rand.N(254)) // no other test takes its ports
-	config := upd.Default()
+	config := upprocess.Default()
 	config.Dir = t.TempDir()
 	config.Cluster = loopback + ":17000"
 	config.Embedded = network.Routers()
@@ -121,8 +121,8 @@ func startServices(t *testing.T, sites int) (targets []*target) {
 		keys = testkit.Keys(t)
 		keyFile := filepath.Join(t.TempDir(), "site.dat")
 		testkit.Check(t, i2p.WriteKeyFile(keyFile, keys, i2p.KeyBinary))
-		config.Sites = append(config.Sites, upd.SiteConfig{
-			Name: fmt.Sprint("site-", port), Keys: keyFile, Services: []daemon.Service{{Builtin: "sam", Settings: settings}},
+		config.Sites = append(config.Sites, upprocess.SiteConfig{
+			Name: fmt.Sprint("site-", port), Keys: keyFile, Services: []backendprocess.Service{{Builtin: "sam", Settings: settings}},
 		})
 		return tcp, udp, keys
 	}
@@ -136,7 +136,7 @@ func startServices(t *testing.T, sites int) (targets []*target) {
 		})
 	}
 
-	process := testkit.Must(upd.Start(config))
+	process := testkit.Must(upprocess.Start(config))
 	stopped := make(chan error, 1)
 	go func() { stopped <- process.Run(t.Context(), context.Background()) }()
 	t.Cleanup(func() { <-stopped })

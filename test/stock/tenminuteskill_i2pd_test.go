@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/app/doctor"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 )
 
 // tenNames are the names that the document gives to tenMembers.
@@ -66,7 +66,7 @@ func (p *tenMinutesTest) restore(lost int) {
 func (p *tenMinutesTest) servingRouter() int {
 	p.t.Helper()
 	out := func() (packets [2]uint64) {
-		var status struct{ Status upd.Status }
+		var status struct{ Status upprocess.Status }
 		text, _ := p.runner.Output(p.t.Context(), "onelease status --dir site-1 --json") // exits with 1 if the site is not ready
 		if err := json.Unmarshal(text, &status); err != nil {
 			p.t.Fatalf("status: %v: %s", err, text)

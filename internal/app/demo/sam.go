@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/samd"
 	"github.com/onelease/onelease/internal/app/samport"
+	"github.com/onelease/onelease/internal/app/samprocess"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/test/embedded"
@@ -23,7 +23,7 @@ var Names = []string{"zzz.i2p", "i2p-projekt.i2p", "idk.i2p"}
 type SAMConfig struct {
 	Routers int    // members, not counting the publisher
 	Listen  string // for SAM clients
-	UDP     string // for datagrams, or samd.NoUDP
+	UDP     string // for datagrams, or samprocess.NoUDP
 	// Admin is the admin address, if any.
 	Admin string
 	Seed  uint64
@@ -58,7 +58,7 @@ func (c SAMConfig) Check() error {
 func RunSAM(ctx context.Context, c SAMConfig) error {
 	network := embedded.Start(embedded.Config{Members: c.Routers, Seed: c.Seed, Names: Names})
 	defer network.Close()
-	bridge, err := samd.New(samd.Config{
+	bridge, err := samprocess.New(samprocess.Config{
 		Settings: samport.Settings{Apart: true}, // otherwise traffic would bypass the routers
 		Embedded: network.Routers(), Listen: []string{c.Listen}, UDP: c.UDP, Logger: c.Logger,
 		Address: admin.Address{Admin: c.Admin},

@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/tally"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 )
 
 // A world is the embedded network with the Destination and its visitors.
@@ -124,8 +124,8 @@ func (w *world) routers(cfg Config) []onelease.Router {
 }
 
 // view returns a status view of the node, like the one that "onelease up" uses.
-func (w *world) view() *upd.View {
-	return &upd.View{Node: w.node, Name: "demo", Destination: w.dest.Base32(), Since: time.Now()}
+func (w *world) view() *upprocess.View {
+	return &upprocess.View{Node: w.node, Name: "demo", Destination: w.dest.Base32(), Since: time.Now()}
 }
 
 func (w *world) addClients(cfg Config) {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/app/webconsole"
 )
 
@@ -32,7 +32,7 @@ var ErrRetired = errors.New("another process publishes this site now, and this o
 
 // cluster queries the leader, and looks for the Destination's leases in floodfills.
 func (r *run) cluster() {
-	var frontends []watch.ClusterFrontend
+	var frontends []rolestatus.ClusterFrontend
 	queried := make(chan struct{})
 	if r.cfg.Cluster == nil {
 		close(queried)
@@ -87,7 +87,7 @@ var clusterFaults = map[string]string{
 }
 
 // evaluateSite checks the leader's status.
-func evaluateSite(target string, s watch.ClusterStatus) (results []Result) {
+func evaluateSite(target string, s rolestatus.ClusterStatus) (results []Result) {
 	// Visitors may find a first LeaseSet some seconds before a lookup has confirmed it.
 	confirming := s.Publication == nil && s.LeaseSet != nil && s.LeaseSet.Routers > 0 && s.LeaseSet.AgeMS < 30_000
 	if confirming && strings.HasPrefix(s.Unreachable, "the netDB") {
@@ -103,7 +103,7 @@ func evaluateSite(target string, s watch.ClusterStatus) (results []Result) {
 	for _, c := range s.Checks {
 		switch name, added := strings.CutPrefix(c.Name, "destination "); {
 		case c.OK:
-		case added && slices.ContainsFunc(s.Destinations, func(d watch.DestinationSummary) bool { return d.Name == name && d.Unreachable != "" }):
+		case added && slices.ContainsFunc(s.Destinations, func(d rolestatus.DestinationSummary) bool { return d.Name == name && d.Unreachable != "" }):
 			results = append(results, faultResult("unreachable", name, c.Text)...)
 		case added:
 			results = append(results, faultResult("destination-problem", name, c.Text)...)
@@ -118,7 +118,7 @@ func evaluateSite(target string, s watch.ClusterStatus) (results []Result) {
 }
 
 // evaluateCluster checks the frontends that the leader knows, and their roles.
-func evaluateCluster(target string, all []watch.ClusterFrontend) (results []Result) {
+func evaluateCluster(target string, all []rolestatus.ClusterFrontend) (results []Result) {
 	var routers []Router
 	for _, f := range all {
 		routers = append(routers, Router{Name: f.Name, Addr: f.Name, Member: f.Member, Publisher: f.Publisher, Refuge: f.Refuge, Own: f.OwnRouter})
@@ -145,7 +145,7 @@ const (
 )
 
 // evaluateLeases matches the leases that a floodfill stores to the frontends that own them.
-func evaluateLeases(target string, leases []Tunnel, frontends []watch.ClusterFrontend, now time.Time) []Result {
+func evaluateLeases(target string, leases []Tunnel, frontends []rolestatus.ClusterFrontend, now time.Time) []Result {
 	frontendOf := map[Tunnel]string{}
 	members := map[string]bool{} // true for members whose tunnels are old enough for floodfills to list them
 	for _, f := range frontends {

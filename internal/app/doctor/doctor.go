@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
@@ -44,7 +44,7 @@ type Config struct {
 	Listeners []Listener
 	// Cluster queries the leader of Dir's cluster, or the Site, for its status. It is nil if there
 	// is neither.
-	Cluster func(ctx context.Context) (watch.ClusterStatus, error)
+	Cluster func(ctx context.Context) (rolestatus.ClusterStatus, error)
 	// RouterDir is the directory of onelease router. Status returns the checks of that process or,
 	// if RouterDir is empty, of the Site. Status is nil if neither directory is set.
 	RouterDir string

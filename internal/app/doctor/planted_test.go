@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/admin"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
@@ -83,18 +83,18 @@ var planted = map[string]func(s *setup){
 	},
 	"balancer-down": func(s *setup) {
 		s.withLeader(nil)
-		s.status.Checks = []watch.CheckResult{{Name: "balancers", Text: "2 of 3 up"}}
+		s.status.Checks = []rolestatus.CheckResult{{Name: "balancers", Text: "2 of 3 up"}}
 	},
 	"balancer-locked": failedCheck("locked"),
 	"two-voters":      failedCheck("voters"),
 	"machines-differ": failedCheck("settings"),
 	"destination-problem": func(s *setup) {
 		s.withLeader(nil)
-		s.status.Checks = []watch.CheckResult{{Name: "destination blog", Text: "no backend"}}
+		s.status.Checks = []rolestatus.CheckResult{{Name: "destination blog", Text: "no backend"}}
 	},
 	"backend-down": func(s *setup) {
 		s.withLeader(nil)
-		s.status.Backends = []watch.ClusterBackend{{Name: "web", State: "down"}}
+		s.status.Backends = []rolestatus.ClusterBackend{{Name: "web", State: "down"}}
 	},
 	"unreachable":    func(s *setup) { s.withLeader(nil); s.status.Unreachable = "no backend" },
 	"access-fails":   func(s *setup) { s.cfg.Access = []string{"missing.access"} },
@@ -204,19 +204,19 @@ func TestNothingIsWrong(t *testing.T) {
 // withLeader simulates a leader with three frontends, which have tunnels 1, 2 and 3. Status
 // requests return err.
 func (s *setup) withLeader(err error) {
-	s.frontends = []watch.ClusterFrontend{
+	s.frontends = []rolestatus.ClusterFrontend{
 		{Name: "a", Member: true, Attached: true, RouterUp: true, Tunnels: tunnel(1)},
 		{Name: "b", Member: true, Attached: true, RouterUp: true, Tunnels: tunnel(2)},
 		{Name: "c", Publisher: true, Attached: true, RouterUp: true, Tunnels: tunnel(3)},
 	}
-	s.cfg.Cluster = func(context.Context) (watch.ClusterStatus, error) {
+	s.cfg.Cluster = func(context.Context) (rolestatus.ClusterStatus, error) {
 		s.status.Frontends = s.frontends
 		return s.status, err
 	}
 }
 
-func tunnel(id uint32) []watch.ListedTunnel {
-	return []watch.ListedTunnel{{Tunnel: id}}
+func tunnel(id uint32) []rolestatus.ListedTunnel {
+	return []rolestatus.ListedTunnel{{Tunnel: id}}
 }
 
 // unknownProfile returns a router profile that matches neither i2pd nor Java I2P, and inverts
@@ -333,6 +333,6 @@ func ownRouter(check admin.Check) func(*setup) {
 func failedCheck(name string) func(*setup) {
 	return func(s *setup) {
 		s.withLeader(nil)
-		s.status.Checks = []watch.CheckResult{{Name: name, Text: "planted"}}
+		s.status.Checks = []rolestatus.CheckResult{{Name: name, Text: "planted"}}
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
@@ -34,8 +34,8 @@ type setup struct {
 	keys    *i2p.Keys
 	dials   map[string]dialFunc
 	// status and frontends are what the leader reports; see withLeader.
-	status    watch.ClusterStatus
-	frontends []watch.ClusterFrontend
+	status    rolestatus.ClusterStatus
+	frontends []rolestatus.ClusterFrontend
 }
 
 // inSetup applies modify to a new setup and runs the doctor on it in a synctest bubble.

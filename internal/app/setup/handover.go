@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	machines "github.com/onelease/onelease/internal/app/machine"
+	"github.com/onelease/onelease/internal/app/clustermember"
 	"github.com/onelease/onelease/internal/app/sitestate"
 	"github.com/onelease/onelease/internal/app/tunnelconf"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -136,7 +136,7 @@ func (p *Plan) returnLosses(tunnel tunnelconf.Offer) []loss {
 
 // readConfig sets p.config. If the file is missing or invalid, that has only the default directory.
 func (p *Plan) readConfig() error {
-	p.config = upd.Config{Dir: p.host.path(stateDir)}
+	p.config = upprocess.Config{Dir: p.host.path(stateDir)}
 	text, err := readText(p.host.path(configFile))
 	if err != nil {
 		return ignoreMissing(err)
@@ -198,7 +198,7 @@ func (p *Plan) siteOffer(keys *i2p.Keys, stored sitestate.Stored) (o offer, err 
 	o.blocks = len(stored.Blocks)
 	o.privacy, err = stored.Settings(keys)
 	sites := p.config.AllSites()
-	i := slices.IndexFunc(sites, func(s upd.SiteConfig) bool { return p.addressOf(s) == keys.Destination.Hash() })
+	i := slices.IndexFunc(sites, func(s upprocess.SiteConfig) bool { return p.addressOf(s) == keys.Destination.Hash() })
 	if err != nil || i < 0 {
 		return o, err
 	}
@@ -216,7 +216,7 @@ func (p *Plan) siteOffer(keys *i2p.Keys, stored sitestate.Stored) (o offer, err 
 }
 
 // initialClients reads a site's file of clients, which a machine that has joined lacks.
-func (p *Plan) initialClients(s upd.SiteConfig) ([]privacy.Client, error) {
+func (p *Plan) initialClients(s upprocess.SiteConfig) ([]privacy.Client, error) {
 	if s.Clients == "" {
 		return nil, nil
 	}
@@ -237,11 +237,11 @@ func (p *Plan) readPlanned(path string) (string, error) {
 	return readText(path)
 }
 
-func nameOf(s upd.SiteConfig) string { return cmp.Or(s.Name, upd.MainSite) }
+func nameOf(s upprocess.SiteConfig) string { return cmp.Or(s.Name, upprocess.MainSite) }
 
 // addressOf returns the Destination of one of p.config's sites, or zero if that has yet to be generated.
-func (p *Plan) addressOf(s upd.SiteConfig) i2p.Hash {
-	path := cmp.Or(s.Keys, filepath.Join(upd.SiteDir(p.config.Dir, s.Name), site.KeysFile))
+func (p *Plan) addressOf(s upprocess.SiteConfig) i2p.Hash {
+	path := cmp.Or(s.Keys, filepath.Join(upprocess.SiteDir(p.config.Dir, s.Name), site.KeysFile))
 	keys, err := i2p.ReadKeyFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		content, _ := p.readPlanned(path)
@@ -251,14 +251,14 @@ func (p *Plan) addressOf(s upd.SiteConfig) i2p.Hash {
 		return keys.Destination.Hash()
 	}
 
-	if destination, err := machines.ServedDestination(p.config.Dir, nameOf(s)); err == nil {
+	if destination, err := clustermember.ServedDestination(p.config.Dir, nameOf(s)); err == nil {
 		return destination.Hash()
 	}
 	return p.invitedSites[nameOf(s)]
 }
 
 // checkKeptSites refuses to join with a configuration that protects a site less than the invitation's.
-func (p *Plan) checkKeptSites(invited upd.Config, drop []string) error {
+func (p *Plan) checkKeptSites(invited upprocess.Config, drop []string) error {
 	h := handover{plan: p, drop: drop}
 	for _, theirs := range invited.AllSites() {
 		for _, ours := range p.config.AllSites() {
@@ -271,7 +271,7 @@ func (p *Plan) checkKeptSites(invited upd.Config, drop []string) error {
 }
 
 // serviceLosses compares only protections, since machines may have different targets.
-func serviceLosses(now, next upd.SiteConfig) []loss {
+func serviceLosses(now, next upprocess.SiteConfig) []loss {
 	before, beforeErr := servicesOf(now.Services)
 	after, afterErr := servicesOf(next.Services)
 	if err := cmp.Or(beforeErr, afterErr); err != nil {

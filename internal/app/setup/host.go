@@ -23,7 +23,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/doctor"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 	"github.com/onelease/onelease/internal/protocol/routerenv"
@@ -65,7 +65,7 @@ type Host struct {
 	addresses func() ([]netip.Addr, error)
 	doctor    func(context.Context, doctor.Config) doctor.Report
 	report    func(ctx context.Context, control string) (admin.Report, error)
-	status    func(ctx context.Context, control string) (upd.Status, error)
+	status    func(ctx context.Context, control string) (upprocess.Status, error)
 }
 
 // Local returns this machine, or the reason why setup cannot work on it.
@@ -85,7 +85,7 @@ func Local() (*Host, error) {
 	gid, gidErr := strconv.Atoi(account.Gid)
 	return &Host{
 		service: owner{uid, gid}, systemctl: systemctl, siteLog: siteLog, readEdge: edgedir.ReadProcess,
-		addresses: routerenv.Host{}.Addresses, doctor: doctor.Run, status: upd.Ask,
+		addresses: routerenv.Host{}.Addresses, doctor: doctor.Run, status: upprocess.Ask,
 		report: func(ctx context.Context, control string) (admin.Report, error) {
 			client := admin.Client{Addr: admin.Unix + control}
 			return client.Report(ctx)

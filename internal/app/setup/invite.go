@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -70,9 +70,11 @@ func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte,
 }
 
 // hashAddress returns a site's b32 address, even if it is private.
-func hashAddress(site upd.Parts) string { return cmp.Or(site.Backend.Destination, site.Destination) }
+func hashAddress(site upprocess.Parts) string {
+	return cmp.Or(site.Backend.Destination, site.Destination)
+}
 
-func addressesOf(status upd.Status) []string {
+func addressesOf(status upprocess.Status) []string {
 	if len(status.Sites) == 0 {
 		return []string{hashAddress(status.Parts)}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/protocol/admission"
@@ -18,13 +18,13 @@ type offer struct {
 	services []service
 }
 
-// A service is a daemon.Service with its settings.
+// A service is a backendprocess.Service with its settings.
 type service struct {
 	name     string
 	settings tomlconf.Table
 }
 
-func servicesOf(configured []daemon.Service) (all []service, err error) {
+func servicesOf(configured []backendprocess.Service) (all []service, err error) {
 	for _, s := range configured {
 		settings, err := s.ConfiguredSettings()
 		if err != nil {

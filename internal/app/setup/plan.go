@@ -17,7 +17,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/tunnelconf"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 	"github.com/onelease/onelease/internal/protocol/redact"
@@ -60,7 +60,7 @@ type Plan struct {
 	// imports means that the configuration is being converted from the tunnels.
 	imports bool
 
-	config       upd.Config
+	config       upprocess.Config
 	invitedSites map[string]i2p.Hash // the addresses in an invitation, by name
 	edgeAddress  netip.AddrPort      // from the site's configuration, and usually zero
 	socket       string              // the site's control socket

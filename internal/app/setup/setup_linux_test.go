@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/doctor"
-	"github.com/onelease/onelease/internal/app/upd"
-	"github.com/onelease/onelease/internal/app/watch"
+	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/protocol/blind"
@@ -49,7 +49,7 @@ type machine struct {
 	failing  string
 	faults   []doctor.Result
 	checks   []admin.Check
-	overview *watch.Overview
+	overview *rolestatus.Overview
 }
 
 // onMachine runs a test on a virtual clock.
@@ -67,7 +67,9 @@ func newMachine(t *testing.T) *machine {
 		addresses: func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("192.168.1.5")}, nil },
 		doctor:    func(context.Context, doctor.Config) doctor.Report { return doctor.Report{Results: m.faults} },
 		report:    func(context.Context, string) (admin.Report, error) { return admin.Report{Checks: m.checks}, nil },
-		status:    func(context.Context, string) (upd.Status, error) { return upd.Status{Overview: m.overview}, nil },
+		status: func(context.Context, string) (upprocess.Status, error) {
+			return upprocess.Status{Overview: m.overview}, nil
+		},
 	}
 	info := edgetest.WriteDir(t, func(ri *i2p.RouterInfo) {
 		ri.Addresses[0].Options["host"], ri.Addresses[0].Options["port"] = "91.1.1.2", "12345"
@@ -269,7 +271,7 @@ func TestUndo(t *testing.T) {
 		saved := edgetest.WriteDir(m.t, func(ri *i2p.RouterInfo) { ri.Options["caps"] = edgedir.HiddenCaps })
 		m.write(i2pdDir+"/netDb/rA/ours.dat", string(testkit.Must(os.ReadFile(saved+"/router.info"))), 0o640)
 
-		m.overview = &watch.Overview{Leader: "west", Machines: []watch.Machine{{Self: true, State: watch.StateUp}, {Name: "west", State: watch.StateUp}}}
+		m.overview = &rolestatus.Overview{Leader: "west", Machines: []rolestatus.Machine{{Self: true, State: rolestatus.StateUp}, {Name: "west", State: rolestatus.StateUp}}}
 		wantError(t, m.undo(), "on west")
 		m.overview = nil
 		testkit.Check(t, m.undo())

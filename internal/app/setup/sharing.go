@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/tunnelconf"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -41,7 +41,7 @@ func (p *Plan) localTunnels(o Options, tunnels []tunnelconf.Tunnel) (names []str
 }
 
 // isLocal reports whether a site forwards anything but HTTP, and the operator has not listed its machines.
-func isLocal(s upd.SiteConfig) bool {
+func isLocal(s upprocess.SiteConfig) bool {
 	services, _ := servicesOf(s.Services) // Config.Check reports the error
 	isRaw := func(s service) bool { return slices.Contains([]string{"tcp", "tls", "udp", "unix-stream"}, s.scheme()) }
 	return len(s.OneAtATime) == 0 && slices.ContainsFunc(services, isRaw)
@@ -62,7 +62,7 @@ func (p *Plan) omitLocalSites(text string, share []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	isOmitted := func(s upd.SiteConfig) bool { return isLocal(s) && !slices.Contains(share, nameOf(s)) }
+	isOmitted := func(s upprocess.SiteConfig) bool { return isLocal(s) && !slices.Contains(share, nameOf(s)) }
 
 	var flags []string
 	for _, s := range cfg.AllSites() {
@@ -105,8 +105,10 @@ func withoutSites(text string, omit func(int) bool) string {
 // checkShared refuses a name in share that Onelease will not serve on this machine.
 func (p *Plan) checkShared(share []string) error {
 	for _, name := range share {
-		isTunnel := func(s daemon.Service) bool { return s.Name == tunnelconf.ServiceName(name) }
-		isSite := func(s upd.SiteConfig) bool { return nameOf(s) == name || slices.ContainsFunc(s.Services, isTunnel) }
+		isTunnel := func(s backendprocess.Service) bool { return s.Name == tunnelconf.ServiceName(name) }
+		isSite := func(s upprocess.SiteConfig) bool {
+			return nameOf(s) == name || slices.ContainsFunc(s.Services, isTunnel)
+		}
 		if !slices.ContainsFunc(p.config.AllSites(), isSite) {
 			return fmt.Errorf("--share %s: %s would have no such site: check the name; setup adds no site to an existing file", name, p.host.path(configFile))
 		}

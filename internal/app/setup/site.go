@@ -13,9 +13,9 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/tunnelconf"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -145,7 +145,7 @@ func (p *Plan) importTunnels(o Options, files []string, tunnels []tunnelconf.Tun
 
 func (p *Plan) convert(files, skip, drop []string) (*tunnelconf.Result, error) {
 	result, err := tunnelconf.Convert(tunnelconf.Options{
-		Dir: p.host.path(stateDir), OwnRouters: []upd.OwnRouter{{Name: routerName}}, DataDir: p.edge.Dir, CopyKeys: p.host.path(etcDir),
+		Dir: p.host.path(stateDir), OwnRouters: []upprocess.OwnRouter{{Name: routerName}}, DataDir: p.edge.Dir, CopyKeys: p.host.path(etcDir),
 		Skip: skip, Drop: drop, NoAdvice: true,
 	}, files...)
 	if err != nil {
@@ -231,8 +231,8 @@ func setKey(text, key, value string) string {
 }
 
 // decode parses a configuration, and resolves the paths that setup uses as onelease up would.
-func (p *Plan) decode(text string) (cfg upd.Config, err error) {
-	cfg = upd.Default()
+func (p *Plan) decode(text string) (cfg upprocess.Config, err error) {
+	cfg = upprocess.Default()
 	if err := tomlconf.Decode([]byte(text), &cfg); err != nil {
 		return cfg, fmt.Errorf("%s: %w", p.host.path(configFile), err)
 	}
@@ -251,15 +251,15 @@ func (p *Plan) decode(text string) (cfg upd.Config, err error) {
 		}
 	}
 	if cfg.Control == "" {
-		cfg.Control = daemon.ControlPath(cfg.Dir)
+		cfg.Control = backendprocess.ControlPath(cfg.Dir)
 	}
 	return cfg, nil
 }
 
 // adopt checks the site's configuration, and records the values that the other steps need.
-func (p *Plan) adopt(cfg upd.Config) (err error) {
+func (p *Plan) adopt(cfg upprocess.Config) (err error) {
 	path := p.host.path(configFile)
-	i := slices.IndexFunc(cfg.OwnRouters, func(r upd.OwnRouter) bool { return filepath.Clean(r.Edge) == filepath.Clean(p.edge.Dir) })
+	i := slices.IndexFunc(cfg.OwnRouters, func(r upprocess.OwnRouter) bool { return filepath.Clean(r.Edge) == filepath.Clean(p.edge.Dir) })
 	if i < 0 {
 		return fmt.Errorf("%s does not use %s as an edge: add it there, or move that file away", path, p.edge.Dir)
 	}
@@ -270,7 +270,7 @@ func (p *Plan) adopt(cfg upd.Config) (err error) {
 		}
 	}
 	// The edge is left out, because it is suitable only once the plan has been applied.
-	cfg.OwnRouters = []upd.OwnRouter{{Name: routerName}}
+	cfg.OwnRouters = []upprocess.OwnRouter{{Name: routerName}}
 	if cfg.Plugins == "" {
 		cfg.Plugins = p.host.path(pluginsDir)
 	}
@@ -288,10 +288,10 @@ func (p *Plan) adopt(cfg upd.Config) (err error) {
 }
 
 // checkKept refuses options that an existing configuration does not honor.
-func (p *Plan) checkKept(o Options, cfg upd.Config, invited invitation) error {
+func (p *Plan) checkKept(o Options, cfg upprocess.Config, invited invitation) error {
 	path := p.host.path(configFile)
 	builtin, key, value := o.service()
-	isWanted := func(s daemon.Service) bool { return s.Builtin == builtin && s.Settings[key] == value }
+	isWanted := func(s backendprocess.Service) bool { return s.Builtin == builtin && s.Settings[key] == value }
 	if builtin != "" && !slices.ContainsFunc(cfg.Services, isWanted) {
 		return fmt.Errorf("%s exists, and does not serve %s: edit that file, or move it away", path, value)
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/onelease/onelease/internal/app/rolestatus"
 	"github.com/onelease/onelease/internal/app/tunnelconf"
-	"github.com/onelease/onelease/internal/app/watch"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 )
@@ -94,7 +94,7 @@ func (p *Plan) checkCluster(ctx context.Context, resumes bool) error {
 	}
 	var running []string
 	for _, m := range status.Overview.Machines {
-		if !m.Self && (m.State == watch.StateUp || m.State == watch.StateDegraded) {
+		if !m.Self && (m.State == rolestatus.StateUp || m.State == rolestatus.StateDegraded) {
 			running = append(running, m.Name+" ("+m.Address+")")
 		}
 	}

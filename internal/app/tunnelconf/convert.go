@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -25,7 +25,7 @@ type converter struct {
 
 	sites   []*site
 	clients map[string]*section // the first i2pd client tunnel that uses each Destination, by identity
-	router  upd.Router          // the source router
+	router  upprocess.Router    // the source router
 	notes   []string
 	errs    []error
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 )
 
 // i2pd's defaults, from libi2pd/Destination.h. By default, both i2pd and Java I2P build tunnels of
@@ -62,7 +62,7 @@ func (t tunnel) convertI2pd() {
 		t.add(site, s)
 	}
 	t.noteUnused()
-	t.router = upd.Router{Name: "i2pd", Address: defaultI2CP}
+	t.router = upprocess.Router{Name: "i2pd", Address: defaultI2CP}
 }
 
 // skipI2pdClient skips a client tunnel. If the tunnel names keys, it is recorded, because its

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -215,6 +215,6 @@ func (t tunnel) javaRouter() {
 		port.used = host.used
 	}
 	if t.router.Address == "" {
-		t.router = upd.Router{Name: "java", Address: address}
+		t.router = upprocess.Router{Name: "java", Address: address}
 	}
 }

@@ -2,8 +2,8 @@ package tunnelconf
 
 import (
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/daemon"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
@@ -14,7 +14,7 @@ type Offer struct {
 	Name     string
 	Keys     *i2p.Keys
 	Privacy  privacy.Settings
-	Services []daemon.Service
+	Services []backendprocess.Service
 }
 
 // A File is the path and content of one of i2pd's tunnel files.
@@ -41,7 +41,7 @@ func Offers(dataDir string, files []File) (all []Offer, err error) {
 		}
 		var d document
 		d.site(s)
-		var config upd.Config
+		var config upprocess.Config
 		if err := tomlconf.Decode([]byte(d.String()), &config); err != nil {
 			return nil, err
 		}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
 )
@@ -31,7 +31,7 @@ func TestPrivateSites(t *testing.T) {
 		{i2pdSite + "i2cp.leaseSetType = 5\ni2cp.leaseSetAuthType = 2\ni2cp.leaseSetClient.psk.1 = a:" + secret, "44 characters", nil},
 	} {
 		d := newDataDir(t)
-		o := Options{OwnRouters: []upd.OwnRouter{{Name: "r", Access: "router.access"}}, CopyKeys: filepath.Join(d.path, "copies")}
+		o := Options{OwnRouters: []upprocess.OwnRouter{{Name: "r", Access: "router.access"}}, CopyKeys: filepath.Join(d.path, "copies")}
 		got, ok := d.run(o, d.write("tunnels", c.text))
 		if !strings.Contains(got, c.want) || ok != strings.HasPrefix(c.want, "private") || strings.Contains(got, secret) || strings.Contains(got, a.Base64()) {
 			t.Errorf("%s\nimport succeeded: %v; want %q and no key in:\n%s", c.text, ok, c.want, got)

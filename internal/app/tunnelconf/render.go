@@ -8,7 +8,7 @@ import (
 	"unicode"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
@@ -57,7 +57,7 @@ func printable(text string) string {
 // advise chooses the source router if no other is named, and adds the notes on the next steps.
 func (c *converter) advise() {
 	if len(c.Routers)+len(c.OwnRouters) == 0 {
-		c.Routers = []upd.Router{c.router}
+		c.Routers = []upprocess.Router{c.router}
 		if c.router.Name == "i2pd" {
 			c.notes = slices.Insert(c.notes, 0, "with i2pd 2.54 or later, prefer --router i2pd="+cmp.Or(c.DataDir, packagedData)+
 				": it uses i2pd as an edge, so that browsers survive the loss of a router; this configuration uses I2CP")
@@ -66,10 +66,10 @@ func (c *converter) advise() {
 			c.notes = slices.Insert(c.notes, 0, "this configuration uses I2CP, which is the choice for Java I2P: only i2pd can be an edge")
 		}
 	}
-	if slices.ContainsFunc(c.OwnRouters, func(r upd.OwnRouter) bool { return r.Edge != "" }) {
+	if slices.ContainsFunc(c.OwnRouters, func(r upprocess.OwnRouter) bool { return r.Edge != "" }) {
 		c.notes = slices.Insert(c.notes, 0, "each edge needs the settings that onelease config example i2pd prints; onelease doctor --config FILE checks them")
 	}
-	if slices.ContainsFunc(c.OwnRouters, func(r upd.OwnRouter) bool { return r.Access == "" && r.Edge == "" }) {
+	if slices.ContainsFunc(c.OwnRouters, func(r upprocess.OwnRouter) bool { return r.Access == "" && r.Edge == "" }) {
 		c.notes = append(c.notes, "an embedded router joins the public I2P network; for a private one, run onelease up with --network FILE")
 	}
 	c.notes = append(c.notes, "stop the imported tunnels in the old router before you start onelease up: two publishers of one address overwrite each other's LeaseSets")
@@ -104,7 +104,7 @@ func (c *converter) render() (*Result, error) {
 	for _, s := range c.sites {
 		d.site(s)
 	}
-	config := upd.Default()
+	config := upprocess.Default()
 	err := tomlconf.Decode([]byte(d.String()), &config)
 	if err == nil {
 		err = config.Check()

@@ -20,7 +20,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -30,8 +30,8 @@ type Options struct {
 	Dir string
 	// Routers and OwnRouters are the routers of the new configuration. The default is the source
 	// router.
-	Routers    []upd.Router
-	OwnRouters []upd.OwnRouter
+	Routers    []upprocess.Router
+	OwnRouters []upprocess.OwnRouter
 	// DataDir is the source router's data directory, against which the names of key files are
 	// resolved. By default they are resolved against the directory of the imported file.
 	DataDir string

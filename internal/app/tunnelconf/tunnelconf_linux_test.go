@@ -11,7 +11,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -173,7 +173,7 @@ func TestMessages(t *testing.T) {
 	if got, _ := d.run(Options{}, d.write("tunnels", i2pdSite+second+"inport = 0\n")); strings.Contains(got, "default-port") {
 		t.Errorf("two services have port 0:\n%s", got)
 	}
-	if got, ok := d.run(Options{OwnRouters: []upd.OwnRouter{{Name: "own"}}}, d.write("tunnels", i2pdSite+"inbound.length = 0")); ok {
+	if got, ok := d.run(Options{OwnRouters: []upprocess.OwnRouter{{Name: "own"}}}, d.write("tunnels", i2pdSite+"inbound.length = 0")); ok {
 		t.Errorf("zero hops were accepted for an Onelease router:\n%s", got)
 	}
 }

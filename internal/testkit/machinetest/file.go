@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
@@ -62,7 +62,7 @@ func (f *File) Table(s *Site) *Table {
 
 func (t *Table) write(text *strings.Builder) {
 	service := "service"
-	if t.Name != upd.MainSite {
+	if t.Name != upprocess.MainSite {
 		fmt.Fprintf(text, "[[site]]\nname = %q\n", t.Name)
 		service = "site.service"
 	}
@@ -78,7 +78,7 @@ func (t *Table) write(text *strings.Builder) {
 }
 
 // readFile writes the machine's file, and reads it as the command does.
-func (m *Machine) readFile() (upd.Config, error) {
+func (m *Machine) readFile() (upprocess.Config, error) {
 	var text strings.Builder
 	fmt.Fprintf(&text, "dir = %q\ncluster = %q\ndrain-limit = \"10s\"\n", m.Dir, m.Address())
 	writeString(&text, "name", m.File.Name)
@@ -89,7 +89,7 @@ func (m *Machine) readFile() (upd.Config, error) {
 	fmt.Fprintf(&text, "[[own-router]]\nname = %q\nedge = %q\n", m.File.Router, m.File.Edge)
 	path := testkit.WriteFile(m.w.t, filepath.Join(m.w.dir, m.Name+".toml"), text.String(), 0o644)
 
-	config := upd.Default()
+	config := upprocess.Default()
 	if _, err := tomlconf.ReadFile(path, &config); err != nil {
 		return config, err
 	}

@@ -14,8 +14,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/fulldisk"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
@@ -213,7 +213,7 @@ func (m *Machine) Node() *cluster.Node {
 }
 
 // Backend returns the machine's backend of a site, or nil if it runs none.
-func (m *Machine) Backend(s *Site) *machine.Backend {
+func (m *Machine) Backend(s *Site) *clustermember.Backend {
 	p := m.process.Load()
 	if p == nil {
 		return nil
@@ -252,7 +252,7 @@ func (m *Machine) Ready(s *Site) bool {
 		return false
 	}
 	snapshot := p.Watch()
-	for _, site := range snapshot.Status.(upd.Status).Sites {
+	for _, site := range snapshot.Status.(upprocess.Status).Sites {
 		if site.Destination == s.Address() {
 			return site.Ready
 		}

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router/ntcp2"
-	"github.com/onelease/onelease/internal/app/machine"
-	"github.com/onelease/onelease/internal/app/upd"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/lib/unixsock"
@@ -25,9 +25,9 @@ var errNoProcess = errors.New("no process runs")
 // A process is one run of "onelease up". It is also the operating system as that run sees it: once
 // the process is disconnected, nothing that its goroutines do has an effect.
 type process struct {
-	*upd.Process
+	*upprocess.Process
 	m         *Machine
-	machine   *machine.Machine
+	machine   *clustermember.Machine
 	terminate context.CancelFunc
 	exited    chan struct{}
 	alive     context.Context
@@ -44,7 +44,7 @@ func (m *Machine) startProcess() error {
 	m.w.t.Cleanup(unixsock.Mount(m.Dir, p))
 	config, err := p.config()
 	if err == nil {
-		p.Process, err = upd.Start(config)
+		p.Process, err = upprocess.Start(config)
 	}
 	if err != nil {
 		p.disconnect()
@@ -64,11 +64,11 @@ func (m *Machine) startProcess() error {
 }
 
 // config returns the machine's file, with p as its environment.
-func (p *process) config() (upd.Config, error) {
+func (p *process) config() (upprocess.Config, error) {
 	config, err := p.m.readFile()
 	network := *p.m.host.Config.Network
 	network.Simulated = routerHost{p.m.host, p}
-	config.Environment = upd.Environment{TCP: p, I2P: &network, Now: p.now}
+	config.Environment = upprocess.Environment{TCP: p, I2P: &network, Now: p.now}
 	config.Logger = slog.New(slog.NewTextHandler(p, nil)).With("on", p.m.Name)
 	return config, err
 }

@@ -110,7 +110,7 @@ func (w *World) close() {
 }
 
 // NewSite returns a site with new keys. If machines are listed, one of them serves it at a time.
-// The name upd.MainSite makes it the site without a [[site]] table.
+// The name upprocess.MainSite makes it the site without a [[site]] table.
 func (w *World) NewSite(name string, oneAtATime ...string) *Site {
 	s := &Site{Name: name, Keys: testkit.Keys(w.t), OneAtATime: oneAtATime, keyFile: filepath.Join(w.t.TempDir(), "site.dat")}
 	s.live.reasons = map[*Machine]datedReason{}

@@ -1,0 +1,35 @@
+package backendprocess
+
+import (
+	"github.com/onelease/onelease/internal/cluster/accesslist"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+)
+
+// ConfiguredSettings returns the content of SettingsFile, overridden by Settings.
+func (s *Service) ConfiguredSettings() (tomlconf.Table, error) {
+	text, err := s.mergeSettings("")
+	if err != nil {
+		return nil, err
+	}
+	return tomlconf.ParseTable(text)
+}
+
+// AccessLists returns accesslist.Site.Lists for a site's services. It is nil unless one is the built-in
+// proxy or mentions a list, since other services may not accept those settings.
+func AccessLists(services []Service) map[string]int {
+	lists, hasProxy := map[string]int{}, false
+	for _, s := range services {
+		hasProxy = hasProxy || s.Builtin == "proxy"
+		settings, _ := s.ConfiguredSettings() // NewSet reports the error
+		for _, name := range accesslist.Settings() {
+			if list, ok := settings[name].([]any); ok {
+				lists[name] += len(list)
+			}
+		}
+	}
+
+	if !hasProxy && len(lists) == 0 {
+		return nil
+	}
+	return lists
+}

@@ -1,0 +1,112 @@
+package backendprocess
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// TestChanged checks that two services that run the same plugin each detect changes to their own
+// settings and to the program.
+func TestChanged(t *testing.T) {
+	dir, program := t.TempDir(), filepath.Join(t.TempDir(), "program")
+	testkit.WriteFile(t, program, "#!/bin/sh\n", 0o755)
+	c, err := catalog.Create(filepath.Join(dir, "plugins"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(dir, "site.toml")
+	testkit.WriteFile(t, file, "port = 80\n", 0o600)
+	if _, err := c.Add(catalog.Entry{Name: "site", Settings: file}, program); err != nil {
+		t.Fatal(err)
+	}
+	own := filepath.Join(dir, "own.toml")
+	testkit.WriteFile(t, own, "port = 8080\n", 0o600)
+	var units []*unit
+	for _, s := range []Service{
+		{Name: "one", Plugin: "site", Settings: tomlconf.Table{"limit": int64(3)}},
+		{Name: "two", Plugin: "site", SettingsFile: own},
+	} {
+		u, err := newUnit(Config{Plugins: c.Dir()}, s, dir, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+		units = append(units, u)
+	}
+	check := func(what string, want ...bool) {
+		t.Helper()
+		for i, u := range units {
+			if got, err := u.changed(&u.Service); got != want[i] || err != nil {
+				t.Errorf("after changing %s: service %s: changed = %v, %v; want %v", what, u.Name, got, err, want[i])
+			}
+		}
+	}
+	check("nothing", false, false)
+	testkit.WriteFile(t, file, "port = 81\n", 0o600)
+	check("the catalog's settings", true, false)
+	testkit.WriteFile(t, file, "port = 80\n", 0o600)
+	testkit.WriteFile(t, own, "port = 8081\n", 0o600)
+	check("the service's settings file", false, true)
+	testkit.WriteFile(t, own, "port = 8080\n", 0o600)
+	testkit.WriteFile(t, program, "#!/bin/sh\n# new\n", 0o755)
+	if _, err := c.Add(catalog.Entry{Name: "site", Settings: file}, program); err != nil {
+		t.Fatal(err)
+	}
+	check("the program", true, true)
+}
+
+// TestEdit checks that inline settings override those in the file, and that the file's text is
+// unchanged without them.
+func TestEdit(t *testing.T) {
+	s := Service{Name: "site"}
+	if got, err := s.mergeSettings("# mine\nport = 1\n"); got != "# mine\nport = 1\n" || err != nil {
+		t.Errorf("mergeSettings without overrides = %q, %v; want the text unchanged", got, err)
+	}
+	s.Settings = tomlconf.Table{"port": int64(2)}
+	if got, err := s.mergeSettings("# mine\nport = 1\nroot = '/srv'\n"); !strings.Contains(got, "port = 2") || !strings.Contains(got, "root = '/srv'") || err != nil {
+		t.Errorf("mergeSettings = %q, %v; want port overridden and root kept", got, err)
+	}
+	if _, err := s.mergeSettings("port = "); err == nil || !strings.Contains(err.Error(), "service site: line 1") {
+		t.Errorf("mergeSettings of invalid TOML: error = %v, want the service and line", err)
+	}
+}
+
+// TestReadConfig checks that paths are resolved relative to the file.
+func TestReadConfig(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "backend.toml")
+	testkit.WriteFile(t, path, `
+dir = "web"
+drain-limit = "90s"
+[[frontend]]
+name = "a"
+address = "127.0.0.1:1"
+[[service]]
+path = "/bin/site"
+settings-file = "site.toml"
+`, 0o600)
+	var c Config
+	_, err := tomlconf.ReadFile(path, &c)
+	if err == nil {
+		c, err = c.complete()
+	}
+	if err != nil || c.Dir != filepath.Join(filepath.Dir(path), "web") || c.Control != ControlPath(c.Dir) || c.DrainLimit.String() != "1m30s" {
+		t.Errorf("config = %+v, %v; want paths relative to the file and a drain limit of 90s", c, err)
+	}
+	if s := c.Services[0]; s.Name != "site" || s.Path != "/bin/site" || s.SettingsFile != filepath.Join(filepath.Dir(path), "site.toml") {
+		t.Errorf("service = %+v, want site with a settings file next to the configuration", s)
+	}
+}
+
+// TestDefaultsAreTagged checks that the default tags match the defaults in the code. Package
+// backend treats a weight of 0 as 1.
+func TestDefaultsAreTagged(t *testing.T) {
+	for _, k := range tomlconf.Keys(Config{}) {
+		if want := map[string]string{"drain-limit": `"` + defaultDrainLimit.String() + `"`, "weight": "1", "standby": "false", "no-path-selection": "false", "allow-shorter-tunnels": "false", "allow-direct": "false"}[k.Name]; k.Default != want {
+			t.Errorf("default of %s = %s, want %s", k.Name, k.Default, want)
+		}
+	}
+}

@@ -1,0 +1,129 @@
+package backendprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/cluster/reload"
+	"github.com/onelease/onelease/internal/cluster/reloadpb"
+)
+
+// ServicesDir returns the directory that holds the data and the confirmed versions of a site's plugins.
+func ServicesDir(siteDir string) string { return filepath.Join(siteDir, "services") }
+
+// ServeReload reloads the service named in the request's path, whether or not it has changed. It
+// responds when the new instance is running. The reload continues if the client disconnects.
+func (set *Set) ServeReload(w http.ResponseWriter, r *http.Request) {
+	status, err := set.change(context.WithoutCancel(r.Context()), r.PathValue("name"), (*unit).reload)
+	Answer(w, status, err)
+}
+
+// ServeRollback is like ServeReload, but returns to the version before the registered one.
+func (set *Set) ServeRollback(w http.ResponseWriter, r *http.Request) {
+	status, err := set.change(context.WithoutCancel(r.Context()), r.PathValue("name"), (*unit).rollBack)
+	Answer(w, status, err)
+}
+
+// Rollback is like Reload, for ServeRollback.
+func Rollback(ctx context.Context, control, service string) (ServiceStatus, error) {
+	var s ServiceStatus
+	return s, Command(ctx, control, http.MethodPost, "/rollback/"+url.PathEscape(service), &s)
+}
+
+// change applies an action to the named plugin.
+func (set *Set) change(ctx context.Context, name string, action func(*unit, context.Context) error) (ServiceStatus, error) {
+	for _, u := range set.current() {
+		if u.Name != name {
+			continue
+		}
+		err := u.checkPlugin()
+		if err == nil {
+			err = action(u, ctx)
+		}
+		return u.status(), err
+	}
+	return ServiceStatus{}, fmt.Errorf("no service %q is running here: %w", name, errUnknownService)
+}
+
+// checkPlugin returns an error unless the service has a process to replace.
+func (u *unit) checkPlugin() error {
+	switch {
+	case u.placeholder:
+		return fmt.Errorf("service %s: %w", u.Name, u.health())
+	case u.linkedHealth != nil:
+		return fmt.Errorf("service %s: %w", u.Name, errLinked)
+	case u.plugin == nil:
+		return fmt.Errorf("service %s: %w", u.Name, errBuiltin)
+	}
+	return nil
+}
+
+func (u *unit) rollBack(ctx context.Context) error { return u.plugin.Rollback(ctx) }
+
+// ReloadPlugin carries out an order of a cluster's leader. It is a reload.Func.
+func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result {
+	result, action := &reloadpb.Result{}, (*unit).reload
+	verb, name := reload.ParseOrder(order)
+	switch verb {
+	case reload.Rollback:
+		action = (*unit).rollBack
+	case reload.Inspect:
+		action = func(u *unit, _ context.Context) error {
+			result.RollbackSha256, _ = u.plugin.RollbackTarget() // a rollback reports why there is none
+			return nil
+		}
+	}
+
+	status, err := set.change(ctx, name, action)
+	running := slices.IndexFunc(status.Instances, func(i InstanceStatus) bool { return i.State == string(plugin.Running) })
+	switch {
+	case errors.Is(err, errUnknownService):
+		result.Absent = true
+	case err != nil:
+		result.Error = strings.ToValidUTF8(err.Error(), "?")
+	case running < 0:
+		result.Error = "the new process has exited"
+	default:
+		result.Version = strings.ToValidUTF8(status.Instances[running].Version, "?")
+		result.Sha256 = status.Instances[running].SHA256
+	}
+	return result
+}
+
+// checkVersion adds a failed check if a plugin does not run the version that is registered.
+func (u *unit) checkVersion(s *admin.Snapshot, stats plugin.Stats) {
+	name := "version " + u.Name
+	if stats.RolledBack != "" {
+		s.Advise(name, false, "", "the last reload was rolled back: fix or revert the new version, and reload: "+stats.RolledBack)
+		return
+	}
+
+	entry, ok := u.registered()
+	isRegistered := func(i plugin.InstanceStats) bool { return strings.EqualFold(i.SHA256, entry.SHA256) }
+	if ok && len(stats.Instances) > 0 && !slices.ContainsFunc(stats.Instances, isRegistered) {
+		s.Advise(name, false, "", fmt.Sprintf("the registered version (SHA-256 %.16s) is not running: reload it, or add another", entry.SHA256))
+	}
+}
+
+// registered returns the plugin's entry in the catalog, if it has one.
+func (u *unit) registered() (catalog.Entry, bool) {
+	name := u.snapshot().Plugin
+	if name == "" {
+		return catalog.Entry{}, false
+	}
+	plugins, err := catalog.Open(u.plugins)
+	if err != nil {
+		return catalog.Entry{}, false
+	}
+	entry, err := plugins.Info(name)
+	return entry, err == nil
+}

@@ -1,0 +1,105 @@
+package clustermember
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/site"
+)
+
+// localKeys returns the keys that the configuration names or that the site's directory holds, or
+// nil.
+func (s Site) localKeys() (*i2p.Keys, error) {
+	if s.Keys != nil {
+		return s.Keys, nil
+	}
+	path := filepath.Join(s.Dir, site.KeysFile)
+	keys, err := i2p.ReadKeyFile(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return keys, i2p.CheckKeyFile(path)
+}
+
+// keepGenerated writes newly generated keys to the site's directory, unless the machine encrypts
+// its keys.
+func (m *Machine) keepGenerated(s Site, keys *i2p.Keys) error {
+	if m.cfg.Secret != nil {
+		return nil
+	}
+	if err := os.MkdirAll(s.Dir, 0o700); err != nil {
+		return err
+	}
+	if err := i2p.WriteKeyFile(filepath.Join(s.Dir, site.KeysFile), keys, i2p.KeyBinary); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.generated[s.Name] = true
+	return nil
+}
+
+// firstKeys returns the keys of the cluster's first Destination, without which the balancer can
+// neither sign nor open other keys. With a Secret, it also makes sure that they are stored
+// encrypted.
+func (m *Machine) firstKeys(sites []Site) (*i2p.Keys, error) {
+	dir, sealedPath := m.cfg.Dir, filepath.Join(m.cfg.Dir, sealedkeys.FirstFile)
+	if m.cfg.Secret != nil && cluster.HasKeys(dir) {
+		return keystore.Open(sealedPath, m.cfg.Secret)
+	}
+	want, err := m.info.ParseDestination()
+	if err != nil {
+		return nil, err
+	}
+	kept := []Site{{Dir: firstSiteDir(dir, m.info)}, {Dir: SiteDir(dir, MainSite)}}
+	for _, s := range append(kept, sites...) {
+		keys, err := s.localKeys()
+		switch {
+		case err != nil:
+			return nil, err
+		case keys == nil || keys.Destination.Hash() != want.Hash():
+		case m.cfg.Secret != nil:
+			return keys, keystore.Create(sealedPath, keys, m.cfg.Secret)
+		default:
+			return keys, nil
+		}
+	}
+	if cluster.HasKeys(dir) {
+		return nil, userfile.Mistake(fmt.Errorf("the keys in %s are encrypted: give --passphrase-file", dir))
+	}
+	return nil, userfile.Mistake(fmt.Errorf("the keys of the cluster's first site, %s, are missing, and they encrypt all others: name their file with --keys or keys, or copy it to %s",
+		want.Base32(), filepath.Join(kept[0].Dir, site.KeysFile)))
+}
+
+// CheckSites returns an error if the machine could not start again with these sites, because only
+// the current configuration names the first Destination's keys.
+func (m *Machine) CheckSites(sites []Site) error {
+	if m.cfg.Secret != nil {
+		return nil
+	}
+	_, err := m.firstKeys(sites)
+	return err
+}
+
+// keysOf returns the keys of one of the cluster's Destinations, from the balancer's directory.
+func (m *Machine) keysOf(hash i2p.Hash) (*i2p.Keys, error) {
+	if hash == m.first.Destination.Hash() {
+		return m.first, nil
+	}
+	sealed, err := sealedkeys.DirOf(m.cfg.Dir).Read(hash)
+	if err != nil {
+		return nil, err
+	}
+	return sealedkeys.Open(m.first, hash, sealed)
+}

@@ -1,0 +1,331 @@
+package rolestatus
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/roster"
+)
+
+// An Overview is a cluster's node list, in its JSON form.
+type Overview struct {
+	Leader string `json:"leader"` // empty without a majority
+	// CutOff means that the other machines have a leader, which does not reach this one.
+	CutOff bool `json:"cut_off,omitempty"`
+	Voters int  `json:"voters"`
+	// Tolerates is how many more machines may fail, whichever they are, before a Destination is
+	// lost. It is null if the state of the other machines is unknown. Limit names the scarcest
+	// resource, as in "2 of 3 voters are up".
+	Tolerates    *int                  `json:"tolerates"`
+	Limit        string                `json:"limit"`
+	Machines     []Machine             `json:"machines"`
+	Destinations []DestinationOverview `json:"destinations"`
+}
+
+// The states of machines, nodes and Destinations. Only a machine can be degraded.
+const (
+	StateUp       = "up"
+	StateDegraded = "degraded"
+	StateDown     = "down"
+	StateUnknown  = "unknown"
+)
+
+// A Machine is a balancer with the nodes that are named after it, or any other node.
+type Machine struct {
+	Name        string        `json:"name"`
+	Self        bool          `json:"self,omitempty"` // the machine that reports the status
+	State       string        `json:"state"`
+	Roles       string        `json:"roles"`        // human-readable
+	Address     string        `json:"address"`      // of its balancer, or else of its first node that has one
+	Version     string        `json:"version"`      // empty for an earlier release
+	LastContact *time.Time    `json:"last_contact"` // null unless it is down, and the time is known
+	Problems    []string      `json:"problems"`     // why it is degraded
+	Nodes       []MachineNode `json:"nodes"`
+}
+
+// A MachineNode is a balancer, frontend or backend.
+type MachineNode struct {
+	Role        string `json:"role"`
+	Name        string `json:"name"`
+	Destination string `json:"destination,omitempty"` // of a backend
+	State       string `json:"state"`
+	Locked      bool   `json:"locked,omitempty"`
+	Edge        bool   `json:"edge,omitempty"`
+	Problem     string `json:"problem,omitempty"` // why it does not work although it is up
+}
+
+// A DestinationOverview is a row of the table of Destinations.
+type DestinationOverview struct {
+	Name        string `json:"name"`
+	Address     string `json:"address"` // b32
+	State       string `json:"state"`
+	Unreachable string `json:"unreachable"` // why it is down
+	Owner       string `json:"owner"`
+	Leases      uint32 `json:"leases"`
+	Backends    int    `json:"backends"`
+	BackendsUp  int    `json:"backends_up"`
+	// Expires is when it becomes unreachable unless a leader signs again; null if unknown.
+	Expires *time.Time `json:"expires"`
+}
+
+// A nodeList answers questions about a cluster's nodes.
+type nodeList struct {
+	*nodepb.NodeList
+	balancers []*nodepb.Node
+	// names are those of the balancers, and of the backends, which group a machine that is not a
+	// member.
+	names []string
+	// whole holds the machines that run "onelease up", whose roles need not concern the operator.
+	whole map[string]bool
+}
+
+func newNodeList(list *nodepb.NodeList) nodeList {
+	balancers := roster.OfRole(list, pki.Balancer)
+	l := nodeList{list, balancers, roster.Names(balancers), map[string]bool{}}
+	for _, b := range roster.OfRole(list, pki.Backend) {
+		if l.machineOf(b) == b.GetName() {
+			l.names = append(l.names, b.GetName())
+		}
+	}
+	for _, b := range roster.OfRole(list, pki.Backend) {
+		hasRouter := slices.ContainsFunc(roster.OfRole(list, pki.Frontend), func(f *nodepb.Node) bool { return strings.HasPrefix(f.GetName(), b.GetName()+".") })
+		l.whole[b.GetName()] = hasRouter
+	}
+	return l
+}
+
+// hasStates reports whether the list is from a leader, and so has the state of every node.
+func (l nodeList) hasStates() bool { return l.GetLeader() != "" && l.GetLeader() == l.GetSource() }
+
+func (l nodeList) machineOf(n *nodepb.Node) string { return roster.MachineOf(n.GetName(), l.names) }
+
+// machinesWith returns the machines that have a matching node, sorted by name.
+func (l nodeList) machinesWith(match func(*nodepb.Node) bool) (machines []string) {
+	for _, n := range l.GetNodes() {
+		if match(n) {
+			machines = append(machines, l.machineOf(n))
+		}
+	}
+	slices.Sort(machines)
+	return slices.Compact(machines)
+}
+
+func isUp(n *nodepb.Node) bool   { return n.GetState() == nodepb.Node_STATE_UP }
+func isDown(n *nodepb.Node) bool { return n.GetState() == nodepb.Node_STATE_DOWN }
+
+// works reports whether a node does its job. A balancer's problem may concern only the rest of its
+// machine.
+func works(n *nodepb.Node) bool {
+	if n.GetRole() == string(pki.Balancer) {
+		return isUp(n) && !n.GetLocked() && !n.GetCannotWrite()
+	}
+	return isUp(n) && n.GetProblem() == ""
+}
+
+func (l nodeList) overview(now time.Time) *Overview {
+	o := &Overview{Leader: l.GetLeader(), CutOff: l.GetDistantLeader() != "", Voters: len(l.machinesWith((*nodepb.Node).GetVoter)), Machines: []Machine{}}
+	byMachine := map[string][]*nodepb.Node{}
+	for _, n := range l.GetNodes() {
+		byMachine[l.machineOf(n)] = append(byMachine[l.machineOf(n)], n)
+	}
+	for _, name := range slices.Sorted(maps.Keys(byMachine)) {
+		o.Machines = append(o.Machines, l.machine(name, byMachine[name]))
+	}
+	for _, d := range l.GetDestinations() {
+		o.Destinations = append(o.Destinations, l.destination(d, now))
+	}
+	if l.hasStates() {
+		tolerates, limit := l.tolerance(o.Voters)
+		o.Tolerates, o.Limit = &tolerates, limit
+	}
+	return o
+}
+
+func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
+	m := Machine{Name: name, State: StateUp, Roles: l.rolesText(nodes), Problems: []string{}}
+	var lastContact int64
+	for _, n := range nodes {
+		node := MachineNode{Role: n.GetRole(), Name: n.GetName(), Destination: n.GetDestination(), State: StateUp, Locked: n.GetLocked(), Edge: n.GetEdge(), Problem: n.GetProblem()}
+		if n.GetRole() == string(pki.Balancer) || m.Address == "" {
+			m.Address = n.GetAddress()
+		}
+		m.Version, lastContact = cmp.Or(m.Version, n.GetVersion()), max(lastContact, n.GetLastContactMs())
+		switch {
+		case isDown(n):
+			node.State, m.Problems = StateDown, append(m.Problems, l.called(n)+" is down")
+		case !isUp(n):
+			node.State = StateUnknown
+		case n.GetLocked():
+			m.Problems = append(m.Problems, l.called(n)+" is locked")
+		case n.GetProblem() != "":
+			m.Problems = append(m.Problems, l.called(n)+": "+n.GetProblem())
+		}
+		m.Nodes = append(m.Nodes, node)
+	}
+	if l.whole[name] {
+		m.Problems = l.wholeMachineProblems(name, nodes, m.Problems)
+	}
+	switch {
+	case slices.ContainsFunc(nodes, isUp):
+		if len(m.Problems) > 0 {
+			m.State = StateDegraded
+		}
+	case slices.ContainsFunc(nodes, isDown):
+		m.State, m.LastContact, m.Problems = StateDown, timeOfMS(lastContact), []string{}
+	default:
+		m.State = StateUnknown
+	}
+	return m
+}
+
+// wholeMachineProblems reduces the problems of a machine of "onelease up" to their cause, if that is
+// its membership, its connection, its disk or a drain.
+func (l nodeList) wholeMachineProblems(name string, nodes []*nodepb.Node, problems []string) []string {
+	at := slices.IndexFunc(nodes, func(n *nodepb.Node) bool { return n.GetRole() == string(pki.Balancer) })
+	switch {
+	case at < 0 && l.hasStates():
+		return []string{name + " is running, but is not a member yet: see its own status"}
+	case at < 0:
+	case isDown(nodes[at]):
+		return []string{fmt.Sprintf("%s is running, but %s cannot reach it at %s: check that address, and that the port is open", name, l.GetSource(), nodes[at].GetAddress())}
+	case nodes[at].GetProblem() != "":
+		return []string{name + ": " + nodes[at].GetProblem()}
+	case slices.Contains(l.GetDrained(), name):
+		drained := roster.DrainedProblem(name, "")
+		others := slices.DeleteFunc(problems, func(p string) bool { return strings.HasSuffix(p, drained) })
+		return append([]string{name + " is " + drained}, others...)
+	}
+	return problems
+}
+
+// called names a node in a sentence.
+func (l nodeList) called(n *nodepb.Node) string {
+	if machine := l.machineOf(n); l.whole[machine] {
+		switch pki.Role(n.GetRole()) {
+		case pki.Frontend:
+			return "router " + n.GetName()
+		case pki.Backend:
+			return fmt.Sprintf("site %s on %s", n.GetDestination(), machine)
+		}
+		return machine
+	}
+	if n.GetDestination() != "" && len(l.GetDestinations()) > 1 {
+		return fmt.Sprintf("backend %s of %s", n.GetName(), n.GetDestination())
+	}
+	return n.GetRole() + " " + n.GetName()
+}
+
+// rolesText describes a machine's nodes, as in "leader, frontend, 2 backends".
+func (l nodeList) rolesText(nodes []*nodepb.Node) string {
+	var parts []string
+	counts := map[string]int{}
+	for _, n := range nodes {
+		switch counts[n.GetRole()]++; {
+		case n.GetRole() != string(pki.Balancer):
+		case n.GetName() == l.GetLeader():
+			parts = append(parts, "leader")
+		case n.GetVoter():
+			parts = append(parts, "balancer")
+		default:
+			parts = append(parts, "non-voting balancer")
+		}
+	}
+	for _, role := range []string{string(pki.Frontend), string(pki.Backend)} {
+		if counts[role] > 0 {
+			parts = append(parts, strings.TrimPrefix(counted(counts[role], role), "1 "))
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+func (l nodeList) destination(d *nodepb.Destination, now time.Time) DestinationOverview {
+	v := DestinationOverview{
+		Name: d.GetName(), Address: cmp.Or(d.GetPrivateAddress(), d.GetAddress()), State: StateUp, Unreachable: d.GetUnreachable(), Owner: d.GetOwner(), Leases: d.GetLeases(),
+		Expires: timeOfMS(1000 * d.GetExpires()),
+	}
+	for _, n := range l.GetNodes() {
+		if n.GetDestination() == d.GetName() {
+			v.Backends++
+			if works(n) {
+				v.BackendsUp++
+			}
+		}
+	}
+	switch {
+	case v.Unreachable != "":
+		v.State = StateDown
+	case l.GetDistantLeader() != "":
+		v.State, v.Expires = StateUnknown, nil // this copy of the state is outdated
+	case l.GetLeader() == "" && v.Expires != nil && !now.Before(*v.Expires):
+		v.State, v.Unreachable = StateDown, "the last LeaseSet has expired, and no new one can be signed without a majority"
+	case !l.hasStates():
+		v.State = StateUnknown
+	}
+	return v
+}
+
+// writingVoters returns the number of voters that can help to commit.
+func (l nodeList) writingVoters() int {
+	return len(l.machinesWith(func(n *nodepb.Node) bool { return n.GetVoter() && isUp(n) && !n.GetCannotWrite() }))
+}
+
+// MarkSelf marks the machine with the given name as the one that reports the status.
+func (o *Overview) MarkSelf(name string) {
+	for i := range o.Machines {
+		o.Machines[i].Self = o.Machines[i].Name == name
+	}
+}
+
+// tolerance returns Overview.Tolerates and Overview.Limit.
+func (l nodeList) tolerance(voters int) (tolerates int, limit string) {
+	up := l.writingVoters()
+	tolerates, limit = up-(voters/2+1), fmt.Sprintf("%d of %s %s up", up, counted(voters, "voter"), plural(up, "is", "are"))
+	if slices.ContainsFunc(l.balancers, (*nodepb.Node).GetCannotWrite) {
+		limit += " and can write"
+	}
+	needOne := func(what string, match func(*nodepb.Node) bool) {
+		if count := len(l.machinesWith(func(n *nodepb.Node) bool { return works(n) && match(n) })); count-1 < tolerates {
+			tolerates, limit = count-1, fmt.Sprintf("%s %s %s", counted(count, "machine"), plural(count, "has", "have"), what)
+		}
+	}
+	needOne("an unlocked voter", (*nodepb.Node).GetVoter)
+	if len(roster.OfRole(l.NodeList, pki.Frontend)) > 0 { // otherwise the backends have access files
+		needOne("a working router", (*nodepb.Node).GetServes)
+		needOne("a working publisher", (*nodepb.Node).GetPublishes)
+	}
+	for _, d := range l.GetDestinations() {
+		what := "a working backend"
+		if len(l.GetDestinations()) > 1 {
+			what += " of " + d.GetName()
+		}
+		needOne(what, func(n *nodepb.Node) bool { return n.GetDestination() == d.GetName() })
+	}
+	return max(tolerates, 0), limit
+}
+
+// Tolerance describes o.Tolerates, as in "1 more failure: 3 of 3 voters are up". It returns "" if
+// that is unknown.
+func (o *Overview) Tolerance() string {
+	switch {
+	case o == nil || o.Tolerates == nil:
+		return ""
+	case *o.Tolerates == 0:
+		return "no further failure: " + o.Limit
+	}
+	return counted(*o.Tolerates, "more failure") + ": " + o.Limit
+}
+
+func counted(n int, noun string) string { return fmt.Sprintf("%d %s", n, plural(n, noun, noun+"s")) }
+
+func plural(n int, one, other string) string {
+	if n == 1 {
+		return one
+	}
+	return other
+}

@@ -1,0 +1,204 @@
+package upprocess
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+)
+
+// ErrRestart is returned for a reload with a change that requires a restart.
+var ErrRestart = errors.New("nothing was changed: restart the process to apply it")
+
+var errStopping = errors.New("the process is stopping")
+
+// A reload holds the state of a Reload. Everything that can fail is prepared before any running
+// part is changed.
+type reload struct {
+	routers *routerChange
+	next    []*Site
+	added   []*Site
+	kept    []keptSite
+}
+
+type keptSite struct {
+	*Site
+	services []backendprocess.Service
+	change   *backendprocess.Change
+}
+
+// Reload adds and removes sites, routers and services so that they match next, and applies the
+// settings of services. Sites that have stopped are started again. Unchanged parts are not
+// disturbed, and nothing changes if next is invalid. The other fields of Config must be unchanged.
+func (p *Process) Reload(ctx context.Context, next Config) error {
+	next, err := next.complete()
+	if err = cmp.Or(err, next.checkServingAlone()); err != nil {
+		return err
+	}
+	select {
+	case <-p.running:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	p.changeMu.Lock()
+	defer p.changeMu.Unlock()
+	if p.finished || p.ctx.Err() != nil {
+		return errStopping
+	}
+	r := new(reload)
+	if err = p.plan(r, &next); err == nil {
+		err = p.prepare(ctx, r)
+	}
+	if err != nil {
+		return errors.Join(err, r.abort(ctx))
+	}
+	return p.commit(r, &next)
+}
+
+func (p *Process) plan(r *reload, next *Config) error {
+	routers, err := next.configuredRouters()
+	if err != nil {
+		return err
+	}
+	r.routers, err = p.routers.plan(routers)
+	if err != nil {
+		return err
+	}
+	current := p.Sites()
+	for _, cfg := range next.sites() {
+		i := slices.IndexFunc(current, func(s *Site) bool { return s.name == cfg.Name && (!s.stopped() || s.retirement.status() != nil) })
+		if i >= 0 {
+			err = r.keep(current[i], cfg)
+		} else {
+			err = r.add(next, cfg)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for _, old := range slices.Concat(current, p.removedSites()) {
+		for _, s := range r.added {
+			if !old.stopped() && !slices.Contains(r.next, old) && (old.name == s.name || old.b32 == s.b32) {
+				return fmt.Errorf("site %s has the keys or the name of site %s, which has not stopped yet: remove that, and add this one when its streams have drained", s.Name(), old.Name())
+			}
+		}
+	}
+	if p.machine != nil {
+		if err := p.machine.CheckSites(next.machineSites(r.next)); err != nil {
+			return err
+		}
+	}
+	return checkDistinct(r.next)
+}
+
+func (r *reload) add(next *Config, cfg SiteConfig) error {
+	s, err := newSite(next, cfg, min(next.failurePolicy(), backendprocess.RetryStarts))
+	if err == nil {
+		r.next, r.added = append(r.next, s), append(r.added, s)
+	}
+	return err
+}
+
+func (r *reload) keep(s *Site, cfg SiteConfig) error {
+	if keys := fixedKeys(s.cfg, cfg); len(keys) > 0 {
+		return s.wrap(fmt.Errorf("%s: %w, or remove the site and add it again", strings.Join(keys, ", "), ErrRestart))
+	}
+	r.next = append(r.next, s)
+	if s.stopped() {
+		return nil
+	}
+	change, err := s.set.Plan(cfg.Services)
+	if err == nil {
+		r.kept = append(r.kept, keptSite{s, cfg.Services, change})
+	}
+	return s.wrap(err)
+}
+
+// fixedKeys returns the keys that differ, but cannot change while a site runs.
+func fixedKeys(prev, next SiteConfig) []string {
+	return tomlconf.Changed(tomlconf.Keys(prev), reflect.ValueOf(prev), reflect.ValueOf(next))
+}
+
+func (p *Process) prepare(ctx context.Context, r *reload) error {
+	if err := r.routers.start(); err != nil {
+		return err
+	}
+	for _, s := range r.kept {
+		if err := s.continueServices(p.cfg.Dir, s.services); err != nil {
+			return s.wrap(err)
+		}
+		if err := s.change.Prepare(ctx); err != nil {
+			return s.wrap(err)
+		}
+	}
+	for _, s := range r.added { // last, because they create directories and keys
+		if err := p.startSite(ctx, s, r.routers.next); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *reload) abort(ctx context.Context) (err error) {
+	for _, s := range r.kept {
+		err = errors.Join(err, s.wrap(s.change.Abort(ctx)))
+	}
+	for _, s := range r.added {
+		err = errors.Join(err, s.close())
+	}
+	if r.routers != nil {
+		err = errors.Join(err, closeRouters(r.routers.add))
+	}
+	return err
+}
+
+func (p *Process) commit(r *reload, next *Config) (err error) {
+	old, drained := p.Sites(), p.drainedRouters()
+	for _, s := range r.kept {
+		s.change.Commit()
+		s.mu.Lock()
+		s.cfg.Services = s.services
+		s.mu.Unlock()
+		s.announceServices()
+	}
+	if p.machine != nil {
+		p.machine.Configure(next.routerNames(), next.machineSites(r.next))
+		err = p.changeFrontends(r.routers)
+	}
+	for _, s := range slices.Concat(old, p.removedSites()) { // draining sites need routers too
+		if failed := r.routers.apply(s); !errors.Is(failed, net.ErrClosed) {
+			err = errors.Join(err, failed)
+		}
+	}
+	for _, router := range r.routers.remove {
+		delete(drained, router.Name)
+	}
+	p.routers.set(r.routers.next)
+	p.mu.Lock()
+	p.sites = r.next
+	for _, s := range old {
+		if !slices.Contains(r.next, s) && !s.stopped() {
+			s.log.Info("site removed", "destination", s.b32, "drain-limit", s.drainLimit.String())
+			s.stop()
+			p.removed = append(p.removed, s)
+		}
+	}
+	p.mu.Unlock()
+	for _, s := range r.added {
+		if s.log.Info("site added", "destination", s.URL()); s.newKeys {
+			s.log.Warn("keys generated", "file", s.keysFile(), "hint", "keep a copy")
+		}
+		s.drains = maps.Clone(drained)
+		p.launch(s)
+	}
+	p.recordAccessLists()
+	return errors.Join(err, closeRouters(r.routers.remove))
+}

@@ -1,0 +1,91 @@
+package upprocess
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/clustermember"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// failurePolicy returns what becomes of a service that fails when the process starts. A mistake is still an
+// error at a machine's first start, when it has no vote to lose.
+func (c *Config) failurePolicy() backendprocess.FailurePolicy {
+	switch {
+	case c.Cluster == "":
+		return backendprocess.Stop
+	case clustermember.Is(c.Dir):
+		return backendprocess.RetryAll
+	}
+	return backendprocess.RetryStarts
+}
+
+// StartsDespiteServices reports whether Start accepts c even if Check refuses its services' settings.
+func (c Config) StartsDespiteServices() bool {
+	_, err := c.complete()
+	return err == nil && c.failurePolicy() == backendprocess.RetryAll
+}
+
+// servicesOwnerFile, in backendprocess.ServicesDir, has the address of the site whose data is there.
+const servicesOwnerFile = ".destination"
+
+// continueServices moves the data of a site's plugins along when the site has got another name. The site's
+// address must be known. It is called before the given services start.
+func (s *Site) continueServices(processDir string, services []backendprocess.Service) error {
+	if !slices.ContainsFunc(services, func(service backendprocess.Service) bool { return service.Plugin+service.Path != "" }) {
+		return nil
+	}
+	ownerOf := func(dir string) string {
+		address, _ := os.ReadFile(filepath.Join(dir, servicesOwnerFile))
+		return string(address)
+	}
+
+	own := backendprocess.ServicesDir(s.dir)
+	switch owner := ownerOf(own); {
+	case owner == s.b32:
+		return nil
+	case owner != "":
+		return userfile.Mistake(fmt.Errorf("%s holds the data of another Destination, %s: move it away, or give this site another name", own, owner))
+	}
+
+	names := []string{""}
+	entries, _ := os.ReadDir(clustermember.SiteDir(processDir, "")) // there may be no further sites
+	for _, entry := range entries {
+		names = append(names, entry.Name())
+	}
+	for _, name := range names {
+		if former := backendprocess.ServicesDir(SiteDir(processDir, name)); ownerOf(former) == s.b32 {
+			return os.Rename(former, own)
+		}
+	}
+
+	if err := makeDir(own); err != nil {
+		return err
+	}
+	return atomicfile.Replace(filepath.Join(own, servicesOwnerFile), []byte(s.b32), 0o600)
+}
+
+// checkDataCopied refuses to take a site over from the process in another directory, if there is one, while
+// a plugin's data is only there. Onelease cannot copy a database that is in use.
+func (s *Site) checkDataCopied(predecessor string) error {
+	if predecessor == "" {
+		return nil
+	}
+	name, err := s.nameIn(predecessor)
+	if err != nil {
+		return err
+	}
+
+	for _, service := range s.Services() {
+		from := filepath.Join(backendprocess.ServicesDir(SiteDir(predecessor, name)), service.Name, "data")
+		to := filepath.Join(backendprocess.ServicesDir(s.dir), service.Name, "data")
+		if entries, _ := os.ReadDir(from); len(entries) > 0 && !userfile.Exists(to) {
+			return userfile.Mistake(fmt.Errorf("service %s has data in %s: copy it to %s, or create that directory to start without it", service.Name, from, to))
+		}
+	}
+	return nil
+}

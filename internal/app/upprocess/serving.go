@@ -1,0 +1,76 @@
+package upprocess
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/internal/site"
+)
+
+// ServingSettings determine which visitors of one site a machine of a cluster gets. Sites do not
+// inherit them, since they depend on the application.
+type ServingSettings struct {
+	OneAtATime    []string         `toml:"one-at-a-time" value:"name" example:"east,west,north" comment:"with cluster: name of each machine that may serve the site, the preferred first; only one does at a time"`
+	FailoverDelay backend.Duration `toml:"failover-delay" value:"duration" example:"5m" comment:"with one-at-a-time: how long the chosen machine's application may fail, or its restart take, before another is chosen; 0s is 1m"`
+	Weight        int              `toml:"weight" default:"1" comment:"with cluster: this machine's relative share of the site's new visitors, up to 65535; 0 means 1"`
+	Standby       bool             `toml:"standby" default:"false" comment:"with cluster: take the site's new visitors only while no other machine does"`
+}
+
+// firstKey returns the key of a setting that is set, or "".
+func (s *ServingSettings) firstKey() string {
+	switch {
+	case len(s.OneAtATime) > 0:
+		return "one-at-a-time"
+	case s.Standby:
+		return "standby"
+	case s.hasWeight():
+		return "weight"
+	}
+	return ""
+}
+
+func (s *ServingSettings) hasWeight() bool { return cmp.Or(s.Weight, 1) != 1 }
+
+func (s *ServingSettings) check(ownRouters bool) error {
+	if s.Weight < 0 || s.Weight > affinity.MaxWeight {
+		return tomlconf.At(fmt.Errorf("--weight %d: want 1 to %d; see --standby", s.Weight, affinity.MaxWeight), "weight")
+	}
+	if err := site.CheckOneAtATime(s.OneAtATime, ownRouters, s.hasWeight() || s.Standby); err != nil {
+		return tomlconf.At(fmt.Errorf("--one-at-a-time %w", err), "one-at-a-time")
+	}
+	if err := site.CheckFailoverDelay(time.Duration(s.FailoverDelay), s.OneAtATime); err != nil {
+		return tomlconf.At(fmt.Errorf("--failover-delay %w", err), "failover-delay")
+	}
+	return nil
+}
+
+// checkServing validates the ServingSettings of all sites.
+func (c *Config) checkServing() error {
+	ownRouters := len(c.OwnRouters) > 0
+	if key := c.firstKey(); key != "" && len(c.Services) == 0 {
+		return tomlconf.At(fmt.Errorf("--%s without a service: sites do not inherit it; move it into a [[site]]", key), key)
+	}
+	for i, s := range c.Sites {
+		if err := s.ServingSettings.check(ownRouters); err != nil {
+			return inSite(err, i, s.Name)
+		}
+	}
+	return c.ServingSettings.check(ownRouters)
+}
+
+// checkServingAlone refuses ServingSettings without a cluster. It is not part of Config.Check,
+// because a file may be shared by machines that each get --cluster as a flag.
+func (c *Config) checkServingAlone() error {
+	for _, s := range c.sites() {
+		if key := s.firstKey(); key != "" && c.Cluster == "" {
+			err := fmt.Errorf("site %s: --%s requires --cluster: give the host:port at which other machines reach this one", cmp.Or(s.Name, MainSite), key)
+			return userfile.Mark(err, ErrConfig)
+		}
+	}
+	return nil
+}
