@@ -93,6 +93,10 @@ type Network struct {
 	Infos []*i2p.RouterInfo
 	// Floodfill makes the router store the netDB for the others.
 	Floodfill bool
+	// PublicRules applies the public network's rules for addresses, peer selection, build quotas and
+	// finding the first peers. The network then needs about 30 routers, each at a public address in a /16
+	// of its own.
+	PublicRules bool
 	// Started, if set, must be closed once all routers listen. No tunnels are built before that,
 	// since an unreachable router is avoided for minutes.
 	Started <-chan struct{}
@@ -170,7 +174,9 @@ func CheckAddress(a netip.AddrPort, private bool) error {
 }
 
 // strict reports whether the limits and diversity rules of the public network apply.
-func (c *Config) strict() bool { return c.Network == nil || c.Network.Simulated != nil }
+func (c *Config) strict() bool {
+	return c.Network == nil || c.Network.PublicRules || c.Network.Simulated != nil
+}
 
 func (c *Config) sockets() ntcp2.Sockets {
 	if c.Network == nil {

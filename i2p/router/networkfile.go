@@ -25,6 +25,8 @@ type networkFile struct {
 	Signers []string `toml:"signers" value:"file"`
 	// Floodfill makes this router store the netDB for the others.
 	Floodfill bool `toml:"floodfill"`
+	// PublicRules is Network.PublicRules.
+	PublicRules bool `toml:"public-rules"`
 }
 
 // ReadNetwork reads a TOML file that describes a private network, such as the file that "onelease
@@ -37,7 +39,7 @@ func ReadNetwork(path string) (*Network, error) {
 	if f.ID < 3 || f.ID > 254 {
 		return nil, fmt.Errorf("%s: id is %d: a private network needs an ID from 3 to 254", path, f.ID)
 	}
-	n := &Network{ID: f.ID, Routers: f.Routers, Floodfill: f.Floodfill}
+	n := &Network{ID: f.ID, Routers: f.Routers, Floodfill: f.Floodfill, PublicRules: f.PublicRules}
 	if len(f.Reseed) == 0 {
 		return n, nil
 	}

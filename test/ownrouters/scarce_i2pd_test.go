@@ -20,7 +20,6 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/protocol/hoporder"
-	"github.com/onelease/onelease/internal/protocol/routerenv"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
@@ -89,9 +88,8 @@ func TestScarceHops(t *testing.T) {
 	}
 }
 
-// publicRules returns the test's network with the rules and quotas of the public one, which every
-// routerenv.Machine gets.
-func publicRules() *router.Network { return &router.Network{ID: 99, Simulated: routerenv.Host{}} }
+// publicRules returns the test's network with the rules and quotas of the public one.
+func publicRules() *router.Network { return &router.Network{ID: 99, PublicRules: true} }
 
 // publicRules also lists the network's routers. A site needs every one of so few, and could not
 // find them all through throttled floodfills.
