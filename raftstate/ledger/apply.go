@@ -46,6 +46,8 @@ func (s *State) apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 		err = next.putPrivacy(op.PutPrivacy)
 	case *statepb.Command_PutChoice:
 		err = next.putChoice(op.PutChoice)
+	case *statepb.Command_PutDeployment:
+		err = next.putDeployment(op.PutDeployment)
 	case *statepb.Command_RewindDate:
 		err = next.rewindDate(op.RewindDate)
 	case *statepb.Command_AddDestination:
@@ -334,6 +336,7 @@ func (s *State) Restored(current *State, now time.Time) *State {
 			_ = s.drainBackend(d.Choice.Chosen, false) // only a drain can fail
 		}
 	}
+	s.Deployment = current.Deployment // the files of the backup's revision may be gone
 	s.Nodes = current.Nodes
 	s.keepNodes(s.hasDestinationOf)
 	return s

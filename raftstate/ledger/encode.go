@@ -27,6 +27,7 @@ func (s *State) Encode() ([]byte, error) {
 func (s *State) ToPB() *statepb.Snapshot {
 	pb := &statepb.Snapshot{Version: s.Version, Generation: s.Generation, Nodes: s.nodesToPB()}
 	pb.DrainedBackends = s.DrainedBackends
+	pb.Deployment = s.Deployment.toPB()
 	for _, name := range slices.Sorted(maps.Keys(s.Frontends)) {
 		pb.Frontends = append(pb.Frontends, frontendToPB(s.Frontends[name]))
 	}
@@ -126,7 +127,7 @@ func FromPB(pb *statepb.Snapshot) (*State, error) {
 	if err := s.restoreDrains(pb.GetDrainedBackends()); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(s.restoreInvites(pb.GetInvites()), s.restoreNodes(pb.GetNodes())); err != nil {
+	if err := cmp.Or(s.restoreInvites(pb.GetInvites()), s.restoreNodes(pb.GetNodes()), s.restoreDeployment(pb.GetDeployment())); err != nil {
 		return nil, err
 	}
 	return s, nil

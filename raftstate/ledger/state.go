@@ -31,6 +31,8 @@ type State struct {
 	Nodes map[NodeID]Node
 	// DrainedBackends holds their names, sorted. It is nil while it is empty, and needs version 6.
 	DrainedBackends []string
+	// Deployment needs version 8.
+	Deployment Deployment
 }
 
 // Roles are the roles of a frontend's router. A known frontend without any is drained.

@@ -78,6 +78,8 @@ func Validate(cmd *statepb.Command) error {
 		return validPutPrivacy(cmd.GetVersion(), op.PutPrivacy)
 	case *statepb.Command_PutChoice:
 		return cmp.Or(validHash("Destination", op.PutChoice.GetDestinationHash()), validChoice(cmd.GetVersion(), op.PutChoice.GetChoice()))
+	case *statepb.Command_PutDeployment:
+		return validDeployment(cmd.GetVersion(), op.PutDeployment)
 	case *statepb.Command_RewindDate:
 		return validRewind(cmd.GetVersion(), op.RewindDate)
 	case *statepb.Command_AddDestination:

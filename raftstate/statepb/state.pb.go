@@ -110,6 +110,7 @@ type Command struct {
 	//	*Command_DrainBackend
 	//	*Command_PutPrivacy
 	//	*Command_PutChoice
+	//	*Command_PutDeployment
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// Since version 4: the hash of the added Destination that op applies to. Empty for the cluster's
 	// first Destination.
@@ -351,6 +352,15 @@ func (x *Command) GetPutChoice() *PutChoice {
 	return nil
 }
 
+func (x *Command) GetPutDeployment() *Deployment {
+	if x != nil {
+		if x, ok := x.Op.(*Command_PutDeployment); ok {
+			return x.PutDeployment
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetScope() []byte {
 	if x != nil {
 		return x.Scope
@@ -454,6 +464,10 @@ type Command_PutChoice struct {
 	PutChoice *PutChoice `protobuf:"bytes,33,opt,name=put_choice,json=putChoice,proto3,oneof"`
 }
 
+type Command_PutDeployment struct {
+	PutDeployment *Deployment `protobuf:"bytes,34,opt,name=put_deployment,json=putDeployment,proto3,oneof"`
+}
+
 func (*Command_PutFrontend) isCommand_Op() {}
 
 func (*Command_RemoveFrontend) isCommand_Op() {}
@@ -495,6 +509,8 @@ func (*Command_DrainBackend) isCommand_Op() {}
 func (*Command_PutPrivacy) isCommand_Op() {}
 
 func (*Command_PutChoice) isCommand_Op() {}
+
+func (*Command_PutDeployment) isCommand_Op() {}
 
 // Node is an entry of the node list.
 type Node struct {
@@ -2424,8 +2440,10 @@ type Snapshot struct {
 	Nodes []*Node `protobuf:"bytes,6,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// Since version 6. Sorted.
 	DrainedBackends []string `protobuf:"bytes,15,rep,name=drained_backends,json=drainedBackends,proto3" json:"drained_backends,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Since version 8.
+	Deployment    *Deployment `protobuf:"bytes,16,opt,name=deployment,proto3" json:"deployment,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Snapshot) Reset() {
@@ -2507,6 +2525,68 @@ func (x *Snapshot) GetDrainedBackends() []string {
 	return nil
 }
 
+func (x *Snapshot) GetDeployment() *Deployment {
+	if x != nil {
+		return x.Deployment
+	}
+	return nil
+}
+
+// Deployment says which revision of "onelease apply" the machines serve.
+type Deployment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Increases with every change.
+	Seq uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	// The revisions' numbers and digests, which the state does not interpret.
+	Record        []byte `protobuf:"bytes,2,opt,name=record,proto3" json:"record,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Deployment) Reset() {
+	*x = Deployment{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Deployment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Deployment) ProtoMessage() {}
+
+func (x *Deployment) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
+func (*Deployment) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Deployment) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *Deployment) GetRecord() []byte {
+	if x != nil {
+		return x.Record
+	}
+	return nil
+}
+
 // Frontend is the state of one frontend in a Snapshot.
 type Frontend struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -2521,7 +2601,7 @@ type Frontend struct {
 
 func (x *Frontend) Reset() {
 	*x = Frontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2533,7 +2613,7 @@ func (x *Frontend) String() string {
 func (*Frontend) ProtoMessage() {}
 
 func (x *Frontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2546,7 +2626,7 @@ func (x *Frontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frontend.ProtoReflect.Descriptor instead.
 func (*Frontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Frontend) GetName() string {
@@ -2617,7 +2697,7 @@ type Destination struct {
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2629,7 +2709,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2642,7 +2722,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{32}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Destination) GetHash() []byte {
@@ -2755,7 +2835,7 @@ type IssuedRecord struct {
 
 func (x *IssuedRecord) Reset() {
 	*x = IssuedRecord{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2767,7 +2847,7 @@ func (x *IssuedRecord) String() string {
 func (*IssuedRecord) ProtoMessage() {}
 
 func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2780,7 +2860,7 @@ func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRecord.ProtoReflect.Descriptor instead.
 func (*IssuedRecord) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{33}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *IssuedRecord) GetRecord() *Record {
@@ -2820,7 +2900,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2832,7 +2912,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2845,7 +2925,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{34}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Backup) GetCluster() string {
@@ -2927,7 +3007,7 @@ type BackupOrigin struct {
 
 func (x *BackupOrigin) Reset() {
 	*x = BackupOrigin{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2939,7 +3019,7 @@ func (x *BackupOrigin) String() string {
 func (*BackupOrigin) ProtoMessage() {}
 
 func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2952,7 +3032,7 @@ func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrigin.ProtoReflect.Descriptor instead.
 func (*BackupOrigin) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{35}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BackupOrigin) GetDestination() []byte {
@@ -3009,7 +3089,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3021,7 +3101,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3034,7 +3114,7 @@ func (x *SealedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedKeys.ProtoReflect.Descriptor instead.
 func (*SealedKeys) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{36}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SealedKeys) GetDestinationHash() []byte {
@@ -3055,7 +3135,7 @@ var File_raftstate_statepb_state_proto protoreflect.FileDescriptor
 
 const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\n" +
-	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\xbf\v\n" +
+	"\x1draftstate/statepb/state.proto\x12\x11onelease.state.v1\"\x87\f\n" +
 	"\aCommand\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12C\n" +
 	"\fput_frontend\x18\x02 \x01(\v2\x1e.onelease.state.v1.PutFrontendH\x00R\vputFrontend\x12L\n" +
@@ -3087,7 +3167,8 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\vput_privacy\x18  \x01(\v2\x1d.onelease.state.v1.PutPrivacyH\x00R\n" +
 	"putPrivacy\x12=\n" +
 	"\n" +
-	"put_choice\x18! \x01(\v2\x1c.onelease.state.v1.PutChoiceH\x00R\tputChoice\x12\x14\n" +
+	"put_choice\x18! \x01(\v2\x1c.onelease.state.v1.PutChoiceH\x00R\tputChoice\x12F\n" +
+	"\x0eput_deployment\x18\" \x01(\v2\x1d.onelease.state.v1.DeploymentH\x00R\rputDeployment\x12\x14\n" +
 	"\x05scope\x18\x11 \x01(\fR\x05scopeB\x04\n" +
 	"\x02op\"\xc0\x01\n" +
 	"\x04Node\x12\x12\n" +
@@ -3229,7 +3310,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bnow_unix\x18\x02 \x01(\rR\anowUnix\"\x1e\n" +
 	"\fRemoveInvite\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xd2\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x91\x03\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x129\n" +
 	"\tfrontends\x18\x02 \x03(\v2\x1b.onelease.state.v1.FrontendR\tfrontends\x12B\n" +
@@ -3239,7 +3320,14 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"generation\x123\n" +
 	"\ainvites\x18\x05 \x03(\v2\x19.onelease.state.v1.InviteR\ainvites\x12-\n" +
 	"\x05nodes\x18\x06 \x03(\v2\x17.onelease.state.v1.NodeR\x05nodes\x12)\n" +
-	"\x10drained_backends\x18\x0f \x03(\tR\x0fdrainedBackends\"\xbb\x01\n" +
+	"\x10drained_backends\x18\x0f \x03(\tR\x0fdrainedBackends\x12=\n" +
+	"\n" +
+	"deployment\x18\x10 \x01(\v2\x1d.onelease.state.v1.DeploymentR\n" +
+	"deployment\"6\n" +
+	"\n" +
+	"Deployment\x12\x10\n" +
+	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
+	"\x06record\x18\x02 \x01(\fR\x06record\"\xbb\x01\n" +
 	"\bFrontend\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
 	"\x10destination_hash\x18\x02 \x01(\fR\x0fdestinationHash\x12.\n" +
@@ -3306,7 +3394,7 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
 var file_raftstate_statepb_state_proto_goTypes = []any{
 	(Kind)(0),                 // 0: onelease.state.v1.Kind
 	(*Command)(nil),           // 1: onelease.state.v1.Command
@@ -3340,12 +3428,13 @@ var file_raftstate_statepb_state_proto_goTypes = []any{
 	(*UseInvite)(nil),         // 29: onelease.state.v1.UseInvite
 	(*RemoveInvite)(nil),      // 30: onelease.state.v1.RemoveInvite
 	(*Snapshot)(nil),          // 31: onelease.state.v1.Snapshot
-	(*Frontend)(nil),          // 32: onelease.state.v1.Frontend
-	(*Destination)(nil),       // 33: onelease.state.v1.Destination
-	(*IssuedRecord)(nil),      // 34: onelease.state.v1.IssuedRecord
-	(*Backup)(nil),            // 35: onelease.state.v1.Backup
-	(*BackupOrigin)(nil),      // 36: onelease.state.v1.BackupOrigin
-	(*SealedKeys)(nil),        // 37: onelease.state.v1.SealedKeys
+	(*Deployment)(nil),        // 32: onelease.state.v1.Deployment
+	(*Frontend)(nil),          // 33: onelease.state.v1.Frontend
+	(*Destination)(nil),       // 34: onelease.state.v1.Destination
+	(*IssuedRecord)(nil),      // 35: onelease.state.v1.IssuedRecord
+	(*Backup)(nil),            // 36: onelease.state.v1.Backup
+	(*BackupOrigin)(nil),      // 37: onelease.state.v1.BackupOrigin
+	(*SealedKeys)(nil),        // 38: onelease.state.v1.SealedKeys
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
 	14, // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
@@ -3369,38 +3458,40 @@ var file_raftstate_statepb_state_proto_depIdxs = []int32{
 	3,  // 18: onelease.state.v1.Command.drain_backend:type_name -> onelease.state.v1.DrainBackend
 	8,  // 19: onelease.state.v1.Command.put_privacy:type_name -> onelease.state.v1.PutPrivacy
 	10, // 20: onelease.state.v1.Command.put_choice:type_name -> onelease.state.v1.PutChoice
-	12, // 21: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
-	9,  // 22: onelease.state.v1.PutPrivacy.privacy:type_name -> onelease.state.v1.Privacy
-	11, // 23: onelease.state.v1.PutChoice.choice:type_name -> onelease.state.v1.Choice
-	13, // 24: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
-	16, // 25: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
-	0,  // 26: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
-	19, // 27: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
-	22, // 28: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
-	25, // 29: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
-	27, // 30: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
-	32, // 31: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
-	33, // 32: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
-	27, // 33: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
-	2,  // 34: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
-	13, // 35: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
-	16, // 36: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
-	34, // 37: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
-	22, // 38: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
-	25, // 39: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
-	32, // 40: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
-	12, // 41: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
-	9,  // 42: onelease.state.v1.Destination.privacy:type_name -> onelease.state.v1.Privacy
-	11, // 43: onelease.state.v1.Destination.choice:type_name -> onelease.state.v1.Choice
-	19, // 44: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
-	31, // 45: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	37, // 46: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
-	36, // 47: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
-	48, // [48:48] is the sub-list for method output_type
-	48, // [48:48] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	32, // 21: onelease.state.v1.Command.put_deployment:type_name -> onelease.state.v1.Deployment
+	12, // 22: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
+	9,  // 23: onelease.state.v1.PutPrivacy.privacy:type_name -> onelease.state.v1.Privacy
+	11, // 24: onelease.state.v1.PutChoice.choice:type_name -> onelease.state.v1.Choice
+	13, // 25: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
+	16, // 26: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
+	0,  // 27: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
+	19, // 28: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
+	22, // 29: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
+	25, // 30: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
+	27, // 31: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
+	33, // 32: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
+	34, // 33: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
+	27, // 34: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
+	2,  // 35: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
+	32, // 36: onelease.state.v1.Snapshot.deployment:type_name -> onelease.state.v1.Deployment
+	13, // 37: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
+	16, // 38: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
+	35, // 39: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
+	22, // 40: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
+	25, // 41: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
+	33, // 42: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
+	12, // 43: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
+	9,  // 44: onelease.state.v1.Destination.privacy:type_name -> onelease.state.v1.Privacy
+	11, // 45: onelease.state.v1.Destination.choice:type_name -> onelease.state.v1.Choice
+	19, // 46: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
+	31, // 47: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
+	38, // 48: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
+	37, // 49: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
+	50, // [50:50] is the sub-list for method output_type
+	50, // [50:50] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -3430,6 +3521,7 @@ func file_raftstate_statepb_state_proto_init() {
 		(*Command_DrainBackend)(nil),
 		(*Command_PutPrivacy)(nil),
 		(*Command_PutChoice)(nil),
+		(*Command_PutDeployment)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -3437,7 +3529,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   38,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
