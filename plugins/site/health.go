@@ -2,8 +2,11 @@ package site
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -17,13 +20,12 @@ const (
 	maxMisses = 1
 )
 
-// watchRoot reports the service as unhealthy while its directory cannot be opened, until ctx is
+// watchRoot reports the service as unhealthy while its directory cannot be served, until ctx is
 // canceled.
-func watchRoot(ctx context.Context, node backend.Node, port uint16, dir string) {
+func watchRoot(ctx context.Context, node backend.Node, port uint16, settings func() *Service) {
 	for misses := 0; retry.Sleep(ctx, checkInterval); {
-		root, err := os.OpenRoot(dir)
+		err := settings().checkRoot(backend.HasFailover(node))
 		if err == nil {
-			root.Close()
 			if misses > maxMisses { // otherwise the report might clear that of another service
 				backend.ReportPortHealth(node, port, nil)
 			}
@@ -32,7 +34,33 @@ func watchRoot(ctx context.Context, node backend.Node, port uint16, dir string) 
 		}
 		misses++
 		if misses > maxMisses {
-			backend.ReportPortHealth(node, port, fmt.Errorf("cannot open the site's directory: restore it, or change the setting root: %w", err))
+			backend.ReportPortHealth(node, port, err)
 		}
 	}
+}
+
+// checkRoot returns an error if the directory cannot be opened. If another machine can take the visitors, a
+// directory for which every request would get 404 is an error too.
+func (s *Service) checkRoot(hasFailover bool) error {
+	root, err := os.OpenRoot(s.Root)
+	if err != nil {
+		return fmt.Errorf("cannot open the site's directory: restore it, or change the setting root: %w", err)
+	}
+	defer root.Close()
+
+	isPage := func(name string) bool { return isFile(root, name) }
+	if !hasFailover || s.List || slices.ContainsFunc(s.Index, isPage) {
+		return nil
+	}
+
+	isEmpty := s.Walk(func(_ string, info fs.FileInfo, _ func() (*os.File, error)) error {
+		if info.IsDir() {
+			return nil
+		}
+		return fs.SkipAll
+	}) == nil
+	if isEmpty {
+		return errors.New("the site's root directory is empty: copy its files there, or deploy them with onelease apply")
+	}
+	return nil
 }

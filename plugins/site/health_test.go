@@ -29,7 +29,7 @@ func TestMissingDirectoryIsUnhealthy(t *testing.T) {
 			testkit.Check(t, os.Mkdir(dir, 0o755))
 			time.Sleep(checkInterval)
 		}
-		go watchRoot(t.Context(), r, 0, dir)
+		go watchRoot(t.Context(), r, 0, func() *Service { return &Service{Root: dir} })
 		time.Sleep(checkInterval / 2)
 		removeFor(1)
 		if len(r.reports) > 0 {

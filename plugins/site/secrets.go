@@ -63,6 +63,11 @@ func secretKind(root *os.Root, name string, f *os.File, info fs.FileInfo) string
 	case info.IsDir():
 		return ""
 	}
+	return contentKind(name, f, info)
+}
+
+// contentKind is like secretKind, for a regular file outside any state directory.
+func contentKind(name string, f *os.File, info fs.FileInfo) string {
 	if kind := secretfile.Kind(f, info); kind != "" {
 		return kind
 	}

@@ -124,13 +124,18 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	if secretfile.IsStateDir(s.Root) {
 		return fmt.Errorf("site: setting root: %q holds keys and state, so none of its files can be served: move the site's files to a directory of their own", s.Root)
 	}
-	h := newHandler(*s, node.Logger().With("service", "site"))
+
+	h := &server{log: node.Logger().With("service", "site"), changed: make(chan struct{}, 1)}
+	h.set(*s)
+	running.Store(h, s)
+	defer running.Delete(h)
+
 	checkCtx, stopChecks := context.WithCancel(ctx)
 	var checks sync.WaitGroup
 	defer checks.Wait()
 	defer stopChecks()
 	checks.Go(func() { h.logSecrets(checkCtx) })
-	checks.Go(func() { watchRoot(checkCtx, node, s.Port, s.Root) })
+	checks.Go(func() { watchRoot(checkCtx, node, s.Port, h.settings) })
 	if err := backend.HTTP(s.Port, h).Serve(ctx, node); err != nil {
 		return fmt.Errorf("site: %w", err)
 	}
