@@ -1,0 +1,113 @@
+// Package safeguard finds the protections that a service would lose with other settings, so that setup and
+// apply can ask for the operator's consent.
+//
+//	for _, loss := range now.Losses(next) {
+//		fmt.Println(loss.Text, "unless you add --drop", loss.Name)
+//	}
+package safeguard
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/protocol/admission"
+)
+
+// A Loss is a protection that would end. The operator accepts it by its name, with --drop.
+type Loss struct {
+	Name string `json:"name"`
+	Text string `json:"text"`
+	// Raised means that a limit remains, with a higher value.
+	Raised bool `json:"raised,omitempty"`
+}
+
+// A Service is a service with its settings.
+type Service struct {
+	Name     string
+	Settings tomlconf.Table
+}
+
+// Losses returns what the visitors of s are no longer subject to, once the site has the services in next.
+func (s Service) Losses(next []Service) (all []Loss) {
+	for _, successor := range s.successors(next) {
+		all = append(all, s.lossesTo(successor)...)
+	}
+	return all
+}
+
+func (s Service) isUDP() bool {
+	target, _ := s.Settings["target"].(string)
+	return strings.HasPrefix(target, "udp:")
+}
+
+func (s Service) number(setting string) int64 {
+	n, _ := s.Settings[setting].(int64)
+	return n
+}
+
+func (s Service) visitors(setting string) admission.List {
+	entries, _ := s.Settings[setting].([]any)
+	list := admission.List{}
+	for _, entry := range entries {
+		visitor, _ := admission.ParseVisitor(strings.TrimSpace(fmt.Sprint(entry))) // a mistyped entry still makes a list
+		list[visitor] = true
+	}
+	return list
+}
+
+func (s Service) hasPortOf(other Service) bool {
+	sameProtocol := s.isUDP() == other.isUDP()
+	return sameProtocol && s.number("port") == other.number("port")
+}
+
+// successors returns the services among all that get the visitors of s.
+func (s Service) successors(all []Service) []Service {
+	if i := slices.IndexFunc(all, s.hasPortOf); i >= 0 {
+		return all[i : i+1]
+	}
+	return all // its port has changed, so any of them may
+}
+
+// The proxy's settings that protect its target: limits, for which 0 means none, and switches.
+var (
+	limits = []string{
+		"streams-per-minute", "streams-per-hour", "streams-per-day",
+		"total-streams-per-minute", "total-streams-per-hour", "total-streams-per-day", "max-posts", "max-total-posts",
+	}
+	switches = []string{"reject-inproxy", "unique-local"}
+)
+
+func (s Service) lossesTo(next Service) (all []Loss) {
+	allowed, nextAllowed := s.visitors("allow"), next.visitors("allow")
+	admitsOthers := len(nextAllowed) == 0 || !isSubset(nextAllowed, allowed)
+	if len(allowed) > 0 && admitsOthers {
+		all = append(all, Loss{Name: "accesslist", Text: "service " + s.Name + " would admit visitors that are not on its access list"})
+	}
+	if !isSubset(s.visitors("block"), next.visitors("block")) {
+		all = append(all, Loss{Name: "blocks", Text: "service " + s.Name + " would admit the visitors in its setting block"})
+	}
+
+	for _, name := range limits {
+		isLooser := next.number(name) <= 0 || next.number(name) > s.number(name)
+		if s.number(name) > 0 && isLooser {
+			all = append(all, Loss{Name: name, Text: fmt.Sprintf("service %s would lose its limit %s = %d", s.Name, name, s.number(name)), Raised: next.number(name) > 0})
+		}
+	}
+	for _, name := range switches {
+		if s.Settings[name] == true && next.Settings[name] != true {
+			all = append(all, Loss{Name: name, Text: "service " + s.Name + " would lose its setting " + name})
+		}
+	}
+	return all
+}
+
+func isSubset(list, of admission.List) bool {
+	for visitor := range list {
+		if !of[visitor] {
+			return false
+		}
+	}
+	return true
+}
