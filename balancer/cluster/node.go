@@ -62,7 +62,7 @@ type Config struct {
 	Logger *slog.Logger
 	// Forward, if set, receives the authenticated connections of backends that want to reach a
 	// frontend or a backend in this process, and must close them. "onelease up" uses it to serve
-	// all roles on one port.
+	// all roles on one port, and also gets the connections on which its machines exchange revisions.
 	Forward func(conn net.Conn, client tls.ConnectionState)
 	// Problem, if set, returns a fault of this machine that the status of all others should show, or
 	// nil.

@@ -70,7 +70,7 @@ type client struct {
 func newPort(ln net.Listener, creds *pki.Reloader, forward func(net.Conn, tls.ConnectionState), log *slog.Logger) *port {
 	protocols := []string{alpnRaft, alpnGRPC}
 	if forward != nil {
-		protocols = append(protocols, dialer.ForwardProtocol)
+		protocols = append(protocols, dialer.ForwardProtocol, dialer.MachineProtocol)
 	}
 	p := &port{
 		ln: accept.WithRetry(ln, log), tls: pki.ServerTLS(creds, protocols...), forward: forward, log: log,
@@ -135,7 +135,8 @@ func (p *port) dispatch(raw net.Conn) error {
 		return p.grpc.put(conn)
 	case state.NegotiatedProtocol == alpnRaft && authenticated && id.Role == pki.Balancer:
 		return p.raft.put(conn)
-	case state.NegotiatedProtocol == dialer.ForwardProtocol && authenticated && id.Role == pki.Backend:
+	case state.NegotiatedProtocol == dialer.ForwardProtocol && authenticated && id.Role == pki.Backend,
+		state.NegotiatedProtocol == dialer.MachineProtocol && authenticated && id.Role == pki.Operator:
 		p.forward(conn, state)
 		return nil
 	}

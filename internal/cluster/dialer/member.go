@@ -23,6 +23,10 @@ import (
 // ForwardProtocol is the ALPN name with which a backend reaches a member through a balancer's port.
 const ForwardProtocol = "onelease-forward/1"
 
+// MachineProtocol is the ALPN name with which the machines of "onelease up" exchange revisions. Its clients
+// need an operator's certificate.
+const MachineProtocol = "onelease-machine/1"
+
 // Member connects over TLS to the frontend or backend that has the given role and name, at its own
 // listener or at the port of its machine's balancer. An empty name accepts any member that has a
 // listener of its own. dial, if not nil, replaces TCP.
