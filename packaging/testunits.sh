@@ -90,7 +90,7 @@ reloads() {
 	systemctl reload onelease-balancer@b1 onelease-frontend@r1 onelease-backend@k1 onelease-sam onelease-up@site
 	await "the site after a reload" served "$b32"
 	echo 'junk = 1' >>/etc/onelease/sam.toml
-	systemctl reload onelease-sam # on a busy machine it may end before the program has begun
+	if systemctl reload onelease-sam; then fail "a refused reload succeeds"; fi
 	await "the status says that a reload failed" says onelease-sam 'settings before the last reload are in use.*junk'
 }
 

@@ -76,7 +76,7 @@ func balancerCommand() *cobra.Command {
 			var last admin.LastReload
 			source := func() *admin.Snapshot { return last.AddTo(watchBalancer(node)) }
 			defer endpoint.Serve(source)()
-			defer serveOwnStatus(cfg.Dir, source, cfg.Logger)()
+			defer serveOwnStatus(cfg.Dir, source, &last, cfg.Logger)()
 			reload := func() error { return f.file.reload(cmd, file, newBalancerFile(), node.Reload) }
 			defer serveManager(cmd.Context(), source, &last, "certificates", reload, cfg.Logger)()
 			return runBalancer(cmd.Context(), node, cfg.Logger)

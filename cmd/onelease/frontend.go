@@ -193,7 +193,7 @@ func runFrontend(ctx context.Context, cfg frontend.Config, client *cluster.Clien
 		return lastReload.AddTo(snapshot)
 	}
 	defer endpoint.Serve(source)()
-	defer serveOwnStatus(cfg.Dir, source, cfg.Logger)()
+	defer serveOwnStatus(cfg.Dir, source, &lastReload, cfg.Logger)()
 	defer serveManager(ctx, source, &lastReload, "certificates", reload, cfg.Logger)()
 	var renewing sync.WaitGroup
 	defer renewing.Wait()

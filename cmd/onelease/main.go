@@ -63,10 +63,10 @@ when one fails. Start with the demo.
   onelease demo               watch a download survive its router
   onelease setup              prepare this machine, and take over i2pd's sites
   onelease up                 serve sites, on one machine or as a cluster
+  onelease reload             read the configuration again
   onelease status             show the state of a site or any other part
   onelease drain, undrain     take a router out of service, and put it back
-  onelease visitors           list the busiest visitors
-  onelease block, unblock     block a visitor on all machines, and undo that
+  onelease visitors, block, unblock   list the busiest visitors, and block one
   onelease client             add and revoke the clients of a private site
   onelease backup, restore    save sites, and restore them on a new machine
   onelease doctor             find faults and suggest fixes
@@ -102,7 +102,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetFlagErrorFunc(wrongUse)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
-	group(cmd, demoCommand(), setupCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
+	group(cmd, demoCommand(), setupCommand(), reloadCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
 		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), visitorsCommand(), blockCommand(), unblockCommand(), clientCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
 	for _, path := range legacyCommands {
 		if old, _, err := cmd.Find(strings.Fields(path)); err == nil {

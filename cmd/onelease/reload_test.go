@@ -57,6 +57,18 @@ func TestRefusedReloadIsVisible(t *testing.T) {
 				testkit.Check(t, p.cmd.Process.Signal(syscall.SIGHUP))
 				await(prefix != "")
 			}
+
+			if role == "sam" || role == "router" { // they have a socket for it only under systemd
+				return
+			}
+			moved := strings.Replace(text, s.nodeDir(role), s.nodeDir("moved"), 1)
+			for content, want := range map[string]string{"junk = 1\n" + text: `"junk"`, moved: "restart", text: ""} {
+				testkit.WriteFile(t, file, content, 0o644)
+				got := try(t, "", "reload", "--dir", s.nodeDir(role))
+				if (got.code == 0) != (want == "") || !strings.Contains(got.stderr, want) {
+					t.Errorf("reload with %q = %+v, want the error %q", content, got, want)
+				}
+			}
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -289,7 +290,7 @@ func (k *keyFlags) flagOf(name string) string {
 }
 
 // serveManager handles reloads and service manager notifications until stop is called. It calls
-// reload on each SIGHUP and records the result in last. If there is a service manager, it reports
+// reload on each SIGHUP or request, and records the result in last. If there is a service manager, it reports
 // the status and the shutdown to it. The subject names the reloaded items in log messages.
 func serveManager(ctx context.Context, source admin.Source, last *admin.LastReload, subject string, reload func() error, log *slog.Logger) (stop func()) {
 	return serveManagerDraining(ctx, source, last, subject, reload, log, 0)
@@ -309,11 +310,22 @@ func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.
 	if limit > 0 {
 		timeout = time.Duration(limit) + drainSlack
 	}
-	stopReloads := reloadOnHangup(subject, func() error {
-		err := manager.Reload(reload)
-		last.Set(err)
-		return err
-	}, log)
+
+	last.Handle(func() error {
+		if err := manager.Reload(reload); err != nil {
+			log.Error(subject+" not reloaded", "err", err)
+			return err
+		}
+		log.Info(subject + " reloaded")
+		return nil
+	})
+	stopReloads := reloadOnHangup(last)
+	socket, err := backendprocess.OpenControl(either(manager != nil, unitSocket(), ""))
+	if err != nil {
+		log.Warn("cannot open the unit's socket; only SIGHUP reloads", "err", err)
+	}
+	closeSocket := socket.Serve(backendprocess.WithReload(last, http.NotFoundHandler()), log)
+
 	unwatch := manager.Watch(admin.Lines(source))
 	notified := make(chan struct{})
 	stopAfter := context.AfterFunc(ctx, func() { manager.Ending(timeout); close(notified) })
@@ -322,6 +334,7 @@ func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.
 			<-notified // otherwise the process could exit before the manager is notified
 		}
 		unwatch()
+		closeSocket()
 		stopReloads()
 	}
 }
@@ -330,8 +343,8 @@ func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.
 // otherwise kill the process.
 var earlyHangups = make(chan os.Signal, 1)
 
-// reloadOnHangup calls reload on each SIGHUP, until stop is called.
-func reloadOnHangup(subject string, reload func() error, log *slog.Logger) (stop func()) {
+// reloadOnHangup reloads on each SIGHUP, until stop is called.
+func reloadOnHangup(last *admin.LastReload) (stop func()) {
 	hangups := make(chan os.Signal, 1)
 	done := make(chan struct{})
 	signal.Notify(hangups, syscall.SIGHUP)
@@ -351,11 +364,7 @@ func reloadOnHangup(subject string, reload func() error, log *slog.Logger) (stop
 			case <-done:
 				return
 			}
-			if err := reload(); err != nil {
-				log.Error(subject+" not reloaded", "err", err)
-				continue
-			}
-			log.Info(subject + " reloaded")
+			_ = last.Run() // the result is logged, and shown in the status
 		}
 	}()
 	return func() { signal.Stop(hangups); close(done) }
@@ -364,7 +373,7 @@ func reloadOnHangup(subject string, reload func() error, log *slog.Logger) (stop
 // serveOwnStatus serves a balancer's or frontend's checks on the control socket in dir, until stop
 // is called. "onelease status --dir" uses the socket for information that the leader lacks. If the
 // socket cannot be opened, the node runs without it.
-func serveOwnStatus(dir string, source admin.Source, log *slog.Logger) (stop func()) {
+func serveOwnStatus(dir string, source admin.Source, last *admin.LastReload, log *slog.Logger) (stop func()) {
 	if dir == "" {
 		return func() {}
 	}
@@ -372,7 +381,7 @@ func serveOwnStatus(dir string, source admin.Source, log *slog.Logger) (stop fun
 	if err != nil {
 		log.Warn("cannot open control socket; only status --admin will show a failed reload", "err", err)
 	}
-	return control.Serve(admin.StatusHandler(source), log)
+	return control.Serve(backendprocess.WithReload(last, admin.StatusHandler(source)), log)
 }
 
 // openAdmin listens on the admin address. The endpoint is nil if no address is configured.

@@ -87,7 +87,15 @@ func (d *Daemon) controlHandler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("POST /visitors", VisitorHandler(d.visitors))
 	mux.HandleFunc("POST /reload/{name}", d.set.ServeReload)
 	mux.HandleFunc("POST /rollback/{name}", d.set.ServeRollback)
-	mux.Handle("/", watcher.Handler())
+	mux.Handle("/", WithReload(&d.LastReload, watcher.Handler()))
+	return mux
+}
+
+// WithReload adds the route of "onelease reload" to the handler of a control socket.
+func WithReload(last *admin.LastReload, others http.Handler) http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST "+admin.ReloadPath, func(w http.ResponseWriter, _ *http.Request) { Answer(w, struct{}{}, last.Run()) })
+	mux.Handle("/", others)
 	return mux
 }
 

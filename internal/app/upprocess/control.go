@@ -39,7 +39,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("POST /rollback/{name}", p.forService((*backendprocess.Set).ServeRollback))
 	mux.HandleFunc("POST /drain/{name}", p.serveDrain(true))
 	mux.HandleFunc("POST /undrain/{name}", p.serveDrain(false))
-	mux.Handle("/", watcher.Handler())
+	mux.Handle("/", backendprocess.WithReload(&p.LastReload, watcher.Handler()))
 	return mux
 }
 

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/spf13/cobra"
+)
+
+func reloadCommand() *cobra.Command {
+	var access controlFlags
+	cmd := &cobra.Command{
+		Use:   "reload [--dir DIR]",
+		Short: "Make a running process read its configuration again",
+		Long: `Reload does what SIGHUP does, waits for the result, and returns it. If the configuration is
+invalid, or has a change that needs a restart, nothing changes and the command fails.
+
+The packaged units run this command for "systemctl reload". To change all machines of a cluster,
+see "onelease apply".
+
+Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
+		Example: `  onelease reload --dir site-1`,
+		Args:    noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			reload := func(ctx context.Context, control string) error {
+				if err := backendprocess.Command(ctx, control, http.MethodPost, admin.ReloadPath, new(struct{})); err != nil {
+					return err
+				}
+				_, err := fmt.Fprintln(cmd.OutOrStdout(), "Reloaded.")
+				return err
+			}
+
+			isExecReload := os.Getenv("MAINPID") != "" && unitSocket() != ""
+			if !isExecReload {
+				return access.withControl(cmd, reload)
+			}
+			err := reload(cmd.Context(), unitSocket())
+			if errors.Is(err, backendprocess.ErrNotRunning) {
+				return fmt.Errorf("the unit's process does not listen on %s, as with an earlier release: restart the unit", unitSocket())
+			}
+			return err
+		},
+	}
+	access.add(cmd)
+	cmd.Flags().Lookup("dir").Usage = "`directory` of the running process"
+	return cmd
+}
+
+// unitSocket returns the socket at which the process of a systemd unit takes reloads, or "" outside a unit
+// with a RuntimeDirectory. Every role has it, and its path does not depend on a file that may be invalid.
+func unitSocket() string {
+	dirs := filepath.SplitList(os.Getenv("RUNTIME_DIRECTORY"))
+	if len(dirs) == 0 {
+		return ""
+	}
+	return filepath.Join(dirs[0], "reload.sock")
+}
