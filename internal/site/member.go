@@ -109,6 +109,14 @@ func (m *member) dialSealed(ctx context.Context, name, address string) (net.Conn
 	return dialer.Member(ctx, address, m.Dial, m.Credentials, pki.Frontend, name)
 }
 
+// MemberName returns the backend's name in its cluster, or "" without one.
+func (s *Site) MemberName() string {
+	if s.member == nil {
+		return ""
+	}
+	return s.member.info.Name
+}
+
 // ReloadCertificate reads the backend's certificate again, if it has one.
 func (s *Site) ReloadCertificate() error {
 	if s.member == nil {

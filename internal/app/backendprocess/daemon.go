@@ -16,10 +16,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
@@ -111,7 +113,7 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer d.admin.Show(watcher)()
 	d.log.Info("backend started", "destination", d.Address(), "frontends", d.frontends(), "control", d.cfg.Control)
 	defer d.log.Info("backend stopped")
-	shutdown := Shutdown{Limit: d.cfg.DrainLimit, Leave: d.leave, Set: d.set}
+	shutdown := Shutdown{Limit: d.cfg.DrainLimit, HasSuccessor: d.hasSuccessor, Leave: d.leave, Set: d.set, Host: running.Host()}
 	return shutdown.Run(ctx, abort, func(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
@@ -119,6 +121,20 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 		case <-running.Done():
 		}
 		return running.Stop(context.Cause(ctx))
+	})
+}
+
+// hasSuccessor reports whether another backend can take new visitors. Only a cluster's leader can tell that
+// there is none, and on stock routers a backend does not have its status.
+func (d *Daemon) hasSuccessor() bool {
+	running := d.site.Load()
+	backends := running.Leader().GetBackends()
+	if len(backends) == 0 {
+		return !d.spec.OwnRouters()
+	}
+	return slices.ContainsFunc(backends, func(b *controlpb.BackendStatus) bool {
+		works := b.GetAttached() && !b.GetHealth().GetStopping() && b.GetHealth().GetServiceError() == ""
+		return works && b.GetName() != running.MemberName()
 	})
 }
 
@@ -251,64 +267,3 @@ func (d *Daemon) reloadCertificate() error {
 // ErrRouterKind is returned by Run if the Daemon has prepared for the wrong kind of router. A new
 // Daemon uses the right one.
 var ErrRouterKind = site.ErrRouterKind
-
-// ErrCut means that streams were closed prematurely, because the process had to exit immediately or
-// the shutdown timed out.
-var ErrCut = errors.New("exited with open streams")
-
-// gracePeriod is how much longer than the DrainLimit a shutdown may take. It includes the 10 s in
-// which a plugin saves its state.
-const gracePeriod = 15 * time.Second
-
-// A Shutdown gracefully stops a process that runs services.
-type Shutdown struct {
-	// Limit is how long open streams may continue.
-	Limit backend.Duration
-	// Leave is called first, before the services are canceled.
-	Leave func()
-	// Set holds the services.
-	Set *Set
-}
-
-// Run runs serve and returns its error. When ctx is canceled, so is serve's context, with a
-// backend.Ending as the cause. Run returns ErrCut if the Limit was exceeded, or a service did not
-// stop cleanly. When abort is canceled it returns ErrCut immediately, with serve still running: the
-// process must then exit.
-func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) error) error {
-	serveCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
-	defer cancel(nil)
-	limit := time.Duration(s.Limit)
-	atLimit, overdue := make(chan struct{}), make(chan struct{})
-	defer context.AfterFunc(ctx, func() {
-		s.Leave()
-		cancel(&backend.Ending{Limit: limit})
-		time.AfterFunc(limit, func() { close(atLimit) })
-		time.AfterFunc(limit+gracePeriod, func() { close(overdue) })
-	})()
-	done := make(chan error, 1)
-	go func() { done <- serve(serveCtx) }()
-	select {
-	case err := <-done:
-		return s.result(err, atLimit)
-	case <-abort.Done():
-		return ErrCut
-	case <-overdue:
-		return s.limitError()
-	}
-}
-
-// result returns the result of Run after serve has returned. If the Limit was reached, the services
-// have closed their remaining streams, so the result includes ErrCut.
-func (s *Shutdown) result(err error, atLimit <-chan struct{}) error {
-	select {
-	case <-atLimit:
-		return errors.Join(err, s.limitError())
-	default:
-	}
-	if err == nil {
-		return s.Set.Late()
-	}
-	return err
-}
-
-func (s *Shutdown) limitError() error { return fmt.Errorf("%w, after %v", ErrCut, s.Limit) }

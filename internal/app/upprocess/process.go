@@ -1,7 +1,7 @@
 // Package upprocess implements "onelease up", which runs one or more Destinations on shared routers in
 // one process, configured by a file or by flags. Each Destination is a Node of package onelease,
 // with its own balancer, state and services. With Config.Cluster it is instead a backend of the
-// cluster that package machine runs. StartLinked runs such a machine for a program that links Onelease.
+// cluster that package clustermember runs. StartLinked runs such a machine for a program that links Onelease.
 //
 //	cfg := upprocess.Default()
 //	cfg.Dir = "/var/lib/onelease/site-1"
@@ -57,7 +57,7 @@ type Process struct {
 }
 
 // Start validates c, and starts all parts except the services, which wait for Run. Unreachable
-// routers are retried. It returns ErrConfig, an error from package onelease, daemon, admin or i2p,
+// routers are retried. It returns ErrConfig, an error from package onelease, backendprocess, admin or i2p,
 // or ledger.ErrLocked if a directory is in use.
 func Start(c Config) (*Process, error) {
 	c, err := c.complete()
@@ -237,8 +237,8 @@ func (p *Process) removedSites() []*Site {
 const drainRetryInterval = time.Second
 
 // Run serves until all sites have stopped, and returns their errors. A site that fails or finishes
-// does not stop the others. When ctx is canceled the sites accept no new streams, and open ones may
-// continue for the DrainLimit. When abort is canceled Run returns backendprocess.ErrCut immediately, and
+// does not stop the others. When ctx is canceled the sites stop as backendprocess.Shutdown
+// describes. When abort is canceled Run returns backendprocess.ErrCut immediately, and
 // the process must exit. Run may be called only once.
 func (p *Process) Run(ctx, abort context.Context) (err error) {
 	watcher := admin.Watch(p.Watch)
@@ -292,7 +292,7 @@ func (p *Process) launch(s *Site) {
 	s.stop = stop
 	go func() {
 		defer stop()
-		s.err = s.run(ctx, p.abort)
+		s.err = s.run(ctx, p.abort, p.mayDrain)
 		if s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
 			s.log.Error("site stopped", "err", s.err)
 		}

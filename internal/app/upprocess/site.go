@@ -47,6 +47,9 @@ type Site struct {
 	draining   atomic.Bool
 	retirement retirement
 
+	servingOnce sync.Once
+	serving     bool // see wasServing
+
 	begin      chan context.Context // passes the services' context to serve
 	served     chan struct{}        // closed when the services have returned
 	serviceErr error                // why the services returned on their own; valid once served is closed
@@ -68,6 +71,7 @@ type Site struct {
 type runningSite interface {
 	Done() <-chan struct{}
 	Close() error
+	Host() *backend.Host
 }
 
 // stopTimeout is added to the drain limit to get the timeout for stopping a site.
@@ -251,8 +255,8 @@ func (s *Site) serve(ctx context.Context, node backend.Node) error {
 	}
 }
 
-// run serves one site until it stops. Its arguments are those of Process.Run.
-func (s *Site) run(ctx, abort context.Context) error {
+// run serves one site until it stops. Its contexts are those of Process.Run.
+func (s *Site) run(ctx, abort context.Context, mayDrain func() bool) error {
 	defer s.set.Close()
 	defer s.logProgress(ctx)()
 	watching, stop := context.WithCancel(ctx)
@@ -260,7 +264,7 @@ func (s *Site) run(ctx, abort context.Context) error {
 	if s.node != nil {
 		go s.watchVisitors(watching)
 	}
-	shutdown := backendprocess.Shutdown{Limit: s.drainLimit, Leave: s.leave, Set: s.set}
+	shutdown := backendprocess.Shutdown{Limit: s.drainLimit, HasSuccessor: mayDrain, Leave: s.leave, Set: s.set, Host: s.running.Host()}
 	return s.wrap(shutdown.Run(ctx, abort, s.runServices))
 }
 

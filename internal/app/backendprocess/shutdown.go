@@ -1,0 +1,117 @@
+package backendprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/retry"
+)
+
+// ErrCut means that streams were closed prematurely, because the process had to exit immediately or
+// the shutdown timed out.
+var ErrCut = errors.New("exited with open streams")
+
+const (
+	// gracePeriod is how much longer than the DrainLimit a shutdown may take. It includes the 10 s in
+	// which a plugin saves its state.
+	gracePeriod = 15 * time.Second
+	// Without a successor, a process keeps accepting streams until none is open, for at most idleTimeout.
+	// The open ones then get lastDrainLimit.
+	idleTimeout    = 3 * time.Second
+	lastDrainLimit = time.Second
+	// successorTimeout is how long a drain continues after its successor has gone. It outlasts an election.
+	successorTimeout = 6 * time.Second
+	// shutdownPollInterval is the interval between checks for streams and successors.
+	shutdownPollInterval = 50 * time.Millisecond
+)
+
+// A Shutdown gracefully stops a process that runs services. A drain refuses new streams, so it lasts only
+// while another process takes them.
+type Shutdown struct {
+	// Limit is how long open streams may continue.
+	Limit backend.Duration
+	// HasSuccessor reports whether another process serves new visitors.
+	HasSuccessor func() bool
+	// Leave is called before the services are canceled.
+	Leave func()
+	// Set holds the services, which run on Host.
+	Set  *Set
+	Host *backend.Host
+}
+
+// Run runs serve and returns its error. When ctx is canceled, so is serve's context, with a
+// backend.Ending as the cause. Run returns ErrCut if the Limit was exceeded, or a service did not
+// stop cleanly. When abort is canceled it returns ErrCut immediately, with serve still running: the
+// process must then exit.
+func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) error) error {
+	serveCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
+	defer cancel(nil)
+	running, finish := context.WithCancel(abort)
+	defer finish()
+
+	limit := time.Duration(s.Limit)
+	atLimit, overdue := make(chan struct{}), make(chan struct{})
+	defer context.AfterFunc(ctx, func() {
+		s.serveUntilIdle(running)
+		go s.cutWithoutSuccessor(running) // Leave may wait for the streams too
+		s.Leave()
+		cancel(&backend.Ending{Limit: limit})
+		time.AfterFunc(limit, func() { close(atLimit) })
+		time.AfterFunc(limit+gracePeriod, func() { close(overdue) })
+	})()
+
+	done := make(chan error, 1)
+	go func() { done <- serve(serveCtx) }()
+	select {
+	case err := <-done:
+		return s.result(err, atLimit)
+	case <-abort.Done():
+		return ErrCut
+	case <-overdue:
+		return s.limitError()
+	}
+}
+
+// serveUntilIdle waits briefly for a successor, or for a moment at which no stream is open.
+func (s *Shutdown) serveUntilIdle(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, min(idleTimeout, time.Duration(s.Limit)))
+	defer cancel()
+	for !s.HasSuccessor() && s.Host.Stats().Streams.Open > 0 && retry.Sleep(ctx, shutdownPollInterval) {
+	}
+}
+
+// cutWithoutSuccessor resets the open streams once no other process serves new visitors. The services keep
+// their time to save their state.
+func (s *Shutdown) cutWithoutSuccessor(ctx context.Context) {
+	deadline := time.Now().Add(lastDrainLimit)
+	for retry.Sleep(ctx, shutdownPollInterval) {
+		if s.HasSuccessor() {
+			deadline = time.Now().Add(successorTimeout)
+		}
+		if time.Now().Before(deadline) {
+			continue
+		}
+		if n := s.Host.ResetStreams(); n > 0 {
+			s.Host.Logger().Warn("streams reset", "streams", n, "reason", "no other machine serves new visitors during a drain")
+		}
+	}
+}
+
+// result returns the result of Run after serve has returned. If the Limit was reached, the services
+// have closed their remaining streams, so the result includes ErrCut.
+func (s *Shutdown) result(err error, atLimit <-chan struct{}) error {
+	select {
+	case <-atLimit:
+		return errors.Join(err, s.limitError())
+	default:
+	}
+	if err == nil {
+		return s.Set.Late()
+	}
+	return err
+}
+
+func (s *Shutdown) limitError() error { return fmt.Errorf("%w, after %v", ErrCut, s.Limit) }

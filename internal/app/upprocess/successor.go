@@ -1,0 +1,58 @@
+package upprocess
+
+import (
+	"slices"
+
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+)
+
+// mayDrain reports whether a stopping site may wait for its streams without turning visitors away. If the
+// whole process stops, that wait would delay the return of every site, so each needs a successor.
+func (p *Process) mayDrain() bool {
+	if p.ctx.Err() == nil { // a reload has removed the site
+		return true
+	}
+
+	succeeded := false
+	for _, s := range p.Sites() {
+		switch {
+		case p.hasSuccessor(s):
+			succeeded = true
+		case s.wasServing():
+			return false
+		}
+	}
+	return succeeded
+}
+
+// wasServing reports whether this process could serve the site when it was first asked during its stop.
+// A site that is down everywhere is no reason to cut the streams of the others.
+func (s *Site) wasServing() bool {
+	s.servingOnce.Do(func() {
+		healthy := s.member == nil || s.member.Host().Health() == nil
+		s.serving = healthy && !s.stopped()
+	})
+	return s.serving
+}
+
+// hasSuccessor reports whether another process takes the site's new visitors.
+func (p *Process) hasSuccessor(s *Site) bool {
+	if s.member == nil {
+		return s.retirement.status() != nil
+	}
+	if s.member.Host().Duty().OneAtATime { // a stop does not move the live copy
+		return s.member.Leader().GetChoice().GetChosen() != p.machine.Name()
+	}
+
+	list := p.machine.Node().Nodes()
+	for _, d := range list.GetDestinations() {
+		if d.GetAddress() != s.b32 {
+			continue
+		}
+		return slices.ContainsFunc(list.GetNodes(), func(n *nodepb.Node) bool {
+			works := n.GetState() == nodepb.Node_STATE_UP && n.GetProblem() == ""
+			return works && n.GetDestination() == d.GetName() && n.GetName() != p.machine.Name()
+		})
+	}
+	return false
+}
