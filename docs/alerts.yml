@@ -106,7 +106,7 @@ groups:
 
       - alert: OneleaseNoRedundancy
         expr: max(onelease_cluster_failures_tolerated) == 0
-        for: 10m
+        for: 15m
         labels: {severity: warning}
         annotations:
           summary: The cluster tolerates no further failure

@@ -312,7 +312,7 @@ visit() {
 tolerates_a_failure() {
 	local line end=$((SECONDS + 300))
 	line=$(documented docs/setup.md 'onelease status')
-	until on "$1" type_in "$line" >"$tmp/status" && grep -qE '^Tolerates +1 ' "$tmp/status"; do
+	until on "$1" type_in "$line" >"$tmp/status" && grep -qE '^Tolerates .*1 more failure' "$tmp/status"; do
 		[ "$SECONDS" -lt "$end" ] || fail "the cluster tolerates no failure: $(cat "$tmp/status")"
 		sleep 2
 	done

@@ -160,7 +160,7 @@ func (c *Client) Leader(ctx context.Context) (*Conn, error) {
 const enterTimeout = 30 * time.Second
 
 // becomeMember asks the leader to make this balancer a member.
-func (c *Client) becomeMember(ctx context.Context, address string, voter bool) error {
+func (c *Client) becomeMember(ctx context.Context, request *clusterpb.EnterRequest) error {
 	leader, err := c.Leader(ctx)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (c *Client) becomeMember(ctx context.Context, address string, voter bool) e
 	defer leader.Close()
 	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()
-	_, err = leader.Enter(ctx, &clusterpb.EnterRequest{Address: address, Voter: voter})
+	_, err = leader.Enter(ctx, request)
 	return plainError(err)
 }
 

@@ -142,11 +142,13 @@ func (s service) Enter(ctx context.Context, r *clusterpb.EnterRequest) (*cluster
 			n.cfg.Logger.Debug("cannot take a snapshot for a new balancer", "err", err) // as after a concurrent join, which has taken one
 		}
 	}
-	if err := n.store.AddMember(ctx, id.Name, r.GetAddress(), r.GetVoter()); err != nil {
+	deferred := r.GetAwaitsVote() && n.defersVotes()
+	voter := r.GetVoter() && !deferred
+	if err := n.store.AddMember(ctx, id.Name, r.GetAddress(), voter); err != nil {
 		return nil, grpcError(fmt.Errorf("balancer %s is not a member yet: %w", id.Name, err))
 	}
 	n.nodes.wakeUp()
-	n.cfg.Logger.Info("balancer added", "name", id.Name, "addr", r.GetAddress(), "voter", r.GetVoter())
+	n.cfg.Logger.Info("balancer added", "name", id.Name, "addr", r.GetAddress(), "voter", voter)
 	return &clusterpb.EnterReply{}, nil
 }
 
@@ -190,6 +192,9 @@ func (n *Node) revokeIdentity(ctx context.Context, id pki.Identity) error {
 func (n *Node) removeBalancer(ctx context.Context, name string, force bool) error {
 	if !n.isMember(name) {
 		return fmt.Errorf("remove balancer %.80q: %w", name, raftstate.ErrUnknownMember)
+	}
+	if err := n.relieveOnlyVoter(ctx, name); err != nil {
+		return err
 	}
 	err := n.revoke(ctx, pki.Balancer, name)
 	if errors.Is(err, ledger.ErrVersion) { // during an upgrade of the cluster

@@ -108,6 +108,7 @@ type Node struct {
 	syncNow  chan struct{}                             // wakes followDestinations
 
 	opened     chan struct{} // closed when store is set
+	awaitsVote atomic.Bool   // see awaitsVoteFile
 	idleReason atomic.Value  // a string: why the node cannot lead
 
 	// cutOff says why this balancer has no leader although the others have one; nil otherwise.
@@ -159,6 +160,7 @@ func Start(cfg Config) (*Node, error) {
 		n.serveSocket()
 	}
 	n.running.Go(n.becomeMember)
+	n.running.Go(n.settleVotes)
 	n.running.Go(n.keepAddresses)
 	n.running.Go(n.watchStore)
 	n.running.Go(n.runBalancer)
@@ -530,9 +532,12 @@ func (n *Node) becomeMember() {
 	if n.hasMembers() || n.info.First {
 		return
 	}
+	n.recordAwaitedVote()
+	request := &clusterpb.EnterRequest{Address: n.info.Address, Voter: n.info.Voter, AwaitsVote: n.awaitsVote.Load()}
+
 	lastErrText := ""
 	for n.ctx.Err() == nil {
-		err := n.client().becomeMember(n.ctx, n.info.Address, n.info.Voter)
+		err := n.client().becomeMember(n.ctx, request)
 		if err == nil {
 			return
 		}

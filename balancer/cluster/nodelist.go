@@ -51,9 +51,10 @@ type contact struct {
 	last   time.Time
 	locked bool
 	digest string
-	// problem and cannotWrite are as in nodepb.Report.
+	// problem, cannotWrite and awaitsVote are as in nodepb.Report.
 	problem     string
 	cannotWrite bool
+	awaitsVote  bool
 	// obeysDrains and drainDone are as in nodepb.Report.
 	obeysDrains, drainDone bool
 	// silentAt is when a balancer was last found not to answer Raft.
@@ -249,7 +250,7 @@ func (l *nodeList) follow(leader string, changed <-chan struct{}) error {
 
 // report describes this balancer to the leader.
 func (n *Node) report() *nodepb.Report {
-	r := &nodepb.Report{Locked: n.isLocked()}
+	r := &nodepb.Report{Locked: n.isLocked(), AwaitsVote: n.awaitsVote.Load()}
 	if err := n.store.DiskError(); err != nil {
 		r.CannotWrite, r.Problem = true, fmt.Sprintf("cannot write to its directory: %v: free some space there, or repair the disk", err)
 		return r

@@ -149,6 +149,7 @@ const maxProblemLength = 300
 // applyReport records the state that a node has reported.
 func (c *contact) applyReport(r *nodepb.Report) {
 	c.locked, c.cannotWrite = r.GetLocked(), r.GetCannotWrite()
+	c.awaitsVote = r.GetAwaitsVote()
 	c.problem = strings.Map(printable, fmt.Sprintf("%.*s", maxProblemLength, r.GetProblem()))
 }
 
@@ -198,6 +199,9 @@ func (s nodeService) RemoveMachine(ctx context.Context, r *nodepb.RemoveMachineR
 	n, name := s.node, r.GetName()
 	if err := n.requireLeader(ctx); err != nil {
 		return nil, err
+	}
+	if err := n.relieveOnlyVoter(ctx, name); err != nil {
+		return nil, grpcError(err)
 	}
 	list, _ := n.nodes.compile(true)
 	balancers := roster.Names(roster.OfRole(list, pki.Balancer))

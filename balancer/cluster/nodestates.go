@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/internal/lib/release"
+	"github.com/onelease/onelease/internal/ownrouter/fleet"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -31,6 +32,8 @@ type survey struct {
 	digests  map[i2p.Hash][]string          // the distinct digests seen so far
 	edges    map[string]string              // the first frontend seen with each digest
 
+	heldTunnels map[i2p.Hash]map[string]fleet.Held // by Onelease router
+
 	leadsSince time.Time // as in nodeList
 	address    string    // this balancer's
 }
@@ -40,6 +43,7 @@ type survey struct {
 func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []ledger.Node) {
 	n := l.node
 	s := &survey{now: time.Now(), preset: n.cfg.Preset, state: n.store.State(), statuses: map[i2p.Hash]*controlpb.Status{}, digests: map[i2p.Hash][]string{}, edges: map[string]string{}}
+	s.heldTunnels = map[i2p.Hash]map[string]fleet.Held{}
 	s.members, _ = n.store.Members() // none once the store is closed
 	list = &nodepb.NodeList{Source: n.info.Name, Leader: n.store.Leader().ID, Replicated: s.state.Version >= ledger.NodesVersion}
 	list.Drained = s.state.DrainedBackends
@@ -50,6 +54,7 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 			status := n.statusOf(hash)
 			s.statuses[scope], d.Unreachable, d.Owner, d.Leases = status, status.GetUnreachable(), status.GetOwner(), status.GetMerged().GetLeases()
 			d.PrivateAddress = status.GetPrivateAddress()
+			s.heldTunnels[scope] = n.heldTunnels(hash, status)
 		} else if !s.onStockRouters() {
 			d.Owner = ownerName(s.state.Destination(hash))
 		}
@@ -92,6 +97,9 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 		list.Nodes = append(list.Nodes, m)
 	}
 	list.Routers = s.routers(list)
+	if leads {
+		l.addLeaseHistoryLocked(list, s)
+	}
 	return list, uncommitted
 }
 
@@ -253,6 +261,7 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 	switch status := s.statuses[id.Destination]; {
 	case id.Role == ledger.RoleBalancer:
 		m.Problem, m.CannotWrite = c.problem, c.cannotWrite
+		m.AwaitsVote = c.awaitsVote && !m.Voter
 		if !attached && s.isShutOut(id.Name, c) {
 			m.Problem = shutOutPrefix + s.address + ": check that this port is open"
 		}

@@ -35,6 +35,8 @@ type statusFlags struct {
 	check  bool
 	watch  watchFlags
 	json   jsonFlag
+
+	all, waitReboot bool
 }
 
 func nodeStatusCommand() *cobra.Command {
@@ -44,7 +46,11 @@ func nodeStatusCommand() *cobra.Command {
 		Short: "Show the status of a site, a cluster, or one of their parts",
 		Long: `Status shows whether a site or one of its parts is ready, with a line for each check: "[+]"
 passed, "[-]" is a reason why it is not ready, and "[!]" is any other problem. The details of
-its role follow.
+its role follow. On a terminal, the status of "onelease up" has only its problems, machines and
+sites, unless you add --all.
+
+--wait-reboot returns when any one machine of a cluster may be rebooted. After a reboot that
+takes up to eleven minutes, because idle visitors still hold the leases that were lost.
 
 With the --dir of "onelease up", a backend or a router, that process answers. With the --dir of
 a balancer, frontend or operator, the cluster's leader answers: it reports the LeaseSet, the
@@ -76,6 +82,8 @@ with --check has any problem; 2 invalid usage.`,
 	flags.StringVar(&f.client.CAFile, "ca", "", "PEM `file` with the node's certificate or its CA; enables TLS on loopback too")
 	flags.StringVar(&f.site, "site", "", "`name` of one site of onelease up: show and check only that")
 	flags.BoolVar(&f.check, "check", false, "fail if there is any problem")
+	flags.BoolVar(&f.all, "all", false, "show all details on a terminal too")
+	flags.BoolVar(&f.waitReboot, "wait-reboot", false, "wait until a machine may be rebooted, for 20m or --timeout")
 	f.watch.add(cmd)
 	f.json.add(cmd)
 	return cmd
@@ -85,6 +93,14 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 	dir := f.access.dir
 	if (dir == "") == (f.client.Addr == "") {
 		return wrongUse(cmd, errors.New("no node specified: give the --dir that it runs with, or its --admin"))
+	}
+	if f.waitReboot {
+		for _, flag := range []string{"admin", "site", "destination", "check", "watch", "json", "all"} {
+			if err := atMostOne(cmd, "wait-reboot", flag); err != nil {
+				return err
+			}
+		}
+		return f.awaitReboot(cmd)
 	}
 	if dir != "" {
 		if err := needExistingDir(cmd, dir); err != nil {
@@ -142,7 +158,12 @@ func (f *statusFlags) show(cmd *cobra.Command) error {
 			return wrongUse(cmd, err)
 		}
 	}
-	if err := f.json.show(cmd, nodeView(report)); err != nil {
+	var v view = nodeView(report)
+	wantsDetails := f.all || f.site != "" || report.Role != admin.RoleUp
+	if !wantsDetails && isTerminal(cmd.OutOrStdout()) {
+		v = briefView(report)
+	}
+	if err := f.json.show(cmd, v); err != nil {
 		return err
 	}
 	isProblem := func(c admin.Check) bool { return !c.OK }
@@ -192,12 +213,16 @@ func reportOfSite(report admin.Report, name string) (_ admin.Report, err error) 
 // A nodeView is the status of a node.
 type nodeView admin.Report
 
-func (v nodeView) text(w io.Writer) {
+func (v nodeView) writeState(w io.Writer) {
 	state := either(v.Ready, "ready", "NOT READY")
 	if v.NotReadySince != nil {
 		state += " " + admin.Since(*v.NotReadySince, v.At)
 	}
 	fmt.Fprintf(w, "%s is %s\n", strings.TrimSpace(v.Role+" "+v.Name), state)
+}
+
+func (v nodeView) text(w io.Writer) {
+	v.writeState(w)
 	several := len(sitesOf(admin.Report(v))) > 1
 	for _, c := range v.Checks {
 		if !several || !c.OK {
@@ -288,13 +313,17 @@ func samText(s samprocess.Status, w io.Writer) {
 	table(w, rows)
 }
 
+func sitesText(sites []upprocess.SiteStatus, w io.Writer) {
+	rows := [][]string{{"SITE", "STATE", "STREAMS", "VISITORS", "ADDRESS"}}
+	for _, site := range sites {
+		rows = append(rows, []string{site.Name, either(site.Ready, "ready", "NOT READY"), strconv.Itoa(site.Backend.Streams), strconv.Itoa(site.Backend.Remotes), site.Destination})
+	}
+	table(w, rows)
+}
+
 func upText(s upprocess.Status, w io.Writer) {
 	if len(s.Sites) > 1 {
-		rows := [][]string{{"SITE", "STATE", "STREAMS", "VISITORS", "ADDRESS"}}
-		for _, site := range s.Sites {
-			rows = append(rows, []string{site.Name, either(site.Ready, "ready", "NOT READY"), strconv.Itoa(site.Backend.Streams), strconv.Itoa(site.Backend.Remotes), site.Destination})
-		}
-		table(w, rows)
+		sitesText(s.Sites, w)
 		if s.Overview != nil {
 			fmt.Fprintln(w)
 			overviewText(s.Overview, w)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -77,7 +78,7 @@ func TestRecipeAfterLosingTwo(t *testing.T) {
 	awaitStatus(t, survivor.dir, "[+] majority", "m1 is down")
 	fails(t, exitFailed, []string{"would split the cluster"}, "", "cluster", "recover", "--dir", machines[0].dir)
 	machines[1].process.kill()
-	awaitStatus(t, survivor.dir, "[!] majority: no majority")
+	awaitStatus(t, survivor.dir, "[-] majority: no majority")
 	survivor.process.stop()
 	if out := do(t, "cluster", "recover", "--dir", survivor.dir); !strings.Contains(out, "onelease up --dir") {
 		t.Errorf("recover printed %q, want onelease up as the next step", out)
@@ -88,6 +89,37 @@ func TestRecipeAfterLosingTwo(t *testing.T) {
 		awaitCommand(t, 0, nil, "cluster", "remove", name, "--dir", survivor.dir)
 	}
 	awaitStatus(t, survivor.dir, "up is ready", "[+] machines: 1 of 1 up")
+	w.awaitPages(dest, "home")
+}
+
+// TestWitness follows docs/cluster.md: two machines and a third voter without keys, site or router.
+func TestWitness(t *testing.T) {
+	w := newEdgeWorld(t)
+	prepare := func(name string) *upMachine {
+		return newUpMachine(t, edgeTable("edge", edgetest.Start(t, w.network.Network, "edge-"+name)), "home")
+	}
+	east, west := prepare("east"), prepare("west")
+	west.content = east.content
+	east.runInCluster("--name", "east")
+	west.runInCluster("--name", "west", "--join", east.invite(1))
+	awaitCommand(t, 0, []string{"only east votes", "west will vote"}, "status", "--dir", west.dir, "--check")
+	fails(t, exitFailed, []string{"needs a cluster with three voters"}, "", "status", "--dir", west.dir, "--wait-reboot")
+
+	dir := filepath.Join(t.TempDir(), "witness")
+	token := testkit.TempFile(t, "token", do(t, "cluster", "invite", "--dir", east.dir, "--role", "balancer", "--name", "witness"), 0o600)
+	do(t, "cluster", "join", "--dir", dir, "--token-file", token, "--address", freeAddr(t))
+	start(t, "balancer", "--dir", dir)
+	for _, dir := range []string{east.dir, west.dir, dir} {
+		awaitCommand(t, 0, []string{"1 more failure"}, "status", "--dir", dir, "--check")
+	}
+	awaitCommand(t, 0, []string{"only votes"}, "status", "--admin", "unix:"+backendprocess.ControlPath(dir), "--check")
+	if r := try(t, "", "status", "--dir", west.dir, "--wait-reboot", "--timeout", "5s"); r.code != exitFailed || !strings.Contains(r.stderr, "no reboot until") {
+		t.Errorf("--wait-reboot in a new cluster = %+v, want a failure that gives the time", r)
+	}
+
+	dest := destinationIn(east.dir)
+	east.process.kill()
+	awaitStatus(t, west.dir, "up is ready", "east is down", "balancer west leads")
 	w.awaitPages(dest, "home")
 }
 

@@ -796,6 +796,7 @@ type EnterRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"` // host:port at which the others reach the caller
 	Voter         bool                   `protobuf:"varint,2,opt,name=voter,proto3" json:"voter,omitempty"`
+	AwaitsVote    bool                   `protobuf:"varint,3,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"` // the caller reports that it lacks its vote, so the leader may defer it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -840,6 +841,13 @@ func (x *EnterRequest) GetAddress() string {
 func (x *EnterRequest) GetVoter() bool {
 	if x != nil {
 		return x.Voter
+	}
+	return false
+}
+
+func (x *EnterRequest) GetAwaitsVote() bool {
+	if x != nil {
+		return x.AwaitsVote
 	}
 	return false
 }
@@ -3137,10 +3145,12 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\arequest\x18\x01 \x01(\fR\arequest\"0\n" +
 	"\n" +
 	"RenewReply\x12\"\n" +
-	"\fcertificates\x18\x01 \x01(\fR\fcertificates\">\n" +
+	"\fcertificates\x18\x01 \x01(\fR\fcertificates\"_\n" +
 	"\fEnterRequest\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05voter\x18\x02 \x01(\bR\x05voter\"\f\n" +
+	"\x05voter\x18\x02 \x01(\bR\x05voter\x12\x1f\n" +
+	"\vawaits_vote\x18\x03 \x01(\bR\n" +
+	"awaitsVote\"\f\n" +
 	"\n" +
 	"EnterReply\"\xa3\x01\n" +
 	"\rInviteRequest\x12\x12\n" +

@@ -39,8 +39,22 @@ func BalancerNode(node *cluster.Node, now time.Time) *admin.Snapshot {
 	}
 	status.Overview = add(snap, node.Nodes(), now)
 	status.Overview.MarkSelf(node.Name())
+	excuseWitness(snap, newNodeList(node.Nodes()), node.Name())
 	snap.Status = status
 	return snap
+}
+
+// excuseWitness passes the check "keys" of a balancer that is meant to have none.
+func excuseWitness(snap *admin.Snapshot, l nodeList, name string) {
+	if !slices.Contains(l.machinesWith(l.isWitness), name) {
+		return
+	}
+	for i, c := range snap.Checks {
+		if c.Name == "keys" {
+			snap.Checks[i].OK = true
+			snap.Checks[i].Text = "none; this witness only votes"
+		}
+	}
 }
 
 // Balancer returns the checks, metrics and status of a balancer, without the node list.

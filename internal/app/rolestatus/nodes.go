@@ -102,10 +102,10 @@ func (l nodeList) checkBalancers(snap *admin.Snapshot) {
 }
 
 func (l nodeList) checkVoters(snap *admin.Snapshot, o *Overview) {
-	locked := l.machinesWith((*nodepb.Node).GetLocked)
-	snap.Advise("locked", len(locked) == 0, "no running balancer is locked", fmt.Sprintf(
+	locked := l.machinesWith(l.isLockedOut)
+	snap.Advise("locked", len(locked) == 0, "no balancer that should sign is locked", fmt.Sprintf(
 		"%s %s locked, and cannot sign: start each with its passphrase, or run onelease cluster unlock", strings.Join(locked, ", "), plural(len(locked), "is", "are")))
-	snap.Advise("voters", o.Voters != 2, fmt.Sprint(o.Voters), "with 2 voters the loss of either one ends the majority: add a third")
+	snap.Advise("voters", o.Voters != 2, fmt.Sprint(o.Voters), "with 2 voters the loss of either one ends the majority: add a third, or run onelease cluster demote for one")
 }
 
 func checkMachines(snap *admin.Snapshot, o *Overview) {
@@ -199,7 +199,7 @@ func measureCluster(snap *admin.Snapshot, o *Overview) {
 	for _, m := range o.Machines {
 		admin.MeasureIf(snap, "onelease_cluster_machine_up", m.State != StateDown, m.Name)
 		for _, n := range m.Nodes {
-			admin.MeasureIf(snap, "onelease_cluster_node_working", n.State == StateUp && !n.Locked && n.Problem == "", m.Name, n.Role, n.Name, n.Destination)
+			admin.MeasureIf(snap, "onelease_cluster_node_working", n.State == StateUp && (!n.Locked || n.Witness) && n.Problem == "", m.Name, n.Role, n.Name, n.Destination)
 		}
 	}
 }

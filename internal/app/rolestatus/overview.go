@@ -26,6 +26,10 @@ type Overview struct {
 	Limit        string                `json:"limit"`
 	Machines     []Machine             `json:"machines"`
 	Destinations []DestinationOverview `json:"destinations"`
+	// RebootAfter is set while the loss of a machine could leave idle visitors without a working lease.
+	// Tolerates is 0 until then, and ToleratesLater afterwards.
+	RebootAfter    *time.Time `json:"reboot_after,omitempty"`
+	ToleratesLater int        `json:"tolerates_later,omitempty"`
 }
 
 // The states of machines, nodes and Destinations. Only a machine can be degraded.
@@ -56,6 +60,7 @@ type MachineNode struct {
 	Destination string `json:"destination,omitempty"` // of a backend
 	State       string `json:"state"`
 	Locked      bool   `json:"locked,omitempty"`
+	Witness     bool   `json:"witness,omitempty"` // it is locked, and only meant to vote
 	Edge        bool   `json:"edge,omitempty"`
 	Problem     string `json:"problem,omitempty"` // why it does not work although it is up
 }
@@ -142,6 +147,10 @@ func (l nodeList) overview(now time.Time) *Overview {
 	}
 	if l.hasStates() {
 		tolerates, limit := l.tolerance(o.Voters)
+		if until := l.fragileUntil(); tolerates > 0 && until.After(now) {
+			o.RebootAfter, o.ToleratesLater = &until, tolerates
+			tolerates = 0
+		}
 		o.Tolerates, o.Limit = &tolerates, limit
 	}
 	return o
@@ -151,7 +160,7 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 	m := Machine{Name: name, State: StateUp, Roles: l.rolesText(nodes), Problems: []string{}}
 	var lastContact int64
 	for _, n := range nodes {
-		node := MachineNode{Role: n.GetRole(), Name: n.GetName(), Destination: n.GetDestination(), State: StateUp, Locked: n.GetLocked(), Edge: n.GetEdge(), Problem: n.GetProblem()}
+		node := MachineNode{Role: n.GetRole(), Name: n.GetName(), Destination: n.GetDestination(), State: StateUp, Locked: n.GetLocked(), Witness: l.isWitness(n), Edge: n.GetEdge(), Problem: n.GetProblem()}
 		if n.GetRole() == string(pki.Balancer) || m.Address == "" {
 			m.Address = n.GetAddress()
 		}
@@ -161,7 +170,7 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 			node.State, m.Problems = StateDown, append(m.Problems, l.called(n)+" is down")
 		case !isUp(n):
 			node.State = StateUnknown
-		case n.GetLocked():
+		case l.isLockedOut(n):
 			m.Problems = append(m.Problems, l.called(n)+" is locked")
 		case n.GetProblem() != "":
 			m.Problems = append(m.Problems, l.called(n)+": "+n.GetProblem())
@@ -230,6 +239,8 @@ func (l nodeList) rolesText(nodes []*nodepb.Node) string {
 		case n.GetRole() != string(pki.Balancer):
 		case n.GetName() == l.GetLeader():
 			parts = append(parts, "leader")
+		case l.isWitness(n):
+			parts = append(parts, "witness")
 		case n.GetVoter():
 			parts = append(parts, "balancer")
 		default:
@@ -289,6 +300,12 @@ func (l nodeList) tolerance(voters int) (tolerates int, limit string) {
 	if slices.ContainsFunc(l.balancers, (*nodepb.Node).GetCannotWrite) {
 		limit += " and can write"
 	}
+	if voters == 1 && len(l.balancers) > 1 {
+		limit = fmt.Sprintf("only %s votes, so any machine but that one may fail", l.GetLeader())
+		if waiting := l.machinesWith((*nodepb.Node).GetAwaitsVote); len(waiting) == 1 {
+			limit += "; " + waiting[0] + " will vote once a third machine has joined"
+		}
+	}
 	needOne := func(what string, match func(*nodepb.Node) bool) {
 		if count := len(l.machinesWith(func(n *nodepb.Node) bool { return works(n) && match(n) })); count-1 < tolerates {
 			tolerates, limit = count-1, fmt.Sprintf("%s %s %s", counted(count, "machine"), plural(count, "has", "have"), what)
@@ -309,12 +326,41 @@ func (l nodeList) tolerance(voters int) (tolerates int, limit string) {
 	return max(tolerates, 0), limit
 }
 
+// fragileUntil returns when the last LeaseSet expires that one more loss could leave without a working lease.
+func (l nodeList) fragileUntil() time.Time {
+	var until int64
+	for _, d := range l.GetDestinations() {
+		until = max(until, d.GetLeaseHistory().GetFragileUntil())
+		for _, r := range d.GetLeaseHistory().GetRouters() {
+			if r.GetAbsent() {
+				until = max(until, r.GetListedUntil())
+			}
+		}
+	}
+	return time.Unix(until, 0).UTC()
+}
+
+// isWitness reports whether a node only votes: a balancer without keys, beside machines that have them.
+func (l nodeList) isWitness(n *nodepb.Node) bool {
+	if !n.GetLocked() || l.whole[n.GetName()] {
+		return false
+	}
+	signing := l.machinesWith(func(b *nodepb.Node) bool { return l.whole[b.GetName()] && b.GetVoter() && !b.GetLocked() })
+	return len(signing) >= 2
+}
+
+// isLockedOut reports whether a balancer lacks keys that it should have.
+func (l nodeList) isLockedOut(n *nodepb.Node) bool { return n.GetLocked() && !l.isWitness(n) }
+
 // Tolerance describes o.Tolerates, as in "1 more failure: 3 of 3 voters are up". It returns "" if
 // that is unknown.
 func (o *Overview) Tolerance() string {
 	switch {
 	case o == nil || o.Tolerates == nil:
 		return ""
+	case o.RebootAfter != nil:
+		return fmt.Sprintf("no reboot until %s, when idle visitors' older LeaseSets have expired; then %s: %s",
+			o.RebootAfter.UTC().Format("15:04:05Z"), counted(o.ToleratesLater, "more failure"), o.Limit)
 	case *o.Tolerates == 0:
 		return "no further failure: " + o.Limit
 	}

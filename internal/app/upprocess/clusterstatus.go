@@ -61,6 +61,7 @@ func (p *Process) addCluster(snap *admin.Snapshot, now time.Time) *rolestatus.Ov
 	overview := rolestatus.AddCluster(snap, node.Nodes(), now)
 	overview.MarkSelf(node.Name())
 	dropConsequences(snap, overview)
+	requireMajority(snap)
 	if err := node.Store().DiskError(); err != nil && overview.Tolerates == nil { // otherwise the check "machines" has it
 		snap.Advise("disk", false, "", fmt.Sprintf("this machine cannot write to its directory: %v: free some space there, or repair the disk", err))
 	}
@@ -70,6 +71,16 @@ func (p *Process) addCluster(snap *admin.Snapshot, now time.Time) *rolestatus.Ov
 			", when their copy of its LeaseSet has expired; new visitors are not affected, and nothing needs to be done")
 	}
 	return overview
+}
+
+// requireMajority makes a machine without a majority not ready. Nobody can unlist the leases of the
+// machines that it does not reach, so visitors fail long before the LeaseSet expires.
+func requireMajority(snap *admin.Snapshot) {
+	for i, c := range snap.Checks {
+		if c.Name == "majority" {
+			snap.Checks[i].Advisory = false
+		}
+	}
 }
 
 // roleChecks are the checks that describe the other machines' roles one by one.

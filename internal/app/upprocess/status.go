@@ -212,7 +212,7 @@ func (p *Process) Watch() *admin.Snapshot {
 			status, snap.Brief = part.Status.(Status), part.Brief
 		}
 		if p.HasSiteTables() {
-			status.Sites = append(status.Sites, SiteStatus{Name: s.Name(), Main: s.name == "", Ready: part.Ready(), Parts: part.Status.(Status).Parts})
+			status.Sites = append(status.Sites, SiteStatus{Name: s.Name(), Main: s.name == "", Ready: part.Ready() && shared.Ready(), Parts: part.Status.(Status).Parts})
 			snap.Brief = fmt.Sprintf("%d sites", len(sites))
 		}
 		snap.JoinSite(s.name, part)

@@ -188,6 +188,7 @@ type Report struct {
 	CannotWrite   bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"`  // a balancer cannot store commands, and problem says why
 	DrainDone     bool     `protobuf:"varint,9,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`        // a drained backend gets no new streams, and has none left
 	ObeysDrains   bool     `protobuf:"varint,10,opt,name=obeys_drains,json=obeysDrains,proto3" json:"obeys_drains,omitempty"` // the backend follows NodeList.drained
+	AwaitsVote    bool     `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`    // the balancer was invited as a voter, and has never voted
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -288,6 +289,13 @@ func (x *Report) GetDrainDone() bool {
 func (x *Report) GetObeysDrains() bool {
 	if x != nil {
 		return x.ObeysDrains
+	}
+	return false
+}
+
+func (x *Report) GetAwaitsVote() bool {
+	if x != nil {
+		return x.AwaitsVote
 	}
 	return false
 }
@@ -530,6 +538,7 @@ type Node struct {
 	CannotWrite       bool   `protobuf:"varint,18,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"` // the balancer's vote does not help to commit, and problem says why
 	SameEdgeAs        string `protobuf:"bytes,19,opt,name=same_edge_as,json=sameEdgeAs,proto3" json:"same_edge_as,omitempty"`   // another frontend, whose edge has the same identity
 	DrainDone         bool   `protobuf:"varint,20,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`       // as in Report
+	AwaitsVote        bool   `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`    // as in Report
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -704,6 +713,13 @@ func (x *Node) GetDrainDone() bool {
 	return false
 }
 
+func (x *Node) GetAwaitsVote() bool {
+	if x != nil {
+		return x.AwaitsVote
+	}
+	return false
+}
+
 type Destination struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -713,8 +729,9 @@ type Destination struct {
 	Leases      uint32                 `protobuf:"varint,5,opt,name=leases,proto3" json:"leases,omitempty"`
 	// Unix time in seconds after which visitors cannot reach the Destination unless a leader signs
 	// again; 0 if unknown.
-	Expires        int64  `protobuf:"varint,6,opt,name=expires,proto3" json:"expires,omitempty"`
-	PrivateAddress string `protobuf:"bytes,7,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // b33; known only to a leader, and empty if the Destination is public
+	Expires        int64         `protobuf:"varint,6,opt,name=expires,proto3" json:"expires,omitempty"`
+	PrivateAddress string        `protobuf:"bytes,7,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // b33; known only to a leader, and empty if the Destination is public
+	LeaseHistory   *LeaseHistory `protobuf:"bytes,30,opt,name=lease_history,json=leaseHistory,proto3" json:"lease_history,omitempty"`      // known only to a leader
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -798,6 +815,67 @@ func (x *Destination) GetPrivateAddress() string {
 	return ""
 }
 
+func (x *Destination) GetLeaseHistory() *LeaseHistory {
+	if x != nil {
+		return x.LeaseHistory
+	}
+	return nil
+}
+
+// LeaseHistory describes the LeaseSets that idle visitors may hold. Times are Unix seconds.
+type LeaseHistory struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Routers []*LeaseHistory_Router `protobuf:"bytes,1,rep,name=routers,proto3" json:"routers,omitempty"`
+	// Until then a LeaseSet is valid that has lost a router's leases, or that had all on one machine.
+	FragileUntil  int64 `protobuf:"varint,2,opt,name=fragile_until,json=fragileUntil,proto3" json:"fragile_until,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseHistory) Reset() {
+	*x = LeaseHistory{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseHistory) ProtoMessage() {}
+
+func (x *LeaseHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseHistory.ProtoReflect.Descriptor instead.
+func (*LeaseHistory) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *LeaseHistory) GetRouters() []*LeaseHistory_Router {
+	if x != nil {
+		return x.Routers
+	}
+	return nil
+}
+
+func (x *LeaseHistory) GetFragileUntil() int64 {
+	if x != nil {
+		return x.FragileUntil
+	}
+	return 0
+}
+
 type RemoveMachineRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -808,7 +886,7 @@ type RemoveMachineRequest struct {
 
 func (x *RemoveMachineRequest) Reset() {
 	*x = RemoveMachineRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[6]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +898,7 @@ func (x *RemoveMachineRequest) String() string {
 func (*RemoveMachineRequest) ProtoMessage() {}
 
 func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[6]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +911,7 @@ func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMachineRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{6}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RemoveMachineRequest) GetName() string {
@@ -859,7 +937,7 @@ type RemoveMachineReply struct {
 
 func (x *RemoveMachineReply) Reset() {
 	*x = RemoveMachineReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[7]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -871,7 +949,7 @@ func (x *RemoveMachineReply) String() string {
 func (*RemoveMachineReply) ProtoMessage() {}
 
 func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[7]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -884,7 +962,7 @@ func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineReply.ProtoReflect.Descriptor instead.
 func (*RemoveMachineReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{7}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RemoveMachineReply) GetRemoved() []*Node {
@@ -905,7 +983,7 @@ type DrainMachineRequest struct {
 
 func (x *DrainMachineRequest) Reset() {
 	*x = DrainMachineRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -917,7 +995,7 @@ func (x *DrainMachineRequest) String() string {
 func (*DrainMachineRequest) ProtoMessage() {}
 
 func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -930,7 +1008,7 @@ func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainMachineRequest.ProtoReflect.Descriptor instead.
 func (*DrainMachineRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{8}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DrainMachineRequest) GetName() string {
@@ -963,7 +1041,7 @@ type DrainMachineReply struct {
 
 func (x *DrainMachineReply) Reset() {
 	*x = DrainMachineReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1053,7 @@ func (x *DrainMachineReply) String() string {
 func (*DrainMachineReply) ProtoMessage() {}
 
 func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1066,7 @@ func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainMachineReply.ProtoReflect.Descriptor instead.
 func (*DrainMachineReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DrainMachineReply) GetFrontends() []string {
@@ -1009,7 +1087,7 @@ type ChooseRequest struct {
 
 func (x *ChooseRequest) Reset() {
 	*x = ChooseRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1021,7 +1099,7 @@ func (x *ChooseRequest) String() string {
 func (*ChooseRequest) ProtoMessage() {}
 
 func (x *ChooseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1034,7 +1112,7 @@ func (x *ChooseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChooseRequest.ProtoReflect.Descriptor instead.
 func (*ChooseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{10}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ChooseRequest) GetBackend() string {
@@ -1067,7 +1145,7 @@ type ChooseReply struct {
 
 func (x *ChooseReply) Reset() {
 	*x = ChooseReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1079,7 +1157,7 @@ func (x *ChooseReply) String() string {
 func (*ChooseReply) ProtoMessage() {}
 
 func (x *ChooseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1092,7 +1170,7 @@ func (x *ChooseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChooseReply.ProtoReflect.Descriptor instead.
 func (*ChooseReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{11}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ChooseReply) GetServiceError() string {
@@ -1118,7 +1196,7 @@ type PrivacyRequest struct {
 
 func (x *PrivacyRequest) Reset() {
 	*x = PrivacyRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1130,7 +1208,7 @@ func (x *PrivacyRequest) String() string {
 func (*PrivacyRequest) ProtoMessage() {}
 
 func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1143,7 +1221,7 @@ func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivacyRequest.ProtoReflect.Descriptor instead.
 func (*PrivacyRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{12}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PrivacyRequest) GetDestination() string {
@@ -1192,7 +1270,7 @@ type PrivacyReply struct {
 
 func (x *PrivacyReply) Reset() {
 	*x = PrivacyReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1204,7 +1282,7 @@ func (x *PrivacyReply) String() string {
 func (*PrivacyReply) ProtoMessage() {}
 
 func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1217,7 +1295,7 @@ func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivacyReply.ProtoReflect.Descriptor instead.
 func (*PrivacyReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{13}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PrivacyReply) GetAuth() string {
@@ -1241,11 +1319,79 @@ func (x *PrivacyReply) GetClients() []string {
 	return nil
 }
 
+type LeaseHistory_Router struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Tunnels       []uint32               `protobuf:"varint,2,rep,packed,name=tunnels,proto3" json:"tunnels,omitempty"`                     // the IDs of its inbound tunnels when it was last seen
+	ListedUntil   int64                  `protobuf:"varint,3,opt,name=listed_until,json=listedUntil,proto3" json:"listed_until,omitempty"` // when its last listed lease expires
+	Absent        bool                   `protobuf:"varint,4,opt,name=absent,proto3" json:"absent,omitempty"`                              // it is down or removed, or has no tunnels
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseHistory_Router) Reset() {
+	*x = LeaseHistory_Router{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseHistory_Router) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseHistory_Router) ProtoMessage() {}
+
+func (x *LeaseHistory_Router) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseHistory_Router.ProtoReflect.Descriptor instead.
+func (*LeaseHistory_Router) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{6, 0}
+}
+
+func (x *LeaseHistory_Router) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LeaseHistory_Router) GetTunnels() []uint32 {
+	if x != nil {
+		return x.Tunnels
+	}
+	return nil
+}
+
+func (x *LeaseHistory_Router) GetListedUntil() int64 {
+	if x != nil {
+		return x.ListedUntil
+	}
+	return 0
+}
+
+func (x *LeaseHistory_Router) GetAbsent() bool {
+	if x != nil {
+		return x.Absent
+	}
+	return false
+}
+
 var File_internal_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
-	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xc3\x02\n" +
+	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xe4\x02\n" +
 	"\x06Report\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -1259,7 +1405,9 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
 	"drain_done\x18\t \x01(\bR\tdrainDone\x12!\n" +
 	"\fobeys_drains\x18\n" +
-	" \x01(\bR\vobeysDrains\"v\n" +
+	" \x01(\bR\vobeysDrains\x12\x1f\n" +
+	"\vawaits_vote\x18\x1e \x01(\bR\n" +
+	"awaitsVote\"v\n" +
 	"\x06Update\x12\x14\n" +
 	"\x05leads\x18\x01 \x01(\bR\x05leads\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12/\n" +
@@ -1276,7 +1424,7 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\fdestinations\x18\x06 \x03(\v2\x1e.onelease.nodes.v1.DestinationR\fdestinations\x12%\n" +
 	"\x0edistant_leader\x18\a \x01(\tR\rdistantLeader\x12\x17\n" +
 	"\acut_off\x18\b \x01(\tR\x06cutOff\x12\x18\n" +
-	"\adrained\x18\t \x03(\tR\adrained\"\xa0\x05\n" +
+	"\adrained\x18\t \x03(\tR\adrained\"\xc1\x05\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -1301,12 +1449,14 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\fsame_edge_as\x18\x13 \x01(\tR\n" +
 	"sameEdgeAs\x12\x1d\n" +
 	"\n" +
-	"drain_done\x18\x14 \x01(\bR\tdrainDone\"8\n" +
+	"drain_done\x18\x14 \x01(\bR\tdrainDone\x12\x1f\n" +
+	"\vawaits_vote\x18\x1e \x01(\bR\n" +
+	"awaitsVote\"8\n" +
 	"\x05State\x12\x11\n" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +
 	"\n" +
-	"STATE_DOWN\x10\x02\"\xce\x01\n" +
+	"STATE_DOWN\x10\x02\"\x94\x02\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12 \n" +
@@ -1314,7 +1464,16 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x16\n" +
 	"\x06leases\x18\x05 \x01(\rR\x06leases\x12\x18\n" +
 	"\aexpires\x18\x06 \x01(\x03R\aexpires\x12'\n" +
-	"\x0fprivate_address\x18\a \x01(\tR\x0eprivateAddress\"@\n" +
+	"\x0fprivate_address\x18\a \x01(\tR\x0eprivateAddress\x12D\n" +
+	"\rlease_history\x18\x1e \x01(\v2\x1f.onelease.nodes.v1.LeaseHistoryR\fleaseHistory\"\xe8\x01\n" +
+	"\fLeaseHistory\x12@\n" +
+	"\arouters\x18\x01 \x03(\v2&.onelease.nodes.v1.LeaseHistory.RouterR\arouters\x12#\n" +
+	"\rfragile_until\x18\x02 \x01(\x03R\ffragileUntil\x1aq\n" +
+	"\x06Router\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\atunnels\x18\x02 \x03(\rR\atunnels\x12!\n" +
+	"\flisted_until\x18\x03 \x01(\x03R\vlistedUntil\x12\x16\n" +
+	"\x06absent\x18\x04 \x01(\bR\x06absent\"@\n" +
 	"\x14RemoveMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\"G\n" +
@@ -1371,7 +1530,7 @@ func file_internal_cluster_nodepb_nodes_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_cluster_nodepb_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(Exposure)(0),                // 0: onelease.nodes.v1.Exposure
 	(Routers)(0),                 // 1: onelease.nodes.v1.Routers
@@ -1382,14 +1541,16 @@ var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(*NodeList)(nil),             // 6: onelease.nodes.v1.NodeList
 	(*Node)(nil),                 // 7: onelease.nodes.v1.Node
 	(*Destination)(nil),          // 8: onelease.nodes.v1.Destination
-	(*RemoveMachineRequest)(nil), // 9: onelease.nodes.v1.RemoveMachineRequest
-	(*RemoveMachineReply)(nil),   // 10: onelease.nodes.v1.RemoveMachineReply
-	(*DrainMachineRequest)(nil),  // 11: onelease.nodes.v1.DrainMachineRequest
-	(*DrainMachineReply)(nil),    // 12: onelease.nodes.v1.DrainMachineReply
-	(*ChooseRequest)(nil),        // 13: onelease.nodes.v1.ChooseRequest
-	(*ChooseReply)(nil),          // 14: onelease.nodes.v1.ChooseReply
-	(*PrivacyRequest)(nil),       // 15: onelease.nodes.v1.PrivacyRequest
-	(*PrivacyReply)(nil),         // 16: onelease.nodes.v1.PrivacyReply
+	(*LeaseHistory)(nil),         // 9: onelease.nodes.v1.LeaseHistory
+	(*RemoveMachineRequest)(nil), // 10: onelease.nodes.v1.RemoveMachineRequest
+	(*RemoveMachineReply)(nil),   // 11: onelease.nodes.v1.RemoveMachineReply
+	(*DrainMachineRequest)(nil),  // 12: onelease.nodes.v1.DrainMachineRequest
+	(*DrainMachineReply)(nil),    // 13: onelease.nodes.v1.DrainMachineReply
+	(*ChooseRequest)(nil),        // 14: onelease.nodes.v1.ChooseRequest
+	(*ChooseReply)(nil),          // 15: onelease.nodes.v1.ChooseReply
+	(*PrivacyRequest)(nil),       // 16: onelease.nodes.v1.PrivacyRequest
+	(*PrivacyReply)(nil),         // 17: onelease.nodes.v1.PrivacyReply
+	(*LeaseHistory_Router)(nil),  // 18: onelease.nodes.v1.LeaseHistory.Router
 }
 var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	0,  // 0: onelease.nodes.v1.Report.exposure:type_name -> onelease.nodes.v1.Exposure
@@ -1398,24 +1559,26 @@ var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	7,  // 3: onelease.nodes.v1.NodeList.nodes:type_name -> onelease.nodes.v1.Node
 	8,  // 4: onelease.nodes.v1.NodeList.destinations:type_name -> onelease.nodes.v1.Destination
 	2,  // 5: onelease.nodes.v1.Node.state:type_name -> onelease.nodes.v1.Node.State
-	7,  // 6: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
-	3,  // 7: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
-	5,  // 8: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
-	9,  // 9: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
-	11, // 10: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
-	13, // 11: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
-	15, // 12: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
-	4,  // 13: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
-	6,  // 14: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
-	10, // 15: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
-	12, // 16: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
-	14, // 17: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
-	16, // 18: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
-	13, // [13:19] is the sub-list for method output_type
-	7,  // [7:13] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	9,  // 6: onelease.nodes.v1.Destination.lease_history:type_name -> onelease.nodes.v1.LeaseHistory
+	18, // 7: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
+	7,  // 8: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
+	3,  // 9: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
+	5,  // 10: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
+	10, // 11: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
+	12, // 12: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
+	14, // 13: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
+	16, // 14: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
+	4,  // 15: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
+	6,  // 16: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
+	11, // 17: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
+	13, // 18: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
+	15, // 19: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
+	17, // 20: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
+	15, // [15:21] is the sub-list for method output_type
+	9,  // [9:15] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_internal_cluster_nodepb_nodes_proto_init() }
@@ -1429,7 +1592,7 @@ func file_internal_cluster_nodepb_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_cluster_nodepb_nodes_proto_rawDesc), len(file_internal_cluster_nodepb_nodes_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -147,8 +147,8 @@ func (w *World) StartAll() {
 	for _, m := range w.Machines {
 		m.AwaitStatus("up is ready", fmt.Sprintf("%d of %[1]d up", len(w.Machines)))
 	}
-	w.AwaitVoters(w.Machines...)
 	if len(w.Machines) >= 3 {
+		w.AwaitVoters(w.Machines...)
 		w.Machines[0].AwaitStatus("more failure") // several routers have tunnels
 	}
 }
@@ -187,6 +187,9 @@ func (w *World) leaderLocked() *Machine {
 }
 
 func (w *World) reachesMajorityLocked(m *Machine) bool {
+	if isOnlyVoter(m) {
+		return true
+	}
 	var members, reached int
 	for _, other := range w.Machines {
 		if !other.removedAt.IsZero() || !other.hasRun {
@@ -198,6 +201,16 @@ func (w *World) reachesMajorityLocked(m *Machine) bool {
 		}
 	}
 	return 2*reached > members
+}
+
+func isOnlyVoter(m *Machine) bool {
+	node := m.Node()
+	if node == nil {
+		return false
+	}
+	members, _ := node.Store().Members() // none once the store is closed
+	voters := slices.DeleteFunc(members, func(member raftstate.Member) bool { return !member.Voter })
+	return len(voters) == 1 && voters[0].Self
 }
 
 // Lookup returns the LeaseSet of a public site in the netDB, or nil.
@@ -231,4 +244,9 @@ func (w *World) Await(what string, limit time.Duration, done func() bool) time.D
 // Logf adds a line to the machines' log.
 func (w *World) Logf(format string, args ...any) {
 	slog.New(slog.NewTextHandler(&w.log, nil)).Warn("TEST: " + fmt.Sprintf(format, args...))
+}
+
+// Holds reports whether a lease of a site leads to the machine's router.
+func (m *Machine) Holds(s *Site, lease i2p.Lease) bool {
+	return slices.ContainsFunc(m.leases(s), lease.SameTunnel)
 }
