@@ -69,7 +69,7 @@ func BenchmarkWAN(b *testing.B) {
 		if err != nil || networkProfile(p) < withDelay || networkProfile(p) > withChurn {
 			b.Fatalf("unknown profile %q: want 1, 2 or 3", number)
 		}
-		measureProfile(b, worldConfig{dir: logs, program: program, profile: networkProfile(p), hops: 24, hopRate: *hopRateFlag * kB}, names)
+		measureProfile(b, worldConfig{dir: logs, program: program, profile: networkProfile(p), hops: benchmarkHops, publicRules: true, hopRate: *hopRateFlag * kB}, names)
 	}
 }
 
@@ -133,7 +133,7 @@ func newComparison(w *testNetwork, specs []string, pairs pairedSamples) *compari
 
 // addBrowser starts Chromium, and a visitor on Java I2P for each site.
 func (c *comparison) addBrowser() {
-	c.browser = c.newBrowser()
+	c.browser = c.newBrowser(c.sites)
 	for range c.sites {
 		c.javaBrowsers = append(c.javaBrowsers, c.newJavaVisitor(3))
 	}

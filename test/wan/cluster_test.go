@@ -27,6 +27,7 @@ func (w *testNetwork) addMachines(s *site, program, keyFile string) {
 		args := []string{
 			"up", "--dir", w.path(name + "/state"), "--keys", keyFile, "--proxy", "http://" + originAddr, "--admin", adminAddr,
 			"--router", machineRouter + "=" + dir, "--cluster", host.Addr.String() + ":7660", "--name", label,
+			"--network", w.path(edgeNetwork),
 		}
 		if i > 0 {
 			args = append(args, "--join", w.path(s.name+"/token"))

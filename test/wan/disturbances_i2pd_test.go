@@ -54,7 +54,7 @@ func BenchmarkDisturbances(b *testing.B) {
 			if _, err := os.Stat(dir); err == nil {
 				b.Fatalf("%s exists: choose another directory for -logs", dir)
 			}
-			runWave(newWorld(b, worldConfig{dir: dir, program: program, profile: withDelay, hops: 24, seed: *seedFlag}), tracks, r)
+			runWave(newWorld(b, worldConfig{dir: dir, program: program, profile: withDelay, hops: benchmarkHops, publicRules: true, seed: *seedFlag}), tracks, r)
 		})
 	}
 	table, misses := r.table(knownLimits)

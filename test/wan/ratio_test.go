@@ -25,8 +25,19 @@ type pairedSamples map[pairKey]map[uint64][]pair
 
 // ratioKinds are the kinds of sample that are compared with the control.
 var ratioKinds = []string{
-	emptyCacheOf(i2pdRouter), emptyCacheOf(javaRouter), warmCacheOf(i2pdRouter), warmCacheOf(javaRouter), pageOf(javaRouter),
+	emptyCacheOf(i2pdRouter), emptyCacheOf(javaRouter), warmCacheOf(i2pdRouter), warmCacheOf(javaRouter),
+	morePortsOf(i2pdRouter), morePortsOf(javaRouter), pageOf(javaRouter),
 	speedOf(download, 1), speedOf(download, 8), speedOf(upload, 1), speedOf(upload, 8), firstVisit, repeatVisit, smallPage, sixCold, sixWarm, siteCPU,
+}
+
+// controlKind returns the control's kind of sample with which a kind is compared.
+func controlKind(kind string) string {
+	for _, router := range []string{i2pdRouter, javaRouter} {
+		if kind == morePortsOf(router) {
+			return emptyCacheOf(router)
+		}
+	}
+	return kind
 }
 
 // add records one phase. The first trial is the control's. A page that failed counts with the time
@@ -41,7 +52,7 @@ func (p pairedSamples) add(seed uint64, trials []*trial) {
 	}
 	for _, t := range trials[1:] {
 		for _, kind := range ratioKinds {
-			next, key := pair{values(t, kind), values(trials[0], kind)}, pairKey{t.site.name, kind}
+			next, key := pair{values(t, kind), values(trials[0], controlKind(kind))}, pairKey{t.site.name, kind}
 			if len(next.site) == 0 || len(next.control) == 0 {
 				continue
 			}

@@ -108,7 +108,7 @@ func (w *testNetwork) newSiteOfKind(name string, kind siteKind, program string) 
 	args := []string{"up", "--dir", w.path(name + "/state"), "--keys", keyFile, "--proxy", "http://" + originAddr, "--admin", adminAddr}
 	if s.alone {
 		edge, dir := w.newEdge(name, host)
-		s.server = w.newOnelease(name, host, program, append(args, "--router", "a="+dir)...)
+		s.server = w.newOnelease(name, host, program, append(args, "--router", "a="+dir, "--network", w.path(edgeNetwork))...)
 		s.server.edge, s.routers = edge, []*node{s.server}
 		return s
 	}
@@ -166,7 +166,7 @@ func (w *testNetwork) newOwnRouter(name, program string) *node {
 func (w *testNetwork) newRouterBehindEdge(name, program string) *node {
 	host := w.newHost(edgeLink)
 	edge, dir := w.newEdge(name, host)
-	router := w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--edge", dir,
+	router := w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--edge", dir, "--network", w.path(edgeNetwork),
 		"--clients", host.Addr.String()+":7670", "--admin", adminAddr)
 	router.edge = edge
 	return router

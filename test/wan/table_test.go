@@ -102,7 +102,7 @@ func sumRow(title, kind string) row {
 func rows() []row {
 	all := []row{medianRow(startTime)}
 	for _, router := range []string{i2pdRouter, javaRouter} {
-		all = append(all, pageRow(emptyCacheOf(router)), pageRow(warmCacheOf(router)))
+		all = append(all, pageRow(emptyCacheOf(router)), pageRow(warmCacheOf(router)), pageRow(morePortsOf(router)))
 	}
 	for _, kind := range []string{firstVisit, repeatVisit, smallPage, pageOf("Java I2P"), pageOf("Onelease"), sixCold, sixWarm, pageAtFault, pageAfter} {
 		all = append(all, pageRow(kind))

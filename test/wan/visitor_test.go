@@ -19,6 +19,7 @@ import (
 type visitor struct {
 	name   string
 	client *http.Client
+	java   *javai2p.Visitor // set if a browser can use it; see relayAsJava
 }
 
 // newProxies starts an i2pd with n HTTP proxies. They do not publish their LeaseSets.
@@ -29,7 +30,7 @@ func (w *testNetwork) newProxies(name string, n int) []*visitor {
 	for i := range n {
 		port := 4400 + i
 		fmt.Fprintf(&conf, "[proxy%d]\ntype = httpproxy\nport = %d\nkeys = transient-%[1]d\n", i, port)
-		visitors = append(visitors, &visitor{fmt.Sprint(name, i), &http.Client{Transport: &http.Transport{
+		visitors = append(visitors, &visitor{name: fmt.Sprint(name, i), client: &http.Client{Transport: &http.Transport{
 			DisableKeepAlives: true,
 			Proxy:             http.ProxyURL(&url.URL{Scheme: "http", Host: fmt.Sprint("127.0.0.1:", port)}),
 			DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -58,7 +59,8 @@ func (w *testNetwork) newJavaVisitor(hops int) *visitor {
 	if w.java == nil {
 		w.java = w.newJavaRouter()
 	}
-	return &visitor{javaRouter, w.java.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: hops}).HTTPClient()}
+	java := w.java.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: hops})
+	return &visitor{name: javaRouter, client: java.HTTPClient(), java: java}
 }
 
 // newOneleaseVisitor starts a client of "onelease sam" on an Onelease router.
@@ -78,7 +80,7 @@ func (w *testNetwork) newOneleaseVisitor() *visitor {
 	}
 	w.check(bridge.Await(ctx, "open a session", func() error { return bridge.host.Do(open) }))
 	w.tb.Cleanup(func() { session.Close() })
-	return &visitor{"Onelease", &http.Client{Transport: &http.Transport{
+	return &visitor{name: "Onelease", client: &http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, addr string) (conn net.Conn, err error) {
 			err = bridge.host.Do(func() error {

@@ -27,6 +27,9 @@ const (
 	settleTime = 20 * time.Second
 )
 
+// javaPrefix begins the names of the guests on Java I2P.
+const javaPrefix = "Java "
+
 // A wave is a network in which several tracks run side by side.
 type wave struct {
 	*testNetwork
@@ -97,8 +100,8 @@ func (w *wave) startCrowds(n int) {
 		w.crowds[step] = make(crowd, 2*len(habits))
 		each(habits, func(i int, h habit) {
 			client := java.OpenVisitor(w.tb, javai2p.VisitorOptions{}).HTTPClient()
-			w.crowds[step][2*i] = guest{&visitor{"i2pd " + h.name, proxies[step*len(habits)+i].client}, h}
-			w.crowds[step][2*i+1] = guest{&visitor{"Java " + h.name, client}, h}
+			w.crowds[step][2*i] = guest{&visitor{name: "i2pd " + h.name, client: proxies[step*len(habits)+i].client}, h}
+			w.crowds[step][2*i+1] = guest{&visitor{name: javaPrefix + h.name, client: client}, h}
 		})
 	}
 	if w.tb.Failed() {

@@ -77,7 +77,7 @@ var pageFiles = sync.OnceValue(func() map[string]pageFile {
 		html += fmt.Sprintf("<img src=%s>\n", name)
 	}
 	html += fill(random, htmlSize, `<li><a href="/t/%s">%s %s %s %s</a></li>`+"\n")
-	files["index.html"] = textFile("text/html", neverCached, html)
+	files[plainPage] = textFile("text/html", neverCached, html)
 	return files
 })
 
@@ -125,9 +125,29 @@ func noiseImage(size int) []byte {
 // new VISIT.
 const pagePrefix = "/page/"
 
+// The names of the page's two forms.
+const (
+	plainPage = "index.html"
+	portsPage = "ports.html"
+)
+
+// pageWithPorts returns the page with its images on ports 81 and 82, to each of which a browser opens six
+// more connections.
+func pageWithPorts(host, dir string) pageFile {
+	html := string(pageFiles()[plainPage].body)
+	for i := range imageSizes {
+		html = strings.Replace(html, "<img src=image", fmt.Sprintf("<img src=http://%s:%d%simage", host, 81+i%2, dir), 1)
+	}
+	return textFile("text/html", neverCached, html)
+}
+
 // servePage serves a file of the page, and compresses text if compress is set.
 func servePage(w http.ResponseWriter, r *http.Request, compress bool) {
-	file, ok := pageFiles()[path.Base(r.URL.Path)]
+	dir, name := path.Split(r.URL.Path)
+	file, ok := pageFiles()[name]
+	if name == portsPage {
+		file, ok = pageWithPorts(r.Host, dir), true
+	}
 	if !ok {
 		http.NotFound(w, r)
 		return

@@ -29,6 +29,11 @@ const (
 
 	defaultHopRate = 1000 * kB
 
+	// benchmarkHops is enough for the public network's rules, by which a router needs 25 peers.
+	benchmarkHops = 28
+	// edgeNetwork is the network file of routers behind an edge. It lists no peers, so they have to find them.
+	edgeNetwork = "edge-network.toml"
+
 	// startTimeout limits the start of a router or a site.
 	startTimeout = 4 * time.Minute
 )
@@ -59,12 +64,13 @@ var slowHops = []struct {
 }{{"L", 32 * kB, 0}, {"L", 48 * kB, 0.01}, {"P", 64 * kB, 0}, {"P", 128 * kB, 0.01}, {"P", 256 * kB, 0.02}, {"P", 256 * kB, 0}}
 
 type worldConfig struct {
-	dir     string // for logs and keys
-	program string // onelease
-	profile networkProfile
-	hops    int
-	hopRate int    // bytes per second; 0 is defaultHopRate
-	seed    uint64 // for the hops' delays and the order of churn
+	dir         string // for logs and keys
+	program     string // onelease
+	profile     networkProfile
+	hops        int
+	hopRate     int    // bytes per second; 0 is defaultHopRate
+	seed        uint64 // for the hops' delays and the order of churn
+	publicRules bool   // Onelease routers follow the rules of the public network
 }
 
 // A testNetwork is a running network of i2pd hops, which sites and visitors join.
@@ -103,7 +109,9 @@ func newWorld(tb testing.TB, cfg worldConfig) *testNetwork {
 	for i, info := range w.infos {
 		w.write(fmt.Sprintf("netDb/routerInfo-%d.dat", i), info)
 	}
-	w.write("network.toml", fmt.Appendf(nil, "id = 99\nrouters = [%q]\n", w.path("netDb")))
+	network := fmt.Sprintf("id = 99\npublic-rules = %t\n", w.publicRules)
+	w.write("network.toml", fmt.Appendf(nil, "%srouters = [%q]\n", network, w.path("netDb")))
+	w.write(edgeNetwork, []byte(network))
 	return w
 }
 
