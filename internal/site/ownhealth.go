@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -96,11 +97,15 @@ func (c *candidate) frontends() map[string]string {
 }
 
 func (c *candidate) keepProbing(ctx context.Context) {
+	var prober sealed.Prober
+	defer prober.CloseIdle()
 	for last := ""; ctx.Err() == nil; retry.Sleep(ctx, probeInterval) {
 		c.tenure.Candidate.Store(c.site.Leader().GetChoice().GetFailing())
 		err := errNotProbed
 		if own, _ := c.current(); own == nil {
-			last, err = c.probeAny(ctx, last)
+			last, err = c.probeAny(ctx, &prober, last)
+		} else {
+			prober.CloseIdle()
 		}
 		c.probeErr.Store(&err)
 	}
@@ -108,7 +113,7 @@ func (c *candidate) keepProbing(ctx context.Context) {
 
 // probeAny returns the name of a router that responds. The preferred one has a head start, so that
 // a large site normally sends only one probe.
-func (c *candidate) probeAny(ctx context.Context, preferred string) (string, error) {
+func (c *candidate) probeAny(ctx context.Context, prober *sealed.Prober, preferred string) (string, error) {
 	var probes sync.WaitGroup
 	defer probes.Wait()
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -123,7 +128,7 @@ func (c *candidate) probeAny(ctx context.Context, preferred string) (string, err
 			if preferred != "" && name != preferred {
 				retry.Sleep(ctx, probeTimeout/3)
 			}
-			results <- owner.RouteStatus{Name: name, Err: c.probe(ctx, name, address)}
+			results <- owner.RouteStatus{Name: name, Err: c.probe(ctx, prober, name, address)}
 		})
 	}
 	var failed []owner.RouteStatus
@@ -137,16 +142,12 @@ func (c *candidate) probeAny(ctx context.Context, preferred string) (string, err
 	return "", routesErr(failed)
 }
 
-func (c *candidate) probe(ctx context.Context, name, address string) error {
+func (c *candidate) probe(ctx context.Context, prober *sealed.Prober, name, address string) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case address == "":
 		return c.routers[name].Link.Probe(ctx)
 	}
-	conn, err := c.site.member.dialSealed(ctx, name, address)
-	if err != nil {
-		return err
-	}
-	return sealed.Probe(ctx, conn)
+	return prober.Probe(ctx, name+" "+address, func() (net.Conn, error) { return c.site.member.dialSealed(ctx, name, address) })
 }

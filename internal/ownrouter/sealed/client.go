@@ -38,16 +38,6 @@ type lookupResult struct {
 	err    error
 }
 
-// Probe returns nil if a frontend accepts this backend's connection, without opening a session. It
-// closes conn.
-func Probe(ctx context.Context, conn net.Conn) error {
-	w := newWire(conn)
-	defer w.close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	_ = w.printf(hello)
-	return w.expectOK()
-}
-
 func (w *wire) expectOK() error {
 	if err := w.readCommand(); err != nil {
 		return err

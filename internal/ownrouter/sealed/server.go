@@ -68,7 +68,7 @@ func (s *server) serve(attach AttachFunc) error {
 			err = s.lookup()
 		case sam.KindPing:
 			s.reportCapacity()
-			_ = s.out.Append(func(b []byte) []byte { return sam.AppendText(b, sam.KindPong, s.command.Text) })
+			s.pong()
 		default:
 			err = fmt.Errorf("a sealed session does not support %v", s.command.Kind)
 		}
@@ -86,13 +86,27 @@ func (s *server) handshake() (fence []byte, err error) {
 		return nil, errors.New("begin with HELLO VERSION MIN=3.0 MAX=3.3")
 	}
 	_ = s.out.Append(func(b []byte) []byte { return sam.AppendHello(b, minor) })
-	if err := s.readCommand(); err != nil {
+	if err := s.answerProbes(); err != nil {
 		return nil, err
 	}
 	if c.Kind != sam.KindSessionCreate || c.Value("STYLE") != "RAW" || !c.Flag("SEALED", false) {
 		return nil, errors.New("this frontend is on an Onelease router and cannot decrypt: start the backend without --frontend")
 	}
 	return hex.DecodeString(c.Value("FENCE"))
+}
+
+// answerProbes answers a Prober, and returns when it has read a command other than PING.
+func (s *server) answerProbes() error {
+	for {
+		if err := s.readCommand(); err != nil || s.command.Kind != sam.KindPing {
+			return err
+		}
+		s.pong()
+	}
+}
+
+func (s *server) pong() {
+	_ = s.out.Append(func(b []byte) []byte { return sam.AppendText(b, sam.KindPong, s.command.Text) })
 }
 
 func (s *server) send() (err error) {

@@ -160,6 +160,7 @@ func (p *process) dial(ctx context.Context, address string) (net.Conn, error) {
 	if s := p.m.w.siteWithTarget(address); s != nil {
 		return p.m.Application(s).dial(ctx)
 	}
+	p.m.w.Dials.Add(1)
 	return p.m.w.LAN.Dial(ctx, p.m.Name, address)
 }
 

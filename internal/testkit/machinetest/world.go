@@ -19,6 +19,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -41,6 +42,8 @@ type World struct {
 	// Machines are named m1, m2 and so on.
 	Machines []*Machine
 	Sites    []*Site
+	// Dials counts the attempts to connect over the LAN.
+	Dials atomic.Int64
 
 	t       *testing.T
 	dir     string
