@@ -42,7 +42,26 @@ const maxQueued = 64
 // seconds of silence.
 const heartbeatInterval = 500 * time.Millisecond
 
-var heartbeat = &controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Heartbeat{Heartbeat: &controlpb.Heartbeat{}}}
+// heartbeat returns the next heartbeat for the named frontend.
+func (b *Balancer) heartbeat(name string) *controlpb.BalancerMessage {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f := b.frontends[name] // nil for an Onelease router
+	m := &controlpb.Heartbeat{Irreplaceable: f != nil && b.countLocked(f.isReplaceableBy) == 0}
+	return &controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Heartbeat{Heartbeat: m}}
+}
+
+// isReplaceableBy reports whether another router could take over f's visitors or, if f only publishes, that task.
+func (f *frontend) isReplaceableBy(other *frontend) bool {
+	works := other.attached && other.up && !other.silent
+	switch {
+	case other == f || !works:
+		return false
+	case f.member:
+		return other.member && len(other.leases) > 0
+	}
+	return other.publisher
+}
 
 // A controlStream is one Attach stream, with a bounded queue of messages to the frontend.
 type controlStream struct {
@@ -139,7 +158,7 @@ func (b *Balancer) serve(stream attachStream, hello *controlpb.Hello, s *control
 	for {
 		select {
 		case <-heartbeatTicker.C:
-			if err := cmp.Or(stream.Send(heartbeat), sendRevocations(), sendDestinations(false)); err != nil {
+			if err := cmp.Or(stream.Send(b.heartbeat(hello.GetName())), sendRevocations(), sendDestinations(false)); err != nil {
 				return err
 			}
 		case m := <-in:
@@ -303,6 +322,7 @@ func (b *Balancer) handle(ctx context.Context, f *frontend, s *controlStream, m 
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		f.backends = kind.Heartbeat.GetBackends()
+		f.silent = kind.Heartbeat.GetRouterSilent()
 		b.noteClockLocked(f, kind.Heartbeat.GetClockMs(), b.cfg.Now())
 		return nil
 	case *controlpb.FrontendMessage_SessionRequest:

@@ -36,6 +36,7 @@ type frontend struct {
 	clockOffset time.Duration // the difference from our clock; see clock
 
 	up              bool
+	silent          bool // the router does not respond, but has kept its session
 	leases          []i2p.Lease
 	needsRenewal    bool          // the per-router LeaseSet needs renewal
 	requestedAt     time.Time     // when the router started waiting for a LeaseSet; zero if it is not waiting

@@ -29,6 +29,8 @@ func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) s
 		return "no router has joined"
 	case b.countLocked(hasLiveTunnel) == 0:
 		return "no member has an inbound tunnel"
+	case b.countLocked(func(f *frontend) bool { return hasLiveTunnel(f) && !f.silent }) == 0:
+		return "no member's router responds"
 	case b.countLocked(hasWorkingBackend) == 0:
 		return "no working backend is attached to a member"
 	case !b.successorDate.IsZero(): // another process publishes

@@ -90,7 +90,7 @@ func (b *Balancer) statusOfLocked(f *frontend) *controlpb.FrontendStatus {
 		Member:       f.isMember(),
 		Publisher:    f.publisher,
 		Attached:     f.attached,
-		Up:           f.up,
+		Up:           f.up && !f.silent,
 		Leases:       ctlwire.LeaseMessages(f.leases),
 		InstalledSeq: f.installedSeq,
 		Error:        f.installError,

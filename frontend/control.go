@@ -289,8 +289,9 @@ func (s *controlStream) sendLoop(ctx context.Context) {
 }
 
 func (s *controlStream) sendHeartbeat() {
+	f := s.c.frontend
 	s.send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{
-		Heartbeat: &controlpb.Heartbeat{ClockMs: time.Now().UnixMilli(), Backends: s.c.frontend.attachedBackends()},
+		Heartbeat: &controlpb.Heartbeat{ClockMs: time.Now().UnixMilli(), Backends: f.attachedBackends(), RouterSilent: f.routerIsSilent()},
 	}})
 }
 
@@ -341,6 +342,7 @@ func (s *controlStream) receiveLoop() {
 		case *controlpb.BalancerMessage_Destinations:
 			s.c.frontend.added.announce(kind.Destinations)
 		case *controlpb.BalancerMessage_Heartbeat:
+			s.c.frontend.irreplaceable.Store(kind.Heartbeat.GetIrreplaceable())
 		default:
 			s.c.log.Debug("unknown message from the balancer", "kind", fmt.Sprintf("%T", m.GetKind()))
 		}

@@ -36,6 +36,8 @@ type Frontend struct {
 	traffic   traffic
 	drain     *drain
 	avoidance avoidance
+	// irreplaceable is from the leader's last heartbeat.
+	irreplaceable atomic.Bool
 	// firstPackets is used only by the goroutine that reads from the router.
 	firstPackets *firstPackets
 
@@ -216,7 +218,7 @@ type Status struct {
 	// Destination is the b32 address, empty until a balancer has named it.
 	Destination string
 
-	// RouterUp means that the router holds the session. Serving means that it also has a LeaseSet,
+	// RouterUp means that the router holds the session and responds. Serving means that it also has a LeaseSet,
 	// so that backends may attach.
 	RouterUp, Serving bool
 	// RouterError explains why RouterUp is false.
@@ -292,6 +294,10 @@ func (f *Frontend) Status() Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	s.RouterError, s.Quirk, s.QuirkProbed, s.Hybrid = f.routerError, f.quirk, f.probed, f.hybrid
+	if f.routerIsSilent() {
+		s.RouterUp, s.Serving = false, false
+		s.RouterError = errSilent.Error()
+	}
 	if f.ownDriver != nil {
 		f.describeOwn(&s)
 	}

@@ -50,11 +50,20 @@ func (f *Frontend) keepSession(ctx context.Context) (drained bool, err error) {
 	defer cancel()
 	cfg := f.cfg.Router.client(f.log, f.signedConfig)
 	cfg.Greeted = f.setRouter
+	cfg.Irreplaceable = f.irreplaceable.Load
 	client := i2cp.New(cfg, routerHandler{f})
 	f.client.Store(client)
 	err = client.Run(sessionCtx)
 	return sessionCtx.Err() != nil, err
 }
+
+// routerIsSilent reports whether the router does not respond, but has kept its session.
+func (f *Frontend) routerIsSilent() bool {
+	client := f.client.Load()
+	return client != nil && client.Silent()
+}
+
+var errSilent = fmt.Errorf("%w; waiting for it, because no other router can take over", i2cp.ErrUnresponsive)
 
 // client returns the settings of an I2CP client for the router.
 func (r *RouterConfig) client(log *slog.Logger, signed func(context.Context) ([]byte, error)) i2cp.Config {

@@ -1407,7 +1407,10 @@ type Heartbeat struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ClockMs int64                  `protobuf:"varint,1,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"` // as in Hello; 0 from a leader
 	// The backends of a stock router's frontend. Unset by earlier releases.
-	Backends      *AttachedBackends `protobuf:"bytes,2,opt,name=backends,proto3" json:"backends,omitempty"`
+	Backends *AttachedBackends `protobuf:"bytes,2,opt,name=backends,proto3" json:"backends,omitempty"`
+	// From a leader: no other stock router could take over, so this one keeps its session if it is silent.
+	Irreplaceable bool `protobuf:"varint,3,opt,name=irreplaceable,proto3" json:"irreplaceable,omitempty"`
+	RouterSilent  bool `protobuf:"varint,4,opt,name=router_silent,json=routerSilent,proto3" json:"router_silent,omitempty"` // from a frontend: its router is silent, and has kept its session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1454,6 +1457,20 @@ func (x *Heartbeat) GetBackends() *AttachedBackends {
 		return x.Backends
 	}
 	return nil
+}
+
+func (x *Heartbeat) GetIrreplaceable() bool {
+	if x != nil {
+		return x.Irreplaceable
+	}
+	return false
+}
+
+func (x *Heartbeat) GetRouterSilent() bool {
+	if x != nil {
+		return x.RouterSilent
+	}
+	return false
 }
 
 // AttachedBackends are the SAM sessions at a frontend.
@@ -4759,10 +4776,12 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\tInstalled\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"i\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xb4\x01\n" +
 	"\tHeartbeat\x12\x19\n" +
 	"\bclock_ms\x18\x01 \x01(\x03R\aclockMs\x12A\n" +
-	"\bbackends\x18\x02 \x01(\v2%.onelease.control.v1.AttachedBackendsR\bbackends\"f\n" +
+	"\bbackends\x18\x02 \x01(\v2%.onelease.control.v1.AttachedBackendsR\bbackends\x12$\n" +
+	"\rirreplaceable\x18\x03 \x01(\bR\rirreplaceable\x12#\n" +
+	"\rrouter_silent\x18\x04 \x01(\bR\frouterSilent\"f\n" +
 	"\x10AttachedBackends\x12\x18\n" +
 	"\aunnamed\x18\x01 \x01(\rR\aunnamed\x128\n" +
 	"\x05named\x18\x02 \x03(\v2\".onelease.control.v1.BackendStatusR\x05named\"\xbf\x01\n" +

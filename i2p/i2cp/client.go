@@ -101,8 +101,10 @@ type Config struct {
 	HandshakeTimeout time.Duration
 	// KeepAlive is how long an unresponsive router may go unnoticed. Five keep-alives are sent in
 	// that time, and the session is closed if four in a row are not answered. 0 means 2 s.
-	// A simulated router in this process is given up only while it is frozen.
 	KeepAlive time.Duration
+	// Irreplaceable, if set, reports whether no other router could take over. While it returns true, an
+	// unresponsive router keeps its session for up to ten minutes, and with it its tunnels and visitors.
+	Irreplaceable func() bool
 	// MinBackoff and MaxBackoff bound the delay before reconnecting, which doubles with jitter.
 	// They default to 0.5 s and 30 s.
 	MinBackoff, MaxBackoff time.Duration

@@ -38,6 +38,7 @@ type session struct {
 
 	leasesRequested atomic.Bool  // the router has asked for a LeaseSet
 	alive           atomic.Bool  // the router has replied since the last keep-alive
+	silent          atomic.Bool  // see Client.Silent
 	unresponsive    atomic.Bool  // keepAlive has closed the connection
 	skew            atomic.Int64 // the router's clock minus ours, in nanoseconds
 	roundTrip       atomic.Int64 // round-trip time of the first GetDate, in nanoseconds
@@ -481,6 +482,8 @@ const (
 	pingsPerKeepAlive = 5
 	// maxUnanswered is how many consecutive unanswered keep-alives close the session.
 	maxUnanswered = 4
+	// maxSilence is how long an irreplaceable router may be silent. All its tunnels have expired by then.
+	maxSilence = 10 * time.Minute
 )
 
 // keepAlive asks the router for its date in short intervals, and closes the connection after
@@ -494,7 +497,8 @@ func (s *session) keepAlive() {
 	interval := s.client.cfg.KeepAlive / pingsPerKeepAlive
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	for silentIntervals := 0; silentIntervals < s.maxSilentIntervals(interval); {
+	for silentIntervals := 0; s.tolerates(silentIntervals, interval); {
+		s.silent.Store(silentIntervals >= s.maxSilentIntervals(interval))
 		s.sendFrame(s.getDate()) // if the queue is full, the router still has queued messages to answer
 		select {
 		case <-s.done:
@@ -502,7 +506,7 @@ func (s *session) keepAlive() {
 		case <-ticker.C:
 		}
 		silentIntervals++
-		if s.alive.Swap(false) || s.routerIsRunning() {
+		if s.alive.Swap(false) {
 			silentIntervals = 0
 		}
 	}
@@ -510,12 +514,20 @@ func (s *session) keepAlive() {
 	s.conn.Close()
 }
 
-// routerIsRunning reports whether the router is known to be running although it is silent. Only a
-// simulated router's connection reports that. Such a router shares this process, so CPU starvation
-// delays its replies.
-func (s *session) routerIsRunning() bool {
-	simulated, ok := s.conn.(interface{ RouterIsRunning() bool })
-	return ok && simulated.RouterIsRunning()
+// tolerates reports whether the session stays open after that many silent intervals.
+func (s *session) tolerates(silentIntervals int, interval time.Duration) bool {
+	if silentIntervals < s.maxSilentIntervals(interval) {
+		return true
+	}
+	irreplaceable := s.client.cfg.Irreplaceable
+	return irreplaceable != nil && irreplaceable() && time.Duration(silentIntervals)*interval < maxSilence
+}
+
+// Silent reports whether the router has stopped responding, and has its session only because of
+// Config.Irreplaceable.
+func (c *Client) Silent() bool {
+	s := c.current.Load()
+	return s != nil && s.silent.Load()
 }
 
 // maxSilentIntervals returns maxUnanswered, plus the number of intervals that TCP's retransmissions

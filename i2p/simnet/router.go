@@ -148,20 +148,7 @@ func (r *Router) DialI2CP(ctx context.Context) (net.Conn, error) {
 	if !r.accept(server) {
 		return nil, fmt.Errorf("dial I2CP of %s: %w: %w", r.cfg.Name, ErrRouterDown, syscall.ECONNREFUSED)
 	}
-	return clientConn{client, r}, nil
-}
-
-// A clientConn is the client's end of an I2CP connection in memory.
-type clientConn struct {
-	*memconn.Conn
-	router *Router
-}
-
-// RouterIsRunning lets package i2cp distinguish a frozen router from one that is starved of CPU time.
-func (c clientConn) RouterIsRunning() bool {
-	c.router.net.mu.Lock()
-	defer c.router.net.mu.Unlock()
-	return c.router.state == routerUp
+	return client, nil
 }
 
 // ServeI2CP accepts I2CP clients until the listener or the network is closed. The network does not
