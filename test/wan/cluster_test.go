@@ -16,10 +16,10 @@ import (
 // machineRouter names the only router of each machine in a cluster.
 const machineRouter = "edge"
 
-// addMachines gives s three machines, each with an edge, "onelease up --cluster" and a web server.
+// addMachines gives s its machines, each with an edge, "onelease up --cluster" and a web server.
 // They are as far from each other as the routers of a far site are from their server.
 func (w *testNetwork) addMachines(s *site, program, keyFile string) {
-	for i := range 3 {
+	for i := range s.machines() {
 		label := string(rune('a' + i))
 		name, host := s.name+"-"+label, w.newHost(edgeLink)
 		go http.Serve(w.listen(host, originAddr), &s.origin)

@@ -17,16 +17,18 @@ import (
 )
 
 var (
-	layoutsFlag      = flag.String("layouts", "", "layouts to disturb: edge, edges, machine, machines, or all")
+	layoutsFlag      = flag.String("layouts", "", "layouts to disturb: edge, edges, machine, machines, single, or all")
 	disturbancesFlag = flag.String("disturbances", "all", "disturbances to run, as patterns such as cut-*,edge/address; one that begins with ! excludes")
 	maxEdgesFlag     = flag.Int("max-edges", 24, "number of edges that run at a time; the rest wait for another wave")
+	trialsFlag       = flag.Int("trials", 2, "number of times that each cell is measured; all trials count")
+	followFlag       = flag.Duration("follow", 10*time.Minute, "how long visits continue after a site's last disturbance")
 )
 
 // BenchmarkDisturbances prints a table of how long visitors wait after each disturbance, and fails if a
 // target is missed. It runs only with -layouts.
 func BenchmarkDisturbances(b *testing.B) {
 	if *layoutsFlag == "" {
-		b.Skip("takes over an hour: run make bench-disturbances")
+		b.Skip("takes hours: run make bench-disturbances")
 	}
 	ls, err := selectByName(layouts, func(l *layout) string { return l.name }, *layoutsFlag)
 	if err != nil {
@@ -36,9 +38,9 @@ func BenchmarkDisturbances(b *testing.B) {
 	if err != nil {
 		b.Fatal("-disturbances: ", err)
 	}
-	waves := planWaves(scenarios, *maxEdgesFlag)
+	waves := planWaves(slices.Repeat(scenarios, max(*trialsFlag, 0)), *maxEdgesFlag)
 	if len(waves) == 0 {
-		b.Fatal("-disturbances excludes everything")
+		b.Fatal("-disturbances or -trials excludes everything")
 	}
 	requireTools(b, scenarios)
 	program := *programFlag

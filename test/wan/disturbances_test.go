@@ -22,6 +22,7 @@ var layouts = []*layout{
 	{"edges", "one of three edges", siteKinds["edge"], true},
 	{"machine", "one of three machines", siteKinds["cluster"], true},
 	{"machines", "all three machines", siteKinds["cluster"], false},
+	{"single", "a cluster of one", siteKind{edges: true, cluster: true, alone: true}, false},
 }
 
 // A scope says how a disturbance can be combined with others.
@@ -44,6 +45,10 @@ type disturbance struct {
 	inject      func(*incident) error
 	clock       bool // the machines need a clock of their own
 	clusterOnly bool
+	// restart means that Onelease restarts while a download is open. No visitor may wait for longer than
+	// maskedTarget, during the stop or after the start.
+	restart bool
+	inTurn  bool // the members are disturbed one after another
 }
 
 // coldStart is measured on every site that starts in ordinary conditions.
@@ -63,7 +68,9 @@ var disturbances = slices.Concat(
 	},
 	series("onelease-pause", "Onelease paused for", (*incident).pauseOnelease, 2, 7, 30, 120),
 	[]*disturbance{
-		{name: "onelease-restart", title: "Onelease restarted", scope: harsh, inject: (*incident).restartOnelease},
+		{name: "onelease-restart", title: "Onelease restarted", restart: true, inject: (*incident).restartOnelease},
+		{name: "onelease-kill", title: "Onelease killed and started", restart: true, inject: (*incident).killOnelease},
+		{name: "onelease-rolling", title: "Onelease restarted in turn", restart: true, inTurn: true, inject: (*incident).restartOnelease},
 		{name: "starved", title: "machine runs 5 % of 60 s", lasts: time.Minute, inject: (*incident).starve},
 		{name: "fsync", title: "fsync takes 3 s, for 60 s", lasts: time.Minute, inject: (*incident).slowFsync},
 	},
@@ -78,6 +85,7 @@ var disturbances = slices.Concat(
 		{name: "builds", title: "most builds fail for 600 s", scope: networkWide, lasts: 10 * time.Minute, inject: (*incident).failBuilds},
 		{name: "floodfills", title: "most floodfills silent for 300 s", scope: networkWide, lasts: 5 * time.Minute, inject: (*incident).silenceFloodfills},
 		{name: "partition", title: "one-way partition for 60 s", lasts: time.Minute, inject: (*incident).partition, clusterOnly: true},
+		{name: "vpn", title: "cut off from the other machines for 60 s", lasts: time.Minute, inject: (*incident).cutVPN, clusterOnly: true},
 	},
 )
 
@@ -109,6 +117,10 @@ func wrongClock(name, title string, s scope, offset time.Duration) *disturbance 
 // start with a wrong clock, because the cluster refuses its join.
 func (d *disturbance) appliesTo(l *layout) bool {
 	switch {
+	case l.kind.cluster && l.kind.alone: // differs from one edge only in how it keeps its sessions
+		return d.restart && !d.inTurn
+	case d.inTurn:
+		return l.kind.cluster && !l.redundant
 	case d.clusterOnly:
 		return l.kind.cluster && l.redundant
 	case d.scope == networkWide, d.startsWithWrongClock():

@@ -25,10 +25,13 @@
 // BenchmarkDisturbances also needs nft, strace, libfaketime, ptrace and, for the clocks, amd64. It takes
 // -logs, -program, -seed and these:
 //
-//	-layouts       edge (one edge), edges (one of three), machine (one of three), machines (all three)
+//	-layouts       edge (one edge), edges (one of three), machine (one of three), machines (all three),
+//	               single (a cluster of one)
 //	-disturbances  patterns such as 'cut-*,!cut-900,edge/address'; an unknown one lists the names
 //	-max-edges     edges that run at a time, of which each needs 2 to 4 % of a core; default 24
+//	-trials        times that each cell is measured; default 2
+//	-follow        how long visits continue after a site's last disturbance; default 10m
 //
 // Each site goes through up to four disturbances (plan_test.go), and the sites of a wave share a network
-// and their visitors (wave_test.go). A wave takes about 22 minutes, mostly because visitors must rest.
+// and their visitors (wave_test.go). A wave takes about 30 minutes, mostly because visitors must rest.
 package wan

@@ -26,8 +26,8 @@ import (
 	"github.com/onelease/onelease/test/wan/netem"
 )
 
-// stopTimeout is how long a process may take to exit after SIGTERM.
-const stopTimeout = 10 * time.Second
+// stopTimeout is how long a process may take to exit after SIGTERM, as in the package's units.
+const stopTimeout = 6 * time.Minute
 
 // A member is a machine with an edge and the Onelease process behind it.
 type member struct {
@@ -82,6 +82,11 @@ func (in *incident) restartEdge() error {
 
 func (in *incident) restartOnelease() error {
 	in.Terminate(stopTimeout)
+	return in.start()
+}
+
+func (in *incident) killOnelease() error {
+	in.Kill()
 	return in.start()
 }
 
@@ -190,6 +195,15 @@ func (in *incident) partition() error {
 		defer in.network.net.SetOneWayCut(peer, in.host, false)
 	}
 	return in.wait()
+}
+
+// cutVPN drops all packets between this machine and the others. Its edge stays connected.
+func (in *incident) cutVPN() error {
+	for _, peer := range in.peers {
+		in.network.net.SetOneWayCut(in.host, peer, true)
+		defer in.network.net.SetOneWayCut(in.host, peer, false)
+	}
+	return in.partition()
 }
 
 func (in *incident) setClock(offset time.Duration) error { return in.clock.set(offset) }

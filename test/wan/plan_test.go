@@ -75,12 +75,7 @@ func (t track) with(d *disturbance) (_ track, fits bool) {
 	return t, len(t.steps) <= maxSteps && (inTime || d.scope == networkWide)
 }
 
-func (t track) edges() int {
-	if t.layout.kind.alone {
-		return 1
-	}
-	return 3
-}
+func (t track) edges() int { return t.layout.kind.machines() }
 
 // pack puts a layout's disturbances on few tracks, because every track costs CPU time.
 func pack(l *layout, all []*disturbance) (tracks []track) {

@@ -49,7 +49,15 @@ type siteKind struct {
 	edges   bool // each Onelease router is behind an i2pd on its host
 	far     bool // the routers are 30, 55 and 80 ms away, with 1 % loss
 	cluster bool // three distant machines run "onelease up --cluster", each behind its edge
-	alone   bool // one machine runs "onelease up" behind one edge
+	alone   bool // there is only one machine, behind one edge
+}
+
+// machines returns the number of the site's routers, each of which has a machine.
+func (k siteKind) machines() int {
+	if k.alone {
+		return 1
+	}
+	return 3
 }
 
 var siteKinds = map[string]siteKind{

@@ -17,7 +17,7 @@ import (
 
 // The targets, in seconds.
 const (
-	maskedTarget = 15 // for every page, when one of three members is disturbed
+	maskedTarget = 15 // for every page, when one of three members is disturbed or Onelease restarts
 	startMargin  = 30 // by which a start may take longer than the control's
 	// roundTripMargin is the number of round trips by which other waits may exceed the control's.
 	roundTripMargin = 2
@@ -26,25 +26,31 @@ const (
 // never is the wait of a visitor that got no page. It is finite, so that it can be compared and stored.
 const never = 1e9
 
-// knownLimits lists the cells that cannot meet their target, with the longest wait that docs/limits.md
-// allows them, in seconds.
-var knownLimits = map[cellKey]float64{
-	// Onelease waits for i2pd to save its netDb.
-	{"edge", "edge-new"}: 90,
-	// Onelease does not take its time from peers.
-	{"edge", "clock-behind-90"}: never, {"edge", "clock-step-back"}: never,
-	// All published leases end with the process.
-	{"edge", "onelease-restart"}: never, {"machines", "onelease-restart"}: never,
-	// A Java I2P visitor without a working session keeps to the lease that it has picked.
-	{"edges", "edge-pause-120"}: javaLeaseTime, {"machine", "edge-pause-120"}: javaLeaseTime,
-	{"edges", "onelease-pause-30"}: javaLeaseTime, {"machine", "loss-50"}: javaLeaseTime,
-	{"edges", "cut-120"}: javaLeaseTime, {"edges", "cut-900"}: javaLeaseTime, {"machine", "cut-900"}: javaLeaseTime,
-	{"edges", "address"}: javaLeaseTime, {"machine", "address"}: javaLeaseTime,
-	{"edges", "clock-step-forward"}: javaLeaseTime, {"machine", "clock-step-forward"}: javaLeaseTime,
+// A limit is the longest wait that docs/limits.md allows in a cell that cannot meet its target.
+type limit struct {
+	seconds  float64
+	javaOnly bool // the other visitors must meet the target
 }
 
-// javaLeaseTime allows a Java I2P visitor to pick a dead lease twice, for a minute each.
-const javaLeaseTime = 120
+// javaLease allows a Java I2P visitor to pick a dead lease twice, for a minute each. Without a working
+// session it keeps to the lease that it has picked.
+var javaLease = limit{seconds: 120, javaOnly: true}
+
+var knownLimits = map[cellKey]limit{
+	{"edge", "edge-new"}: {seconds: 90}, // Onelease waits for i2pd to save its netDb
+
+	{"edges", "edge-pause-120"}: javaLease, {"machine", "edge-pause-120"}: javaLease,
+	{"edges", "onelease-pause-30"}: javaLease, {"machine", "loss-50"}: javaLease,
+	{"edges", "cut-120"}: javaLease, {"edges", "cut-900"}: javaLease, {"machine", "cut-900"}: javaLease,
+	{"edges", "address"}: javaLease, {"machine", "address"}: javaLease,
+	{"edges", "clock-step-forward"}: javaLease, {"machine", "clock-step-forward"}: javaLease,
+}
+
+// excuses reports whether a wait is within the limit. No limit excuses a visitor without a page.
+func (l limit) excuses(w wait) bool {
+	applies := !l.javaOnly || strings.HasPrefix(w.Visitor, javaPrefix)
+	return applies && w.Seconds != never && w.Seconds <= l.seconds
+}
 
 type cellKey struct{ Layout, Disturbance string }
 
@@ -65,6 +71,17 @@ func nextPage(requests []request, t time.Time) float64 {
 	return wait
 }
 
+// longestGap returns the longest time from a request after t to the next page. It ignores the requests
+// after the last page, since the visitor has not waited for those to the end.
+func longestGap(requests []request, t time.Time) (longest float64) {
+	for _, r := range requests {
+		if gap := nextPage(requests, r.sent); r.sent.After(t) && gap != never {
+			longest = max(longest, gap)
+		}
+	}
+	return longest
+}
+
 // A wait is the time that a visitor needed for a page.
 type wait struct {
 	Visitor string
@@ -82,9 +99,9 @@ func (e *experience) add(visitor string, seconds float64) {
 	e.Waits = append(e.Waits, wait{visitor, seconds})
 }
 
-// addBrowsing adds an active visitor's requests. Its wait is the time from the end of the disturbance to
+// addBrowsing adds an active visitor's requests, and returns its wait: the time from the end of the disturbance to
 // its next page. If the disturbance is masked, it is the time of its slowest page since the beginning.
-func (e *experience) addBrowsing(visitor string, requests []request, begin, end time.Time, masked bool) {
+func (e *experience) addBrowsing(requests []request, begin, end time.Time, masked bool) float64 {
 	slowest := 0.0
 	for _, r := range requests {
 		took := never
@@ -103,10 +120,9 @@ func (e *experience) addBrowsing(visitor string, requests []request, begin, end 
 		}
 	}
 	if masked {
-		e.add(visitor, slowest)
-	} else {
-		e.add(visitor, nextPage(requests, end))
+		return slowest
 	}
+	return nextPage(requests, end)
 }
 
 func (e *experience) merge(other experience) {
@@ -193,29 +209,35 @@ const (
 )
 
 // judge compares an outcome with its target. The round trip is in seconds.
-func judge(l *layout, d *disturbance, o outcome, roundTrip float64, limits map[cellKey]float64) verdict {
-	median, maximum := o.Site.summary()
-	var holds bool
-	if d.isMasked(l) {
-		holds = maximum <= maskedTarget
-	} else {
-		margin := roundTripMargin * roundTrip
-		if d.scope == atStart {
-			margin = startMargin
-		}
-		controlMedian, controlMaximum := o.Control.summary()
-		holds = median <= controlMedian+margin && maximum <= controlMaximum+margin
-		// Two maxima of never cannot be compared, but the numbers of such visitors can.
-		holds = holds && o.Site.unserved() <= o.Control.unserved()
-	}
-	limit, isKnown := limits[cellKey{l.name, d.name}]
-	switch {
-	case holds:
+func judge(l *layout, d *disturbance, o outcome, roundTrip float64, limits map[cellKey]limit) verdict {
+	if meetsTarget(l, d, o, roundTrip) {
 		return met
-	case isKnown && maximum <= limit:
+	}
+	known, ok := limits[cellKey{l.name, d.name}]
+	if !ok {
+		return missed
+	}
+
+	o.Site.Waits = slices.DeleteFunc(slices.Clone(o.Site.Waits), known.excuses)
+	if len(o.Site.Waits) == 0 || meetsTarget(l, d, o, roundTrip) {
 		return limited
 	}
 	return missed
+}
+
+func meetsTarget(l *layout, d *disturbance, o outcome, roundTrip float64) bool {
+	median, maximum := o.Site.summary()
+	if d.isMasked(l) || d.restart {
+		return maximum <= maskedTarget
+	}
+
+	margin := roundTripMargin * roundTrip
+	if d.scope == atStart {
+		margin = startMargin
+	}
+	controlMedian, controlMaximum := o.Control.summary()
+	// Two maxima of never cannot be compared, but the numbers of such visitors can.
+	return median <= controlMedian+margin && maximum <= controlMaximum+margin && o.Site.unserved() <= o.Control.unserved()
 }
 
 // A report collects the outcomes of all waves.
@@ -283,7 +305,7 @@ func (r *report) roundTrip() float64 {
 }
 
 // table returns the report in Markdown, and a description of each miss. Call it after the last wave.
-func (r *report) table(limits map[cellKey]float64) (table string, misses []string) {
+func (r *report) table(limits map[cellKey]limit) (table string, misses []string) {
 	var text strings.Builder
 	text.WriteString("| disturbance |")
 	for _, l := range layouts {
@@ -309,7 +331,7 @@ func (r *report) table(limits map[cellKey]float64) (table string, misses []strin
 	return text.String(), misses
 }
 
-func (r *report) cell(l *layout, d *disturbance, limits map[cellKey]float64) (cell, miss string) {
+func (r *report) cell(l *layout, d *disturbance, limits map[cellKey]limit) (cell, miss string) {
 	key := cellKey{l.name, d.name}
 	o, measured := r.outcomes[key]
 	switch {

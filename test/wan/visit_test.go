@@ -14,6 +14,11 @@ const (
 	requestInterval = 5 * time.Second
 	// requestTimeout is how long each request stays open.
 	requestTimeout = 30 * time.Second
+	// followInterval is the time between a visitor's pages once it has had one after the disturbance.
+	followInterval = 20 * time.Second
+	// openDownloadTime is how long a download lasts beyond the beginning of a restart. A stop that waits
+	// for it without serving others misses the target.
+	openDownloadTime = 2 * maskedTarget * time.Second
 )
 
 // A habit says what a visitor does before it needs a page.
@@ -49,6 +54,7 @@ type visit struct {
 	injects     bool      // false if another track disturbs the shared network
 	origin      time.Time // no visitor arrives earlier
 	begin       time.Time
+	until       time.Time // visits continue until then
 
 	ended chan struct{} // closed when end is set
 	end   time.Time
@@ -73,6 +79,9 @@ func (v *visit) run() {
 		}
 	}
 	time.Sleep(time.Until(v.begin.Add(-lead / 2)))
+	if v.disturbance.restart {
+		guests.Go(v.holdDownload)
+	}
 	victims := v.subject.chooseVictims(v.disturbance)
 	time.Sleep(time.Until(v.begin))
 	if v.injects {
@@ -82,8 +91,38 @@ func (v *visit) run() {
 	}
 	v.end = time.Now()
 	close(v.ended)
+	if v.end.After(v.until) {
+		v.wave.tb.Errorf("%s on %s took %v, which left no time for visits", v.disturbance.name, v.subject.site.name, v.end.Sub(v.begin))
+		v.wave.report.invalidate(cellKey{v.subject.layout.name, v.disturbance.name})
+	}
 	guests.Wait()
 	v.wave.record(v.subject, v.disturbance, result)
+}
+
+// holdDownload keeps a slow download open.
+func (v *visit) holdDownload() {
+	lasts := time.Until(v.begin) + openDownloadTime
+	ctx, cancel := context.WithTimeout(v.wave.tb.Context(), lasts+requestTimeout)
+	defer cancel()
+	body := contentReader{size: kB * int(lasts.Seconds()), rate: kB}
+	_ = v.wave.scouts[0].transfer(ctx, v.subject.site, download, body, new(transferMeter)) // streams end with their process
+}
+
+// keepVisiting returns the longest wait for a guest's further pages. Some lockouts begin only when the
+// disturbance has ended.
+func (v *visit) keepVisiting(g guest, s *site) (longest float64) {
+	for longest != never && time.Until(v.until) > followInterval {
+		time.Sleep(followInterval)
+		longest = max(longest, v.needPage(g, s))
+	}
+	return longest
+}
+
+// needPage returns the seconds until the guest has a page, or never.
+func (v *visit) needPage(g guest, s *site) float64 {
+	ctx, cancel := context.WithTimeout(v.wave.tb.Context(), patience)
+	defer cancel()
+	return v.wave.awaitPage(ctx, g.visitor, s, time.Now())
 }
 
 // comeBack is a new or idle visitor. It needs a page when the disturbance ends. If other members should
@@ -105,12 +144,12 @@ func (v *visit) comeBack(g guest, s *site, to *experience) {
 	} else {
 		<-v.ended
 	}
-	ctx, cancel := context.WithTimeout(v.wave.tb.Context(), patience)
-	defer cancel()
-	wait := v.wave.awaitPage(ctx, g.visitor, s, time.Now())
+	first := v.needPage(g, s)
+	later := v.keepVisiting(g, s)
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	to.add(g.name, wait)
+	to.add(g.name, max(first, later))
 }
 
 // browse is an active visitor. It requests pages from before the disturbance until it has one after it,
@@ -137,9 +176,16 @@ func (v *visit) browse(g guest, s *site, to *experience) {
 		time.Sleep(requestInterval)
 	}
 	open.Wait()
+	later := v.keepVisiting(g, s)
+
+	from := v.end
+	if v.disturbance.restart {
+		from = v.begin
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	to.addBrowsing(g.name, requests, v.begin, v.end, v.isMasked())
+	wait := to.addBrowsing(requests, v.begin, v.end, v.isMasked())
+	to.add(g.name, max(wait, longestGap(requests, from), later))
 }
 
 func (v *visit) hasSeenEnough(requests []request) bool {

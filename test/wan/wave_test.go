@@ -82,9 +82,14 @@ func runWave(network *testNetwork, tracks []track, r *report) {
 		if s.steps[0].scope != networkWide {
 			origin = origin.Add(trackInterval)
 		}
-		for step, begin := range s.begins() {
+		begins := s.begins()
+		for step, begin := range begins {
 			v := &visit{wave: w, subject: s, disturbance: s.steps[step], crowd: w.crowds[step], origin: origin, begin: origin.Add(begin)}
 			v.injects = v.disturbance.scope != networkWide || i == 0
+			v.until = v.begin.Add(v.disturbance.lasts + *followFlag)
+			if step+1 < len(begins) {
+				v.until = origin.Add(begins[step+1] - lead/2)
+			}
 			all.Go(v.run)
 		}
 	}
@@ -157,7 +162,12 @@ func (w *wave) newMember(s *site, n *node, needsClock bool) *member {
 
 // disturb injects a disturbance into the given members, and returns when it has ended.
 func (w *wave) disturb(s *subject, d *disturbance, members []*member) {
+	var turn sync.Mutex
 	each(members, func(_ int, m *member) {
+		if d.inTurn {
+			turn.Lock()
+			defer turn.Unlock()
+		}
 		w.events.Printf("%s: %s begins on %s", s.site.name, d.name, m)
 		if err := d.inject(&incident{member: m, network: w.testNetwork, site: s.site, lasts: d.lasts}); err != nil {
 			w.tb.Errorf("%s on %s: %v", d.name, m, err)
