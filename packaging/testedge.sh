@@ -364,6 +364,10 @@ world() {
 	tolerates_a_failure west
 	visit
 
+	on west onelease doctor --quick --visit >"$tmp/doctor" || fail "the doctor fails on a joined machine: $(cat "$tmp/doctor")"
+	grep 'answered in .* with status 200' "$tmp/doctor" || fail "no lease answered: $(cat "$tmp/doctor")"
+	if on east dpkg --remove onelease; then fail "the package can be removed while it serves a site"; fi
+
 	on east repeats "$(documented docs/setup.md 'setup --cluster 10.0.0.1')"
 	on west repeats "$(documented docs/setup.md 'setup --cluster 10.0.0.2')"
 	on east hides /var/lib/i2pd/blog.dat

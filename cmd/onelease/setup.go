@@ -107,6 +107,7 @@ func (f *setupFlags) run(cmd *cobra.Command, _ []string) error {
 	out := cmd.OutOrStdout()
 	if plan.Empty() {
 		fmt.Fprintln(out, "Nothing to change.")
+		plan.DescribeNotes(out)
 		return plan.Apply(cmd.Context(), out)
 	}
 	plan.Describe(out)

@@ -34,7 +34,8 @@ const (
 // A run is one execution of a plan. It records its steps, so that it can revert them.
 type run struct {
 	*Plan
-	out io.Writer
+	out   io.Writer
+	start time.Time
 
 	applied                                  []change
 	touchedSite, touchedAddress, touchedI2pd bool
@@ -53,7 +54,7 @@ func (p *Plan) Apply(ctx context.Context, out io.Writer) error {
 		return fmt.Errorf("another setup is running: %w", err)
 	}
 	defer lock.Close()
-	r := &run{Plan: p, out: redact.Writer(out), committed: p.Empty()}
+	r := &run{Plan: p, out: redact.Writer(out), start: time.Now(), committed: p.Empty()}
 	if p.undo {
 		err = r.leave(ctx)
 	} else {
@@ -109,6 +110,10 @@ func (r *run) enter(ctx context.Context) error {
 	// The unit may now have joined or founded a cluster. Unless a site is down meanwhile, it is
 	// better left running.
 	r.committed = !r.takesOver
+	if r.awaitsOthers {
+		fmt.Fprintln(r.out, "Started; the sites are not served until the cluster has a majority.")
+		return nil
+	}
 	return r.awaitServed(ctx)
 }
 
@@ -205,7 +210,7 @@ func (r *run) checkRunning(ctx context.Context, unit string) error {
 }
 
 func (r *run) withLog(ctx context.Context, err error) error {
-	if log := r.host.siteLog(ctx); log != "" {
+	if log := r.host.siteLog(ctx, r.start); log != "" {
 		return fmt.Errorf("%w\n%s", err, log)
 	}
 	return err
@@ -290,9 +295,13 @@ func (r *run) showAddresses(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, address := range addressesOf(status) {
-		fmt.Fprintf(r.out, "Serving http://%s/\n", address)
+	if len(status.Sites) == 0 {
+		fmt.Fprintf(r.out, "Serving http://%s/\n", status.Destination)
 	}
+	for _, site := range status.Sites {
+		fmt.Fprintf(r.out, "Serving http://%s/\n", site.Destination)
+	}
+	r.showPage(r.out)
 	return nil
 }
 

@@ -251,6 +251,10 @@ func (m *machine) restoreReleased() {
 		testkit.Check(m.t, os.Chmod(m.path(name), 0o755)) // the umask may have removed bits
 	}
 	m.write(configFile, strings.ReplaceAll(m.read(configFile), `"/`, `"`+m.root+string(filepath.Separator)), 0o640)
+	m.write(keysDropIn, strings.ReplaceAll(m.read(keysDropIn), `"-/`, `"-`+m.root+"/"), 0o644)
+	for _, name := range []string{"/blog.dat", "/wiki.dat"} {
+		testkit.Check(m.t, os.Chmod(m.path(etcDir+name), 0o600)) // git does not keep the mode
+	}
 	*m.units[siteUnit] = unitState{active: true, enabled: true}
 	m.units[addressUnit].active = true
 }

@@ -10,19 +10,25 @@
 package setup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/doctor"
+	"github.com/onelease/onelease/internal/app/statedir"
 	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
@@ -48,6 +54,7 @@ const (
 	edgeDropIn    = "/etc/systemd/system/" + siteUnit + ".d/edge.conf"
 	keysDropIn    = "/etc/systemd/system/" + siteUnit + ".d/setup-hide-keys.conf"
 	addressDropIn = "/etc/systemd/system/" + siteUnit + ".d/setup-address.conf"
+	restartDropIn = "/etc/systemd/system/" + i2pdUnit + ".d/onelease-restart.conf"
 	umaskDropIn   = "/etc/systemd/system/" + i2pdUnit + ".d/onelease-setup.conf"
 )
 
@@ -60,12 +67,32 @@ type Host struct {
 	admin     owner  // root
 	service   owner  // the user onelease
 	systemctl func(ctx context.Context, args ...string) (string, error)
-	siteLog   func(ctx context.Context) string
+	siteLog   func(ctx context.Context, since time.Time) string
 	readEdge  func(pid int) (*edgedir.Edge, error)
 	addresses func() ([]netip.Addr, error)
 	doctor    func(context.Context, doctor.Config) doctor.Report
 	report    func(ctx context.Context, control string) (admin.Report, error)
 	status    func(ctx context.Context, control string) (upprocess.Status, error)
+
+	// listen and dial open a socket, and close it again.
+	listen func(address string) error
+	dial   func(ctx context.Context, network, address string) error
+	// unitMay runs test(1) as the unit's user, with further groups.
+	unitMay             func(ctx context.Context, operator, path string, groups []string) bool
+	clockIsSynchronized func() bool
+}
+
+// Prepared returns the configuration file and the state directory that setup has prepared on this
+// machine, or empty strings.
+func Prepared() (config, dir string, err error) {
+	dir, err = statedir.InConfig(configFile)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return "", "", nil
+	case errors.Is(err, fs.ErrPermission):
+		return "", "", fmt.Errorf("%s: permission denied: run this command with sudo, or give --dir", etcDir)
+	}
+	return configFile, cmp.Or(dir, stateDir), nil // the status must work while the file has a mistake
 }
 
 // Local returns this machine, or the reason why setup cannot work on it.
@@ -86,6 +113,7 @@ func Local() (*Host, error) {
 	return &Host{
 		service: owner{uid, gid}, systemctl: systemctl, siteLog: siteLog, readEdge: edgedir.ReadProcess,
 		addresses: routerenv.Host{}.Addresses, doctor: doctor.Run, status: upprocess.Ask,
+		listen: listen, dial: dial, unitMay: owner{uid, gid}.may, clockIsSynchronized: clockIsSynchronized,
 		report: func(ctx context.Context, control string) (admin.Report, error) {
 			client := admin.Client{Addr: admin.Unix + control}
 			return client.Report(ctx)
@@ -94,6 +122,48 @@ func Local() (*Host, error) {
 }
 
 func (h *Host) path(name string) string { return filepath.Join(h.root, name) }
+
+// firstUnprivilegedPort is the lowest port that the unit may open.
+const firstUnprivilegedPort = 1024
+
+func listen(address string) error {
+	ln, err := net.Listen("tcp", address)
+	if err != nil {
+		return err
+	}
+	defer ln.Close()
+	if port := ln.Addr().(*net.TCPAddr).Port; port < firstUnprivilegedPort {
+		return fmt.Errorf("the unit may not open port %d: choose one from %d", port, firstUnprivilegedPort)
+	}
+	return nil
+}
+
+func dial(ctx context.Context, network, address string) error {
+	dialer := net.Dialer{Timeout: dialTimeout}
+	conn, err := dialer.DialContext(ctx, network, address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// may implements Host.unitMay. Setup adds the group i2pd.
+func (o owner) may(ctx context.Context, operator, path string, groups []string) bool {
+	var ids []string
+	if account, err := user.LookupId(strconv.Itoa(o.uid)); err == nil {
+		ids, _ = account.GroupIds() // the primary group remains
+	}
+	for _, name := range append(slices.Clip(groups), "i2pd") {
+		if group, err := user.LookupGroup(name); err == nil {
+			ids = append(ids, group.Gid)
+		}
+	}
+
+	cmd := exec.CommandContext(ctx, "test", operator, path)
+	cmd.Dir = "/"
+	runAs(cmd, o, ids)
+	return cmd.Run() == nil
+}
 
 func systemctl(ctx context.Context, args ...string) (string, error) {
 	out, err := exec.CommandContext(ctx, "systemctl", args...).Output()
@@ -107,8 +177,9 @@ func systemctl(ctx context.Context, args ...string) (string, error) {
 }
 
 // siteLog returns the site's last lines in the journal, or "" if there is none.
-func siteLog(ctx context.Context) string {
-	out, _ := exec.CommandContext(ctx, "journalctl", "--quiet", "--lines=5", "--since=-2min", "--output=cat", "_SYSTEMD_UNIT="+siteUnit).Output()
+func siteLog(ctx context.Context, since time.Time) string {
+	from := "--since=" + since.UTC().Format("2006-01-02 15:04:05.000000 UTC")
+	out, _ := exec.CommandContext(ctx, "journalctl", "--quiet", "--lines=5", from, "--output=cat", "_SYSTEMD_UNIT="+siteUnit).Output()
 	return strings.TrimSpace(string(out))
 }
 
@@ -117,10 +188,38 @@ type unitState struct {
 	active, enabled bool
 	pid             int
 	umask           uint64
+	staysDown       bool // it is not restarted after a crash
+}
+
+// A sandbox describes what a unit can see.
+type sandbox struct {
+	// hidden are directories that it cannot see, except for the paths in bound.
+	hidden, bound []string
+	groups        []string
+}
+
+func (h *Host) sandbox(ctx context.Context, name string) (s sandbox, err error) {
+	out, err := h.systemctl(ctx, "show", "--property=ProtectHome,PrivateTmp,BindPaths,BindReadOnlyPaths,SupplementaryGroups", name)
+	for line := range strings.Lines(out) {
+		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); {
+		case key == "ProtectHome" && (value == "yes" || value == "tmpfs"):
+			s.hidden = append(s.hidden, "/home", "/root", "/run/user")
+		case key == "PrivateTmp" && value != "no":
+			s.hidden = append(s.hidden, "/tmp", "/var/tmp")
+		case strings.HasPrefix(key, "Bind"):
+			for mount := range strings.FieldsSeq(value) {
+				source, _, _ := strings.Cut(strings.TrimPrefix(mount, "-"), ":")
+				s.bound = append(s.bound, source)
+			}
+		case key == "SupplementaryGroups":
+			s.groups = strings.Fields(value)
+		}
+	}
+	return s, err
 }
 
 func (h *Host) unit(ctx context.Context, name string) (u unitState, err error) {
-	out, err := h.systemctl(ctx, "show", "--property=ActiveState,UnitFileState,MainPID,UMask", name)
+	out, err := h.systemctl(ctx, "show", "--property=ActiveState,UnitFileState,MainPID,UMask,Restart", name)
 	for line := range strings.Lines(out) {
 		switch key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key {
 		case "ActiveState":
@@ -129,6 +228,8 @@ func (h *Host) unit(ctx context.Context, name string) (u unitState, err error) {
 			u.enabled = value == "enabled"
 		case "MainPID":
 			u.pid, _ = strconv.Atoi(value) // 0 means that there is no process
+		case "Restart":
+			u.staysDown = value == "no"
 		case "UMask":
 			u.umask, _ = strconv.ParseUint(value, 8, 32)
 		}
@@ -138,12 +239,18 @@ func (h *Host) unit(ctx context.Context, name string) (u unitState, err error) {
 
 // findEdge returns the running i2pd. Its process comes from systemd, because any user can start one
 // with that name and choose the files that setup would edit.
-func (h *Host) findEdge(ctx context.Context) (*edgedir.Edge, unitState, error) {
+func (h *Host) findEdge(ctx context.Context, mayBeStopped bool) (*edgedir.Edge, unitState, error) {
 	unit, err := h.unit(ctx, i2pdUnit)
 	if err != nil {
 		return nil, unit, err
 	}
-	if !unit.active || unit.pid == 0 {
+	stopped := !unit.active || unit.pid == 0
+	if stopped && mayBeStopped {
+		if edge := h.configuredEdge(); edge != nil {
+			return edge, unit, nil
+		}
+	}
+	if stopped {
 		return nil, unit, errors.New(i2pdUnit + " is not running: install i2pd 2.54 or later, and run systemctl start i2pd; docs/edges.md covers an i2pd that systemd does not run")
 	}
 	edge, err := h.readEdge(unit.pid)
@@ -157,4 +264,17 @@ func (h *Host) findEdge(ctx context.Context) (*edgedir.Edge, unitState, error) {
 		return nil, unit, errors.New("i2pd runs in a container, or with relative paths: follow docs/edges.md instead")
 	}
 	return edge, unit, nil
+}
+
+// configuredEdge returns the edge of the site's configuration, or nil. Without i2pd's command line, its
+// files are found through the links in its data directory. An undo only reverts marked lines there.
+func (h *Host) configuredEdge() *edgedir.Edge {
+	text, _ := readText(h.path(configFile)) // without the file there is no router
+	cfg, _ := (&Plan{host: h}).decode(text)
+	for _, r := range cfg.OwnRouters {
+		if edge, err := edgedir.Read(r.Edge); r.Name == routerName && err == nil && edge.ConfigErr == nil {
+			return edge
+		}
+	}
+	return nil
 }

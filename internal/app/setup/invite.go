@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -52,10 +53,8 @@ func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	// The command may renew certificates in the directory, which must not come to belong to root.
 	cmd := exec.CommandContext(ctx, program, "cluster", "invite", "--dir", cfg.Dir, "--role", "node", "--uses", strconv.Itoa(machines))
 	cmd.Dir = "/"
-	runAs(cmd, h.service)
 	token, err := cmd.Output()
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = errors.New(strings.TrimSpace(strings.TrimPrefix(string(failed.Stderr), "onelease: ")))
@@ -130,7 +129,12 @@ func (p *Plan) planJoin(invited invitation, dir string) (bool, error) {
 		if member.Cluster != invited.token.Node.Cluster {
 			return false, fmt.Errorf("--join: this machine is in another cluster: run onelease setup --undo, and move %s, which holds its keys, and %s away", dir, p.host.path(configFile))
 		}
-		return false, nil
+		if slices.Contains(invited.token.Balancers, member.Address) || !joinedBefore(dir, invited) {
+			return false, nil
+		}
+		if err := p.planRejoin(dir); err != nil {
+			return false, err
+		}
 	}
 	if time.Now().After(invited.token.Expires) {
 		return false, errors.New("--join: the invitation has expired, or this machine's clock is wrong: create another with onelease setup --invite")
@@ -141,5 +145,13 @@ func (p *Plan) planJoin(invited invitation, dir string) (bool, error) {
 	}
 	p.add(&creation{path: path, content: invited.Token + "\n", mode: 0o600, owner: p.host.service, secret: "the token, until the machine has joined"})
 	p.usesToken = true
+	p.peers = invited.token.Balancers
 	return true, nil
+}
+
+// joinedBefore reports whether the member in dir is older than the invitation, which would then list it. A
+// bare token has no known age.
+func joinedBefore(dir string, invited invitation) bool {
+	creds, err := pki.Load(dir)
+	return err == nil && invited.Config != "" && creds.Expires().Add(-pki.DefaultLife).Before(invited.token.Expires.Add(-time.Hour-time.Second))
 }

@@ -47,6 +47,7 @@ type Plan struct {
 
 	// site and address are the states of those units before the plan.
 	site, address unitState
+	sandbox       sandbox // the site's
 
 	restartI2pd  bool
 	needsAddress bool // the machine has no address from which i2pd accepts connections
@@ -59,6 +60,11 @@ type Plan struct {
 	takesOver bool
 	// imports means that the configuration is being converted from the tunnels.
 	imports bool
+	// rejoins means that a former member joins with a new directory.
+	rejoins bool
+	// awaitsOthers means that the cluster has no majority until other machines are set up too.
+	awaitsOthers bool
+	peers        []string // the machines of an invitation
 
 	config       upprocess.Config
 	invitedSites map[string]i2p.Hash // the addresses in an invitation, by name
@@ -73,13 +79,17 @@ func (p *Plan) notef(format string, args ...any) {
 }
 
 // newPlan returns an empty plan, and the state of i2pd's unit.
-func (h *Host) newPlan(ctx context.Context) (p *Plan, i2pd unitState, err error) {
-	p = &Plan{host: h}
-	p.edge, i2pd, err = h.findEdge(ctx)
+func (h *Host) newPlan(ctx context.Context, undo bool) (p *Plan, i2pd unitState, err error) {
+	p = &Plan{host: h, undo: undo}
+	p.edge, i2pd, err = h.findEdge(ctx, undo)
 	if err != nil {
 		return nil, i2pd, err
 	}
 	p.site, err = h.unit(ctx, siteUnit)
+	if err != nil {
+		return nil, i2pd, err
+	}
+	p.sandbox, err = h.sandbox(ctx, siteUnit)
 	if err != nil {
 		return nil, i2pd, err
 	}
@@ -89,7 +99,7 @@ func (h *Host) newPlan(ctx context.Context) (p *Plan, i2pd unitState, err error)
 
 // Plan returns the changes that make the machine serve its sites behind its i2pd.
 func (h *Host) Plan(ctx context.Context, o Options) (*Plan, error) {
-	p, i2pd, err := h.newPlan(ctx)
+	p, i2pd, err := h.newPlan(ctx, false)
 	if err != nil {
 		return nil, err
 	}
@@ -108,6 +118,9 @@ func (h *Host) Plan(ctx context.Context, o Options) (*Plan, error) {
 	if err := p.planAccess(i2pd); err != nil {
 		return nil, err
 	}
+	if i2pd.staysDown {
+		p.addDropIn(restartDropIn, "[Service]\nRestart=on-failure\nRestartSec=5\n")
+	}
 	if p.planConfigLink() {
 		target = netip.AddrPort{} // the unit finds it
 	}
@@ -115,7 +128,9 @@ func (h *Host) Plan(ctx context.Context, o Options) (*Plan, error) {
 	if err := p.planSite(o, target, files, tunnels); err != nil {
 		return nil, err
 	}
-	p.planDropIns(tunnels)
+	if err := p.planDropIns(tunnels); err != nil {
+		return nil, err
+	}
 	p.restartSite = len(p.changes) > edgeChanges || !p.site.active
 	if err := p.planTakeover(tunnels, o.Skip); err != nil {
 		return nil, err
@@ -127,7 +142,7 @@ func (h *Host) Plan(ctx context.Context, o Options) (*Plan, error) {
 	}
 	// The unit is enabled last. Without that, an earlier run may have been cut off after its edits.
 	p.restartI2pd = p.restartI2pd || !p.site.enabled
-	return p, nil
+	return p, p.preflight(ctx)
 }
 
 // planEdge edits i2pd.conf, and returns the address at which i2pd then accepts connections.
@@ -267,7 +282,7 @@ func (p *Plan) addDropIn(name, content string) bool {
 }
 
 // planDropIns gives the unit i2pd's group without its keys, and the address that it needs behind a NAT.
-func (p *Plan) planDropIns(tunnels []tunnelconf.Tunnel) {
+func (p *Plan) planDropIns(tunnels []tunnelconf.Tunnel) error {
 	if path := p.host.path(edgeDropIn); !userfile.Exists(path) {
 		p.add(link{path, p.host.path(packageDropIn)})
 	}
@@ -280,14 +295,30 @@ func (p *Plan) planDropIns(tunnels []tunnelconf.Tunnel) {
 			secrets = append(secrets, t.KeyFile)
 		}
 	}
-	content := "[Service]\n"
-	for _, path := range secrets {
-		content += "InaccessiblePaths=" + strconv.Quote("-"+strings.ReplaceAll(path, "%", "%%")) + "\n"
-	}
-	p.addDropIn(keysDropIn, content)
 	if p.needsAddress {
 		p.addDropIn(addressDropIn, "# i2pd refuses connections from this machine's other addresses.\n[Unit]\nWants="+addressUnit+"\n")
 	}
+	return p.hideFromUnit(secrets)
+}
+
+// hideFromUnit adds paths to the drop-in for keys, which keeps those of the tunnels that were taken over.
+func (p *Plan) hideFromUnit(paths []string) error {
+	file := p.host.path(keysDropIn)
+	old, err := readText(file)
+	if ignoreMissing(err) != nil {
+		return err
+	}
+
+	added := ""
+	for _, path := range paths {
+		if line := "InaccessiblePaths=" + strconv.Quote("-"+strings.ReplaceAll(path, "%", "%%")) + "\n"; !strings.Contains(old, line) {
+			added += line
+		}
+	}
+	if added == "" || p.addDropIn(keysDropIn, "[Service]\n"+added) {
+		return nil
+	}
+	return p.addEdit(file, old, old+added)
 }
 
 // planTakeover disables the server tunnels that have the address of a site.
@@ -298,7 +329,7 @@ func (p *Plan) planTakeover(tunnels []tunnelconf.Tunnel, skip []string) error {
 		switch {
 		case !t.Server:
 		case !slices.Contains(p.destinations, t.Destination):
-			p.notef("tunnel [%s] stays with i2pd", t.Name)
+			p.notef("tunnel [%s] stays with i2pd; docs/setup.md shows how to take it over later", t.Name)
 		case slices.Contains(skip, t.Name):
 			return fmt.Errorf("--skip %s: Onelease serves that tunnel's address, and two programs cannot share one: skip every tunnel with its keys, and remove the site from %s if it is there",
 				t.Name, p.host.path(configFile))
@@ -360,7 +391,12 @@ func (p *Plan) Describe(w io.Writer) {
 		fmt.Fprintln(w, strings.Join(c.describe(), "\n    "))
 	}
 	fmt.Fprintln(w, cmp.Or(strings.Join(p.actions(), "\n"), "No unit needs to be restarted."))
+	p.DescribeNotes(w)
+}
+
+// DescribeNotes writes only the notes, which an empty plan may have too.
+func (p *Plan) DescribeNotes(w io.Writer) {
 	for _, note := range p.notes {
-		fmt.Fprintln(w, "Note: "+note)
+		fmt.Fprintln(redact.Writer(w), "Note: "+note)
 	}
 }

@@ -45,6 +45,8 @@ type machine struct {
 	keys  *i2p.Keys
 	units map[string]*unitState
 	calls []string // commands that change a unit
+	// properties are further lines of "systemctl show".
+	properties string
 	// failing is a command that fails once.
 	failing  string
 	faults   []doctor.Result
@@ -62,11 +64,15 @@ func newMachine(t *testing.T) *machine {
 	m := &machine{t: t, keys: testkit.Keys(t), units: map[string]*unitState{i2pdUnit: {active: true, pid: 1}, siteUnit: {}, addressUnit: {}}}
 	m.Host = &Host{
 		root: t.TempDir(), admin: self, service: self, systemctl: m.runSystemctl,
-		siteLog:   func(context.Context) string { return "" },
-		readEdge:  func(int) (*edgedir.Edge, error) { return edgedir.Read(m.path(i2pdDir)) },
-		addresses: func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("192.168.1.5")}, nil },
-		doctor:    func(context.Context, doctor.Config) doctor.Report { return doctor.Report{Results: m.faults} },
-		report:    func(context.Context, string) (admin.Report, error) { return admin.Report{Checks: m.checks}, nil },
+		siteLog:             func(context.Context, time.Time) string { return "" },
+		listen:              func(string) error { return nil },
+		dial:                func(context.Context, string, string) error { return nil },
+		unitMay:             func(context.Context, string, string, []string) bool { return true },
+		clockIsSynchronized: func() bool { return true },
+		readEdge:            func(int) (*edgedir.Edge, error) { return edgedir.Read(m.path(i2pdDir)) },
+		addresses:           func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("192.168.1.5")}, nil },
+		doctor:              func(context.Context, doctor.Config) doctor.Report { return doctor.Report{Results: m.faults} },
+		report:              func(context.Context, string) (admin.Report, error) { return admin.Report{Checks: m.checks}, nil },
 		status: func(context.Context, string) (upprocess.Status, error) {
 			return upprocess.Status{Overview: m.overview}, nil
 		},
@@ -97,7 +103,7 @@ func (m *machine) runSystemctl(_ context.Context, args ...string) (string, error
 	case "show":
 		active := map[bool]string{true: "active", false: "inactive"}[unit.active]
 		enabled := map[bool]string{true: "enabled", false: "disabled"}[unit.enabled]
-		return fmt.Sprintf("ActiveState=%s\nUnitFileState=%s\nMainPID=%d\nUMask=%04o", active, enabled, unit.pid, unit.umask), nil
+		return fmt.Sprintf("ActiveState=%s\nUnitFileState=%s\nMainPID=%d\nUMask=%04o\n%s", active, enabled, unit.pid, unit.umask, m.properties), nil
 	case "reset-failed":
 		return "", nil
 	case "start", "restart", "stop":

@@ -45,12 +45,18 @@ func (p *Plan) planSite(o Options, edgeAddress netip.AddrPort, files []string, t
 		if text, err = p.newSites(o, invited, files, tunnels); err != nil {
 			return err
 		}
-		text = p.localize(text, edgeAddress)
+		text = p.addPage(p.localize(text, edgeAddress))
 	}
 	text = setKey(setKey(setKey(text, "cluster", o.Cluster), "listen", o.Listen), "name", o.Name)
 	cfg, err := p.decode(text)
 	if err != nil {
 		return err
+	}
+	if address := p.resumedCluster(cfg); address != "" {
+		text, cfg.Cluster = setKey(text, "cluster", address), address
+	}
+	if p.imports && !userfile.Exists(cfg.Dir) {
+		p.add(newState{cfg.Dir})
 	}
 	if o.Join != "" {
 		joins, err := p.planJoin(invited, cfg.Dir)
@@ -180,7 +186,7 @@ var (
 	tableHeader = regexp.MustCompile(`^\s*\[\[?\s*([\w.-]+)\s*\]\]?\s*(#.*)?\s*$`)
 	keyLine     = regexp.MustCompile(`^\s*([\w-]+)\s*=`)
 	// localKeys are the top-level keys that differ between the machines of a cluster.
-	localKeys = []string{"dir", "cluster", "listen", "name", "join", "own-router"}
+	localKeys = []string{"dir", "cluster", "listen", "name", "join", "own-router", "admin", "admin-token-file", "admin-tls-cert", "admin-tls-key"}
 )
 
 // localize returns a configuration with this machine's directory and edge instead of its own.

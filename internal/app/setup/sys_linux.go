@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -46,7 +47,23 @@ func copyAttributes(f *os.File, path string, info fs.FileInfo) error {
 	return nil
 }
 
-// runAs makes cmd run as another user, without root's groups.
-func runAs(cmd *exec.Cmd, o owner) {
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(o.uid), Gid: uint32(o.gid)}}
+// runAs makes cmd run as another user, with the given numeric groups instead of root's.
+func runAs(cmd *exec.Cmd, o owner, groups []string) {
+	credential := &syscall.Credential{Uid: uint32(o.uid), Gid: uint32(o.gid)}
+	for _, group := range groups {
+		if gid, err := strconv.ParseUint(group, 10, 32); err == nil {
+			credential.Groups = append(credential.Groups, uint32(gid))
+		}
+	}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: credential}
+}
+
+// maxClockError is the kernel's estimate, in microseconds, for a clock that no NTP client corrects.
+const maxClockError = 16_000_000
+
+// clockIsSynchronized reads the kernel's estimate. It changes nothing.
+func clockIsSynchronized() bool {
+	var clock unix.Timex
+	_, err := unix.Adjtimex(&clock)
+	return err != nil || clock.Maxerror < maxClockError
 }

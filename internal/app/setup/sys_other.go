@@ -13,4 +13,6 @@ import (
 
 func ownerOf(fs.FileInfo) owner                          { return owner{} }
 func copyAttributes(*os.File, string, fs.FileInfo) error { return errors.ErrUnsupported }
-func runAs(*exec.Cmd, owner)                             {}
+func runAs(*exec.Cmd, owner, []string)                   {}
+
+func clockIsSynchronized() bool { return true }

@@ -15,11 +15,11 @@ import (
 // the operator's later edits. Onelease's keys, state and configuration stay. drop names the losses that the
 // operator accepts.
 func (h *Host) PlanUndo(ctx context.Context, drop ...string) (*Plan, error) {
-	p, _, err := h.newPlan(ctx)
+	p, _, err := h.newPlan(ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	p.undo, p.needsAddress = true, userfile.Exists(h.path(addressDropIn))
+	p.needsAddress = userfile.Exists(h.path(addressDropIn))
 	old, err := readText(p.edge.ConfigFile)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (h *Host) PlanUndo(ctx context.Context, drop ...string) (*Plan, error) {
 		return nil, err
 	}
 	p.restartI2pd = len(p.changes) > 0 || userfile.Exists(h.path(umaskDropIn))
-	for _, name := range []string{edgeDropIn, keysDropIn, addressDropIn, umaskDropIn} {
+	for _, name := range []string{edgeDropIn, keysDropIn, addressDropIn, umaskDropIn, restartDropIn} {
 		if userfile.Exists(h.path(name)) {
 			p.add(removal{h.path(name)})
 		}

@@ -1,0 +1,39 @@
+// Package statedir lets root run a command on another user's state directory without leaving files that
+// the owner cannot open.
+//
+//	leave, err := statedir.Enter(dir, false)
+//	defer leave()
+package statedir
+
+import (
+	"os"
+	"path/filepath"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// maxConfig bounds a configuration file, in bytes.
+const maxConfig = 4 << 20
+
+// Packaged is the parent of the state directories of the Debian package.
+const Packaged = "/var/lib/onelease"
+
+// InConfig returns the directory that the configuration file of any role names, or "".
+func InConfig(path string) (string, error) {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
+		return "", err
+	}
+	content, err := userfile.Read(path, maxConfig, "configuration")
+	if err != nil {
+		return "", err
+	}
+	var config struct {
+		Dir string `toml:"dir"`
+	}
+	if err := toml.Unmarshal(userfile.Text(content), &config); err != nil || config.Dir == "" || filepath.IsAbs(config.Dir) {
+		return config.Dir, err
+	}
+	return filepath.Join(filepath.Dir(path), config.Dir), nil
+}
