@@ -156,6 +156,9 @@ func (n *Node) resolve(name string) (i2p.Hash, error) {
 			return other, nil
 		}
 	}
+	if name == n.info.FirstSite {
+		return n.first.hash, nil
+	}
 	return hash, status.Errorf(codes.NotFound, "the cluster does not serve Destination %.80q: see \"onelease cluster destination list\"", name)
 }
 

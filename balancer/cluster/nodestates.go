@@ -21,6 +21,9 @@ import (
 // detachTimeout is how long the control stream of a removed frontend may remain in the status.
 const detachTimeout = 10 * time.Second
 
+// mainSite is nodedir.Info.FirstSite for a site that the operator has not named.
+const mainSite = "main"
+
 // A survey holds the inputs from which the list is compiled. Its maps are keyed as
 // ledger.NodeID.Destination is, so the first Destination has the zero hash.
 type survey struct {
@@ -59,6 +62,9 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 			d.Owner = ownerName(s.state.Destination(hash))
 		}
 		list.Destinations = append(list.Destinations, d)
+	}
+	if n.info.FirstSite != mainSite {
+		list.Destinations[0].Site = n.info.FirstSite
 	}
 	self := ledger.NodeID{Role: ledger.RoleBalancer, Name: n.info.Name}
 	report := n.report()

@@ -24,7 +24,7 @@ func overviewText(o *rolestatus.Overview, w io.Writer) {
 		if d.Expires != nil {
 			expires = span(max(0, time.Until(*d.Expires)))
 		}
-		rows = append(rows, []string{d.Name, d.State, either(o.Tolerates == nil, "-", backends), expires, d.Address})
+		rows = append(rows, []string{cmp.Or(d.Site, d.Name), d.State, either(o.Tolerates == nil, "-", backends), expires, d.Address})
 	}
 	fmt.Fprintln(w)
 	table(w, rows)

@@ -1,6 +1,7 @@
 package rolestatus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -71,7 +72,7 @@ func expiryText(list *nodepb.NodeList, now time.Time) string {
 		return "this balancer does not know when the site expires: see the status of a frontend"
 	}
 	if len(list.GetDestinations()) > 1 {
-		subject = "Destination " + first.GetName()
+		subject = "Destination " + cmp.Or(first.GetSite(), first.GetName())
 	}
 	expires := time.Unix(first.GetExpires(), 0)
 	text := subject + " " + expiresAt(expires, now)
@@ -135,7 +136,7 @@ func (l nodeList) checkSites(snap *admin.Snapshot) {
 		serving := l.machinesWith(func(n *nodepb.Node) bool { return n.GetSettings() != 0 && n.GetDestination() == d.GetName() })
 		lacking := slices.DeleteFunc(slices.Clone(all), func(m string) bool { return slices.Contains(serving, m) })
 		if len(serving) > 0 && len(lacking) > 0 {
-			problems = append(problems, fmt.Sprintf("%s %s not serve %s", strings.Join(lacking, ", "), plural(len(lacking), "does", "do"), d.GetName()))
+			problems = append(problems, fmt.Sprintf("%s %s not serve %s", strings.Join(lacking, ", "), plural(len(lacking), "does", "do"), l.siteName(d.GetName())))
 		}
 	}
 	snap.Advise("sites", len(problems) == 0, "all running machines serve the same sites", strings.Join(problems, "; ")+": add the site to each machine's file, and send SIGHUP")
@@ -159,7 +160,7 @@ func (l nodeList) checkSettings(snap *admin.Snapshot) {
 			sides = append(sides, strings.Join(groups[d.GetName()][settings], ", "))
 		}
 		if len(sides) > 1 {
-			problems = append(problems, fmt.Sprintf("the services of %s differ between %s", d.GetName(), strings.Join(sides, " and ")))
+			problems = append(problems, fmt.Sprintf("the services of %s differ between %s", l.siteName(d.GetName()), strings.Join(sides, " and ")))
 		}
 	}
 	if len(groups) > 0 {
@@ -174,7 +175,7 @@ func checkDestinations(snap *admin.Snapshot, o *Overview) {
 	var problems []string
 	for _, d := range o.Destinations {
 		if d.State == StateDown {
-			problems = append(problems, d.Name+" is down: "+d.Unreachable)
+			problems = append(problems, cmp.Or(d.Site, d.Name)+" is down: "+d.Unreachable)
 		}
 	}
 	text := fmt.Sprintf("%d of %d can serve new visitors", len(o.Destinations)-len(problems), len(o.Destinations))

@@ -68,7 +68,8 @@ type MachineNode struct {
 // A DestinationOverview is a row of the table of Destinations.
 type DestinationOverview struct {
 	Name        string `json:"name"`
-	Address     string `json:"address"` // b32
+	Site        string `json:"site,omitempty"` // its name in the machines' files, if that differs
+	Address     string `json:"address"`        // b32
 	State       string `json:"state"`
 	Unreachable string `json:"unreachable"` // why it is down
 	Owner       string `json:"owner"`
@@ -213,6 +214,16 @@ func (l nodeList) wholeMachineProblems(name string, nodes []*nodepb.Node, proble
 	return problems
 }
 
+// siteName returns the name by which the operator knows a Destination.
+func (l nodeList) siteName(destination string) string {
+	for _, d := range l.GetDestinations() {
+		if d.GetName() == destination && d.GetSite() != "" {
+			return d.GetSite()
+		}
+	}
+	return destination
+}
+
 // called names a node in a sentence.
 func (l nodeList) called(n *nodepb.Node) string {
 	if machine := l.machineOf(n); l.whole[machine] {
@@ -220,7 +231,7 @@ func (l nodeList) called(n *nodepb.Node) string {
 		case pki.Frontend:
 			return "router " + n.GetName()
 		case pki.Backend:
-			return fmt.Sprintf("site %s on %s", n.GetDestination(), machine)
+			return fmt.Sprintf("site %s on %s", l.siteName(n.GetDestination()), machine)
 		}
 		return machine
 	}
@@ -257,7 +268,7 @@ func (l nodeList) rolesText(nodes []*nodepb.Node) string {
 
 func (l nodeList) destination(d *nodepb.Destination, now time.Time) DestinationOverview {
 	v := DestinationOverview{
-		Name: d.GetName(), Address: cmp.Or(d.GetPrivateAddress(), d.GetAddress()), State: StateUp, Unreachable: d.GetUnreachable(), Owner: d.GetOwner(), Leases: d.GetLeases(),
+		Name: d.GetName(), Site: d.GetSite(), Address: cmp.Or(d.GetPrivateAddress(), d.GetAddress()), State: StateUp, Unreachable: d.GetUnreachable(), Owner: d.GetOwner(), Leases: d.GetLeases(),
 		Expires: timeOfMS(1000 * d.GetExpires()),
 	}
 	for _, n := range l.GetNodes() {
@@ -319,7 +330,7 @@ func (l nodeList) tolerance(voters int) (tolerates int, limit string) {
 	for _, d := range l.GetDestinations() {
 		what := "a working backend"
 		if len(l.GetDestinations()) > 1 {
-			what += " of " + d.GetName()
+			what += " of " + l.siteName(d.GetName())
 		}
 		needOne(what, func(n *nodepb.Node) bool { return n.GetDestination() == d.GetName() })
 	}

@@ -732,6 +732,7 @@ type Destination struct {
 	Expires        int64         `protobuf:"varint,6,opt,name=expires,proto3" json:"expires,omitempty"`
 	PrivateAddress string        `protobuf:"bytes,7,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // b33; known only to a leader, and empty if the Destination is public
 	LeaseHistory   *LeaseHistory `protobuf:"bytes,30,opt,name=lease_history,json=leaseHistory,proto3" json:"lease_history,omitempty"`      // known only to a leader
+	Site           string        `protobuf:"bytes,31,opt,name=site,proto3" json:"site,omitempty"`                                          // the first Destination's name in the machines' files, if it is a [[site]]
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -820,6 +821,13 @@ func (x *Destination) GetLeaseHistory() *LeaseHistory {
 		return x.LeaseHistory
 	}
 	return nil
+}
+
+func (x *Destination) GetSite() string {
+	if x != nil {
+		return x.Site
+	}
+	return ""
 }
 
 // LeaseHistory describes the LeaseSets that idle visitors may hold. Times are Unix seconds.
@@ -1456,7 +1464,7 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +
 	"\n" +
-	"STATE_DOWN\x10\x02\"\x94\x02\n" +
+	"STATE_DOWN\x10\x02\"\xa8\x02\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12 \n" +
@@ -1465,7 +1473,8 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x06leases\x18\x05 \x01(\rR\x06leases\x12\x18\n" +
 	"\aexpires\x18\x06 \x01(\x03R\aexpires\x12'\n" +
 	"\x0fprivate_address\x18\a \x01(\tR\x0eprivateAddress\x12D\n" +
-	"\rlease_history\x18\x1e \x01(\v2\x1f.onelease.nodes.v1.LeaseHistoryR\fleaseHistory\"\xe8\x01\n" +
+	"\rlease_history\x18\x1e \x01(\v2\x1f.onelease.nodes.v1.LeaseHistoryR\fleaseHistory\x12\x12\n" +
+	"\x04site\x18\x1f \x01(\tR\x04site\"\xe8\x01\n" +
 	"\fLeaseHistory\x12@\n" +
 	"\arouters\x18\x01 \x03(\v2&.onelease.nodes.v1.LeaseHistory.RouterR\arouters\x12#\n" +
 	"\rfragile_until\x18\x02 \x01(\x03R\ffragileUntil\x1aq\n" +

@@ -111,8 +111,8 @@ export function drawCharts(past) {
   const member = past.role === "up" && past.charts.some((chart) => chart.name === "machines");
   const titles = first[follows ? "follower" : member ? "member" : past.role] ?? {};
   const chosen = Object.keys(titles).map((name) => past.charts.find((chart) => chart.name === name)).filter(Boolean);
-  // A site counts its routers in several ways, which are the same but for moments.
-  const single = (chart) => chart.name === "routers" ? { ...chart, lines: chart.lines.slice(0, 1) } : chart;
+  // A site counts its routers in several ways. Only the leader's count includes those of other machines.
+  const single = (chart) => chart.name === "routers" ? { ...chart, lines: [chart.lines.find((line) => line.name === "reported by frontends") || chart.lines[0]] } : chart;
   show(byId("charts"), ...chosen.map((chart) => drawn(past, single(chart), titles[chart.name], each)));
   byId("no-charts").hidden = past.charts.length > 0;
   byId("truncated").hidden = !past.truncated;

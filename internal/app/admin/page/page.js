@@ -96,7 +96,7 @@ const machineColumns = [
 
 // Without a leader only the time that a Destination has left is known.
 const destinationColumns = (known) => [
-  ["Destination", (d) => make("div", {}, make("b", {}, d.name), make("a", { class: "soft", href: `http://${d.address}/`, rel: "noreferrer" }, `${d.address.slice(0, 8)}….b32.i2p`))],
+  ["Destination", (d) => make("div", {}, make("b", {}, d.site ?? d.name), make("a", { class: "soft", href: `http://${d.address}/`, rel: "noreferrer" }, `${d.address.slice(0, 8)}….b32.i2p`))],
   ["State", (d) => stateCell(d.state, "", d.unreachable ? [d.unreachable] : [])],
   ["Backends up", (d) => `${d.backends_up} of ${d.backends}`, () => known],
   ["Owner", (d) => d.owner || "–", (d) => d.owner],

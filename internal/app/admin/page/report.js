@@ -49,7 +49,9 @@ export function routersOf({ role, status, name, checks, at, overview }) {
     const unusable = balancers.own_router && balancers.error;
     const up = !unusable && (r.router_up ?? r.up ?? r.state === "up");
     const check = checks.find((c) => c.name === `router ${r.name}` || role === "frontend" && c.name === "router");
-    const packets = [r.packets_in ?? link.packets_in, r.packets_out ?? link.packets_out];
+    // A frontend does not count the packets that it passes to an owner in its own process.
+    const counter = link.packets_in === undefined || r.packets_in !== undefined && !balancers.own_router ? r : link;
+    const packets = [counter.packets_in, counter.packets_out];
     const tunnels = r.tunnels?.map((t) => ({ ...t, listed: balancers.tunnels?.some((b) => b.gateway === t.gateway && b.tunnel === t.tunnel && b.listed) }));
     return {
       name: r.name || name, roles: rolesOf(r), up: up && r.attached !== false, away: r.attached === false, draining: r.draining,
