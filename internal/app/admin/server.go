@@ -106,6 +106,7 @@ func (o *Watcher) Handler() http.Handler {
 	mux.HandleFunc("GET /readyz", o.serveReady)
 	mux.HandleFunc("GET /chosen", o.serveChosen)
 	mux.HandleFunc("GET /status.json", o.serveStatus)
+	mux.HandleFunc("GET /report.json", o.ServeBugReport(nil))
 	mux.HandleFunc("GET /history.json", o.serveHistory)
 	if Diagnostics.Profiles != nil {
 		mux.Handle("GET /debug/pprof/", Diagnostics.Profiles)
@@ -119,10 +120,12 @@ func (o *Watcher) Handler() http.Handler {
 	return mux
 }
 
-// StatusHandler serves only /status.json, and takes Snapshots only on request.
+// StatusHandler serves only /status.json and /report.json, and takes Snapshots only on request.
 func StatusHandler(source Source) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status.json", newWatcher(source).serveStatus)
+	watcher := newWatcher(source)
+	mux.HandleFunc("GET /status.json", watcher.serveStatus)
+	mux.HandleFunc("GET /report.json", watcher.ServeBugReport(nil))
 	return mux
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -156,6 +157,8 @@ func (o *Watcher) recordSnapshotLocked(s *Snapshot, now time.Time) *Snapshot {
 type faultTimes struct {
 	checks        map[string]time.Time // by name
 	notReadySince *time.Time           // when the node stopped being ready; nil while it is ready
+	events        []Event
+	lastEvent     time.Time
 }
 
 // record records in s when each of its failures began, and forgets the failures that have cleared.
@@ -170,9 +173,16 @@ func (l *faultTimes) record(s *Snapshot) {
 		since, ok := before[c.Name]
 		if !ok {
 			since = s.at
+			l.addEvent(c.Name, true, s.at)
 		}
 		l.checks[c.Name], c.Since = since, &since
 	}
+	for _, name := range slices.Sorted(maps.Keys(before)) {
+		if _, fails := l.checks[name]; !fails {
+			l.addEvent(name, false, s.at)
+		}
+	}
+
 	switch {
 	case s.Ready():
 		l.notReadySince = nil

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/visit"
 	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
@@ -49,6 +50,8 @@ type Config struct {
 	// if RouterDir is empty, of the Site. Status is nil if neither directory is set.
 	RouterDir string
 	Status    func(ctx context.Context) ([]admin.Check, error)
+	// Visit, if set, fetches the running sites through the network.
+	Visit func(ctx context.Context) ([]visit.Result, error)
 	// Consoles are the host:port addresses of i2pd web consoles on this machine. They show the
 	// Destinations that the router itself hosts, and the leases that it stores as a floodfill.
 	Consoles []string
@@ -175,5 +178,6 @@ func Run(ctx context.Context, cfg Config) Report {
 	r.cluster()
 	r.ports()
 	r.services()
+	r.visits()
 	return r.report()
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/visit"
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
@@ -85,9 +86,13 @@ var planted = map[string]func(s *setup){
 		s.withLeader(nil)
 		s.status.Checks = []rolestatus.CheckResult{{Name: "balancers", Text: "2 of 3 up"}}
 	},
-	"balancer-locked": failedCheck("locked"),
-	"two-voters":      failedCheck("voters"),
-	"machines-differ": failedCheck("settings"),
+	"visit-failed":     visited(visit.Result{Answers: []visit.Answer{{}}}),
+	"visit-impossible": visited(visit.Result{Error: "no tunnels"}),
+	"lease-silent":     visited(visit.Result{Answers: []visit.Answer{{}, {Answered: true, Status: 200}}}),
+	"visit-refused":    visited(visit.Result{Answers: []visit.Answer{{Answered: true, Status: 403}}}),
+	"balancer-locked":  failedCheck("locked"),
+	"two-voters":       failedCheck("voters"),
+	"machines-differ":  failedCheck("settings"),
 	"destination-problem": func(s *setup) {
 		s.withLeader(nil)
 		s.status.Checks = []rolestatus.CheckResult{{Name: "destination blog", Text: "no backend"}}
@@ -334,5 +339,11 @@ func failedCheck(name string) func(*setup) {
 	return func(s *setup) {
 		s.withLeader(nil)
 		s.status.Checks = []rolestatus.CheckResult{{Name: name, Text: "planted"}}
+	}
+}
+
+func visited(r visit.Result) func(*setup) {
+	return func(s *setup) {
+		s.cfg.Visit = func(context.Context) ([]visit.Result, error) { return []visit.Result{r}, nil }
 	}
 }

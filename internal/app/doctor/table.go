@@ -41,6 +41,7 @@ const (
 	checkTunnels     = "tunnels"
 	checkOption      = "publish-option"
 	checkLoopback    = "loopback"
+	checkVisit       = "visit"
 	checkNetDB       = "netdb"
 	checkDuplicate   = "duplicate"
 	checkCluster     = "cluster"
@@ -257,6 +258,16 @@ var Table = []Check{
 			"Bind it to 127.0.0.1 (Apache: Listen 127.0.0.1:8080; nginx: listen 127.0.0.1:8080) or to a Unix socket"},
 		{"target-remote", Warn, "The target is another machine or a DNS name, so visitors can trigger network traffic and correlate its timing",
 			"Run the target on this machine, and specify it as 127.0.0.1"},
+	}},
+	{checkVisit, "With --visit: a new Destination finds the site in the netDB, and gets an answer through each lease", 4 * time.Minute, []Fault{
+		{"visit-failed", Fail, "A new visitor gets no page",
+			"See onelease status. After a start, wait a minute"},
+		{"visit-impossible", Fail, "No visit could be made, so nothing is known about the site",
+			"Fix the reported reason. A visit needs a running onelease up with an edge or an Onelease router"},
+		{"lease-silent", Warn, "One lease does not answer, although others do",
+			"Repeat the visit, since single tunnels fail. If it is always the same router's, check that router"},
+		{"visit-refused", Warn, "The site answers, but refuses a new visitor or has no page at /",
+			"That is expected with an access list or a login. Otherwise check the service and its port"},
 	}},
 }
 

@@ -39,6 +39,9 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("POST /rollback/{name}", p.forService((*backendprocess.Set).ServeRollback))
 	mux.HandleFunc("POST /drain/{name}", p.serveDrain(true))
 	mux.HandleFunc("POST /undrain/{name}", p.serveDrain(false))
+	mux.HandleFunc("POST /visit", p.serveVisit)
+	mux.HandleFunc("POST /lookup/{address}", p.serveLookup)
+	mux.HandleFunc("GET /report.json", watcher.ServeBugReport(p.addVersions))
 	mux.Handle("/", backendprocess.WithReload(&p.LastReload, watcher.Handler()))
 	return mux
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/app/visit"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/privacy"
@@ -196,4 +197,9 @@ func (w *World) Block(s *Site, v *Visitor) error {
 		_, err := conn.Visitors().Survey(ctx, &visitorpb.SurveyRequest{Destination: s.Keys.Destination.Base32(), Change: &visitorpb.Change{Visitor: hash[:]}})
 		return err
 	})
+}
+
+// Visit is "onelease doctor --visit" on a running machine.
+func (m *Machine) Visit() []visit.Result {
+	return testkit.Must(m.process.Load().Visit(m.w.t.Context(), nil))
 }
