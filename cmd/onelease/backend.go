@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/supervision"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
@@ -109,7 +110,7 @@ func (f *backendFlags) serve(cmd *cobra.Command, d *backendprocess.Daemon, cfg b
 	abort, stop := onSecondSignal()
 	defer stop()
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next backendprocess.Config) error { return d.Reload(context.WithoutCancel(cmd.Context()), next) })
-	defer serveManagerDraining(cmd.Context(), d.Watch, &d.LastReload, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
+	defer supervision.Serve(cmd.Context(), d.Watch, &d.LastReload, "certificate and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
 	return asUsageError(cmd, d.Run(cmd.Context(), abort), operatorErrors...)
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/sitestate"
+	"github.com/onelease/onelease/internal/app/statedir"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -358,7 +359,8 @@ func restrictOutput(cmd *cobra.Command) {
 	if err != nil || userfile.IsPrivate(file.Name(), info) {
 		return
 	}
-	if err := file.Chmod(0o600); err != nil {
+	statedir.AsCaller(func() { err = file.Chmod(0o600) })
+	if err != nil {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Other users can read the file with the token: run chmod 600 on it.")
 	}
 }

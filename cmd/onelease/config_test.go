@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/app/balancerprocess"
+	"github.com/onelease/onelease/internal/app/frontendprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -249,7 +251,7 @@ func checkDescribed(t *testing.T, prefix string, k tomlconf.Key) {
 
 // TestDefaultsOfFiles checks that the default tags match the defaults in the code.
 func TestDefaultsOfFiles(t *testing.T) {
-	for _, newFile := range []func() any{func() any { return newFrontendFile() }, func() any { return newBalancerFile() }} {
+	for _, newFile := range []func() any{func() any { return frontendprocess.Default() }, func() any { return balancerprocess.Default() }} {
 		defaults := newFile()
 		for _, k := range tomlconf.Keys(defaults) {
 			if k.Default == "" {

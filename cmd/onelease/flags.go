@@ -24,7 +24,9 @@ import (
 	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/routerprocess"
 	"github.com/onelease/onelease/internal/app/samprocess"
+	"github.com/onelease/onelease/internal/app/sdnotify"
 	"github.com/onelease/onelease/internal/app/upprocess"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/hostport"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -39,14 +41,8 @@ func requireFlag(cmd *cobra.Command, flag, hint string) error {
 	return nil
 }
 
-// noDirHint is the suggested fix for a missing --dir.
-const noDirHint = `name the node's directory, which "onelease cluster init" or "onelease cluster join" has created`
-
-// errNoDir is the equivalent of needDir's error for the dir key of a configuration file.
-var errNoDir = errors.New("--dir is not set: " + noDirHint)
-
 // needDir returns an error if --dir is not given.
-func needDir(cmd *cobra.Command) error { return requireFlag(cmd, "dir", noDirHint) }
+func needDir(cmd *cobra.Command) error { return requireFlag(cmd, "dir", nodedir.Hint) }
 
 // needExistingDir returns an error if --dir does not exist. It is for commands that query the
 // process running in that directory.
@@ -93,7 +89,7 @@ func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
 		return nil, wrongUse(cmd, fmt.Errorf("--log-level %q: want debug, info, warn or error", l.level))
 	}
-	return redact.Logger(slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level}))), nil
+	return redact.Logger(slog.New(slog.NewTextHandler(sdnotify.LogWriter(cmd.ErrOrStderr()), &slog.HandlerOptions{Level: level}))), nil
 }
 
 // operatorErrors are the service and router errors that an operator must fix. They cause exit code

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -11,12 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/app/lookup"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
@@ -57,7 +54,7 @@ func TestLookup(t *testing.T) {
 	hash, _ := network.Resolve("zzz.i2p")
 	unreachable := freeAddr(t)
 	v := lookUp(t, "zzz.i2p", "--router", i2pd, "--router", unreachable)
-	if v.Address != hash.Base32() || v.Routers[0].Result != resultFound || v.Routers[0].Options != nil || v.Routers[1].Result != resultFailed {
+	if v.Address != hash.Base32() || v.Routers[0].Result != lookup.Found || v.Routers[0].Options != nil || v.Routers[1].Result != lookup.Failed {
 		t.Errorf("lookup = %+v, want it found without options by i2pd, and a failure for the unreachable router", v)
 	}
 	if dest, err := i2p.ParseDestinationBase64(v.Destination); err != nil || dest.Hash() != hash {
@@ -85,7 +82,7 @@ func TestLookupNothing(t *testing.T) {
 	i2pd, _ := routerOn(t, simnet.I2PD258)
 	for _, name := range []string{"nobody.i2p", goldenB32} {
 		r := runInProcess(t.Context(), "", "lookup", name, "--router", i2pd, "--router", freeAddr(t), "--timeout", "10s", "--json")
-		if v := decode[lookupView](t, r.stdout); r.code != exitFailed || v.Routers[0].Result != resultNotFound || !strings.Contains(r.stderr, "not published") {
+		if v := decode[lookupView](t, r.stdout); r.code != exitFailed || v.Routers[0].Result != lookup.NotFound || !strings.Contains(r.stderr, "not published") {
 			t.Errorf("lookup of %s = %+v, want not found", name, r)
 		}
 	}
@@ -129,34 +126,21 @@ func TestLookupInConsole(t *testing.T) {
 	if ls := v.Floodfills[0].LeaseSet; ls == nil || !ls.Valid || len(ls.Leases) != 1 || ls.Leases[0].Tunnel != 421657795 || v.Cluster != nil {
 		t.Fatalf("lookup = %+v, want a valid LeaseSet with tunnel 421657795 and no cluster", v)
 	}
-	ours := &clusterTunnels{address: b32, frontends: map[tunnel]string{v.tunnels(t)[0]: "router-1"}}
-	check := func(cluster *clusterTunnels, frontend, want string) {
+	stored := v.Floodfills[0].LeaseSet.Leases[0]
+	ours := &lookup.ClusterTunnels{Address: b32, Frontends: map[lookup.Tunnel]string{{Gateway: stored.Gateway, ID: stored.Tunnel}: "router-1"}}
+	check := func(cluster *lookup.ClusterTunnels, frontend, want string) {
 		t.Helper()
 		v := v
 		v.Floodfills = slices.Clone(v.Floodfills)
 		lease := &v.Floodfills[0].LeaseSet.Leases[0]
-		lease.tunnel = v.tunnels(t)[0]
-		v.matchTunnels(cluster)
-		if got := v.Cluster.describe(); lease.Frontend != frontend || !strings.Contains(got, want) {
+		v.MatchTunnels(cluster)
+		if got := describeCluster(v.Cluster); lease.Frontend != frontend || !strings.Contains(got, want) {
 			t.Errorf("frontend = %q, description = %q; want %q and %q", lease.Frontend, got, frontend, want)
 		}
 	}
 	check(ours, "router-1", "serves this Destination")
-	check(&clusterTunnels{address: b32}, "", "the netDB has 1 lease matching none of its frontends")
-	check(&clusterTunnels{address: goldenB32}, "", "a different Destination, "+goldenB32)
-}
-
-// tunnels returns the tunnels in the first floodfill's LeaseSet.
-func (v lookupView) tunnels(t *testing.T) (all []tunnel) {
-	t.Helper()
-	for _, l := range v.Floodfills[0].LeaseSet.Leases {
-		b, err := i2p.Base64.DecodeString(l.Gateway)
-		if err != nil || len(b) != i2p.HashSize {
-			t.Fatalf("gateway %q is not a hash: %v", l.Gateway, err)
-		}
-		all = append(all, tunnel{i2p.Hash(b), l.Tunnel})
-	}
-	return all
+	check(&lookup.ClusterTunnels{Address: b32}, "", "the netDB has 1 lease matching none of its frontends")
+	check(&lookup.ClusterTunnels{Address: goldenB32}, "", "a different Destination, "+goldenB32)
 }
 
 // wantLookup checks that lookup finds the site and attributes its leases in the netDB to its
@@ -198,19 +182,19 @@ func consolePage(t *testing.T, raw []byte) string {
 
 // TestLookupOutcome checks that a lookup succeeds if only a floodfill has the LeaseSet.
 func TestLookupOutcome(t *testing.T) {
-	v := lookupView{Name: "x", Routers: []routerResult{{Result: resultNoLeaseSet}}, Floodfills: []floodfillResult{{}}}
-	if err := v.resultError(t.Context()); err == nil {
+	v := lookup.Result{Name: "x", Routers: []lookup.RouterResult{{Result: lookup.NoLeaseSet}}, Floodfills: []lookup.FloodfillResult{{}}}
+	if err := v.Err(t.Context()); err == nil {
 		t.Error("outcome without a LeaseSet = nil, want an error")
 	}
-	v.Floodfills[0].LeaseSet = &storedView{}
-	if err := v.resultError(t.Context()); err != nil {
+	v.Floodfills[0].LeaseSet = &lookup.LeaseSet{}
+	if err := v.Err(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if got := (routerResult{Result: resultNoLeaseSet, Address: "b"}).describe("a"); got != "known, but the netDB has no LeaseSet, with a different address: b" {
+	if got := describeRouter(lookup.RouterResult{Result: lookup.NoLeaseSet, Address: "b"}, "a"); got != "known, but the netDB has no LeaseSet, with a different address: b" {
 		t.Errorf("describe = %q, want no LeaseSet and a different address", got)
 	}
 	options := i2p.Mapping{"b": "\x1b[2J", "a": "1"}
-	if got := describeOptions(routerResult{Result: resultFound, Options: options}); got != `"a=1" "b=\x1b[2J"` {
+	if got := describeOptions(lookup.RouterResult{Result: lookup.Found, Options: options}); got != `"a=1" "b=\x1b[2J"` {
 		t.Errorf("describeOptions = %q, want sorted, escaped options", got)
 	}
 	if got := expiryText(time.Unix(0, 0), time.Unix(60, 0)); got != "expired 60 s ago" {
@@ -239,52 +223,5 @@ func TestLookupBadInput(t *testing.T) {
 	}
 	if r := runInProcess(t.Context(), "", "lookup", "zzz.i2p", "--dir", t.TempDir()); r.code != exitFailed || !strings.Contains(r.stderr, "not the directory of a node") {
 		t.Errorf("lookup with an empty directory = %+v, want an error about the node directory", r)
-	}
-}
-
-// TestLookAgain checks that retryLookup retries after an immediate "not found", but not after a
-// slow one.
-func TestLookAgain(t *testing.T) {
-	broken := errors.New("connection lost")
-	for name, test := range map[string]struct {
-		delay    time.Duration
-		answers  []error
-		want     error
-		attempts int
-		elapsed  time.Duration
-	}{
-		"found":          {0, []error{nil}, nil, 1, 0},
-		"found later":    {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, nil}, nil, 3, 2 * lookupRetryDelay},
-		"not found":      {0, []error{i2cp.ErrNotFound, i2cp.ErrNotFound, i2cp.ErrNotFound}, i2cp.ErrNotFound, 3, 2 * lookupRetryDelay},
-		"slow not found": {12 * time.Second, []error{i2cp.ErrNotFound}, i2cp.ErrNotFound, 1, 12 * time.Second},
-		"another error":  {0, []error{broken}, broken, 1, 0},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				attempts, startedAt := 0, time.Now()
-				err := retryLookup(t.Context(), func() error {
-					attempts++
-					time.Sleep(test.delay)
-					return test.answers[attempts-1]
-				})
-				if !errors.Is(err, test.want) || attempts != test.attempts || time.Since(startedAt) != test.elapsed {
-					t.Errorf("retryLookup = %v after %d attempts in %v, want %v after %d in %v", err, attempts, time.Since(startedAt), test.want, test.attempts, test.elapsed)
-				}
-			})
-		})
-	}
-}
-
-// TestLookAgainEnds checks that retryLookup does not retry after its context is canceled.
-func TestLookAgainEnds(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	attempts := 0
-	err := retryLookup(ctx, func() error {
-		attempts++
-		cancel()
-		return i2cp.ErrNotFound
-	})
-	if attempts != 1 || !errors.Is(err, i2cp.ErrNotFound) {
-		t.Errorf("retryLookup made %d attempts and returned %v, want 1 and ErrNotFound", attempts, err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	_ "github.com/onelease/onelease/internal/app/admin/diagnostics" // profiles and runtime metrics at the admin address
+	"github.com/onelease/onelease/internal/app/sdnotify"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/protocol/redact"
 )
@@ -43,7 +44,8 @@ func main() {
 	if hidesAddresses(cmd) {
 		text = redact.Text(text)
 	}
-	fmt.Fprintln(os.Stderr, "onelease:", text)
+	priority := either(sdnotify.IsJournal(os.Stderr), "<3>", "")
+	fmt.Fprintln(os.Stderr, priority+"onelease:", text)
 	if errors.As(err, new(usageError)) {
 		os.Exit(exitUsage)
 	}
@@ -69,7 +71,7 @@ when one fails. Start with the demo.
   onelease visitors, block, unblock   list the busiest visitors, and block one
   onelease client             add and revoke the clients of a private site
   onelease backup, restore    save sites, and restore them on a new machine
-  onelease doctor             find faults and suggest fixes
+  onelease doctor, report     find faults; describe them for a bug report
   onelease key, lookup        manage keys; look up a Destination
   onelease plugin             manage services that run as separate programs
   onelease sam, router        run a multihomed SAM bridge, or an Onelease router
@@ -103,12 +105,13 @@ func root() *cobra.Command {
 	cmd.SetFlagErrorFunc(wrongUse)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
 	group(cmd, demoCommand(), setupCommand(), reloadCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
-		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), visitorsCommand(), blockCommand(), unblockCommand(), clientCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
+		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), reportCommand(), visitorsCommand(), blockCommand(), unblockCommand(), clientCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
 	for _, path := range legacyCommands {
 		if old, _, err := cmd.Find(strings.Fields(path)); err == nil {
 			old.Hidden = true
 		}
 	}
+	addStateDirs(cmd)
 	help := cmd.HelpFunc()
 	cmd.SetHelpFunc(func(c *cobra.Command, args []string) {
 		if c.HasParent() {

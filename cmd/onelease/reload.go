@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"path/filepath"
+
+	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/backendprocess"
-	"github.com/spf13/cobra"
+	"github.com/onelease/onelease/internal/app/supervision"
 )
 
 func reloadCommand() *cobra.Command {
@@ -36,13 +37,13 @@ Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
 				return err
 			}
 
-			isExecReload := os.Getenv("MAINPID") != "" && unitSocket() != ""
+			isExecReload := os.Getenv("MAINPID") != "" && supervision.UnitSocket() != ""
 			if !isExecReload {
 				return access.withControl(cmd, reload)
 			}
-			err := reload(cmd.Context(), unitSocket())
+			err := reload(cmd.Context(), supervision.UnitSocket())
 			if errors.Is(err, backendprocess.ErrNotRunning) {
-				return fmt.Errorf("the unit's process does not listen on %s, as with an earlier release: restart the unit", unitSocket())
+				return fmt.Errorf("the unit's process does not listen on %s, as with an earlier release: restart the unit", supervision.UnitSocket())
 			}
 			return err
 		},
@@ -50,14 +51,4 @@ Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
 	access.add(cmd)
 	cmd.Flags().Lookup("dir").Usage = "`directory` of the running process"
 	return cmd
-}
-
-// unitSocket returns the socket at which the process of a systemd unit takes reloads, or "" outside a unit
-// with a RuntimeDirectory. Every role has it, and its path does not depend on a file that may be invalid.
-func unitSocket() string {
-	dirs := filepath.SplitList(os.Getenv("RUNTIME_DIRECTORY"))
-	if len(dirs) == 0 {
-		return ""
-	}
-	return filepath.Join(dirs[0], "reload.sock")
 }

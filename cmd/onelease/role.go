@@ -1,31 +1,24 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
-	"net/http"
-	"os"
-	"os/signal"
 	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/frontend/guest"
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/backendprocess"
-	"github.com/onelease/onelease/internal/app/rolestatus"
+	"github.com/onelease/onelease/internal/app/balancerprocess"
+	"github.com/onelease/onelease/internal/app/frontendprocess"
 	"github.com/onelease/onelease/internal/app/routerprocess"
 	"github.com/onelease/onelease/internal/app/samprocess"
-	"github.com/onelease/onelease/internal/app/sdnotify"
+	"github.com/onelease/onelease/internal/app/supervision"
 	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
@@ -44,13 +37,13 @@ type role struct {
 var roles = []role{
 	{
 		"balancer", "a cluster member that plans and signs LeaseSets",
-		func() any { return newBalancerFile() },
-		func(c any) error { return c.(*balancerFile).check() },
+		func() any { return balancerprocess.Default() },
+		func(c any) error { return c.(*balancerprocess.Config).Check() },
 	},
 	{
 		"frontend", "connects one router to a cluster",
-		func() any { return newFrontendFile() },
-		func(c any) error { return c.(*frontendFile).check() },
+		func() any { return frontendprocess.Default() },
+		func(c any) error { return c.(*frontendprocess.Config).Check() },
 	},
 	{
 		"backend", "runs the services of a Destination",
@@ -129,7 +122,7 @@ func (c *configFile) add(cmd *cobra.Command, values any) {
 // read fills in a struct from the file, if there is one, and from the flags.
 func (c *configFile) read(cmd *cobra.Command, into any) (err error) {
 	if c.doc == nil {
-		signal.Notify(earlyHangups, syscall.SIGHUP)
+		supervision.HoldHangups()
 	}
 	if c.path != "" {
 		c.doc, err = tomlconf.ReadFile(c.path, into)
@@ -145,14 +138,14 @@ func (c *configFile) read(cmd *cobra.Command, into any) (err error) {
 }
 
 // A checkedFile is a pointer to a configuration struct that can validate itself.
-type checkedFile interface{ check() error }
+type checkedFile interface{ Check() error }
 
 // readChecked is like read, but also validates the result.
 func (c *configFile) readChecked(cmd *cobra.Command, into checkedFile) error {
 	if err := c.read(cmd, into); err != nil {
 		return err
 	}
-	if err := into.check(); err != nil {
+	if err := into.Check(); err != nil {
 		return wrongUse(cmd, c.locate(cmd, err))
 	}
 	return nil
@@ -289,117 +282,8 @@ func (k *keyFlags) flagOf(name string) string {
 	return name
 }
 
-// serveManager handles reloads and service manager notifications until stop is called. It calls
-// reload on each SIGHUP or request, and records the result in last. If there is a service manager, it reports
-// the status and the shutdown to it. The subject names the reloaded items in log messages.
-func serveManager(ctx context.Context, source admin.Source, last *admin.LastReload, subject string, reload func() error, log *slog.Logger) (stop func()) {
-	return serveManagerDraining(ctx, source, last, subject, reload, log, 0)
-}
-
-// drainSlack is how much longer than the drain limit a shutdown may take.
-const drainSlack = time.Minute
-
-// serveManagerDraining is like serveManager, but for a role that may drain for up to limit after
-// ctx is canceled.
-func serveManagerDraining(ctx context.Context, source admin.Source, last *admin.LastReload, subject string, reload func() error, log *slog.Logger, limit backend.Duration) (stop func()) {
-	manager, err := sdnotify.FromEnv(log)
-	if err != nil {
-		log.Error("cannot report to the service manager", "err", err)
-	}
-	var timeout time.Duration
-	if limit > 0 {
-		timeout = time.Duration(limit) + drainSlack
-	}
-
-	last.Handle(func() error {
-		if err := manager.Reload(reload); err != nil {
-			log.Error(subject+" not reloaded", "err", err)
-			return err
-		}
-		log.Info(subject + " reloaded")
-		return nil
-	})
-	stopReloads := reloadOnHangup(last)
-	socket, err := backendprocess.OpenControl(either(manager != nil, unitSocket(), ""))
-	if err != nil {
-		log.Warn("cannot open the unit's socket; only SIGHUP reloads", "err", err)
-	}
-	closeSocket := socket.Serve(backendprocess.WithReload(last, http.NotFoundHandler()), log)
-
-	unwatch := manager.Watch(admin.Lines(source))
-	notified := make(chan struct{})
-	stopAfter := context.AfterFunc(ctx, func() { manager.Ending(timeout); close(notified) })
-	return func() {
-		if !stopAfter() {
-			<-notified // otherwise the process could exit before the manager is notified
-		}
-		unwatch()
-		closeSocket()
-		stopReloads()
-	}
-}
-
-// earlyHangups catches any SIGHUP that arrives before reloadOnHangup is called, which would
-// otherwise kill the process.
-var earlyHangups = make(chan os.Signal, 1)
-
-// reloadOnHangup reloads on each SIGHUP, until stop is called.
-func reloadOnHangup(last *admin.LastReload) (stop func()) {
-	hangups := make(chan os.Signal, 1)
-	done := make(chan struct{})
-	signal.Notify(hangups, syscall.SIGHUP)
-	signal.Stop(earlyHangups)
-	select {
-	case <-earlyHangups:
-		select {
-		case hangups <- syscall.SIGHUP:
-		default: // another SIGHUP is already pending
-		}
-	default:
-	}
-	go func() {
-		for {
-			select {
-			case <-hangups:
-			case <-done:
-				return
-			}
-			_ = last.Run() // the result is logged, and shown in the status
-		}
-	}()
-	return func() { signal.Stop(hangups); close(done) }
-}
-
-// serveOwnStatus serves a balancer's or frontend's checks on the control socket in dir, until stop
-// is called. "onelease status --dir" uses the socket for information that the leader lacks. If the
-// socket cannot be opened, the node runs without it.
-func serveOwnStatus(dir string, source admin.Source, last *admin.LastReload, log *slog.Logger) (stop func()) {
-	if dir == "" {
-		return func() {}
-	}
-	control, err := backendprocess.OpenControl(backendprocess.ControlPath(dir))
-	if err != nil {
-		log.Warn("cannot open control socket; only status --admin will show a failed reload", "err", err)
-	}
-	return control.Serve(backendprocess.WithReload(last, admin.StatusHandler(source)), log)
-}
-
 // openAdmin listens on the admin address. The endpoint is nil if no address is configured.
 func openAdmin(cmd *cobra.Command, addr admin.Address, log *slog.Logger) (*admin.Endpoint, error) {
 	endpoint, err := admin.Open(addr.Config(log))
 	return endpoint, startError(cmd, err)
-}
-
-func watchBalancer(node *cluster.Node) *admin.Snapshot {
-	return rolestatus.BalancerNode(node, time.Now())
-}
-
-// watchFrontend returns the frontend's checks, metrics and status; guests is nil without --guests.
-func watchFrontend(f *frontend.Frontend, guests *guest.Server) *admin.Snapshot {
-	var status *guest.Status
-	if guests != nil {
-		s := guests.Status()
-		status = &s
-	}
-	return rolestatus.Frontend(f.Status(), status, time.Now())
 }

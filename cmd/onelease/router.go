@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/app/routerprocess"
+	"github.com/onelease/onelease/internal/app/supervision"
 )
 
 const routerLong = `Router runs an Onelease router until SIGINT or SIGTERM.
@@ -76,7 +77,7 @@ func (f *routerFlags) run(cmd *cobra.Command, _ []string) error {
 	}
 	// No setting can be reloaded: the router reads all of them at startup.
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(routerprocess.Config) error { return nil })
-	defer serveManager(cmd.Context(), p.Watch, &p.LastReload, "settings", reload, cfg.Logger)()
+	defer supervision.Serve(cmd.Context(), p.Watch, &p.LastReload, "settings", reload, cfg.Logger, 0)()
 	cfg.Logger.Info("router started", "access", p.Access())
 	defer cfg.Logger.Info("router stopped")
 	return p.Run(cmd.Context())

@@ -2,8 +2,6 @@ package main
 
 import (
 	"bytes"
-	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -15,7 +13,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/routers"
 	"github.com/onelease/onelease/internal/app/samprocess"
-	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/app/supervision"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
@@ -120,7 +118,7 @@ func (f *samFlags) run(cmd *cobra.Command, _ []string) error {
 		return errors.Join(err, b.Close())
 	}
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, b.Reload)
-	defer serveManager(cmd.Context(), b.Watch, &b.LastReload, "certificates and users", reload, cfg.Logger)()
+	defer supervision.Serve(cmd.Context(), b.Watch, &b.LastReload, "certificates and users", reload, cfg.Logger, 0)()
 	cfg.Logger.Info("SAM bridge started", "sam", b.Addrs(), "udp", b.UDPAddr(), "routers", len(cfg.Routers)+len(cfg.OwnRouters)+len(cfg.Frontends))
 	defer cfg.Logger.Info("SAM bridge stopped")
 	return b.Run(cmd.Context())
@@ -180,23 +178,6 @@ func (v samView) text(w io.Writer) {
 	for _, name := range slices.Sorted(maps.Keys(v.Names)) {
 		fmt.Fprintf(w, "  %-16s %s\n", name, v.Names[name])
 	}
-}
-
-// backendTLS returns a TLS configuration that accepts the cluster's backends.
-func backendTLS(creds *pki.Reloader, alpn ...string) *tls.Config {
-	return pki.DemandTLS(creds, []pki.Role{pki.Backend}, alpn...)
-}
-
-// guestTLS returns a TLS configuration that accepts the cluster's guests. It also accepts backends,
-// because earlier versions had no guest role.
-func guestTLS(creds *pki.Reloader, alpn ...string) *tls.Config {
-	return pki.DemandTLS(creds, []pki.Role{pki.Guest, pki.Backend}, alpn...)
-}
-
-// backendName returns the name in a backend's certificate.
-func backendName(cert *x509.Certificate) (string, error) {
-	id, err := pki.IdentityOf(cert)
-	return id.Name, err
 }
 
 // maxPassword is the maximum length of a password, in bytes.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/app/supervision"
 	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/protocol/redact"
 )
@@ -144,7 +145,7 @@ func (f *upFlags) run(cmd *cobra.Command, _ []string) error {
 	abort, stop := onSecondSignal()
 	defer stop()
 	reload := reloadFunc(cmd, &f.file, &cfg, f.config, func(next upprocess.Config) error { return process.Reload(context.WithoutCancel(cmd.Context()), next) })
-	defer serveManagerDraining(cmd.Context(), process.Watch, &process.LastReload, "settings and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
+	defer supervision.Serve(cmd.Context(), process.Watch, &process.LastReload, "settings and changed plugins", reload, cfg.Logger, cfg.DrainLimit)()
 	return asUsageError(cmd, process.Run(cmd.Context(), abort), operatorErrors...)
 }
 

@@ -108,3 +108,9 @@ func (i Info) ParseDestination() (i2p.Destination, error) {
 func (i Info) Identity() pki.Identity {
 	return pki.Identity{Cluster: i.Cluster, Role: pki.Role(i.Role), Name: i.Name}
 }
+
+// Hint is the suggested fix for a missing directory.
+const Hint = `name the node's directory, which "onelease cluster init" or "onelease cluster join" has created`
+
+// ErrNotSet means that a role's settings name no directory.
+var ErrNotSet = errors.New("--dir is not set: " + Hint)

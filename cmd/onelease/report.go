@@ -1,0 +1,45 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/backendprocess"
+)
+
+func reportCommand() *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "report [--dir DIR]",
+		Short: "Print what a bug report needs, without identifying the site or the machine",
+		Long: `Report prints versions, the results of checks, rounded counters and recent events of the process
+that runs in --dir, as JSON. It has no address, port, hash, name, path or time of day. Attach it
+to a bug report instead of the status, the doctor's output or the log, which name your site.`,
+		Example: "  onelease report --dir site-1 > report.json",
+		Args:    noArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := cmp.Or(requireFlag(cmd, "dir", "name the directory of the running process"), needExistingDir(cmd, dir)); err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeout(cmd.Context(), requestTimeout)
+			defer cancel()
+			report := admin.NewBugReport()
+			err := backendprocess.Command(ctx, backendprocess.ControlPath(dir), http.MethodGet, "/report.json", &report)
+			if err != nil && !errors.Is(err, backendprocess.ErrNotRunning) {
+				return err
+			}
+
+			encoder := json.NewEncoder(cmd.OutOrStdout())
+			encoder.SetIndent("", "  ")
+			return encoder.Encode(report)
+		},
+	}
+	cmd.Flags().StringVar(&dir, "dir", "", "`directory` of onelease up, or of another role")
+	return cmd
+}
