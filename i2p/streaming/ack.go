@@ -164,7 +164,8 @@ const (
 // needsAckLocked reports whether g, which is being sent, should request an immediate ack. fillsFlow
 // means that it has filled the flow's window.
 func (st *Stream) needsAckLocked(g *segment, fillsFlow bool, now time.Duration) bool {
-	if st.state == dialling || g.flags&FlagClose != 0 {
+	isLoneClose := g.flags&FlagClose != 0 && st.sent == 1
+	if st.state == dialling || isLoneClose {
 		return false
 	}
 	if st.receiver.choking {

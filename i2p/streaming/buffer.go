@@ -179,6 +179,7 @@ type segment struct {
 	transmissions    int
 	flight           int // packets in flight to the peer, this one included
 	acked, lost      bool
+	trailing         bool // in flight on a path that the stream has left
 	nacked           bool // a NACK of the current ack names it
 }
 

@@ -132,6 +132,8 @@ func (c *congestion) onAck(now time.Duration, d delivery, n int) {
 	if d.rtt > 0 {
 		c.sample(now, d)
 	}
+	// With a smaller window, each transfer would wait several round trips for its turn.
+	c.window = max(c.window, min(minWindow*c.weight(), c.limit))
 	if c.queuedPeriods > 0 || d.sentAt < c.cutAt {
 		return
 	}

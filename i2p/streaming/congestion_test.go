@@ -83,3 +83,14 @@ func TestTransfersKeepTheirShare(t *testing.T) {
 		}
 	}
 }
+
+// TestRestartLeavesEachTransferAWindow checks that parallel transfers need not share the window of one after a silence.
+func TestRestartLeavesEachTransferAWindow(t *testing.T) {
+	c := newCongestion()
+	c.bulk = maxWeight
+	c.restart(time.Second)
+	c.onAck(2*time.Second, delivery{sentAt: time.Second, rtt: time.Second, flight: 1}, 1)
+	if c.window < maxWeight*minWindow {
+		t.Errorf("window after the first ack = %v, want at least %d", c.window, maxWeight*minWindow)
+	}
+}

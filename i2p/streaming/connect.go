@@ -243,7 +243,7 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	// Unless it arrived on the peer's own session, the peer gets only a SYN reply, and the
 	// application no data, until the peer answers.
 	st.validated = p.NACKCount() == replayNACKs || in.Sender.Hash == remote.Hash
-	st.lossyPath = s.lossy.has(remote.Hash, s.now())
+	st.lossyPath = s.lossy.startStream(remote.Hash, s.now())
 	s.makeRoom(remote)
 	s.displaceFor(remote.Hash)
 	st.mu.Lock()

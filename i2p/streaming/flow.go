@@ -76,12 +76,13 @@ type flow struct {
 // countLocked updates the stream's contribution to inFlight. A stream that gets no acks is not
 // counted, so that it does not hold up the others: its reader may have paused or disconnected.
 func (f *flow) countLocked(st *Stream) {
-	n := st.inFlight
+	n, trailing := st.inFlight-st.trail.packets, st.trail.packets
 	if st.timing.backoff > 0 || st.choked {
-		n = 0
+		n, trailing = 0, 0
 	}
 	f.inFlight += n - st.countedInFlow
 	st.countedInFlow = n
+	st.trail.countLocked(trailing)
 }
 
 // acquire reports whether st may send a data packet now. If not, st must wait for its turn (see

@@ -35,37 +35,100 @@ func (st *Stream) afterReplyLocked() time.Duration {
 }
 
 const (
-	// lossyLead is the delay between the first three packets on a path that has recently lost or
-	// reordered packets. It covers one retransmission between two hops: i2pd also drops a stream whose first or second
+	// lossyLead is the delay between the first three packets on a path that often loses or
+	// reorders packets. It covers one retransmission between two hops: i2pd also drops a stream whose first or second
 	// packet is overtaken by 200 ms. An ack ends the wait.
 	lossyLead = 700 * time.Millisecond
-	// lossMemory is how long a peer's path counts as lossy after a loss. It equals the lifetime of
-	// a tunnel.
-	lossMemory = 10 * time.Minute
+	// harmlessGap is how late a packet may be without counting as a loss.
+	harmlessGap = 200 * time.Millisecond
+	// A path counts as lossy after minLosses losses, at least lossInterval apart: one delay between two
+	// hops affects all parallel streams.
+	minLosses    = 3
+	lossInterval = time.Second
+	// Losses are forgotten after cleanStarts streams without another, which are two rounds of a
+	// browser's connections, or after lossMemory, which is the lifetime of a tunnel.
+	cleanStarts = 12
+	lossMemory  = 10 * time.Minute
 )
 
-// lossyPeers holds the time of each peer's last loss. It is tracked per peer, so that no peer can
-// slow others down.
+// lossyPeers holds the recent losses of each peer, so that no peer can slow others down.
 type lossyPeers struct {
-	mu       sync.Mutex
-	lastLoss lru.Cache[i2p.Hash, time.Duration]
+	mu      sync.Mutex
+	records lru.Cache[i2p.Hash, lossRecord]
 }
 
-func (l *lossyPeers) has(peer i2p.Hash, now time.Duration) bool {
+type lossRecord struct {
+	losses   int
+	lastLoss time.Duration
+	starts   int // streams since lastLoss
+}
+
+func (r lossRecord) isOutdated(now time.Duration) bool {
+	return r.starts > cleanStarts || now-r.lastLoss >= lossMemory
+}
+
+// startStream counts a new stream, and reports whether the peer's path is lossy.
+func (l *lossyPeers) startStream(peer i2p.Hash, now time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	at, ok := l.lastLoss.Get(peer)
-	return ok && now-at < lossMemory
+	r, ok := l.records.Get(peer)
+	if !ok {
+		return false
+	}
+
+	r.starts++
+	l.records.Put(peer, r)
+	return r.losses >= minLosses && !r.isOutdated(now)
+}
+
+// add records a loss. If it has cost a stream, the path counts as lossy immediately.
+func (l *lossyPeers) add(peer i2p.Hash, now time.Duration, droppedStream bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	r, ok := l.records.Get(peer)
+	switch {
+	case droppedStream:
+		r.losses = minLosses
+	case !ok || r.isOutdated(now):
+		r.losses = 1
+	case now-r.lastLoss < lossInterval:
+		return
+	default:
+		r.losses++
+	}
+	l.records.Put(peer, lossRecord{losses: r.losses, lastLoss: now})
+}
+
+// watchGapLocked is called with each ack, and records a gap that lasts long enough to have cost the stream
+// at its start. It ignores the gaps that a download causes itself.
+func (st *Stream) watchGapLocked(gap bool, now time.Duration) {
+	isShort := st.una < maxBurstResponse && st.moves == 0
+	if isShort && st.gapSince != 0 && now-st.gapSince > harmlessGap {
+		st.noteLossLocked(now)
+	}
+
+	if !gap {
+		st.gapSince = 0
+	} else if st.gapSince == 0 {
+		st.gapSince = now
+	}
 }
 
 // noteLossLocked records the stream's first loss.
 func (st *Stream) noteLossLocked(now time.Duration) {
-	if st.sawLoss {
-		return
+	if !st.sawLoss {
+		st.sawLoss = true
+		st.stack.lossy.add(st.remote.Hash, now, false)
 	}
-	st.sawLoss = true
-	l := &st.stack.lossy
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.lastLoss.Put(st.remote.Hash, now)
+}
+
+// noteSilentStartLocked records a timeout of the stream's first packets. If their retransmission has
+// had no ack either, i2pd has probably dropped the stream, which it does silently.
+func (st *Stream) noteSilentStartLocked(now time.Duration) {
+	switch st.timing.backoff {
+	case 1:
+		st.noteLossLocked(now)
+	case 2:
+		st.stack.lossy.add(st.remote.Hash, now, true)
+	}
 }

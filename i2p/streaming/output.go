@@ -103,9 +103,15 @@ const (
 	maxCloseDelay       = 2 * time.Second
 )
 
-// mayCloseLocked reports whether the CLOSE may be sent: when all data is acked, as in i2pd, and
-// some time later, unless the peer has closed its side and reads nothing.
+// mayCloseLocked reports whether the CLOSE may be sent. If the peer allows it, that is directly after
+// the data, because Java I2P's HTTP proxy reads the browser's next request only then. Otherwise it is
+// when all data is acked, as in i2pd, and some time later, unless the peer has closed its side and
+// reads nothing.
 func (st *Stream) mayCloseLocked(now time.Duration) bool {
+	// Java I2P disconnects once both sides have closed, even if data is missing.
+	if st.bundle.peer().closeSoon && st.state == open && !st.receiver.closed {
+		return true
+	}
 	if st.sent > 0 {
 		return false // mayCloseLocked is called again when the outstanding segments are acked
 	}
@@ -146,6 +152,7 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 	if g.transmissions > 0 {
 		st.stack.counters.retransmits.Add(1)
 	}
+	st.trail.remove(g)
 	g.transmissions++
 	g.sentAt = now
 	if g.flags&FlagClose != 0 {
@@ -216,6 +223,23 @@ func (st *Stream) addSYNOptionsLocked(p *Packet, g *segment) {
 	}
 }
 
+// arrivals are the segments on one path that an ack reports for the first time.
+type arrivals struct {
+	oldest, newest *segment // by the time of sending
+	packets, bytes int
+}
+
+func (a *arrivals) add(g *segment) {
+	a.packets++
+	a.bytes += g.size()
+	if a.newest == nil || g.sentAt >= a.newest.sentAt {
+		a.newest = g
+	}
+	if a.oldest == nil || g.sentAt < a.oldest.sentAt {
+		a.oldest = g
+	}
+}
+
 // processAckLocked handles the acks of a packet: all segments through AckThrough have arrived,
 // except those in the NACKs.
 func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
@@ -225,33 +249,36 @@ func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
 	if st.sent == 0 || p.AckThrough-st.una >= uint32(st.sent) {
 		return // nothing new, or packets that were never sent
 	}
-	arrived, gap, buffered := 0, false, st.buffered
-	var oldest, newest *segment // of the segments that arrived
+	gap := false
+	var current, trailing arrivals
 	for i := range int(p.AckThrough-st.una) + 1 {
 		g := st.queue.at(i)
 		switch {
 		case g.acked:
 		case g.nacked:
 			gap, g.nacked = true, false
-		default:
-			arrived++
+		case g.trailing:
+			trailing.add(g)
 			st.ackSegmentLocked(g, now)
-			if newest == nil || g.sentAt >= newest.sentAt {
-				newest = g
-			}
-			if oldest == nil || g.sentAt < oldest.sentAt {
-				oldest = g
-			}
+		default:
+			current.add(g)
+			st.ackSegmentLocked(g, now)
 		}
 	}
-	if arrived > 0 {
-		st.measureLocked(oldest, newest, arrived, buffered-st.buffered, now)
+
+	if trailing.packets > 0 {
+		st.measureLocked(st.trail.flow, trailing, now)
+		st.timing.unreliable = true // it describes the previous path
 	}
+	if current.packets > 0 {
+		st.measureLocked(st.flow, current, now)
+	}
+	st.watchGapLocked(gap, now)
 	if gap {
 		st.detectLostLocked(now)
 	}
 	st.popAckedLocked()
-	if arrived > 0 {
+	if current.packets+trailing.packets > 0 {
 		st.choked = st.choked && p.Flags&FlagDelay != 0
 		st.lastAck = now
 		st.extendGiveUpLocked(now)
@@ -271,10 +298,9 @@ func (st *Stream) markNACKedLocked(p *Packet, now time.Duration) {
 		}
 		g := st.queue.at(int(at))
 		g.nacked = inAck
-		if now < st.flow.lossNotBefore(g) {
+		if now < st.lossNotBeforeLocked(g) {
 			continue
 		}
-		st.noteLossLocked(now)
 		if c := &st.timing; !g.acked && !g.lost && now-g.sentAt > 2*c.srtt+c.reorderWindow() {
 			st.markLostLocked(g)
 		}
@@ -284,6 +310,7 @@ func (st *Stream) markNACKedLocked(p *Packet, now time.Duration) {
 // ackSegmentLocked handles the ack of g.
 func (st *Stream) ackSegmentLocked(g *segment, now time.Duration) {
 	g.acked = true
+	st.trail.remove(g)
 	st.buffered -= g.size()
 	if g.lost {
 		g.lost = false
@@ -304,9 +331,9 @@ func (st *Stream) undoLossLocked() {
 	st.flow.undoLoss()
 }
 
-// measureLocked updates the congestion control after n segments have arrived. oldest and newest
-// are those that were sent first and last.
-func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.Duration) {
+// measureLocked updates the congestion control after segments have arrived through f.
+func (st *Stream) measureLocked(f *flow, a arrivals, now time.Duration) {
+	oldest, newest := a.oldest, a.newest
 	rtt := max(now-newest.sentAt, 10*time.Microsecond)
 	// The ack of a segment that was sent twice may be for either time.
 	if oldest.transmissions == 1 && newest.transmissions == 1 {
@@ -324,10 +351,11 @@ func (st *Stream) measureLocked(oldest, newest *segment, n, bytes int, now time.
 	}
 	st.timing.backoff = 0
 	d := delivery{sentAt: newest.sentAt, flight: newest.flight}
-	if newest.transmissions == 1 && newest.flags == 0 {
+	followsData := newest.flags == FlagClose && a.bytes > 0
+	if newest.transmissions == 1 && (newest.flags == 0 || followsData) {
 		d.rtt, d.excess = rtt, max(rtt-st.timing.minRTT.Get(), 0)
 	}
-	st.flow.recordAck(now, oldest.sentAt, d, n, bytes)
+	f.recordAck(now, oldest.sentAt, d, a.packets, a.bytes)
 }
 
 // popAckedLocked removes acked segments from the start of the queue. It keeps the last data for
@@ -362,14 +390,16 @@ func (st *Stream) detectLostLocked(now time.Duration) {
 		if g.acked || g.lost || g.sentAt > st.newestSent || (g.sentAt == st.newestSent && g.seq > st.newestSeq) {
 			continue
 		}
-		if at := max(g.sentAt+wait, st.flow.lossNotBefore(g)); at > now {
+		if at := max(g.sentAt+wait, st.lossNotBeforeLocked(g)); at > now {
 			if st.due.loss == 0 || at < st.due.loss {
 				st.due.loss = at
 			}
 			continue
 		}
+		if !g.trailing {
+			found, last = found+1, max(last, g.sentAt)
+		}
 		st.markLostLocked(g)
-		found, last = found+1, max(last, g.sentAt)
 	}
 	if found > 0 {
 		st.flow.noteLoss(now, last, found)
@@ -379,6 +409,7 @@ func (st *Stream) detectLostLocked(now time.Duration) {
 // markLostLocked counts g as lost, so that it is sent again.
 func (st *Stream) markLostLocked(g *segment) {
 	g.lost = true
+	st.trail.remove(g)
 	st.inFlight--
 	st.lost++
 }
@@ -499,8 +530,8 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 		st.endLocked(ErrTimeout, now)
 		return
 	}
-	if st.una <= 1 && st.sent > 1 { // i2pd may have dropped the stream
-		st.noteLossLocked(now)
+	if st.una <= 1 && st.sent > 1 {
+		st.noteSilentStartLocked(now)
 	}
 	st.pathFailedLocked()
 	st.timeoutWindow = min(st.inFlight+minWindow, maxWindow)

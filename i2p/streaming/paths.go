@@ -6,13 +6,13 @@ import "time"
 // moves to the path that offers it the highest rate, and a further path is opened while two of them
 // share one:
 //
-//	settled --a faster path--> moving --all packets acked--> new on its path --settleRounds--> settled
+//	settled --a faster path--> moving --at most maxTrail unacked--> new on its path --settleRounds--> settled
 //
-// A moving stream sends nothing new, so it is never reordered.
+// A moving stream sends nothing new. Most have so few packets in flight that they move immediately.
 
 const (
 	// bulkBacklog is the number of unsent packets from which a stream is a bulk transfer. A shorter
-	// one would gain less from another path than the round trip that moving costs.
+	// one would gain less from another path than the slow start there costs.
 	bulkBacklog = 2 * initialWindow
 	// minMoveGain is the factor by which a move must raise a stream's expected rate.
 	minMoveGain = 1.25
@@ -41,7 +41,7 @@ type steering struct {
 }
 
 // steerLocked moves a bulk transfer to a better path. It first stops the stream from sending new
-// packets, and completes the move once the earlier ones are acked.
+// packets, and completes the move once few enough are unacked.
 func (st *Stream) steerLocked(now time.Duration) {
 	if st.nextFlow == nil && !st.mayMoveLocked(now) {
 		return
@@ -60,7 +60,7 @@ func (st *Stream) steerLocked(now time.Duration) {
 			}
 		}
 	}
-	if st.nextFlow != nil && st.sent == 0 {
+	if st.nextFlow != nil && st.sent <= maxTrail {
 		st.finishMoveLocked(now)
 	}
 }
@@ -69,7 +69,8 @@ func (st *Stream) steerLocked(now time.Duration) {
 func (st *Stream) mayMoveLocked(now time.Duration) bool {
 	hasPaths := st.stack.numbered != nil && st.bundle.peer().multipath
 	progresses := st.timing.backoff == 0 && !st.choked && st.una >= initialWindow/2
-	return hasPaths && st.bulkIn != nil && progresses && now >= st.settledAt
+	isSettled := now >= st.settledAt && st.trail.packets == 0
+	return hasPaths && st.bulkIn != nil && progresses && isSettled
 }
 
 // decideLocked decides about one of from's bulk transfers. It changes nothing.
@@ -186,7 +187,7 @@ func (st *Stream) beginMoveLocked(to *flow, now time.Duration) {
 // finishMoveLocked moves the stream to its next flow.
 func (st *Stream) finishMoveLocked(now time.Duration) {
 	from, to := st.flow, st.nextFlow
-	from.countLocked(st)
+	st.leaveTrailLocked()
 	from.removeLocked(st)
 	from.streams--
 	from.rearmLocked(now)
@@ -206,7 +207,7 @@ func (st *Stream) finishMoveLocked(now time.Duration) {
 }
 
 // settleLocked counts a move, and sets the earliest time of the next one. Rates are estimates, so
-// without that wait a stream could move back and forth, and pause each time.
+// without that wait a stream could move back and forth.
 func (st *Stream) settleLocked(now time.Duration) {
 	if now-st.settledAt > pathMemory {
 		st.moves = 0

@@ -2,9 +2,12 @@ package streaming
 
 import (
 	"io"
+	"slices"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A multipathEnd gives an end any number of paths over its wire, and counts the packets of each.
@@ -12,6 +15,7 @@ type multipathEnd struct {
 	*end
 	mu      sync.Mutex
 	packets [MaxPaths]int
+	delays  [MaxPaths]time.Duration // added to that of the wire
 }
 
 type numberedEnd struct {
@@ -37,6 +41,11 @@ func (n numberedEnd) Send(to *Remote, fromPort, toPort uint16, packet []byte) er
 	n.mu.Lock()
 	n.packets[n.number]++
 	n.mu.Unlock()
+	if delay := n.delays[n.number]; delay > 0 {
+		packet = slices.Clone(packet)
+		time.AfterFunc(delay, func() { n.end.Send(to, fromPort, toPort, packet) })
+		return nil
+	}
 	return n.end.Send(to, fromPort, toPort, packet)
 }
 
@@ -153,6 +162,41 @@ func TestStreamSettles(t *testing.T) {
 		}
 		if moves < 2 || moves > 5 {
 			t.Errorf("%d moves in three minutes, want 2 to 5", moves)
+		}
+	})
+}
+
+// TestMoveDoesNotPause moves a download between a long and a short path. Its reader must not wait for a
+// round trip, overtaken packets must not be sent again, and both windows must be released in the end.
+func TestMoveDoesNotPause(t *testing.T) {
+	highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
+		w.set(func() { w.rate, w.queue = 50_000, time.Minute })
+		newMultipathEnd(b).delays[0] = 500 * time.Millisecond
+		dialled, st := connect(t, a, b)
+		go st.Write(make([]byte, 10<<20))
+		io.CopyN(io.Discard, dialled, 500_000)
+
+		var longest time.Duration
+		for moves := 0; moves < 3; {
+			start := time.Now()
+			testkit.Must(io.CopyN(io.Discard, dialled, 1000))
+			longest = max(longest, time.Since(start))
+			st.mu.Lock()
+			moves = st.moves
+			favourOtherPath(st)
+			st.mu.Unlock()
+		}
+		if resent := b.counters.retransmits.Load(); longest >= 2*w.delay || resent > 0 {
+			t.Errorf("the longest pause was %v, and %d packets were sent again; want under a round trip, and none", longest, resent)
+		}
+
+		b.Close()
+		st.bundle.mu.Lock()
+		defer st.bundle.mu.Unlock()
+		for n, f := range st.bundle.flows[:2] {
+			if f.inFlight != 0 {
+				t.Errorf("path %d has %d packets in flight after the stream has ended, want 0", n, f.inFlight)
+			}
 		}
 	})
 }

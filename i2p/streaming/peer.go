@@ -15,7 +15,7 @@ const (
 	i2pdPeer                // any version, or Onelease, until it shows more
 	wideI2pdPeer            // i2pd 2.54 or later
 	oneleasePeer            // release 0.5 or later
-	javaPeer                // Java I2P
+	javaPeer                // Java I2P or I2P+
 	pausedJavaPeer          // Java I2P whose reader has fallen behind
 )
 
@@ -24,6 +24,7 @@ type treatment struct {
 	holdAcks  bool // some acks of its long transfers are held, which makes it send faster; see ackHold
 	askOften  bool // it acks only after half a second unless it is asked; see needsAckLocked
 	lead      bool // it drops a stream whose first packets are overtaken; see replyLead
+	closeSoon bool // it passes on all data before a CLOSE, whenever that arrives; see mayCloseLocked
 	span      int  // how far a stream's newest packet may be ahead of its oldest unacked one
 	window    int  // maximum window of one path
 	total     int  // maximum of the windows of all paths together
@@ -36,9 +37,9 @@ var treatments = [...]treatment{
 	unknownPeer:    {askOften: true, lead: true, span: javaWindow, window: javaWindow, total: javaWindow},
 	i2pdPeer:       {holdAcks: true, lead: true, span: maxSpan, window: maxWindow, total: maxWindow, multipath: true},
 	wideI2pdPeer:   {holdAcks: true, lead: true, span: maxSpan, window: wideWindow, total: wideTotal, multipath: true},
-	oneleasePeer:   {span: maxSpan, window: maxWindow, total: maxWindow, multipath: true},
-	javaPeer:       {askOften: true, span: javaWindow, window: javaWindow, total: javaWindow},
-	pausedJavaPeer: {askOften: true, span: javaWindow, window: pausedJavaWindow, total: pausedJavaWindow},
+	oneleasePeer:   {closeSoon: true, span: maxSpan, window: maxWindow, total: maxWindow, multipath: true},
+	javaPeer:       {askOften: true, closeSoon: true, span: javaWindow, window: javaWindow, total: javaWindow},
+	pausedJavaPeer: {askOften: true, closeSoon: true, span: javaWindow, window: pausedJavaWindow, total: pausedJavaWindow},
 }
 
 const (
@@ -62,6 +63,7 @@ const (
 	// The ResendDelay of a SYN, in seconds.
 	i2pdResendDelay = 9
 	javaResendDelay = 1
+	plusResendDelay = 0 // I2P+, and also emissary
 	// The Delay that requests an ack, in milliseconds. Java I2P would wait up to 120 ms after a
 	// request with 0, but follows ours exactly.
 	i2pdAckRequest = 0
@@ -98,6 +100,10 @@ func kindOfSYN(syn *Packet) peerKind {
 		return i2pdPeer
 	case javaResendDelay:
 		return javaPeer
+	case plusResendDelay:
+		if syn.Flags&FlagMaxSize != 0 { // emissary omits it
+			return javaPeer
+		}
 	}
 	return unknownPeer
 }

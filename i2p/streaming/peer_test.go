@@ -28,6 +28,8 @@ func TestKindOfPeer(t *testing.T) {
 		"data that requests an ack": {[]Packet{syn(9), withDelay(1, 0)}, wideI2pdPeer},
 		"our own request":           {[]Packet{syn(9), withDelay(19, 1), withDelay(0, 0)}, oneleasePeer},
 		"Java I2P":                  {[]Packet{syn(1), withDelay(8, 0)}, javaPeer},
+		"I2P+":                      {[]Packet{{Flags: FlagSync | FlagMaxSize}}, javaPeer},
+		"emissary":                  {[]Packet{{Flags: FlagSync}}, unknownPeer},
 		"Java I2P after a pause":    {[]Packet{syn(1), withDelay(0, 61000), syn(1)}, pausedJavaPeer},
 	} {
 		kind := unknownPeer

@@ -297,7 +297,7 @@ func New(cfg Config) (*Stack, error) {
 	l := cfg.Limits
 	s.limiter.Each = admission.Rates{l.PerMinute, l.PerHour, l.PerDay}
 	s.limiter.Total = admission.Rates{l.TotalPerMinute, l.TotalPerHour, l.TotalPerDay}
-	s.lossy.lastLoss.Size = maxLossyPeers
+	s.lossy.records.Size = maxLossyPeers
 	s.meters.Size = maxMeters
 	return s, nil
 }

@@ -33,6 +33,10 @@ func (st *Stream) checkStallLocked(now time.Duration) {
 		st.due.stall = oldest.sentAt + maxAge
 		return
 	}
+	if oldest.trailing { // the current path is not to blame
+		st.abandonTrailLocked()
+		return
+	}
 	changedAt, restarted := st.flow.restartStalled(oldest.sentAt, now)
 	if restarted {
 		st.pathFailedLocked()

@@ -50,10 +50,11 @@ type Stream struct {
 	early                       [][]byte // packets received before the SYN reply
 	transient                   *Remote  // the peer with its transient key, if it has one
 	origin                      *datagram.Origin
-	validated                   bool // the peer has proved that its SYN is not a replay
-	gotReply                    bool // the peer knows our ID
-	lossyPath                   bool // an earlier stream with the peer saw a loss
-	pathCongested               bool // the SYN reply is likely to be lost, so data waits for its ack; see replyLead
+	validated                   bool          // the peer has proved that its SYN is not a replay
+	gotReply                    bool          // the peer knows our ID
+	lossyPath                   bool          // earlier streams with the peer saw several losses
+	pathCongested               bool          // the SYN reply is likely to be lost, so data waits for its ack; see replyLead
+	gapSince                    time.Duration // since when acks report missing packets, or 0
 	sawLoss                     bool
 	appClosed                   bool // Close was called
 	served                      bool // the application has written data
@@ -81,7 +82,8 @@ type Stream struct {
 
 	bundle        *bundle // set when the Stack adds the stream, like flow
 	flow          *flow
-	nextFlow      *flow         // where the stream moves once its packets are acked, or nil
+	trail         trail
+	nextFlow      *flow         // where the stream moves once few packets are unacked, or nil
 	bulkIn        *flow         // the flow that counts the stream as a bulk transfer, or nil
 	countedInFlow int           // segments counted in flow.inFlight
 	awaitingTurn  bool          // whether the stream is in flow.waiting
@@ -454,6 +456,7 @@ func (st *Stream) endLocked(err error, now time.Duration) {
 	}
 	pool.put(st.lastAckedData)
 	st.lastAckedData, st.sent, st.inFlight, st.lost, st.buffered = nil, 0, 0, 0, 0
+	st.trail.packets = 0
 	st.bundle.leave(st, now)
 	st.receiver.clearOutOfOrder(pool)
 	st.early = nil
