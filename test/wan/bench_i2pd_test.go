@@ -73,10 +73,11 @@ func BenchmarkWAN(b *testing.B) {
 	}
 }
 
-// measureProfile runs the named phases for each seed and group of sites, and prints the ratios.
+// measureProfile runs the named phases for each seed and group of sites, prints the results of all
+// runs together, and draws their chart.
 func measureProfile(b *testing.B, cfg worldConfig, names []string) {
 	pairs, logs := pairedSamples{}, cfg.dir
-	var sites []string
+	var sum totals
 	for cfg.seed = *seedFlag; cfg.seed < *seedFlag+*seedsFlag; cfg.seed++ {
 		for i, group := range strings.Fields(*sitesFlag) {
 			name := fmt.Sprintf("p%d-seed%d-run%d", cfg.profile, cfg.seed, i+1)
@@ -89,17 +90,18 @@ func measureProfile(b *testing.B, cfg worldConfig, names []string) {
 				if slices.Contains(names, "whole") {
 					c.addBrowser()
 				}
-				for _, s := range c.sites[1:] {
-					if !slices.Contains(sites, s.name) {
-						sites = append(sites, s.name)
-					}
-				}
 				c.run(names)
+				sum.add(c.sites, c.results)
 			})
 		}
 	}
-	if len(pairs) > 0 {
-		fmt.Printf("profile %d, %d networks\n%s", cfg.profile, *seedsFlag, pairs.table(sites))
+	if len(pairs) == 0 {
+		return
+	}
+
+	fmt.Printf("profile %d, %d networks\n%s%s", cfg.profile, *seedsFlag, table(sum.sites, sum.results), pairs.table())
+	if err := os.WriteFile(filepath.Join(logs, fmt.Sprintf("pages-%d.svg", cfg.profile)), []byte(sum.chart()), 0o644); err != nil {
+		b.Error(err)
 	}
 }
 
@@ -178,7 +180,7 @@ func (c *comparison) phase(name string, run func(*trial)) {
 		run(trials[i])
 	})
 	late := c.net.Stats().LateSince(before)
-	fmt.Printf("%s %s: %.1f %% of packets late\n", time.Now().Format(time.TimeOnly), name, 100*late)
+	fmt.Printf("%s %s: %.1f %% of packets late, load %.1f\n", time.Now().Format(time.TimeOnly), name, 100*late, loadAverage())
 	for i, t := range trials {
 		c.recordCounters(i, t, time.Since(begin))
 	}

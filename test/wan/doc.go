@@ -19,7 +19,7 @@
 //	-hop-rate      bandwidth of the hops in kB/s
 //	-strangers     visitors that take part in six without a session
 //	-others=false  leaves out the visitors on Java I2P and Onelease
-//	-logs          a directory for logs, metrics and a line per request
+//	-logs          a directory for logs, metrics, a line per request, and the chart pages-PROFILE.svg
 //	-program       the onelease to measure; by default it is built from this checkout
 //
 // BenchmarkDisturbances also needs nft, strace, libfaketime, ptrace and, for the clocks, amd64. It takes

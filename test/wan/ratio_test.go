@@ -40,28 +40,40 @@ func controlKind(kind string) string {
 	return kind
 }
 
-// add records one phase. The first trial is the control's. A page that failed counts with the time
-// that the visitor waited for it, or a site would gain by failing its slowest pages.
+// add records one phase. The first trial is the control's. Onelease's sites are also compared with any
+// further server tunnel.
 func (p pairedSamples) add(seed uint64, trials []*trial) {
-	values := func(t *trial, kind string) []float64 {
-		all := t.sorted(kind)
-		for range t.sorted(failedKind(kind)) {
-			all = append(all, t.timeout.Seconds())
-		}
-		return all
-	}
 	for _, t := range trials[1:] {
-		for _, kind := range ratioKinds {
-			next, key := pair{values(t, kind), values(trials[0], controlKind(kind))}, pairKey{t.site.name, kind}
-			if len(next.site) == 0 || len(next.control) == 0 {
-				continue
+		p.addPairs(seed, t.site.name, t, trials[0])
+		for _, other := range trials[1:] {
+			if other.site.control && !t.site.control {
+				p.addPairs(seed, t.site.name+" to "+other.site.name, t, other)
 			}
-			if p[key] == nil {
-				p[key] = map[uint64][]pair{}
-			}
-			p[key][seed] = append(p[key][seed], next)
 		}
 	}
+}
+
+func (p pairedSamples) addPairs(seed uint64, column string, t, control *trial) {
+	for _, kind := range ratioKinds {
+		next, key := pair{t.withFailures(kind), control.withFailures(controlKind(kind))}, pairKey{column, kind}
+		if len(next.site) == 0 || len(next.control) == 0 {
+			continue
+		}
+		if p[key] == nil {
+			p[key] = map[uint64][]pair{}
+		}
+		p[key][seed] = append(p[key][seed], next)
+	}
+}
+
+// withFailures returns the samples of a kind. A page that failed counts with the time that the visitor
+// waited for it, or a site would gain by failing its slowest pages.
+func (t *trial) withFailures(kind string) []float64 {
+	all := t.sorted(kind)
+	for range t.sorted(failedKind(kind)) {
+		all = append(all, t.timeout.Seconds())
+	}
+	return all
 }
 
 // resamples is the number of bootstrap rounds.
@@ -103,7 +115,13 @@ func ratio(networks [][]pair) (estimate, low, high float64) {
 }
 
 // table formats the ratios with a column for each site, without the rows that have no samples.
-func (p pairedSamples) table(sites []string) string {
+func (p pairedSamples) table() string {
+	columns := map[string]bool{}
+	for key := range p {
+		columns[key.site] = true
+	}
+	sites := slices.Sorted(maps.Keys(columns))
+
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 1, ' ', 0)
 	fmt.Fprintln(w, "ratio to i2pd (95 % interval, samples)\t| "+strings.Join(sites, "\t| "))

@@ -268,17 +268,20 @@ func (r *report) invalidate(key cellKey) {
 	r.invalid[key] = true
 }
 
+// loadAverage returns the machine's load over the last minute, or 0 if it is unknown.
+func loadAverage() (load float64) {
+	text, _ := os.ReadFile("/proc/loadavg")
+	_, _ = fmt.Sscan(string(text), &load)
+	return load
+}
+
 // watchLoad records the machine's load average and the network's late packets until stop is called.
 func (r *report) watchLoad(n *netem.Network) (stop func()) {
 	before, done := n.Stats(), make(chan struct{})
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		for {
-			text, _ := os.ReadFile("/proc/loadavg")
-			var load float64
-			if _, err := fmt.Sscan(string(text), &load); err == nil {
-				r.loads = append(r.loads, load)
-			}
+			r.loads = append(r.loads, loadAverage())
 			select {
 			case <-done:
 				return
