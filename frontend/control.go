@@ -138,6 +138,7 @@ func (c *controlClient) attach(ctx context.Context, target string) (attached boo
 	c.setLeader(target)
 	defer c.setLeader("")
 	if own := c.frontend.ownDriver; own != nil {
+		own.SetDestination(dest.Hash())
 		own.SetLeader(func(m *controlpb.FromRouter) {
 			c.reply(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Router{Router: m}})
 		})

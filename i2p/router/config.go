@@ -25,7 +25,7 @@ type Config struct {
 
 	// Edge is the data directory of an i2pd on this machine, such as /var/lib/i2pd. If it is set,
 	// the router connects only to that i2pd and builds every tunnel through it, so other routers
-	// see only i2pd. The router then joins the edge's network, saves no keys, and never listens,
+	// see only i2pd. The router then joins the edge's network, keeps its identity in memory, and never listens,
 	// reseeds, publishes its RouterInfo or carries transit traffic. Addresses, AutoAddress, Listen,
 	// SSU2 and Share must not be set. Start refuses an edge that would endanger the operator. It also
 	// refuses one that has never run, unless there are Siblings: the router then waits for the edge, in

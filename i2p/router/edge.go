@@ -231,7 +231,7 @@ func (p Pool) Direct(directed bool, avoid []i2p.Hash) {
 	p.r.setSiblings(p.Pool, avoid)
 }
 
-// Close destroys the pool's tunnels.
+// Close is like tunnel.Pool.Close.
 func (p Pool) Close() {
 	p.Pool.Close()
 	p.r.setSiblings(p.Pool, nil)

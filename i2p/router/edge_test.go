@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/lib/ramfile"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
@@ -73,8 +74,8 @@ func runBehindEdge(t *testing.T, test func(*edgeWorld)) {
 			t.Errorf("the router dialed %v, want only the edge at %v", slices.Compact(w.dialed), want)
 		}
 		for _, file := range testkit.Must(os.ReadDir(w.dir)) {
-			if name := file.Name(); name != "netdb" && name != "peers.json" {
-				t.Errorf("the router saved %s, want only its caches", name)
+			if name := file.Name(); name != "netdb" && name != "peers.json" && name != ramfile.KeyName {
+				t.Errorf("the router saved %s, want only its caches and the key of its memory", name)
 			}
 		}
 	})

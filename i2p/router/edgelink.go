@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/lib/ramfile"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
 	"github.com/onelease/onelease/internal/protocol/mimic"
@@ -56,7 +57,11 @@ type edgeLink struct {
 	networkMessages atomic.Uint64               // messages received from the network beyond the edge
 	// uplinkVerified is true once such a message has arrived for the current identity.
 	uplinkVerified atomic.Bool
-	identity       *edgeIdentity // nil before a new one is needed; used only by run
+
+	// These fields are used only by run, and during a session by refresh.
+	identity    *edgeIdentity // nil before a new one is needed
+	kept        *ramfile.File // nil if nothing can be kept
+	keepFailing bool
 
 	updateMu    sync.Mutex // keeps the calls of update in order; acquired before mu
 	mu          sync.Mutex
@@ -88,6 +93,9 @@ func newEdgeLink(r *Router) *edgeLink {
 // run maintains the session until the router is closed.
 func (l *edgeLink) run() {
 	r := l.r
+	if l.kept != nil {
+		defer l.kept.Close()
+	}
 	backoff := retry.Backoff{Min: minEdgeRetryDelay, Max: maxEdgeRetryDelay}
 	for {
 		start := time.Now()
@@ -117,6 +125,7 @@ func (l *edgeLink) run() {
 // abandon discards the identity, and the tunnels that lead to it.
 func (l *edgeLink) abandon(cause error) {
 	l.identity = nil
+	l.forgetKept()
 	l.uplinkVerified.Store(false)
 	l.update(func(a *Availability) { *a = Availability{Err: cause} })
 	l.r.report(ProblemEdge, cause.Error())
@@ -172,7 +181,7 @@ func (l *edgeLink) connect() (wasConnected bool, err error) {
 		return false, err
 	}
 	resuming := l.identity != nil
-	if resuming && !l.identity.belongsTo(edge) {
+	if resuming && !l.knows(edge, l.identity) {
 		return false, errEdgeRestarted
 	}
 	if !resuming {
@@ -180,6 +189,7 @@ func (l *edgeLink) connect() (wasConnected bool, err error) {
 		if err != nil {
 			return false, err
 		}
+		l.identity.edgeListener = l.listener(edge)
 	}
 	ctx, cancel := context.WithCancelCause(r.ctx)
 	defer cancel(nil)
@@ -197,6 +207,9 @@ func (l *edgeLink) connect() (wasConnected bool, err error) {
 	r.peers.Exclude(s.hash)
 	l.self.Store(new(s.keys.router.Identity.Hash()))
 	l.session.Store(s)
+	if resuming {
+		r.tunnels.EdgeResumed()
+	}
 	l.update(func(a *Availability) { *a = Availability{} })
 	r.report(ProblemEdge, "")
 	r.log.Info("edge connected", "tunnels-kept", resuming)
@@ -241,7 +254,7 @@ func (l *edgeLink) newSession(edge *edgedir.Edge, cancel context.CancelCauseFunc
 	s.Transport, err = l.r.machine.NewTransport(ntcp2.Config{
 		Network: byte(c.networkID()), Private: true, Local: true, Router: s.keys.router.Identity.Hash(), Keys: s.keys.ntcp2, Info: s.info.Load,
 		Sockets: c.sockets(), Out: l.limiter, MaxMessages: edgeQueueMessages, MaxBytes: edgeQueueBytes,
-		Dialed:  func() error { return identity.checkProcess(c.Edge) },
+		Dialed:  func() error { return l.checkProcess(&identity) },
 		Receive: func(from i2p.Hash, m i2np.Message) { l.receive(s, from, m) },
 		Learned: func(ri *i2p.RouterInfo) { l.checkAnnounced(s, ri) },
 		Closed: func(_ i2p.Hash, err error) {
@@ -296,7 +309,8 @@ func (l *edgeLink) receive(s *edgeSession, from i2p.Hash, m i2np.Message) {
 			}
 		}
 		return
-	case i2np.TypeTunnelData: // unlike a build reply, this cannot originate at the edge
+	}
+	if l.r.tunnels.FromNetwork(m) {
 		l.heardNetwork()
 	}
 	l.r.handleFromEdge(from, m)

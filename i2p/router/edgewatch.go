@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/internal/lib/liveness"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // When the edge's process exits, the connection closes. Two other failures leave the connection
@@ -162,24 +163,36 @@ func (r *Router) canTestUplink() bool {
 	return min(in, out) >= minUplinkTests
 }
 
-// refresh periodically rereads the edge's directory and renews our RouterInfo at the edge, until
-// ctx is canceled.
+// refresh keeps our state for the next process, and periodically calls reread, until ctx is canceled.
 func (l *edgeLink) refresh(ctx context.Context, s *edgeSession) {
-	latest := s.edge.Info
-	for range liveness.Ticks(ctx.Done(), edgeReadInterval) {
-		// The session has outlasted the previous read, so that was not of a restarted i2pd.
-		l.identity.edgeDate = latest.Published
-		// Read errors are ignored: router.info is unreadable while i2pd rewrites it, which does not
-		// affect a working session.
-		if edge, err := l.readEdge(); edge != nil && err != nil {
-			s.close(err)
-		} else if edge != nil && edge.Info.Hash() == s.hash {
-			latest = edge.Info
-			l.r.info.Store(latest)
+	ticker := time.NewTicker(edgeReadInterval)
+	defer ticker.Stop()
+	for done := false; !done; l.keep() {
+		select {
+		case <-ticker.C:
+			l.reread(s)
+		case <-l.r.tunnels.SnapshotDue():
+			retry.Sleep(ctx, l.keepDelay())
+		case <-ctx.Done():
+			done = true
 		}
-		if now := l.r.machine.Now(); now.Sub(s.info.Load().Published).Abs() > edgeInfoLifetime {
-			s.renewInfo(now)
-		}
+	}
+}
+
+// reread reads the edge's directory again, and renews our RouterInfo at the edge if that is due.
+func (l *edgeLink) reread(s *edgeSession) {
+	// The session has outlasted the previous read, so that was not of a restarted i2pd.
+	l.identity.edgeDate = l.r.Info().Published
+
+	// Read errors are ignored: router.info is unreadable while i2pd rewrites it, which does not
+	// affect a working session.
+	if edge, err := l.readEdge(); edge != nil && err != nil {
+		s.close(err)
+	} else if edge != nil && edge.Info.Hash() == s.hash {
+		l.r.info.Store(edge.Info)
+	}
+	if now := l.r.machine.Now(); now.Sub(s.info.Load().Published).Abs() > edgeInfoLifetime {
+		s.renewInfo(now)
 	}
 }
 

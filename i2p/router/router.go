@@ -161,6 +161,9 @@ func (r *Router) open(ctx context.Context) error {
 		Router: (*tunnelRouter)(r), Keys: r.keys.router, PerNeighbour: perNeighbour, Edge: edge, Logger: r.log,
 		Transit: tunnel.Transit{Off: r.config.Share < 0, Tunnels: maxTransitTunnels, Bandwidth: r.config.Bandwidth * max(r.config.Share, 1) / 100},
 	})
+	if r.edge != nil {
+		r.edge.openKept()
+	}
 	r.client = netdb.NewClient(r.db, r.tunnels.Expect, r.log)
 	if private && r.config.Network.Floodfill {
 		r.floodfill = netdb.NewFloodfill(r.db, r.sendTo)
@@ -196,7 +199,8 @@ func (r *Router) open(ctx context.Context) error {
 const exploratoryLength, exploratoryQuantity = 2, 3
 
 // Close closes the router's tunnels and connections, and saves its caches. Peers are not
-// notified, so move its Destinations to other routers before a planned stop.
+// notified, so move its Destinations to other routers before a planned stop. Behind an edge, the next
+// router with the same Config.Dir continues the tunnels.
 func (r *Router) Close() error {
 	r.closeOnce.Do(func() {
 		r.cancel()

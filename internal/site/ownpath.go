@@ -228,7 +228,7 @@ func (o *ownPath) addRouter(r Router) error {
 	o.mu.Unlock()
 	var f *frontend.Frontend
 	if err == nil {
-		f, err = frontend.New(frontend.Config{Name: r.Name, Router: frontend.RouterConfig{Own: config}, Logger: o.site.log})
+		f, err = o.newFrontend(r.Name, config)
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("router %s: %w", r.Name, err), o.removeRouter(r.Name))
@@ -236,6 +236,14 @@ func (o *ownPath) addRouter(r Router) error {
 	own.AddFrontend(r.Name, f.Driver())
 	o.site.runFrontend(r.Name, f)
 	return nil
+}
+
+func (o *ownPath) newFrontend(name string, router *driver.Config) (*frontend.Frontend, error) {
+	f, err := frontend.New(frontend.Config{Name: name, Router: frontend.RouterConfig{Own: router}, Logger: o.site.log})
+	if err == nil {
+		f.Driver().SetDestination(o.site.Host().Destination().Hash())
+	}
+	return f, err
 }
 
 // removeRouter closes what openRouter has opened.
@@ -296,7 +304,7 @@ func (o *ownPath) startOwner(config owner.Config) (*owner.Owner, error) {
 	frontends := map[string]*frontend.Frontend{}
 	config.Endpoint, config.Frontends, config.Log = o.endpoint, map[string]*driver.Driver{}, o.site.log
 	for name, router := range o.routers {
-		f, err := frontend.New(frontend.Config{Name: name, Router: frontend.RouterConfig{Own: router}, Logger: o.site.log})
+		f, err := o.newFrontend(name, router)
 		if err != nil {
 			return nil, fmt.Errorf("router %s: %w", name, err)
 		}

@@ -74,6 +74,7 @@ func (r *trial) crash(m *mt.Machine) {
 func (r *trial) losePower(m *mt.Machine) {
 	r.LAN.Hang(m.Name)
 	m.Kill()
+	m.ClearMemory()
 	r.disturbEdge(m, killedEdge)
 }
 

@@ -46,6 +46,8 @@ type Config struct {
 	// Program distinguishes processes that serve the Destination concurrently, while one replaces
 	// the other. Each process has separate tunnels.
 	Program uint64
+	// Destination is as in tunnel.PoolConfig. It is not sent to a router in another process.
+	Destination i2p.Hash
 	// Fence is a fencing token, for clients that use the tunnels in succession. A client with a
 	// lower token, according to bytes.Compare, is refused with ErrTakenOver.
 	Fence []byte

@@ -12,7 +12,7 @@ import (
 )
 
 // Local is a Destination's use of a router in this process. It has the same methods as a Session,
-// and a Server uses it to answer requests. Its tunnels do not outlive it.
+// and a Server uses it to answer requests.
 type Local struct {
 	router *router.Router
 	pool   *router.Pool
@@ -39,7 +39,7 @@ func openLocal(r *router.Router, c Config) *Local {
 	l.ctx, l.cancel = context.WithCancelCause(context.Background())
 	l.pool = r.NewPool(router.PoolConfig{
 		Key: c.Key, Listed: c.Listed, Rhythm: c.Rhythm, Directed: c.Directed, Avoid: c.Siblings, Changed: c.Changed,
-		Supplying: c.Supplying,
+		Supplying: c.Supplying, Program: c.Program, Destination: c.Destination,
 		Receive: func(in *tunnel.Inbound, m i2np.Message) {
 			if garlic, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
 				c.ReceiveFrom(in.Lease().Tunnel, garlic)
@@ -130,7 +130,7 @@ func (l *Local) Done() <-chan struct{} { return l.ctx.Done() }
 // Err returns nil until Done is closed.
 func (l *Local) Err() error { return context.Cause(l.ctx) }
 
-// Close destroys the tunnels.
+// Close leaves the tunnels to the Destination's next session, until they expire.
 func (l *Local) Close() error {
 	l.cancel(net.ErrClosed)
 	l.pool.Close()

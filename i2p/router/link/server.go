@@ -200,7 +200,7 @@ func (s *Server) find(q openRequest) (d *servedPool, resumed bool, err error) {
 	defer d.mu.Unlock()
 	d.Local = openLocal(s.Router, Config{
 		Key: name.key, Tunnels: spec, Listed: q.Listed, Rhythm: q.Rhythm, Directed: q.Directed, Siblings: settings.Siblings,
-		Supplying:   q.Supplying,
+		Supplying: q.Supplying, Program: name.program,
 		ReceiveFrom: d.receive, Changed: func([]i2p.Lease) { d.reportTunnels() },
 	})
 	s.pools[name] = d

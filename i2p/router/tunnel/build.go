@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -64,6 +65,7 @@ type plan struct {
 	keys          []hopKeys
 	recordIndices []int    // indices of the hops' records
 	firstTunnelID uint32   // the tunnel's number at the first hop
+	lastHopID     uint32   // its number at the last hop
 	replyID       uint32   // ID of the reply message
 	records       records  // as sent to the first hop
 	ownRecord     []byte   // our record of an inbound tunnel, as it must come back
@@ -106,6 +108,7 @@ func planTunnel(self i2p.Hash, hops []Hop, inbound bool, end i2p.Hash, number ui
 		if err != nil {
 			return nil, err
 		}
+		p.lastHopID = receive
 		receive = q.nextID
 	}
 	if ownRecord {
@@ -291,6 +294,9 @@ func (t *Tunnels) tryBuild(ctx context.Context, p *Pool, hops, route []Hop, inbo
 		return nil, -1, err
 	}
 	path.buildRTT = time.Since(sentAt)
+	if t.cfg.Edge != nil && inbound && len(route) == 1 {
+		t.unpin(&path.agreed) // the edge keeps a startup tunnel longer than we do
+	}
 	return path, -1, nil
 }
 
@@ -313,7 +319,9 @@ type path struct {
 	out                  *Outbound
 	requestedAt, expires time.Time
 	buildRTT             time.Duration
-	mu                   sync.Mutex // guards the fields of in or out that change with each message
+	agreed               savedTunnel // see plan.saved
+	used                 atomic.Bool // an inbound tunnel has delivered a message
+	mu                   sync.Mutex  // guards the fields of in or out that change with each message
 
 	// The pool's mutex guards the rest.
 	renewAt time.Time // when its successor is built
@@ -393,6 +401,7 @@ func (p *path) hasHop(router i2p.Hash) bool {
 // open creates the tunnel that the hops of a plan have accepted.
 func (t *Tunnels) open(p *Pool, hops []Hop, plan *plan, requestedAt time.Time) (*path, error) {
 	path := &path{pool: p, hops: hops, route: plan.hops, requestedAt: requestedAt, expires: requestedAt.Add(tunnelLifetime)}
+	path.agreed = plan.saved()
 	layers := undoLayers(plan.keys)
 	if !plan.inbound {
 		path.out = newOutbound(t, path, plan.firstTunnelID, layers)

@@ -43,6 +43,9 @@ func (in *Inbound) data(from i2p.Hash, b []byte) {
 	if !in.t.admit(from, in.neighbour().Router, b) {
 		return
 	}
+	if !in.used.Swap(true) {
+		in.t.requestSnapshot()
+	}
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.layers.undo(b)

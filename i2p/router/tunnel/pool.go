@@ -67,8 +67,13 @@ type PoolConfig struct {
 	Supplying bool
 	// Key is the secret that determines the order of peers. It must be unique to the pool and last
 	// as long as its Destination, since a changing order exposes us to more routers. Zero means a
-	// random key.
+	// random key. A new pool takes over the tunnels of a closed one with the same Key and Program.
 	Key [32]byte
+	// Program distinguishes pools that share a Key, because one program is replacing another.
+	Program uint64
+	// Destination, if set, lets the pool also receive on the tunnels of the Destination's closed pools
+	// that had another Key or Program.
+	Destination i2p.Hash
 	// InboundHops and OutboundHops, if not empty, are the hops of all tunnels, in
 	// the order in which messages pass them. Router.Choose is not asked then.
 	InboundHops, OutboundHops []Hop
@@ -90,6 +95,7 @@ type PoolConfig struct {
 type Pool struct {
 	t            *Tunnels
 	cfg          PoolConfig
+	anonymous    bool            // its Key is random, so it has no successor
 	ctx          context.Context // canceled by Close
 	cancel       context.CancelFunc
 	wakeups      chan struct{}        // something changed: run maintenance
@@ -99,6 +105,7 @@ type Pool struct {
 	chooseMu sync.Mutex // makes concurrent builds see each other's hops; acquired before mu
 
 	mu            sync.Mutex
+	closed        bool
 	rhythm        mimic.Rhythm
 	onlyPool      bool // no other pool has tunnels of the Destination
 	listed        side // inbound tunnels in the LeaseSet
@@ -141,7 +148,8 @@ type side struct {
 
 // NewPool starts building a pool's tunnels.
 func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
-	if cfg.Key == [32]byte{} {
+	anonymous := cfg.Key == [32]byte{}
+	if anonymous {
 		crand.Read(cfg.Key[:])
 	}
 	alone := cfg.Rhythm == 0
@@ -150,7 +158,7 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	}
 	p := &Pool{
 		t: t, cfg: cfg, wakeups: make(chan struct{}, 1), testRequests: make(chan struct{}, 1), byKey: map[uint64]*path{},
-		rhythm: mimic.NewRhythm(cfg.Rhythm), onlyPool: alone, supplying: cfg.Supplying,
+		rhythm: mimic.NewRhythm(cfg.Rhythm), onlyPool: alone, supplying: cfg.Supplying, anonymous: anonymous,
 		listed:  side{inbound: true, listed: true, length: cmp.Or(cfg.InboundLength, defaultLength), fixedHops: cfg.InboundHops},
 		inbound: side{inbound: true, length: cmp.Or(cfg.InboundLength, defaultLength), fixedHops: cfg.InboundHops},
 		outbound: side{
@@ -174,6 +182,10 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	p.offers = map[bool]chan *offer{true: make(chan *offer), false: make(chan *offer)}
 	p.Direct(cfg.Directed, cfg.Avoid)
 	p.ctx, p.cancel = context.WithCancel(t.ctx)
+
+	t.parkMu.Lock()
+	defer t.parkMu.Unlock()
+	held := p.adopt()
 	t.mu.Lock()
 	t.pools[p] = true
 	if cfg.Exploratory {
@@ -182,14 +194,18 @@ func (t *Tunnels) NewPool(cfg PoolConfig) *Pool {
 	if t.ctx.Err() == nil { // otherwise Close may be waiting already
 		t.running.Go(p.run)
 		t.running.Go(p.watch)
+		t.running.Go(func() { t.deliver(held) })
 	}
 	t.mu.Unlock()
 	return p
 }
 
-// Close destroys the pool's tunnels.
+// Close stops using the pool's tunnels. Until they expire, a new pool can take them over; see
+// PoolConfig.Key.
 func (p *Pool) Close() {
 	p.cancel()
+	p.t.parkMu.Lock()
+	defer p.t.parkMu.Unlock()
 	p.t.mu.Lock()
 	delete(p.t.pools, p)
 	if p.t.exploratory == p {
@@ -198,6 +214,8 @@ func (p *Pool) Close() {
 	p.t.mu.Unlock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	saved := p.saveLocked()
+	p.closed = true
 	for _, s := range p.sides() {
 		for _, path := range s.paths {
 			p.removeLocked(path)
@@ -206,6 +224,7 @@ func (p *Pool) Close() {
 	}
 	p.lastResort = nil
 	p.expireRetiredLocked(time.Now())
+	p.t.park(saved)
 }
 
 func (p *Pool) sides() [5]*side {
@@ -360,7 +379,7 @@ func (p *Pool) maintain(now time.Time) (next time.Time) {
 // pool is closed.
 func (p *Pool) expireRetiredLocked(now time.Time) {
 	p.retired = slices.DeleteFunc(p.retired, func(path *path) bool {
-		expired := p.ctx.Err() != nil || !now.Before(path.dropAt())
+		expired := p.closed || !now.Before(path.dropAt())
 		if expired {
 			p.t.remove(path.in.number)
 		}
@@ -526,6 +545,7 @@ func (p *Pool) addLocked(s *side, path *path) {
 		p.expireRetiredLocked(time.Now())
 		return
 	}
+	p.t.requestSnapshot()
 	p.buildRTT.Add(path.buildRTT)
 	if p.cfg.Exploratory {
 		for _, other := range p.t.allPools() {

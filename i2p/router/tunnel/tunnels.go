@@ -129,12 +129,18 @@ type Tunnels struct {
 	close      context.CancelFunc
 	running    sync.WaitGroup
 
+	snapshotDue chan struct{}
+	// parkMu is held while tunnels move between a pool and parked. It is acquired before Pool.mu.
+	parkMu sync.Mutex
+
 	mu          sync.RWMutex
 	receivers   map[uint32]receiver      // by the tunnel's number here
 	builds      map[uint32]*pendingBuild // by the ID of the reply
 	expected    map[[8]byte]expectation  // by tag
 	pools       map[*Pool]bool
 	exploratory *Pool
+	parked      map[poolName][]*parkedTunnel // by family
+	held        []heldMessage                // oldest first
 }
 
 // A receiver is our part of a tunnel that receives messages.
@@ -162,15 +168,17 @@ func New(cfg Config) *Tunnels {
 		cfg.PerNeighbour = defaultPerNeighbour
 	}
 	t := &Tunnels{
-		cfg:        cfg,
-		log:        cfg.Logger,
-		self:       cfg.Router.Hash(),
-		neighbours: peerCounter{window: neighbourWindow},
-		replays:    replayFilter{window: tunnelLifetime, capacity: 2 * replayMemory},
-		receivers:  map[uint32]receiver{},
-		builds:     map[uint32]*pendingBuild{},
-		expected:   map[[8]byte]expectation{},
-		pools:      map[*Pool]bool{},
+		cfg:         cfg,
+		log:         cfg.Logger,
+		self:        cfg.Router.Hash(),
+		neighbours:  peerCounter{window: neighbourWindow},
+		replays:     replayFilter{window: tunnelLifetime, capacity: 2 * replayMemory},
+		receivers:   map[uint32]receiver{},
+		builds:      map[uint32]*pendingBuild{},
+		expected:    map[[8]byte]expectation{},
+		pools:       map[*Pool]bool{},
+		parked:      map[poolName][]*parkedTunnel{},
+		snapshotDue: make(chan struct{}, 1),
 	}
 	t.ctx, t.close = context.WithCancel(context.Background())
 	t.transits.start(t, cfg.Transit)
@@ -210,6 +218,9 @@ func (t *Tunnels) Close() {
 func (t *Tunnels) Handle(from i2p.Hash, m i2np.Message) bool {
 	switch m.Type {
 	case i2np.TypeTunnelData:
+		if t.isUnpinMessage(m.Body) {
+			return true
+		}
 		if len(m.Body) != messageSize {
 			t.drops.invalid.Add(1)
 		} else if r := t.receiver(tunnelNumber(m.Body)); r != nil {
@@ -420,6 +431,10 @@ func (t *Tunnels) Lost(peer i2p.Hash) {
 		}
 	}
 	t.mu.RUnlock()
+
+	t.parkMu.Lock()
+	defer t.parkMu.Unlock()
+	t.forgetParked(peer)
 	for _, p := range t.allPools() {
 		p.onPeerLost(peer)
 	}

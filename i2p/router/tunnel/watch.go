@@ -278,16 +278,24 @@ func (p *Pool) recordPass(pair pair, elapsed time.Duration) {
 	}
 }
 
-// sendTest sends a test message out through one tunnel of a pair and back through the other, and
-// calls returned if it arrives before the expiry timer fires. The message is garlic under a one-time
-// key, so that the tunnels' far ends cannot tell it from other messages.
+// sendTest sends a testMessage out through one tunnel of a pair and back through the other.
 func (p *Pool) sendTest(pair pair, returned func()) (expiry *time.Timer, err error) {
+	m, expiry := p.t.testMessage(p, returned)
+	lease := pair.in.in.lease
+	return expiry, pair.out.out.SendToTunnel(lease.Gateway, lease.Tunnel, m)
+}
+
+// testMessage returns a message, and calls returned if that arrives through one of p's tunnels before the
+// expiry timer fires. The message is garlic under a one-time key, so that the tunnels' far ends cannot
+// tell it from other messages.
+func (t *Tunnels) testMessage(p *Pool, returned func()) (m i2np.Message, expiry *time.Timer) {
 	var key i2np.ReplyKey
 	rand.Read(key.Key[:])
 	rand.Read(key.Tag[:])
-	expiry = time.AfterFunc(testLifetime, p.Expect(key, func([]i2np.Clove) { returned() }))
+	expiry = time.AfterFunc(testLifetime, t.expect(p, key, func([]i2np.Clove) { returned() }))
+
 	status := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: newNumber(), At: time.Now()}.Body())
-	m, lease := i2np.SealTagged(key, i2np.Clove{Message: status}), pair.in.in.lease
+	m = i2np.SealTagged(key, i2np.Clove{Message: status})
 	m.Urgent = true // bypass our own queue, whose delay is unrelated to the tunnel
-	return expiry, pair.out.out.SendToTunnel(lease.Gateway, lease.Tunnel, m)
+	return m, expiry
 }

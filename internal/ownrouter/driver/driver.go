@@ -70,14 +70,15 @@ type Driver struct {
 	reportMu syncutil.Mutex // keeps reports in order; taken before mu
 	relay
 
-	mu       sync.Mutex
-	changed  chan struct{}               // closed and replaced when the orders or the session change
-	leader   func(*controlpb.FromRouter) // nil while there is none
-	requests map[uint64]context.CancelFunc
-	orders   *controlpb.RouterOrders // nil until the first orders arrive
-	siblings []i2p.Hash
-	status   Status
-	edges    edgeState
+	mu          sync.Mutex
+	changed     chan struct{}               // closed and replaced when the orders or the session change
+	leader      func(*controlpb.FromRouter) // nil while there is none
+	requests    map[uint64]context.CancelFunc
+	orders      *controlpb.RouterOrders // nil until the first orders arrive
+	siblings    []i2p.Hash
+	destination i2p.Hash
+	status      Status
+	edges       edgeState
 }
 
 // Status is a snapshot of a Driver.
@@ -121,6 +122,10 @@ func (d *Driver) Status() Status {
 	s.In, s.Out, s.Dropped = d.packetsIn.Load(), d.packetsOut.Load(), d.dropped.Load()
 	return s
 }
+
+// SetDestination names the Destination, so that an embedded router keeps its published leases even if the
+// key of its pool changes, as when a site becomes a cluster. Call it before the first orders.
+func (d *Driver) SetDestination(hash i2p.Hash) { d.update(func() { d.destination = hash }) }
 
 // update applies a change and wakes everything that waits for one.
 func (d *Driver) update(change func()) {
@@ -197,7 +202,7 @@ func (d *Driver) desiredConfig() (link.Config, time.Duration) {
 	return link.Config{
 		Key: [32]byte(o.GetKey()), Program: o.GetProgram(), Fence: d.status.Fence, Tunnels: spec,
 		Listed: min(int(o.GetShare()), i2p.MaxLeases), Rhythm: o.GetRhythm(), Directed: o.GetDirected() && d.leader != nil, Siblings: d.siblings,
-		Supplying: o.GetSupply(),
+		Supplying: o.GetSupply(), Destination: d.destination,
 	}, time.Duration(o.GetRebuildDelayMs()) * time.Millisecond
 }
 

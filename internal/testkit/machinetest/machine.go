@@ -33,6 +33,7 @@ type Machine struct {
 
 	w           *World
 	host        *netsim.Machine
+	memory      string // the directory that stands for its tmpfs
 	tokenFile   string
 	freeDisk    func()                  // nil unless the disk is full
 	process     atomic.Pointer[process] // nil while none runs
@@ -56,6 +57,7 @@ func (w *World) NewMachine(sites ...*Site) *Machine {
 	}
 	m.File.Name = m.Name
 	m.Dir = m.newDir()
+	m.ClearMemory()
 	for _, s := range sites {
 		m.File.Add(s)
 	}
@@ -128,19 +130,25 @@ func (m *Machine) Kill() {
 	m.w.Logf("%s is killed", m.Name)
 	m.w.check() // its state may have a commit that no other machine knows of yet
 	m.Dir = m.CopyDir()
+	m.memory = m.copyOf(m.memory)
 	p.disconnect()
 	p.terminate()
 }
 
 // CopyDir returns a copy of the directory, with its modes and times.
-func (m *Machine) CopyDir() string {
+func (m *Machine) CopyDir() string { return m.copyOf(m.Dir) }
+
+// ClearMemory removes what a stopped process has left for its successor, as a reboot does.
+func (m *Machine) ClearMemory() { m.memory = m.newDir() }
+
+func (m *Machine) copyOf(dir string) string {
 	synctest.Wait() // nothing writes until the clock advances
 	copied := m.newDir()
-	testkit.Check(m.w.t, filepath.Walk(m.Dir, func(path string, info fs.FileInfo, err error) error {
+	testkit.Check(m.w.t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
 		if err != nil {
 			return err
 		}
-		to := copied + strings.TrimPrefix(path, m.Dir)
+		to := copied + strings.TrimPrefix(path, dir)
 		if info.IsDir() {
 			return os.MkdirAll(to, info.Mode())
 		}

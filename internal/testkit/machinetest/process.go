@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/app/clustermember"
 	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/lib/ramfile"
 	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/protocol/routerenv"
@@ -42,6 +43,7 @@ func (m *Machine) startProcess() error {
 	p := &process{m: m, exited: make(chan struct{})}
 	p.alive, p.markDead = context.WithCancel(context.Background())
 	m.w.t.Cleanup(unixsock.Mount(m.Dir, p))
+	m.w.t.Cleanup(ramfile.Mount(m.Dir, m.memory))
 	config, err := p.config()
 	if err == nil {
 		p.Process, err = upprocess.Start(config)

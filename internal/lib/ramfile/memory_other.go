@@ -1,0 +1,16 @@
+//go:build !linux
+
+package ramfile
+
+import (
+	"errors"
+	"os"
+)
+
+// Other systems have no standard file system in memory, so Open always fails there.
+
+func isMemory(string) bool { return false }
+
+func makePrivate(string) error { return errors.ErrUnsupported }
+
+func lock(*os.File) error { return errors.ErrUnsupported }
