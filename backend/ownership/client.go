@@ -62,6 +62,11 @@ type Config struct {
 	// Run stops. They are never called concurrently.
 	Begin func(Ownership)
 	End   func()
+	// Merge, if set, receives sessions of earlier owners between Begin and End; see ratchet.Sessions.Merge.
+	Merge func(values map[uint64][]byte)
+	// Dir, if set, is the backend's own directory. The sessions then survive its restart in memory, under a
+	// key in Dir.
+	Dir string
 	// Health is called twice a second; the leader uses the result to choose the owner. A backend
 	// that sets it must use Attach.
 	Health func() *controlpb.Health
@@ -152,17 +157,22 @@ type Client struct {
 	log    *slog.Logger
 	// lastReceived is when a leader was last heard, and unreachable is as in clusterpb.BackendHello. Only Run
 	// uses them.
-	lastReceived time.Time
-	unreachable  string
+	lastReceived   time.Time
+	unreachable    string
+	confirmedUntil atomic.Pointer[time.Time] // see InDoubt
+	outboxMu       sync.Mutex                // keeps related changes in one batch; see Copy
 
-	mu      sync.Mutex
-	status  Status
-	owned   Ownership   // its Number is 0 while another backend owns the Destination
-	conn    *leaderConn // nil while disconnected
-	copies  copies      // received as a standby
-	lineage lineage
-	store   *ratchet.CopyStore // the sessions of the current ownership, once Copy has them
-	changed chan struct{}
+	mu         sync.Mutex
+	status     Status
+	owned      Ownership   // its Number is 0 while another backend owns the Destination
+	conn       *leaderConn // nil while disconnected
+	copies     copies      // the latest that this backend has received, or made as the owner
+	kept       keptCopies
+	unreturned *unreturned           // nil if there are none
+	returned   []*clusterpb.Sessions // from other backends, waiting for Config.Merge
+	lineage    lineage
+	store      *ratchet.CopyStore // the sessions of the current ownership, once Copy has them
+	changed    chan struct{}
 }
 
 // A leaderConn is a stream to the leader.
@@ -178,11 +188,13 @@ type leaderConn struct {
 	leaderPlans bool // the leader plans LeaseSets; set before this connection is stored in Client.conn
 	planHandler atomic.Pointer[func(*controlpb.ToOwner)]
 
-	hasLineage  bool          // a generation has been received; guarded by Client.mu
-	hasStandbys bool          // guarded by Client.mu
-	copiedOwner uint64        // Ownership.Number whose sessions are being sent; used only by Copy
-	copyAll     chan struct{} // signals that a new standby needs all sessions
-	forwarded   chan struct{} // signals that the last sessions sent were forwarded
+	hasLineage   bool          // a generation has been received; guarded by Client.mu
+	ownerNumber  uint64        // the latest announced; guarded by Client.mu
+	returnPassed chan struct{} // signals that the last sessions returned have been forwarded
+	hasStandbys  bool          // guarded by Client.mu
+	copiedOwner  uint64        // Ownership.Number whose sessions are being sent; used only by Copy
+	copyAll      chan struct{} // signals that a new standby needs all sessions
+	forwarded    chan struct{} // signals that the last sessions sent were forwarded
 
 	sendMu       syncutil.Mutex
 	mu           sync.Mutex
@@ -210,7 +222,9 @@ func (c *Client) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.status
-	s.Copies = c.copies.sessions
+	if !s.Owns {
+		s.Copies = c.copies.sessions
+	}
 	return s
 }
 
@@ -245,7 +259,10 @@ func (c *Client) await(ctx context.Context, ok func() bool) bool {
 // it is disconnected. If the leader replaces it and cannot notify it, the routers refuse its
 // fencing token.
 func (c *Client) Run(ctx context.Context) {
+	c.openKept()
+	defer c.closeKept()
 	var watcher sync.WaitGroup
+	watcher.Go(func() { c.returnSessions(ctx) })
 	watcher.Go(func() { c.watchOwnership(ctx) })
 	defer watcher.Wait()
 	search := dialer.LeaderSearch{Dialer: c.dialer(), Balancers: c.config.Balancers, Discover: c.config.Discover, MinDelay: minRetryDelay, Failed: c.recordFailure}
@@ -308,7 +325,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	l := &leaderConn{
 		stream: stream, done: ctx.Done(), copyAll: make(chan struct{}, 1), forwarded: make(chan struct{}, 1),
 		pendingSigns: map[uint64]chan *clusterpb.SignedLeaseSet{}, roundTrip: c.dialer().RoundTrip(time.Since(start)),
-		start: start, requestNow: make(chan struct{}, 1),
+		start: start, requestNow: make(chan struct{}, 1), returnPassed: make(chan struct{}, 1),
 	}
 	timeout := rtt.Silence(silenceTimeout, l.roundTrip)
 	idleTimer.Reset(timeout)
@@ -326,6 +343,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	helloAt := time.Now()
 	go l.heartbeat(c.config.Health)
 	defer func() {
+		c.confirmedUntil.Store(nil)
 		if connected {
 			c.update(func() { c.conn, c.status.Leader = nil, "" })
 		}
@@ -349,6 +367,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 		if err := c.handle(l, m); err != nil {
 			return "", connected, err
 		}
+		c.confirm(timeout)
 		if !connected && m.GetOwner() != nil {
 			connected, l.leaderPlans = true, m.GetOwner().GetPlans()
 			c.update(func() {
@@ -388,8 +407,12 @@ func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 		signal(l.forwarded)
 	case *clusterpb.ToBackend_Sessions:
 		c.mu.Lock()
-		c.copies.apply(kind.Sessions, c.lineage.observe(l, kind.Sessions.GetGeneration()))
+		c.applyLocked(kind.Sessions, c.lineage.observe(l, kind.Sessions.GetGeneration()))
 		c.mu.Unlock()
+	case *clusterpb.ToBackend_Returned:
+		c.handleReturned(kind.Returned)
+	case *clusterpb.ToBackend_ReturnPassed:
+		signal(l.returnPassed)
 	}
 	return nil
 }
@@ -451,34 +474,38 @@ func (c *Client) handleOwner(l *leaderConn, m *clusterpb.Owner) error {
 	c.updateDeadline(l, m.GetExclusive(), owns)
 	c.update(func() {
 		c.status.Exclusive = c.config.Exclusive || m.GetExclusive()
+		l.ownerNumber = m.GetNumber()
 		next.lineage = c.lineage.observe(l, m.GetGeneration())
 		c.owned, c.status.Owner, c.status.Owns = next, m.GetBackend(), owns
 	})
 	return nil
 }
 
-// watchOwnership calls Config.Begin and Config.End as the ownership changes, until ctx is canceled.
+// watchOwnership calls Config.Begin, Merge and End until ctx is canceled.
 func (c *Client) watchOwnership(ctx context.Context) {
 	var current Ownership
 	for {
 		next := current
 		c.await(ctx, func() bool {
 			next = c.owned
-			return !next.equal(current)
+			return !next.equal(current) || len(c.returned) > 0
 		})
-		if ctx.Err() != nil {
-			next = Ownership{}
+		if ctx.Err() == nil && next.equal(current) {
+			c.mergeReturned(current)
+			continue
 		}
-		if current.Number != 0 && !next.equal(current) {
+
+		if current.Number != 0 {
 			c.log.Info("ownership of the Destination ended")
 			c.config.End()
+			c.release(current)
 		}
 		if ctx.Err() != nil {
 			return
 		}
-		sessions := c.inherit(current, next)
-		if current = next; current.Number != 0 {
-			current.Sessions = sessions
+		current = next
+		if current.Number != 0 {
+			current.Sessions = c.inherit(current)
 			c.log.Info("ownership of the Destination acquired", "number", current.Number, "values-copied", len(current.Sessions))
 			c.config.Begin(current)
 		}

@@ -5,12 +5,15 @@ import (
 	"crypto/cipher"
 	"crypto/rand"
 	"encoding/binary"
+	"math"
+	"sync"
 	"time"
 
 	"golang.org/x/crypto/chacha20poly1305"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // The owner sends its sessions with visitors to all standby backends as they change. The copies
@@ -50,18 +53,26 @@ func (n *lineage) observe(l *leaderConn, generation uint64) uint64 {
 	return n.id
 }
 
-// copies holds the values that a standby has received.
+// copies holds the values of an owner.
 type copies struct {
-	lineage  uint64
-	values   map[uint64]sealedValue
-	sessions int // number of values that are sessions
+	lineage            uint64
+	generation, number uint64 // of the latest owner that has changed them
+	values             map[uint64]sealedValue
+	sessions           int // number of values that are sessions
 }
 
 // apply applies a batch of changes.
 func (c *copies) apply(m *clusterpb.Sessions, lineage uint64) {
-	if c.values == nil || c.lineage != lineage {
+	if c.values == nil || c.lineage != lineage || m.GetNumber() < c.number {
 		*c = copies{lineage: lineage, values: map[uint64]sealedValue{}}
 	}
+	if m.GetNumber() != c.number { // each owner starts with a full copy
+		for key, v := range c.values {
+			c.values[key] = sealedValue{value: v.value}
+		}
+	}
+	c.generation, c.number = m.GetGeneration(), m.GetNumber()
+
 	for _, v := range m.GetValues() {
 		if c.remove(v.GetKey()); len(v.GetValue()) > 0 {
 			c.values[v.GetKey()] = (sealedValue{v.GetValue(), true})
@@ -87,6 +98,15 @@ func (c *copies) remove(key uint64) {
 		c.sessions--
 	}
 	delete(c.values, key)
+}
+
+// all returns a batch with all values.
+func (c *copies) all() *clusterpb.Sessions {
+	m := &clusterpb.Sessions{Generation: c.generation, Number: c.number, Whole: true}
+	for key, v := range c.values {
+		m.Values = append(m.Values, &clusterpb.SessionValue{Key: key, Value: v.value})
+	}
+	return m
 }
 
 func (o Ownership) cipher() (cipher.AEAD, error) {
@@ -117,31 +137,74 @@ func (c *copies) open(o Ownership) (map[uint64][]byte, error) {
 	return values, nil
 }
 
-// inherit returns the sessions to resume when this backend next becomes the owner. They
-// are the copies, or the backend's own sessions if it succeeds itself, as it does after a restore.
-func (c *Client) inherit(previous, next Ownership) map[uint64][]byte {
-	c.mu.Lock()
-	copied, store := c.copies, c.store
-	c.store = nil
-	if next.Number != 0 {
-		c.copies = copies{}
+// seal returns a batch with the encrypted changes.
+func (o Ownership) seal(aead cipher.AEAD, changes map[uint64][]byte) *clusterpb.Sessions {
+	m := &clusterpb.Sessions{Generation: o.Generation, Number: o.Number}
+	for key, value := range changes {
+		v := &clusterpb.SessionValue{Key: key}
+		if value != nil {
+			nonce := make([]byte, aead.NonceSize(), aead.NonceSize()+len(value)+aead.Overhead())
+			rand.Read(nonce)
+			v.Value = aead.Seal(nonce, nonce, value, binary.BigEndian.AppendUint64(nil, key))
+		}
+		m.Values = append(m.Values, v)
 	}
-	c.mu.Unlock()
-	if next.Number == 0 {
+	return m
+}
+
+// inherit returns the sessions that a new owner resumes. It records the owner's number with the kept copies
+// first, so that no later process resumes them with the same number.
+func (c *Client) inherit(o Ownership) map[uint64][]byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.owned.equal(o) { // it has ended already, and the copies may be its successor's
 		return nil
 	}
-	sessions, err := copied.open(next)
-	if len(sessions) == 0 && store != nil && next.lineage == previous.lineage && next.Number > previous.Number {
-		sessions, err = store.Take()
+	if c.copies.number >= o.Number { // the cluster's state was rolled back
+		c.copies = copies{}
+		c.unreturned = nil
 	}
+	if c.unreturned != nil && c.unreturned.number == c.copies.number {
+		c.unreturned = nil
+	}
+	c.applyLocked(&clusterpb.Sessions{Generation: o.Generation, Number: o.Number}, o.lineage)
+
+	sessions, err := c.copies.open(o)
 	if err != nil {
 		c.log.Error("cannot restore the previous owner's sessions", "err", err)
 	}
 	return sessions
 }
 
-// Copy sends the changes in store to the standbys until ctx is canceled. The owner calls it once,
-// with the store that holds its Sessions.
+// record applies an owner's own changes to its copies, unless a successor's have arrived.
+func (c *Client) record(o Ownership, m *clusterpb.Sessions) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.copies.lineage == o.lineage && c.copies.number == o.Number {
+		c.applyLocked(m, o.lineage)
+	}
+}
+
+// release keeps the final sessions of an ownership that has ended, for the next owner.
+func (c *Client) release(o Ownership) {
+	c.mu.Lock()
+	store := c.store
+	c.store = nil
+	c.mu.Unlock()
+	aead, err := o.cipher()
+	if store == nil || err != nil { // Copy was not called, or has failed
+		return
+	}
+
+	values, _ := store.Take() // cannot fail
+	m := o.seal(aead, values)
+	m.Whole = true
+	c.record(o, m)
+	c.update(func() { c.unreturned = newUnreturned(m, o.lineage) })
+}
+
+// Copy keeps the changes in store for a restart, and sends them to the standbys, until ctx is canceled. The
+// owner calls it once, with the store that holds its Sessions.
 func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore) error {
 	aead, err := o.cipher()
 	if err != nil {
@@ -150,39 +213,72 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 	c.mu.Lock()
 	c.store = store
 	c.mu.Unlock()
+
+	// The encrypted values wait in their own store, so that a silent leader does not delay keeping them.
+	outbox := ratchet.NewCopyStore(nil)
+	flush := func() {
+		changes, whole := store.Changes(math.MaxInt)
+		m := o.seal(aead, changes)
+		m.Whole = whole
+		c.record(o, m)
+
+		c.outboxMu.Lock()
+		defer c.outboxMu.Unlock()
+		for _, v := range m.GetValues() { // outbox is never closed, so it cannot fail
+			if v.GetValue() == nil {
+				_ = outbox.Delete(v.GetKey())
+			} else {
+				_ = outbox.Put(v.GetKey(), v.GetValue(), false)
+			}
+		}
+	}
+	store.ChangeAll()
+	flush()
+
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	sending.Go(func() { c.sendCopies(ctx, o, outbox) })
+	for {
+		select {
+		case <-store.Changed():
+			retry.Sleep(ctx, batchDelay)
+			flush()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// sendCopies sends the changes in outbox to the standbys until ctx is canceled.
+func (c *Client) sendCopies(ctx context.Context, o Ownership, outbox *ratchet.CopyStore) {
 	for ctx.Err() == nil {
 		var l *leaderConn
 		if !c.await(ctx, func() bool { l = c.conn; return l != nil && l.hasStandbys }) {
-			return nil
+			return
 		}
 		if l.copiedOwner != o.Number { // a new connection: the standbys may have nothing yet
 			l.copiedOwner = o.Number
-			store.ChangeAll()
+			outbox.ChangeAll()
 		}
 		select {
 		case <-l.copyAll:
-			store.ChangeAll()
-		case <-store.Changed():
+			outbox.ChangeAll()
+		case <-outbox.Changed():
 		case <-l.done:
 			continue
 		case <-ctx.Done():
-			return nil
+			return
 		}
-		select {
-		case <-time.After(batchDelay):
-		case <-ctx.Done():
-			return nil
+
+		c.outboxMu.Lock()
+		changes, whole := outbox.Changes(maxBatchBytes)
+		c.outboxMu.Unlock()
+		if len(changes) == 0 && !whole {
+			continue
 		}
-		changes, whole := store.Changes(maxBatchBytes)
 		m := &clusterpb.Sessions{Generation: o.Generation, Number: o.Number, Whole: whole}
 		for key, value := range changes {
-			v := &clusterpb.SessionValue{Key: key}
-			if value != nil {
-				nonce := make([]byte, aead.NonceSize(), aead.NonceSize()+len(value)+aead.Overhead())
-				rand.Read(nonce)
-				v.Value = aead.Seal(nonce, nonce, value, binary.BigEndian.AppendUint64(nil, key))
-			}
-			m.Values = append(m.Values, v)
+			m.Values = append(m.Values, &clusterpb.SessionValue{Key: key, Value: value})
 		}
 		if l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Sessions{Sessions: m}}) != nil {
 			continue // the next connection starts with a full copy
@@ -193,5 +289,4 @@ func (c *Client) Copy(ctx context.Context, o Ownership, store *ratchet.CopyStore
 		case <-ctx.Done():
 		}
 	}
-	return nil
 }

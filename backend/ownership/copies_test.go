@@ -34,7 +34,9 @@ func TestSessionsAcrossGenerations(t *testing.T) {
 		},
 		"owner": func(c *Client, l *leaderConn) Ownership {
 			c.store = ratchet.NewCopyStore(map[uint64][]byte{4: []byte("session")})
-			return announce(c, l, "a", 10, 2)
+			previous := announce(c, l, "a", 10, 2)
+			c.inherit(previous)
+			return previous
 		},
 	}
 	for holder, hold := range holders {
@@ -49,12 +51,12 @@ func TestSessionsAcrossGenerations(t *testing.T) {
 			{"offline restore", true, 20, 0},
 		} {
 			c, l := New(Config{Name: "a"}), &leaderConn{}
-			previous := hold(c, l)
+			c.release(hold(c, l))
 			if test.reconnect {
 				l = &leaderConn{}
 				announce(c, l, "other", test.generation, 2)
 			}
-			if got := len(c.inherit(previous, announce(c, l, "a", test.generation, 3))); got != test.want {
+			if got := len(c.inherit(announce(c, l, "a", test.generation, 3))); got != test.want {
 				t.Errorf("%s, %s: inherited %d sessions, want %d", holder, test.name, got, test.want)
 			}
 		}

@@ -230,10 +230,10 @@ func (o *owners) appoint(l *backendConn, last ownership, exclusive bool) error {
 	if exclusive {
 		reason += exclusiveSuffix
 	}
-	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, last.number+1, reason)); err != nil {
+	next := ownership{l.name, last.generation, nextOwnerNumber(last.number, time.Unix(n.info.Recovered, 0))}
+	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, next.number, reason)); err != nil {
 		return fmt.Errorf("appoint backend %s: %w", l.name, err)
 	}
-	next := ownership{l.name, last.generation, last.number + 1}
 	o.dest.log.Info("owner appointed", "backend", l.name, "number", next.number)
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -252,6 +252,16 @@ func (o *owners) appoint(l *backendConn, last ownership, exclusive bool) error {
 		o.notifyLocked(other, next)
 	}
 	return nil
+}
+
+// nextOwnerNumber returns the number of the owner after last. A state that was recovered from a minority
+// may lack the latest owners, and a repeated number would repeat their nonces. So while copies of their
+// sessions can exist, the count continues from the time of the recovery.
+func nextOwnerNumber(last uint64, recovered time.Time) uint64 {
+	if time.Since(recovered) > time.Hour {
+		return last + 1
+	}
+	return max(last+1, ctlwire.FirstOwnerEpoch(ctlwire.KeyEpochOf(last))+uint64(recovered.Unix()))
 }
 
 // notifyLocked notifies a backend of the current owner. The owner also receives its keys.

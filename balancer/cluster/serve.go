@@ -126,6 +126,8 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 		case *clusterpb.FromBackend_Sessions:
 			l.forwardMu.Lock() // brief: the owner waited for SessionsPassed, sent just before the unlock
 			go o.forward(l, kind.Sessions)
+		case *clusterpb.FromBackend_Returned:
+			o.forwardReturned(l, kind.Returned)
 		case *clusterpb.FromBackend_Resign:
 			o.mu.Lock()
 			if l.heldOwnership == o.dest.ownership() {
@@ -167,4 +169,26 @@ func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
 		o.wakeUp()
 	}
 	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Passed{Passed: &clusterpb.SessionsPassed{}}})
+}
+
+// forwardReturned sends an earlier owner's sessions to the owner. Without a confirmation, the backend
+// repeats them later.
+func (o *owners) forwardReturned(l *backendConn, m *clusterpb.Sessions) {
+	o.mu.Lock()
+	last := o.dest.ownership()
+	owner := o.conns[last.backend]
+	hasOwner := owner != nil && owner.heldOwnership == last
+	o.mu.Unlock()
+	if !hasOwner || m.GetGeneration() != last.generation {
+		return
+	}
+
+	select {
+	case owner.sessionsOut <- &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Returned{Returned: m}}:
+	case <-time.After(aliveInterval): // the sender's heartbeats wait behind this message
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.sendLocked(l, &clusterpb.ToBackend{Kind: &clusterpb.ToBackend_ReturnPassed{ReturnPassed: &clusterpb.SessionsPassed{}}})
 }

@@ -166,6 +166,24 @@ func (e *Endpoint) Take(sessions *ratchet.Sessions) {
 	}
 }
 
+// Merge is like ratchet.Sessions.Merge. The peers concerned are sent the current LeaseSet.
+func (e *Endpoint) Merge(values map[uint64][]byte) {
+	sessions := e.sessions.Load()
+	if sessions == nil {
+		return
+	}
+	for _, session := range sessions.Merge(values) {
+		if session.LeaseSet() == nil {
+			continue
+		}
+		p := e.register(sessions, session)
+		if p != nil && !e.expelIfBlocked(p) && !e.announceNext.Load() {
+			e.notices.push(p, notice{lostAt: time.Now(), priority: otherIdle})
+		}
+	}
+	e.sendNotices()
+}
+
 // SaveStream stores a record of an open stream beside the sessions; a nil record deletes it. See
 // streaming.Config.
 func (e *Endpoint) SaveStream(id uint32, record []byte) {

@@ -209,6 +209,7 @@ func (x *Session) readNextKey(data []byte, in *inbound, now time.Time) error {
 			return err
 		}
 		p.out = &outbound{id: p.out.id + 1, root: root, chain: chain, share: p.sending.share}
+		x.sessions.claimOrDisable(p.out)
 		p.sending.pending = false
 		x.saver.state++
 		return nil

@@ -88,6 +88,19 @@ func (f *replayFilter) load(number uint64, value []byte, now time.Time) {
 	}
 }
 
+// merge adds the keys of another process's batch.
+func (f *replayFilter) merge(value []byte, now time.Time) {
+	if len(value) < 16 {
+		return
+	}
+	newest := time.Unix(int64(binary.BigEndian.Uint64(value)), 0)
+	for keys := value[16:]; len(keys) >= tagSize; keys = keys[tagSize:] {
+		var ephemeral [keySize]byte
+		copy(ephemeral[:], keys[:tagSize])
+		_ = f.take(ephemeral, newest, now) // the key may be known, or too old
+	}
+}
+
 func (f *replayFilter) expire(now time.Time) {
 	for len(f.batches) > 0 && now.Sub(f.batches[0].updated) > maxAge+maxAhead+time.Second {
 		for _, key := range f.batches[0].keys {

@@ -14,6 +14,8 @@ type outbound struct {
 	// ready holds the keys of reserved messages, in sending order.
 	ready []messageKey
 	share share
+	// beforeReady is the chain as it was before the last reservation.
+	beforeReady chain
 }
 
 // A share is the subset of a tag set's message numbers that a process may use. Sessions that move
@@ -81,19 +83,33 @@ func (o *outbound) number() int {
 // were lost. The specification requires the peer to listen for 24 messages plus a quarter of the
 // last message number, up to 160, in the first tag set, and for 160 messages in all later tag sets.
 // Stock routers listen further ahead.
+//
+// The numbers of a successor's share are far apart, so it reserves one at a time. The next successor would
+// otherwise start beyond the numbers that the peer listens for.
 func (o *outbound) reserveAhead() int {
 	const limit = 128
+	if o.share > creatorShare {
+		return 1
+	}
 	if o.id > 0 {
 		return limit
 	}
 	return min(12+o.number()/4, limit)
 }
 
+// resumeAt returns the chain to store while no numbers are being reserved.
+func (o *outbound) resumeAt() chain {
+	if o.share > creatorShare && len(o.ready) > 0 {
+		return o.beforeReady
+	}
+	return o.chain
+}
+
 // extend derives the keys of the next n messages. It returns the advanced chain and the keys.
 func (o *outbound) extend(n int) (chain, []messageKey) {
 	next := o.chain
 	keys := make([]messageKey, 0, n)
-	for len(keys) < n && next.NextTag < maxMessages {
+	for len(keys) < n && o.share <= lastShare && next.NextTag < maxMessages {
 		key := messageKey{number: next.NextTag}
 		key.tag, key.key = next.nextTag(), next.nextKey()
 		if o.share.has(key.number) {
@@ -149,12 +165,17 @@ func (x *Session) reserve(p *pair) (bool, error) {
 	if !need() {
 		return true, nil
 	}
+	x.awaitSaver()
+	return false, x.saver.err
+}
+
+// awaitSaver releases x.mu until the write in progress, if there is one, has completed.
+func (x *Session) awaitSaver() {
 	if busy := x.saver.busy; busy != nil {
 		x.mu.Unlock()
 		<-busy
 		x.mu.Lock()
 	}
-	return false, x.saver.err
 }
 
 // save starts storing the session, and reserves more numbers for p unless p is nil.
@@ -168,7 +189,7 @@ func (x *Session) save(p *pair) {
 	}
 	storedChain := next
 	if out != nil && out.share != wholeShare {
-		storedChain = out.chain // a successor has its own share, and should use the earliest numbers in it
+		storedChain = out.resumeAt() // a successor has its own share, and should use the earliest numbers in it
 	}
 	done := func(err error) {
 		x.saver.err = err
@@ -177,6 +198,7 @@ func (x *Session) save(p *pair) {
 		}
 		x.saver.stored = state
 		if out != nil {
+			out.beforeReady = storedChain
 			out.chain, out.ready = next, append(out.ready, keys...)
 		}
 	}

@@ -242,7 +242,7 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 			return x.sealReply(x.nextResponder(now), b, cloves, o, now)
 		}
 		if p == nil {
-			if !x.usable(now) || (x.stale(now, len(cloves) > 0, o) && now.Sub(x.handshakeAt) > x.timeout(renewInterval, 2)) {
+			if !x.usable(now) || x.renewalDue(now, len(cloves) > 0, o) {
 				return x.sealNewSession(b, cloves, o, now)
 			}
 			if err := x.requestKeys(); err != nil {
@@ -268,6 +268,11 @@ func (x *Session) usable(now time.Time) bool {
 		return !p.initiated || now.Sub(p.created) <= proposalLifetime
 	}
 	return now.Sub(p.sentAt) <= sendLifetime || now.Sub(p.receivedAt) < silenceTimeout
+}
+
+// renewalDue reports whether a message should start a handshake although the current pair is usable.
+func (x *Session) renewalDue(now time.Time, data bool, o Options) bool {
+	return x.stale(now, data, o) && now.Sub(x.handshakeAt) > x.timeout(renewInterval, 2) && !x.sessions.inDoubt()
 }
 
 // stale reports whether the peer may have forgotten the pair, or our position in it. Silence alone
@@ -310,6 +315,9 @@ func (x *Session) ackOverdue(now time.Time, urgent bool) bool {
 func (x *Session) requestKeys() error {
 	p := x.pair
 	if p.sending.pending || (p.out.share <= creatorShare && p.out.number() < x.sessions.newKeysAfter) {
+		return nil
+	}
+	if x.sessions.inDoubt() && p.out.number() < maxMessages/2 { // later, the tag set would run out
 		return nil
 	}
 	x.saver.state++

@@ -61,6 +61,9 @@ type Config struct {
 	// the processes that have held the sessions and must differ for each, because it partitions the
 	// message numbers among them.
 	Owner uint64
+	// InDoubt, if set, reports whether another owner may have been appointed. No working session is
+	// renewed meanwhile, and no keys are changed, since that owner could not follow. It must not block.
+	InDoubt func() bool
 }
 
 // Sessions are the encrypted sessions of one Destination. They are safe for concurrent use.
@@ -73,6 +76,7 @@ type Sessions struct {
 	store        *watchedStore
 	persistent   bool // a Store is configured
 	owner        uint64
+	inDoubt      func() bool
 	index        tagIndex
 	leaseSet     atomic.Pointer[ownLeaseSet]
 	// oneKeyUntil is the time until which peers may use key for all types, in Unix nanoseconds; see
@@ -89,6 +93,7 @@ type Sessions struct {
 	sessions       map[[keySize]byte]*Session // by the peer's static key
 	number         uint64                     // number of the newest session
 	sweepScheduled bool
+	claimed        map[uint64]struct{} // see claim
 }
 
 type ownLeaseSet struct {
@@ -107,6 +112,11 @@ func New(config Config) (*Sessions, error) {
 		store:        &watchedStore{Store: noStore{}},
 		createdAt:    time.Now(),
 		sessions:     map[[keySize]byte]*Session{},
+		claimed:      map[uint64]struct{}{},
+		inDoubt:      config.InDoubt,
+	}
+	if s.inDoubt == nil {
+		s.inDoubt = func() bool { return false }
 	}
 	if s.maxSessions == 0 {
 		s.maxSessions = 50_000

@@ -64,6 +64,8 @@ type savedSet struct {
 	Chain chain
 }
 
+func (in *inbound) saved() savedSet { return savedSet{uint16(in.id), in.root, in.position()} }
+
 // zeroRoots are the root keys derived from an all-zero secret.
 var zeroRoots = sync.OnceValue(func() [2][32]byte {
 	_, _, roots := split([32]byte{})
@@ -149,7 +151,7 @@ func (x *Session) state(reserving *pair, next chain) []byte {
 		Heard: x.receivedAt.Unix(), Used: time.Unix(0, x.usedAt.Load()).Unix()}
 	extension := savedExtension{Superseded: x.superseded, RoundTrip: x.rtt.Smoothed()}
 	encodePair := func(p *pair) (b []byte, sets byte) {
-		out := savedSet{uint16(p.out.id), p.out.root, p.out.chain}
+		out := savedSet{uint16(p.out.id), p.out.root, p.out.resumeAt()}
 		if p == reserving {
 			out.Chain = next
 		}
@@ -157,7 +159,7 @@ func (x *Session) state(reserving *pair, next chain) []byte {
 			Out: out, Sending: p.sending.save(), Hearing: p.receiving.save()})
 		for _, in := range p.in {
 			if !in.replaced {
-				b = encode(b, savedSet{uint16(in.id), in.root, in.position()})
+				b = encode(b, in.saved())
 				sets++
 			}
 		}
@@ -209,7 +211,7 @@ func (x *Session) loadCreators(b *[]byte, shares ...*share) error {
 	return nil
 }
 
-// load is the inverse of state. The session listens for no messages until seek is called.
+// load is the inverse of state. The session listens for no messages until listenAhead is called.
 func (x *Session) load(b []byte, now time.Time) (err error) {
 	var s savedSession
 	if err := decode(&b, &s); err != nil {
@@ -286,12 +288,9 @@ func (x *Session) loadExtension(b []byte, now time.Time) error {
 	return nil
 }
 
-// seek advances a loaded session past the messages that were opened after it was stored.
-func (x *Session) seek(positions []byte, now time.Time) error {
-	pairs := slices.Clone(x.otherPairs)
-	if x.pair != nil {
-		pairs = append(pairs, x.pair)
-	}
+// advance moves a loaded session past the messages that were opened after it was stored.
+func (x *Session) advance(positions []byte) error {
+	pairs := x.pairs()
 	used := map[*pair]bool{}
 	for len(positions) > 0 {
 		var pos position
@@ -316,7 +315,12 @@ func (x *Session) seek(positions []byte, now time.Time) error {
 	}
 	// A pair without a position may have expired since, and its messages could be replayed.
 	x.dropPairs(func(p *pair) bool { return p.state != proposed && !used[p] })
-	for _, p := range pairs {
+	return nil
+}
+
+// listenAhead makes a loaded session listen for its next messages.
+func (x *Session) listenAhead(now time.Time) {
+	for _, p := range x.pairs() {
 		for _, in := range p.in {
 			lookahead := window(in.id, in.next())
 			if now.Sub(x.receivedAt) > busyThreshold { // few messages can be in flight
@@ -325,7 +329,6 @@ func (x *Session) seek(positions []byte, now time.Time) error {
 			in.listen(&x.sessions.index, lookahead)
 		}
 	}
-	return nil
 }
 
 func (x *Session) loadPair(b *[]byte, sets int, now time.Time) (*pair, error) {
@@ -346,14 +349,18 @@ func (x *Session) loadPair(b *[]byte, sets int, now time.Time) (*pair, error) {
 		return nil, fmt.Errorf("%w: keys of a zero secret", errState)
 	}
 	for _, set := range saved {
-		in := &inbound{id: int(set.ID), root: set.Root, chain: set.Chain, marks: []mark{{set.Chain.NextTag, set.Chain.Tag}}}
-		for in.chain.NextTag < in.chain.NextKey {
-			in.chain.nextTag()
-		}
-		x.listen(p, in, 0, now)
+		x.loadSet(p, set, now)
 	}
 	x.pairCount = max(x.pairCount, p.number)
 	return p, nil
+}
+
+func (x *Session) loadSet(p *pair, set savedSet, now time.Time) {
+	in := &inbound{id: int(set.ID), root: set.Root, chain: set.Chain, marks: []mark{{set.Chain.NextTag, set.Chain.Tag}}}
+	for in.chain.NextTag < in.chain.NextKey {
+		in.chain.nextTag()
+	}
+	x.listen(p, in, 0, now)
 }
 
 func (e *exchange) save() savedExchange {
@@ -437,15 +444,27 @@ func (s *Sessions) loadSession(v savedValue, now time.Time) {
 	x := &Session{sessions: s, number: v.number}
 	err := x.load(v.session, now)
 	if err == nil {
-		err = x.seek(v.positions, now)
+		err = x.advance(v.positions)
 	}
 	x.unacked.resumed = true
 	x.loadLeaseSet(v.leaseSet)
-	used := x.Used()
-	if err == nil && now.Sub(used) < idleTimeout && used.Sub(now) < time.Minute && s.resume(x) {
+	if err != nil || !x.isRecent(now) || !s.resume(x) {
+		x.Forget()
 		return
 	}
-	x.Forget()
+
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	for _, p := range x.pairs() {
+		s.claimOrDisable(p.out)
+	}
+	x.listenAhead(now)
+}
+
+// isRecent reports whether the peer still remembers a loaded session.
+func (x *Session) isRecent(now time.Time) bool {
+	idle := now.Sub(x.Used())
+	return idle < idleTimeout && idle > -time.Minute
 }
 
 // resume adds a session that was taken over, unless a new session with the same peer already

@@ -40,7 +40,7 @@ func newCandidate(o *ownPath) (_ *candidate, err error) {
 	c.probeErr.Store(&errNotProbed)
 	config := ownership.Config{
 		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
-		Begin: c.takeOver, End: c.releaseOwnership, Health: c.health, Logger: o.site.log,
+		Begin: c.takeOver, Merge: o.endpoint.Merge, End: c.releaseOwnership, Dir: m.Dir, Health: c.health, Logger: o.site.log,
 		Exclusive: len(o.site.spec.Cluster.OneAtATime) > 0, ServeUntil: c.serveUntil, AwaitStop: c.awaitStop,
 	}
 	if cluster := o.site.spec.Cluster; cluster.SAM != "" {
@@ -82,7 +82,7 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 	owning.init()
 	c.owning = owning
 	var own *owner.Owner
-	err := c.loadSessions(ratchet.Config{Key: o.Key, Store: store, Owner: o.Number})
+	err := c.loadSessions(ratchet.Config{Key: o.Key, Store: store, Owner: o.Number, InDoubt: c.client.InDoubt})
 	if err == nil && c.sharing != nil {
 		err = c.beginSharing(o)
 	}

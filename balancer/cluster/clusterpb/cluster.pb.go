@@ -2021,6 +2021,7 @@ type FromBackend struct {
 	//	*FromBackend_Resign
 	//	*FromBackend_Plan
 	//	*FromBackend_Permit
+	//	*FromBackend_Returned
 	Kind          isFromBackend_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2126,6 +2127,15 @@ func (x *FromBackend) GetPermit() *Permit {
 	return nil
 }
 
+func (x *FromBackend) GetReturned() *Sessions {
+	if x != nil {
+		if x, ok := x.Kind.(*FromBackend_Returned); ok {
+			return x.Returned
+		}
+	}
+	return nil
+}
+
 type isFromBackend_Kind interface {
 	isFromBackend_Kind()
 }
@@ -2158,6 +2168,10 @@ type FromBackend_Permit struct {
 	Permit *Permit `protobuf:"bytes,7,opt,name=permit,proto3,oneof"`
 }
 
+type FromBackend_Returned struct {
+	Returned *Sessions `protobuf:"bytes,8,opt,name=returned,proto3,oneof"` // an earlier owner's, for the owner
+}
+
 func (*FromBackend_Hello) isFromBackend_Kind() {}
 
 func (*FromBackend_Sign) isFromBackend_Kind() {}
@@ -2171,6 +2185,8 @@ func (*FromBackend_Resign) isFromBackend_Kind() {}
 func (*FromBackend_Plan) isFromBackend_Kind() {}
 
 func (*FromBackend_Permit) isFromBackend_Kind() {}
+
+func (*FromBackend_Returned) isFromBackend_Kind() {}
 
 // ToBackend is a message from the leader to a backend.
 type ToBackend struct {
@@ -2186,6 +2202,8 @@ type ToBackend struct {
 	//	*ToBackend_Alive
 	//	*ToBackend_Plan
 	//	*ToBackend_Permit
+	//	*ToBackend_Returned
+	//	*ToBackend_ReturnPassed
 	Kind          isToBackend_Kind `protobuf_oneof:"kind"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2309,6 +2327,24 @@ func (x *ToBackend) GetPermit() *Permit {
 	return nil
 }
 
+func (x *ToBackend) GetReturned() *Sessions {
+	if x != nil {
+		if x, ok := x.Kind.(*ToBackend_Returned); ok {
+			return x.Returned
+		}
+	}
+	return nil
+}
+
+func (x *ToBackend) GetReturnPassed() *SessionsPassed {
+	if x != nil {
+		if x, ok := x.Kind.(*ToBackend_ReturnPassed); ok {
+			return x.ReturnPassed
+		}
+	}
+	return nil
+}
+
 type isToBackend_Kind interface {
 	isToBackend_Kind()
 }
@@ -2349,6 +2385,14 @@ type ToBackend_Permit struct {
 	Permit *Permit `protobuf:"bytes,9,opt,name=permit,proto3,oneof"`
 }
 
+type ToBackend_Returned struct {
+	Returned *Sessions `protobuf:"bytes,10,opt,name=returned,proto3,oneof"`
+}
+
+type ToBackend_ReturnPassed struct {
+	ReturnPassed *SessionsPassed `protobuf:"bytes,11,opt,name=return_passed,json=returnPassed,proto3,oneof"` // the backend may return the next Sessions
+}
+
 func (*ToBackend_Elsewhere) isToBackend_Kind() {}
 
 func (*ToBackend_Owner) isToBackend_Kind() {}
@@ -2366,6 +2410,10 @@ func (*ToBackend_Alive) isToBackend_Kind() {}
 func (*ToBackend_Plan) isToBackend_Kind() {}
 
 func (*ToBackend_Permit) isToBackend_Kind() {}
+
+func (*ToBackend_Returned) isToBackend_Kind() {}
+
+func (*ToBackend_ReturnPassed) isToBackend_Kind() {}
 
 type BackendHello struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -3244,7 +3292,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\fRestoreReply\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x01 \x01(\x04R\n" +
-	"generation\"\x9e\x03\n" +
+	"generation\"\xdb\x03\n" +
 	"\vFromBackend\x129\n" +
 	"\x05hello\x18\x01 \x01(\v2!.onelease.cluster.v1.BackendHelloH\x00R\x05hello\x127\n" +
 	"\x04sign\x18\x02 \x01(\v2!.onelease.cluster.v1.SignLeaseSetH\x00R\x04sign\x12;\n" +
@@ -3252,8 +3300,9 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05alive\x18\x04 \x01(\v2\x1a.onelease.cluster.v1.AliveH\x00R\x05alive\x125\n" +
 	"\x06resign\x18\x05 \x01(\v2\x1b.onelease.cluster.v1.ResignH\x00R\x06resign\x124\n" +
 	"\x04plan\x18\x06 \x01(\v2\x1e.onelease.control.v1.FromOwnerH\x00R\x04plan\x125\n" +
-	"\x06permit\x18\a \x01(\v2\x1b.onelease.cluster.v1.PermitH\x00R\x06permitB\x06\n" +
-	"\x04kind\"\x9c\x04\n" +
+	"\x06permit\x18\a \x01(\v2\x1b.onelease.cluster.v1.PermitH\x00R\x06permit\x12;\n" +
+	"\breturned\x18\b \x01(\v2\x1d.onelease.cluster.v1.SessionsH\x00R\breturnedB\x06\n" +
+	"\x04kind\"\xa5\x05\n" +
 	"\tToBackend\x12>\n" +
 	"\telsewhere\x18\x01 \x01(\v2\x1e.onelease.cluster.v1.ElsewhereH\x00R\telsewhere\x122\n" +
 	"\x05owner\x18\x02 \x01(\v2\x1a.onelease.cluster.v1.OwnerH\x00R\x05owner\x12=\n" +
@@ -3263,7 +3312,10 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\bsend_all\x18\x06 \x01(\v2\x1c.onelease.cluster.v1.SendAllH\x00R\asendAll\x122\n" +
 	"\x05alive\x18\a \x01(\v2\x1a.onelease.cluster.v1.AliveH\x00R\x05alive\x122\n" +
 	"\x04plan\x18\b \x01(\v2\x1c.onelease.control.v1.ToOwnerH\x00R\x04plan\x125\n" +
-	"\x06permit\x18\t \x01(\v2\x1b.onelease.cluster.v1.PermitH\x00R\x06permitB\x06\n" +
+	"\x06permit\x18\t \x01(\v2\x1b.onelease.cluster.v1.PermitH\x00R\x06permit\x12;\n" +
+	"\breturned\x18\n" +
+	" \x01(\v2\x1d.onelease.cluster.v1.SessionsH\x00R\breturned\x12J\n" +
+	"\rreturn_passed\x18\v \x01(\v2#.onelease.cluster.v1.SessionsPassedH\x00R\freturnPassedB\x06\n" +
 	"\x04kind\"\xb7\x02\n" +
 	"\fBackendHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1e\n" +
@@ -3423,59 +3475,62 @@ var file_balancer_cluster_clusterpb_cluster_proto_depIdxs = []int32{
 	48, // 9: onelease.cluster.v1.FromBackend.resign:type_name -> onelease.cluster.v1.Resign
 	49, // 10: onelease.cluster.v1.FromBackend.plan:type_name -> onelease.control.v1.FromOwner
 	40, // 11: onelease.cluster.v1.FromBackend.permit:type_name -> onelease.cluster.v1.Permit
-	38, // 12: onelease.cluster.v1.ToBackend.elsewhere:type_name -> onelease.cluster.v1.Elsewhere
-	39, // 13: onelease.cluster.v1.ToBackend.owner:type_name -> onelease.cluster.v1.Owner
-	42, // 14: onelease.cluster.v1.ToBackend.signed:type_name -> onelease.cluster.v1.SignedLeaseSet
-	43, // 15: onelease.cluster.v1.ToBackend.sessions:type_name -> onelease.cluster.v1.Sessions
-	45, // 16: onelease.cluster.v1.ToBackend.passed:type_name -> onelease.cluster.v1.SessionsPassed
-	46, // 17: onelease.cluster.v1.ToBackend.send_all:type_name -> onelease.cluster.v1.SendAll
-	47, // 18: onelease.cluster.v1.ToBackend.alive:type_name -> onelease.cluster.v1.Alive
-	50, // 19: onelease.cluster.v1.ToBackend.plan:type_name -> onelease.control.v1.ToOwner
-	40, // 20: onelease.cluster.v1.ToBackend.permit:type_name -> onelease.cluster.v1.Permit
-	51, // 21: onelease.cluster.v1.BackendHello.health:type_name -> onelease.control.v1.Health
-	44, // 22: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
-	51, // 23: onelease.cluster.v1.Alive.health:type_name -> onelease.control.v1.Health
-	52, // 24: onelease.cluster.v1.Alive.status:type_name -> onelease.control.v1.Status
-	53, // 25: onelease.cluster.v1.Alive.revocations:type_name -> onelease.control.v1.Revocations
-	10, // 26: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
-	12, // 27: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
-	14, // 28: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
-	16, // 29: onelease.cluster.v1.Cluster.Invite:input_type -> onelease.cluster.v1.InviteRequest
-	18, // 30: onelease.cluster.v1.Cluster.Members:input_type -> onelease.cluster.v1.MembersRequest
-	21, // 31: onelease.cluster.v1.Cluster.Change:input_type -> onelease.cluster.v1.ChangeRequest
-	24, // 32: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
-	26, // 33: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
-	28, // 34: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
-	30, // 35: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
-	32, // 36: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
-	33, // 37: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
-	35, // 38: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
-	1,  // 39: onelease.cluster.v1.Cluster.AddDestination:input_type -> onelease.cluster.v1.AddDestinationRequest
-	3,  // 40: onelease.cluster.v1.Cluster.RemoveDestination:input_type -> onelease.cluster.v1.RemoveDestinationRequest
-	5,  // 41: onelease.cluster.v1.Cluster.ListDestinations:input_type -> onelease.cluster.v1.ListDestinationsRequest
-	8,  // 42: onelease.cluster.v1.Cluster.FetchKeys:input_type -> onelease.cluster.v1.FetchKeysRequest
-	11, // 43: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
-	13, // 44: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
-	15, // 45: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
-	17, // 46: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
-	19, // 47: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
-	22, // 48: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
-	25, // 49: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
-	27, // 50: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
-	29, // 51: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
-	31, // 52: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
-	33, // 53: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
-	34, // 54: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
-	36, // 55: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
-	2,  // 56: onelease.cluster.v1.Cluster.AddDestination:output_type -> onelease.cluster.v1.AddDestinationReply
-	4,  // 57: onelease.cluster.v1.Cluster.RemoveDestination:output_type -> onelease.cluster.v1.RemoveDestinationReply
-	6,  // 58: onelease.cluster.v1.Cluster.ListDestinations:output_type -> onelease.cluster.v1.ListDestinationsReply
-	9,  // 59: onelease.cluster.v1.Cluster.FetchKeys:output_type -> onelease.cluster.v1.FetchKeysReply
-	43, // [43:60] is the sub-list for method output_type
-	26, // [26:43] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	43, // 12: onelease.cluster.v1.FromBackend.returned:type_name -> onelease.cluster.v1.Sessions
+	38, // 13: onelease.cluster.v1.ToBackend.elsewhere:type_name -> onelease.cluster.v1.Elsewhere
+	39, // 14: onelease.cluster.v1.ToBackend.owner:type_name -> onelease.cluster.v1.Owner
+	42, // 15: onelease.cluster.v1.ToBackend.signed:type_name -> onelease.cluster.v1.SignedLeaseSet
+	43, // 16: onelease.cluster.v1.ToBackend.sessions:type_name -> onelease.cluster.v1.Sessions
+	45, // 17: onelease.cluster.v1.ToBackend.passed:type_name -> onelease.cluster.v1.SessionsPassed
+	46, // 18: onelease.cluster.v1.ToBackend.send_all:type_name -> onelease.cluster.v1.SendAll
+	47, // 19: onelease.cluster.v1.ToBackend.alive:type_name -> onelease.cluster.v1.Alive
+	50, // 20: onelease.cluster.v1.ToBackend.plan:type_name -> onelease.control.v1.ToOwner
+	40, // 21: onelease.cluster.v1.ToBackend.permit:type_name -> onelease.cluster.v1.Permit
+	43, // 22: onelease.cluster.v1.ToBackend.returned:type_name -> onelease.cluster.v1.Sessions
+	45, // 23: onelease.cluster.v1.ToBackend.return_passed:type_name -> onelease.cluster.v1.SessionsPassed
+	51, // 24: onelease.cluster.v1.BackendHello.health:type_name -> onelease.control.v1.Health
+	44, // 25: onelease.cluster.v1.Sessions.values:type_name -> onelease.cluster.v1.SessionValue
+	51, // 26: onelease.cluster.v1.Alive.health:type_name -> onelease.control.v1.Health
+	52, // 27: onelease.cluster.v1.Alive.status:type_name -> onelease.control.v1.Status
+	53, // 28: onelease.cluster.v1.Alive.revocations:type_name -> onelease.control.v1.Revocations
+	10, // 29: onelease.cluster.v1.Cluster.Join:input_type -> onelease.cluster.v1.JoinRequest
+	12, // 30: onelease.cluster.v1.Cluster.Renew:input_type -> onelease.cluster.v1.RenewRequest
+	14, // 31: onelease.cluster.v1.Cluster.Enter:input_type -> onelease.cluster.v1.EnterRequest
+	16, // 32: onelease.cluster.v1.Cluster.Invite:input_type -> onelease.cluster.v1.InviteRequest
+	18, // 33: onelease.cluster.v1.Cluster.Members:input_type -> onelease.cluster.v1.MembersRequest
+	21, // 34: onelease.cluster.v1.Cluster.Change:input_type -> onelease.cluster.v1.ChangeRequest
+	24, // 35: onelease.cluster.v1.Cluster.GetPolicy:input_type -> onelease.cluster.v1.GetPolicyRequest
+	26, // 36: onelease.cluster.v1.Cluster.SetPolicy:input_type -> onelease.cluster.v1.SetPolicyRequest
+	28, // 37: onelease.cluster.v1.Cluster.Drain:input_type -> onelease.cluster.v1.DrainRequest
+	30, // 38: onelease.cluster.v1.Cluster.Unlock:input_type -> onelease.cluster.v1.UnlockRequest
+	32, // 39: onelease.cluster.v1.Cluster.Backup:input_type -> onelease.cluster.v1.BackupRequest
+	33, // 40: onelease.cluster.v1.Cluster.Restore:input_type -> onelease.cluster.v1.Chunk
+	35, // 41: onelease.cluster.v1.Cluster.Serve:input_type -> onelease.cluster.v1.FromBackend
+	1,  // 42: onelease.cluster.v1.Cluster.AddDestination:input_type -> onelease.cluster.v1.AddDestinationRequest
+	3,  // 43: onelease.cluster.v1.Cluster.RemoveDestination:input_type -> onelease.cluster.v1.RemoveDestinationRequest
+	5,  // 44: onelease.cluster.v1.Cluster.ListDestinations:input_type -> onelease.cluster.v1.ListDestinationsRequest
+	8,  // 45: onelease.cluster.v1.Cluster.FetchKeys:input_type -> onelease.cluster.v1.FetchKeysRequest
+	11, // 46: onelease.cluster.v1.Cluster.Join:output_type -> onelease.cluster.v1.JoinReply
+	13, // 47: onelease.cluster.v1.Cluster.Renew:output_type -> onelease.cluster.v1.RenewReply
+	15, // 48: onelease.cluster.v1.Cluster.Enter:output_type -> onelease.cluster.v1.EnterReply
+	17, // 49: onelease.cluster.v1.Cluster.Invite:output_type -> onelease.cluster.v1.InviteReply
+	19, // 50: onelease.cluster.v1.Cluster.Members:output_type -> onelease.cluster.v1.MembersReply
+	22, // 51: onelease.cluster.v1.Cluster.Change:output_type -> onelease.cluster.v1.ChangeReply
+	25, // 52: onelease.cluster.v1.Cluster.GetPolicy:output_type -> onelease.cluster.v1.GetPolicyReply
+	27, // 53: onelease.cluster.v1.Cluster.SetPolicy:output_type -> onelease.cluster.v1.SetPolicyReply
+	29, // 54: onelease.cluster.v1.Cluster.Drain:output_type -> onelease.cluster.v1.DrainReply
+	31, // 55: onelease.cluster.v1.Cluster.Unlock:output_type -> onelease.cluster.v1.UnlockReply
+	33, // 56: onelease.cluster.v1.Cluster.Backup:output_type -> onelease.cluster.v1.Chunk
+	34, // 57: onelease.cluster.v1.Cluster.Restore:output_type -> onelease.cluster.v1.RestoreReply
+	36, // 58: onelease.cluster.v1.Cluster.Serve:output_type -> onelease.cluster.v1.ToBackend
+	2,  // 59: onelease.cluster.v1.Cluster.AddDestination:output_type -> onelease.cluster.v1.AddDestinationReply
+	4,  // 60: onelease.cluster.v1.Cluster.RemoveDestination:output_type -> onelease.cluster.v1.RemoveDestinationReply
+	6,  // 61: onelease.cluster.v1.Cluster.ListDestinations:output_type -> onelease.cluster.v1.ListDestinationsReply
+	9,  // 62: onelease.cluster.v1.Cluster.FetchKeys:output_type -> onelease.cluster.v1.FetchKeysReply
+	46, // [46:63] is the sub-list for method output_type
+	29, // [29:46] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_balancer_cluster_clusterpb_cluster_proto_init() }
@@ -3491,6 +3546,7 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 		(*FromBackend_Resign)(nil),
 		(*FromBackend_Plan)(nil),
 		(*FromBackend_Permit)(nil),
+		(*FromBackend_Returned)(nil),
 	}
 	file_balancer_cluster_clusterpb_cluster_proto_msgTypes[35].OneofWrappers = []any{
 		(*ToBackend_Elsewhere)(nil),
@@ -3502,6 +3558,8 @@ func file_balancer_cluster_clusterpb_cluster_proto_init() {
 		(*ToBackend_Alive)(nil),
 		(*ToBackend_Plan)(nil),
 		(*ToBackend_Permit)(nil),
+		(*ToBackend_Returned)(nil),
+		(*ToBackend_ReturnPassed)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
