@@ -67,6 +67,8 @@ type Config struct {
 	// Dir, if set, is the backend's own directory. The sessions then survive its restart in memory, under a
 	// key in Dir.
 	Dir string
+	// TunnelsLost means that no lease from before this process leads to the routers on the backend's machine.
+	TunnelsLost bool
 	// Health is called twice a second; the leader uses the result to choose the owner. A backend
 	// that sets it must use Attach.
 	Health func() *controlpb.Health
@@ -334,7 +336,7 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	hello := &clusterpb.BackendHello{
 		Version: version, Generation: c.owned.Generation, Number: c.owned.Number, Standby: c.config.Standby, KeyPerType: true,
 		RoundTripMs: uint32(l.roundTrip.Milliseconds()), Health: health, Recovering: time.Since(c.lastReceived) > outageTimeout,
-		Unreachable: c.unreachable,
+		Unreachable: c.unreachable, Blank: c.config.TunnelsLost && c.copies.number == 0,
 	}
 	c.mu.Unlock()
 	if err := l.send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: hello}}); err != nil {
@@ -345,7 +347,10 @@ func (c *Client) connect(ctx context.Context, target string) (leader string, con
 	defer func() {
 		c.confirmedUntil.Store(nil)
 		if connected {
-			c.update(func() { c.conn, c.status.Leader = nil, "" })
+			c.update(func() {
+				c.conn, c.status.Leader = nil, ""
+				c.offerCopiesLocked()
+			})
 		}
 	}()
 	for {
@@ -407,6 +412,7 @@ func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 		signal(l.forwarded)
 	case *clusterpb.ToBackend_Sessions:
 		c.mu.Lock()
+		c.withdrawLocked(kind.Sessions.GetNumber())
 		c.applyLocked(kind.Sessions, c.lineage.observe(l, kind.Sessions.GetGeneration()))
 		c.mu.Unlock()
 	case *clusterpb.ToBackend_Returned:

@@ -164,9 +164,7 @@ func (c *Client) inherit(o Ownership) map[uint64][]byte {
 		c.copies = copies{}
 		c.unreturned = nil
 	}
-	if c.unreturned != nil && c.unreturned.number == c.copies.number {
-		c.unreturned = nil
-	}
+	c.withdrawLocked(c.copies.number)
 	c.applyLocked(&clusterpb.Sessions{Generation: o.Generation, Number: o.Number}, o.lineage)
 
 	sessions, err := c.copies.open(o)

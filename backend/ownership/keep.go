@@ -55,7 +55,7 @@ func (c *Client) openKept() {
 	}
 	c.copies = loaded
 	c.lineage.generation = loaded.generation
-	c.unreturned = newUnreturned(loaded.all(), loaded.lineage)
+	c.offerCopiesLocked()
 }
 
 func (c *Client) closeKept() {

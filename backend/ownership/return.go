@@ -12,7 +12,7 @@ import (
 )
 
 // The owner may lack sessions that another backend has: a deposed owner has served the visitors that still
-// reached it, and a restarted backend may have kept newer copies than the one that was appointed. These
+// reached it, and a standby that was away may have newer copies than the one that was appointed. These
 // backends return their sessions through the leader, and the owner merges them.
 
 const (
@@ -37,6 +37,20 @@ func newUnreturned(m *clusterpb.Sessions, lineage uint64) *unreturned {
 	}
 	slices.SortFunc(m.Values, func(a, b *clusterpb.SessionValue) int { return cmp.Compare(a.GetKey(), b.GetKey()) })
 	return &unreturned{lineage, m.GetNumber(), m.GetValues(), time.Now().Add(returnTimeout)}
+}
+
+// offerCopiesLocked prepares to return a standby's copies, in case the next owner lacks them.
+func (c *Client) offerCopiesLocked() {
+	if c.unreturned == nil && !c.status.Owns {
+		c.unreturned = newUnreturned(c.copies.all(), c.copies.lineage)
+	}
+}
+
+// withdrawLocked cancels the return of an owner's sessions, because they are still in use.
+func (c *Client) withdrawLocked(number uint64) {
+	if c.unreturned != nil && c.unreturned.number == number {
+		c.unreturned = nil
+	}
 }
 
 // batch returns the next values. It keeps those of one session together, which follow its own key.

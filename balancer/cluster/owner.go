@@ -130,6 +130,7 @@ type backendConn struct {
 	probationUntil time.Time
 	betterSince    time.Time // see election.Candidate
 	recovering     bool
+	blank          bool      // as in clusterpb.BackendHello, until there is an owner
 	resignedAt     time.Time // zero unless a resignation is pending
 	lastReceived   time.Time
 }
@@ -231,6 +232,10 @@ func (o *owners) appoint(l *backendConn, last ownership, exclusive bool) error {
 		reason += exclusiveSuffix
 	}
 	next := ownership{l.name, last.generation, nextOwnerNumber(last.number, time.Unix(n.info.Recovered, 0))}
+	if last.backend != "" && o.allBlank() {
+		o.dest.log.Info("all sessions and tunnels were lost; changing the encryption key")
+		next.number = ctlwire.FirstOwnerEpoch(ctlwire.KeyEpochOf(last.number) + 1)
+	}
 	if _, err := o.dest.store.Apply(ctx, ledger.SetEpoch(o.dest.hash, next.number, reason)); err != nil {
 		return fmt.Errorf("appoint backend %s: %w", l.name, err)
 	}
@@ -245,6 +250,7 @@ func (o *owners) appoint(l *backendConn, last ownership, exclusive bool) error {
 
 	for _, other := range o.conns {
 		other.betterSince = time.Time{}
+		other.blank = false
 		if !other.stopping() { // a former owner is a standby like any other
 			other.resignedAt = time.Time{}
 		}
@@ -252,6 +258,21 @@ func (o *owners) appoint(l *backendConn, last ownership, exclusive bool) error {
 		o.notifyLocked(other, next)
 	}
 	return nil
+}
+
+// allBlank reports whether every backend and frontend is on a machine whose backend has reported that it
+// has neither sessions nor published tunnels.
+func (o *owners) allBlank() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	machines := slices.Collect(maps.Keys(o.conns))
+	for _, node := range o.node.store.State().Nodes {
+		if node.Role != ledger.RoleBalancer {
+			machine, _, _ := strings.Cut(node.Name, ".")
+			machines = append(machines, machine)
+		}
+	}
+	return !slices.ContainsFunc(machines, func(name string) bool { return o.conns[name] == nil || !o.conns[name].blank })
 }
 
 // nextOwnerNumber returns the number of the owner after last. A state that was recovered from a minority
@@ -338,6 +359,7 @@ func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendCon
 		planOut: make(chan *clusterpb.ToBackend), sendAll: make(chan struct{}, 1), health: hello.GetHealth(),
 		roundTrip: time.Duration(hello.GetRoundTripMs()) * time.Millisecond, signing: make(chan struct{}, maxSigning)}
 	l.recovering = hello.GetRecovering()
+	l.blank = hello.GetBlank()
 	l.close = sync.OnceFunc(func() { close(l.done) })
 	if hello.GetNumber() != 0 {
 		l.heldOwnership = ownership{name, hello.GetGeneration(), hello.GetNumber()}

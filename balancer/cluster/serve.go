@@ -149,6 +149,7 @@ func (o *owners) forward(l *backendConn, m *clusterpb.Sessions) {
 	for _, other := range o.conns {
 		if other != l && l.heldOwnership == last && m.GetNumber() == last.number && m.GetGeneration() == last.generation {
 			others = append(others, other)
+			other.blank = false
 		}
 	}
 	o.mu.Unlock()

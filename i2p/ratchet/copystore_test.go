@@ -116,7 +116,8 @@ func oldCopies(t *rapid.T) {
 	a.newKeysAfter, b.newKeysAfter = 40, 30
 	n.sides = [2]*side{a, b}
 	a.dial(t, b)
-	var before []*side // the earlier processes
+	var before []*side   // the earlier processes
+	var states []replica // of the earlier processes
 	open := func(to int, garlic []byte) bool {
 		s := n.sides[to]
 		if s.Open(garlic, &s.m) != nil {
@@ -160,6 +161,15 @@ func oldCopies(t *rapid.T) {
 		},
 		"lose": func(t *rapid.T) { n.inFlight[rapid.IntRange(0, 1).Draw(t, "to")] = nil },
 		"copy": func(*rapid.T) { copy.update(store) },
+		"merge": func(t *rapid.T) {
+			if len(before) == 0 {
+				return
+			}
+			states = append(states, valuesOf(rapid.SampledFrom(before).Draw(t, "process")))
+			for _, x := range b.Merge(states[rapid.IntRange(0, len(states)-1).Draw(t, "state")]) {
+				b.session = x
+			}
+		},
 		"take over": func(t *rapid.T) {
 			old := *b
 			before = append(before, &old)

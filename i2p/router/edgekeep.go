@@ -73,10 +73,14 @@ func (l *edgeLink) restore(records [][]byte) error {
 	}
 
 	l.identity = identity
+	l.resumed = true
 	l.self.Store(new(keys.router.Identity.Hash()))
 	l.r.keys.pool = kept.ExploratoryPool
 	return nil
 }
+
+// Resumed reports whether the router has started with the tunnels of its previous process.
+func (r *Router) Resumed() bool { return r.edge != nil && r.edge.resumed }
 
 // keep saves the identity and the tunnels.
 func (l *edgeLink) keep() {

@@ -57,6 +57,7 @@ type edgeLink struct {
 	networkMessages atomic.Uint64               // messages received from the network beyond the edge
 	// uplinkVerified is true once such a message has arrived for the current identity.
 	uplinkVerified atomic.Bool
+	resumed        bool // see Router.Resumed
 
 	// These fields are used only by run, and during a session by refresh.
 	identity    *edgeIdentity // nil before a new one is needed

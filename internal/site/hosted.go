@@ -41,9 +41,10 @@ type Hosted struct {
 	publishers []*assignment
 
 	site       *Site
-	refusals   chan error  // buffered: one per member
-	expiry     *time.Timer // nil if its keys do not expire
-	duplicated atomic.Bool // see watchDuplicate
+	kept       *keptSessions // may be nil
+	refusals   chan error    // buffered: one per member
+	expiry     *time.Timer   // nil if its keys do not expire
+	duplicated atomic.Bool   // see watchDuplicate
 
 	mu         sync.Mutex // held while parts start or stop
 	publishing bool       // Publish was called
@@ -122,6 +123,7 @@ func (d *Hosted) Close() error {
 			d.expiry.Stop()
 		}
 		_ = s.Close() // the error is Err
+		d.kept.close()
 		if s.store != nil {
 			d.published = s.store.State().Destination(d.hash).LastPublished
 		}
@@ -165,7 +167,8 @@ func (d *Hosted) start(o Opening) error {
 var errExpired = errors.New("the transient key's delegation has expired: open the Destination with a newer key")
 
 // spec returns the Site's Spec. The Spec has a new key epoch, because peers that already know the
-// Destination would otherwise continue sessions that its routers do not have.
+// Destination would otherwise continue sessions that its routers do not have. Only kept sessions keep
+// their epoch.
 //
 // The LeaseSets of a Destination that only dials are flagged as unpublished. The exception is a
 // Destination whose keys the caller supplied, since it may be published elsewhere, or may have been
@@ -175,6 +178,14 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 	if d.keysSupplied {
 		published = max(published, publishedBefore(h.started, now))
 	}
+	epoch := uint64(now.UnixMilli())
+	if h.links != nil && d.keysSupplied {
+		d.kept = d.openKept(epoch)
+	}
+	if d.kept != nil {
+		epoch = d.kept.epoch
+	}
+
 	spec := Spec{
 		Keys: d.keys, Unpublished: true, AllowShorterTunnels: h.cfg.AllowShorterTunnels, Logger: quietlog.New(h.cfg.Logger),
 		Backend: o.Backend, Backends: []Backend{{Name: o.Backend.Name, Weight: o.Backend.Weight, Standby: o.Backend.Standby}},
@@ -183,7 +194,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 			Unpublished: d.unpublished || (!o.Publish && !d.keysSupplied),
 		},
 		Privacy: privacy.Change{Auth: d.options.privacy.Auth, Initial: d.options.privacy.Clients}, ClientKeys: d.options.clientKeys,
-		store: solo.Memory(d.hash, published, uint64(now.UnixMilli())), links: h.links, open: d.openFrontend,
+		store: solo.Memory(d.hash, published, epoch), kept: d.kept, links: h.links, open: d.openFrontend,
 	}
 	b := &spec.Balancer
 	spec.Backend.Neighbors, spec.Backend.Frontends = &h.neighbors, nil

@@ -2,6 +2,7 @@ package site
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -42,6 +43,7 @@ func newCandidate(o *ownPath) (_ *candidate, err error) {
 		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
 		Begin: c.takeOver, Merge: o.endpoint.Merge, End: c.releaseOwnership, Dir: m.Dir, Health: c.health, Logger: o.site.log,
 		Exclusive: len(o.site.spec.Cluster.OneAtATime) > 0, ServeUntil: c.serveUntil, AwaitStop: c.awaitStop,
+		TunnelsLost: o.site.spec.sharedTunnelsLost(),
 	}
 	if cluster := o.site.spec.Cluster; cluster.SAM != "" {
 		c.sharing, err = listenForBackends(cluster)
@@ -53,6 +55,14 @@ func newCandidate(o *ownPath) (_ *candidate, err error) {
 	}
 	c.client = ownership.New(config)
 	return c, nil
+}
+
+// sharedTunnelsLost reports whether there are SharedRouters, and all have started with new tunnels.
+func (s *Spec) sharedTunnelsLost() bool {
+	if s.SharedRouters == nil {
+		return false
+	}
+	return !slices.ContainsFunc(s.SharedRouters(), func(r Router) bool { return r.Own == nil || mayHaveOldTunnels(r.Own.Running) })
 }
 
 func (c *candidate) start() {

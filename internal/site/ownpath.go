@@ -61,21 +61,19 @@ func newOwnPath(s *Site) *ownPath {
 func (o *ownPath) open() error {
 	s := o.site
 	s.spec.Backend.Endpoint = o.endpoint
+	for _, r := range s.spec.Routers {
+		if err := o.openRouter(r, s.spec.Routers); err != nil {
+			return fmt.Errorf("router %s: %w", r.Name, err)
+		}
+	}
+
 	var err error
 	if s.member != nil {
 		o.cluster, err = newCandidate(o)
 	} else if err = o.resume(); err == nil && s.spec.Backends[0].Name != "" {
 		err = o.shareLocally()
 	}
-	if err != nil {
-		return err
-	}
-	for _, r := range s.spec.Routers {
-		if err := o.openRouter(r, s.spec.Routers); err != nil {
-			return fmt.Errorf("router %s: %w", r.Name, err)
-		}
-	}
-	return nil
+	return err
 }
 
 // shareLocally starts the Hub for several backends in this process.
@@ -121,26 +119,57 @@ func (o *ownPath) attachPort(port *dispatch.Port) error {
 	return nil
 }
 
-// resume gives the Endpoint the sessions in Spec.Dir, so that visitors do not notice a restart.
+// resume gives the Endpoint the previous process's sessions, so that visitors do not notice a restart.
 func (o *ownPath) resume() error {
 	spec := &o.site.spec
-	epoch := o.site.store.State().Destination(spec.Keys.Destination.Hash()).Epoch // see takeKey
-	key, err := spec.Keys.EpochKey(endpoint.KeyEpoch + epoch)
-	if err != nil {
+	switch {
+	case spec.kept != nil:
+		return o.resumeWith(ratchet.Config{Store: spec.kept, Owner: spec.kept.owner})
+	case spec.Dir == "":
+		return o.resumeWith(ratchet.Config{})
+	}
+	store, err := o.resumeFromDir()
+	if err != nil || store.Discarded() == nil {
 		return err
 	}
-	if spec.Dir == "" {
-		return o.loadSessions(ratchet.Config{Key: key})
+	o.site.log.Warn("cannot resume stored sessions; recent visitors must start new ones", "err", store.Discarded())
+
+	for _, r := range o.routers {
+		if mayHaveOldTunnels(r.Embedded) {
+			return nil
+		}
 	}
-	store, err := spec.sessionStore()
-	if err != nil {
+	// Visitors must look the site up again anyway. With another key they then start a session, instead of
+	// waiting for the lost one to time out.
+	if err := errors.Join(store.Close(), o.site.beginEpoch("sessions and tunnels were lost")); err != nil {
 		return err
+	}
+	_, err = o.resumeFromDir()
+	return err
+}
+
+// mayHaveOldTunnels reports whether leases from before this process may lead to an embedded router. nil
+// stands for a router in another process.
+func mayHaveOldTunnels(r *router.Router) bool { return r == nil || r.Resumed() }
+
+func (o *ownPath) resumeFromDir() (*ratchet.FileStore, error) {
+	store, err := o.site.spec.sessionStore()
+	if err != nil {
+		return nil, err
 	}
 	o.closers = append(o.closers, store)
-	if err = o.loadSessions(ratchet.Config{Key: key, Store: store}); err == nil && store.Discarded() != nil {
-		o.site.log.Warn("cannot resume stored sessions; recent visitors must start new ones", "err", store.Discarded())
+	return store, o.resumeWith(ratchet.Config{Store: store})
+}
+
+// resumeWith loads the sessions with the key of the current epoch.
+func (o *ownPath) resumeWith(config ratchet.Config) (err error) {
+	keys := o.site.spec.Keys
+	epoch := o.site.store.State().Destination(keys.Destination.Hash()).Epoch // see beginEpoch
+	config.Key, err = keys.EpochKey(endpoint.KeyEpoch + epoch)
+	if err != nil {
+		return err
 	}
-	return err
+	return o.loadSessions(config)
 }
 
 func (s *Spec) sessionsDir() string { return filepath.Join(s.Dir, "sessions") }

@@ -45,7 +45,7 @@ func (s *Site) Retire(published time.Time) (time.Time, error) {
 // current key cannot be reused: visitors may still have sessions with an earlier Node under that
 // key, and this Node does not have those sessions.
 func (s *Site) takeKey() error {
-	c, store := &s.spec, s.store
+	c := &s.spec
 	if c.Replaces == nil {
 		return nil
 	}
@@ -55,9 +55,16 @@ func (s *Site) takeKey() error {
 	if err != nil || !publishes {
 		return err
 	}
-	hash := c.Keys.Destination.Hash()
+	return s.beginEpoch("taken over from another program")
+}
+
+// beginEpoch changes the encryption key of a Site that has a balancer of its own.
+func (s *Site) beginEpoch(reason string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	hash := s.spec.Keys.Destination.Hash()
 	// The time makes the epoch unique among directories. A standby router uses the following epoch.
-	epoch := max(uint64(time.Now().Unix()), store.State().Destination(hash).Epoch+2)
-	_, err = store.Apply(ctx, ledger.SetEpoch(hash, epoch, "taken over from another program"))
+	epoch := max(uint64(time.Now().Unix()), s.store.State().Destination(hash).Epoch+2)
+	_, err := s.store.Apply(ctx, ledger.SetEpoch(hash, epoch, reason))
 	return err
 }

@@ -75,6 +75,7 @@ type Spec struct {
 
 	// A Hosting sets these.
 	store *solo.Store
+	kept  *keptSessions // may be nil
 	links map[string]*link.Shared
 	open  func(cfg frontend.Config, lead *localLeader) (routerFrontend, error)
 }

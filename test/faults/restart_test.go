@@ -2,6 +2,7 @@ package faults
 
 import (
 	"fmt"
+	"reflect"
 	"sync"
 	"testing"
 	"time"
@@ -49,14 +50,20 @@ func TestRestartOfAllMachines(t *testing.T) {
 				regular := w.NewVisitor()
 				regular.Await(site, "", time.Minute)
 				for _, event := range []struct {
-					name, settings string
-					stop           func([]*mt.Machine)
-				}{{"a stop", "", stopTogether}, {"a crash", "", killTogether}, {"a change of hops", "hops = 4", stopTogether}} {
+					name, router, settings string
+					stop                   func([]*mt.Machine)
+				}{
+					{"a stop", "edge", "", stopTogether},
+					{"a crash", "edge", "", killTogether},
+					{"a change of hops", "edge", "hops = 4", stopTogether},
+					{"a rename", "i2pd", "hops = 4", stopTogether},
+				} {
 					newcomer := w.NewVisitor()
 					time.Sleep(20 * time.Second)
 					sessions := w.Sessions(site)
 					event.stop(w.Machines)
 					for _, m := range w.Machines {
+						m.File.Router = event.router
 						m.File.Table(site).Settings = event.settings
 						testkit.Check(t, m.Start())
 					}
@@ -73,6 +80,7 @@ func TestRestartOfAllMachines(t *testing.T) {
 // deposeOwner cuts the owner off, and lets new visitors arrive before its leases have left the netDB. It
 // returns those that were served.
 func deposeOwner(w *mt.World, site *mt.Site, visitors []*mt.Visitor) (served []*mt.Visitor) {
+	w.Await("an owner", recoveryLimit, func() bool { return w.Owner(site) != nil })
 	w.LAN.Hang(w.Owner(site).Name)
 	defer w.LAN.Heal()
 	var mu sync.Mutex
@@ -102,13 +110,36 @@ func TestDeposedOwnerReturnsSessions(t *testing.T) {
 		time.Sleep(time.Minute)
 
 		served := deposeOwner(w, site, visitors)
-		before := w.Sessions(site)
 		time.Sleep(10 * time.Second)
 		after := w.Sessions(site)
-		t.Logf("the successor had %d sessions, and now has %d", before, after)
 		if len(served) == 0 || after < len(served) {
 			t.Errorf("the successor has %d sessions, want those of all %d visitors that were served", after, len(served))
 		}
 		expectPages(t, site, "the repair", served...)
 	})
+}
+
+// TestKeyChangesWhenAllIsLost checks that the encryption key changes only if no visitor can use the old one.
+func TestKeyChangesWhenAllIsLost(t *testing.T) {
+	for _, size := range []int{1, 2} {
+		runWorld(t, func(t *testing.T, w *mt.World) {
+			site := w.NewSite("notes")
+			w.StartCluster(size, site)
+			w.NewVisitor().Await(site, "", time.Minute)
+			before, m := w.Lookup(site).Keys, w.Machines[0]
+			time.Sleep(time.Second)
+
+			m.Kill()
+			m.ClearMemory()
+			testkit.Check(t, m.Start())
+			time.Sleep(time.Minute)
+			if changed := !reflect.DeepEqual(w.Lookup(site).Keys, before); changed != (size == 1) {
+				t.Errorf("after a power cut of one of %d machines, the key has changed: %v", size, changed)
+			}
+			if got := w.Sessions(site); got != size-1 {
+				t.Errorf("sessions after a power cut of one of %d machines = %d, want %d", size, got, size-1)
+			}
+			expectPages(t, site, "the power cut", w.NewVisitor())
+		})
+	}
 }

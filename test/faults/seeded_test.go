@@ -113,6 +113,7 @@ func (r *trial) run() {
 	for _, m := range r.Machines {
 		m.AwaitStatus("up is ready", "3 of 3 up")
 	}
+	r.moveSessions()
 	r.checkProtections()
 	r.t.Logf("moves: %v", r.Moves(r.site))
 }
@@ -246,6 +247,22 @@ func (r *trial) awaitRecovery() {
 		case time.Since(start) > recoveryLimit:
 			r.t.Fatalf("no recovery: visitor: %v; ready: %v; dead leases: %d", err, ready, dead)
 		}
+	}
+}
+
+// moveSessions passes sessions in both ways that could repeat a nonce, which the referee would notice: from
+// a deposed owner, and through the memory of crashed machines.
+func (r *trial) moveSessions() {
+	r.Logf("sessions move")
+	visitors := deposeOwner(r.World, r.site, []*mt.Visitor{r.newVisitor(), r.newVisitor()})
+	for _, v := range visitors {
+		v.Await(r.site, "", recoveryLimit)
+	}
+
+	killTogether(r.Machines)
+	r.repair()
+	for _, v := range append(visitors, r.newVisitor()) {
+		v.Await(r.site, "", recoveryLimit)
 	}
 }
 

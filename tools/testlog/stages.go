@@ -26,6 +26,7 @@ var owners = []struct {
 	{"i2pd-own", regexp.MustCompile(`^test/ownrouters/.*i2pd_test.go`)},
 	// Over I2CP, a router that is starved for two seconds counts as lost. TestMainJob allows no loss.
 	{"i2pd-mainjob", regexp.MustCompile(`^test/stock/.* TestMainJob$`)},
+	{"i2pd-restarts", regexp.MustCompile(` TestRestartTargets$`)}, // it measures time, so it runs alone
 	// These mostly wait.
 	{"i2pd-patient", regexp.MustCompile(`^test/stock/.* Test(Routers|StreamsSurvive|SAMBridgeSurvives|Hosting|Operator|TenMinutes)$`)},
 	{"i2pd-stock", regexp.MustCompile(`^test/stock/.*i2pd_test.go`)},

@@ -2432,7 +2432,9 @@ type BackendHello struct {
 	// The backend has just started, or has had no leader for longer than an election takes.
 	Recovering bool `protobuf:"varint,8,opt,name=recovering,proto3" json:"recovering,omitempty"`
 	// The address to which the backend was last redirected, if it could not reach a balancer there.
-	Unreachable   string `protobuf:"bytes,9,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
+	Unreachable string `protobuf:"bytes,9,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
+	// The backend has no sessions, and the routers on its machine have no published tunnels.
+	Blank         bool `protobuf:"varint,10,opt,name=blank,proto3" json:"blank,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2528,6 +2530,13 @@ func (x *BackendHello) GetUnreachable() string {
 		return x.Unreachable
 	}
 	return ""
+}
+
+func (x *BackendHello) GetBlank() bool {
+	if x != nil {
+		return x.Blank
+	}
+	return false
 }
 
 // Elsewhere redirects the backend to the leader. The address is empty while there is no leader.
@@ -3316,7 +3325,7 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\breturned\x18\n" +
 	" \x01(\v2\x1d.onelease.cluster.v1.SessionsH\x00R\breturned\x12J\n" +
 	"\rreturn_passed\x18\v \x01(\v2#.onelease.cluster.v1.SessionsPassedH\x00R\freturnPassedB\x06\n" +
-	"\x04kind\"\xb7\x02\n" +
+	"\x04kind\"\xcd\x02\n" +
 	"\fBackendHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1e\n" +
 	"\n" +
@@ -3331,7 +3340,9 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\n" +
 	"recovering\x18\b \x01(\bR\n" +
 	"recovering\x12 \n" +
-	"\vunreachable\x18\t \x01(\tR\vunreachable\"#\n" +
+	"\vunreachable\x18\t \x01(\tR\vunreachable\x12\x14\n" +
+	"\x05blank\x18\n" +
+	" \x01(\bR\x05blank\"#\n" +
 	"\tElsewhere\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xb7\x01\n" +
 	"\x05Owner\x12\x18\n" +

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -77,10 +76,9 @@ func (r *OwnRouter) open(edges []string) (onelease.Router, error) {
 	return onelease.Router{Name: r.Name, Own: own}, err
 }
 
-// edgeRouters runs a bridge's embedded routers. A router behind an edge saves only caches, so the
-// routers share a temporary directory.
+// edgeRouters runs a bridge's embedded routers.
 type edgeRouters struct {
-	dir     string
+	dir     *routerDir
 	running []onelease.Router
 }
 
@@ -101,14 +99,14 @@ func (e *edgeRouters) open(c *Config) (all []onelease.Router, err error) {
 		if r.Own.Dial != nil {
 			continue
 		}
-		if e.dir == "" {
-			e.dir, err = os.MkdirTemp("", "onelease-sam-")
+		if e.dir == nil {
+			e.dir, err = openRouterDir(c.Listen)
 			if err != nil {
-				return nil, fmt.Errorf("create a directory for the routers' caches: %w", err)
+				return nil, err
 			}
 		}
 		config := r.Own.Config
-		config.Dir, config.Log = filepath.Join(e.dir, "router-"+r.Name), c.Logger.With("router", r.Name)
+		config.Dir, config.Log = filepath.Join(e.dir.path, "router-"+r.Name), c.Logger.With("router", r.Name)
 		r.Own.Running, err = router.Start(context.Background(), config)
 		if err != nil {
 			return nil, fmt.Errorf("router %s: %w", r.Name, err)
@@ -122,5 +120,5 @@ func (e *edgeRouters) close() (err error) {
 	for _, r := range e.running {
 		err = errors.Join(err, r.Own.Running.Close())
 	}
-	return errors.Join(err, os.RemoveAll(e.dir))
+	return errors.Join(err, e.dir.close())
 }

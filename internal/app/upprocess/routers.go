@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -13,6 +14,8 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/app/routers"
+	"github.com/onelease/onelease/internal/lib/ramfile"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A routerSet holds the routers that all sites share, and runs the embedded ones.
@@ -28,6 +31,10 @@ type sharedRouter struct {
 }
 
 func (r sharedRouter) embedded() bool { return r.Own != nil && r.Own.Dial == nil }
+
+func (r sharedRouter) hasSameEdge(other sharedRouter) bool {
+	return r.embedded() && other.embedded() && r.Own.Config.Edge != "" && r.Own.Config.Edge == other.Own.Config.Edge
+}
 
 // configuredRouters reads the files that the routers' settings name. It starts nothing.
 func (c *Config) configuredRouters() (all []sharedRouter, err error) {
@@ -86,6 +93,8 @@ func (set *routerSet) plan(wanted []sharedRouter) (*routerChange, error) {
 			c.remove = slices.Delete(c.remove, j, j+1)
 		case j >= 0 && r.embedded() && c.remove[j].embedded():
 			return nil, fmt.Errorf("the settings of the embedded router %s changed: %w", r.Name, ErrRestart)
+		case slices.ContainsFunc(current, r.hasSameEdge):
+			return nil, fmt.Errorf("the edge of router %s had another name, and a reload would lose its tunnels: %w", r.Name, ErrRestart)
 		default:
 			c.add = append(c.add, r)
 		}
@@ -99,12 +108,29 @@ func (c *routerChange) start() (err error) {
 		if !r.embedded() || r.borrowed {
 			continue
 		}
+		c.followRename(r.Own.Config.Dir)
 		r.Own.Running, err = router.Start(context.Background(), r.Own.Config)
 		if err != nil {
 			return fmt.Errorf("router %s: %w", r.Name, err)
 		}
 	}
 	return nil
+}
+
+// followRename gives a router that has no key to kept tunnels the key of one that is no longer configured. The
+// router uses those tunnels only if it has the same edge. After an error it builds new ones.
+func (c *routerChange) followRename(dir string) {
+	key := filepath.Join(dir, ramfile.KeyName)
+	if userfile.Exists(key) {
+		return
+	}
+	keys, _ := filepath.Glob(filepath.Join(filepath.Dir(dir), "router-*", ramfile.KeyName))
+	for _, r := range slices.Concat(c.next, c.remove) {
+		keys = slices.DeleteFunc(keys, func(key string) bool { return r.embedded() && filepath.Dir(key) == r.Own.Config.Dir })
+	}
+	if len(keys) == 1 && os.MkdirAll(dir, 0o700) == nil {
+		_ = os.Rename(keys[0], key)
+	}
 }
 
 // apply changes the routers of a running site.

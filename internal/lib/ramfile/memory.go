@@ -35,7 +35,7 @@ func memoryDirs(dir string) (dirs []string, err error) {
 	}
 	for _, parent := range candidates() {
 		dir := filepath.Join(parent, fmt.Sprint("onelease-", os.Geteuid()))
-		if isMemory(parent) && makePrivate(dir) == nil {
+		if isMemory(parent) && MakePrivate(dir) == nil {
 			dirs = append(dirs, dir)
 		}
 	}

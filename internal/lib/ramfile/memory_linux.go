@@ -19,9 +19,9 @@ func isMemory(dir string) bool {
 	return kind == unix.TMPFS_MAGIC || kind == unix.RAMFS_MAGIC
 }
 
-// makePrivate creates dir if necessary, and checks that only this user has access. Any user could have
+// MakePrivate creates dir if necessary, and checks that only this user has access. Any user could have
 // created it in /dev/shm.
-func makePrivate(dir string) error {
+func MakePrivate(dir string) error {
 	if err := os.Mkdir(dir, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
@@ -37,3 +37,6 @@ func makePrivate(dir string) error {
 
 // lock locks a file until it is closed, or fails immediately.
 func lock(file *os.File) error { return unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) }
+
+// touch sets a file's times by the system's clock.
+func touch(path string) error { return unix.Utimes(path, nil) }

@@ -11,6 +11,9 @@ import (
 
 func isMemory(string) bool { return false }
 
-func makePrivate(string) error { return errors.ErrUnsupported }
+// MakePrivate is not supported.
+func MakePrivate(string) error { return errors.ErrUnsupported }
 
 func lock(*os.File) error { return errors.ErrUnsupported }
+
+func touch(string) error { return errors.ErrUnsupported }

@@ -13,7 +13,6 @@ package ramfile
 import (
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -25,6 +24,8 @@ const KeyName = "restart.key"
 
 // ErrLost means that a predecessor had a File, which is gone, as after a reboot.
 var ErrLost = errors.New("the previous process has left nothing in memory")
+
+var errInUse = errors.New("another process still uses the state in memory")
 
 // A File is a list of records. It is not safe for concurrent use.
 type File struct {
@@ -54,21 +55,41 @@ func Open(dir, format string) (_ *File, previous Previous, err error) {
 	if key, err := os.ReadFile(keyPath); err == nil {
 		previous.Records, previous.Err = take(memory, newCodec(key, format))
 	}
-	for _, dir := range memory {
-		sweep(dir)
-	}
 
 	// The key is useless after a power cut, so it is not synced.
 	key := []byte(rand.Text() + rand.Text())
 	if err := os.WriteFile(keyPath, key, 0o600); err != nil {
 		return nil, previous, err
 	}
-	f := &File{codec: newCodec(key, format)}
-	f.path = filepath.Join(memory[0], f.name)
-	if err := f.Replace(previous.Records...); err != nil {
+	f, err := newFile(memory, newCodec(key, format), previous.Records)
+	return f, previous, err
+}
+
+// OpenWithSecret is like Open, for a caller that has a lasting secret instead of a directory. It fails while
+// another File has that secret.
+func OpenWithSecret(secret [32]byte, format string) (_ *File, previous Previous, err error) {
+	memory, err := memoryDirs(".")
+	if err != nil {
 		return nil, previous, err
 	}
-	return f, previous, nil
+	c := newCodec(secret[:], format)
+	previous.Records, previous.Err = take(memory, c)
+	if errors.Is(previous.Err, errInUse) {
+		return nil, previous, previous.Err
+	}
+	f, err := newFile(memory, c, previous.Records)
+	return f, previous, err
+}
+
+func newFile(memory []string, c codec, records [][]byte) (*File, error) {
+	for _, dir := range memory {
+		sweep(dir)
+	}
+	f := &File{codec: c, path: filepath.Join(memory[0], c.name)}
+	if err := f.Replace(records...); err != nil {
+		return nil, err
+	}
+	return f, nil
 }
 
 // take reads and removes a predecessor's file.
@@ -98,7 +119,7 @@ func take(memory []string, c codec) ([][]byte, error) {
 // removeUnused removes an open file, unless a File has it. It succeeds for one caller only.
 func removeUnused(file *os.File) error {
 	if lock(file) != nil || !isAt(file, file.Name()) {
-		return fmt.Errorf("%s is in use by another process", file.Name())
+		return errInUse
 	}
 	return os.Remove(file.Name())
 }
@@ -129,7 +150,7 @@ func (f *File) Replace(records ...[]byte) error {
 		return err
 	}
 
-	f.Close()
+	f.release()
 	f.file = file
 	f.count, f.size = uint64(len(records)), len(content)
 	return nil
@@ -138,7 +159,7 @@ func (f *File) Replace(records ...[]byte) error {
 // create puts a new, locked file at path.
 func create(path string, content []byte) (*os.File, error) {
 	dir := filepath.Dir(path)
-	if err := makePrivate(dir); err != nil { // a logout may have removed it
+	if err := MakePrivate(dir); err != nil { // a logout may have removed it
 		return nil, err
 	}
 	file, err := os.CreateTemp(dir, "")
@@ -175,11 +196,18 @@ func (f *File) Size() int { return f.size }
 
 func (f *File) clear() {
 	_ = os.Remove(f.path) // it may not exist
-	f.Close()
+	f.release()
 }
 
 // Close leaves the records to the next process.
 func (f *File) Close() {
+	if f.file != nil {
+		_ = touch(f.path) // its lifetime starts now; otherwise at the last change
+	}
+	f.release()
+}
+
+func (f *File) release() {
 	if f.file != nil {
 		f.file.Close()
 	}

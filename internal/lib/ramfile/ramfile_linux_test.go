@@ -109,7 +109,7 @@ func TestAbandonedFilesAreRemoved(t *testing.T) {
 		if _, err := os.Stat(f.path); (err == nil) != inUse {
 			t.Errorf("old file, in use %v: Stat = %v, want it kept only while in use", inUse, err)
 		}
-		f.Close()
+		f.release()
 	}
 }
 
@@ -127,11 +127,11 @@ func TestOnlyPrivateMemoryIsUsed(t *testing.T) {
 
 	link := filepath.Join(t.TempDir(), "link")
 	testkit.Check(t, os.Symlink(runtime, link))
-	if makePrivate(link) == nil {
+	if MakePrivate(link) == nil {
 		t.Error("a symbolic link was accepted")
 	}
 	testkit.Check(t, os.Chmod(runtime, 0o750))
-	if makePrivate(runtime) == nil {
+	if MakePrivate(runtime) == nil {
 		t.Error("a directory that others can read was accepted")
 	}
 }

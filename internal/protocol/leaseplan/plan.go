@@ -123,6 +123,8 @@ type Plan struct {
 	auditMissed bool      // the last such check did not find the LeaseSet
 	// presumed means that the netDB probably has an equivalent of the next LeaseSet; see Presume.
 	presumed bool
+	// Unless supersedeAt is zero, a LeaseSet that is newer than detourDate must be published by then.
+	supersedeAt, detourDate time.Time
 }
 
 type routerState struct {
@@ -249,6 +251,7 @@ func (p *Plan) Step(ctx context.Context) time.Duration {
 	defer p.mu.Unlock()
 	if !now.Before(p.recheckAt) {
 		p.recheckAt = now.Add(recheckInterval)
+		p.supersedeDetoursLocked(date)
 		if p.dueLocked(p.draftLocked(date, nil).Leases, date) {
 			p.scheduleLocked(0)
 		}

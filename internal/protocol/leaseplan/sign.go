@@ -16,6 +16,10 @@ const (
 	// RefusedAhead is how far in the future a LeaseSet must be dated for floodfills to refuse it.
 	// Since floodfills never stored such a LeaseSet, its successors may have earlier dates.
 	RefusedAhead = 2 * time.Minute
+	// A visitor can store a detour in the netDB, where its early expiry would leave no entry. So a newer
+	// LeaseSet is due supersedeMargin before that. A detour that would be superseded immediately is not signed.
+	supersedeMargin   = 35 * time.Second
+	minDetourLifetime = supersedeMargin + recheckInterval
 )
 
 // sign signs a LeaseSet with the live tunnels if they have changed. If the rate limit does not
@@ -53,7 +57,7 @@ func (p *Plan) sign(urgent bool) (delay time.Duration, err error) {
 
 // Detour signs a LeaseSet without the suspected routers, for the visitors that use them. It is
 // never published. Detour returns nil if the rate limit does not allow a LeaseSet, or if no lease
-// would remain.
+// would remain for long enough.
 func (p *Plan) Detour() ([]byte, error) {
 	p.signMu.Lock()
 	defer p.signMu.Unlock()
@@ -61,14 +65,42 @@ func (p *Plan) Detour() ([]byte, error) {
 	p.mu.Lock()
 	draft, allowed := p.draftLocked(now, p.config.Suspected), p.delayLocked(now, true) <= 0
 	p.mu.Unlock()
-	if !allowed || len(draft.Leases) == 0 {
+	if !allowed || lastEnd(draft.Leases).Sub(now) < minDetourLifetime {
 		return nil, nil
 	}
 	ls, err := p.signDraft(draft)
 	if err != nil {
 		return nil, err
 	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if at := ls.Expires.Add(-supersedeMargin); p.supersedeAt.IsZero() || at.Before(p.supersedeAt) {
+		p.supersedeAt = at
+	}
+	p.detourDate = ls.Published
 	return ls.Bytes, nil
+}
+
+func lastEnd(leases []i2p.Lease) (end time.Time) {
+	for _, l := range leases {
+		if l.End.After(end) {
+			end = l.End
+		}
+	}
+	return end
+}
+
+// supersedeDetoursLocked makes a publication due if a detour is about to expire, and none has followed it.
+func (p *Plan) supersedeDetoursLocked(now time.Time) {
+	switch last := p.publication.last; {
+	case p.supersedeAt.IsZero():
+	case last != nil && last.Published.After(p.detourDate):
+		p.supersedeAt = time.Time{}
+	case !now.Before(p.supersedeAt):
+		p.supersedeAt = time.Time{}
+		p.stale, p.urgent = true, true
+	}
 }
 
 // dueLocked reports whether a LeaseSet with these leases should replace the current one. The expiry

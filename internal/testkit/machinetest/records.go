@@ -3,12 +3,14 @@ package machinetest
 import (
 	"bytes"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // records holds what the I2P network has seen.
@@ -76,9 +78,29 @@ func (w *World) checkPacketLocked(packet []byte) {
 func (w *World) noteCommittedLocked(s *Site) {
 	for _, m := range w.Machines {
 		if node := m.Node(); node != nil {
-			date := node.Store().State().Destination(s.Keys.Destination.Hash()).LastPublished
-			s.history.committed = max(s.history.committed, date)
+			issued := node.Store().State().Destination(s.Keys.Destination.Hash())
+			if issued.LastPublished > s.history.committed {
+				s.history.committed = issued.LastPublished
+				w.checkSignedLocked(s, issued.Merged)
+			}
 		}
+	}
+}
+
+// checkSignedLocked checks that a visitor could not use a new LeaseSet to take the site out of the netDB: it must
+// not expire before the netDB's entry, unless one of the tunnels ends then, which makes a publication due.
+func (w *World) checkSignedLocked(s *Site, signed ledger.Record) {
+	entry, expires := w.Lookup(s), time.Unix(int64(signed.Expires), 0)
+	if entry == nil || signed.Published != s.history.committed || !expires.Before(entry.Expires) {
+		return
+	}
+	leases := slices.Clone(entry.Leases)
+	for _, m := range w.Machines {
+		leases = append(leases, m.leases(s)...)
+	}
+	const tolerance = time.Minute // the schedule dates a lease near its tunnel's end
+	if !slices.ContainsFunc(leases, func(l i2p.Lease) bool { return l.End.Sub(expires).Abs() < tolerance }) {
+		w.violationLocked("a LeaseSet of %s expires at %v, before its tunnels and the netDB's entry", s.Name, expires)
 	}
 }
 
@@ -100,6 +122,8 @@ func (w *World) checkStoreLocked(s *Site, store netsim.Store) {
 	switch ahead := store.Published.Sub(store.At); {
 	case s.Private != "":
 		w.violationLocked("the private site %s has published a plain LeaseSet", s.Name)
+	case store.Flags&i2p.FlagUnpublished != 0:
+		w.violationLocked("%s has published a LeaseSet that is flagged as unpublished", s.Name)
 	case store.Verify() != nil || len(store.Leases) > i2p.MaxLeases:
 		w.violationLocked("%s has published an invalid LeaseSet", s.Name)
 	case date > int64(s.history.committed):

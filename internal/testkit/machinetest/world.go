@@ -216,6 +216,24 @@ func isOnlyVoter(m *Machine) bool {
 	return len(voters) == 1 && voters[0].Self
 }
 
+// Owner returns the first machine that regards itself as the owner of a site, or nil.
+func (w *World) Owner(s *Site) *Machine {
+	for _, m := range w.Machines {
+		if b := m.Backend(s); b != nil && !b.OwnRouters().StandsBy {
+			return m
+		}
+	}
+	return nil
+}
+
+// Sessions returns the number of encrypted sessions that the Owner has.
+func (w *World) Sessions(s *Site) int {
+	if m := w.Owner(s); m != nil {
+		return m.Backend(s).OwnRouters().Usage.Sessions
+	}
+	return 0
+}
+
 // Lookup returns the LeaseSet of a public site in the netDB, or nil.
 func (w *World) Lookup(s *Site) *i2p.LeaseSet2 { return w.network.Lookup(s.Keys.Destination.Hash()) }
 
