@@ -16,7 +16,7 @@ TESTLOG := CGO_ENABLED=0 go -C tools run -trimpath ./testlog
 
 # Stage NAME is the target test-NAME. tools/testlog/stages.go assigns each test to one.
 CI_STAGES := quick promises concurrent long edges
-I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-mainjob i2pd-restarts
+I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
 RELEASE_STAGES := race roles page samclients $(I2PD_STAGES) units edge-units upgrade cross
 STAGES := $(RELEASE_STAGES)
 

@@ -30,6 +30,7 @@ var owners = []struct {
 	// These mostly wait.
 	{"i2pd-patient", regexp.MustCompile(`^test/stock/.* Test(Routers|StreamsSurvive|SAMBridgeSurvives|Hosting|Operator|TenMinutes)$`)},
 	{"i2pd-stock", regexp.MustCompile(`^test/stock/.*i2pd_test.go`)},
+	{"i2pd-clients", regexp.MustCompile(`^test/clients/`)},
 	{"i2pd-protocols", regexp.MustCompile(`i2pd_test.go`)},
 
 	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage$| TestLoginInABrowser$`)},
