@@ -1,6 +1,5 @@
-// Command hello serves the files in the directory "public" on I2P. It embeds a router, which joins
-// the private network created by "onelease simnet --network network.toml". If Network is empty, the
-// router joins the public network.
+// Command hello serves the files in the directory "public" on I2P. It runs behind the i2pd whose data
+// directory is "edge", which "onelease simnet --edge edge" prepares for a private network.
 package main
 
 import (
@@ -13,7 +12,7 @@ import (
 )
 
 func main() {
-	node, err := onelease.Start(onelease.Config{Dir: "site", OwnRouter: true, Network: "network.toml"})
+	node, err := onelease.Start(onelease.Config{Dir: "site", Routers: []onelease.Router{{Name: "a", Edge: "edge"}}})
 	if err != nil {
 		log.Fatal(err)
 	}

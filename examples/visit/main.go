@@ -1,4 +1,4 @@
-// Command visit prints the I2P page whose URL is given as its argument. Like hello, it runs on the
+// Command visit prints the I2P page whose URL is given as its argument. It runs on the
 // private network described by network.toml:
 //
 //	go run ./examples/visit http://....b32.i2p/

@@ -109,6 +109,8 @@ var plans = map[string]Plan{
 		Notes: []Note{
 			{Of: "onelease up --dir site", Before: []string{"mkdir site && cp -p site.dat site/destination.dat"}},
 			{Of: "onelease up --dir site", Each: true, Not: "it runs on another machine, as in TestMachinesLosePower"},
+			{Of: "onelease cluster join --dir witness", Not: "it runs on another machine, as in TestWitness"},
+			{Of: "onelease balancer", Not: "it runs on another machine, as in TestWitness"},
 			{Of: "onelease restore", Stop: []string{"onelease up"}},
 		},
 	},

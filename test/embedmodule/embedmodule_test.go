@@ -16,6 +16,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/edgetest"
 )
 
 // maxMainLines is the maximum length of func main in an introductory example.
@@ -67,6 +69,7 @@ func TestModule(t *testing.T) {
 	m.Run("go", "build", "-o", "bin/", "./hello", "./visit")
 	m.Write("public/index.html", []byte("<p>hello"))
 	network := m.startNetwork()
+	testkit.Check(t, os.Symlink(edgetest.Start(t, network, "edge").Dir, filepath.Join(m.Dir, "edge")))
 	address := m.Start("bin/hello")
 	awaitFound(t, network, address)
 	if page := m.Run("bin/visit", address); page != "<p>hello" {

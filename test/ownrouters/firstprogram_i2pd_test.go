@@ -2,17 +2,20 @@ package ownrouters
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedmodule"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
 // TestFirstProgram builds the program from README.md in a separate module that fetches the library
 // from a git URL, and checks that a browser behind a stock i2pd's HTTP proxy can load its page. The
-// program runs its own router, which accepts no incoming connections.
+// program runs behind an edge.
 func TestFirstProgram(t *testing.T) {
 	i2pd.Require(t)
 	const port = "4444"
@@ -25,7 +28,12 @@ func TestFirstProgram(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.Know(infos...)
+	edge := i2pd.NewRouter(t, i2pd.RouterConfig{Version: i2pd.Newest, Dir: t.TempDir(), Addr: i2pd.NewAddr(t)})
+	testkit.Must(edge.MakeIdentity(t.Context()))
+	testkit.Check(t, edge.Learn(infos))
+	testkit.Check(t, edge.Start())
+	testkit.Check(t, os.Symlink(edge.Dir(), filepath.Join(m.Dir, "edge")))
+
 	v := behindProxy(port, strings.TrimPrefix(m.Start("bin/hello"), "http://"))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()

@@ -47,7 +47,7 @@ func TestRootTypesAreDeclared(t *testing.T) {
 	}
 }
 
-// TestInternalTypesAreDocumented checks that docs/go-api.md explains each public name that refers
+// TestInternalTypesAreDocumented checks that DESIGN.md explains each public name that refers
 // to an internal type. Programs cannot name such a type, and its documentation is not published.
 func TestInternalTypesAreDocumented(t *testing.T) {
 	t.Parallel()
@@ -71,17 +71,17 @@ func TestInternalTypesAreDocumented(t *testing.T) {
 		}
 	}
 	documented := map[string]bool{}
-	_, page, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../docs/go-api.md"))), "## Names that lead to internal types")
+	_, page, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../DESIGN.md"))), "## Names that lead to internal types")
 	for _, row := range regexp.MustCompile("(?m)^\\| (`[^|]+)\\|").FindAllStringSubmatch(page, -1) {
 		for name := range strings.FieldsFuncSeq(row[1], func(r rune) bool { return strings.ContainsRune("`, ", r) }) {
 			if documented[name] = true; found[name] == "" {
-				t.Errorf("docs/go-api.md lists %s, which refers to no internal type", name)
+				t.Errorf("DESIGN.md lists %s, which refers to no internal type", name)
 			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(found)) {
 		if !documented[name] {
-			t.Errorf("%s refers to %s: use a public type, or explain it in docs/go-api.md", name, found[name])
+			t.Errorf("%s refers to %s: use a public type, or explain it in DESIGN.md", name, found[name])
 		}
 	}
 }
