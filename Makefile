@@ -83,7 +83,7 @@ test-roles: ## Faults among separate balancers, frontends and backends, on a vir
 
 .PHONY: soak-faults
 soak-faults: ## 200 seeds of faults in a whole cluster and 100 hung leaders, on a virtual clock
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|NoElectionsAtAnyDistance|LeadingMachineIsLost|HungLeaderKeepsOwner)$$' ./test/faults ./test/roles
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|DeploymentFaults|NoElectionsAtAnyDistance|LeadingMachineIsLost|HungLeaderKeepsOwner)$$' ./test/faults ./test/roles
 
 .PHONY: soak-disturbances
 soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edges, on a virtual clock

@@ -65,7 +65,7 @@ when one fails. Start with the demo.
   onelease demo               watch a download survive its router
   onelease setup              prepare this machine, and take over i2pd's sites
   onelease up                 serve sites, on one machine or as a cluster
-  onelease reload             read the configuration again
+  onelease apply, reload      deploy to all machines; reread one machine's file
   onelease status             show the state of a site or any other part
   onelease drain, undrain     take a router out of service, and put it back
   onelease visitors, block, unblock   list the busiest visitors, and block one
@@ -104,7 +104,7 @@ func root() *cobra.Command {
 	}
 	cmd.SetFlagErrorFunc(wrongUse)
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
-	group(cmd, demoCommand(), setupCommand(), reloadCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
+	group(cmd, demoCommand(), setupCommand(), applyCommand(), reloadCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
 		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), reportCommand(), visitorsCommand(), blockCommand(), unblockCommand(), clientCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
 	for _, path := range legacyCommands {
 		if old, _, err := cmd.Find(strings.Fields(path)); err == nil {

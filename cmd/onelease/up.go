@@ -155,6 +155,7 @@ func (f *upFlags) config(cmd *cobra.Command) (cfg upprocess.Config, err error) {
 	if err = f.file.read(cmd, &cfg); err != nil {
 		return cfg, err
 	}
+	cfg.File = f.file.path
 	if cfg.Plugins == "" {
 		cfg.Plugins = defaultPlugins()
 	}
@@ -280,7 +281,9 @@ func upViewOf(process *upprocess.Process, cfg *upprocess.Config) upView {
 }
 
 func (v upView) text(w io.Writer) {
-	if len(v.Sites) == 0 {
+	if v.Destination == "" {
+		fmt.Fprintln(w, "Sites        wait for the current revision")
+	} else if len(v.Sites) == 0 {
 		v.upSiteView.text(w)
 	}
 	for _, s := range v.Sites {

@@ -90,6 +90,11 @@ type Service struct {
 	Builtin      string         `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy, sam or site"`
 	SettingsFile string         `toml:"settings-file" value:"file" example:"site.toml" comment:"file that replaces its registered settings" reload:"yes"`
 	Settings     tomlconf.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md or onelease plugin info" reload:"yes"`
+
+	// Catalog, if set, replaces Config.Plugins for this service.
+	Catalog string `toml:"-"`
+	// Deployed means that the program comes from a revision, and changes only with that.
+	Deployed bool `toml:"-"`
 }
 
 // defaultDrainLimit is the default of Config.DrainLimit.

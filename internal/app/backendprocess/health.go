@@ -36,9 +36,16 @@ func (set *Set) reportHealth(ctx context.Context, node backend.Node) {
 	}
 }
 
+// Withhold reports all ports as unhealthy, until it is called with nil.
+func (set *Set) Withhold(reason error) { set.withheld.Store(&reason) }
+
 // health returns the failure or nil for each port that has a service. The failure of a service that
 // has never opened a port concerns all ports, since it is unknown which visitors need it.
 func (set *Set) health() (ports map[uint16]error, portless error) {
+	if reason := set.withheld.Load(); reason != nil {
+		portless = *reason
+	}
+
 	ports = map[uint16]error{}
 	for _, u := range set.current() {
 		if u.finished.Load() {

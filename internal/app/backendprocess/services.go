@@ -30,8 +30,9 @@ type Set struct {
 	log          *slog.Logger
 	config       Config // see NewSet
 	ports        portTable
-	linked       bool                 // see NewLinkedSet
-	surroundings samport.Surroundings // see SetSurroundings
+	linked       bool                  // see NewLinkedSet
+	surroundings samport.Surroundings  // see SetSurroundings
+	withheld     atomic.Pointer[error] // see Withhold
 
 	// changeMu is held while services are started, replaced or removed. It is acquired before mu.
 	changeMu syncutil.Mutex
@@ -254,7 +255,7 @@ var errBuiltin = errors.New("built-in services have no process to reload: SIGHUP
 
 // A unit is one service of a Set.
 type unit struct {
-	Service              // mu guards its Plugin, Path, Settings and SettingsFile
+	Service              // mu guards all but its Name and Builtin
 	plugins       string // the catalog's directory
 	impl          backend.Service
 	plugin        *plugin.Supervisor // nil for a built-in service
@@ -319,7 +320,7 @@ func (u *unit) source(s *Service) (cfg plugin.Config, err error) {
 		Edit: func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) },
 	}
 	if s.Plugin != "" {
-		cfg.Catalog, err = catalog.Open(u.plugins)
+		cfg.Catalog, err = catalog.Open(cmp.Or(s.Catalog, u.plugins))
 	}
 	return cfg, markMissing(err)
 }
@@ -395,7 +396,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		settings, err := s.mergeSettings("")
 		return s.Path + sum + settings, err
 	}
-	plugins, err := catalog.Open(u.plugins)
+	plugins, err := catalog.Open(cmp.Or(s.Catalog, u.plugins))
 	if err != nil {
 		return "", err
 	}
@@ -408,7 +409,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		return "", err
 	}
 	settings, err = s.mergeSettings(settings)
-	return fmt.Sprint(s.Plugin, entry.SHA256, entry.NoTLS, entry.Limits, settings), err
+	return fmt.Sprint(s.Plugin, s.Catalog, entry.SHA256, entry.NoTLS, entry.Limits, settings), err
 }
 
 // reload replaces a plugin's process, using the current program and settings.
@@ -453,4 +454,6 @@ func (u *unit) setSettings(s *Service) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.Plugin, u.Path, u.Settings, u.SettingsFile = s.Plugin, s.Path, s.Settings, s.SettingsFile
+	u.Catalog = s.Catalog
+	u.Deployed = s.Deployed
 }

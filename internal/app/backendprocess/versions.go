@@ -1,6 +1,7 @@
 package backendprocess
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,6 +64,8 @@ func (u *unit) checkPlugin() error {
 		return fmt.Errorf("service %s: %w", u.Name, errLinked)
 	case u.plugin == nil:
 		return fmt.Errorf("service %s: %w", u.Name, errBuiltin)
+	case u.snapshot().Deployed:
+		return fmt.Errorf("service %s comes from a revision: release it with onelease apply, or return with onelease apply --rollback", u.Name)
 	}
 	return nil
 }
@@ -120,7 +123,7 @@ func (u *unit) registered() (catalog.Entry, bool) {
 	if name == "" {
 		return catalog.Entry{}, false
 	}
-	plugins, err := catalog.Open(u.plugins)
+	plugins, err := catalog.Open(cmp.Or(u.snapshot().Catalog, u.plugins))
 	if err != nil {
 		return catalog.Entry{}, false
 	}

@@ -62,7 +62,7 @@ func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *
 	if m.cfg.OwnRouters {
 		spec.Cluster.SAM = m.info.Address
 		spec.Cluster.Listen = func(string) (net.Listener, error) {
-			return m.port.open(target{pki.Backend, m.info.Name, m.scope(dest)}), nil
+			return m.port.open(target{role: pki.Backend, name: m.info.Name, destination: m.scope(dest)}), nil
 		}
 	}
 	b := &Backend{machine: m, config: s, dest: dest}

@@ -17,11 +17,11 @@ import (
 // m.membersMu once the machine runs.
 func (m *Machine) repairCertificates() error {
 	now := time.Now()
-	ca, err := m.ca.Redate(m.cfg.Dir, sealedkeys.CASeal(m.first), now)
+	ca, err := m.ca.Load().Redate(m.cfg.Dir, sealedkeys.CASeal(m.first), now)
 	if err != nil {
 		return err
 	}
-	m.ca = ca
+	m.ca.Store(ca)
 	dirs := []string{m.cfg.Dir}
 	entries, _ := os.ReadDir(membersDir(m.cfg.Dir)) // load has created it
 	for _, entry := range entries {
@@ -58,8 +58,8 @@ func (m *Machine) checkCertificates() error {
 	if time.Since(m.checkedAt).Abs() < recheckInterval {
 		return nil
 	}
-	before := m.ca
-	if err := m.repairCertificates(); err != nil || m.ca == before {
+	before := m.ca.Load()
+	if err := m.repairCertificates(); err != nil || m.ca.Load() == before {
 		return err
 	}
 	return m.node.Unlock(m.first) // loads the CA again

@@ -24,7 +24,7 @@ func TestCertificatesFollowTheClock(t *testing.T) {
 				testkit.Check(t, m.prepareDir(t.Context()))
 				testkit.Check(t, m.load())
 				frontendDir = m.frontendDir("a")
-				testkit.Check(t, m.ca.SaveCredentials(pki.Identity{Cluster: m.info.Cluster, Role: pki.Frontend, Name: "a"}, frontendDir))
+				testkit.Check(t, m.ca.Load().SaveCredentials(pki.Identity{Cluster: m.info.Cluster, Role: pki.Frontend, Name: "a"}, frontendDir))
 				testkit.Check(t, m.info.Write(frontendDir))
 			})
 			before := testkit.Must(pki.Load(dir))

@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/balancer"
@@ -90,8 +91,8 @@ type Machine struct {
 	log    *slog.Logger
 	lock   *os.File
 	info   nodedir.Info
-	first  *i2p.Keys // the first Destination's keys
-	ca     *pki.CA   // guarded by membersMu
+	first  *i2p.Keys              // the first Destination's keys
+	ca     atomic.Pointer[pki.CA] // replaced under membersMu
 	port   *port
 	joined bool // this start has used the token
 	node   *cluster.Node
@@ -185,14 +186,16 @@ func (m *Machine) load() (err error) {
 			return err
 		}
 	}
+	var ca *pki.CA
 	if pki.HasOpen(m.cfg.Dir) {
-		m.ca, err = pki.LoadOpen(m.cfg.Dir)
+		ca, err = pki.LoadOpen(m.cfg.Dir)
 	} else {
-		m.ca, err = pki.LoadSealed(m.cfg.Dir, sealedkeys.CASeal(m.first))
+		ca, err = pki.LoadSealed(m.cfg.Dir, sealedkeys.CASeal(m.first))
 	}
 	if err != nil {
 		return err
 	}
+	m.ca.Store(ca)
 	if err := os.MkdirAll(membersDir(m.cfg.Dir), 0o700); err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func TestForward(t *testing.T) {
 		return testkit.Must(pki.NewReloader(dir))
 	}
 	shop := testkit.Keys(t).Destination
-	ln := m.port.open(target{pki.Backend, "east", shop.Base32()})
+	ln := m.port.open(target{role: pki.Backend, name: "east", destination: shop.Base32()})
 	defer ln.Close()
 	config := pki.DemandTLS(member(pki.Backend, "east", shop), []pki.Role{pki.Backend})
 	go func() {

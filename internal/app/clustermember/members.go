@@ -37,7 +37,7 @@ func (m *Machine) createMember(dir string, role pki.Role, name string, dest i2p.
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	if err := m.ca.SaveCredentials(id, dir); err != nil {
+	if err := m.ca.Load().SaveCredentials(id, dir); err != nil {
 		return err
 	}
 	info := nodedir.Info{Cluster: id.Cluster, Role: string(role), Name: name, Destination: dest.Base64(), Balancers: m.balancers()}

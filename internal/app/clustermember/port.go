@@ -39,6 +39,7 @@ type port struct {
 type target struct {
 	role              pki.Role
 	name, destination string
+	machine           bool // instead of a member: see ListenMachines
 }
 
 // hostNetwork is the operating system's TCP, tuned for visitors' packets.
@@ -124,18 +125,12 @@ func (remoteListener) Addr() net.Addr { return new(net.TCPAddr) }
 func (p *port) forward(conn net.Conn, client tls.ConnectionState) {
 	ctx, cancel := context.WithTimeout(context.Background(), forwardTimeout)
 	defer cancel()
-	conn.SetReadDeadline(time.Now().Add(forwardTimeout))
-	role, name, err := dialer.ReadTarget(conn)
-	conn.SetReadDeadline(time.Time{})
-	t := target{role: role, name: name}
-	if caller, _ := pki.PeerIdentity(client); role == pki.Backend {
-		t.destination = caller.Destination
-	}
+	t, err := readTarget(conn, client)
 	p.mu.Lock()
 	ln := p.members[t]
 	p.mu.Unlock()
 	if err == nil && ln == nil {
-		err = fmt.Errorf("no %.20q named %.80q runs on this machine", role, name)
+		err = fmt.Errorf("no %.20q named %.80q runs on this machine", t.role, t.name)
 	}
 	if err == nil {
 		err = ln.Hand(ctx, conn)
@@ -144,6 +139,21 @@ func (p *port) forward(conn net.Conn, client tls.ConnectionState) {
 		p.log.Debug("cannot forward connection", "addr", conn.RemoteAddr(), "err", err)
 		conn.Close()
 	}
+}
+
+// readTarget returns whom a forwarded connection is for.
+func readTarget(conn net.Conn, client tls.ConnectionState) (t target, err error) {
+	if client.NegotiatedProtocol == dialer.MachineProtocol {
+		return target{machine: true}, nil
+	}
+
+	conn.SetReadDeadline(time.Now().Add(forwardTimeout))
+	defer conn.SetReadDeadline(time.Time{})
+	t.role, t.name, err = dialer.ReadTarget(conn)
+	if caller, _ := pki.PeerIdentity(client); t.role == pki.Backend {
+		t.destination = caller.Destination
+	}
+	return t, err
 }
 
 func (p *port) close() {

@@ -45,11 +45,12 @@ type Machine struct {
 	Name        string        `json:"name"`
 	Self        bool          `json:"self,omitempty"` // the machine that reports the status
 	State       string        `json:"state"`
-	Roles       string        `json:"roles"`        // human-readable
-	Address     string        `json:"address"`      // of its balancer, or else of its first node that has one
-	Version     string        `json:"version"`      // empty for an earlier release
-	LastContact *time.Time    `json:"last_contact"` // null unless it is down, and the time is known
-	Problems    []string      `json:"problems"`     // why it is degraded
+	Roles       string        `json:"roles"`              // human-readable
+	Address     string        `json:"address"`            // of its balancer, or else of its first node that has one
+	Version     string        `json:"version"`            // empty for an earlier release
+	Revision    uint64        `json:"revision,omitempty"` // of "onelease apply"; 0 if it serves none, or that is unknown
+	LastContact *time.Time    `json:"last_contact"`       // null unless it is down, and the time is known
+	Problems    []string      `json:"problems"`           // why it is degraded
 	Nodes       []MachineNode `json:"nodes"`
 }
 

@@ -27,6 +27,10 @@ func (p *Process) serveBackup(w http.ResponseWriter, _ *http.Request) {
 	for _, s := range p.Sites() {
 		sites = append(sites, clustermember.Site{Name: s.name, Dir: s.dir, Keys: s.keys})
 	}
+	if len(sites) == 0 {
+		backendprocess.Answer(w, nil, errNoSites)
+		return
+	}
 	var file bytes.Buffer
 	backup, err := clustermember.BackupSingle(sites)
 	if err == nil {

@@ -244,8 +244,16 @@ func (c *Config) siteSpec(s *Site) site.Spec {
 
 // announceServices lets the cluster compare the site's services with those on other machines.
 func (s *Site) announceServices() {
-	if s.member != nil {
-		s.member.SetDigest(backendprocess.Digest(s.Services()))
+	if s.member == nil {
+		return
+	}
+
+	cfg := s.config()
+	s.comparison.Store(newComparison(cfg))
+	if cfg.deployed { // its paths differ between machines
+		s.member.SetDigest("")
+	} else {
+		s.member.SetDigest(backendprocess.Digest(cfg.Services))
 	}
 }
 

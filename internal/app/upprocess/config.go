@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease"
@@ -36,6 +37,9 @@ type Config struct {
 	DrainLimit  backend.Duration `toml:"drain-limit" value:"duration" default:"5m" comment:"how long open streams may continue when a service stops"`
 	Control     string           `toml:"control" value:"path" example:"/run/onelease/site-1.sock" comment:"path of the control socket; by default control.sock in dir"`
 	AllowDirect bool             `toml:"allow-direct" default:"false" comment:"use directly connected Onelease routers beside those behind an edge, although they expose the site"`
+
+	FollowRevisions bool `toml:"follow-revisions" default:"false" comment:"serve what onelease apply deploys; lets every machine of the cluster run programs on this one"`
+
 	ClusterSettings
 	ServingSettings
 	PrivacySettings
@@ -55,6 +59,10 @@ type Config struct {
 	Linked *Linked `toml:"-"`
 	// Environment is zero except in simulations.
 	Environment Environment `toml:"-"`
+	// File is the path of the configuration file, if there is one.
+	File string `toml:"-"`
+
+	merged *merge // if set, it replaces the sites above
 }
 
 // A SiteConfig describes one Destination. Its state is in the directory sites/NAME of Config.Dir.
@@ -67,6 +75,9 @@ type SiteConfig struct {
 	onelease.Visitors
 	onelease.Names
 	Services []backendprocess.Service `toml:"service" shown:"yes" reload:"yes" comment:"a service; set one of plugin, path and builtin"`
+
+	deployed bool // it comes from a revision
+	minHops  int  // of the machine's own file, if deployed
 }
 
 // MainSite is how commands and the status refer to the site that has no [[site]] table.
@@ -96,10 +107,24 @@ func (c Config) Check() error {
 	if err != nil {
 		return err
 	}
+	inForce, err := c.InForce()
+	if err != nil {
+		return err
+	}
+	isReplaced := func(name string) bool {
+		return inForce.merged != nil && slices.Contains(inForce.revision().Sites, name)
+	}
+
 	for i, s := range c.Sites {
+		if isReplaced(s.Name) {
+			continue
+		}
 		if err := backendprocess.CheckSettings(s.Services); err != nil {
 			return inSite(err, i, s.Name)
 		}
+	}
+	if isReplaced(MainSite) {
+		return nil
 	}
 	return backendprocess.CheckSettings(c.Services)
 }
@@ -126,6 +151,7 @@ func (c *Config) check() error {
 		return tomlconf.At(fmt.Errorf("--drain-limit %v: want more than 0s", c.DrainLimit), "drain-limit")
 	case c.Replaces != "" && filepath.Clean(c.Replaces) == filepath.Clean(c.Dir):
 		return tomlconf.At(fmt.Errorf("--replaces %s: same as --dir: the new process needs a directory of its own", c.Replaces), "replaces")
+	case c.FollowRevisions && c.Names.Empty(): // a revision may bring the services
 	case len(c.Services) == 0 && len(c.Sites) == 0:
 		return tomlconf.At(errors.New("nothing to serve: give --proxy URL, --site DIR, --run, --plugin or --builtin, or [[service]] or [[site]] in --config"), "service")
 	case len(c.Services) == 0 && c.Keys != "":
@@ -150,14 +176,18 @@ func (c *Config) checkSites() error {
 			return tomlconf.At(fmt.Errorf("site %q: %w, that does not begin with a dot", s.Name, routers.ErrName), "site", i, "name")
 		case names[s.Name]:
 			return tomlconf.At(fmt.Errorf("two sites are named %q: give one of them another name", s.Name), "site", i, "name")
-		case len(s.Services) == 0:
+		case len(s.Services) == 0 && !c.FollowRevisions:
 			return tomlconf.At(fmt.Errorf("site %s has no service: add a [[site.service]]", s.Name), "site", i)
 		}
 		names[s.Name] = true
 		if err := tunnels.check(own, "site", i); err != nil {
 			return fmt.Errorf("site %s: %w", s.Name, err)
 		}
-		if err := cmp.Or(s.Visitors.Validate(own), s.Names.Validate(), backendprocess.CompleteServices(s.Services, c.Plugins != "")); err != nil {
+		err := cmp.Or(s.Visitors.Validate(own), s.Names.Validate())
+		if err == nil && len(s.Services) > 0 {
+			err = backendprocess.CompleteServices(s.Services, c.Plugins != "")
+		}
+		if err != nil {
 			return inSite(err, i, s.Name)
 		}
 	}
@@ -170,8 +200,16 @@ func inSite(err error, i int, name string) error {
 }
 
 // sites returns the complete settings of all sites. The main site is first, and has no Name.
-func (c *Config) sites() (all []SiteConfig) {
-	if len(c.Services) > 0 {
+func (c *Config) sites() []SiteConfig {
+	if c.merged != nil {
+		return c.merged.sites
+	}
+	return slices.DeleteFunc(c.tables(), func(s SiteConfig) bool { return c.FollowRevisions && len(s.Services) == 0 })
+}
+
+// tables is like sites for the machine's own file, and includes the sites that expect their services from a revision.
+func (c *Config) tables() (all []SiteConfig) {
+	if len(c.Services) > 0 || (c.FollowRevisions && indexOfSite(c.Sites, MainSite) < 0) {
 		all = append(all, SiteConfig{Keys: c.Keys, TunnelSettings: c.TunnelSettings, ServingSettings: c.ServingSettings, PrivacySettings: c.PrivacySettings, Visitors: c.Visitors, Names: c.Names, Services: c.Services})
 	}
 	for _, s := range c.Sites {

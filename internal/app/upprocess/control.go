@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/admin"
 	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/rollout"
 )
 
 // handler returns the handler for the control socket. It serves the same requests as a backend's
@@ -23,14 +24,18 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("GET /status", p.forSite(func(s *Site, w http.ResponseWriter, _ *http.Request) {
 		backendprocess.Answer(w, s.status().Backend, nil)
 	}))
-	mux.HandleFunc("GET /site", p.forSite(func(s *Site, w http.ResponseWriter, r *http.Request) {
+	siteStatus := p.forSite(func(s *Site, w http.ResponseWriter, _ *http.Request) { backendprocess.Answer(w, s.status(), nil) })
+	mux.HandleFunc("GET /site", func(w http.ResponseWriter, r *http.Request) {
 		if r.FormValue("site") == "" {
 			backendprocess.Answer(w, p.Watch().Status, nil)
 		} else {
-			backendprocess.Answer(w, s.status(), nil)
+			siteStatus(w, r)
 		}
-	}))
+	})
 	mux.HandleFunc("GET /backup", p.serveBackup)
+	mux.HandleFunc("GET /paths", p.revisions.servePaths)
+	mux.HandleFunc("GET /registered", p.revisions.serveRegistered)
+	mux.Handle(rollout.Prefix, p.revisions.agent.Handler())
 	mux.HandleFunc("GET /services", p.describeServices)
 	mux.HandleFunc("POST /visitors", backendprocess.VisitorHandler(p.visitors))
 	mux.HandleFunc("POST /clients", p.forSite((*Site).serveClients))
@@ -50,6 +55,8 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 // processes match it in responses.
 var errNoSite = errors.New("no such site")
 
+var errNoSites = errors.New("the process has no site yet, and waits for a revision")
+
 func (p *Process) site(name string) (*Site, error) {
 	var names []string
 	for _, s := range p.Sites() {
@@ -57,6 +64,9 @@ func (p *Process) site(name string) (*Site, error) {
 			return s, nil
 		}
 		names = append(names, s.Name())
+	}
+	if len(names) == 0 {
+		return nil, errNoSites
 	}
 	return nil, fmt.Errorf("%w, %q: the sites are %s", errNoSite, name, strings.Join(names, ", "))
 }

@@ -139,5 +139,8 @@ func (p *Process) RunLinked(ctx context.Context) error {
 
 // Member returns the machine of a linked program, and the backend of its site.
 func (p *Process) Member() (*clustermember.Machine, *clustermember.Backend) {
-	return p.machine, p.Sites()[0].member
+	if sites := p.Sites(); len(sites) > 0 {
+		return p.machine, sites[0].member
+	}
+	return p.machine, nil
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/sockets"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -43,12 +44,14 @@ type Process struct {
 	routers routerSet
 	machine *clustermember.Machine // nil without Config.Cluster
 
+	revisions host
+
 	ctx, abort context.Context // Run's contexts; valid once running is closed
 	running    chan struct{}
 	wake       chan struct{} // signaled after a site has stopped
 
 	// changeMu serializes reloads, drains and the end of Run. It is acquired before mu.
-	changeMu sync.Mutex
+	changeMu syncutil.Mutex
 	finished bool
 
 	mu      sync.Mutex
@@ -62,6 +65,10 @@ type Process struct {
 func Start(c Config) (*Process, error) {
 	c, err := c.complete()
 	if err = cmp.Or(err, c.checkServingAlone()); err != nil {
+		return nil, err
+	}
+	c, err = c.InForce()
+	if err != nil {
 		return nil, err
 	}
 	p, err := open(context.Background(), c)
@@ -98,6 +105,9 @@ func (p *Process) open(ctx context.Context) error {
 		}
 		p.sites = append(p.sites, s)
 	}
+	if len(p.sites) == 0 && c.Cluster != "" && !c.mayLackKeys() {
+		return userfile.Mark(errors.New("a new cluster needs a site: give it a service, or run onelease apply before you add --cluster"), ErrConfig)
+	}
 	if err := checkDistinct(p.sites); err != nil {
 		return err
 	}
@@ -130,6 +140,9 @@ func (p *Process) open(ctx context.Context) error {
 		if err := p.changeFrontends(change); err != nil {
 			return err
 		}
+	}
+	if err := p.openRevisions(ctx); err != nil {
+		return err
 	}
 	for _, s := range p.sites {
 		if err := p.startSite(ctx, s, routers); err != nil {
@@ -211,7 +224,8 @@ func (p *Process) closeShared() (err error) {
 // Control returns the path of the control socket.
 func (p *Process) Control() string { return p.cfg.Control }
 
-// Sites returns the configured sites, the main site first. There is at least one.
+// Sites returns the configured sites, the main site first. There is none only while the process
+// waits for a revision.
 func (p *Process) Sites() []*Site {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -221,7 +235,7 @@ func (p *Process) Sites() []*Site {
 // HasSiteTables reports whether there is any site but the main one.
 func (p *Process) HasSiteTables() bool {
 	sites := p.Sites()
-	return sites[len(sites)-1].name != ""
+	return len(sites) > 0 && sites[len(sites)-1].name != ""
 }
 
 // removedSites returns the removed sites that still drain.
@@ -241,6 +255,7 @@ const drainRetryInterval = time.Second
 // describes. When abort is canceled Run returns backendprocess.ErrCut immediately, and
 // the process must exit. Run may be called only once.
 func (p *Process) Run(ctx, abort context.Context) (err error) {
+	p.ctx, p.abort = ctx, abort
 	watcher := admin.Watch(p.Watch)
 	defer watcher.Close()
 	defer p.control.Serve(p.handler(watcher), p.log)()
@@ -250,11 +265,15 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 			p.log.Info("sites draining", "limit", p.cfg.DrainLimit.String(), "hint", "interrupt again to exit immediately")
 		})()
 	}
-	p.ctx, p.abort = ctx, abort
 	for _, s := range p.Sites() {
 		p.launch(s)
 	}
 	close(p.running)
+
+	following, stopFollowing := context.WithCancel(abort)
+	defer stopFollowing()
+	awaitAgent := p.revisions.run(following)
+
 	for !p.step() {
 		select {
 		case <-p.wake:
@@ -265,6 +284,9 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 			return fmt.Errorf("machine %s cannot continue: %w", p.machine.Name(), p.machine.Node().Err())
 		}
 	}
+
+	stopFollowing()
+	awaitAgent()
 	for _, s := range p.Sites() {
 		err = errors.Join(err, s.err)
 	}
@@ -277,7 +299,8 @@ func (p *Process) step() bool {
 		return false
 	}
 	defer p.changeMu.Unlock()
-	p.finished = len(p.removedSites()) == 0
+	awaitsSites := p.revisions.awaited.Load() && p.ctx.Err() == nil
+	p.finished = len(p.removedSites()) == 0 && !awaitsSites
 	for _, s := range p.Sites() {
 		if !s.stopped() {
 			p.finished = false
@@ -292,7 +315,7 @@ func (p *Process) launch(s *Site) {
 	s.stop = stop
 	go func() {
 		defer stop()
-		s.err = s.run(ctx, p.abort, p.mayDrain)
+		s.err = s.run(ctx, p.abort, func() bool { return p.mayDrain(s) })
 		if s.err != nil && p.ctx.Err() == nil && (p.HasSiteTables() || ctx.Err() != nil) {
 			s.log.Error("site stopped", "err", s.err)
 		}

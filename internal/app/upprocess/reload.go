@@ -32,6 +32,7 @@ type reload struct {
 type keptSite struct {
 	*Site
 	services []backendprocess.Service
+	deployed bool
 	change   *backendprocess.Change
 }
 
@@ -53,14 +54,38 @@ func (p *Process) Reload(ctx context.Context, next Config) error {
 	if p.finished || p.ctx.Err() != nil {
 		return errStopping
 	}
+
+	h := &p.revisions
+	if h.awaited.Load() && len(h.config.Load().sites()) > 0 {
+		return errors.New("the machine has yet to adopt the current revision: see onelease status, or restart the process")
+	}
+	next, err = next.with(h.config.Load().revision())
+	if err = cmp.Or(err, h.checkOwnEdits()); err != nil {
+		return err
+	}
+	if len(next.sites()) == 0 && len(p.Sites()) > 0 {
+		return errors.New("nothing to serve: keep a [[service]] or a [[site]] until a revision replaces it")
+	}
+	if err := p.reload(ctx, &next); err != nil {
+		return err
+	}
+
+	h.config.Store(&next)
+	h.overridden.Store(nil)
+	h.awaited.Store(len(p.Sites()) == 0)
+	return nil
+}
+
+// reload makes the process match a valid Config. The caller must hold p.changeMu.
+func (p *Process) reload(ctx context.Context, next *Config) (err error) {
 	r := new(reload)
-	if err = p.plan(r, &next); err == nil {
+	if err = p.plan(r, next); err == nil {
 		err = p.prepare(ctx, r)
 	}
 	if err != nil {
 		return errors.Join(err, r.abort(ctx))
 	}
-	return p.commit(r, &next)
+	return p.commit(r, next)
 }
 
 func (p *Process) plan(r *reload, next *Config) error {
@@ -108,7 +133,11 @@ func (r *reload) add(next *Config, cfg SiteConfig) error {
 }
 
 func (r *reload) keep(s *Site, cfg SiteConfig) error {
-	if keys := fixedKeys(s.cfg, cfg); len(keys) > 0 {
+	keys := fixedKeys(s.cfg, cfg)
+	if cfg.deployed {
+		keys = restartKeys(s.cfg, cfg)
+	}
+	if len(keys) > 0 {
 		return s.wrap(fmt.Errorf("%s: %w, or remove the site and add it again", strings.Join(keys, ", "), ErrRestart))
 	}
 	r.next = append(r.next, s)
@@ -117,7 +146,7 @@ func (r *reload) keep(s *Site, cfg SiteConfig) error {
 	}
 	change, err := s.set.Plan(cfg.Services)
 	if err == nil {
-		r.kept = append(r.kept, keptSite{s, cfg.Services, change})
+		r.kept = append(r.kept, keptSite{s, cfg.Services, cfg.deployed, change})
 	}
 	return s.wrap(err)
 }
@@ -166,6 +195,7 @@ func (p *Process) commit(r *reload, next *Config) (err error) {
 		s.change.Commit()
 		s.mu.Lock()
 		s.cfg.Services = s.services
+		s.cfg.deployed = s.deployed
 		s.mu.Unlock()
 		s.announceServices()
 	}

@@ -18,7 +18,7 @@ func (c *Config) failurePolicy() backendprocess.FailurePolicy {
 	switch {
 	case c.Cluster == "":
 		return backendprocess.Stop
-	case clustermember.Is(c.Dir):
+	case clustermember.Is(c.Dir), c.FollowRevisions && c.Join != "": // a revision may bring what is missing
 		return backendprocess.RetryAll
 	}
 	return backendprocess.RetryStarts

@@ -52,7 +52,8 @@ func (s *ServingSettings) check(ownRouters bool) error {
 // checkServing validates the ServingSettings of all sites.
 func (c *Config) checkServing() error {
 	ownRouters := len(c.OwnRouters) > 0
-	if key := c.firstKey(); key != "" && len(c.Services) == 0 {
+	mayGetMainSite := c.FollowRevisions && len(c.OneAtATime) == 0
+	if key := c.firstKey(); key != "" && len(c.Services) == 0 && !mayGetMainSite {
 		return tomlconf.At(fmt.Errorf("--%s without a service: sites do not inherit it; move it into a [[site]]", key), key)
 	}
 	for i, s := range c.Sites {

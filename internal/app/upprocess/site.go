@@ -44,6 +44,8 @@ type Site struct {
 	privacy  privacy.Change
 	keysErr  error // in a cluster: the configured key file does not exist
 
+	comparison atomic.Pointer[comparison] // nil without a cluster
+	restarts   atomic.Bool                // a revision has stopped the site, and starts it again
 	draining   atomic.Bool
 	retirement retirement
 

@@ -28,6 +28,8 @@ type Status struct {
 	Sites []SiteStatus `json:"sites,omitempty"`
 	// Overview describes the machines and Destinations of a cluster.
 	Overview *rolestatus.Overview `json:"overview,omitempty"`
+	// Revision is the number of the revision that the process serves, if any.
+	Revision uint64 `json:"revision,omitempty"`
 }
 
 // Parts holds the status of each part of a site, as if that part ran alone.
@@ -199,6 +201,8 @@ func (p *Process) Watch() *admin.Snapshot {
 	if p.machine != nil {
 		overview = p.addCluster(shared, time.Now())
 	}
+	revision := p.revisions.watch(shared, overview)
+
 	var status Status
 	for i, s := range sites {
 		part := s.watch()
@@ -222,6 +226,7 @@ func (p *Process) Watch() *admin.Snapshot {
 	}
 	snap.JoinSite("", shared)
 	status.Overview = overview
+	status.Revision = revision
 	snap.Status = status
 	return snap
 }

@@ -8,7 +8,10 @@ import (
 
 // mayDrain reports whether a stopping site may wait for its streams without turning visitors away. If the
 // whole process stops, that wait would delay the return of every site, so each needs a successor.
-func (p *Process) mayDrain() bool {
+func (p *Process) mayDrain(stopping *Site) bool {
+	if stopping.restarts.Load() {
+		return p.hasSuccessor(stopping)
+	}
 	if p.ctx.Err() == nil { // a reload has removed the site
 		return true
 	}

@@ -30,3 +30,12 @@ func Protected(info fs.FileInfo) (kind string) {
 	})
 	return kind
 }
+
+// ProtectedPaths returns the kind of each file that was passed to Protect, by its absolute path.
+func ProtectedPaths() map[string]string {
+	all := map[string]string{}
+	for path, kind := range protected.Range {
+		all[path.(string)] = kind.(string)
+	}
+	return all
+}

@@ -21,6 +21,8 @@ type File struct {
 	Port int
 	// Router names the router, and Edge is the data directory of its edge.
 	Router, Edge string
+	// FollowRevisions is the setting of that name.
+	FollowRevisions bool
 	// Tables are the sites. A main site must be the first.
 	Tables []*Table
 }
@@ -81,6 +83,7 @@ func (t *Table) write(text *strings.Builder) {
 func (m *Machine) readFile() (upprocess.Config, error) {
 	var text strings.Builder
 	fmt.Fprintf(&text, "dir = %q\ncluster = %q\ndrain-limit = \"10s\"\n", m.Dir, m.Address())
+	fmt.Fprintln(&text, "follow-revisions =", m.File.FollowRevisions)
 	writeString(&text, "name", m.File.Name)
 	writeString(&text, "join", m.tokenFile)
 	for _, table := range m.File.Tables {
@@ -90,6 +93,7 @@ func (m *Machine) readFile() (upprocess.Config, error) {
 	path := testkit.WriteFile(m.w.t, filepath.Join(m.w.dir, m.Name+".toml"), text.String(), 0o644)
 
 	config := upprocess.Default()
+	config.File = path
 	if _, err := tomlconf.ReadFile(path, &config); err != nil {
 		return config, err
 	}

@@ -92,6 +92,7 @@ const machineColumns = [
   ["State", (m) => stateCell(m.state, m.last_contact ? ` for ${span(ago(m.last_contact))}` : "", m.problems)],
   ["Address", (m) => m.address || "–"],
   ["Version", (m) => m.version || "–"],
+  ["Revision", (m) => String(m.revision ?? "–"), (m) => m.revision],
 ];
 
 // Without a leader only the time that a Destination has left is known.

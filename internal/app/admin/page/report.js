@@ -89,6 +89,7 @@ const phrases = {
   settings: "the machines have different service settings", share: "it is not attached to the owner", signing: "it cannot sign",
   sites: "the machines serve different sites", takeover: "it could not take over", tunnels: "there are no tunnels",
   voters: "the cluster has only two voters",
+  revision: "not all machines serve the same revision", "own-file": "an edit of the machine's file is not in force",
   preset: "the preset does not suit the machines", duplicate: "another program publishes this site",
   "returning-visitors": "earlier visitors may not find the site yet",
 };

@@ -1,0 +1,122 @@
+// Package deploy is the operator's side of "onelease apply". It reads a definition and the files that it names
+// with the operator's rights, which the running process may not have, and hands them to that process.
+//
+//	machine, err := deploy.Ask(ctx, client)
+//	plan, err := machine.Plan(ctx, "sites.toml")
+//	err = client.Deploy(ctx, plan)
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/onelease/onelease/internal/app/revision"
+	"github.com/onelease/onelease/internal/app/rollout"
+	"github.com/onelease/onelease/internal/app/upprocess"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// A Machine is what a command knows of the running process.
+type Machine struct {
+	upprocess.Paths
+	rollout.Current
+	client rollout.Client
+}
+
+// Ask describes the process of a client.
+func Ask(ctx context.Context, client rollout.Client) (m Machine, err error) {
+	m.client = client
+	m.Paths, err = upprocess.AskPaths(ctx, client.Control)
+	if err == nil {
+		m.Current, err = client.Current(ctx)
+	}
+	return m, err
+}
+
+// Plan has all machines check the definition in a file. An error in the operator's files is a userfile.ErrMistake.
+func (m Machine) Plan(ctx context.Context, path string) (*rollout.Plan, error) {
+	bundle, err := m.Pack(ctx, path)
+	if err != nil {
+		return nil, userfile.Mistake(err)
+	}
+	return m.client.Plan(ctx, m.Record, bundle)
+}
+
+// Pack collects a definition and its files. The machine's own file counts as the definition of its sites.
+func (m Machine) Pack(ctx context.Context, path string) (*revision.Bundle, error) {
+	for protected, kind := range m.Protected {
+		userfile.Protect(protected, kind)
+	}
+	text, omitted, err := m.read(path)
+	if err != nil {
+		return nil, err
+	}
+	dir, err := filepath.Abs(filepath.Dir(path))
+	if err != nil {
+		return nil, err
+	}
+
+	p := &packer{Bundle: revision.NewBundle(text), machine: m, dir: dir}
+	if len(omitted) > 0 {
+		p.Notef("these keys belong to this machine, and are not applied: %s", strings.Join(omitted, ", "))
+	}
+	if err := p.pack(ctx); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return p.Bundle, nil
+}
+
+// Definition returns the definition in force. Before the first revision that is the sites of the machine's file.
+func (m Machine) Definition() (string, error) {
+	switch {
+	case m.Manifest != nil:
+		return m.Manifest.Definition, nil
+	case m.Problem != "":
+		return "", errors.New(m.Problem)
+	case m.File == "":
+		return "", errors.New("no revision has been applied, and the process has no configuration file")
+	}
+	text, _, err := m.read(m.File)
+	return text, err
+}
+
+// read returns the definition in a file, and the keys that it has left out of the machine's own file.
+func (m Machine) read(path string) (text string, omitted []string, err error) {
+	text, err = readText(path, "definition")
+	if err != nil || !isSameFile(path, m.File) {
+		return text, nil, err
+	}
+	text, omitted, err = upprocess.DefinitionOf(text)
+	if err != nil {
+		return "", nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return text, omitted, nil
+}
+
+func isSameFile(a, b string) bool {
+	x, errX := os.Stat(a)
+	y, errY := os.Stat(b)
+	return errX == nil && errY == nil && os.SameFile(x, y)
+}
+
+// maxText limits a definition or a settings file, in bytes.
+const maxText = 1 << 20
+
+// readText reads a file, and keeps it from being shipped as content.
+func readText(path, kind string) (string, error) {
+	content, err := userfile.Read(path, maxText, kind)
+	if err != nil {
+		return "", err
+	}
+	userfile.Protect(path, kind)
+
+	text, err := userfile.TextOf(content)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	return string(text), nil
+}

@@ -1,0 +1,165 @@
+package revision
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/onelease/onelease/plugins/site"
+)
+
+// A Bundle is a revision whose files are still where the operator keeps them.
+type Bundle struct {
+	Manifest
+	// Notes say what is not shipped, and why.
+	Notes []string
+
+	total  Total
+	paths  map[Digest]string
+	inline map[Digest][]byte // the manifest and the listings
+	buffer []byte
+}
+
+// NewBundle returns a Bundle without parts.
+func NewBundle(definition string) *Bundle {
+	return &Bundle{
+		Manifest: Manifest{Format: format, Definition: definition},
+		paths:    map[Digest]string{}, inline: map[Digest][]byte{}, buffer: make([]byte, bufferSize),
+	}
+}
+
+// Notef adds a note.
+func (b *Bundle) Notef(format string, args ...any) {
+	b.Notes = append(b.Notes, fmt.Sprintf(format, args...))
+}
+
+// AddFile makes the file at path the object of p.
+func (b *Bundle) AddFile(p *Part, path string) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		return fmt.Errorf("%s is not a regular file", path)
+	}
+	p.Size = info.Size()
+	if err := errors.Join(p.check(), b.total.add(p.Size)); err != nil {
+		return err
+	}
+
+	p.Digest, p.Size, err = hashFile(func() (*os.File, error) { return os.Open(path) }, b.buffer)
+	b.paths[p.Digest] = path
+	return err
+}
+
+// maxNamed is how many files a note or a plan names.
+const maxNamed = 5
+
+// AddDirectory makes the listing of what s serves the object of p.
+func (b *Bundle) AddDirectory(ctx context.Context, p *Part, s *site.Service) error {
+	if err := b.count(ctx, s); err != nil {
+		return err
+	}
+
+	var (
+		listing  []byte
+		secrets  []string
+		hasFiles bool
+	)
+	err := s.Walk(func(name string, info fs.FileInfo, open func() (*os.File, error)) (err error) {
+		e := entry{name: name}
+		if !info.IsDir() {
+			e.digest, e.size, err = hashFile(open, b.buffer)
+			if errors.Is(err, fs.ErrNotExist) {
+				secrets = append(secrets, name)
+				return nil
+			}
+			b.paths[e.digest] = filepath.Join(s.Root, name)
+			hasFiles = true
+		}
+		listing = e.appendTo(listing)
+		return errors.Join(err, ctx.Err())
+	})
+	if err != nil {
+		return err
+	}
+
+	if !hasFiles && !s.List {
+		return fmt.Errorf("%s is empty, or has only files that are never served", s.Root)
+	}
+	if len(secrets) > 0 {
+		b.Notef("%s has secret files, which are not shipped: %s", s.Root, nameSome(secrets))
+	}
+	p.Digest = b.addInline(listing)
+	p.Size = int64(len(listing))
+	return nil
+}
+
+// count checks the limits before any file is read, so that a directory beyond them is refused quickly.
+func (b *Bundle) count(ctx context.Context, s *site.Service) error {
+	return s.Walk(func(name string, info fs.FileInfo, _ func() (*os.File, error)) error {
+		return errors.Join(checkName(name), b.total.add(sizeOf(info)), ctx.Err())
+	})
+}
+
+// sizeOf returns 0 for a directory, whose size depends on the file system.
+func sizeOf(info fs.FileInfo) int64 {
+	if info.IsDir() {
+		return 0
+	}
+	return info.Size()
+}
+
+func hashFile(open func() (*os.File, error), buffer []byte) (Digest, int64, error) {
+	f, err := open()
+	if err != nil {
+		return Digest{}, 0, err
+	}
+	defer f.Close()
+
+	hash := sha256.New()
+	size, err := io.CopyBuffer(hash, io.LimitReader(f, MaxBytes), buffer)
+	return Digest(hash.Sum(nil)), size, err
+}
+
+func (b *Bundle) addInline(object []byte) Digest {
+	digest := sha256.Sum256(object)
+	b.inline[digest] = object
+	return digest
+}
+
+// Seal returns the revision's digest. The Manifest must not change afterwards.
+func (b *Bundle) Seal() (Digest, error) {
+	encoded, err := json.Marshal(&b.Manifest)
+	if err == nil {
+		_, err = parseManifest(encoded)
+	}
+	return b.addInline(encoded), err
+}
+
+// Objects returns the digests of all objects that b can send.
+func (b *Bundle) Objects() []Digest {
+	return slices.AppendSeq(slices.Collect(maps.Keys(b.inline)), maps.Keys(b.paths))
+}
+
+// Send implements Source.
+func (b *Bundle) Send(w io.Writer, objects []Digest) error {
+	return send(w, objects, func(s *sender, d Digest) error {
+		if object, ok := b.inline[d]; ok {
+			return s.object(d, int64(len(object)), bytes.NewReader(object))
+		}
+		if path, ok := b.paths[d]; ok {
+			return s.file(d, path)
+		}
+		return fmt.Errorf("a file of the revision in force is missing: %w", fs.ErrNotExist)
+	})
+}

@@ -1,0 +1,70 @@
+package rollout
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"syscall"
+
+	"github.com/onelease/onelease/internal/app/revision"
+	"github.com/onelease/onelease/internal/cluster/fulldisk"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+)
+
+// Dir returns the directory of the revisions within a process's directory.
+func Dir(processDir string) string { return filepath.Join(processDir, "revisions") }
+
+func statePath(processDir string) string { return filepath.Join(Dir(processDir), "state.json") }
+
+// A state is what a machine remembers across restarts.
+type state struct {
+	// Record is the newest one that the machine has seen. Without a cluster it is the only copy.
+	Record Record `json:"record"`
+	// Start is the last confirmed revision that the machine has served. A revision on trial is never stored
+	// here, so one that crashes the process does not keep it from starting.
+	Start Revision `json:"start"`
+}
+
+func readState(processDir string) (s state, err error) {
+	content, err := os.ReadFile(statePath(processDir))
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+		return s, nil
+	}
+	if err != nil {
+		return s, err
+	}
+	return s, damaged(processDir, json.Unmarshal(content, &s))
+}
+
+func damaged(processDir string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("read the revision in force: %w: remove %s, so that the machine fetches it from the others, or else serves its own file", err, Dir(processDir))
+}
+
+func (s state) write(processDir string) error {
+	content, err := json.Marshal(s)
+	if err := errors.Join(err, os.MkdirAll(Dir(processDir), 0o700), fulldisk.Err(Dir(processDir))); err != nil {
+		return err
+	}
+	return atomicfile.Replace(statePath(processDir), content, 0o600)
+}
+
+// Stored returns the revision that a process starts with, or nil if it has never served one.
+func Stored(processDir string) (*revision.Installed, error) {
+	s, err := readState(processDir)
+	if err != nil || s.Start.Digest.IsZero() {
+		return nil, err
+	}
+	installed, err := revision.NewStore(Dir(processDir)).Open(s.Start.Digest)
+	return installed, damaged(processDir, err)
+}
+
+// Seed makes an installed revision the confirmed one in a restored directory.
+func Seed(processDir string, r Revision) error {
+	return state{Record: Record{Seq: 1, Confirmed: r, LastNumber: r.Number}, Start: r}.write(processDir)
+}
