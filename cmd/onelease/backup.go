@@ -11,12 +11,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/backendprocess"
+	"github.com/onelease/onelease/internal/app/backupfile"
 	"github.com/onelease/onelease/internal/app/clustermember"
 	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
@@ -27,6 +30,7 @@ import (
 func backupCommand() *cobra.Command {
 	var (
 		access  accessFlags
+		secret  secretFlags
 		control string
 	)
 	cmd := &cobra.Command{
@@ -36,69 +40,91 @@ func backupCommand() *cobra.Command {
 file has the drains, policies and LeaseSet counters, a cluster's CA, and the keys of all sites but
 the first. The first site's keys encrypt the other keys.
 
-To restore everything you need the backup and the first site's key file. If a cluster stores
-its keys with a passphrase or an identity, that is enough instead of the key file. Configuration
-files, plugins and the sites' content are not in the backup.`,
-		Example: `  onelease backup onelease-$(date +%F).backup --dir site-1`,
-		Args:    oneArg("file"),
+With a passphrase or an identity, a backup of "onelease up" also has those keys, encrypted, and
+the sites' definition, static files and plugins. "onelease setup --restore" needs nothing else. A
+machine that follows revisions always adds all but the keys. Settings and content are not encrypted.
+
+The command ends with a list of what the backup lacks.`,
+		Example: `  onelease backup onelease-$(date +%F).backup --dir site-1
+  onelease backup everything.backup --passphrase-file passphrase`,
+		Args: oneArg("file"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := access.check(cmd); err != nil {
 				return err
 			}
-			if _, err := nodedir.Read(access.dir); errors.Is(err, fs.ErrNotExist) {
-				return backupSingle(cmd, &access, cmp.Or(control, backendprocess.ControlPath(access.dir)), args[0])
+			passphrase, err := secret.read(cmd)
+			if err != nil {
+				return err
 			}
-			if control != "" {
-				return wrongUse(cmd, errors.New("--control does not apply to a cluster: leave it out"))
+			file, err := backupState(cmd, &access, control)
+			if err != nil {
+				return err
 			}
-			return backupCluster(cmd, &access, args[0])
+			if err := file.Collect(cmd.Context(), cmp.Or(control, backendprocess.ControlPath(access.dir)), passphrase); err != nil {
+				return startError(cmd, err)
+			}
+
+			if err := writeNew(args[0], file.Write); err != nil {
+				return err
+			}
+			if _, err := backupfile.Read(args[0]); err != nil {
+				return err
+			}
+			return describeBackup(cmd.OutOrStdout(), file)
 		},
 	}
 	access.add(cmd)
+	secret.add(cmd)
 	cmd.Flags().Lookup("dir").Usage = "`directory` of onelease up, or of an operator or a balancer of a cluster"
 	cmd.Flags().StringVar(&control, "control", "", "`path` of the control socket of onelease up, if that is not in --dir")
 	return cmd
 }
 
-func backupCluster(cmd *cobra.Command, access *accessFlags, path string) error {
-	var info raftstate.BackupInfo
+// backupState returns the state of a cluster, or of an "onelease up" without one.
+func backupState(cmd *cobra.Command, access *accessFlags, control string) (*backupfile.File, error) {
+	if _, err := nodedir.Read(access.dir); errors.Is(err, fs.ErrNotExist) {
+		return backupSingle(cmd, access, cmp.Or(control, backendprocess.ControlPath(access.dir)))
+	}
+	if control != "" && !clustermember.Is(access.dir) {
+		return nil, wrongUse(cmd, errors.New("--control does not apply to a cluster: leave it out"))
+	}
+
+	var state bytes.Buffer
 	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-		return writeNew(path, func(w io.Writer) (err error) {
-			info, err = leader.BackupTo(ctx, w)
-			return err
-		})
+		state.Reset()
+		_, err := leader.BackupTo(ctx, &state)
+		return err
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Backed up the state of cluster %s from balancer %s: entry %d, term %d.\n",
-		info.Cluster, info.Node, info.Index, info.Term)
-	return err
+	return backupfile.New(state.Bytes())
 }
 
 // backupSingle backs up the "onelease up" process at a control socket.
-func backupSingle(cmd *cobra.Command, access *accessFlags, control, path string) error {
+func backupSingle(cmd *cobra.Command, access *accessFlags, control string) (*backupfile.File, error) {
 	ctx, cancel := context.WithTimeout(cmd.Context(), access.timeout)
 	defer cancel()
-	file, err := upprocess.Backup(ctx, control)
+	state, err := upprocess.Backup(ctx, control)
 	if errors.Is(err, backendprocess.ErrNotRunning) {
-		return fmt.Errorf("%s is not the directory of a node, and onelease up is not running there: start it, or give the --dir that it uses: %w", access.dir, err)
+		return nil, fmt.Errorf("%s is not the directory of a node, and onelease up is not running there: start it, or give the --dir that it uses: %w", access.dir, err)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	backup, err := raftstate.ReadBackup(bytes.NewReader(file))
-	if err == nil {
-		err = writeNew(path, backup.Write)
+	return backupfile.New(state)
+}
+
+func describeBackup(w io.Writer, file *backupfile.File) error {
+	if b := file.Backup; clustermember.IsSingle(b) {
+		fmt.Fprintf(w, "Backed up %s.\n", counted(uint32(len(b.State.Destinations)), "site"))
+	} else {
+		fmt.Fprintf(w, "Backed up the state of cluster %s from balancer %s: entry %d, term %d.\n", b.Cluster, b.Node, b.Index, b.Term)
 	}
-	if err != nil {
-		return err
+	if file.Manifest != nil {
+		fmt.Fprintln(w, "It has the sites' definition, with their static files and plugins.")
 	}
-	dest, _, err := i2p.ParseDestination(backup.Origin.GetDestination())
-	if err == nil {
-		_, err = fmt.Fprintf(cmd.OutOrStdout(), "Backed up %s. To restore the backup you also need the key file of %s.\n",
-			counted(uint32(len(backup.State.Destinations)), "site"), dest.Base32())
-	}
+	_, err := fmt.Fprintf(w, "It lacks:\n  %s\n", strings.Join(file.Lacks(), "\n  "))
 	return err
 }
 
@@ -168,47 +194,44 @@ func (f *restoreFlags) run(cmd *cobra.Command, args []string) error {
 	if err := needDir(cmd); err != nil {
 		return err
 	}
-	backup, err := readBackup(args[0])
+	file, err := backupfile.Read(args[0])
 	if err != nil {
 		return err
 	}
+	backup := file.Backup
 	forNewDir := slices.ContainsFunc([]string{"keys", "name", "address", "passphrase-file", "passphrase-fd", "identity-file"}, cmd.Flags().Changed)
 	switch _, err := nodedir.Read(f.access.dir); {
 	case errors.Is(err, fs.ErrNotExist) || forNewDir || clustermember.IsSingle(backup):
-		return f.restoreNew(cmd, backup)
+		return f.restoreNew(cmd, file)
 	case f.offline:
 		return restoreOffline(cmd, f.access.dir, backup)
 	}
-	return restore(cmd, &f.access, args[0], backup)
+	if file.Manifest != nil {
+		fmt.Fprintln(cmd.ErrOrStderr(), "A running cluster keeps its revision; onelease apply changes that.")
+	}
+	return restore(cmd, &f.access, file.State, backup)
 }
 
 // restoreNew creates a directory from a backup.
-func (f *restoreFlags) restoreNew(cmd *cobra.Command, backup *raftstate.Backup) (err error) {
-	r := &f.into
-	r.Dir, r.Backup = f.access.dir, backup
-	if f.keys != "" {
-		r.Keys, err = readKeys(f.keys)
-		if err != nil {
-			return err
-		}
-	}
-	r.Secret, err = f.secret.read(cmd)
+func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (err error) {
+	r, backup := &f.into, file.Backup
+	r.Dir = f.access.dir
+	r.Keys, r.Secret, err = readBackupSecrets(cmd, file, f.keys, &f.secret)
 	if err != nil {
 		return err
 	}
-	if r.Keys == nil && r.Secret == nil && len(backup.Origin.GetSealedKeys()) > 0 && atTerminal() {
-		r.Secret, err = askPassphrase(cmd)
-		if err != nil {
-			return err
-		}
-	}
-	if err := r.Run(); err != nil {
+	if err := file.Restore(r); err != nil {
 		return startError(cmd, err)
 	}
 	out, dir := cmd.OutOrStdout(), userfile.Quote(r.Dir)
 	created := backup.Created.UTC().Format("2006-01-02 15:04:05 MST")
+	needs, secretArgs := "your routers and services", either(r.Secret != nil, f.secret.args(), "")
+	if file.Manifest != nil {
+		needs = "your routers"
+		dir += " --follow-revisions"
+	}
 	if clustermember.IsSingle(backup) {
-		_, err = fmt.Fprintf(out, "Restored the backup of %s. Next, with your routers and services:\n  onelease up --dir %s\n", created, dir)
+		_, err = fmt.Fprintf(out, "Restored the backup of %s. Next, with %s:\n  onelease up --dir %s\n", created, needs, dir)
 		return err
 	}
 	fmt.Fprintf(out, restoredFormat, backup.Node, created)
@@ -216,8 +239,8 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, backup *raftstate.Backup) 
 		fmt.Fprintln(out, "The backup lacks the cluster's CA, so there is a new one: all other nodes must join again.")
 	}
 	switch {
-	case backup.Origin.GetFirstSite() != "":
-		_, err = fmt.Fprintf(out, "Next, with your routers and services:\n  onelease up --dir %s --cluster %s%s\n", dir, r.Address, f.secret.args())
+	case backup.Origin.GetFirstSite() != "" || file.Manifest != nil:
+		_, err = fmt.Fprintf(out, "Next, with %s:\n  onelease up --dir %s --cluster %s%s\n", needs, dir, r.Address, secretArgs)
 	case r.Secret == nil:
 		_, err = fmt.Fprintf(out, "Next:\n  onelease balancer --dir %[1]s\n  onelease cluster unlock --dir %[1]s --keys %s\n", dir, userfile.Quote(f.keys))
 	default:
@@ -226,28 +249,28 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, backup *raftstate.Backup) 
 	return err
 }
 
-func readBackup(path string) (*raftstate.Backup, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
+// readBackupSecrets returns what the flags offer to open a backup, or else asks for its passphrase.
+func readBackupSecrets(cmd *cobra.Command, file *backupfile.File, keyFile string, flags *secretFlags) (keys *i2p.Keys, secret *keystore.Secret, err error) {
+	if keyFile != "" {
+		keys, err = readKeys(keyFile)
+		if err != nil {
+			return nil, nil, err
+		}
 	}
-	defer f.Close()
-	backup, err := raftstate.ReadBackup(f)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
+
+	secret, err = flags.read(cmd)
+	hasNothing := err == nil && keys == nil && secret == nil
+	if hasNothing && file.HasKeys() && atTerminal() {
+		secret, err = askPassphrase(cmd)
 	}
-	return backup, nil
+	return keys, secret, err
 }
 
 const restoredFormat = "Restored the backup that balancer %s made at %s.\n"
 
-func restore(cmd *cobra.Command, access *accessFlags, path string, backup *raftstate.Backup) error {
-	file, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	err = access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-		_, err := leader.RestoreFrom(ctx, file)
+func restore(cmd *cobra.Command, access *accessFlags, state []byte, backup *raftstate.Backup) error {
+	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		_, err := leader.RestoreFrom(ctx, state)
 		return err
 	})
 	if err != nil {

@@ -168,7 +168,7 @@ func decodeResponse(response *http.Response, into any) error {
 	var p errorResponse
 	if err := decoder.Decode(&p); err != nil || p.Error == "" {
 		if response.StatusCode == http.StatusNotFound {
-			return errors.New("the process does not support this command: it has another role, or is from an earlier release")
+			return userfile.Mark(errors.New("the process does not support this command: it has another role, or is from an earlier release"), errors.ErrUnsupported)
 		}
 		return fmt.Errorf("the process responded with %s", response.Status)
 	}

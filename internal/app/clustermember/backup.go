@@ -81,8 +81,8 @@ type Restoration struct {
 
 // Run restores the backup. An error that the operator must correct is a userfile.ErrMistake.
 func (r *Restoration) Run() error {
-	if err := r.check(); err != nil {
-		return userfile.Mistake(err)
+	if err := r.Check(); err != nil {
+		return err
 	}
 	if IsSingle(r.Backup) {
 		return r.restoreSingle()
@@ -98,7 +98,14 @@ func (r *Restoration) Run() error {
 	return errors.Join(err, os.RemoveAll(staging))
 }
 
-// check validates r, and finds the keys.
+// Check validates r, and finds the keys. It writes nothing.
+func (r *Restoration) Check() error {
+	if err := r.check(); err != nil {
+		return userfile.Mistake(err)
+	}
+	return nil
+}
+
 func (r *Restoration) check() (err error) {
 	origin := r.Backup.Origin
 	for _, name := range []string{nodedir.FileName, raftName, ledger.SoloFile, sitesName} {
@@ -118,7 +125,7 @@ func (r *Restoration) check() (err error) {
 	case r.Secret == nil:
 		return errors.New("the backup is encrypted: give its passphrase with --passphrase-file, or the first site's key file with --keys")
 	default:
-		r.Keys, err = openSealed(origin.GetSealedKeys(), r.Secret)
+		r.Keys, err = OpenKeys(origin.GetSealedKeys(), r.Secret)
 		if err != nil {
 			return err
 		}
@@ -132,8 +139,23 @@ func (r *Restoration) check() (err error) {
 	return nil
 }
 
-// openSealed decrypts the content of a balancer's key file.
-func openSealed(sealed []byte, secret *keystore.Secret) (*i2p.Keys, error) {
+// SealKeys returns what OpenKeys decrypts.
+func SealKeys(keys *i2p.Keys, secret *keystore.Secret) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "onelease-backup-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+
+	path := filepath.Join(dir, sealedkeys.FirstFile)
+	if err := keystore.Create(path, keys, secret); err != nil {
+		return nil, err
+	}
+	return keystore.ReadSealed(path)
+}
+
+// OpenKeys decrypts the content of a balancer's key file.
+func OpenKeys(sealed []byte, secret *keystore.Secret) (*i2p.Keys, error) {
 	dir, err := os.MkdirTemp("", "onelease-restore-")
 	if err != nil {
 		return nil, err

@@ -64,7 +64,7 @@ func Stored(processDir string) (*revision.Installed, error) {
 	return installed, damaged(processDir, err)
 }
 
-// Seed makes an installed revision the confirmed one in a restored directory.
+// Seed makes a stored revision the confirmed one in a restored directory. The process catches up with it.
 func Seed(processDir string, r Revision) error {
-	return state{Record: Record{Seq: 1, Confirmed: r, LastNumber: r.Number}, Start: r}.write(processDir)
+	return state{Record: Record{Seq: 1, Confirmed: r, LastNumber: r.Number}}.write(processDir)
 }

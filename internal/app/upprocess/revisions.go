@@ -136,11 +136,12 @@ type Paths struct {
 	// OwnSites names the sites that come from File or from flags.
 	OwnSites []string `json:"own_sites"`
 	Alone    bool     `json:"alone"`
+	Follows  bool     `json:"follows"`
 }
 
 func (h *host) servePaths(w http.ResponseWriter, _ *http.Request) {
 	c := h.config.Load()
-	paths := Paths{File: absolute(c.File), Protected: userfile.ProtectedPaths(), Alone: h.machine == nil}
+	paths := Paths{File: absolute(c.File), Protected: userfile.ProtectedPaths(), Alone: h.machine == nil, Follows: c.FollowRevisions}
 	stored, _ := filepath.Glob(filepath.Join(SiteDir(absolute(c.Dir), "*"), filepath.Base(c.KeptKeys())))
 	paths.Keys = append(stored, absolute(c.KeptKeys()))
 	for _, s := range c.sites() {
