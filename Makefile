@@ -176,6 +176,10 @@ test-image: ## The image of the Containerfile, built and run by podman, which mu
 bench: ## Merge and sign, packets per second against a bare loop, raft commits, plugins
 	go test -run '^$$' -bench . -benchmem ./balancer ./raftstate ./backend/plugin ./frontend/guest ./i2p/... ./internal/protocol/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
 
+.PHONY: bench-apply
+bench-apply: ## Time and memory of onelease apply on three machines, up to 100,000 files and 1 GB
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 1h -v -run '^TestSoakApplyAtScale$$' ./cmd/onelease
+
 .PHONY: bench-i2pd
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers
 	ONELEASE_TEST=i2pd go test -run "^$$$$" -bench . -timeout 30m ./test/...

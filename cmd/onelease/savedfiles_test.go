@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/reseed"
 	"github.com/onelease/onelease/internal/app/admin"
+	"github.com/onelease/onelease/internal/app/backupfile"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -258,7 +259,7 @@ func TestBinaryFilesSavedAsText(t *testing.T) {
 	for kind, read := range map[string]func() error{
 		"a Destination's keys": func() error { _, err := i2p.ReadKeyFile(path); return err },
 		"sealed keys":          func() error { _, err := keystore.Open(path, secret); return err },
-		"a backup":             func() error { _, err := readBackup(path); return err },
+		"a backup":             func() error { _, err := backupfile.Read(path); return err },
 		"a reseed file":        func() error { _, err := reseed.ReadFile(path, reseed.Config{}); return err },
 		"a router.info":        func() error { return netdb.CheckFile(path) },
 	} {

@@ -33,18 +33,18 @@ func buildRelease(t *testing.T, commit string) string {
 	return filepath.Join(dir, "onelease")
 }
 
-// A rollout is a cluster that was created and started by a released version.
-type rollout struct {
+// A rollingUpgrade is a cluster that was created and started by a released version.
+type rollingUpgrade struct {
 	t                        *testing.T
 	old, dir, proxy, address string
 	running                  map[string]*process
 	fetched                  atomic.Int64
 }
 
-func (r *rollout) path(name string) string { return filepath.Join(r.dir, name) }
+func (r *rollingUpgrade) path(name string) string { return filepath.Join(r.dir, name) }
 
 // command runs the old program until it succeeds.
-func (r *rollout) command(stdin string, args ...string) (out string) {
+func (r *rollingUpgrade) command(stdin string, args ...string) (out string) {
 	ct.Await(r.t, fmt.Sprint("the released program to succeed with ", args), func() bool {
 		cmd := exec.Command(r.old, args...)
 		cmd.Stdin = strings.NewReader(stdin)
@@ -55,21 +55,21 @@ func (r *rollout) command(stdin string, args ...string) (out string) {
 	return out
 }
 
-func (r *rollout) join(role, name string, more ...string) {
+func (r *rollingUpgrade) join(role, name string, more ...string) {
 	token := r.command("", "cluster", "invite", "--dir", r.path("b1"), "--role", role, "--name", name)
 	r.command(token, append([]string{"cluster", "join", "--dir", r.path(name)}, more...)...)
 }
 
-func (r *rollout) start(role, name string, more ...string) {
+func (r *rollingUpgrade) start(role, name string, more ...string) {
 	r.running[name] = startCommand(r.t, exec.Command(r.old, append([]string{role, "--dir", r.path(name), "--admin", "unix:" + r.path(name+".sock")}, more...)...))
 }
 
-func (r *rollout) awaitReady(name string) {
+func (r *rollingUpgrade) awaitReady(name string) {
 	awaitCommand(r.t, 0, nil, "status", "--admin", "unix:"+r.path(name+".sock"))
 }
 
 // upgrade restarts a node with this version and the same arguments, and waits for ten more pages.
-func (r *rollout) upgrade(name string) {
+func (r *rollingUpgrade) upgrade(name string) {
 	r.t.Log(time.Now().Format(time.TimeOnly), "upgrade", name)
 	old := r.running[name].cmd
 	old.Process.Signal(syscall.SIGTERM)
@@ -84,7 +84,7 @@ func (r *rollout) upgrade(name string) {
 }
 
 // visit fetches pages until stop is called. After the first success, every request must succeed.
-func (r *rollout) visit() (stop func()) {
+func (r *rollingUpgrade) visit() (stop func()) {
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: r.proxy})}}
 	get := func() error {
 		response, err := client.Get("http://" + r.address + "/")
@@ -123,7 +123,7 @@ func (r *rollout) visit() (stop func()) {
 }
 
 // startRouters starts the network, and returns the flags by which a backend uses the routers.
-func (r *rollout) startRouters(own bool) (flags []string) {
+func (r *rollingUpgrade) startRouters(own bool) (flags []string) {
 	simnet := []string{"simnet", "--http-proxy", r.proxy}
 	if own {
 		start(r.t, append(simnet, "--network", r.path("network.toml"))...)
@@ -150,7 +150,7 @@ func (r *rollout) startRouters(own bool) (flags []string) {
 }
 
 // startFrontends starts the network and a frontend with an embedded Onelease router for each name.
-func (r *rollout) startFrontends(names ...string) {
+func (r *rollingUpgrade) startFrontends(names ...string) {
 	start(r.t, "simnet", "--http-proxy", r.proxy, "--network", r.path("network.toml"))
 	ct.Await(r.t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
 	for _, name := range names {
@@ -160,7 +160,7 @@ func (r *rollout) startFrontends(names ...string) {
 }
 
 // format returns the version in which the cluster writes its state.
-func (r *rollout) format() uint32 {
+func (r *rollingUpgrade) format() uint32 {
 	return decode[membersView](r.t, do(r.t, "cluster", "members", "--json", "--dir", r.path("b1"))).Format
 }
 
@@ -196,7 +196,7 @@ func TestSoakUpgrade(t *testing.T) {
 // testUpgradeMachines upgrades the machines of "onelease up --cluster", which from 0.4 also changes
 // their default preset.
 func testUpgradeMachines(t *testing.T, old string, order []string) {
-	r := &rollout{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+	r := &rollingUpgrade{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
 	start(t, "simnet", "--http-proxy", r.proxy, "--network", r.path("network.toml"))
 	ct.Await(t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
 	r.address = r.command("", "key", "generate", r.path("site.dat"))
@@ -220,7 +220,7 @@ func testUpgradeMachines(t *testing.T, old string, order []string) {
 
 // testUpgrade upgrades separate processes. beforeNodeList means that the release has no node list.
 func testUpgrade(t *testing.T, old, kind string, order []string, beforeNodeList bool) {
-	r := &rollout{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+	r := &rollingUpgrade{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
 	defer func() {
 		for name, p := range r.running {
 			if t.Failed() {
@@ -273,7 +273,7 @@ func testUpgrade(t *testing.T, old, kind string, order []string, beforeNodeList 
 
 // upgradeLastBalancer checks that a balancer can be rolled back while it limits the state version,
 // and that the node list is replicated once it no longer does.
-func (r *rollout) upgradeLastBalancer(name, identity string) {
+func (r *rollingUpgrade) upgradeLastBalancer(name, identity string) {
 	restart := func(start func()) {
 		if got := r.format(); got >= ledger.NodesVersion {
 			r.t.Fatalf("state version = %d while %s cannot read it", got, name)

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// follow starts a process that follows revisions.
+func (w *sitesWorld) follow(sites string, args ...string) {
+	w.file = testkit.TempFile(w.t, "up.toml", "follow-revisions = true\ndrain-limit = '2s'\n"+w.tables+sites, 0o644)
+	w.process, _ = w.up(append([]string{"--config", w.file}, args...)...)
+}
+
+// applying returns the arguments that deploy a definition.
+func (w *sitesWorld) applying(definition string) []string {
+	return []string{"apply", testkit.TempFile(w.t, "sites.toml", definition, 0o644), "--dir", w.dir, "--yes"}
+}
+
+func skipDeployments(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits for probations")
+	}
+	t.Parallel()
+}
+
+func TestApplyReleasesPlugins(t *testing.T) {
+	skipDeployments(t)
+	w, plugins := sitesOnStockRouters(t), filepath.Join(t.TempDir(), "plugins")
+	w.follow("", "--plugins", plugins)
+	awaitStatus(t, w.dir, "no site to serve yet")
+	root := page(t, "app")
+	app := func(key, value string) string {
+		return fmt.Sprintf("[[site]]\nname = 'app'\n[[site.service]]\nname = 'web'\n%s = %q\nsettings = { root = %q }\n", key, value, root)
+	}
+	wantVersion := func(want string) {
+		t.Helper()
+		w.awaitPage("app", "", "app")
+		if got := w.site("app").Backend.Services[0].Instances[0].Version; got != want {
+			t.Fatalf("running version = %s, want %s", got, want)
+		}
+	}
+
+	do(t, "plugin", "add", sitePlugin(t, "1.0"), "--name", "web", "--plugins", plugins)
+	do(t, w.applying(app("plugin", "web"))...)
+	testkit.Check(t, os.RemoveAll(plugins))
+	fails(t, exitFailed, []string{"comes from a revision"}, "", "plugin", "reload", "web", "--dir", w.dir)
+
+	failing, arm := failingPlugin(t, "2.0")
+	arm()
+	fails(t, exitFailed, []string{"reverted to revision 1"}, "", w.applying(app("path", failing))...)
+	wantVersion("1.0")
+	if status := do(t, "status", "--dir", w.dir); strings.Contains(status, "[!] app/version") {
+		t.Errorf("status after the revert = %s, want no warning", status)
+	}
+
+	do(t, w.applying(app("path", sitePlugin(t, "2.0")))...)
+	wantVersion("2.0")
+	do(t, "apply", "--rollback", "--dir", w.dir, "--yes")
+	w.process.kill()
+	w.follow("", "--plugins", plugins)
+	wantVersion("1.0")
+}
+
+// TestOneFileRestoresEverything takes a site through a backup before the first revision, a conversion into a
+// cluster, and a backup of that.
+func TestOneFileRestoresEverything(t *testing.T) {
+	skipDeployments(t)
+	w, content, passphrase := sitesOnOneleaseRouters(t), page(t, "blog"), secretFile(t, "a passphrase for the backup")
+	w.follow(siteTable("blog", content))
+	w.awaitPage("blog", "", "blog")
+	blog := w.site("blog").Destination
+	loseAndRestore := func(args ...string) {
+		t.Helper()
+		file := filepath.Join(t.TempDir(), "backup")
+		if out := do(t, "backup", file+".keyless", "--dir", w.dir); !strings.Contains(out, "the key file of "+blog) {
+			t.Errorf("backup without a passphrase printed %q, want the key that it lacks", out)
+		}
+		do(t, "backup", file, "--dir", w.dir, "--passphrase-file", passphrase)
+		w.process.kill()
+		testkit.Check(t, os.RemoveAll(w.dir))
+		testkit.Check(t, os.RemoveAll(content))
+
+		whole := testkit.Must(os.ReadFile(file))
+		fails(t, exitFailed, []string{"truncated"}, "", "restore", secretFile(t, string(whole[:len(whole)-100])), "--dir", w.dir, "--passphrase-file", passphrase)
+		fails(t, exitUsage, []string{"--passphrase-file"}, "", "restore", file, "--dir", w.dir)
+		do(t, "restore", file, "--dir", w.dir, "--passphrase-file", passphrase)
+		w.follow("", args...)
+		awaitStatus(t, w.dir, "is in force", blog)
+	}
+
+	loseAndRestore()
+	w.awaitPage("blog", "", "blog")
+
+	definition := do(t, "apply", "--show", "--dir", w.dir) + siteTable("club", page(t, "club"))
+	fails(t, exitUsage, []string{"--yes"}, "", w.applying(definition)[:4]...)
+	do(t, w.applying(definition)...)
+	public := w.site("club").Destination
+	out := do(t, w.applying(strings.Replace(definition, `name = "club"`, "name = 'club'\nprivate = 'address'", 1))...)
+	private := w.site("club").Destination
+	if private == public || !strings.Contains(out, private) {
+		t.Fatalf("going private printed %q, and the address is %s; want a b33 address", out, private)
+	}
+
+	cluster := []string{"--cluster", freeAddr(t)}
+	w.process.stop()
+	w.follow("", cluster...)
+	if out := do(t, "apply", "--rollback", "--dir", w.dir, "--yes"); !strings.Contains(out, "club stays private") {
+		t.Errorf("rollback printed %q, want a note that the site stays private", out)
+	}
+
+	loseAndRestore(cluster...)
+	awaitStatus(t, w.dir, "revision 2 is in force", private)
+	w.awaitPage("club", "", "club")
+}
