@@ -111,7 +111,7 @@ func (f *applyFlags) run(ctx context.Context, cmd *cobra.Command, client rollout
 	if err := plan.CheckLosses(f.drop); err != nil {
 		return usageError{err}
 	}
-	if err := (&setupFlags{yes: f.yes}).confirm(cmd); err != nil {
+	if err := confirmPlan(cmd, f.yes); err != nil {
 		return usageError{err}
 	}
 

@@ -21,6 +21,13 @@ func (w *sitesWorld) applying(definition string) []string {
 	return []string{"apply", testkit.TempFile(w.t, "sites.toml", definition, 0o644), "--dir", w.dir, "--yes"}
 }
 
+func failsAfterPlan(t *testing.T, code int, text string, args []string) {
+	t.Helper()
+	if got := try(t, "", args...); got.code != code || !strings.Contains(got.stderr, text) || !strings.Contains(got.stdout, "Replace ") {
+		t.Fatalf("apply = %+v, want a plan, exit code %d and the error %q", got, code, text)
+	}
+}
+
 func skipDeployments(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for probations")
@@ -52,7 +59,7 @@ func TestApplyReleasesPlugins(t *testing.T) {
 
 	failing, arm := failingPlugin(t, "2.0")
 	arm()
-	fails(t, exitFailed, []string{"reverted to revision 1"}, "", w.applying(app("path", failing))...)
+	failsAfterPlan(t, exitFailed, "reverted to revision 1", w.applying(app("path", failing)))
 	wantVersion("1.0")
 	if status := do(t, "status", "--dir", w.dir); strings.Contains(status, "[!] app/version") {
 		t.Errorf("status after the revert = %s, want no warning", status)
@@ -97,7 +104,7 @@ func TestOneFileRestoresEverything(t *testing.T) {
 	w.awaitPage("blog", "", "blog")
 
 	definition := do(t, "apply", "--show", "--dir", w.dir) + siteTable("club", page(t, "club"))
-	fails(t, exitUsage, []string{"--yes"}, "", w.applying(definition)[:4]...)
+	failsAfterPlan(t, exitUsage, "--yes", w.applying(definition)[:4])
 	do(t, w.applying(definition)...)
 	public := w.site("club").Destination
 	out := do(t, w.applying(strings.Replace(definition, `name = "club"`, "name = 'club'\nprivate = 'address'", 1))...)

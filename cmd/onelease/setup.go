@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/internal/app/backupfile"
 	"github.com/onelease/onelease/internal/app/setup"
 )
 
@@ -42,6 +43,7 @@ func setupCommand() *cobra.Command {
   onelease setup --cluster 10.0.0.1:7660
   onelease setup --invite 2 > invitation
   onelease setup --cluster 10.0.0.2:7660 --join invitation --yes
+  onelease setup --restore everything.backup --passphrase-file passphrase
   onelease setup --undo`,
 		Args: noArgs,
 		RunE: f.run,
@@ -57,6 +59,10 @@ func setupCommand() *cobra.Command {
 	flags.StringArrayVar(&f.Skip, "skip", nil, "`name` of a tunnel that stays with i2pd; repeatable")
 	flags.StringArrayVar(&f.Drop, "drop", nil, "`name` of a protection that may be lost, as an error gives it; repeatable")
 	flags.StringArrayVar(&f.Share, "share", nil, "with --cluster: `name` of a tunnel or site that is not HTTP, and that every machine runs; repeatable")
+	flags.BoolVar(&f.follow, "follow-revisions", true, "let onelease apply change this machine; an existing file is changed only if the flag is given")
+	flags.StringVar(&f.restore, "restore", "", "`file` of onelease backup, whose sites this machine is to serve")
+	flags.StringVar(&f.keys, "keys", "", "with --restore: the first site's key `file`, if the backup lacks it")
+	f.secret.add(cmd)
 	flags.BoolVar(&f.undo, "undo", false, "stop Onelease, and return the sites to i2pd")
 	flags.BoolVar(&f.yes, "yes", false, "apply the changes without asking")
 	return cmd
@@ -65,14 +71,29 @@ func setupCommand() *cobra.Command {
 // setupFlags holds the flags of the setup command.
 type setupFlags struct {
 	setup.Options
-	invite    int
-	undo, yes bool
+	invite        int
+	undo, yes     bool
+	follow        bool
+	restore, keys string
+	secret        secretFlags
 }
 
 func (f *setupFlags) check(cmd *cobra.Command) (err error) {
-	for _, flag := range []string{"cluster", "listen", "name", "join", "proxy", "site", "skip", "share"} {
+	for _, flag := range []string{"cluster", "listen", "name", "join", "proxy", "site", "skip", "share", "restore", "follow-revisions"} {
 		err = cmp.Or(err, atMostOne(cmd, "undo", "invite", flag))
 	}
+	for _, flag := range []string{"join", "proxy", "site", "skip"} {
+		err = cmp.Or(err, atMostOne(cmd, "restore", flag))
+	}
+	for _, flag := range []string{"keys", "passphrase-file", "passphrase-fd", "identity-file"} {
+		if cmd.Flags().Changed(flag) && f.restore == "" {
+			return wrongUse(cmd, fmt.Errorf("--%s requires --restore", flag))
+		}
+	}
+	if cmd.Flags().Changed("follow-revisions") {
+		f.Follow = &f.follow
+	}
+
 	err = cmp.Or(err, atMostOne(cmd, "proxy", "site", "skip"), atMostOne(cmd, "proxy", "site", "drop"), atMostOne(cmd, "join", "skip"), atMostOne(cmd, "invite", "drop"))
 	switch {
 	case err != nil:
@@ -100,6 +121,9 @@ func (f *setupFlags) run(cmd *cobra.Command, _ []string) error {
 	if f.invite > 0 {
 		return f.printInvitation(cmd, host)
 	}
+	if err := f.readBackup(cmd); err != nil {
+		return usageError{err}
+	}
 	plan, err := f.plan(cmd.Context(), host)
 	if err != nil {
 		return usageError{err}
@@ -111,12 +135,27 @@ func (f *setupFlags) run(cmd *cobra.Command, _ []string) error {
 		return plan.Apply(cmd.Context(), out)
 	}
 	plan.Describe(out)
-	if err := f.confirm(cmd); err != nil {
+	if err := confirmPlan(cmd, f.yes); err != nil {
 		return usageError{err}
 	}
 	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) // a lost SSH session must not leave the work half done
 	fmt.Fprintln(out)
 	return plan.Apply(cmd.Context(), out)
+}
+
+// readBackup opens the file of --restore, if there is one.
+func (f *setupFlags) readBackup(cmd *cobra.Command) error {
+	if !cmd.Flags().Changed("restore") {
+		return nil
+	}
+	file, err := backupfile.Read(f.restore)
+	if err != nil {
+		return err
+	}
+
+	keys, secret, err := readBackupSecrets(cmd, file, f.keys, &f.secret)
+	f.Restore = &setup.Restore{File: file, FirstKeys: keys, Secret: secret, PassphraseFile: f.secret.passphraseFile}
+	return err
 }
 
 func (f *setupFlags) plan(ctx context.Context, host *setup.Host) (*setup.Plan, error) {
@@ -136,9 +175,9 @@ func (f *setupFlags) printInvitation(cmd *cobra.Command, host *setup.Host) error
 	return err
 }
 
-// confirm returns an error unless the operator accepts the plan.
-func (f *setupFlags) confirm(cmd *cobra.Command) error {
-	if f.yes {
+// confirmPlan returns an error unless the operator accepts the plan.
+func confirmPlan(cmd *cobra.Command, yes bool) error {
+	if yes {
 		return nil
 	}
 	if !atTerminal() {

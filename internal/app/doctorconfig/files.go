@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/app/backendprocess"
@@ -102,11 +103,12 @@ func addRole(cfg *doctor.Config, config any) {
 		cfg.Keys = appendNonEmpty(cfg.Keys, c.Keys)
 		addConfigured(cfg, "", c.Services)
 	case *upprocess.Config:
+		if inForce, err := c.InForce(); err == nil { // the check of the file reports an error
+			c = &inForce
+		}
 		cfg.Site = c.Dir
-		cfg.Keys = appendNonEmpty(cfg.Keys, c.Keys)
-		addConfigured(cfg, "", c.Services)
-		for _, s := range c.Sites {
-			addConfigured(cfg, s.Name+"/", s.Services)
+		for _, s := range c.AllSites() {
+			addConfigured(cfg, strings.TrimPrefix(s.Name+"/", "/"), s.Services)
 			cfg.Keys = appendNonEmpty(cfg.Keys, s.Keys)
 		}
 		if clustermember.Is(c.Dir) { // the cluster supplies the keys that a machine lacks

@@ -144,7 +144,7 @@ func (p *Plan) readConfig() error {
 
 	cfg, err := p.decode(text)
 	if err == nil {
-		p.config = cfg
+		p.config, err = cfg.InForce()
 	}
 	return err
 }

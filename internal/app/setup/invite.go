@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/revision"
 	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
@@ -28,6 +29,8 @@ type invitation struct {
 	// Addresses are the sites' b32 addresses, which the machine's i2pd must not serve too.
 	Addresses []string `json:"addresses"`
 	Config    string   `json:"config"`
+	// Revision, if set, replaces the sites in Config.
+	Revision *revision.Manifest `json:"revision,omitempty"`
 
 	token *pki.Token
 }
@@ -49,6 +52,10 @@ func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte,
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", siteUnit, err)
 	}
+	manifest, err := servedManifest(cfg)
+	if err != nil {
+		return nil, err
+	}
 	program, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -64,7 +71,7 @@ func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte,
 	}
 	fmt.Fprintln(log, "The invitation is valid for an hour, and is worth the keys of all sites. Copy it to each machine, and run there:\n"+
 		"  onelease setup --cluster HOST:PORT --join FILE")
-	content, err := json.MarshalIndent(invitation{Token: strings.TrimSpace(string(token)), Addresses: addressesOf(status), Config: text}, "", "\t")
+	content, err := json.MarshalIndent(invitation{Token: strings.TrimSpace(string(token)), Addresses: addressesOf(status), Config: text, Revision: manifest}, "", "\t")
 	return append(content, '\n'), err
 }
 
@@ -112,7 +119,7 @@ func readInvitation(path string) (invited invitation, err error) {
 
 // planJoin stores the token for the unit, and reports true, unless dir is a member already.
 func (p *Plan) planJoin(invited invitation, dir string) (bool, error) {
-	cluster, _ := p.decode(invited.Config) // its users report an error
+	cluster, _ := p.invitedConfig(invited) // its users report an error
 	sites := cluster.AllSites()
 	p.invitedSites = map[string]i2p.Hash{}
 	for i, address := range invited.Addresses {

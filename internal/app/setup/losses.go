@@ -41,11 +41,6 @@ func (s service) target() string {
 	return strings.TrimSuffix(target, "/")
 }
 
-func (s service) scheme() string {
-	scheme, _, _ := strings.Cut(s.target(), ":")
-	return scheme
-}
-
 func (s service) hasTargetOf(other service) bool { return s.target() == other.target() }
 
 // A loss is something that a handover would end. The operator accepts it by its name, with --drop.

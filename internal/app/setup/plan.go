@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/revision"
 	"github.com/onelease/onelease/internal/app/tunnelconf"
 	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -35,6 +36,10 @@ type Options struct {
 	Skip, Drop []string
 	// Share names the tunnels or sites that a cluster may serve from this machine although they are not HTTP.
 	Share []string
+	// Follow sets follow-revisions. If it is nil, a new configuration follows them.
+	Follow *bool
+	// Restore, if set, has the sites.
+	Restore *Restore
 }
 
 // A Plan lists the changes that lead to a goal.
@@ -60,6 +65,10 @@ type Plan struct {
 	takesOver bool
 	// imports means that the configuration is being converted from the tunnels.
 	imports bool
+	// restores means that the state directory comes from a backup.
+	restores bool
+	// expected is the revision of an invitation or a backup, or nil.
+	expected *revision.Manifest
 	// rejoins means that a former member joins with a new directory.
 	rejoins bool
 	// awaitsOthers means that the cluster has no majority until other machines are set up too.
@@ -67,7 +76,7 @@ type Plan struct {
 	peers        []string // the machines of an invitation
 
 	config       upprocess.Config
-	invitedSites map[string]i2p.Hash // the addresses in an invitation, by name
+	invitedSites map[string]i2p.Hash // the addresses in an invitation or a backup, by name
 	edgeAddress  netip.AddrPort      // from the site's configuration, and usually zero
 	socket       string              // the site's control socket
 	destinations []i2p.Hash          // the sites' addresses, as far as they are known

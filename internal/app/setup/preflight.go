@@ -86,7 +86,7 @@ func (p *Plan) checkKeys(ctx context.Context, s upprocess.SiteConfig) error {
 	}
 
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && (p.usesToken || p.isMember()):
+	case errors.Is(err, fs.ErrNotExist) && (p.usesToken || p.isMember() || p.restoresCluster()):
 	case err != nil:
 		return err
 	case p.config.Cluster != "" && keys.SigType() != i2p.SigEd25519:
@@ -115,7 +115,7 @@ func (p *Plan) checkRoot(ctx context.Context, root string) error {
 		return err
 	}
 	if entries, err := os.ReadDir(root); err == nil && len(entries) == 0 {
-		return fmt.Errorf("%s is empty: put the site's files there first", root)
+		return fmt.Errorf("%s is empty: put the site's files there first, or deploy them with onelease apply before you invite this machine", root)
 	}
 	return nil
 }

@@ -40,17 +40,10 @@ func (p *Plan) localTunnels(o Options, tunnels []tunnelconf.Tunnel) (names []str
 	return names
 }
 
-// isLocal reports whether a site forwards anything but HTTP, and the operator has not listed its machines.
-func isLocal(s upprocess.SiteConfig) bool {
-	services, _ := servicesOf(s.Services) // Config.Check reports the error
-	isRaw := func(s service) bool { return slices.Contains([]string{"tcp", "tls", "udp", "unix-stream"}, s.scheme()) }
-	return len(s.OneAtATime) == 0 && slices.ContainsFunc(services, isRaw)
-}
-
 // noteLocalSites names the sites that other machines will omit.
 func (p *Plan) noteLocalSites() {
 	for _, s := range p.config.AllSites() {
-		if isLocal(s) {
+		if s.IsLocal() {
 			p.notef("site %s forwards more than HTTP, so another machine serves it only if it joins with --share %[1]s", nameOf(s))
 		}
 	}
@@ -62,7 +55,7 @@ func (p *Plan) omitLocalSites(text string, share []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	isOmitted := func(s upprocess.SiteConfig) bool { return isLocal(s) && !slices.Contains(share, nameOf(s)) }
+	isOmitted := func(s upprocess.SiteConfig) bool { return s.IsLocal() && !slices.Contains(share, nameOf(s)) }
 
 	var flags []string
 	for _, s := range cfg.AllSites() {

@@ -23,6 +23,7 @@ import (
 const (
 	routerName   = "a"
 	configHeader = "# Written by onelease setup, which keeps your changes. Apply them with: systemctl reload onelease-up@site\n"
+	followsHint  = "# To deploy this file's sites to all machines instead: onelease apply " + configFile + "\n"
 )
 
 // planSite creates or updates the configuration of onelease up. edgeAddress is valid if a new one must
@@ -40,6 +41,11 @@ func (p *Plan) planSite(o Options, edgeAddress netip.AddrPort, files []string, t
 			return err
 		}
 	}
+	p.expected = invited.Revision
+	if o.Restore != nil {
+		p.expected = o.Restore.Manifest
+	}
+
 	text := old
 	if !exists {
 		if text, err = p.newSites(o, invited, files, tunnels); err != nil {
@@ -48,6 +54,13 @@ func (p *Plan) planSite(o Options, edgeAddress netip.AddrPort, files []string, t
 		text = p.addPage(p.localize(text, edgeAddress))
 	}
 	text = setKey(setKey(setKey(text, "cluster", o.Cluster), "listen", o.Listen), "name", o.Name)
+	text, err = p.planFollowing(o, text, exists)
+	if err == nil && o.Restore != nil {
+		text, err = p.planRestore(o, text)
+	}
+	if err != nil {
+		return err
+	}
 	cfg, err := p.decode(text)
 	if err != nil {
 		return err
@@ -92,6 +105,10 @@ func (p *Plan) newSites(o Options, invited invitation, files []string, tunnels [
 	switch {
 	case invited.Config != "" && builtin != "":
 		return "", errors.New("the invitation has the cluster's sites: omit --proxy and --site")
+	case o.Restore != nil:
+		return p.restoredSites(o)
+	case invited.Revision != nil:
+		return p.withoutSites(invited.Config, o.shares)
 	case invited.Config != "":
 		return p.omitLocalSites(invited.Config, o.Share)
 	case builtin != "":
@@ -186,14 +203,14 @@ var (
 	tableHeader = regexp.MustCompile(`^\s*\[\[?\s*([\w.-]+)\s*\]\]?\s*(#.*)?\s*$`)
 	keyLine     = regexp.MustCompile(`^\s*([\w-]+)\s*=`)
 	// localKeys are the top-level keys that differ between the machines of a cluster.
-	localKeys = []string{"dir", "cluster", "listen", "name", "join", "own-router", "admin", "admin-token-file", "admin-tls-cert", "admin-tls-key"}
+	localKeys = []string{"dir", "follow-revisions", "cluster", "listen", "name", "join", "own-router", "admin", "admin-token-file", "admin-tls-cert", "admin-tls-key"}
 )
 
 // localize returns a configuration with this machine's directory and edge instead of its own.
 func (p *Plan) localize(text string, edgeAddress netip.AddrPort) string {
 	var kept strings.Builder
 	table := ""
-	for line := range strings.Lines(strings.TrimPrefix(text, configHeader)) {
+	for line := range strings.Lines(strings.TrimPrefix(strings.TrimPrefix(text, configHeader), followsHint)) {
 		if m := tableHeader.FindStringSubmatch(line); m != nil {
 			table = m[1]
 		}
@@ -204,7 +221,7 @@ func (p *Plan) localize(text string, edgeAddress netip.AddrPort) string {
 		}
 	}
 	text = fmt.Sprintf("%sdir = %q\n\n%s\n\n[[own-router]]\nname = %q\nedge = %q\n",
-		configHeader, p.host.path(stateDir), strings.TrimSpace(kept.String()), routerName, p.edge.Dir)
+		configHeader+followsHint, p.host.path(stateDir), strings.TrimSpace(kept.String()), routerName, p.edge.Dir)
 	if edgeAddress.IsValid() {
 		text += fmt.Sprintf("edge-address = %q\n", edgeAddress)
 	}
@@ -216,7 +233,12 @@ func setKey(text, key, value string) string {
 	if value == "" {
 		return text
 	}
-	lines, setting := slices.Collect(strings.Lines(text)), key+" = "+strconv.Quote(value)+"\n"
+	return setValue(text, key, strconv.Quote(value))
+}
+
+// setValue is like setKey, for a value in TOML.
+func setValue(text, key, value string) string {
+	lines, setting := slices.Collect(strings.Lines(text)), key+" = "+value+"\n"
 	at := 0
 	for i, line := range lines {
 		if tableHeader.MatchString(line) {
@@ -224,7 +246,7 @@ func setKey(text, key, value string) string {
 		}
 		switch m := keyLine.FindStringSubmatch(line); {
 		case m == nil:
-		case m[1] == key && strings.Contains(line, strconv.Quote(value)):
+		case m[1] == key && strings.Contains(line, value):
 			return text
 		case m[1] == key:
 			lines[i] = setting
@@ -283,6 +305,10 @@ func (p *Plan) adopt(cfg upprocess.Config) (err error) {
 	if err := cfg.Check(); err != nil {
 		return fmt.Errorf("%s would be invalid: %w", path, err)
 	}
+	cfg, err = p.inForce(cfg)
+	if err != nil {
+		return err
+	}
 	p.socket = cfg.Control
 	p.config = cfg
 	for _, s := range cfg.AllSites() {
@@ -308,7 +334,7 @@ func (p *Plan) checkKept(o Options, cfg upprocess.Config, invited invitation) er
 		return nil
 	}
 
-	cluster, err := p.decode(invited.Config)
+	cluster, err := p.invitedConfig(invited)
 	if err != nil {
 		return err
 	}

@@ -55,7 +55,12 @@ func (c Config) with(r *revision.Installed) (Config, error) {
 	if err != nil {
 		return c, err
 	}
+	c.merged = c.merge(r, d, deployed)
+	return c, nil
+}
 
+// merge combines the machine's own file with the sites of a revision.
+func (c *Config) merge(r *revision.Installed, d *Definition, deployed []SiteConfig) *merge {
 	m, tables := &merge{revision: r}, c.tables()
 	for _, s := range deployed {
 		own := SiteConfig{TunnelSettings: c.TunnelSettings}
@@ -80,8 +85,7 @@ func (c Config) with(r *revision.Installed) (Config, error) {
 		}
 	}
 	slices.SortStableFunc(m.sites, func(a, b SiteConfig) int { return min(len(a.Name), 1) - min(len(b.Name), 1) }) // the main site first
-	c.merged = m
-	return c, nil
+	return m
 }
 
 // isHomeOf reports whether the machine is alone, or was when it got the revision.
@@ -94,11 +98,16 @@ func (c *Config) isHomeOf(r *revision.Installed) bool {
 	return r.Alone && isFounder
 }
 
-// readRevision checks a revision's definition against the machine's own settings, and returns its sites.
-func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, error) {
+// definitionDefaults returns what a definition's keys are on this machine if it omits them.
+func (c *Config) definitionDefaults() Config {
 	defaults := Default()
 	defaults.TunnelSettings = TunnelSettings{Tunnels: c.Tunnels, Hops: c.Hops}
-	d, err := parseDefinition(r.Definition, defaults)
+	return defaults
+}
+
+// readRevision checks a revision's definition against the machine's own settings, and returns its sites.
+func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, error) {
+	d, err := parseDefinition(r.Definition, c.definitionDefaults())
 	if err != nil {
 		return nil, nil, err
 	}
