@@ -14,6 +14,8 @@ set -euo pipefail
 
 # shellcheck source=/dev/null
 . "$(dirname "$0")/testboot.sh"
+# shellcheck source=/dev/null
+. "$(dirname "$0")/testmonth.sh"
 
 peers=(1 2 3 4 5 6 7 8)
 machines=(east west north)
@@ -331,14 +333,18 @@ address_is_hidden() {
 
 i2pd_files() { on "$1" files | grep -v '/etc/onelease'; }
 
-world() {
-	local name limit
-	declare -A original
+start_world() {
 	mount --make-rprivate /
 	mount -t proc proc /proc
 	ip link set lo up
 	start_network
 	start_machines
+}
+
+world() {
+	local name limit
+	declare -A original
+	start_world
 	on east add_tunnel
 	on north confine
 	limit=$(documented docs/edges.md '^bandwidth = ')
@@ -398,11 +404,11 @@ case ${1:-} in
 boot) boot ;;
 inside) inside ;;
 call) "${@:2}" ;;
-world) world >>"$tmp/result/log" 2>&1 ;;
+world | month) "$1" >>"$tmp/result/log" 2>&1 ;;
 *)
 	i2pd=$(printf '%s\n' "${XDG_CACHE_HOME:-$HOME/.cache}"/onelease/routers/i2pd-* | sort -V | tail -n 1)
 	[ -x "$i2pd/i2pd" ] || fail "no i2pd: run make routers"
-	export i2pd unified=yes first=world
+	export i2pd unified=yes first=${SCENARIO:-world}
 	outside 1200 1.0
 	;;
 esac

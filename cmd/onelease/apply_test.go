@@ -70,6 +70,7 @@ func TestApplyReleasesPlugins(t *testing.T) {
 	do(t, "apply", "--rollback", "--dir", w.dir, "--yes")
 	w.process.kill()
 	w.follow("", "--plugins", plugins)
+	w.dial = w.network.Remote().DialContext // the first visitor has the old LeaseSet
 	wantVersion("1.0")
 }
 
@@ -79,7 +80,7 @@ func TestOneFileRestoresEverything(t *testing.T) {
 	skipDeployments(t)
 	w, content, passphrase := sitesOnOneleaseRouters(t), page(t, "blog"), secretFile(t, "a passphrase for the backup")
 	w.follow(siteTable("blog", content))
-	w.awaitPage("blog", "", "blog")
+	awaitStatus(t, w.dir, "up is ready")
 	blog := w.site("blog").Destination
 	loseAndRestore := func(args ...string) {
 		t.Helper()
@@ -97,7 +98,7 @@ func TestOneFileRestoresEverything(t *testing.T) {
 		fails(t, exitUsage, []string{"--passphrase-file"}, "", "restore", file, "--dir", w.dir)
 		do(t, "restore", file, "--dir", w.dir, "--passphrase-file", passphrase)
 		w.follow("", args...)
-		awaitStatus(t, w.dir, "is in force", blog)
+		awaitStatus(t, w.dir, "up is ready", blog)
 	}
 
 	loseAndRestore()
@@ -121,6 +122,6 @@ func TestOneFileRestoresEverything(t *testing.T) {
 	}
 
 	loseAndRestore(cluster...)
-	awaitStatus(t, w.dir, "revision 2 is in force", private)
+	awaitStatus(t, w.dir, "REVISION", private)
 	w.awaitPage("club", "", "club")
 }

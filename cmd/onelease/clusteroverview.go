@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/internal/app/rolestatus"
@@ -44,6 +45,12 @@ func machinesText(o *rolestatus.Overview, w io.Writer) {
 			m.Roles += " (this machine)"
 		}
 		rows = append(rows, []string{m.Name, m.State, m.Roles, cmp.Or(m.Address, "-"), cmp.Or(m.Version, "-")})
+	}
+	if slices.ContainsFunc(o.Machines, func(m rolestatus.Machine) bool { return m.Revision > 0 }) {
+		rows[0] = append(rows[0], "REVISION")
+		for i, m := range o.Machines {
+			rows[i+1] = append(rows[i+1], either(m.Revision > 0, fmt.Sprint(m.Revision), "-"))
+		}
 	}
 	fmt.Fprintln(w)
 	table(w, rows)

@@ -28,6 +28,8 @@ type Note struct {
 	Slow string
 	// Stop lists prefixes of long-running commands to stop before the step.
 	Stop []string
+	// Kill is the prefix of a long-running command that gets SIGKILL before the step.
+	Kill string
 	// Before lists commands that the text before the step asks the reader to run.
 	Before []string
 	// Except is the prefix of shown lines that vary over time and are not compared.

@@ -90,6 +90,14 @@ var plans = map[string]Plan{
 		{Of: "sudo", Each: true, Not: "packaging/testedge.sh runs it"},
 		{Of: "scp", Each: true, Not: "packaging/testedge.sh copies the file"},
 	}},
+	"docs/deploying.md": {Notes: []Note{{Of: "sudo", Each: true, Not: "packaging/testmonth.sh runs it"}}},
+	"docs/tutorial.md": {Notes: []Note{
+		{Of: "onelease apply", Prints: "(3 of 3)"},
+		{Of: "curl -x", Again: true},
+		{Of: "onelease status", Prints: "1 more failure"},
+		{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
+		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
+	}},
 	"docs/abuse.md": {
 		Given: concat(edge, []string{
 			"mkdir -p /var/lib/onelease",

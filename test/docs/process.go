@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -226,4 +227,15 @@ func checkReachable(ctx context.Context, addr string) error {
 		conn.Close()
 	}
 	return err
+}
+
+// kill kills the long-running command with that prefix.
+func (r *Runner) kill(command string) error {
+	i := slices.IndexFunc(r.running, func(p *process) bool { return strings.HasPrefix(p.command, command) })
+	if i < 0 {
+		return fmt.Errorf("no running command begins with %q", command)
+	}
+	pid := r.running[i].cmd.Process.Pid
+	r.running = slices.Delete(r.running, i, i+1)
+	return syscall.Kill(-pid, syscall.SIGKILL)
 }

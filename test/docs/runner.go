@@ -77,6 +77,11 @@ func (r *Runner) step(ctx context.Context, step Step, note Note, next expectedOu
 			return err
 		}
 	}
+	if note.Kill != "" {
+		if err := r.kill(note.Kill); err != nil {
+			return err
+		}
+	}
 	shown := expectedOutput{step.Shown, note.Except}
 	for i, command := range note.Before {
 		own := expectedOutput{}

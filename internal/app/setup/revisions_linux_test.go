@@ -1,0 +1,40 @@
+package setup
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/internal/app/revision"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+func TestFollowingIsProposedOnlyOnce(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		testkit.Check(t, m.setUp(Options{}))
+		m.wantIn(configFile, "follow-revisions = true")
+
+		testkit.Check(t, m.setUp(Options{Follow: new(false)}))
+		testkit.Check(t, m.setUp(Options{}))
+		m.wantIn(configFile, "follow-revisions = false")
+	})
+}
+
+func TestJoinExpectsTheRevision(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		testkit.Check(t, m.setUp(Options{Cluster: "10.0.0.1:7660"}))
+		other, o := m.invited()
+		invited := testkit.Must(readInvitation(o.Join))
+		invited.Revision = &revision.Manifest{Sites: []string{"blog", "files", "ssh"}, Definition: `site = [
+			{ name = "files", hops = 2, service = [{ builtin = "site", settings = { root = "/nowhere" } }] },
+			{ name = "ssh", service = [{ builtin = "proxy", settings = { target = "tcp://127.0.0.1:22" } }] },
+		]`}
+		other.write("/invitation", string(testkit.Must(json.Marshal(invited))), 0o600)
+
+		testkit.Check(t, other.setUp(o))
+		other.wantIn(configFile, "follow-revisions = true", `name = "files"`, "hops = 2")
+		if file := other.read(configFile); strings.Contains(file, "service") || strings.Contains(file, `"ssh"`) {
+			t.Errorf("file of the new machine = %s, want no service, and no consent to ssh", file)
+		}
+	})
+}
