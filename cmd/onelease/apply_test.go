@@ -1,11 +1,14 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -70,7 +73,11 @@ func TestApplyReleasesPlugins(t *testing.T) {
 	do(t, "apply", "--rollback", "--dir", w.dir, "--yes")
 	w.process.kill()
 	w.follow("", "--plugins", plugins)
-	w.dial = w.network.Remote().DialContext // the first visitor has the old LeaseSet
+	w.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
+		return w.network.Remote().DialContext(ctx, network, address) // an earlier visitor may have the killed process's LeaseSet
+	}
 	wantVersion("1.0")
 }
 
