@@ -62,10 +62,15 @@ func candidates() []string {
 // sweep removes the files that no process has taken within their lifetime. After an error they remain
 // for the next call.
 func sweep(dir string) {
+	_ = touch(dir) // the files' times are compared with the clock that has set them
+	now, err := os.Stat(dir)
+	if err != nil {
+		return
+	}
 	entries, _ := os.ReadDir(dir)
 	for _, entry := range entries {
 		info, err := entry.Info()
-		if err != nil || time.Since(info.ModTime()) < lifetime {
+		if err != nil || now.ModTime().Sub(info.ModTime()) < lifetime {
 			continue
 		}
 		if file, err := os.Open(filepath.Join(dir, entry.Name())); err == nil {
