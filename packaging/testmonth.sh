@@ -139,7 +139,7 @@ month() {
 	task "$(grep -c served "$tmp/requests") of $(wc -l <"$tmp/requests") requests were served"
 	if grep failed "$tmp/requests"; then fail "requests failed"; fi
 
-	task lose one machine, and then all
+	task lose one machine, and the others
 	on east lose_everything
 	visit
 	on west await "a warning for cron" sh -c '! onelease status --check'

@@ -3,6 +3,8 @@ package faults
 import (
 	"context"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -12,6 +14,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/app/rollout"
+	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
@@ -198,7 +203,10 @@ func TestBadDeploymentsChangeNothing(t *testing.T) {
 
 		m3.File.Table(d.site).Proxy = "max-posts = 1"
 		expectError(t, "reload of a deployed site", m3.Reload(), "the edit of service proxy: max-posts has no effect")
-		testkit.Check(t, m3.Restart())
+		m3.File.FollowRevisions = false
+		expectError(t, "a start without the revision", m3.Restart(), "keep follow-revisions")
+		m3.File.FollowRevisions = true
+		testkit.Check(t, m3.Start())
 		m3.AwaitStatus("up is ready", "max-posts has no effect")
 
 		_, err := d.try(0, "", "accesslist")
@@ -263,5 +271,52 @@ func TestDriftNamesTheKey(t *testing.T) {
 
 		testkit.Check(t, os.Remove(filepath.Join(own, "page")))
 		m1.AwaitStatus("root directory is empty")
+	})
+}
+
+func TestOutdatedMachinePassesVisitorsOn(t *testing.T) {
+	runDeployer(t, func(t *testing.T, d *deployer) {
+		m3 := d.Machines[2]
+		d.LAN.Hang(m3.Name)
+		d.apply(0, d.write(staticSite("notes", ""), "new"), "m3 does not respond")
+
+		free := m3.FillRevisions()
+		d.LAN.Heal()
+		m3.AwaitStatus("3 of 3", "m3 cannot adopt revision 1")
+		time.Sleep(10 * time.Second)
+		for range 8 {
+			if page, _ := d.NewVisitor().Get(d.site, mt.PageTimeout); page == m3.Name {
+				t.Fatal("a new visitor got the outdated page of m3")
+			}
+		}
+
+		free()
+		m3.AwaitStatus("up is ready", "revision 1 is in force")
+		d.Await("m3 to take visitors again", time.Minute, func() bool { return m3.Backend(d.site).Host().Health() == nil })
+	})
+}
+
+func TestOnlyMembersExchangeRevisions(t *testing.T) {
+	runDeployer(t, func(t *testing.T, d *deployer) {
+		m1, m2 := d.Machines[0], d.Machines[1]
+		ca := testkit.Must(pki.LoadSealed(m2.Dir, sealedkeys.CASeal(d.site.Keys)))
+		dial := func(ctx context.Context, addr string) (net.Conn, error) { return d.LAN.Dial(ctx, m2.Name, addr) }
+		for id, want := range map[pki.Identity]bool{
+			{Role: pki.Operator, Name: "m2"}: true, {Role: pki.Operator, Name: "m9"}: false,
+			{Role: pki.Balancer, Name: "m2"}: false, {Role: pki.Backend, Name: "m2"}: false,
+		} {
+			id.Cluster = ca.Cluster()
+			dir := filepath.Join(t.TempDir(), "node")
+			testkit.Check(t, ca.SaveCredentials(id, dir))
+			config := pki.ClientTLS(pki.Static(testkit.Must(pki.Load(dir))), pki.Balancer, m1.Name, dialer.MachineProtocol)
+
+			conn := testkit.Must(dialer.Secure(t.Context(), m1.Address(), dial, config))
+			fmt.Fprint(conn, "POST /revisions/report HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}")
+			response, _ := io.ReadAll(conn)
+			conn.Close()
+			if got := strings.Contains(string(response), "200 OK"); got != want {
+				t.Errorf("response to %v = %q, want accepted = %v", id, response, want)
+			}
+		}
 	})
 }

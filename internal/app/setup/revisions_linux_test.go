@@ -2,6 +2,7 @@ package setup
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -36,5 +37,19 @@ func TestJoinExpectsTheRevision(t *testing.T) {
 		if file := other.read(configFile); strings.Contains(file, "service") || strings.Contains(file, `"ssh"`) {
 			t.Errorf("file of the new machine = %s, want no service, and no consent to ssh", file)
 		}
+	})
+}
+
+func TestUndoSeesTheRevision(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		testkit.Check(t, m.setUp(Options{}))
+		bundle := revision.NewBundle(fmt.Sprintf(`site = [
+			{ name = "blog", service = [{ builtin = "proxy", settings = { target = "http://127.0.0.1:8080", allow = [%q] } }] },
+		]`, testkit.Keys(t).Destination.Base32()))
+		digest := testkit.Must(bundle.Seal())
+		testkit.Check(t, revision.NewStore(m.path(stateDir+"/revisions")).Fetch(t.Context(), digest, bundle.Send))
+		m.write(stateDir+"/revisions/state.json", fmt.Sprintf(`{"start": {"number": 1, "digest": "%s"}}`, digest), 0o600)
+
+		wantError(t, m.undo(), "--drop accesslist")
 	})
 }

@@ -4,18 +4,14 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/onelease/onelease/internal/app/backendprocess"
-	"github.com/onelease/onelease/internal/app/clustermember"
 	"github.com/onelease/onelease/internal/app/revision"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // Adopt implements rollout.Host. It is a reload, followed by what a reload refuses: the restart of sites whose
@@ -38,7 +34,7 @@ func (h *host) Adopt(ctx context.Context, r *revision.Installed, trial bool) err
 	}
 
 	wanted := next.mapSites(func(cfg SiteConfig) SiteConfig {
-		if trial && h.hasServed(cfg) { // privacy is permanent, so it waits for the confirmation
+		if trial && h.runningSite(cfg.Name) != nil { // privacy is permanent, so it waits for the confirmation
 			cfg.PrivacySettings = PrivacySettings{}
 		}
 		return cfg
@@ -86,11 +82,6 @@ func (s *Site) config() SiteConfig {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.cfg
-}
-
-func (h *host) hasServed(cfg SiteConfig) bool {
-	dir := h.cfg.Dir
-	return clustermember.HasServed(dir, cfg.Called()) || userfile.Exists(filepath.Join(SiteDir(dir, cfg.Name), ledger.SoloFile))
 }
 
 // withOnlyNewServices returns what a reload can make of a running site.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"path/filepath"
 	"slices"
@@ -108,7 +109,7 @@ func (c Config) Check() error {
 		return err
 	}
 	inForce, err := c.InForce()
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrPermission) { // another user can still check the file
 		return err
 	}
 	isReplaced := func(name string) bool {

@@ -163,6 +163,9 @@ func (h *host) effects(ctx context.Context, now, next *Config) (e rollout.Effect
 			continue
 		}
 		e.Changes = append(e.Changes, "stop serving site "+prev.Called()+"; its keys are kept")
+		if h.machine != nil {
+			e.Notes = append(e.Notes, "the status reports site "+prev.Called()+" as down until onelease cluster destination remove deletes its keys")
+		}
 		lists := backendprocess.AccessLists(prev.Services)
 		if lists["allow"]+lists["block"] > 0 { // a later revision could add it again without them
 			e.Losses = append(e.Losses, safeguard.Loss{Name: "accesslist", Text: "site " + prev.Called() + ": its access lists would be forgotten"})

@@ -32,11 +32,16 @@ func (c *Config) revision() *revision.Installed {
 
 // InForce returns c with the sites of the revision that the machine has last served, if there is one.
 func (c Config) InForce() (Config, error) {
-	if !c.FollowRevisions || c.Dir == "" {
+	if c.Dir == "" {
 		return c, nil
 	}
 	r, err := rollout.Stored(c.Dir)
-	if err == nil {
+	switch {
+	case !c.FollowRevisions && r == nil:
+		return c, nil
+	case !c.FollowRevisions:
+		err = fmt.Errorf("this machine serves a revision, whose protections its own sites may lack: keep follow-revisions, or bring those up to date and remove %s", rollout.Dir(c.Dir))
+	case err == nil:
 		c, err = c.with(r)
 	}
 	if err != nil {
