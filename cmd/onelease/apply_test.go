@@ -55,6 +55,8 @@ func TestApplyReleasesPlugins(t *testing.T) {
 		}
 	}
 
+	failsAfterPlan(t, exitFailed, "reverted to the local configuration", w.applying(app("path", "/bin/false")))
+
 	do(t, "plugin", "add", sitePlugin(t, "1.0"), "--name", "web", "--plugins", plugins)
 	do(t, w.applying(app("plugin", "web"))...)
 	testkit.Check(t, os.RemoveAll(plugins))
@@ -62,7 +64,7 @@ func TestApplyReleasesPlugins(t *testing.T) {
 
 	failing, arm := failingPlugin(t, "2.0")
 	arm()
-	failsAfterPlan(t, exitFailed, "reverted to revision 1", w.applying(app("path", failing)))
+	failsAfterPlan(t, exitFailed, "reverted to revision 2", w.applying(app("path", failing)))
 	wantVersion("1.0")
 	if status := do(t, "status", "--dir", w.dir); strings.Contains(status, "[!] app/version") {
 		t.Errorf("status after the revert = %s, want no warning", status)

@@ -92,7 +92,7 @@ var plans = map[string]Plan{
 	}},
 	"docs/deploying.md": {Notes: []Note{{Of: "sudo", Each: true, Not: "packaging/testmonth.sh runs it"}}},
 	"docs/tutorial.md": {Notes: []Note{
-		{Of: "onelease apply", Prints: "(3 of 3)"},
+		{Of: "onelease apply", Prints: "(3 of 3)", Before: []string{"until onelease status --dir greeter/west | grep -q '3 of 3 up'; do sleep 0.5; done"}},
 		{Of: "curl -x", Again: true},
 		{Of: "onelease status", Prints: "1 more failure"},
 		{Of: "curl --fail", Kill: "onelease up --name east", Again: true},

@@ -1,11 +1,14 @@
 package setup
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/internal/app/backupfile"
+	"github.com/onelease/onelease/internal/app/clustermember"
 	"github.com/onelease/onelease/internal/app/revision"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -51,5 +54,31 @@ func TestUndoSeesTheRevision(t *testing.T) {
 		m.write(stateDir+"/revisions/state.json", fmt.Sprintf(`{"start": {"number": 1, "digest": "%s"}}`, digest), 0o600)
 
 		wantError(t, m.undo(), "--drop accesslist")
+	})
+}
+
+func TestRestoreKeepsTheAddress(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		var state bytes.Buffer
+		keys := testkit.Keys(t)
+		backup := testkit.Must(clustermember.BackupSingle([]clustermember.Site{{Name: "lost", Dir: t.TempDir(), Keys: keys}}))
+		testkit.Check(t, backup.Write(&state))
+		restore := &Restore{File: testkit.Must(backupfile.New(state.Bytes()))}
+		writeFile := func(site string) {
+			m.write(configFile, fmt.Sprintf("dir = %q\nsite = [{ name = %q, service = [{ builtin = 'echo' }] }]\nown-router = [{ name = 'a', edge = %q }]",
+				m.path(stateDir), site, m.path(i2pdDir)), 0o640)
+		}
+
+		wantError(t, m.setUp(Options{Restore: restore}), "lacks the sites' definition")
+		writeFile("other")
+		wantError(t, m.setUp(Options{Restore: restore}), "--keys")
+		restore.FirstKeys = keys
+		wantError(t, m.setUp(Options{Restore: restore}), "would get a new address")
+		writeFile("lost")
+		wantError(t, m.setUp(Options{Restore: restore, Cluster: "10.0.0.1:7660"}), "without --cluster")
+
+		testkit.Check(t, m.setUp(Options{Restore: restore}))
+		m.wantIn(stateDir+"/sites/lost/destination.dat", string(keys.Bytes()))
+		wantError(t, m.setUp(Options{Restore: restore}), "omit --restore")
 	})
 }

@@ -23,7 +23,7 @@ import (
 const (
 	routerName   = "a"
 	configHeader = "# Written by onelease setup, which keeps your changes. Apply them with: systemctl reload onelease-up@site\n"
-	followsHint  = "# To deploy this file's sites to all machines instead: onelease apply " + configFile + "\n"
+	followsHint  = "# Sites that onelease apply has deployed change only through that command: see onelease apply --help\n"
 )
 
 // planSite creates or updates the configuration of onelease up. edgeAddress is valid if a new one must

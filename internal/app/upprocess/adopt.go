@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/app/backendprocess"
 	"github.com/onelease/onelease/internal/app/revision"
 	"github.com/onelease/onelease/internal/cluster/privacy"
@@ -47,14 +48,16 @@ func (h *host) Adopt(ctx context.Context, r *revision.Installed, trial bool) err
 		return err
 	}
 
-	if !trial {
+	if trial {
+		h.awaitPlugins(ctx)
+	} else {
 		if err := h.makePrivate(ctx, &next); err != nil {
 			return err
 		}
 		h.recordOwnFile()
 	}
 	h.Withhold(nil)
-	h.awaited.Store(len(h.Sites()) == 0)
+	h.awaited.Store(trial || len(h.Sites()) == 0) // a revert restarts the sites that a trial has stopped
 	return nil
 }
 
@@ -160,6 +163,28 @@ func (h *host) restartChanged(ctx context.Context, next *Config) error {
 		}
 	}
 	return nil
+}
+
+// pluginStartTimeout exceeds the time after which a supervisor gives up a start.
+const pluginStartTimeout = 15 * time.Second
+
+// awaitPlugins waits for the first start of new sites' plugins, which a reload does not, so that their probation
+// begins afterwards.
+func (h *host) awaitPlugins(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, pluginStartTimeout)
+	defer cancel()
+	isStarting := func(s backendprocess.ServiceStatus) bool {
+		runs := len(s.Instances) > 0 && s.Instances[0].State == string(plugin.Running)
+		return s.Kind != "builtin" && s.LastExit == nil && !runs
+	}
+
+	for _, s := range h.Sites() {
+		for !s.stopped() && slices.ContainsFunc(s.set.Status(), isStarting) {
+			if !retry.Sleep(ctx, readyPollInterval) {
+				return
+			}
+		}
+	}
 }
 
 // makePrivate applies the setting private to the running sites.

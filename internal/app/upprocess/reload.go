@@ -57,7 +57,7 @@ func (p *Process) Reload(ctx context.Context, next Config) error {
 
 	h := &p.revisions
 	if h.awaited.Load() && len(h.config.Load().sites()) > 0 {
-		return errors.New("the machine has yet to adopt the current revision: see onelease status, or restart the process")
+		return errors.New("the machine is adopting a revision: try again when onelease status shows that in force, or restart the process")
 	}
 	next, err = next.with(h.config.Load().revision())
 	if err = cmp.Or(err, h.checkOwnEdits()); err != nil {
