@@ -1,0 +1,71 @@
+package simnetprocess
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// linksPerPath is the number of connections that a packet crosses in two tunnels of three hops.
+const linksPerPath = 7
+
+// runOwn serves a private network of Onelease routers until ctx is canceled.
+func (f *Config) runOwn(ctx context.Context, out io.Writer) error {
+	dir, err := os.MkdirTemp("", "onelease-simnet-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	group, ctx := errgroup.WithContext(ctx)
+	network, err := privatenet.Start(ctx, privatenet.Config{Dir: dir, Routers: 14, Latency: f.Latency / linksPerPath})
+	if err != nil {
+		return err
+	}
+	defer network.Close()
+	if f.Network != "" {
+		if err := network.WriteFile(f.Network); errors.Is(err, fs.ErrExist) {
+			return fmt.Errorf("--network: %s exists: give another name, or delete it if a killed simnet left it behind", f.Network)
+		} else if err != nil {
+			return fmt.Errorf("--network: %w", err)
+		}
+		defer os.Remove(f.Network)
+	}
+	for i, dir := range f.Edges {
+		if err := writeEdgeDir(dir, i, network.Routers()); err != nil {
+			return fmt.Errorf("--edge: %w", err)
+		}
+	}
+	for i, addr := range f.Proxy {
+		name := fmt.Sprint("visitor-", i)
+		visitor, err := onelease.Start(onelease.Config{Dir: filepath.Join(dir, name+"-state"), Logger: slog.New(slog.DiscardHandler), Routers: []onelease.Router{
+			{Name: name, Own: &onelease.OwnRouter{Config: network.Config(name, router.Config{})}},
+		}})
+		if err != nil {
+			return err
+		}
+		defer visitor.Close()
+		if err := serveProxy(ctx, group, addr, visitor.DialContext); err != nil {
+			return err
+		}
+	}
+	if f.Network != "" {
+		fmt.Fprintf(out, "A private network runs. Onelease routers join it with --network %s\n", userfile.Quote(f.Network))
+	}
+	for _, dir := range f.Edges {
+		fmt.Fprintf(out, "A private network runs. Start an edge in it with: i2pd --datadir %s\n", userfile.Quote(dir))
+	}
+	<-ctx.Done()
+	return group.Wait()
+}
