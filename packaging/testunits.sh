@@ -104,18 +104,19 @@ edit() {
 	systemctl daemon-reload
 }
 
-# ends ADDRESS: a stop waits for what is open, for drain-limit and not as systemd would.
+# ends ADDRESS: the only machine waits briefly for an open stream, beyond systemd's timeout but not for drain-limit.
 ends() {
 	local fetch
 	edit onelease-up@site TimeoutStopSec=2
-	curl -sSf --max-time 90 --limit-rate 400k --proxy http://127.0.0.1:4444 "http://$1/large" | cmp - /srv/www/large &
+	curl -sSf --max-time 90 --limit-rate 100k --proxy http://127.0.0.1:4444 "http://$1/large" >/dev/null 2>&1 &
 	fetch=$!
 	await "a stream is open" open_stream
 	SECONDS=0
 	systemctl stop onelease-up@site
 	echo "a stop took $SECONDS s"
-	[ "$SECONDS" -ge 4 ] && [ "$(shows onelease-up@site Result)" = success ] || fail "the stop did not wait: $(shows onelease-up@site Result)"
-	wait $fetch || fail "the download was cut"
+	[ "$SECONDS" -ge 3 ] && [ "$(shows onelease-up@site Result)" = success ] || fail "the stop did not wait: $(shows onelease-up@site Result)"
+	[ "$SECONDS" -lt 20 ] || fail "the stop waited for the download"
+	kill $fetch 2>/dev/null || true
 }
 
 # grows ADDRESS: the site becomes a cluster, and a second unit joins it.

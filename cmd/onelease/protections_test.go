@@ -48,7 +48,7 @@ func TestAllMachinesChangeTheirAddresses(t *testing.T) {
 	east, west := newUpMachine(t, edgeTable("a", w.a), "east"), newUpMachine(t, edgeTable("b", w.b), "west")
 	east.runInCluster()
 	west.runInCluster("--join", east.invite(1))
-	awaitStatus(t, west.dir, "machines: 2 of 2 up", "2 of 2 voters")
+	awaitStatus(t, west.dir, "machines: 2 of 2 up", "will vote once a third")
 
 	both := []*upMachine{east, west}
 	var members []string

@@ -75,7 +75,7 @@ this process by the same --dir. --replaces takes the sites over from the process
 visitors, and then exits.
 
 After the first SIGINT or SIGTERM no new streams are accepted, and open ones may continue for
---drain-limit. A second signal exits immediately.
+--drain-limit, or for 4 s if no other machine serves meanwhile. A second signal exits immediately.
 
 Exit codes: 0 stopped, and all streams had finished; 1 failure, or streams reset; 2 invalid usage.`
 

@@ -56,7 +56,9 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 	atLimit, overdue := make(chan struct{}), make(chan struct{})
 	defer context.AfterFunc(ctx, func() {
 		s.serveUntilIdle(running)
-		go s.cutWithoutSuccessor(running) // Leave may wait for the streams too
+		if limit > lastDrainLimit {
+			go s.cutWithoutSuccessor(running) // Leave may wait for the streams too
+		}
 		s.Leave()
 		cancel(&backend.Ending{Limit: limit})
 		time.AfterFunc(limit, func() { close(atLimit) })
