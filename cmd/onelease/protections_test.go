@@ -49,6 +49,7 @@ func TestAllMachinesChangeTheirAddresses(t *testing.T) {
 	east.runInCluster()
 	west.runInCluster("--join", east.invite(1))
 	awaitStatus(t, west.dir, "machines: 2 of 2 up", "will vote once a third")
+	do(t, "cluster", "promote", west.view.Machine, "--dir", east.dir)
 
 	both := []*upMachine{east, west}
 	var members []string

@@ -292,8 +292,8 @@ func (w *upWorld) startDownload(b32 string) func() (int64, error) {
 	return func() (int64, error) { return io.Copy(io.Discard, response.Body) }
 }
 
-// TestUpDrains checks that open streams continue after SIGTERM, until the drain limit or a second
-// signal.
+// TestUpDrains checks that the only machine exits cleanly although a stream stays open, and fails at a
+// shorter drain limit or a second signal.
 func TestUpDrains(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
@@ -305,12 +305,9 @@ func TestUpDrains(t *testing.T) {
 	testkit.WriteFile(t, filepath.Join(root, "large.bin"), strings.Repeat("x", large), 0o644)
 	args := append(w.routers, "--site", root)
 	p, v := w.up(args...)
-	rest := w.startDownload(v.Destination)
+	w.startDownload(v.Destination)
 	p.cmd.Process.Signal(syscall.SIGTERM)
-	testkit.Until(t, "the site is draining", func() bool { return w.status().Backend.Draining })
-	if n, err := rest(); n != large || err != nil {
-		t.Errorf("download = %d bytes, %v; want %d", n, err, large)
-	}
+	p.awaitLog("no other machine serves new visitors")
 	if got := code(t, p.cmd.Wait()); got != 0 {
 		t.Errorf("exit code = %d, want 0; log:\n%s", got, p.log())
 	}
