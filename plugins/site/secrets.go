@@ -149,7 +149,7 @@ func (s *Service) Secrets(ctx context.Context) (found []Secret, err error) {
 	return found, err
 }
 
-// kindAt is like secretKind, for a file that is not open.
+// kindAt is like secretKind, for a file that is not open, is not a link, and whose directory has been examined.
 func kindAt(root *os.Root, name string) string {
 	f, err := root.Open(name)
 	if err != nil {
@@ -159,6 +159,9 @@ func kindAt(root *os.Root, name string) string {
 	info, err := f.Stat()
 	if err != nil {
 		return ""
+	}
+	if !info.IsDir() {
+		return contentKind(name, f, info)
 	}
 	return secretKind(root, name, f, info)
 }

@@ -93,7 +93,8 @@ func (r *deploymentRound) anyMachine() *mt.Machine { return r.Machines[r.random.
 func (r *deploymentRound) start(out io.Writer) {
 	ctx, kill := context.WithCancel(r.t.Context())
 	c := deployment{fmt.Sprint("page ", r.random.Int()), kill, make(chan error, 1)}
-	command, dir := mt.Apply{File: r.write(staticSite("notes", ""), c.page), Out: out}, r.anyMachine().Dir
+	definition := staticSite("notes", "# "+c.page) // another text, so that each machine has a probation
+	command, dir := mt.Apply{File: r.write(definition, c.page), Out: out}, r.anyMachine().Dir
 	go func() { c.result <- command.Run(ctx, dir) }()
 	r.commands = append(r.commands, c)
 }

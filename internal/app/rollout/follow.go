@@ -73,7 +73,9 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 	if g.trial == 0 {
 		return a.save(func(s *state) { s.Start = g.Revision })
 	}
-	retry.Sleep(ctx, probation)
+	if !a.store.OnlyContentDiffers(a.record().Confirmed.Digest, g.Digest) { // static files cannot make a service fail
+		retry.Sleep(ctx, probation)
+	}
 	return a.save(func(*state) {}) // a machine that could not store the confirmation fails now
 }
 
