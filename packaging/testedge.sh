@@ -124,6 +124,27 @@ files() {
 	find /etc/i2pd /etc/onelease -type f ! -name '*.before-onelease*' -exec sha256sum {} + | sort
 }
 
+resumptions() { journalctl --unit onelease-up@site --output cat | grep -c 'tunnels-kept=true' || true; }
+resumed_after() { [ "$(resumptions)" -gt "$1" ]; }
+
+upgrade() {
+	sh /var/lib/dpkg/info/onelease.postinst configure 0
+	systemctl restart onelease-up@site
+}
+
+crash() { systemctl kill --signal KILL onelease-up@site; }
+
+# keeps_tunnels checks that the unit's runtime directory carries the tunnels to its next process.
+keeps_tunnels() {
+	local event before
+	for event in upgrade crash; do
+		before=$(resumptions)
+		"$event"
+		await "kept tunnels after the $event" resumed_after "$before"
+	done
+	[ -n "$(find /run/onelease-up-site -type f)" ] || fail "the unit keeps nothing in its runtime directory"
+}
+
 processes() { shows i2pd MainPID && shows onelease-up@site MainPID; }
 
 # checks_before_takeover: setup changes nothing unless confirmed, and restores all if i2pd stays down.
@@ -360,6 +381,8 @@ world() {
 	b32=$(on east onelease key show /var/lib/i2pd/blog.dat | grep -oE '[a-z2-7]{52}\.b32\.i2p' | head -n 1)
 
 	follow east 'setup --cluster 10.0.0.1'
+	visit
+	on east keeps_tunnels
 	visit
 	follow east 'setup --invite'
 	[ "$(on east stat -c %a invitation)" = 600 ] || fail "others can read the invitation"

@@ -264,11 +264,16 @@ func TestClusterBehindEdges(t *testing.T) {
 func TestSAMAndNodeBehindEdges(t *testing.T) {
 	w := newEdgeWorld(t)
 	socket := "unix:" + filepath.Join(t.TempDir(), "sam.sock")
-	start(t, "sam", "--listen", freeAddr(t), "--udp", "none", "--admin", socket, "--router", "a="+w.a.Dir, "--router", "b="+w.b.Dir)
+	args := []string{"sam", "--listen", freeAddr(t), "--udp", "none", "--admin", socket, "--router", "a=" + w.a.Dir, "--router", "b=" + w.b.Dir}
+	bridge := start(t, args...)
 	ct.Await(t, "the bridge to be ready behind both edges", func() bool {
 		r := try(t, "", "status", "--admin", socket)
 		return r.code == 0 && strings.Contains(r.stdout, "edge a: connected") && strings.Contains(r.stdout, "edge b: connected")
 	})
+	bridge.stop()
+	again := program(t, args...)
+	again.Env = bridge.cmd.Env // with the same TMPDIR
+	startCommand(t, again).awaitLog("tunnels-kept=true")
 
 	node := ct.Must(onelease.Start(onelease.Config{Dir: t.TempDir(), Routers: []onelease.Router{{Name: "a", Edge: w.a.Dir}}}))
 	defer node.Close()

@@ -178,7 +178,7 @@ func (e *Endpoint) Merge(values map[uint64][]byte) {
 		}
 		p := e.register(sessions, session)
 		if p != nil && !e.expelIfBlocked(p) && !e.announceNext.Load() {
-			e.notices.push(p, notice{lostAt: time.Now(), priority: otherIdle})
+			e.notices.push(p, notice{lostAt: time.Now(), idle: true, priority: otherIdle})
 		}
 	}
 	e.sendNotices()

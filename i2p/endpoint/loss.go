@@ -33,6 +33,7 @@ const (
 type notice struct {
 	lostAt         time.Time
 	affected       bool // data in flight may be lost
+	idle           bool // the peer has no stream
 	maxRetransmits int
 	// detour, if set, is a LeaseSet without the tunnels of the router suspect. It is sent instead
 	// of the Destination's LeaseSet while that router is suspected.
@@ -97,6 +98,7 @@ func (e *Endpoint) notifyAll(affected func(route) bool, everyone bool) {
 			n.maxRetransmits, n.priority = activeRetransmits, n.choosePriority(affectedActive, otherActive)
 		case p.idleTime(now) <= i2p.MaxLeaseSetLife && (n.affected || everyone):
 			n.maxRetransmits, n.priority = idleRetransmits, n.choosePriority(affectedIdle, otherIdle)
+			n.idle = true
 		default:
 			continue
 		}
@@ -124,8 +126,9 @@ func (p *Peer) notify(n notice) {
 		p.mu.Unlock()
 		return
 	}
-	err := e.drops.count(p.sealLocked(&p.path, n.detour, ratchet.Options{LeaseSet: n.suspect == nil}, p.receivedAt.Before(n.sentAt), now))
+	err := p.sealLocked(&p.path, n.detour, ratchet.Options{LeaseSet: n.suspect == nil, Idle: n.idle}, p.receivedAt.Before(n.sentAt), now)
 	p.mu.Unlock()
+	e.drops.count(err)
 	if n.affected {
 		(*e.user.Load()).Moved(p.remoteHash(), n.lostAt)
 	}

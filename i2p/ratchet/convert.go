@@ -53,5 +53,8 @@ func (x *Session) stateAsCreator() []byte {
 			p.out.share, p.sending.share = creatorShare, creatorShare
 		}
 	}
+	for _, in := range x.initiators {
+		in.initiator.share = creatorShare
+	}
 	return x.state(nil, chain{})
 }

@@ -24,6 +24,7 @@ type suite struct {
 	keySize        int // size of the encapsulation key, or 0 without ML-KEM
 	ciphertextSize int // size of the ciphertext
 	generate       func() (crypto.Decapsulator, error)
+	decapsulator   func(seed []byte) (crypto.Decapsulator, error)
 	encapsulator   func([]byte) (crypto.Encapsulator, error)
 }
 
@@ -37,6 +38,7 @@ var suites = []*suite{
 		keySize:        mlkem.EncapsulationKeySize768,
 		ciphertextSize: mlkem.CiphertextSize768,
 		generate:       func() (crypto.Decapsulator, error) { return mlkem.GenerateKey768() },
+		decapsulator:   func(b []byte) (crypto.Decapsulator, error) { return mlkem.NewDecapsulationKey768(b) },
 		encapsulator:   func(b []byte) (crypto.Encapsulator, error) { return mlkem.NewEncapsulationKey768(b) },
 	}, {
 		cryptoType:     i2p.CryptoMLKEM1024,
@@ -44,6 +46,7 @@ var suites = []*suite{
 		keySize:        mlkem.EncapsulationKeySize1024,
 		ciphertextSize: mlkem.CiphertextSize1024,
 		generate:       func() (crypto.Decapsulator, error) { return mlkem.GenerateKey1024() },
+		decapsulator:   func(b []byte) (crypto.Decapsulator, error) { return mlkem.NewDecapsulationKey1024(b) },
 		encapsulator:   func(b []byte) (crypto.Encapsulator, error) { return mlkem.NewEncapsulationKey1024(b) },
 	},
 }
@@ -132,6 +135,7 @@ type initiator struct {
 	staticKey *ecdh.PrivateKey // our static key, as sent in the message
 	ephemeral *ecdh.PrivateKey
 	kem       crypto.Decapsulator
+	share     share // our share of the pair that a reply creates
 	// request is the acknowledgement request that a reply acknowledges.
 	request ackRequest
 	replied bool

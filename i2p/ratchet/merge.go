@@ -48,7 +48,7 @@ func (s *Sessions) Merge(values map[uint64][]byte) (changed []*Session) {
 		return nil
 	}
 	now := time.Now()
-	scratch := &Sessions{owner: s.owner, store: &watchedStore{Store: noStore{}}} // never sends or receives
+	scratch := &Sessions{owner: s.owner, key: s.key, keys: s.keys, store: &watchedStore{Store: noStore{}}} // never sends or receives
 	for key, value := range values {
 		switch number := key >> 2; key & 3 {
 		case seenValue:
@@ -80,7 +80,11 @@ func (s *Sessions) mergeSession(theirs *Session, now time.Time) *Session {
 	for x.saver.busy != nil { // a reservation in progress is about to change an outbound
 		x.awaitSaver()
 	}
-	if x.forgotten || !x.mergePairs(theirs, now) {
+	if x.forgotten {
+		return nil
+	}
+	newHandshakes := x.suite == theirs.suite && x.mergeInitiators(theirs)
+	if !x.mergePairs(theirs, now) && !newHandshakes {
 		return nil
 	}
 

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/i2p"
 )
 
 // valuesOf returns all that a process has stored.
@@ -119,4 +121,82 @@ func TestSilentPeerFollowsSuccessors(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestIdlePeerGetsHandshakeOnlyIfStranded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		visitor, site := newSide(t, Config{}), newSide(t, Config{Store: NewCopyStore(nil), Owner: 1})
+		visitor.dial(t, site)
+		converse(t, visitor, site, 3, map[uint64]bool{})
+		startsHandshake := func() bool {
+			time.Sleep(2 * ackTimeout)
+			garlic, err := site.session.Seal(nil, nil, Options{LeaseSet: true, Idle: true})
+			if err != nil {
+				return false
+			}
+			defer visitor.open(t, garlic)
+			return !visitor.Expects(garlic)
+		}
+		for owner := range 5 { // the last ones have no message numbers
+			site.takeOver(t, valuesOf(site))
+			for range 2 {
+				if startsHandshake() {
+					t.Fatalf("successor %d has started a handshake, although the leases are the same", owner)
+				}
+			}
+		}
+		site.noteLeases([]i2p.Lease{{Tunnel: 8}})
+		if !startsHandshake() {
+			t.Error("no handshake, although all leases have changed")
+		}
+	})
+}
+
+// TestSuccessorCompletesRenewal gives the same reply to a process and to its successors.
+func TestSuccessorCompletesRenewal(t *testing.T) {
+	for _, how := range []string{"file", "copy", "merge"} {
+		t.Run(how, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				config := Config{Store: NewCopyStore(nil), Owner: 1}
+				if how == "file" {
+					config.Owner = 0
+				}
+				visitor, site, tags := newSide(t, Config{}), newSide(t, config), map[uint64]bool{}
+				visitor.dial(t, site)
+				converse(t, visitor, site, 3, tags)
+				earlier := valuesOf(site)
+				time.Sleep(time.Minute)
+				visitor.open(t, site.seal(t, 1, Options{Renew: true}))
+				reply := visitor.seal(t, 1, Options{})
+
+				successor := *site
+				config.Key = site.key
+				switch how {
+				case "file":
+					successor.start(t, config)
+				case "copy":
+					successor.takeOver(t, valuesOf(site))
+				case "merge":
+					successor.takeOver(t, earlier)
+					successor.Merge(valuesOf(site))
+				}
+				if how != "file" { // nothing locks it out
+					site.open(t, bytes.Clone(reply))
+					for range 20 {
+						tags[tagOf(site.seal(t, 2, Options{}))] = true
+					}
+				}
+				successor.open(t, bytes.Clone(reply))
+				converse(t, visitor, &successor, 5, tags)
+
+				if how == "file" {
+					synctest.Wait()
+					successor.start(t, config)
+				}
+				if successor.Open(reply, &successor.m) == nil {
+					t.Error("the reply was opened again, which would repeat the pair's numbers")
+				}
+			})
+		})
+	}
 }

@@ -115,7 +115,11 @@ func (x *Session) openReply(in *inbound, number int, garlic []byte, m *Message, 
 	if h := in.initiator; !h.replied {
 		h.replied = true // later replies only carry data
 		x.onAcked(h.request, m, now)
+		if _, _, roots := split(secret); !x.sessions.claim(&outbound{root: roots[0], share: h.share}) {
+			return nil, ErrReplay // an earlier process has opened this reply, and its pair was merged
+		}
 		p := x.newPair(secret, true, now)
+		p.out.share = h.share
 		p.initiatedAt = in.receivedAt
 		x.accept(p, h)
 	}

@@ -101,11 +101,8 @@ func (x *Session) sealReply(a *responder, b []byte, cloves []Clove, o Options, n
 	}
 	p.state, p.proposal, p.handshake, p.secret = proposed, request, a.firstPair, secret
 	x.addOtherPair(p)
-	x.saver.state++
-	for ok := false; !ok; {
-		if ok, err = x.reserve(nil); err != nil {
-			return nil, err
-		}
+	if err := x.storeChange(); err != nil {
+		return nil, err
 	}
 	return b, nil
 }

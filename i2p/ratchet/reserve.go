@@ -169,6 +169,16 @@ func (x *Session) reserve(p *pair) (bool, error) {
 	return false, x.saver.err
 }
 
+// storeChange waits until the session's state is stored. It may release x.mu meanwhile.
+func (x *Session) storeChange() error {
+	x.saver.state++
+	for {
+		if stored, err := x.reserve(nil); stored || err != nil {
+			return err
+		}
+	}
+}
+
 // awaitSaver releases x.mu until the write in progress, if there is one, has completed.
 func (x *Session) awaitSaver() {
 	if busy := x.saver.busy; busy != nil {

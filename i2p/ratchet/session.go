@@ -2,7 +2,6 @@ package ratchet
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -135,6 +134,9 @@ type Options struct {
 	// Renew indicates that the peer may have lost the session, as after a restart. The message
 	// starts a new handshake, unless one was started within the last few round trips.
 	Renew bool
+	// Idle means that the peer awaits nothing. The message then starts a handshake only if all leases that
+	// the peer knows are gone. If it needs one otherwise, Seal returns ErrUnanswered.
+	Idle bool
 	// Padding, if not 0, is the number of bytes of padding in a message of an established session.
 	Padding uint16
 }
@@ -242,6 +244,9 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 			return x.sealReply(x.nextResponder(now), b, cloves, o, now)
 		}
 		if p == nil {
+			if !x.usable(now) && !x.mayStartHandshake(o) {
+				return nil, ErrUnanswered
+			}
 			if !x.usable(now) || x.renewalDue(now, len(cloves) > 0, o) {
 				return x.sealNewSession(b, cloves, o, now)
 			}
@@ -272,7 +277,8 @@ func (x *Session) usable(now time.Time) bool {
 
 // renewalDue reports whether a message should start a handshake although the current pair is usable.
 func (x *Session) renewalDue(now time.Time, data bool, o Options) bool {
-	return x.stale(now, data, o) && now.Sub(x.handshakeAt) > x.timeout(renewInterval, 2) && !x.sessions.inDoubt()
+	due := x.stale(now, data, o) && now.Sub(x.handshakeAt) > x.timeout(renewInterval, 2)
+	return due && !x.sessions.inDoubt() && x.mayStartHandshake(o)
 }
 
 // stale reports whether the peer may have forgotten the pair, or our position in it. Silence alone
@@ -408,14 +414,12 @@ func (x *Session) sealNewSession(b []byte, cloves []Clove, o Options, now time.T
 		return nil, err
 	}
 	h.request, x.handshakeAt = request, now
-	in := &inbound{session: x, initiator: h, receivedAt: now}
-	in.chain, in.root = replyChain(&h.state)
-	x.sessions.index.enter(in)
-	in.listen(&x.sessions.index, replyTags)
-	x.initiators = append(x.initiators, in)
-	if len(x.initiators) > maxInitiators {
-		x.initiators[0].stop(&x.sessions.index)
-		x.initiators = slices.Delete(x.initiators, 0, 1)
+	h.share = x.sessions.shareOf(x.sessions.owner)
+	x.awaitReplies(h, now)
+	if x.pair != nil { // see renewal.go
+		if err := x.storeChange(); err != nil {
+			return nil, err
+		}
 	}
 	return b, nil
 }

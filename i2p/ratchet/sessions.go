@@ -94,6 +94,8 @@ type Sessions struct {
 	number         uint64                     // number of the newest session
 	sweepScheduled bool
 	claimed        map[uint64]struct{} // see claim
+	leaseIDs       []byte              // see leasesKey
+	strandedAt     time.Time           // when a LeaseSet last replaced all leases
 }
 
 type ownLeaseSet struct {
@@ -209,6 +211,7 @@ func (s *Sessions) SetLeaseSet(signed []byte) error {
 		}
 		next.version = old.version + 1
 	}
+	s.noteLeases(ls.Leases)
 	s.leaseSet.Store(next)
 	return nil
 }

@@ -23,7 +23,8 @@ import (
 //     one, and of each proposal;
 //   - a savedExtension;
 //   - the handshake number of each proposal;
-//   - the siblings, each as its number of tag sets, a savedPair, the tag sets and its creators.
+//   - the siblings, each as its number of tag sets, a savedPair, the tag sets and its creators;
+//   - the unanswered handshakes, each as a savedInitiator and its creator. Releases up to 0.5 ignore them.
 //
 // The first releases ignore everything from the savedExtension on. The keys of messages that were
 // already sent or received cannot be derived from a stored pair.
@@ -183,7 +184,7 @@ func (x *Session) state(reserving *pair, next chain) []byte {
 			extension.Siblings++
 		}
 	}
-	return slices.Concat(encode(nil, s), current, proposals, creators, encode(nil, extension), handshakes, siblings)
+	return slices.Concat(encode(nil, s), current, proposals, creators, encode(nil, extension), handshakes, x.appendInitiators(siblings))
 }
 
 func (x *Session) appendCreators(b []byte, shares ...share) []byte {
@@ -285,7 +286,7 @@ func (x *Session) loadExtension(b []byte, now time.Time) error {
 			return err
 		}
 	}
-	return nil
+	return x.loadInitiators(b)
 }
 
 // advance moves a loaded session past the messages that were opened after it was stored.
@@ -397,6 +398,7 @@ func (s *Sessions) load() error {
 		return err
 	}
 	s.replays.store = s.store
+	s.leaseIDs = values[leasesKey]
 	now := time.Now()
 	var saved []savedValue
 	records := map[uint32][]byte{}

@@ -135,7 +135,7 @@ func (w *wave) measureRestart(s *site, r restart, n int, crowd map[string][]*vis
 	each(habits, func(i int, habit string) {
 		waits := make([]float64, len(crowd[habit]))
 		each(crowd[habit], func(j int, v *visitor) {
-			waits[j] = w.awaitPage(ctx, v, s, started)
+			waits[j] = w.timeToPage(ctx, v, s, started)
 			if waits[j] > restartTarget.Seconds() {
 				w.tb.Errorf("%s, %v: %s visitor %s waited %.1f s, want at most %v", s.name, r, habit, v.name, waits[j], restartTarget)
 			}
@@ -143,6 +143,26 @@ func (w *wave) measureRestart(s *site, r restart, n int, crowd map[string][]*vis
 		cells[i] = fmt.Sprintf("%s %.1f", habit, waits)
 	})
 	w.tb.Logf("%s, %v: seconds on [i2pd Java]: %s", s.name, r, strings.Join(cells, ", "))
+}
+
+// timeToPage is like awaitPage, but lets the other requests finish. A stream that Java I2P has abandoned would
+// prolong the next drain by minutes.
+func (w *wave) timeToPage(ctx context.Context, v *visitor, s *site, begin time.Time) float64 {
+	waiting, served := context.WithCancel(ctx)
+	defer served()
+	wait := never
+	var first sync.Once
+	var open sync.WaitGroup
+	for more := true; more; more = sleep(waiting, requestInterval) {
+		open.Go(func() {
+			if r := w.request(ctx, v, s); r.served {
+				first.Do(func() { wait = r.done.Sub(begin).Seconds() })
+				served()
+			}
+		})
+	}
+	open.Wait()
+	return wait
 }
 
 // applyRestart returns when the last process has been started.

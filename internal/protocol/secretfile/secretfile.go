@@ -141,7 +141,7 @@ func LooksLikePassword(f io.ReaderAt, info fs.FileInfo) bool {
 
 // stateMarkers are file names that identify a state directory. The state directory of "onelease
 // up", of a cluster node, or of a router (including i2pd) contains at least one of these files.
-var stateMarkers = []string{"ledger.bin", "destination.dat", "node.key", "raft.db", "router.keys", "router.access"}
+var stateMarkers = []string{"ledger.bin", "destination.dat", "node.key", "raft.db", "router.keys", "router.access", "restart.key"}
 
 // IsStateDir reports whether dir holds the state of a site, node or router. Everything below it is
 // secret, since even a list of peers identifies a router.
@@ -150,7 +150,7 @@ func IsStateDir(dir string) bool {
 		_, err := os.Lstat(filepath.Join(dir, name))
 		return err == nil
 	}
-	// The directory of an embedded router behind an edge contains only two caches. Both must exist,
+	// The directory of an embedded router behind an edge may contain only two caches. Both must exist,
 	// because an ordinary site may contain a file with either name.
 	return slices.ContainsFunc(stateMarkers, exists) || (exists("netdb") && exists("peers.json"))
 }
