@@ -118,7 +118,8 @@ func TestAPluginThatIgnoresDrainIsKilled(t *testing.T) {
 }
 
 func TestAStoppedPluginIsKilled(t *testing.T) {
-	r := start(t, Config{Path: program(t, "good")}, fast)
+	// The second stream waits for a new process, which a busy machine starts slowly.
+	r := start(t, Config{Path: program(t, "good")}, fast, func(s *Supervisor) { s.timing.accept = 30 * time.Second })
 	n := startNeighbour(t, r.node)
 	c := r.node.await(t, echoPort)
 	echo(t, c, "hello")

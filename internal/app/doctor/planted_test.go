@@ -185,6 +185,7 @@ func TestNothingIsWrong(t *testing.T) {
 		s.setAddresses("192.0.2.1")
 		ownRouter(admin.Check{Name: "peers", OK: true})(s)
 		s.withLeader(nil)
+		visited(visit.Result{Answers: []visit.Answer{{Answered: true, Status: 200}}})(s)
 		s.leases(1, 2, 9) // the unknown tunnel may just have expired
 		s.cfg.Routers[1].DontPublish = "auto"
 	})
