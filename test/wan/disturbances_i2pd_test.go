@@ -19,7 +19,7 @@ import (
 var (
 	layoutsFlag      = flag.String("layouts", "", "layouts to disturb: edge, edges, machine, machines, single, or all")
 	disturbancesFlag = flag.String("disturbances", "all", "disturbances to run, as patterns such as cut-*,edge/address; one that begins with ! excludes")
-	maxEdgesFlag     = flag.Int("max-edges", 24, "number of edges that run at a time; the rest wait for another wave")
+	maxEdgesFlag     = flag.Int("max-edges", 12, "number of edges that run at a time; the rest wait for another wave")
 	trialsFlag       = flag.Int("trials", 2, "number of times that each cell is measured; all trials count")
 	followFlag       = flag.Duration("follow", 10*time.Minute, "how long visits continue after a site's last disturbance")
 )

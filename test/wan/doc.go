@@ -28,7 +28,7 @@
 //	-layouts       edge (one edge), edges (one of three), machine (one of three), machines (all three),
 //	               single (a cluster of one)
 //	-disturbances  patterns such as 'cut-*,!cut-900,edge/address'; an unknown one lists the names
-//	-max-edges     edges that run at a time, of which each needs 2 to 4 % of a core; default 24
+//	-max-edges     edges that run at a time, of which each needs about 6 % of a core; default 12
 //	-trials        times that each cell is measured; default 2
 //	-follow        how long visits continue after a site's last disturbance; default 10m
 //
