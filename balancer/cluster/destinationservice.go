@@ -51,6 +51,7 @@ func (s service) AddDestination(ctx context.Context, r *clusterpb.AddDestination
 	}
 	hash := keys.Destination.Hash()
 	n.cfg.Logger.Info("Destination added", "name", r.GetName(), "address", hash.Base32())
+	n.awaitLeading(ctx, hash)
 	return &clusterpb.AddDestinationReply{Pending: n.awaitCopies(ctx, hash)}, nil
 }
 
@@ -88,6 +89,15 @@ const (
 	copyTimeout      = 3 * time.Second
 	copyPollInterval = 25 * time.Millisecond
 )
+
+// awaitLeading waits briefly until an added Destination's balancer has started, so that the caller's next
+// request can use it.
+func (n *Node) awaitLeading(ctx context.Context, hash i2p.Hash) {
+	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	defer cancel()
+	for !n.statusOf(hash).GetLeader() && retry.Sleep(ctx, copyPollInterval) {
+	}
+}
 
 // awaitCopies waits until the other balancers have a Destination's keys, and returns the names of
 // the balancers that still lack them.
