@@ -101,6 +101,7 @@ func TestWitness(t *testing.T) {
 	east, west := prepare("east"), prepare("west")
 	west.content = east.content
 	east.runInCluster("--name", "east")
+	awaitStatus(t, east.dir, "up is ready", "[+] destinations") // so that a LeaseSet has only its leases
 	west.runInCluster("--name", "west", "--join", east.invite(1))
 	awaitCommand(t, 0, []string{"only east votes", "west will vote"}, "status", "--dir", west.dir, "--check")
 	fails(t, exitFailed, []string{"needs a cluster with three voters"}, "", "status", "--dir", west.dir, "--wait-reboot")
