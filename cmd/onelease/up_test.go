@@ -299,7 +299,7 @@ func TestUpDrains(t *testing.T) {
 		t.Skip("long test")
 	}
 	t.Parallel()
-	const large = 700_000 // bytes; more than a stream can have in flight
+	const large = 8 << 20 // bytes; more than the buffers of a stream hold
 	w := newUpWorld(t)
 	root := t.TempDir()
 	testkit.WriteFile(t, filepath.Join(root, "large.bin"), strings.Repeat("x", large), 0o644)
