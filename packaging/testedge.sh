@@ -82,7 +82,7 @@ add_tunnel() {
 		[ssh]
 		type = server
 		host = 127.0.0.1
-		port = 22
+		port = 8080
 		keys = ssh.dat
 	X
 }

@@ -163,6 +163,10 @@ var plans = map[string]Plan{
 			{Of: "onelease router", Before: []string{"mkdir -p /var/lib/onelease"}},
 		},
 	},
+	"docs/restarts.md": {Notes: []Note{
+		{Of: "sudo systemctl", Not: "packaging/testedge.sh restarts the unit"},
+		{Of: "RuntimeDirectory=", Not: "lines of the packaged units"},
+	}},
 	"docs/private-sites.md": {Given: edge, Web: "127.0.0.1:8080"},
 	"docs/keys.md": {
 		Given: []string{simnet},
