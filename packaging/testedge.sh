@@ -91,7 +91,7 @@ add_tunnel() {
 hides_address() {
 	onelease doctor --config /etc/onelease/up-site.toml >/tmp/out 2>&1 || fail "doctor finds a fault after the setup: $(cat /tmp/out)"
 	onelease setup --yes >>/tmp/out 2>&1
-	journalctl --unit onelease-up@site --output cat >>/tmp/out
+	cat /result/nodes >>/tmp/out
 	if grep -F "$1" /tmp/out; then fail "the machine's public address is shown beside the site's"; fi
 }
 
@@ -124,7 +124,7 @@ files() {
 	find /etc/i2pd /etc/onelease -type f ! -name '*.before-onelease*' -exec sha256sum {} + | sort
 }
 
-resumptions() { journalctl --unit onelease-up@site --output cat | grep -c 'tunnels-kept=true' || true; }
+resumptions() { grep -c 'tunnels-kept=true' /result/nodes || true; }
 resumed_after() { [ "$(resumptions)" -gt "$1" ]; }
 
 upgrade() {
@@ -142,7 +142,7 @@ keeps_tunnels() {
 		"$event"
 		await "kept tunnels after the $event" resumed_after "$before"
 	done
-	[ -n "$(find /run/onelease-up-site -type f)" ] || fail "the unit keeps nothing in its runtime directory"
+	[ -n "$(find /run/onelease-up@site -type f)" ] || fail "the unit keeps nothing in its runtime directory"
 }
 
 processes() { shows i2pd MainPID && shows onelease-up@site MainPID; }
