@@ -67,7 +67,7 @@ func TestLostMachineIsMissed(t *testing.T) {
 					w.AddBackend(m+".w", nil)
 					w.awaitReady(m + ".w")
 				}
-				awaitCheck(t, w.Cluster, "tolerance", "tolerates 1 more failure")
+				awaitCheck(t, w.Cluster, "tolerance", "1 more failure: 3 of 3 voters are up")
 				if got := w.Leader().Store().State().Version; (got == ledger.NodesVersion) != (version == ledger.NodesVersion) {
 					t.Errorf("state version = %d while b3 reads up to %d", got, version)
 				}
