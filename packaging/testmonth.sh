@@ -10,7 +10,9 @@ append() { printf '%s\n' "$@" >>/root/sites.toml; }
 deploy() { type_in 'sudo onelease apply /root/sites.toml'; }
 publish() { mkdir -p /root/public && echo "$1" >/root/public/index.html; }
 check_out() { install -d -m 700 /root && onelease apply --show >/root/sites.toml; }
-address_of() { onelease status --site "$1" --json | grep -oE '"destination": *"[a-z2-7]+\.b32\.i2p' | grep -oE '[a-z2-7]{52,}.*' | sed -n 1p; }
+
+# address_of SITE also works for a new site that is not ready yet.
+address_of() { { onelease status --site "$1" --json || true; } | grep -oE '"destination": *"[a-z2-7]+\.b32\.i2p' | grep -oE '[a-z2-7]{52,}.*' | sed -n 1p; }
 
 # page_shows REVISION checks the status page's data for all three machines.
 page_shows() {
