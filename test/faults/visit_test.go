@@ -15,6 +15,7 @@ func TestVisitFindsDeadLeases(t *testing.T) {
 		site := w.NewSite("web")
 		w.StartCluster(3, site)
 		m1 := w.Machines[0]
+		time.Sleep(3 * time.Minute) // until then leases move between the routers, and unlisted ones still answer
 		w.Await("the netDB to have a lease of m2", 3*time.Minute, func() bool {
 			return slices.ContainsFunc(w.Lookup(site).Leases, func(l i2p.Lease) bool { return w.Machines[1].Holds(site, l) })
 		})
