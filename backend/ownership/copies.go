@@ -157,7 +157,7 @@ func (o Ownership) seal(aead cipher.AEAD, changes map[uint64][]byte) *clusterpb.
 func (c *Client) inherit(o Ownership) map[uint64][]byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.owned.equal(o) { // it has ended already, and the copies may be its successor's
+	if !c.owned.equal(o) { // the ownership was released, and the copies may be its successor's
 		return nil
 	}
 	if c.copies.number >= o.Number { // the cluster's state was rolled back
@@ -183,7 +183,7 @@ func (c *Client) record(o Ownership, m *clusterpb.Sessions) {
 	}
 }
 
-// release keeps the final sessions of an ownership that has ended, for the next owner.
+// release keeps the final sessions of a former ownership, for the next owner.
 func (c *Client) release(o Ownership) {
 	c.mu.Lock()
 	store := c.store

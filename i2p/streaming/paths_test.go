@@ -195,7 +195,7 @@ func TestMoveDoesNotPause(t *testing.T) {
 		defer st.bundle.mu.Unlock()
 		for n, f := range st.bundle.flows[:2] {
 			if f.inFlight != 0 {
-				t.Errorf("path %d has %d packets in flight after the stream has ended, want 0", n, f.inFlight)
+				t.Errorf("path %d has %d packets in flight after the stream has closed, want 0", n, f.inFlight)
 			}
 		}
 	})

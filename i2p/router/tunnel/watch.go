@@ -287,7 +287,7 @@ func (p *Pool) sendTest(pair pair, returned func()) (expiry *time.Timer, err err
 
 // testMessage returns a message, and calls returned if that arrives through one of p's tunnels before the
 // expiry timer fires. The message is garlic under a one-time key, so that the tunnels' far ends cannot
-// tell it from other messages.
+// distinguish it from other messages.
 func (t *Tunnels) testMessage(p *Pool, returned func()) (m i2np.Message, expiry *time.Timer) {
 	var key i2np.ReplyKey
 	rand.Read(key.Key[:])

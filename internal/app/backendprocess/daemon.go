@@ -124,7 +124,7 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 	})
 }
 
-// hasSuccessor reports whether another backend can take new visitors. Only a cluster's leader can tell that
+// hasSuccessor reports whether another backend can take new visitors. Only a cluster's leader knows that
 // there is none, and on stock routers a backend does not have its status.
 func (d *Daemon) hasSuccessor() bool {
 	running := d.site.Load()
