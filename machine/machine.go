@@ -14,8 +14,9 @@
 //
 //	onelease cluster invite --dir state --role node --uses 2
 //
-// A majority of the machines must be up, so two machines tolerate no loss, three tolerate one, and
-// five tolerate two. Each holds the site's keys, and needs one port that the others can reach.
+// A majority of the machines must be up, so three tolerate one loss, and five tolerate two. Of two
+// machines only the first votes, so only the second may fail. Each holds the site's keys, and needs
+// one port that the others can reach.
 //
 // # Operation
 //

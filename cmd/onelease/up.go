@@ -75,9 +75,11 @@ this process by the same --dir. --replaces takes the sites over from the process
 visitors, and then exits.
 
 After the first SIGINT or SIGTERM no new streams are accepted, and open ones may continue for
---drain-limit, or for 4 s if no other machine serves meanwhile. A second signal exits immediately.
+--drain-limit. If no other machine serves meanwhile, up instead keeps accepting for up to 3 s,
+and resets the remaining streams a second later. A second signal exits immediately.
 
-Exit codes: 0 stopped, and all streams had finished; 1 failure, or streams reset; 2 invalid usage.`
+Exit codes: 0 stopped; 1 failure, or streams reset at --drain-limit or by a second signal;
+2 invalid usage.`
 
 func upCommand() *cobra.Command {
 	f := upFlags{values: upprocess.Default()}

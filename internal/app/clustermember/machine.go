@@ -3,7 +3,7 @@
 // ordinary members of the cluster that share one directory and one port. The package also creates
 // that directory, by converting a single process's, by joining a cluster, or from a backup.
 //
-//	m, err := machine.Start(machine.Config{Dir: dir, Address: "10.0.0.1:7660", Sites: sites, Routers: routers})
+//	m, err := clustermember.Start(clustermember.Config{Dir: dir, Address: "10.0.0.1:7660", Sites: sites, Routers: routers})
 //	b, err := m.StartBackend(ctx, sites[0], spec)
 //	defer m.Close()
 //

@@ -27,7 +27,7 @@ import (
 	"github.com/onelease/onelease/raftstate"
 )
 
-// ClusterSettings make the process one machine of a cluster: see package machine.
+// ClusterSettings make the process one machine of a cluster: see package clustermember.
 type ClusterSettings struct {
 	Cluster        string `toml:"cluster" value:"host:port" example:"10.0.0.1:7660" comment:"host:port at which other machines reach this one; makes the sites a cluster"`
 	Join           string `toml:"join" value:"file" example:"/etc/onelease/token" comment:"with cluster: file with a token for the role node; read at the first start only"`
@@ -182,7 +182,7 @@ func (p *Process) startMachine(ctx context.Context) (err error) {
 	return err
 }
 
-// machineSites describes sites for package machine.
+// machineSites describes sites for package clustermember.
 func (c *Config) machineSites(sites []*Site) (all []clustermember.Site) {
 	for _, s := range sites {
 		tunnels, _ := s.cfg.clusterTunnels(c.hasOwnRouters()) // checkCluster has accepted them
