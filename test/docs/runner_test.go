@@ -55,7 +55,7 @@ func TestRunnerTellsFaults(t *testing.T) {
 func TestRunnerLogs(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	dir := t.TempDir()
-	program := "#!/bin/sh\ntrap 'exit 0' INT\necho \"$2\"\nsleep 100\n"
+	program := "#!/bin/sh\ntrap 'exit 0' INT\necho \"$2\"\nwhile :; do sleep 0.1; done\n"
 	if err := os.WriteFile(filepath.Join(dir, "onelease"), []byte(program), 0o700); err != nil {
 		t.Fatal(err)
 	}
