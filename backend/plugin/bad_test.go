@@ -148,7 +148,7 @@ func TestStreamsThatAreRefused(t *testing.T) {
 		}
 	}
 	n.check(t)
-	if s := r.sup.Stats(); s.Streams != 50 || s.Broken != 50 || s.Restarts != 0 {
+	if s := r.finalStats(); s.Streams != 50 || s.Broken != 50 || s.Restarts != 0 {
 		t.Errorf("stats = %+v, want 50 broken streams and no restart", s)
 	}
 }

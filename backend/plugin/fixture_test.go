@@ -145,6 +145,14 @@ func (r *rig) untilRunning() (pid int) {
 	return pid
 }
 
+// finalStats returns the statistics once all streams have ended. A visitor sees its stream's data and end
+// before they are counted.
+func (r *rig) finalStats() Stats {
+	r.t.Helper()
+	testkit.Until(r.t, "all streams to end", func() bool { return r.sup.Stats().StreamsOpen == 0 })
+	return r.sup.Stats()
+}
+
 // A neighbour is another service on the same Node, which the plugin must not affect.
 type neighbour struct {
 	cancel context.CancelFunc

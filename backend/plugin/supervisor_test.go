@@ -27,7 +27,7 @@ func testStreams(t *testing.T, kind string) {
 	if rest, err := io.ReadAll(c); err != nil || len(rest) != 0 {
 		t.Errorf("read %q, %v after CloseWrite; want EOF", rest, err)
 	}
-	s := r.sup.Stats()
+	s := r.finalStats()
 	if len(s.Instances) != 1 || s.Instances[0].Version != "1.0" || s.Streams != 1 || s.BytesIn != 3<<20+5 || s.BytesOut != 3<<20+5 || s.Broken != 0 {
 		t.Errorf("stats = %+v, want one instance of version 1.0 and one intact stream with all its bytes counted", s)
 	}
