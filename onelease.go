@@ -26,7 +26,7 @@
 //   - [github.com/onelease/onelease/machine.Run] is Run on three machines, any of which may fail.
 //   - [github.com/onelease/onelease/backend/servicetest.Start] tests a Service without a router.
 //
-// docs/go-api.md sorts the other packages by their audience.
+// docs/go-api.md lists the other packages for applications.
 //
 // # Routers
 //

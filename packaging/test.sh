@@ -71,7 +71,7 @@ for unit in "$root"/usr/lib/systemd/system/onelease-*; do
 	# It complains of all that the root does not have, so only what is of us counts.
 	systemd-analyze verify --man=no --recursive-errors=no --root="$root" "$name" >"$tmp/verify" 2>&1 || true
 	if grep -i onelease "$tmp/verify"; then fail "$name is not good"; fi
-	# In tenths: docs/packaging.md has the figures.
+	# In tenths: DESIGN.md has the figures.
 	systemd-analyze security --offline=true --root="$root" --threshold=20 --no-pager "$name" >"$tmp/security" || fail "$name is more exposed than 2.0"
 	tail -n 1 "$tmp/security"
 done

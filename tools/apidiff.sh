@@ -1,6 +1,6 @@
 #!/bin/bash
 # Compares the Go API with that of each release, and fails on an incompatible change that
-# tools/apidiff/COMMIT.txt does not accept. docs/upgrading.md explains the accepted ones.
+# tools/apidiff/COMMIT.txt does not accept. CHANGELOG.md explains the accepted ones.
 # The releases are read from the git history. To add one, create its file.
 set -euo pipefail
 cd "$(dirname "$0")/.."

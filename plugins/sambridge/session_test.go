@@ -450,7 +450,7 @@ func (w *world) checkSurvives(echo io.ReadWriter, killed string) {
 		}
 		return time.Since(start)
 	}
-	// Stock routers keep a session for its first two minutes: see docs/limits.md.
+	// Stock routers keep a session for its first two minutes: see docs/sam.md.
 	for range 15 {
 		roundTrip("still there")
 		time.Sleep(10 * time.Second)

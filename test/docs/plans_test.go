@@ -127,7 +127,6 @@ var plans = map[string]Plan{
 		Web:   "127.0.0.1:8080",
 		Notes: []Note{
 			{Of: "onelease cluster invite --dir /var/lib/onelease/b1 --role frontend --name router-1", Stop: []string{"onelease backend", "onelease frontend", "onelease simnet --network"}},
-			{Of: "balancer b1 ===", Not: drawing},
 			{Of: "onelease drain east", Not: drainWaits},
 			{Of: "onelease cluster remove east", Before: []string{"until onelease drain east --dir /var/lib/onelease/b1; do sleep 1; done"}},
 			{Of: "onelease cluster init", Typed: []string{passphrase, passphrase}},

@@ -86,11 +86,15 @@ func TestInternalTypesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestPackagesAreSorted checks that docs/go-api.md puts each importable package into one group.
+// TestPackagesAreSorted checks that the docs put each importable package into one group.
 func TestPackagesAreSorted(t *testing.T) {
 	t.Parallel()
-	_, groups, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../docs/go-api.md"))), "\n## Packages\n")
-	groups, _, _ = strings.Cut(groups, "\n## ")
+	var groups string
+	for _, page := range []string{"../../docs/go-api.md", "../../ARCHITECTURE.md"} {
+		_, section, _ := strings.Cut(string(testkit.Must(os.ReadFile(page))), "\n## Packages\n")
+		section, _, _ = strings.Cut(section, "\n## ")
+		groups += section
+	}
 	listed := map[string]int{}
 	for _, row := range regexp.MustCompile(`(?m)^\|.*`).FindAllString(groups, -1) {
 		for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(row, -1) {
@@ -103,11 +107,11 @@ func TestPackagesAreSorted(t *testing.T) {
 			name = pkg.Name()
 		}
 		if listed[name] != 1 && len(pkg.Scope().Names()) > 0 {
-			t.Errorf("docs/go-api.md lists package %s %d times, want once", name, listed[name])
+			t.Errorf("the docs list package %s %d times, want once", name, listed[name])
 		}
 		delete(listed, name)
 	}
 	for name := range listed {
-		t.Errorf("docs/go-api.md lists %s, which is not an importable package", name)
+		t.Errorf("the docs list %s, which is not an importable package", name)
 	}
 }

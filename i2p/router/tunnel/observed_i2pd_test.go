@@ -26,7 +26,7 @@ import (
 )
 
 // TestSeenByOthers checks that an Onelease router looks the same as the newest i2pd to neighbours
-// and floodfills, even across a restart. docs/security.md lists the remaining differences.
+// and floodfills, even across a restart. ../DESIGN.md lists the remaining differences.
 func TestSeenByOthers(t *testing.T) {
 	binary := i2pd.BinaryOf(t, i2pd.Newest)
 	ours, stock := startWitnesses(t), startWitnesses(t)
