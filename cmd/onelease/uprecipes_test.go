@@ -80,6 +80,7 @@ func TestRecipeAfterLosingTwo(t *testing.T) {
 	machines[1].process.kill()
 	awaitStatus(t, survivor.dir, "[-] majority: no majority")
 	survivor.process.stop()
+	recovered := time.Now()
 	if out := do(t, "cluster", "recover", "--dir", survivor.dir); !strings.Contains(out, "onelease up --dir") {
 		t.Errorf("recover printed %q, want onelease up as the next step", out)
 	}
@@ -90,6 +91,13 @@ func TestRecipeAfterLosingTwo(t *testing.T) {
 	}
 	awaitStatus(t, survivor.dir, "up is ready", "[+] machines: 1 of 1 up")
 	w.awaitPages(dest, "home")
+
+	// The lost machines may have appointed further owners, whose nonces must not recur.
+	_, epoch, _ := strings.Cut(do(t, "status", "--dir", survivor.dir), "key epoch ")
+	var owner int64
+	if _, err := fmt.Sscanf(epoch, "%d,", &owner); err != nil || owner < recovered.Unix() {
+		t.Errorf("owner's number = %d, %v; want it to continue from the time of the recovery, %d", owner, err, recovered.Unix())
+	}
 }
 
 // TestWitness follows docs/cluster.md: two machines and a third voter without keys, site or router.
