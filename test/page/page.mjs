@@ -11,6 +11,7 @@ import assert from 'node:assert/strict';
 import { createInterface } from 'node:readline';
 import { launch } from 'puppeteer-core';
 import { accessible } from './accessible.mjs';
+import { counters } from './counters.mjs';
 import { glance } from './glance.mjs';
 import { headlines } from './headlines.mjs';
 import { narrow } from './narrow.mjs';
@@ -154,6 +155,7 @@ try {
   await looks(pages, 'well', ({ well }) => well ?? 'good', ({ figures }) => figures);
   await looksBelow(pages);
   await headlines(pages.balancer);
+  await counters(pages.up);
   await kills(pages);
   await looks(pages, 'without a router', ({ kind }) => kind, () => []);
   await reloads(pages);

@@ -10,7 +10,7 @@ const first = {
   up: { throughput: "Traffic", remotes: "Visitors", routers: "Routers up" },
   backend: { throughput: "Traffic", remotes: "Visitors", routers: "Routers up" },
   balancer: { routers: "Routers up", leases: "Tunnels per router", netdb: "Found in the netDB" },
-  member: { throughput: "Traffic", remotes: "Visitors", machines: "Machines up" },
+  member: { throughput: "Served here", remotes: "Visitors", machines: "Machines up" },
   follower: { machines: "Machines up", served: "Destinations up" },
   frontend: { packets: "Packets", tunnels: "Tunnels", routers: "Router up" },
   sam: { streams: "Streams", destinations: "Destinations per router", routers: "Routers up" },

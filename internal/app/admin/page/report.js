@@ -217,11 +217,23 @@ function leaseSetFigure({ leaseset: set }) {
   return { label: "LeaseSet", value: counted(set.leases, "lease"), note: `${span(ago(set.published))} old, expires in ${span(Math.max(0, left(set.expires)))}` };
 }
 
+// memberFigures are those of a cluster's machine. It counts the traffic of its own services, and visitors only
+// while routers deliver to it, which on Onelease routers makes it the owner.
+function memberFigures(backend, overview, routers, traffic) {
+  const countsVisitors = routers.some((r) => r.visitors !== undefined);
+  return [
+    overview.leader ? routersFigure(routers) : expiryFigure({ overview }),
+    countsVisitors ? visitorsFigure(backend) : { label: "Open streams", value: short(backend.streams), note: "the owner counts visitors" },
+    inAndOut("Served here", traffic, bytes),
+  ];
+}
+
 // figuresOf are the three figures that tell most about a role. traffic has how many bytes of streams
 // a second come and go, of the history.
 export function figuresOf({ role, status, at, overview }, routers, traffic) {
   switch (role) {
-    case "up": return [overview && !overview.leader ? expiryFigure({ overview }) : routersFigure(routers), visitorsFigure(status.backend), inAndOut("Traffic", traffic, bytes)];
+    case "up": return overview ? memberFigures(status.backend, overview, routers, traffic)
+      : [routersFigure(routers), visitorsFigure(status.backend), inAndOut("Traffic", traffic, bytes)];
     case "backend": return [routersFigure(routers), visitorsFigure(status), inAndOut("Traffic", traffic, bytes)];
     case "balancer": return status.cluster ? [routersFigure(routers), leaderFigure(status), leaseSetFigure(status.cluster)]
       : [machinesFigure(status), leaderFigure(status), expiryFigure(status)];
