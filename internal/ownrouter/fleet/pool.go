@@ -29,6 +29,9 @@ const (
 	renewalMargin = 45 * time.Second
 	// tickMargin is how far apart the ends of leases that are renewed together can be.
 	tickMargin = 15 * time.Second
+	// lastLeaseAdvance is how much earlier the last lease of a LeaseSet is renewed. i2pd's floodfills delete
+	// a LeaseSet from 51 s before it expires, and a publication may be delayed by 30 s.
+	lastLeaseAdvance = 75 * time.Second
 )
 
 // A pool is the state of the logical tunnel pool. Fleet.mu guards it.
@@ -337,11 +340,31 @@ func (p *pool) decide(i int, now time.Time) (next *slot, decideAt time.Time) {
 	case vacant:
 		return &slot{Slot: p.schedule.Replacement(i, now)}, time.Time{}
 	}
-	renewal, succeeds := p.schedule.Renewal(i, l.current.End)
+	renewal, succeeds := p.renewal(i, now)
 	if now.Before(renewal.OrderAt()) {
 		return p.moveSlot(i, now), renewal.OrderAt()
 	}
 	return p.successor(i, renewal, succeeds, now), time.Time{}
+}
+
+// renewal returns the slot that would renew a lane's lease, and the schedule's verdict on it.
+func (p *pool) renewal(i int, now time.Time) (_ mimic.Slot, succeeds bool) {
+	end := p.lanes[i].current.End
+	early, _ := p.schedule.Renewal(i, end.Add(-lastLeaseAdvance))
+	if now.Before(early.ListAt) && p.endsLast(i, early.ListAt) {
+		return early, true
+	}
+	return p.schedule.Renewal(i, end)
+}
+
+// endsLast reports whether a lane's lease will still determine the LeaseSet's expiry at the given time.
+func (p *pool) endsLast(i int, at time.Time) bool {
+	end := p.lanes[i].current.End
+	return !slices.ContainsFunc(p.lanes, func(l lane) bool {
+		endsLater := l.current != nil && l.current.End.After(end)
+		renewsSooner := l.next != nil && l.next.scheduled() && l.next.ListAt.Before(at.Add(tickMargin/2))
+		return endsLater || renewsSooner
+	})
 }
 
 // moveSlot returns the slot that moves a lane's lease to its home router before the renewal, or nil.

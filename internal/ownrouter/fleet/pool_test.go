@@ -150,6 +150,20 @@ func TestLeasesStaySpread(t *testing.T) {
 	}
 }
 
+// TestFloodfillsKeepTheLeaseSet checks that each LeaseSet is replaced before i2pd may delete it, although
+// the leases of a cold start end together.
+func TestFloodfillsKeepTheLeaseSet(t *testing.T) {
+	const deletedBeforeExpiry = 51 * time.Second
+	for seed := range byte(8) {
+		all := runWorld(t, seed, 1, idle)
+		for i, next := range all[1:] {
+			if left := all[i].Expires.Sub(next.at); left <= deletedBeforeExpiry {
+				t.Errorf("seed %d: LeaseSet %d is replaced %v before it expires, want more than %v", seed, i, left, deletedBeforeExpiry)
+			}
+		}
+	}
+}
+
 // TestDeadLeases checks that a dead lease leaves the netDB within 1.5 s, whether its tunnel or its
 // router has died, and that a repaired router gets its leases back.
 func TestDeadLeases(t *testing.T) {
