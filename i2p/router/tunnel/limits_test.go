@@ -83,20 +83,7 @@ func TestJavaLimits(t *testing.T) {
 		self := net.order[0]
 		limits := &javaLimits{observed: self, requests: map[i2p.Hash][]time.Time{}, tunnels: map[i2p.Hash][]time.Time{}, exceeded: map[string]int{}}
 		net.setIntercept(limits.intercept)
-		var infos []*i2p.RouterInfo
-		for i, n := range net.order[1:] {
-			ri, err := i2p.SignRouterInfo(i2p.RouterInfo{
-				Published: time.Now(), Options: i2p.Mapping{"caps": "XR", "router.version": "0.9.68"},
-				Addresses: []i2p.RouterAddress{{Style: "NTCP2", Options: i2p.Mapping{"host": fmt.Sprintf("30.%d.0.1", i), "port": "1"}}},
-			}, n.keys)
-			if err != nil {
-				t.Fatal(err)
-			}
-			infos = append(infos, ri)
-		}
-		self.table = peers.New(peers.Config{
-			Routers: func() []*i2p.RouterInfo { return infos }, Reachable: func(*i2p.RouterInfo) bool { return true },
-		})
+		self.table = tableOf(t, net.order[1:], false)
 		for _, n := range net.order[:4] {
 			n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 3, Outbound: 3, InboundLength: 2, OutboundLength: 2})
 		}
@@ -147,5 +134,41 @@ func TestQuotaAfterOutage(t *testing.T) {
 			in, out := pool.Tunnels()
 			return len(in)+len(out) > 0
 		})
+	})
+}
+
+// tableOf returns a table of nodes, each in a network of its own.
+func tableOf(t *testing.T, nodes []*node, strict bool) *peers.Table {
+	var infos []*i2p.RouterInfo
+	for i, n := range nodes {
+		ri, err := i2p.SignRouterInfo(i2p.RouterInfo{
+			Published: time.Now(), Options: i2p.Mapping{"caps": "XR", "router.version": "0.9.68"},
+			Addresses: []i2p.RouterAddress{{Style: "NTCP2", Options: i2p.Mapping{"host": fmt.Sprintf("30.%d.0.1", i), "port": "1"}}},
+		}, n.keys)
+		if err != nil {
+			t.Fatal(err)
+		}
+		infos = append(infos, ri)
+	}
+	return peers.New(peers.Config{
+		Routers: func() []*i2p.RouterInfo { return infos }, Reachable: func(*i2p.RouterInfo) bool { return true },
+		Strict: strict,
+	})
+}
+
+// TestRenewalAmongFewPeers checks that outbound tunnels are renewed in time although they occupy all peers.
+func TestRenewalAmongFewPeers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 7, unlimited)
+		self := net.order[0]
+		self.table = tableOf(t, net.order[1:], true)
+		p := self.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 1, InboundLength: 2, Outbound: 2})
+		time.Sleep(3 * time.Minute)
+
+		for start := time.Now(); time.Since(start) < 30*time.Minute; time.Sleep(time.Second) {
+			if _, out := p.Tunnels(); len(out) < 2 {
+				t.Fatalf("%d outbound tunnels after %v, want at least 2", len(out), time.Since(start))
+			}
+		}
 	})
 }

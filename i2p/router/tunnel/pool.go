@@ -28,6 +28,9 @@ const (
 	renewLatest   = 2 * time.Minute
 	// No new traffic uses a tunnel that expires within lastUseMargin.
 	lastUseMargin = 20 * time.Second
+	// The hops of an outbound tunnel that expires within hopReleaseMargin may serve in its successor. A
+	// small network may have no others that the rules allow.
+	hopReleaseMargin = time.Minute
 	// linger is how long a listed tunnel still accepts messages after it has expired, from peers
 	// whose clocks are behind. Its hops keep it for a minute.
 	linger = 45 * time.Second
@@ -492,7 +495,9 @@ func (p *Pool) choose(s *side, length int, offered []i2p.Hash) ([]Hop, error) {
 	r.Listed, r.Given, r.Avoid = p.placeLocked(s).listed || (p.supplying && s != &p.outbound), offered, p.avoid
 	tunnels := slices.Clone(s.pendingHops)
 	for _, path := range p.allPathsLocked(s.inbound) {
-		tunnels = append(tunnels, path.hops)
+		if s.inbound || time.Until(path.expires) > hopReleaseMargin {
+			tunnels = append(tunnels, path.hops)
+		}
 	}
 	r.Tunnels = len(tunnels)
 	for _, hops := range tunnels {
