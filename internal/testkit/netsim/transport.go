@@ -207,6 +207,9 @@ func (t *transport) establish(s *session) {
 	if s.peer.edge != nil && t.ctx.Err() == nil { // a router behind an edge does not call Serve
 		t.n.transports[t.config.Router] = t
 		s.peer.edge.admitLocked(t.config.Router)
+		if s.peer.stopped.Load() { // it was killed during the handshake
+			s.cancel()
+		}
 	}
 	if s.peer.inSample(0, 50) { // i2pd sends its RouterInfo on connect, Java I2P does not
 		t.n.sendLocked(s.peer.hash, t.config.Router, s.peer.routerInfoMessage(), 2*s.peer.delay)
