@@ -79,7 +79,8 @@ deployments() {
 
 	task update static files, and roll back
 	on east publish two
-	on east deploy
+	on east install -m 600 /root/public/index.html /root/public/draft.html
+	on east deploy | grep 'not shipped: .*draft.html'
 	serves "$files" two
 	on west type_in 'sudo onelease apply --rollback'
 	serves "$files" one
@@ -130,6 +131,7 @@ month() {
 	on west await "a status for cron" onelease status
 	on west sh -c 'umask 077; echo a passphrase for the backup >passphrase'
 	on west onelease backup site.backup --passphrase-file passphrase
+	if on west onelease restore site.backup; then fail "a restore without --dir has replaced the cluster's state"; fi
 	club=$(on west address_of club)
 
 	task test from outside

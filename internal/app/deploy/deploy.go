@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/revision"
 	"github.com/onelease/onelease/internal/app/rollout"
+	"github.com/onelease/onelease/internal/app/statedir"
 	"github.com/onelease/onelease/internal/app/upprocess"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -61,6 +62,7 @@ func (m Machine) Pack(ctx context.Context, path string) (*revision.Bundle, error
 	}
 
 	p := &packer{Bundle: revision.NewBundle(text), machine: m, dir: dir}
+	p.Hidden = statedir.HiddenFromOwner(m.client.Control)
 	if len(omitted) > 0 {
 		p.Notef("these keys belong to this machine, and are not applied: %s", strings.Join(omitted, ", "))
 	}

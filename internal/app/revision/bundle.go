@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 
@@ -22,6 +23,8 @@ type Bundle struct {
 	Manifest
 	// Notes say what is not shipped, and why.
 	Notes []string
+	// Hidden, if set, reports whether the serving process could not read a file. Its copy would be public.
+	Hidden func(fs.FileInfo) bool
 
 	total  Total
 	paths  map[Digest]string
@@ -75,7 +78,12 @@ func (b *Bundle) AddDirectory(ctx context.Context, p *Part, s *site.Service) err
 		secrets  []string
 		hasFiles bool
 	)
+	isHidden := b.hiddenIn(s.Root)
 	err := s.Walk(func(name string, info fs.FileInfo, open func() (*os.File, error)) (err error) {
+		if isHidden(name, info) {
+			secrets = append(secrets, name)
+			return nil
+		}
 		e := entry{name: name}
 		if !info.IsDir() {
 			e.digest, e.size, err = hashFile(open, b.buffer)
@@ -97,11 +105,26 @@ func (b *Bundle) AddDirectory(ctx context.Context, p *Part, s *site.Service) err
 		return fmt.Errorf("%s is empty, or has only files that are never served", s.Root)
 	}
 	if len(secrets) > 0 {
-		b.Notef("%s has secret files, which are not shipped: %s", s.Root, nameSome(secrets))
+		b.Notef("%s has secret or private files, which are not shipped: %s", s.Root, nameSome(secrets))
 	}
 	p.Digest = b.addInline(listing)
 	p.Size = int64(len(listing))
 	return nil
+}
+
+// hiddenIn returns a function that applies Hidden to each entry of a walk, and to the directories above it.
+// If root itself is hidden, as under a strict umask, modes say nothing about what is meant to be public.
+func (b *Bundle) hiddenIn(root string) func(name string, info fs.FileInfo) bool {
+	top, err := os.Stat(root)
+	applies := err == nil && b.Hidden != nil && !b.Hidden(top)
+
+	hidden := map[string]bool{}
+	return func(name string, info fs.FileInfo) bool {
+		if applies && (hidden[path.Dir(name)] || b.Hidden(info)) {
+			hidden[name] = true
+		}
+		return hidden[name]
+	}
 }
 
 // count checks the limits before any file is read, so that a directory beyond them is refused quickly.

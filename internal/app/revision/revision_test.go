@@ -86,6 +86,26 @@ func TestShipsOnlyWhatIsServed(t *testing.T) {
 	}
 }
 
+func TestHiddenFilesStayHidden(t *testing.T) {
+	all := []string{"draft.html", "index.html", "old/a/b.html"}
+	for rootMode, want := range map[fs.FileMode][]string{0o755: {"index.html"}, 0o700: all} {
+		root := writeTree(t, t.TempDir(), map[string]string{all[0]: "a", all[1]: "b", all[2]: "c"})
+		for name, mode := range map[string]fs.FileMode{".": rootMode, "index.html": 0o644, "draft.html": 0o600, "old": 0o700} {
+			testkit.Check(t, os.Chmod(filepath.Join(root, name), mode))
+		}
+
+		b := NewBundle("")
+		b.Hidden = func(info fs.FileInfo) bool { return info.Mode()&0o004 == 0 }
+		b.Parts = []Part{{Key: "root", Kind: Directory}}
+		testkit.Check(t, b.AddDirectory(t.Context(), &b.Parts[0], &site.Service{Root: root}))
+		dir, _, err := install(t, NewStore(t.TempDir()), b)
+		testkit.Check(t, err)
+		if got := filesIn(t, dir); !slices.Equal(got, want) {
+			t.Errorf("files from a root with mode %v = %q, want %q", rootMode, got, want)
+		}
+	}
+}
+
 func TestSendsOnlyChangesAndPrunes(t *testing.T) {
 	s, files := NewStore(t.TempDir()), map[string]string{}
 	for i := range 20 {

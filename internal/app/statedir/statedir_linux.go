@@ -45,6 +45,24 @@ func AsCaller(f func()) {
 	f()
 }
 
+// HiddenFromOwner returns a function that reports whether a file's mode keeps the owner of path from reading
+// it. That owner may be in any group but root's.
+func HiddenFromOwner(path string) func(fs.FileInfo) bool {
+	owner := ownerOf(path)
+	return func(info fs.FileInfo) bool {
+		file := info.Sys().(*syscall.Stat_t)
+		switch {
+		case owner == nil || owner.Uid == 0:
+			return false
+		case file.Uid == owner.Uid:
+			return info.Mode()&0o400 == 0
+		case file.Gid == 0:
+			return info.Mode()&0o004 == 0
+		}
+		return info.Mode()&0o044 == 0
+	}
+}
+
 func isPackaged(dir string) bool {
 	path, err := filepath.Abs(dir)
 	return err == nil && filepath.Dir(path) == Packaged

@@ -2,6 +2,8 @@
 
 package statedir
 
+import "io/fs"
+
 // Enter does nothing on this system.
 func Enter(dir string, keepRights bool) (leave func() error, err error) {
 	return func() error { return nil }, nil
@@ -9,3 +11,6 @@ func Enter(dir string, keepRights bool) (leave func() error, err error) {
 
 // AsCaller runs f.
 func AsCaller(f func()) { f() }
+
+// HiddenFromOwner returns nil on this system.
+func HiddenFromOwner(path string) func(fs.FileInfo) bool { return nil }
