@@ -354,7 +354,24 @@ func (p *pool) renewal(i int, now time.Time) (_ mimic.Slot, succeeds bool) {
 	if now.Before(early.ListAt) && p.endsLast(i, early.ListAt) {
 		return early, true
 	}
+
+	// Visitors keep that LeaseSet for minutes after its other leases have ended. So one adjacent lane,
+	// which has another home, is renewed with it.
+	j := slices.IndexFunc(p.lanes, func(l lane) bool { return l.renewsEarly() })
+	if p.count((*lane).renewsEarly) == 1 && (j == i-1 || j == i+1) {
+		if early = p.schedule.Slot(i, p.lanes[j].next.End); early.ListAt.Sub(now) > mimic.Lead/2 {
+			return early, true
+		}
+	}
 	return p.schedule.Renewal(i, end)
+}
+
+// renewsEarly reports whether the lane's lease is replaced before its ordinary renewal.
+func (l *lane) renewsEarly() bool {
+	if l.current == nil || l.next == nil || !l.next.scheduled() {
+		return false
+	}
+	return l.current.End.Sub(l.next.ListAt) > mimic.Lead
 }
 
 // endsLast reports whether a lane's lease will still determine the LeaseSet's expiry at the given time.

@@ -164,6 +164,33 @@ func TestFloodfillsKeepTheLeaseSet(t *testing.T) {
 	}
 }
 
+func TestEarlyRenewalUsesTwoRouters(t *testing.T) {
+	for routers := 2; routers <= 3; routers++ {
+		runWorld(t, byte(routers), routers, func(w *world) {
+			isNew := func(l i2p.Lease) bool { return time.Until(l.End) > 9*time.Minute }
+			holders := func() (n int) {
+				w.fleet.mu.Lock()
+				defer w.fleet.mu.Unlock()
+				for _, r := range w.fleet.routers {
+					if slices.ContainsFunc(r.offeredLeases, isNew) {
+						n++
+					}
+				}
+				return n
+			}
+
+			time.Sleep(3 * time.Minute)
+			for holders() == 0 {
+				time.Sleep(time.Second)
+			}
+			time.Sleep(5 * time.Second)
+			if got := holders(); got != 2 {
+				w.t.Errorf("%d of %d routers have a renewed lease, want 2", got, routers)
+			}
+		})
+	}
+}
+
 // TestDeadLeases checks that a dead lease leaves the netDB within 1.5 s, whether its tunnel or its
 // router has died, and that a repaired router gets its leases back.
 func TestDeadLeases(t *testing.T) {
