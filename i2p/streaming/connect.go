@@ -522,8 +522,9 @@ func (s *Stack) admit(st *Stream) (admitted, isNew bool) {
 	return true, true
 }
 
-// makeRoom closes the streams of a peer at its limit that are waiting only for the ack of our
-// CLOSE. Java I2P sends that ack only when the CLOSE is retransmitted, after two seconds or more.
+// makeRoom ends the closed streams of a peer at its limit that are waiting only for its CLOSE, or for
+// the ack of ours. Java I2P often omits its CLOSE if ours was first. Otherwise it acks ours only when
+// that is retransmitted, after two seconds or more.
 func (s *Stack) makeRoom(remote *Remote) {
 	s.mu.RLock()
 	atLimit := !withinLimit(len(s.peers[remote.Hash]), s.cfg.Limits.StreamsPerRemote)
@@ -538,7 +539,8 @@ func (s *Stack) makeRoom(remote *Remote) {
 func (st *Stream) endIfClosed() {
 	st.mu.Lock()
 	defer st.unlock(nil)
-	if st.receiver.closed && st.deliveredLocked() {
+	peerKnows := st.receiver.closed || st.closeAcked
+	if peerKnows && st.deliveredLocked() {
 		st.endLocked(nil, st.stack.now())
 	}
 }

@@ -261,6 +261,29 @@ func TestClosedStreamsMakeRoom(t *testing.T) {
 	}
 }
 
+// TestUnansweredCloseMakesRoom checks the same for a peer that acks our CLOSE and sends none. A stream from
+// which the application still reads must count.
+func TestUnansweredCloseMakesRoom(t *testing.T) {
+	const limit = 5
+	for want, end := range map[int]func(*Stream) error{limit: (*Stream).Close, 0: (*Stream).CloseWrite} {
+		synctest.Test(t, func(t *testing.T) {
+			_, e := listening(t, Config{Limits: Limits{StreamsPerRemote: limit}})
+			f := newForger(t, e)
+			f.openStreams(limit, 1)
+			for _, st := range e.streamsWith(f.remote.Hash) {
+				end(st)
+				for seq := range uint32(2) { // the SYN reply and the CLOSE
+					time.Sleep(time.Second)
+					f.receive(f.sign(Packet{SendID: st.id, ReceiveID: st.remoteID, AckThrough: seq}), nil)
+				}
+			}
+			if got := f.openStreams(limit+1, 100); got != want {
+				t.Errorf("accepted %d more streams, want %d", got, want)
+			}
+		})
+	}
+}
+
 func TestRateLimitsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, e := listening(t, Config{Limits: Limits{PerMinute: 2}})

@@ -81,7 +81,7 @@ public class Visitor {
             pass(stream.getInputStream(), client.getOutputStream());
             stream.close();
         } catch (Exception e) {
-            System.out.println(e);
+            System.out.println(e + ", caused by " + e.getCause());
         }
     }
 
