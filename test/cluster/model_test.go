@@ -127,6 +127,30 @@ var model = porcupine.Model{
 	},
 }
 
+// prunedModel returns the model, except that no step may pass over one of the issues in ops. That issue could
+// never follow, but the search would find out only after trying all subsets of the concurrent ones.
+func prunedModel(ops []porcupine.Operation) porcupine.Model {
+	pruned := model
+	pruned.Step = func(state, input, output any) (bool, any) {
+		legal, next := step(state, input, output)
+		reached, isDestination := next.(lastIssued)
+		if !legal || !isDestination {
+			return legal, next
+		}
+
+		last := stateOr(state, lastIssued{})
+		isSkipped := func(op porcupine.Operation) bool {
+			other, ok := op.Input.(issue)
+			if !ok || op.Input == input {
+				return false
+			}
+			return other.token.compare(last.token) > 0 && other.token.compare(reached.token) <= 0
+		}
+		return !slices.ContainsFunc(ops, isSkipped), next
+	}
+	return pruned
+}
+
 // operations returns the whole history as porcupine operations.
 func (h *history) operations() []porcupine.Operation {
 	h.mu.Lock()
@@ -186,7 +210,7 @@ func (h *history) violations() (faults []string) {
 	faults = append(faults, h.staleLeasesLocked()...)
 	h.mu.Unlock()
 	for _, ops := range partition(h.operations()) {
-		if result := porcupine.CheckOperationsTimeout(model, ops, searchTimeout); result != porcupine.Ok {
+		if result := porcupine.CheckOperationsTimeout(prunedModel(ops), ops, searchTimeout); result != porcupine.Ok {
 			faults = append(faults, fmt.Sprintf("%s: %s: no valid linearization of its %d operations: %s", partName(ops[0].Input), result, len(ops), formatOperations(ops)))
 		}
 	}
