@@ -14,6 +14,6 @@
 //
 // A plugin that misbehaves harms only itself: its process group is killed, its streams are reset,
 // and it is restarted. Neither it nor its log can block the host or another service. See
-// docs/plugins.md for the reaction to each fault, and docs/plugin-protocol.md for the protocol. The
+// DESIGN.md for the reaction to each fault, and docs/plugin-protocol.md for the protocol. The
 // plugin's side is backend.Serve.
 package plugin

@@ -6,7 +6,7 @@
 //	t.Serve()
 //	err = t.Send(peer, i2np.New(i2np.TypeDatabaseStore, body)) // connects first, if necessary
 //
-// Padding, timing and responses to probes imitate i2pd. docs/security.md lists the differences that
+// Padding, timing and responses to probes imitate i2pd. ../DESIGN.md lists the differences that
 // remain.
 package ntcp2
 
