@@ -194,12 +194,12 @@ func (d *Driver) Run(ctx context.Context) {
 
 // desiredConfig returns the session configuration that the orders require. It also returns how long to
 // wait before replacing a session whose tunnel settings differ.
-func (d *Driver) desiredConfig() (link.Config, time.Duration) {
+func (d *Driver) desiredConfig() (*link.Config, time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	o := d.orders
 	spec, _ := d.config.Spec(int(o.GetTunnels()), int(o.GetHops()))
-	return link.Config{
+	return &link.Config{
 		Key: [32]byte(o.GetKey()), Program: o.GetProgram(), Fence: d.status.Fence, Tunnels: spec,
 		Listed: min(int(o.GetShare()), i2p.MaxLeases), Rhythm: o.GetRhythm(), Directed: o.GetDirected() && d.leader != nil, Siblings: d.siblings,
 		Supplying: o.GetSupply(), Destination: d.destination,
@@ -212,7 +212,7 @@ func (d *Driver) tunnelOrders() *controlpb.TunnelOrders {
 	return d.orders.GetTunnelOrders()
 }
 
-func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
+func (d *Driver) open(ctx context.Context) (session, *link.Config, error) {
 	config, _ := d.desiredConfig()
 	d.update(func() { d.status.Spec, d.status.Leases = config.Tunnels, nil })
 	config.ReceiveFrom, config.Status = d.receive, d.sendStatus
@@ -221,7 +221,7 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 		if err := d.awaitEdge(ctx); err != nil {
 			return nil, config, err
 		}
-		return link.OpenLocal(d.config.Embedded, config), config, nil
+		return link.OpenLocal(d.config.Embedded, *config), config, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, sealed.DialTimeout)
 	defer cancel()
@@ -229,7 +229,7 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 	if err != nil {
 		return nil, config, err
 	}
-	s, err := conn.Open(ctx, config)
+	s, err := conn.Open(ctx, *config)
 	if err != nil {
 		return nil, config, err
 	}
@@ -241,8 +241,9 @@ func (d *Driver) open(ctx context.Context) (session, link.Config, error) {
 }
 
 // maintain keeps a session in line with the orders until it must be closed, and returns the reason
-// for closing it.
-func (d *Driver) maintain(ctx context.Context, s session, config link.Config) error {
+// for closing it. Configurations are passed by pointer, because copies would double the stack of each
+// idle session.
+func (d *Driver) maintain(ctx context.Context, s session, config *link.Config) error {
 	if err := d.checkEdge(s); err != nil {
 		return err
 	}
