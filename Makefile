@@ -90,7 +90,7 @@ soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edg
 	ONELEASE_SOAK=1 GOGC=400 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestDisturbances$$' ./test/simulated
 
 .PHONY: soak-upgrade
-soak-upgrade: ## Running clusters of releases 0.2 to 0.4, upgraded node by node under traffic; needs the git history
+soak-upgrade: ## Running clusters of releases 0.2 to 0.5, upgraded node by node under traffic; needs the git history
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 40m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 .PHONY: lint
