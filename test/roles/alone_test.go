@@ -88,6 +88,7 @@ func TestDrainIsKept(t *testing.T) {
 		a.lan.Hang("b")
 		a.restart("a", "b")
 		a.awaitListed("a:5 b:0") // the drained router is the only one left
+		time.Sleep(time.Minute)  // ordered tunnels replace its spares, whose lanes b would otherwise inherit
 		a.lan.Heal()
 		a.restart("a") // removing b clears the drain
 		a.restart("a", "b")
