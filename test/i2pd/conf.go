@@ -37,6 +37,7 @@ func nextNumber() int { return int((lastNumber.Add(1)-1)%maxNumber) + 1 }
 // i2pd routers, it looks public and is in its own /16. All its ports are free.
 func NewAddr(tb testing.TB) netip.Addr {
 	tb.Helper()
+	requireNamespace(tb)
 	number := nextNumber()
 	addr := routerIP(number)
 	if err := addAddress(number, addr); err != nil {

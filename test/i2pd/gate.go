@@ -42,15 +42,23 @@ func RequireThat(tb testing.TB, available func() error) {
 	if file := testFile(); file != "" && !strings.HasSuffix(file, fileSuffix) {
 		tb.Fatalf("a test with real routers is in %s: put it into a file whose name ends with %s, where \"make test-i2pd\" finds it", file, fileSuffix)
 	}
+	if enabled() {
+		if err := available(); err != nil {
+			tb.Fatalf("%s includes %s, but %v", switches.Env, switches.I2PD, err)
+		}
+	}
+	requireNamespace(tb)
+}
+
+// requireNamespace stops a test that is not in the network namespace of the tests with real routers. It
+// would change the machine's own network, or lack the rights for that.
+func requireNamespace(tb testing.TB) {
+	tb.Helper()
 	if !enabled() {
 		tb.Skipf("slow, needs real routers: set %s=%s to run it", switches.Env, switches.I2PD)
 	}
-	err := available()
-	if err == nil {
-		err = setup
-	}
-	if err != nil {
-		tb.Fatalf("%s includes %s, but %v", switches.Env, switches.I2PD, err)
+	if setup != nil {
+		tb.Fatalf("%s includes %s, but %v", switches.Env, switches.I2PD, setup)
 	}
 }
 

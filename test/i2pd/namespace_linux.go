@@ -14,6 +14,7 @@ type Namespace int
 
 // NewNamespace returns an empty namespace that lasts until the test ends.
 func NewNamespace(tb testing.TB) Namespace {
+	requireNamespace(tb)
 	holder := exec.Command("sleep", "infinity")
 	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
 	if err := holder.Start(); err != nil {
