@@ -41,7 +41,7 @@ func waitForFullPool(t testing.TB, p *Pool, limit time.Duration) {
 // duplicate messages.
 func TestBadLine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newNetwork(t, 20, nil)
+		net := newNetwork(t, 20, unlimitedHops)
 		var mu sync.Mutex
 		got := map[uint32]int{}
 		p := startPool(t, net, PoolConfig{Receive: func(_ *Inbound, m i2np.Message) {
@@ -291,7 +291,7 @@ func TestRequestsTellNothing(t *testing.T) {
 // TestJunk checks that junk messages of every type do no harm.
 func TestJunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newNetwork(t, 20, nil)
+		net := newNetwork(t, 20, unlimitedHops)
 		p := startPool(t, net, PoolConfig{})
 		n := net.order[0]
 		p.t.mu.RLock()
@@ -383,7 +383,7 @@ func FuzzHandle(f *testing.F) {
 // another's tunnel. Otherwise its sender could learn that both are on one router.
 func TestNoLinkBetweenPools(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newNetwork(t, 30, nil)
+		net := newNetwork(t, 30, unlimitedHops)
 		waitingPool := startPool(t, net, PoolConfig{})
 		other := net.order[0].tunnels.NewPool(PoolConfig{})
 		waitForFullPool(t, other, time.Minute)

@@ -75,11 +75,7 @@ func TestJavaLimits(t *testing.T) {
 		t.Skip("long test")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		net := newNetwork(t, 120, func(i int, cfg *Config) {
-			if i > 0 {
-				cfg.PerNeighbour = 1000 // only the test's limits apply to these routers
-			}
-		})
+		net := newNetwork(t, 120, unlimitedHops) // only the test's limits apply to them
 		self := net.order[0]
 		limits := &javaLimits{observed: self, requests: map[i2p.Hash][]time.Time{}, tunnels: map[i2p.Hash][]time.Time{}, exceeded: map[string]int{}}
 		net.setIntercept(limits.intercept)

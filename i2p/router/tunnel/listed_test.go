@@ -22,7 +22,7 @@ func TestListedTunnels(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		const renewal, replacement = 2, 7 // seconds after whole quarters of a minute
-		net := newNetwork(t, 60, nil)
+		net := newNetwork(t, 60, unlimitedHops)
 		var pools []*Pool
 		for i, n := range net.order[:2] {
 			n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
@@ -83,7 +83,7 @@ func TestListedTunnels(t *testing.T) {
 // instead of on i2pd's schedule.
 func TestOnlyTunnel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newNetwork(t, 40, nil)
+		net := newNetwork(t, 40, unlimitedHops)
 		p := startPool(t, net, PoolConfig{Listed: 1})
 		for range 10 {
 			in, _ := p.Tunnels()
@@ -104,7 +104,7 @@ func TestBlipAtRenewal(t *testing.T) {
 	longOutages := 0
 	for rhythm := range uint64(15) {
 		synctest.Test(t, func(t *testing.T) {
-			net := newNetwork(t, 60, nil)
+			net := newNetwork(t, 60, unlimitedHops)
 			self := net.order[0]
 			var offline atomic.Bool
 			net.setIntercept(func(from, to *node, _ i2np.Message) (int, time.Duration) {
@@ -142,7 +142,7 @@ func TestBlipAtRenewal(t *testing.T) {
 // several seconds.
 func TestListedSlowStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := newNetwork(t, 60, nil)
+		net := newNetwork(t, 60, unlimitedHops)
 		net.latency = 700 * time.Millisecond // per hop
 		n := net.order[0]
 		n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
@@ -184,7 +184,7 @@ func TestNeighboursExhausted(t *testing.T) {
 func TestListFewer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const share = 2
-		net := newNetwork(t, 60, nil)
+		net := newNetwork(t, 60, unlimitedHops)
 		p := startPool(t, net, PoolConfig{Listed: share, Rhythm: 1 + rand.Uint64N(224)})
 		time.Sleep(20*time.Second + rand.N(20*time.Second))
 		p.List(5) // the other router is lost

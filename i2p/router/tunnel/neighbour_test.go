@@ -17,6 +17,14 @@ import (
 // unlimited raises the per-neighbour quota so that it does not affect a test.
 func unlimited(_ int, c *Config) { c.PerNeighbour = 1000 }
 
+// unlimitedHops leaves only the first router with its per-neighbour quota. In a small network, random hops
+// otherwise refuse builds by chance, and each refusal delays a listed tunnel by 15 s.
+func unlimitedHops(i int, c *Config) {
+	if i > 0 {
+		unlimited(i, c)
+	}
+}
+
 func TestModifiedOwnRecordFailsBuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
