@@ -71,6 +71,9 @@ func (w *fixture) start(cfg Config) {
 	if _, ok := b.awaitLeadership(w.ctx, ""); !ok {
 		w.t.Fatal("balancer did not become the leader")
 	}
+
+	// A late signal of the election repeats the takeover. Real frontends attach again, but these do not.
+	synctest.Wait()
 }
 
 // replaceLeader replaces the balancer with a new one that has the same state.
