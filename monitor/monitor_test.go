@@ -27,6 +27,7 @@ import (
 func newHandler(t *testing.T, node *onelease.Node, options monitor.Options) *monitor.Handler {
 	h := testkit.Must(monitor.New(node, options))
 	t.Cleanup(h.Close)
+	synctest.Wait() // a request would share the first sample, which may predate the test's changes
 	return h
 }
 
