@@ -13,7 +13,7 @@ func TestReplayFilter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := replayFilter{window: 10 * time.Minute, capacity: 1 << 16}
 		value := func(i int) []byte { return binary.BigEndian.AppendUint64(make([]byte, 8), uint64(i)) }
-		const perWindow = 20_000 // values per window
+		const perWindow = 20_000         // values per window
 		falsePositives := map[int]bool{} // these were never admitted, so a copy is no replay
 		for i := range 6 * perWindow {
 			if f.seen(value(i)) {
