@@ -22,11 +22,9 @@ func (l *leaderConn) heartbeat(health func() *controlpb.Health) {
 			return
 		case <-l.requestNow:
 		case <-ticker.C:
-			if l.sendAlive(health) != nil {
-				return
-			}
 		}
-		if l.requestPermit() != nil {
+		// The health goes first, or the leader would take a stopping backend for one that has returned.
+		if l.sendAlive(health) != nil || l.requestPermit() != nil {
 			return
 		}
 	}

@@ -95,7 +95,9 @@ func (o *owners) factsLocked(last ownership, now time.Time) *election.Election {
 		Requested:   o.requested,
 	}
 	for _, l := range o.conns {
-		e.Candidates = append(e.Candidates, l.candidate(last, now))
+		c := l.candidate(last, now)
+		c.Permitted = c.Owns && o.permitLocked().granted == last
+		e.Candidates = append(e.Candidates, c)
 	}
 	slices.SortFunc(e.Candidates, func(a, b *election.Candidate) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Name, b.Name))

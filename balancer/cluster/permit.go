@@ -106,5 +106,8 @@ func (o *owners) grant(l *backendConn, request *clusterpb.Permit) {
 	if chosen && granting {
 		p.granted, p.endsAt = current, time.Now().Add(ctlwire.PermitLifetime+permitMargin)
 		o.sendLocked(l, permitMessage(request))
+		if e.Choice.Awaited {
+			o.wakeUp()
+		}
 	}
 }

@@ -23,7 +23,7 @@ type Choice struct {
 	Machines []string
 	// Chosen is empty until the first choice.
 	Chosen string
-	// Awaited means that the chosen backend is absent, and is expected to return.
+	// Awaited means that the chosen backend is expected to return, and has had no permit since it left.
 	Awaited bool
 	// FailoverDelay has millisecond precision. 0 means the default.
 	FailoverDelay time.Duration

@@ -174,6 +174,19 @@ func TestLiveCopyAwaitsRestart(t *testing.T) {
 	})
 }
 
+// TestLiveCopyAwaitsSecondRestart stops the chosen machine again at each stage of its return.
+func TestLiveCopyAwaitsSecondRestart(t *testing.T) {
+	runNotes(t, "http", func(c *notesCluster) {
+		for uptime := time.Duration(0); uptime < 600*time.Millisecond; uptime += 40 * time.Millisecond {
+			c.m1.Stop()
+			time.Sleep(3 * time.Second)
+			testkit.Check(c.t, c.m1.Start())
+			time.Sleep(uptime)
+		}
+		c.expectHolders("m1")
+	})
+}
+
 // TestLiveCopyFollowsCommands also checks that neither an undrain nor an older backup moves it back.
 func TestLiveCopyFollowsCommands(t *testing.T) {
 	runNotes(t, "http", func(c *notesCluster) {

@@ -57,6 +57,8 @@ type Candidate struct {
 	// Owns means that it holds the current ownership. HasSessions is also true if it held that before
 	// a restore.
 	Owns, HasSessions bool
+	// Permitted means that this leader has granted a permit for its ownership.
+	Permitted bool
 	// LacksSessions means that it has no copies of the sessions, and Lags that they may be seconds old.
 	LacksSessions, Lags bool
 	Stopping            bool

@@ -25,7 +25,7 @@ func newScene(exclusive bool) *scene {
 		s.Candidates = append(s.Candidates, &Candidate{Name: name, Since: ago(3600), SharesVisitors: true, TakesPermits: true})
 	}
 	s.m1, s.m2, s.m3 = s.Candidates[0], s.Candidates[1], s.Candidates[2]
-	s.m1.Owns, s.m1.HasSessions = true, true
+	s.m1.Owns, s.m1.HasSessions, s.m1.Permitted = true, true, true
 	if exclusive {
 		s.Choice = ledger.Choice{Machines: s.Known, Chosen: "m1"}
 	}
@@ -135,6 +135,7 @@ func TestLiveCopyMovesAsALastResort(t *testing.T) {
 		{"it has stopped for good", []event{awaited, absent(60)}, ReplaceOverdue, "m2"},
 		{"the operator allows longer restarts", []event{longDelay, awaited, absent(900)}, AwaitReturn, "m1"},
 		{"it has restarted", []event{awaited, restarted}, LendSessions, "m1"},
+		{"it serves again", []event{awaited}, Keep, "m1"},
 		{"its sessions are on their way", []event{restarted, lent}, AwaitSessions, "m1"},
 		{"its sessions have arrived", []event{restarted, lent, copied}, Reappoint, "m1"},
 		{"the leader changed during the loan", []event{restarted, lent, newLeader}, Reappoint, "m1"},
@@ -159,7 +160,8 @@ func TestLiveCopyMovesAsALastResort(t *testing.T) {
 		if got.Decision != test.want || after.Chosen != test.chosen {
 			t.Errorf("%s: %q with %q chosen, want %q with %q", test.name, got.Decision, after.Chosen, test.want, test.chosen)
 		}
-		if want := test.want == AwaitReturn; after.Awaited != want {
+		isReturning := s.Choice.Awaited && test.want == LendSessions
+		if want := test.want == AwaitReturn || isReturning; after.Awaited != want {
 			t.Errorf("%s: Awaited = %v, want %v", test.name, after.Awaited, want)
 		}
 		moved := s.Choice.Chosen == "m1" && test.chosen != "m1"

@@ -137,7 +137,7 @@ func (e *Election) ChoiceAfter(r Result) ledger.Choice {
 		c.Awaited = false
 	case r.Decision == AwaitReturn:
 		c.Awaited = true
-	case chosen != nil && !chosen.Stopping:
+	case chosen != nil && chosen.Permitted && !chosen.Stopping: // until then it may stop without a word
 		c.Awaited = false
 	}
 	return c
