@@ -43,15 +43,15 @@ type crowd struct {
 	limiting atomic.Bool // whether the window's state is not unlimited
 	inFlight atomic.Int64
 
-	mu                 sync.Mutex
-	window             sharedWindow
-	pages, downloads   turns
-	downloadsInARow    int
-	dispatching        bool
-	backlog            int // packets of pages that wait for the window or the Link
-	backlogPeers       int
-	backlogSince       time.Duration // when backlog rose from 0
-	ackedAt, refusedAt time.Duration
+	mu               sync.Mutex
+	window           sharedWindow
+	pages, downloads turns
+	downloadsInARow  int
+	dispatching      bool
+	backlog          int // packets of pages that wait for the window or the Link
+	backlogPeers     int
+	backlogSince     time.Duration // when backlog rose from 0
+	ackedAt          time.Duration
 }
 
 // A crowdShare is a stream's part in the crowd. The Stream's lock guards it.
@@ -273,14 +273,15 @@ func (c *crowd) refuses(newcomer bool, now time.Duration) bool {
 	if float64(c.backlog) <= c.window.acked.Rate(time.Now())*limit.delay.Seconds() {
 		return false
 	}
-	c.refusedAt = now
+	c.window.refusedAt = now
 	return true
 }
 
 func (c *crowd) hasStandingBacklogLocked(now time.Duration) bool {
 	switch c.window.state {
 	case limited:
-		return now-c.window.waitedAt < newcomerLimit.delay // otherwise it has only expected responses
+		streamsWait := len(c.pages) > 0 || now-c.window.waitedAt < newcomerLimit.delay
+		return streamsWait // otherwise it has only expected responses
 	case suspected:
 		return false
 	}
@@ -292,6 +293,6 @@ func (c *crowd) hasStandingBacklogLocked(now time.Duration) bool {
 func (c *crowd) overloaded(now time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	evidenceAt := max(c.refusedAt, c.window.fullAt)
+	evidenceAt := max(c.window.refusedAt, c.window.fullAt)
 	return evidenceAt != 0 && now-evidenceAt < overloadMemory
 }

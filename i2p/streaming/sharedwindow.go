@@ -60,7 +60,7 @@ const (
 // A lineLink is a Link that knows the line which all packets of the Destination pass.
 type lineLink interface {
 	// Line returns the clock of the machine that has the line, or the zero time. It also reports whether
-	// that machine has seen a queue, by means that no peer can influence.
+	// that machine has seen a queue on its own connections, whose timing no peer can forge.
 	Line() (clock time.Time, congested bool)
 }
 
@@ -82,6 +82,7 @@ type sharedWindow struct {
 	state               windowState
 	packets             float64       // the limit, unless the state is unlimited
 	waitedAt            time.Duration // when a stream last had to wait
+	refusedAt           time.Duration // when a stream was last refused
 	fullAt              time.Duration // when streams last waited behind a queue
 	slowPeriods, futile int           // consecutive periods
 
@@ -146,9 +147,18 @@ func (w *sharedWindow) onAck(a ackSample, waitingPeers int, link Link, now time.
 		w.endPeriod(link, now)
 		w.period.reset()
 		w.periodFrom, w.peers = now, w.peers[:0]
-	case !hasPeers && age > releaseDelay && waitingPeers < periodPeers:
+	case !hasPeers && age > w.maxPeriod(now) && waitingPeers < periodPeers:
 		w.release() // the flows' own windows suffice for so few peers
 	}
+}
+
+// maxPeriod returns how long a period may wait for its peers. Behind a very slow bottleneck, the refusals
+// leave so few peers that they would pass for the end of the crowd.
+func (w *sharedWindow) maxPeriod(now time.Duration) time.Duration {
+	if w.refusedAt != 0 && now-w.refusedAt < releaseDelay {
+		return 3 * releaseDelay
+	}
+	return releaseDelay
 }
 
 func (w *sharedWindow) sample(a ackSample) {

@@ -104,3 +104,44 @@ func TestBaseStopsRising(t *testing.T) {
 		}
 	})
 }
+
+// TestFewPeersEndTheLimit also checks that a slow bottleneck, whose refusals leave few peers, keeps it longer.
+func TestFewPeersEndTheLimit(t *testing.T) {
+	for _, test := range []struct {
+		name           string
+		refusing, want time.Duration
+	}{
+		{"without refusals", 0, 11 * time.Second},
+		{"after the last refusal", 8 * time.Second, 18 * time.Second},
+		{"with endless refusals", time.Hour, 31 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			d := withQueue(t, fixedLine{})
+			var lasted time.Duration
+			for d.state == limited && lasted < time.Minute {
+				time.Sleep(time.Second)
+				lasted += time.Second
+				now := time.Since(d.start)
+				if lasted <= test.refusing {
+					d.refusedAt = now
+				}
+				d.onAck(ackSample{packets: 1, sentAt: now - time.Second, rtt: time.Second}, newcomerLimit.peers, d.link, now)
+			}
+			if lasted != test.want {
+				t.Errorf("%s: the limit lasted %v, want %v", test.name, lasted, test.want)
+			}
+		})
+	}
+}
+
+// TestWaitingPagesAreABacklog has a bottleneck so slow that no stream has tried to send for seconds.
+func TestWaitingPagesAreABacklog(t *testing.T) {
+	c := crowd{window: sharedWindow{state: limited}, backlog: 3 * expectedPackets, backlogPeers: 3}
+	if c.refuses(true, 5*time.Second) {
+		t.Error("a newcomer is refused while no page waits")
+	}
+	c.pages = make(turns, 3)
+	if !c.refuses(true, 5*time.Second) {
+		t.Error("a newcomer is accepted behind three waiting pages")
+	}
+}
