@@ -53,7 +53,15 @@ func TestClusterSignatureTypes(t *testing.T) {
 	token := testkit.Must(first.ns.Command(w.program, "cluster", "invite", "--dir", first.dir, "--role", "node").Output())
 	second.powerOn("--cluster", second.address, "--join", testkit.TempFile(t, "token", string(token), 0o600))
 	second.awaitStatus("up is ready", "frontend, 6 backends (this machine)")
-	testkit.Must(first.ns.Command(w.program, "drain", "first", "--dir", first.dir).Output())
+	// The second machine is ready before it can replace the first for every site.
+	testkit.Within(t, 2*time.Minute, "the drain is accepted", func() bool {
+		out, err := first.ns.Command(w.program, "drain", "first", "--dir", first.dir).CombinedOutput()
+		if err != nil {
+			t.Logf("drain: %s", out)
+			time.Sleep(time.Second)
+		}
+		return err == nil
+	})
 	first.awaitStatus("drained")
 	forEach(t, visitors, func(v *visitor) error { return v.awaitPageInAttempts(ctx) })
 }
