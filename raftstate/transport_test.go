@@ -48,6 +48,7 @@ func TestProbe(t *testing.T) {
 		if peer, err := a.Probe(t.Context(), "b:1"); peer != (Peer{ID: "b", Version: 1}) || err != nil {
 			t.Errorf("Probe = %+v, %v; want node b with version 1", peer, err)
 		}
+		synctest.Wait() // b records the hello after it has replied
 		if a.nodeInfos.get("b").version != 1 || b.nodeInfos.get("a").version != ledger.Version {
 			t.Errorf("a's record of b = %+v, b's record of a = %+v; want each to have the other's version", a.nodeInfos.get("b"), b.nodeInfos.get("a"))
 		}
