@@ -64,7 +64,9 @@ func (s *Service) check(plugins bool) (key string, err error) {
 	case s.StartLimit < 0:
 		return "start-limit", errors.New("start-limit must not be negative")
 	}
-	s.Name = s.Called()
+	if s.Name == "" { // a complete entry may be in use, and must not be written
+		s.Name = s.Called()
+	}
 	return "name", catalog.CheckName(s.Name)
 }
 
