@@ -83,10 +83,11 @@ func (s *crowdSite) onSend(sent func(i2p.Hash, []byte, time.Time)) {
 	s.sendHook = sent
 }
 
-// admit makes 400 new visitors per second complete a handshake, through each router in turn. The
+// admit makes up to 400 new visitors per second complete a handshake, through each router in turn. The
 // streams parameter is the number of visitors that also open a stream. The visitors then stay
 // silent for eight minutes, like an idle i2pd.
 func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Hash) {
+	const batchDelay = 5 * time.Millisecond // how long a stream's first packet waits for others
 	replies := make(chan []byte, 1)
 	for i := range visitors {
 		v, l, id := sessiontest.New(t, ratchet.Config{}, nil), s.links[i%len(s.links)], uint32(i+1)
@@ -103,6 +104,9 @@ func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Has
 			second = payload.Payload{Protocol: 6, Data: (&streaming.Packet{SendID: id, ReceiveID: id}).AppendTo(nil)}
 		}
 		l.Dispatch(1, v.Message(s.Destination, first))
+		if i < streams {
+			time.Sleep(batchDelay)
+		}
 		if synctest.Wait(); i >= streams {
 			s.endpoint.Send(v.Hash, payload.Payload{})
 		}
