@@ -39,6 +39,10 @@ type rollingUpgrade struct {
 	old, dir, proxy, address string
 	running                  map[string]*process
 	fetched                  atomic.Int64
+	// cutsStreams means that the release's owner ends the streams that are open when it hands over. Requests
+	// then wait for requestMu while such a backend stops.
+	cutsStreams bool
+	requestMu   sync.Mutex
 }
 
 func (r *rollingUpgrade) path(name string) string { return filepath.Join(r.dir, name) }
@@ -72,8 +76,7 @@ func (r *rollingUpgrade) awaitReady(name string) {
 func (r *rollingUpgrade) upgrade(name string) {
 	r.t.Log(time.Now().Format(time.TimeOnly), "upgrade", name)
 	old := r.running[name].cmd
-	old.Process.Signal(syscall.SIGTERM)
-	_ = old.Wait() // the release's owner exits with 1 if a hand-over has cut an idle stream
+	r.stop(name)
 	r.running[name] = start(r.t, old.Args[1:]...)
 	if strings.HasPrefix(name, "member") {
 		awaitCommand(r.t, 0, nil, "undrain", name, "--dir", r.path("b1"))
@@ -83,10 +86,28 @@ func (r *rollingUpgrade) upgrade(name string) {
 	ct.Await(r.t, "ten more pages to be fetched after the upgrade", func() bool { return r.fetched.Load() >= enough })
 }
 
+// stop stops a node of the release, and keeps its log.
+func (r *rollingUpgrade) stop(name string) {
+	old := r.running[name]
+	if r.cutsStreams && old.cmd.Args[1] == "backend" {
+		r.requestMu.Lock()
+		defer r.requestMu.Unlock()
+	}
+	old.cmd.Process.Signal(syscall.SIGTERM)
+	_ = old.cmd.Wait() // the release's owner exits with 1 if a hand-over has cut an idle stream
+	r.t.Cleanup(func() {
+		if r.t.Failed() {
+			r.t.Logf("log of %s before its upgrade:\n%s", name, old.log())
+		}
+	})
+}
+
 // visit fetches pages until stop is called. After the first success, every request must succeed.
 func (r *rollingUpgrade) visit() (stop func()) {
 	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: r.proxy})}}
 	get := func() error {
+		r.requestMu.Lock()
+		defer r.requestMu.Unlock()
 		response, err := client.Get("http://" + r.address + "/")
 		if err != nil {
 			return err
@@ -187,7 +208,7 @@ func TestSoakUpgrade(t *testing.T) {
 						testUpgradeMachines(t, old, strings.Fields(order))
 						return
 					}
-					testUpgrade(t, old, kind, strings.Fields(order), release == "4a45c36" || release == "3aa7bf25")
+					testUpgrade(t, release, old, kind, strings.Fields(order))
 				})
 			}
 		})
@@ -219,9 +240,11 @@ func testUpgradeMachines(t *testing.T, old string, order []string) {
 	awaitStatus(t, r.path(order[0]), "[+] preset: wan", "[+] machines: 3 of 3 up")
 }
 
-// testUpgrade upgrades separate processes. beforeNodeList means that the release has no node list.
-func testUpgrade(t *testing.T, old, kind string, order []string, beforeNodeList bool) {
+// testUpgrade upgrades separate processes.
+func testUpgrade(t *testing.T, release, old, kind string, order []string) {
+	beforeNodeList := release == "4a45c36" || release == "3aa7bf25"
 	r := &rollingUpgrade{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+	r.cutsStreams = release == "4a45c36" && kind != "stock"
 	defer func() {
 		for name, p := range r.running {
 			if t.Failed() {
