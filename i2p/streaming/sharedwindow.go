@@ -81,6 +81,7 @@ func lineOf(link Link) (clock time.Time, congested bool) {
 type sharedWindow struct {
 	state               windowState
 	packets             float64       // the limit, unless the state is unlimited
+	suspectedAt         time.Duration // when the last suspicion began
 	waitedAt            time.Duration // when a stream last had to wait
 	refusedAt           time.Duration // when a stream was last refused
 	fullAt              time.Duration // when streams last waited behind a queue
@@ -168,7 +169,9 @@ func (w *sharedWindow) sample(a ackSample) {
 		w.peers = append(w.peers, a.peer)
 	}
 
-	if a.admitted && a.sentAt >= w.drainAt+drainLead && a.sentAt < w.drainAt+drainTime {
+	// If round trips are as long as the drain, nothing may be sent during it. The next packets then count.
+	measuresDrain := a.sentAt < w.drainAt+drainTime || w.drained.packets < minSharedWindow
+	if a.admitted && a.sentAt >= w.drainAt+drainLead && measuresDrain {
 		w.drained.add(a.rtt, a.packets)
 	}
 }
@@ -195,6 +198,8 @@ func (w *sharedWindow) endPeriod(link Link, now time.Duration) {
 		w.release()
 	case w.state == suspected && now < w.drainAt && w.queueDelay < targetDelay/2:
 		w.release() // it was a pause, or chance
+	case w.state == suspected && now >= w.drainAt && w.waitedAt == w.suspectedAt:
+		w.release() // the window has held nothing back, as when only a crowd's slowest peers are left
 	case w.state == suspected && w.isOurQueue(now):
 		w.limit(now, clock)
 	case now >= w.drainAt:
@@ -242,7 +247,8 @@ func (w *sharedWindow) watch(rate float64, showsOnLine bool, now time.Duration) 
 		return
 	}
 
-	w.state, w.waitedAt, w.peakRate, w.firstDelay = suspected, now, rate, w.queueDelay
+	w.state, w.suspectedAt, w.waitedAt = suspected, now, now
+	w.peakRate, w.firstDelay = rate, w.queueDelay
 	pauseEnds := w.base + max(suspectDelay, w.queueDelay/2) // its last acks take that long
 	w.drainAt, w.drained = now+pauseEnds, samples{}
 	w.packets, w.maxBase = w.ideal(rate), w.base+maxTotalRise
@@ -276,7 +282,7 @@ func (w *sharedWindow) limit(now time.Duration, clock time.Time) {
 // finishDrain adopts the new base once the packets of the drain have been acked. A delay that has
 // outlasted the drain is not our queue.
 func (w *sharedWindow) finishDrain(rate float64, now time.Duration, clock time.Time) {
-	if now < w.drainAt+drainTime+max(w.base, w.median)+targetDelay {
+	if now < w.drainAt+drainTime+max(w.base, w.median)+targetDelay || w.drained.packets == 0 {
 		return
 	}
 	if w.outlastsDrain() {
@@ -284,7 +290,7 @@ func (w *sharedWindow) finishDrain(rate float64, now time.Duration, clock time.T
 		w.release()
 		return
 	}
-	if w.state == limited && w.drained.packets > 0 {
+	if w.state == limited {
 		w.setBase(min(w.drained.mean(), w.base+maxBaseRise, w.maxBase), now)
 	}
 	w.peakRate = rate
@@ -299,10 +305,7 @@ func (w *sharedWindow) setBase(base, now time.Duration) {
 // outlastsDrain reports whether the drain has left the delay unchanged. That takes stronger evidence for a
 // confirmed queue, which other Stacks may have kept filled: no packet since the last drain was fast.
 func (w *sharedWindow) outlastsDrain() bool {
-	switch {
-	case w.drained.packets == 0:
-		return false
-	case w.state == suspected:
+	if w.state == suspected {
 		return w.drained.queueDelay(w.base) >= suspectDelay
 	}
 	return w.lowest-w.base >= suspectDelay

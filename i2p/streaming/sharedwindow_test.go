@@ -1,6 +1,7 @@
 package streaming
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,11 +18,13 @@ type fixedLine struct {
 
 func (l fixedLine) Line() (time.Time, bool) { return time.Now().Add(l.skew), l.congested }
 
-// A windowDriver feeds a sharedWindow with acks, while streams wait for it.
+// A windowDriver feeds a sharedWindow with acks. By default they are for data, and streams wait for the window.
 type windowDriver struct {
 	sharedWindow
 	link  Link
 	start time.Time
+
+	hasSpareRoom, sendsNoData bool
 }
 
 // period runs one period for each round trip.
@@ -30,8 +33,10 @@ func (d *windowDriver) period(roundTrips ...time.Duration) {
 		for peer := range byte(periodPeers) {
 			time.Sleep(minPeriod / periodPeers)
 			now := time.Since(d.start)
-			d.waitedAt = now
-			d.onAck(ackSample{peer: i2p.Hash{peer}, packets: 10, sentAt: now - rtt, rtt: rtt, admitted: true}, periodPeers, d.link, now)
+			if !d.hasSpareRoom {
+				d.waitedAt = now
+			}
+			d.onAck(ackSample{peer: i2p.Hash{peer}, packets: 10, sentAt: now - rtt, rtt: rtt, admitted: !d.sendsNoData}, periodPeers, d.link, now)
 		}
 	}
 }
@@ -144,4 +149,36 @@ func TestWaitingPagesAreABacklog(t *testing.T) {
 	if !c.refuses(true, 5*time.Second) {
 		t.Error("a newcomer is accepted behind three waiting pages")
 	}
+}
+
+// TestSlowestPeersAreNoQueue ends a crowd, whose last acks are those of its slowest peers.
+func TestSlowestPeersAreNoQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &windowDriver{link: fixedLine{}, start: time.Now(), hasSpareRoom: true}
+		d.period(time.Second, 2*time.Second, 2*time.Second)
+		if d.state != suspected {
+			t.Fatalf("state after two slow periods = %v, want suspected", d.state)
+		}
+		time.Sleep(5 * time.Second)
+		if d.period(time.Second, time.Second); d.state != unlimited {
+			t.Errorf("state after no stream has waited = %v, want unlimited", d.state)
+		}
+	})
+}
+
+// TestEmptyDrainConfirmsNothing has tunnels that have become so slow that no data is sent during the drain.
+func TestEmptyDrainConfirmsNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const slow = 3 * time.Second
+		d := &windowDriver{link: fixedLine{}, start: time.Now()}
+		d.period(time.Second, slow, slow)
+		d.sendsNoData = true
+		if d.period(slices.Repeat([]time.Duration{slow}, 30)...); d.state != suspected {
+			t.Fatalf("state after a drain without data = %v, want suspected", d.state)
+		}
+		d.sendsNoData = false
+		if d.period(slow, slow); d.state != unlimited || d.base != slow {
+			t.Errorf("state after the next data = %v with a base of %v, want unlimited and %v", d.state, d.base, slow)
+		}
+	})
 }
