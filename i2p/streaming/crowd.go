@@ -270,7 +270,7 @@ func (c *crowd) refuses(newcomer bool, now time.Duration) bool {
 	if c.backlogPeers < limit.peers || !c.hasStandingBacklogLocked(now) {
 		return false
 	}
-	if float64(c.backlog) <= c.window.acked.Rate(time.Now())*limit.delay.Seconds() {
+	if float64(c.backlog) <= c.window.usualRate(now)*limit.delay.Seconds() {
 		return false
 	}
 	c.window.refusedAt = now

@@ -117,6 +117,14 @@ func (w *sharedWindow) hasRoom(inFlight int, now time.Duration) bool {
 	return float64(inFlight) < w.packets
 }
 
+// usualRate returns the packets that are acked per second, disregarding the dip that a drain causes.
+func (w *sharedWindow) usualRate(now time.Duration) float64 {
+	if w.state == limited && now >= w.drainAt {
+		return w.peakRate
+	}
+	return w.acked.Rate(time.Now())
+}
+
 // burst returns how many packets of a page are sent together, even if that exceeds the window.
 func (w *sharedWindow) burst() int {
 	return min(max(int(w.packets/4), minSharedWindow/2), initialWindow)
@@ -221,7 +229,8 @@ func (w *sharedWindow) endPeriod(link Link, now time.Duration) {
 func (w *sharedWindow) isOurQueue(now time.Duration) bool {
 	grows := min(w.queueDelay, w.previousDelay) > w.firstDelay+2*targetDelay
 	drains := now >= w.drainAt && w.queueDelay < targetDelay/2
-	return grows || drains
+	mayBePause := now < w.drainAt && w.period.fastest-w.base < targetDelay // its last acks arrive among fast ones
+	return (grows && !mayBePause) || drains
 }
 
 // costsThroughput reports whether the window has lowered the rate for futilePeriods, without lowering the

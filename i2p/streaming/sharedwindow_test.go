@@ -182,3 +182,28 @@ func TestEmptyDrainConfirmsNothing(t *testing.T) {
 		}
 	})
 }
+
+func TestDrainRefusesNobody(t *testing.T) {
+	c := crowd{window: sharedWindow{state: limited, peakRate: 100, drainAt: time.Minute}, backlog: 150, backlogPeers: 5, pages: make(turns, 5)}
+	c.window.acked.Add(time.Now(), 60)
+	if !c.refuses(true, time.Minute-time.Second) {
+		t.Error("a newcomer is accepted behind 5 s of pages")
+	}
+	if c.refuses(true, time.Minute+time.Second) {
+		t.Error("a newcomer is refused because a drain has lowered the rate")
+	}
+}
+
+func TestLateAcksOfAPauseAreNoGrowth(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &windowDriver{link: fixedLine{}, start: time.Now()}
+		d.period(time.Second, 2*time.Second, 2*time.Second)
+		for range 2 {
+			d.sample(ackSample{packets: 1, rtt: time.Second})
+			d.period(5 * time.Second)
+		}
+		if d.state != suspected {
+			t.Errorf("state after slow acks among fast ones = %v, want suspected", d.state)
+		}
+	})
+}
