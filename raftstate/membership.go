@@ -47,7 +47,7 @@ func (s *Store) Members() ([]Member, error) {
 	}
 	leader := s.Leader()
 	var members []Member
-	for _, server := range s.raft.GetConfiguration().Configuration().Servers {
+	for _, server := range s.servers() {
 		members = append(members, s.memberInfo(server, leader))
 	}
 	return members, nil
@@ -88,8 +88,8 @@ func (s *Store) Heard(id string) time.Time {
 }
 
 // memberAt returns the ID of the member at an address, or "" if there is none.
-func (s *Store) memberAt(addr string) string {
-	for _, server := range s.raft.GetConfiguration().Configuration().Servers {
+func memberAt(servers []raft.Server, addr string) string {
+	for _, server := range servers {
 		if string(server.Address) == addr {
 			return string(server.ID)
 		}
@@ -97,7 +97,8 @@ func (s *Store) memberAt(addr string) string {
 	return ""
 }
 
-func (s *Store) hasState() bool { return len(s.raft.GetConfiguration().Configuration().Servers) > 0 }
+// servers returns the members in this node's latest configuration.
+func (s *Store) servers() []raft.Server { return s.raft.GetConfiguration().Configuration().Servers }
 
 func findMember(members []Member, id string) (Member, bool) {
 	for _, m := range members {
@@ -190,7 +191,7 @@ func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) erro
 	if existing, ok := findMember(members, id); ok {
 		return s.addExisting(ctx, existing, addr, voter)
 	}
-	if other := s.memberAt(addr); other != "" {
+	if other := memberAt(s.servers(), addr); other != "" {
 		return fmt.Errorf("add member %q: address %s belongs to member %q; remove that one first: %w", id, addr, other, ledger.ErrInvalid)
 	}
 	if err := s.probe(ctx, id, addr); err != nil {
@@ -398,10 +399,9 @@ func (s *Store) changeMembership(ctx context.Context, submit func() raft.IndexFu
 	return err
 }
 
-// awaitReplication waits up to contactTimeout until all reachable members have the whole log. With
-// raft v1.7.3, members do not vote for a node that they do not know as a voter. If only this node
-// and a new voter had the log entry with the promotion and this node died, the other members would
-// reject the only electable node until this node returned.
+// awaitReplication waits up to contactTimeout until all reachable members have the whole log. A
+// member does not vote for a node that it does not know, and up to release 0.6 not for one whose
+// promotion it has missed. If this node died, that might be the only electable node.
 func (s *Store) awaitReplication(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.contactTimeout())
 	defer cancel()

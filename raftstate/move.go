@@ -30,7 +30,7 @@ func (s *Store) checkMove(ctx context.Context, m Member, addr string) error {
 	if err := validAddr(addr); err != nil {
 		return err
 	}
-	if other := s.memberAt(addr); other != "" {
+	if other := memberAt(s.servers(), addr); other != "" {
 		return fmt.Errorf("the address belongs to member %q; move or remove that one first: %w", other, ledger.ErrInvalid)
 	}
 	if s.transport == nil {

@@ -53,7 +53,7 @@ func newStore(c *Config, replica *replica, r *raft.Raft, f *files, disk *disk) *
 	if t, ok := c.Transport.(*Transport); ok {
 		s.transport = t
 		t.stream.heartbeat.Store(int64(s.heartbeatTimeout))
-		t.setCallbacks(s.memberAt, s.hasState)
+		t.setMembers(s.servers)
 	}
 	r.RegisterObserver(raft.NewObserver(s.observations, false, isLeaderChange))
 	s.watchers.Go(s.watch)
@@ -358,7 +358,7 @@ func (s *Store) WriteVersion() uint32 {
 func (s *Store) writeVersion() (version uint32, limiter string) {
 	current := s.State().Version
 	version, limiter = s.replica.maxVersion, s.id
-	for _, member := range s.raft.GetConfiguration().Configuration().Servers {
+	for _, member := range s.servers() {
 		id := string(member.ID)
 		if id == s.id {
 			continue

@@ -107,7 +107,7 @@ func (s *Store) silenceLimit(leader string) time.Duration {
 
 // voterIDs returns the voters in the order of raft's configuration, which all nodes share.
 func (s *Store) voterIDs() (ids []string) {
-	for _, server := range s.raft.GetConfiguration().Configuration().Servers {
+	for _, server := range s.servers() {
 		if server.Suffrage == raft.Voter {
 			ids = append(ids, string(server.ID))
 		}

@@ -63,6 +63,7 @@ type Transport struct {
 	stream     *streamLayer
 	nodeInfos  *nodeInfos
 	heartbeats *heartbeats
+	requests   chan raft.RPC // see forwardRequests
 }
 
 // NewTransport returns a Transport that is already accepting connections. Its errors wrap
@@ -74,7 +75,7 @@ func NewTransport(c TransportConfig) (*Transport, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.MaxVersion = cmp.Or(c.MaxVersion, ledger.Version)
 	c.DialTimeout = cmp.Or(c.DialTimeout, defaultDialTimeout)
-	t := &Transport{nodeInfos: &nodeInfos{}, heartbeats: &heartbeats{}}
+	t := &Transport{nodeInfos: &nodeInfos{}, heartbeats: &heartbeats{}, requests: make(chan raft.RPC)}
 	t.stream = newStream(c, t.nodeInfos)
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		// Pipelining is disabled. With it, raft v1.7.3 can stop replicating to a follower until the
@@ -86,6 +87,7 @@ func NewTransport(c TransportConfig) (*Transport, error) {
 		Stream:          t.stream, MaxPool: poolSize, Timeout: cmp.Or(c.Timeout, defaultTimeout),
 		Logger: newRaftLogger(c.Logger),
 	})
+	t.stream.wg.Go(t.forwardRequests)
 	return t, nil
 }
 
@@ -154,12 +156,8 @@ func (t *Transport) Probe(ctx context.Context, addr string) (Peer, error) {
 	return Peer{ID: peer.ID, Version: peer.MaxVersion, HasState: peer.HasState}, conn.Close()
 }
 
-// setCallbacks installs the Store's callbacks. nodeAt returns the ID of the member expected at an
-// address, or "" if any node is acceptable. hasState reports whether this node has raft state.
-func (t *Transport) setCallbacks(nodeAt func(addr string) string, hasState func() bool) {
-	t.stream.nodeAt.Store(&nodeAt)
-	t.stream.hasState.Store(&hasState)
-}
+// setMembers installs the Store's callback, which returns the members that this node knows.
+func (t *Transport) setMembers(members func() []raft.Server) { t.stream.listMembers.Store(&members) }
 
 // maxHandshakes limits concurrent handshakes. Other connections wait in the listener.
 const maxHandshakes = 32
@@ -173,9 +171,8 @@ type streamLayer struct {
 	config    TransportConfig
 	nodeInfos *nodeInfos
 	instance  uint64 // see hello.Instance
-	// The Store's callbacks; nil until setCallbacks is called.
-	nodeAt   atomic.Pointer[func(addr string) string]
-	hasState atomic.Pointer[func() bool]
+	// listMembers is the Store's callback; nil until setMembers is called.
+	listMembers atomic.Pointer[func() []raft.Server]
 	// heartbeat is that of the Store's Preset, as a time.Duration; 0 until there is a Store.
 	heartbeat atomic.Int64
 
@@ -194,6 +191,15 @@ func newStream(c TransportConfig, infos *nodeInfos) *streamLayer {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.wg.Go(s.acceptLoop)
 	return s
+}
+
+// members returns the members that this node knows, or none if it has no Store or no state.
+func (s *streamLayer) members() []raft.Server {
+	list := s.listMembers.Load()
+	if list == nil {
+		return nil
+	}
+	return (*list)()
 }
 
 // acceptLoop accepts connections. It runs their handshakes concurrently, so that an unresponsive
@@ -271,10 +277,9 @@ func (s *streamLayer) replyToHello(conn net.Conn) (hello, error) {
 }
 
 func (s *streamLayer) localHello() hello {
-	hasStateFunc := s.hasState.Load()
 	return hello{
 		ID: s.config.ID, Cluster: s.config.Cluster, MaxVersion: s.config.MaxVersion,
-		HasState: hasStateFunc != nil && (*hasStateFunc)(), Heartbeat: time.Duration(s.heartbeat.Load()), Instance: s.instance, Addr: s.config.Advertise,
+		HasState: len(s.members()) > 0, Heartbeat: time.Duration(s.heartbeat.Load()), Instance: s.instance, Addr: s.config.Advertise,
 	}
 }
 
@@ -307,10 +312,7 @@ func (s *streamLayer) recordHello(peer hello) {
 // Dial implements raft.StreamLayer. If a member does not answer at addr but has named another
 // address, it is dialed there, since Move may need its vote.
 func (s *streamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
-	want := ""
-	if nodeAt := s.nodeAt.Load(); nodeAt != nil {
-		want = (*nodeAt)(string(addr))
-	}
+	want := memberAt(s.members(), string(addr))
 	conn, err := s.dialMember(want, string(addr))
 	if moved := s.nodeInfos.get(want).addr; err != nil && moved != string(addr) && validAddr(moved) == nil {
 		return s.dialMember(want, moved)

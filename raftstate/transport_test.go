@@ -120,7 +120,7 @@ func TestAnotherNodeAtAMembersAddress(t *testing.T) {
 		defer a.Close()
 		b := n.transport(t, "b", "one", io.Discard)
 		defer b.Close()
-		a.setCallbacks(func(string) string { return "c" }, func() bool { return false })
+		a.setMembers(func() []raft.Server { return []raft.Server{{ID: "c", Address: "b:1"}} })
 		err := a.RequestVote("c", "b:1", &raft.RequestVoteRequest{}, &raft.RequestVoteResponse{})
 		if !errors.Is(err, ErrNotMember) || !strings.Contains(err.Error(), `"b"`) {
 			t.Errorf("RequestVote to another node at a member's address = %v, want ErrNotMember naming b", err)

@@ -1,6 +1,7 @@
 package raftstate
 
 import (
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -37,4 +38,53 @@ func (t Transport) skipStaleConns(request func() error) error {
 		err = request()
 	}
 	return err
+}
+
+// A member may have missed the promotion of a candidate, which can be the only one left with the
+// whole log. Raft v1.7.3 refuses a candidate that it knows as a non-voter, so a majority would stay
+// without a leader. The Transport therefore passes such a request on under the ID of a voter. Raft
+// uses the ID only for that check, and records its vote by the candidate's address. A demoted
+// candidate still gets no vote from a member that knows of the demotion, since its log is older.
+//
+// Candidates that are no members stay refused: after Recover, they belong to the old cluster.
+
+// Consumer implements raft.Transport.
+func (t Transport) Consumer() <-chan raft.RPC { return t.requests }
+
+// forwardRequests passes the other nodes' requests to the Consumer, until t is closed.
+func (t *Transport) forwardRequests() {
+	closed := t.stream.ctx.Done()
+	for {
+		var rpc raft.RPC
+		select {
+		case rpc = <-t.NetworkTransport.Consumer():
+		case <-closed:
+			return
+		}
+
+		switch request := rpc.Command.(type) {
+		case *raft.RequestPreVoteRequest:
+			t.admitCandidate(&request.RPCHeader)
+		case *raft.RequestVoteRequest:
+			t.admitCandidate(&request.RPCHeader)
+		}
+
+		select {
+		case t.requests <- rpc:
+		case <-closed:
+			return
+		}
+	}
+}
+
+// admitCandidate replaces the ID of a candidate that this node knows as a non-voter.
+func (t *Transport) admitCandidate(header *raft.RPCHeader) {
+	members := t.stream.members()
+	isNonVoter := slices.ContainsFunc(members, func(m raft.Server) bool {
+		return m.ID == raft.ServerID(header.ID) && m.Suffrage != raft.Voter
+	})
+	voter := slices.IndexFunc(members, func(m raft.Server) bool { return m.Suffrage == raft.Voter })
+	if isNonVoter && voter >= 0 {
+		header.ID = []byte(members[voter].ID)
+	}
 }

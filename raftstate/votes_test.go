@@ -1,0 +1,110 @@
+package raftstate
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
+)
+
+// TestMissedPromotion checks that a majority elects a leader, although the only member that has
+// the whole log is no voter as far as the others know.
+func TestMissedPromotion(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		voters int
+		absent []int // the members that miss the promotion
+		dead   []int // the members that die after it
+	}{
+		{name: "third voter", voters: 2, absent: []int{1}, dead: []int{0}},
+		{name: "fifth voter", voters: 4, absent: []int{2, 3}, dead: []int{0, 1}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, tt.voters)
+				defer c.close()
+				promoted := c.addNonVoter()
+				for _, i := range tt.absent {
+					c.isolate(i, true)
+				}
+				if err := c.nodes[0].store.Promote(t.Context(), nodeID(promoted)); err != nil {
+					t.Fatal(err)
+				}
+				apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
+
+				for _, i := range tt.dead {
+					c.kill(i)
+				}
+				for _, i := range tt.absent {
+					c.isolate(i, false)
+				}
+				if leader := c.leader(0); leader != promoted {
+					t.Fatalf("node %d is the leader, want node %d, which has the whole log", leader, promoted)
+				}
+				apply(t, c.nodes[promoted].store, ledgertest.Record(2, ""))
+			})
+		})
+	}
+}
+
+// TestMissedDemotion checks that a member that does not know of its demotion gets no vote.
+func TestMissedDemotion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3)
+		defer c.close()
+		c.isolate(2, true)
+		if err := c.nodes[0].store.Demote(t.Context(), nodeID(2)); err != nil {
+			t.Fatal(err)
+		}
+		c.kill(0)
+		c.isolate(2, false)
+		c.wantNoLeader(time.Minute)
+	})
+}
+
+// TestNoVoteForAFormerMember checks that a recovered node does not help a member of its old cluster
+// to a majority, although that one has the longer log.
+func TestNoVoteForAFormerMember(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &cluster{t: t, network: newNetwork(), useDirs: true}
+		c.startNodes(3, 0)
+		defer c.close()
+		c.kill(2)
+		apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
+		c.kill(0)
+
+		// The second voter is missing, so that the recovered node has no leader.
+		recovered := []Member{{ID: nodeID(2), Addr: nodeAddr(2), Voter: true}, {ID: nodeID(3), Addr: nodeAddr(3), Voter: true}}
+		if err := Recover(c.nodes[2].config.Dir, nodeID(2), recovered); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.start(2); err != nil {
+			t.Fatal(err)
+		}
+		c.wantNoLeader(time.Minute)
+	})
+}
+
+// addNonVoter adds a member without a vote, and returns its index.
+func (c *cluster) addNonVoter() int {
+	c.t.Helper()
+	i := len(c.nodes)
+	c.addNode(false, 0)
+	if err := c.nodes[0].store.AddMember(c.t.Context(), nodeID(i), nodeAddr(i), false); err != nil {
+		c.t.Fatal(err)
+	}
+	return i
+}
+
+// wantNoLeader fails the test if a running node becomes the leader within d.
+func (c *cluster) wantNoLeader(d time.Duration) {
+	c.t.Helper()
+	for start := time.Now(); time.Since(start) < d; time.Sleep(10 * time.Millisecond) {
+		for i, n := range c.nodes {
+			if n.store != nil && n.store.Leader().Self {
+				c.t.Fatalf("node %d is the leader, want none", i)
+			}
+		}
+	}
+}
