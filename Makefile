@@ -119,7 +119,7 @@ soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edg
 
 .PHONY: soak-upgrade
 soak-upgrade: ## Running clusters of releases 0.2 to 0.6, upgraded node by node under traffic; needs the git history
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 40m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 .PHONY: lint
 lint: vet staticcheck ## Vet and staticcheck on all modules, then the other linters: needs shellcheck, ruff, mypy and npm

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
 )
@@ -37,12 +38,20 @@ func buildRelease(t *testing.T, commit string) string {
 type rollingUpgrade struct {
 	t                        *testing.T
 	old, dir, proxy, address string
+	client                   *http.Client // a visitor
 	running                  map[string]*process
 	fetched                  atomic.Int64
 	// cutsStreams means that the release's owner ends the streams that are open when it hands over. Requests
 	// then wait for requestMu while such a backend stops.
 	cutsStreams bool
 	requestMu   sync.Mutex
+}
+
+func newRollingUpgrade(t *testing.T, old string) *rollingUpgrade {
+	r := &rollingUpgrade{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+	proxy := http.ProxyURL(&url.URL{Scheme: "http", Host: r.proxy})
+	r.client = &http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: proxy}}
+	return r
 }
 
 func (r *rollingUpgrade) path(name string) string { return filepath.Join(r.dir, name) }
@@ -72,8 +81,8 @@ func (r *rollingUpgrade) awaitReady(name string) {
 	awaitCommand(r.t, 0, nil, "status", "--admin", "unix:"+r.path(name+".sock"))
 }
 
-// upgrade restarts a node with this version and the same arguments, and waits for ten more pages.
-func (r *rollingUpgrade) upgrade(name string) {
+// restart restarts a node with this version and the same arguments.
+func (r *rollingUpgrade) restart(name string) {
 	r.t.Log(time.Now().Format(time.TimeOnly), "upgrade", name)
 	old := r.running[name].cmd
 	r.stop(name)
@@ -82,6 +91,11 @@ func (r *rollingUpgrade) upgrade(name string) {
 		awaitCommand(r.t, 0, nil, "undrain", name, "--dir", r.path("b1"))
 	}
 	r.awaitReady(name)
+}
+
+// upgrade restarts a node with this version, and waits for ten more pages.
+func (r *rollingUpgrade) upgrade(name string) {
+	r.restart(name)
 	enough := r.fetched.Load() + 10
 	ct.Await(r.t, "ten more pages to be fetched after the upgrade", func() bool { return r.fetched.Load() >= enough })
 }
@@ -102,38 +116,46 @@ func (r *rollingUpgrade) stop(name string) {
 	})
 }
 
-// visit fetches pages until stop is called. After the first success, every request must succeed.
-func (r *rollingUpgrade) visit() (stop func()) {
-	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: r.proxy})}}
-	get := func() error {
-		r.requestMu.Lock()
-		defer r.requestMu.Unlock()
-		response, err := client.Get("http://" + r.address + "/")
-		if err != nil {
-			return err
-		}
-		defer response.Body.Close()
-		if text, err := io.ReadAll(response.Body); string(text) != "hello" {
-			return fmt.Errorf("page = %q, %v; want hello", text, err)
-		}
-		return nil
+// fetch returns the site's home page.
+func (r *rollingUpgrade) fetch() (string, error) {
+	r.requestMu.Lock()
+	defer r.requestMu.Unlock()
+	response, err := r.client.Get("http://" + r.address + "/")
+	if err != nil {
+		return "", err
 	}
-	ct.Await(r.t, "the first page to be fetched", func() bool {
-		err := get()
-		if err != nil {
-			r.t.Log("first page:", err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode != http.StatusOK {
+		return "", fmt.Errorf("%s: page = %q, %v", response.Status, text, err)
+	}
+	return string(text), nil
+}
+
+// awaitPage fetches the site's home page until that succeeds.
+func (r *rollingUpgrade) awaitPage() (text string) {
+	ct.Await(r.t, "a page to be fetched", func() bool {
+		var err error
+		if text, err = r.fetch(); err != nil {
+			r.t.Log("no page yet:", err)
 			time.Sleep(5 * time.Second)
 		}
 		return err == nil
 	})
+	return text
+}
+
+// visit fetches pages until stop is called. After the first success, every request must succeed.
+func (r *rollingUpgrade) visit() (stop func()) {
+	r.awaitPage()
 	var stopped atomic.Bool
 	var visiting sync.WaitGroup
 	visiting.Go(func() {
 		var slowest time.Duration
 		for ; !stopped.Load(); time.Sleep(300 * time.Millisecond) {
 			sentAt := time.Now()
-			if err := get(); err != nil {
-				r.t.Errorf("request at %s failed: %v", sentAt.Format(time.TimeOnly), err)
+			if text, err := r.fetch(); text != "hello" {
+				r.t.Errorf("page at %s = %q, %v; want hello", sentAt.Format(time.TimeOnly), text, err)
 			}
 			slowest = max(slowest, time.Since(sentAt))
 			r.fetched.Add(1)
@@ -197,40 +219,55 @@ func TestSoakUpgrade(t *testing.T) {
 		"3aa7bf25": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "frontends-reverse": "w1 w2 f1 f2 b1 b2 b3"},
 		"98301160": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
 		"ef0f0c9a": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
-		"366286d2": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
+		"366286d2": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3", "plugin-data": "m2 m1 m3"},
 	} {
 		t.Run(release, func(t *testing.T) {
 			old := buildRelease(t, release)
 			for kind, order := range orders {
 				t.Run(kind, func(t *testing.T) {
 					t.Parallel()
-					if kind == "machines" {
+					switch kind {
+					case "machines":
 						testUpgradeMachines(t, old, strings.Fields(order))
-						return
+					case "plugin-data":
+						testUpgradePluginData(t, old, strings.Fields(order))
+					default:
+						testUpgrade(t, release, old, kind, strings.Fields(order))
 					}
-					testUpgrade(t, release, old, kind, strings.Fields(order))
 				})
 			}
 		})
 	}
 }
 
-// testUpgradeMachines upgrades the machines of "onelease up --cluster", which from 0.4 also changes
-// their default preset.
-func testUpgradeMachines(t *testing.T, old string, order []string) {
-	r := &rollingUpgrade{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+// newMachineUpgrade starts a network, and generates the key file site.dat.
+func newMachineUpgrade(t *testing.T, old string) *rollingUpgrade {
+	r := newRollingUpgrade(t, old)
 	start(t, "simnet", "--http-proxy", r.proxy, "--network", r.path("network.toml"))
 	ct.Await(t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
 	r.address = r.command("", "key", "generate", r.path("site.dat"))
-	flags := []string{"--keys", r.path("site.dat"), "--router", "own", "--network", r.path("network.toml"), "--site", page(t, "hello"), "--drain-limit", "5s"}
-	for i, name := range order {
-		args := append([]string{"--name", name, "--cluster", freeAddr(t)}, flags...)
+	return r
+}
+
+// startMachines starts a cluster of three machines with the old program.
+func (r *rollingUpgrade) startMachines(names []string, flags ...string) {
+	flags = append(flags, "--router", "own", "--network", r.path("network.toml"), "--drain-limit", "5s")
+	for i, name := range names {
+		args := append([]string{"--name", name, "--cluster", freeAddr(r.t)}, flags...)
 		if i > 0 {
-			args = append(args, "--join", secretFile(t, r.command("", "cluster", "invite", "--dir", r.path(order[0]), "--role", "node")))
+			token := r.command("", "cluster", "invite", "--dir", r.path(names[0]), "--role", "node")
+			args = append(args, "--join", secretFile(r.t, token))
 		}
 		r.start("up", name, args...)
 		r.awaitReady(name)
 	}
+}
+
+// testUpgradeMachines upgrades the machines of "onelease up --cluster", which from 0.4 also changes
+// their default preset.
+func testUpgradeMachines(t *testing.T, old string, order []string) {
+	r := newMachineUpgrade(t, old)
+	r.startMachines(order, "--keys", r.path("site.dat"), "--site", page(t, "hello"))
 	awaitStatus(t, r.path(order[0]), "1 more failure")
 	defer r.visit()()
 	for _, name := range order {
@@ -240,10 +277,46 @@ func testUpgradeMachines(t *testing.T, old string, order []string) {
 	awaitStatus(t, r.path(order[0]), "[+] preset: wan", "[+] machines: 3 of 3 up")
 }
 
+// testUpgradePluginData upgrades machines whose deployed plugin has its live copy on m1, and then
+// deploys a version of the plugin that converts its data. Visitors must get that data throughout.
+func testUpgradePluginData(t *testing.T, old string, order []string) {
+	r := newMachineUpgrade(t, old)
+	definition := func(commands string) string {
+		return fmt.Sprintf(`[[site]]
+			name = 'notes'
+			keys = %q
+			one-at-a-time = ['m1', 'm2', 'm3']
+			service = [{ name = 'app', path = %q, settings = { root = '/proc/self/cwd' } }]
+		`, r.path("site.dat"), scriptPlugin(t, "notes", commands))
+	}
+	// Each state directory gets another note, so neither a lost one nor another machine's passes.
+	first := definition(`[ -e index.html ] || printf "note $$" >index.html`)
+	r.startMachines([]string{"m1", "m2", "m3"}, "--config", testkit.TempFile(t, "up.toml", "follow-revisions = true\n"+first, 0o644))
+	r.command("", "apply", testkit.TempFile(t, "sites.toml", first, 0o644), "--dir", r.path("m1"), "--yes")
+	note := r.awaitPage()
+	if !strings.HasPrefix(note, "note ") {
+		t.Fatalf("page before the upgrade = %q, want a note", note)
+	}
+
+	for _, name := range order {
+		r.restart(name)
+		if got := r.awaitPage(); got != note {
+			t.Fatalf("page after the upgrade of %s = %q, want %q", name, got, note)
+		}
+	}
+
+	awaitStatus(t, r.path("m1"), "[+] machines: 3 of 3 up")
+	second := definition("grep -q converted index.html || printf ', converted' >>index.html")
+	do(t, "apply", testkit.TempFile(t, "sites.toml", second, 0o644), "--dir", r.path("m1"), "--yes")
+	if got, want := r.awaitPage(), note+", converted"; got != want {
+		t.Errorf("page after the plugin's release = %q, want %q", got, want)
+	}
+}
+
 // testUpgrade upgrades separate processes.
 func testUpgrade(t *testing.T, release, old, kind string, order []string) {
 	beforeNodeList := release == "4a45c36" || release == "3aa7bf25"
-	r := &rollingUpgrade{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+	r := newRollingUpgrade(t, old)
 	r.cutsStreams = release == "4a45c36" && kind != "stock"
 	defer func() {
 		for name, p := range r.running {
