@@ -14,8 +14,10 @@ import (
 // A windowState is the state of a sharedWindow:
 //
 //	unlimited --most peers are slow-> suspected --they get slower, or a drain helps--> limited
-//	  ^  ^--that ends, or a drain changes nothing----'                                  |
-//	  '------------------ no stream has waited for releaseDelay ------------------------'
+//	  ^  ^                                |                                               |
+//	  |  '--that ends, no stream waits, --'                                               |
+//	  |     or a drain changes nothing                                                    |
+//	  '------------------- no stream has waited for releaseDelay -------------------------'
 //
 // The window already applies while it is suspected, but no stream is refused. While the line is known to
 // be congested, each of the two steps takes only one slow period.
