@@ -101,24 +101,47 @@ func (o *Watcher) tick() {
 	}
 }
 
-// snapshot waits up to snapshotTimeout for the Snapshot in progress, or for a new one.
+// snapshot waits up to snapshotTimeout for a Snapshot that begins after the call. One that is already
+// in progress may lack a change that the caller has made or seen.
 func (o *Watcher) snapshot(ctx context.Context) (*Snapshot, error) {
-	g := o.join()
 	timer := time.NewTimer(snapshotTimeout)
 	defer timer.Stop()
+	if earlier := o.inProgress(); earlier != nil {
+		if err := earlier.wait(ctx, timer.C); err != nil {
+			return nil, err
+		}
+	}
+
+	g := o.join()
+	if err := g.wait(ctx, timer.C); err != nil {
+		return nil, err
+	}
+	if g.s == nil {
+		return nil, errNoSnapshot
+	}
+	return g.s, nil
+}
+
+// wait waits until the Snapshot has been taken. The error is errStuck or that of ctx.
+func (g *pendingSnapshot) wait(ctx context.Context, timeout <-chan time.Time) error {
 	select {
 	case <-g.done:
-		if g.s == nil {
-			return nil, errNoSnapshot
-		}
-		return g.s, nil
-	case <-timer.C:
-		return nil, errStuck
+		return nil
+	case <-timeout:
+		return errStuck
 	case <-ctx.Done():
-		return nil, ctx.Err()
+		return ctx.Err()
 	}
 }
 
+// inProgress returns the Snapshot in progress, or nil.
+func (o *Watcher) inProgress() *pendingSnapshot {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.pending
+}
+
+// join returns the Snapshot in progress, and begins one if there is none.
 func (o *Watcher) join() *pendingSnapshot {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -3,6 +3,7 @@ package admin
 import (
 	"encoding/json"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -81,6 +82,37 @@ func TestTick(t *testing.T) {
 			if calls.Load() != want {
 				t.Errorf("Source was called after Close")
 			}
+		}
+	})
+}
+
+// TestRequestSeesEarlierChanges checks that requests get no Snapshot that began before them, and that
+// they share the next one.
+func TestRequestSeesEarlierChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ready atomic.Bool
+		var calls atomic.Int32
+		w := Watch(func() *Snapshot {
+			calls.Add(1)
+			s := testSnapshot(ready.Load())
+			time.Sleep(10 * time.Millisecond)
+			return s
+		})
+		defer w.Close()
+		synctest.Wait() // the first Snapshot is in progress
+
+		ready.Store(true)
+		var requests sync.WaitGroup
+		for range 20 {
+			requests.Go(func() {
+				if code, text := get(w.Handler(), "/readyz"); code != 200 {
+					t.Errorf("GET /readyz after the node became ready: status %d, want 200: %s", code, text)
+				}
+			})
+		}
+		requests.Wait()
+		if calls.Load() != 2 {
+			t.Errorf("%d Source calls, want 2", calls.Load())
 		}
 	})
 }
