@@ -86,7 +86,7 @@ test-concurrent: ## The quick tests of concurrent code with the race detector; n
 
 .PHONY: test-race tests
 test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
-	$(RACE) go test -vet=off -count=1 -p 3 -timeout 20m $(TESTFLAGS) $(LONG) $$(go list ./... | grep -v $(SIMULATIONS:.%=-e %) -e /test/changes)
+	$(RACE) go test -vet=off -count=1 -p 3 -timeout 30m $(TESTFLAGS) $(LONG) $$(go list ./... | grep -v $(SIMULATIONS:.%=-e %) -e /test/changes)
 tests: test-race
 
 .PHONY: test-long

@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -82,7 +83,8 @@ func runOnSite(t *testing.T, target *target, r row) int {
 	for turn := 0; ; turn++ {
 		target.site.turn, target.site.created = turn, 0
 		if result := runRow(t.Context(), target, r); !result.ok() {
-			t.Errorf("%s: %s, with the site's keys in session %d: %s%s", r.section, r.description, turn+1, result.failure, result.skipped)
+			t.Errorf("%s: %s, with the site's keys in session %d, at %s: %s%s",
+				r.section, r.description, turn+1, time.Now().Format(time.TimeOnly), result.failure, result.skipped)
 		}
 		if target.site.created > turn {
 			runRow(t.Context(), target, row{run: awaitFreeSite})
@@ -112,7 +114,13 @@ func startServices(t *testing.T, sites int) (targets []*target) {
 	config.Cluster = loopback + ":17000"
 	config.Embedded = network.Routers()
 	config.DrainLimit = backend.Duration(time.Second)
-	config.Logger = slog.New(slog.DiscardHandler)
+	log := new(logtest.Buffer)
+	config.Logger = slog.New(slog.NewTextHandler(log, nil))
+	t.Cleanup(func() {
+		if t.Failed() {
+			logtest.Keep(t, "machine.log", log.String())
+		}
+	})
 
 	addSite := func(settings tomlconf.Table) (tcp, udp string, keys *i2p.Keys) {
 		port := 17002 + 2*len(config.Sites)
