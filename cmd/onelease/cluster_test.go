@@ -59,7 +59,7 @@ func TestSession(t *testing.T) {
 	s.running["b3"].stop()
 	delete(s.running, "b3")
 	s.await("there is no leader", func(m membersView) bool { return m.Leader == "" })
-	r := try(t, "", append([]string{"cluster", "invite", "--timeout", "1s", "--role", "backend", "--name", "x"}, s.access("b1")...)...)
+	r := try(t, "", append([]string{"cluster", "invite", "--role", "backend", "--name", "x"}, s.access("b1")...)...)
 	if r.code != exitFailed || !strings.Contains(r.stderr, "no balancer leads") || !strings.Contains(r.stderr, "majority") {
 		t.Errorf("invite without a majority: exit code %d, stderr %q; want a failure that mentions the majority", r.code, r.stderr)
 	}

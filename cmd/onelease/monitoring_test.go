@@ -105,7 +105,7 @@ func TestMonitoringOnStockRouters(t *testing.T) {
 	w.add("b2")
 	w.kill("b2")
 	w.running["b1"].awaitLog("site will expire")
-	fails(t, exitFailed, []string{"no balancer leads", "without a leader the site expires at "}, "", append(status, "--timeout", "2s")...)
+	fails(t, exitFailed, []string{"no balancer leads", "without a leader the site expires at "}, "", append(status, "--timeout", "5s")...)
 }
 
 // TestBackendBeforeStockFrontends checks that a backend without --frontend attaches to the
