@@ -84,9 +84,12 @@ CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate mac
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
 	$(RACE) go test -vet=off -count=1 -short -p 3 $(TESTFLAGS) $(CONCURRENT)
 
+# The SAM suite runs alone. Its routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-race tests
 test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
-	$(RACE) go test -vet=off -count=1 -p 3 -timeout 30m $(TESTFLAGS) $(LONG) $$(go list ./... | grep -v $(SIMULATIONS:.%=-e %) -e /test/changes)
+	$(RACE) go test -vet=off -count=1 -p 3 -timeout 30m $(TESTFLAGS) $(filter-out ./test/samconform,$(LONG)) \
+		$$(go list ./... | grep -v $(SIMULATIONS:.%=-e %) -e /test/changes -e /test/samconform)
+	$(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
 tests: test-race
 
 .PHONY: test-long

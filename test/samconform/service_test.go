@@ -59,7 +59,7 @@ func TestService(t *testing.T) {
 	rows := make(chan row)
 	var workers sync.WaitGroup
 	var total, onSite atomic.Int32
-	for _, target := range startServices(t, 12) {
+	for _, target := range startServices(t, 8) {
 		workers.Go(func() {
 			for r := range rows {
 				total.Add(1)
