@@ -28,10 +28,15 @@ func TestMissedPromotion(t *testing.T) {
 				for _, i := range tt.absent {
 					c.isolate(i, true)
 				}
-				if err := c.nodes[0].store.Promote(t.Context(), nodeID(promoted)); err != nil {
+				// Raft sends a promotion before it counts the new voter's acks, so it may ignore one that
+				// arrives instantly. The next command then commits both.
+				promotion := make(chan error, 1)
+				go func() { promotion <- c.nodes[0].store.Promote(t.Context(), nodeID(promoted)) }()
+				time.Sleep(100 * time.Millisecond)
+				apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
+				if err := <-promotion; err != nil {
 					t.Fatal(err)
 				}
-				apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
 
 				for _, i := range tt.dead {
 					c.kill(i)
