@@ -129,8 +129,10 @@ func testLookups(ctx context.Context, hidden, open *probeSession, dests []i2p.Ha
 	searchCtx, stop := context.WithCancel(ctx)
 	var group sync.WaitGroup
 	results := make(chan probeResult, 2)
-	group.Go(func() { hidden.renew(searchCtx) })
-	group.Go(func() { open.renew(searchCtx) })
+	if router.Make != i2cp.MakeJava { // Java I2P repeats a lost store, unless there is a newer LeaseSet
+		group.Go(func() { hidden.renew(searchCtx) })
+		group.Go(func() { open.renew(searchCtx) })
+	}
 	search := func(from, to *probeSession, inverted bool) {
 		if find(searchCtx, from.client, to.hash()) {
 			results <- probeResult{inverted: inverted}
@@ -185,8 +187,9 @@ func lookInStore(ctx context.Context, client *i2cp.Client, dests []i2p.Hash) pro
 // 2.45.1 a lookup that precedes the publication may take 40 s to fail, and later lookups wait for
 // it.
 func find(ctx context.Context, client *i2cp.Client, hash i2p.Hash) bool {
+	installed := time.Now()
 	for {
-		retry.Sleep(ctx, lookupDelay)
+		retry.Sleep(ctx, delayBeforeLookup(client, installed, lookupDelay))
 		if ctx.Err() != nil {
 			return false
 		}
@@ -194,6 +197,27 @@ func find(ctx context.Context, client *i2cp.Client, hash i2p.Hash) bool {
 			return true
 		}
 	}
+}
+
+// javaLookupTimes are the times of a session's first lookups on Java I2P. After three failures, that
+// router makes no further lookup of the Destination for up to two minutes, which is longer than a
+// test. It publishes a LeaseSet after 3 s, repeats a lost store within 15 s, and publishes a newer
+// LeaseSet a minute after the first.
+var javaLookupTimes = []time.Duration{5 * time.Second, 22 * time.Second, 68 * time.Second}
+
+// delayBeforeLookup returns how long to wait before the next attempt to reach a Destination whose
+// LeaseSet was installed at the given time. The delay is usual, unless the router limits failures.
+func delayBeforeLookup(client *i2cp.Client, installed time.Time, usual time.Duration) time.Duration {
+	if router, _ := client.Router(); router.Make != i2cp.MakeJava {
+		return usual
+	}
+	elapsed := time.Since(installed)
+	for _, at := range javaLookupTimes {
+		if at > elapsed {
+			return at - elapsed
+		}
+	}
+	return usual
 }
 
 // exists reports whether hash is in the netDB. It tries several times, since a lookup may fail by

@@ -112,6 +112,22 @@ func TestAutoTakesNormalIfTheTestTellsNothing(t *testing.T) {
 	})
 }
 
+// TestLatePublication checks that the self-test waits for a slow publication, although Java I2P
+// allows a session only three failed lookups.
+func TestLatePublication(t *testing.T) {
+	for _, delay := range []time.Duration{3 * time.Second, 15 * time.Second, 50 * time.Second} {
+		profile := simnet.JavaI2P
+		profile.Publish.First = delay
+		inWorld(t, profile, nil, func(w *world) {
+			absent := i2p.Hash{1}
+			_, found, err := TestNetDB(w.t.Context(), RouterConfig{Dial: w.router.DialI2CP}, nil, w.frontend.log, absent)
+			if isFound, isKnown := found[absent]; err != nil || isFound || !isKnown {
+				t.Errorf("publication after %v: TestNetDB = %v, %v; want a result of false", delay, found, err)
+			}
+		})
+	}
+}
+
 func TestProbeForABalancer(t *testing.T) {
 	for name, published := range map[string]bool{"published": true, "not published": false} {
 		t.Run(name, func(t *testing.T) {

@@ -311,8 +311,7 @@ const statusDelay = time.Second
 
 // sendUntilReceived sends messages to another session until one has arrived.
 func (t *probeSession) sendUntilReceived(ctx context.Context, to *probeSession) error {
-	ticker := time.NewTicker(hybridInterval)
-	defer ticker.Stop()
+	installed := time.Now()
 	for {
 		select {
 		case <-to.received:
@@ -325,7 +324,7 @@ func (t *probeSession) sendUntilReceived(ctx context.Context, to *probeSession) 
 			}
 		case <-t.looped:
 			return errLoopback
-		case <-ticker.C:
+		case <-time.After(delayBeforeLookup(t.client, installed, hybridInterval)):
 			t.send(to)
 		case <-ctx.Done():
 			return errNoHybrid

@@ -64,6 +64,7 @@ type destination struct {
 
 	leaseSets        map[i2p.Hash]*peerLeaseSet
 	lookups          map[i2p.Hash]*lookup
+	failedLookups    map[i2p.Hash]int       // the client's failed lookups, under I2CPRules.FailedLookups
 	sessions         map[staticKey]*ratchet // for sending
 	tags             map[uint64]*ratchet    // for receiving, by tag
 	lastUsed         map[i2p.Hash]*ratchet  // last used, by Destination

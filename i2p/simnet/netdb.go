@@ -230,6 +230,35 @@ func (d *destination) lookupLocked(hash i2p.Hash, done func(raw []byte)) {
 	}
 }
 
+// lookupForClientLocked is like lookupLocked, but applies I2CPRules.FailedLookups.
+func (d *destination) lookupForClientLocked(hash i2p.Hash, done func(raw []byte)) {
+	rules := &d.profile().I2CP
+	if rules.FailedLookups == 0 {
+		d.lookupLocked(hash, done)
+		return
+	}
+	if d.failedLookups[hash] >= rules.FailedLookups {
+		done(nil)
+		return
+	}
+	d.lookupLocked(hash, func(raw []byte) {
+		if raw == nil {
+			d.countFailedLookupLocked(hash)
+		}
+		done(raw)
+	})
+}
+
+// countFailedLookupLocked records a failure. The interval after which all failures are forgotten
+// begins with the first one.
+func (d *destination) countFailedLookupLocked(hash i2p.Hash) {
+	if d.failedLookups == nil {
+		d.failedLookups = map[i2p.Hash]int{}
+		d.afterLocked(d.profile().I2CP.ForgetFailures, func() { d.failedLookups = nil })
+	}
+	d.failedLookups[hash]++
+}
+
 // queryNextLocked queries the next closest floodfill.
 func (d *destination) queryNextLocked(hash i2p.Hash, l *lookup) {
 	rules := &d.profile().Leases

@@ -42,6 +42,11 @@ type I2CPRules struct {
 	// LooksUpOptions returns the options of a LeaseSet to clients that ask for them (proposal 167).
 	// Otherwise such lookups fail, or close the connection if LookupEnds is set.
 	LooksUpOptions, LookupEnds bool
+	// FailedLookups is how often a session's lookups of one Destination may fail before the router
+	// answers them without asking the netDB; 0 means no limit. It forgets a session's failures
+	// ForgetFailures after the first one.
+	FailedLookups  int
+	ForgetFailures time.Duration
 	// Limits is the answer to GetBandwidthLimits. If it is zero, the router does not answer.
 	Limits i2cp.BandwidthLimits
 	// SharedStore lets all clients of the router find each other's LeaseSets, published or not, and
@@ -365,6 +370,10 @@ var JavaI2P = Profile{
 		InvalidEnds:    true,        // client/ClientMessageEventListener, handleCreateLeaseSet
 		DateWithin:     3 * minute,  // data/i2cp/SessionConfig, OFFSET_VALIDITY
 		LooksUpOptions: true,        // client/LookupDestJob, since API 0.9.67
+		// kademlia/NegativeLookupCache, MAX_FAILS and CLEAN_TIME. Java I2P also counts the lookups that
+		// messages cause, and those without a session.
+		FailedLookups:  3,
+		ForgetFailures: 2 * minute,
 		// client/ClientMessageEventListener, handleGetBWLimits
 		Limits:      i2cp.BandwidthLimits{ClientIn: 200, ClientOut: 40, RouterIn: 300, RouterInBurst: 330, RouterOut: 60, RouterOutBurst: 66, BurstTime: 1},
 		Loopback:    true, // client/ClientManager, distributeMessage

@@ -378,7 +378,7 @@ func (s *session) hostLookup(body []byte) error {
 	case !s.dest.readyLocked():
 		reply(nil)
 	default:
-		s.dest.lookupLocked(hash, reply)
+		s.dest.lookupForClientLocked(hash, reply)
 	}
 	return nil
 }
