@@ -49,6 +49,11 @@ type throwaway struct {
 	statuses chan i2cp.Status // receives message statuses
 }
 
+// throwawayTunnels holds the tunnel options of a throwaway, which never gets a LeaseSet. Its tunnels
+// have no hops, so that the router builds none. If a build completes after its session has closed,
+// Java I2P 2.7 throws an exception in its NTCP2 reader, and loses that connection's messages.
+var throwawayTunnels = i2p.Mapping{"inbound.length": "0", "outbound.length": "0", "inbound.quantity": "1", "outbound.quantity": "1"}
+
 // openThrowaway opens a session for a new Destination.
 func (m *checkedRouter) openThrowaway(ctx context.Context) (*throwaway, error) {
 	keys, err := i2p.GenerateKeys()
@@ -61,7 +66,7 @@ func (m *checkedRouter) openThrowaway(ctx context.Context) (*throwaway, error) {
 	cfg := m.config()
 	cfg.SignedConfig = func(context.Context) ([]byte, error) {
 		options := i2cp.SessionOptions()
-		options["inbound.quantity"], options["outbound.quantity"] = "1", "1"
+		maps.Copy(options, throwawayTunnels)
 		return i2cp.BuildSessionConfig(keys, keys.Destination, options, time.Now())
 	}
 	ctx, t.cancel = context.WithCancel(ctx)
