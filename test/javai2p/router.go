@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -181,12 +182,17 @@ func (r *Router) shutdown(tb testing.TB) {
 	r.ReportCrashes(tb)
 	if tb.Failed() {
 		tb.Logf("%s (%s, pid %d), last output:\n%s", r, r.addr, r.Pid(), strings.Join(r.Log(20), "\n"))
+		if log, err := os.ReadFile(r.logPath()); err == nil { // the file is missing if the router never ran
+			logtest.Keep(tb, r.addr.Addr().String()+".log", string(log))
+		}
 	}
 }
+
+func (r *Router) logPath() string { return filepath.Join(r.dir, "logs", "log-0.txt") }
 
 // Log returns up to max lines from the end of the router's log, followed by up to max lines from
 // the end of its stderr output.
 func (r *Router) Log(max int) []string {
-	lines, _ := i2pd.Tail(filepath.Join(r.dir, "logs", "log-0.txt"), max) // the file is missing if the router never ran
+	lines, _ := i2pd.Tail(r.logPath(), max) // the file is missing if the router never ran
 	return append(lines, r.LastWords(max)...)
 }
