@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 )
 
@@ -28,15 +30,7 @@ func TestMissedPromotion(t *testing.T) {
 				for _, i := range tt.absent {
 					c.isolate(i, true)
 				}
-				// Raft sends a promotion before it counts the new voter's acks, so it may ignore one that
-				// arrives instantly. The next command then commits both.
-				promotion := make(chan error, 1)
-				go func() { promotion <- c.nodes[0].store.Promote(t.Context(), nodeID(promoted)) }()
-				time.Sleep(100 * time.Millisecond)
-				apply(t, c.nodes[0].store, ledgertest.Record(1, ""))
-				if err := <-promotion; err != nil {
-					t.Fatal(err)
-				}
+				c.promote(promoted)
 
 				for _, i := range tt.dead {
 					c.kill(i)
@@ -89,6 +83,75 @@ func TestNoVoteForAFormerMember(t *testing.T) {
 		}
 		c.wantNoLeader(time.Minute)
 	})
+}
+
+// TestRecoverAfterMissedChange checks the way out of the two cases in which a running majority has
+// no leader.
+func TestRecoverAfterMissedChange(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		voters int
+		// change cuts node 1 off, changes the members, and returns the node that is up to date.
+		change func(c *cluster) int
+	}{
+		{"a member joined", 3, func(c *cluster) int {
+			c.isolate(1, true)
+			joined := c.addNonVoter()
+			c.promote(joined)
+			if err := c.nodes[0].store.Remove(c.t.Context(), nodeID(2)); err != nil {
+				c.t.Fatal(err)
+			}
+			c.kill(2)
+			c.kill(0)
+			return joined
+		}},
+		{"the leader gave up its vote", 2, func(c *cluster) int {
+			apply(c.t, c.nodes[0].store, ledgertest.Record(1, ""))
+			c.isolate(1, true)
+			// Demote would refuse, unless the contact were lost just after its check.
+			if err := c.nodes[0].store.raft.DemoteVoter(raft.ServerID(nodeID(0)), 0, 0).Error(); err == nil {
+				c.t.Fatal("the demotion was committed without the remaining voter")
+			}
+			return 0
+		}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := &cluster{t: t, network: newNetwork(), useDirs: true}
+				c.startNodes(tt.voters, 0)
+				defer c.close()
+				c.waitReplicated()
+				latest := tt.change(c)
+				c.isolate(1, false)
+				c.wantNoLeader(time.Minute)
+
+				c.close()
+				alone := []Member{{ID: nodeID(latest), Addr: nodeAddr(latest), Voter: true}}
+				if err := Recover(c.nodes[latest].config.Dir, nodeID(latest), alone); err != nil {
+					t.Fatal(err)
+				}
+				if err := c.start(latest); err != nil {
+					t.Fatal(err)
+				}
+				waitLeader(t, c.nodes[latest].store)
+				apply(t, c.nodes[latest].store, ledgertest.Record(2, ""))
+			})
+		})
+	}
+}
+
+// promote makes node i a voter. Node 0 must be the leader.
+func (c *cluster) promote(i int) {
+	c.t.Helper()
+	// Raft sends a promotion before it counts the new voter's acks, so it may ignore one that arrives
+	// instantly. The next command then commits both.
+	promotion := make(chan error, 1)
+	go func() { promotion <- c.nodes[0].store.Promote(c.t.Context(), nodeID(i)) }()
+	time.Sleep(100 * time.Millisecond)
+	apply(c.t, c.nodes[0].store, ledgertest.Record(1, ""))
+	if err := <-promotion; err != nil {
+		c.t.Fatal(err)
+	}
 }
 
 // addNonVoter adds a member without a vote, and returns its index.
