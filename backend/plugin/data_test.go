@@ -168,6 +168,23 @@ func TestNoRestoreDiscardsAVisitorsWrite(t *testing.T) {
 	}
 }
 
+// TestStopDuringRelease checks that a shutdown does not start the old version again, and leaves its data.
+func TestStopDuringRelease(t *testing.T) {
+	t.Parallel()
+	n := startNotebook(t, "bbolt")
+	finish := n.beginRelease("v2")
+	n.stop()
+	if err := finish(); err == nil {
+		t.Error("Reload succeeded despite the shutdown")
+	}
+	if starts := strings.Count(n.logs.String(), "migrated to bbolt.v1"); starts != 1 {
+		t.Errorf("starts of the old version = %d, want 1", starts)
+	}
+
+	n.program.put("notes-bbolt.v1")
+	startWeb(t, n.config).expectPage("after the next start", "v1:a")
+}
+
 func TestCopyEndsWithTheTrial(t *testing.T) {
 	t.Parallel()
 	n := startNotebook(t, "bbolt")

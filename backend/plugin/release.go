@@ -25,7 +25,8 @@ func (s *Supervisor) data() plugindata.Dir {
 }
 
 // tryAlone is like try, but first stops the old instance. New streams wait meanwhile. If the new version is
-// refused, it returns the error together with a new instance of current, or nil if that fails too.
+// refused, it returns the error together with a new instance of current, or nil if that fails too, or
+// the Supervisor is shutting down.
 func (s *Supervisor) tryAlone(ctx context.Context, next, current *spec, a attempt) (*instance, error) {
 	if a.copiesData {
 		if err := plugindata.Dir(s.cfg.Dir).CheckRoom(); err != nil {
@@ -39,12 +40,12 @@ func (s *Supervisor) tryAlone(ctx context.Context, next, current *spec, a attemp
 
 	a.alone = true
 	i, err := s.try(ctx, next, a)
-	if err == nil || a.old == nil {
+	if err == nil || a.old == nil || s.serveCtx.Err() != nil {
 		return i, err
 	}
 
 	s.keep(current, err)
-	i, restartErr := s.launch(context.WithoutCancel(ctx), current)
+	i, restartErr := s.launch(s.serveCtx, current) // ctx ends if the reload is canceled
 	if restartErr != nil {
 		return nil, fmt.Errorf("%w; the old version does not start again: %w", err, restartErr)
 	}
@@ -160,7 +161,7 @@ func (s *Supervisor) claimDir() error {
 	if s.claim != nil || s.cfg.Dir == "" {
 		return nil
 	}
-	claim := &dirUser{s, s.stopping, make(chan struct{})}
+	claim := &dirUser{s, s.serveCtx.Done(), make(chan struct{})}
 	for {
 		stored, isTaken := dirUsers.LoadOrStore(s.cfg.Dir, claim)
 		if !isTaken {

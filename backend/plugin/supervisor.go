@@ -63,7 +63,7 @@ type Supervisor struct {
 	work     sync.WaitGroup  // the ports' goroutines
 	closing  context.Context // canceled when shutdown gives up waiting for remaining data
 	closeNow context.CancelFunc
-	stopping <-chan struct{} // closed when Serve's context is canceled
+	serveCtx context.Context // Serve's context
 
 	mu         sync.Mutex
 	serving    bool
@@ -110,7 +110,7 @@ func (s *Supervisor) Serve(ctx context.Context, node backend.Node) error {
 		return err
 	}
 	defer s.finish()
-	s.stopping = ctx.Done()
+	s.serveCtx = ctx
 	if site, ok := node.(trial.Judge); ok {
 		site.Enter(servingInstance{s})
 	}
