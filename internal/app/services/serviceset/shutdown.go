@@ -27,6 +27,8 @@ const (
 	successorTimeout = 6 * time.Second
 	// shutdownPollInterval is the interval between checks for streams and successors.
 	shutdownPollInterval = 50 * time.Millisecond
+	// drainPolls is how often the streams are counted within the Limit.
+	drainPolls = 20
 )
 
 // A Shutdown gracefully stops a process that runs services. A drain refuses new streams, so it lasts only
@@ -44,8 +46,8 @@ type Shutdown struct {
 }
 
 // Run runs serve and returns its error. When ctx is canceled, so is serve's context, with a
-// backend.Ending as the cause. Run returns ErrCut if the Limit was exceeded, or a service did not
-// stop cleanly. When abort is canceled it returns ErrCut immediately, with serve still running: the
+// backend.Ending as the cause. Run returns ErrCut if streams were open at the Limit, or a service did
+// not stop cleanly. When abort is canceled it returns ErrCut immediately, with serve still running: the
 // process must then exit.
 func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) error) error {
 	serveCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
@@ -54,23 +56,26 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 	defer finish()
 
 	limit := time.Duration(s.Limit)
-	atLimit, overdue := make(chan struct{}), make(chan struct{})
+	cut, overdue := make(chan struct{}), make(chan struct{})
 	defer context.AfterFunc(ctx, func() {
 		s.serveUntilIdle(running)
 		if limit > lastDrainLimit {
 			go s.cutWithoutSuccessor(running) // Leave may wait for the streams too
 		}
 		s.Leave()
+		deadline := time.Now().Add(limit)
 		cancel(&backend.Ending{Limit: limit})
-		time.AfterFunc(limit, func() { close(atLimit) })
 		time.AfterFunc(limit+gracePeriod, func() { close(overdue) })
+		if s.hasStreamsUntil(running, deadline) {
+			close(cut)
+		}
 	})()
 
 	done := make(chan error, 1)
 	go func() { done <- serve(serveCtx) }()
 	select {
 	case err := <-done:
-		return s.result(err, atLimit)
+		return s.result(err, cut)
 	case <-abort.Done():
 		return ErrCut
 	case <-overdue:
@@ -103,10 +108,25 @@ func (s *Shutdown) cutWithoutSuccessor(ctx context.Context) {
 	}
 }
 
-// result returns the result of Run after serve has returned. If the Limit was reached, the services
-// have closed their remaining streams, so the result includes ErrCut.
-func (s *Shutdown) result(err error, atLimit <-chan struct{}) error {
-	if syncutil.IsClosed(atLimit) {
+// hasStreamsUntil waits until no stream is open, and reports whether the deadline came first. A service
+// without streams may outlast the deadline, for example to save its state.
+func (s *Shutdown) hasStreamsUntil(ctx context.Context, deadline time.Time) bool {
+	interval := time.Duration(s.Limit) / drainPolls
+	for time.Now().Before(deadline) {
+		if s.Host.Stats().Streams.Open == 0 {
+			return !time.Now().Before(deadline) // the services may just have cut them
+		}
+		if !retry.Sleep(ctx, min(interval, time.Until(deadline))) {
+			return false
+		}
+	}
+	return true
+}
+
+// result returns the result of Run after serve has returned. If cut is closed, the services have closed
+// their remaining streams at the Limit, so the result includes ErrCut.
+func (s *Shutdown) result(err error, cut <-chan struct{}) error {
+	if syncutil.IsClosed(cut) {
 		return errors.Join(err, s.limitError())
 	}
 	if err == nil {
