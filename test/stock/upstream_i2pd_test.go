@@ -3,6 +3,7 @@ package stock
 import (
 	"net/netip"
 	"os"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -55,10 +56,11 @@ func checkUpstream(t *testing.T, routers *i2pd.Network) {
 	late := startFallback(t, "late", 0, routers.Router(lateRouter), testkit.Keys(t))
 	second.attach()
 	late.attach()
+	t.Logf("the first host had %d tunnels; floodfills that still list one, by index: %v", len(old), listing(old, routers.LookupLeaseSet(t.Context(), keys.Destination.Hash())))
 	took = testkit.Within(t, time.Minute, "the second host's LeaseSet to replace the first's", func() bool {
-		return disjoint(old, publishedTunnels(t, routers, keys))
+		return isReplaced(old, routers.LookupLeaseSet(t.Context(), keys.Destination.Hash()))
 	})
-	t.Logf("all leases in the netDB belong to the second host after %.1f s", took.Seconds())
+	t.Logf("the netDB has the second host's leases after %.1f s", took.Seconds())
 	c := classicMultihoming{t, keys.Destination, [2]*fallback{early, late}}
 	c.checkLastWins()
 	c.checkNoTakeover(routers.Router(secondRouter), second)
@@ -75,14 +77,21 @@ func publishedTunnels(t *testing.T, routers *i2pd.Network, keys *i2p.Keys) map[t
 	return found
 }
 
-// disjoint reports whether both sets are non-empty and have no tunnel in common.
-func disjoint(a, b map[tunnel]bool) bool {
-	for tunnel := range a {
-		if b[tunnel] {
-			return false
+// listing returns the floodfills whose LeaseSet has one of the tunnels.
+func listing(tunnels map[tunnel]bool, held map[int]i2pd.LeaseSet) (floodfills []int) {
+	for index, ls := range held {
+		if slices.ContainsFunc(ls.Leases, func(l i2pd.Lease) bool { return tunnels[tunnel{l.Gateway, l.TunnelID}] }) {
+			floodfills = append(floodfills, index)
 		}
 	}
-	return len(a) > 0 && len(b) > 0
+	return floodfills
+}
+
+// isReplaced reports whether the LeaseSet has none of the old tunnels at most of the floodfills that
+// hold it. A floodfill sends a LeaseSet on only to the three closest ones. So if two hosts choose
+// different floodfills, one of those keeps the old LeaseSet until it expires.
+func isReplaced(old map[tunnel]bool, held map[int]i2pd.LeaseSet) bool {
+	return 2*len(listing(old, held)) < len(held)
 }
 
 // A classicMultihoming is a classic multihoming setup: two hosts of one Destination that are
