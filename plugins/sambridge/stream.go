@@ -120,10 +120,11 @@ func (s *session) dial(ctx context.Context, name string, from, to uint16) (*stre
 }
 
 // dial retries every retryInterval until retryTimeout has passed. On a real network a failed lookup
-// takes longer than that, and is not repeated.
+// takes longer than that, and is not repeated. The interval allows only three lookups, after which Java
+// I2P would make none for two minutes. It is longer than the 3 s that this router takes to publish.
 const (
 	retryTimeout  = 8 * time.Second
-	retryInterval = 500 * time.Millisecond
+	retryInterval = 4 * time.Second
 )
 
 // A destinationForm is the way in which a client names a peer.
