@@ -72,11 +72,22 @@ func (d *destination) bulletinAt(tick time.Time) bulletin {
 	return b.latest
 }
 
+// reportTimeout is how long an owner may take to report to a new leader's planner, in addition to four
+// round trips.
+const reportTimeout = time.Second
+
+// isPremature reports whether a status may predate the first report of an owner that has just connected.
+// Until that report, a new leader describes the Destination as unpublished, although visitors are served.
+func (l *backendConn) isPremature(s *controlpb.Status) bool {
+	isNew := time.Since(l.since) < reportTimeout+4*l.roundTrip
+	return isNew && l.wasOwner && s.GetOwner() == l.name && s.GetUnpublished()
+}
+
 // heartbeat returns the message for a backend at a tick, or nil if it needs none. sent is what the backend
 // knows, and is updated.
 func (o *owners) heartbeat(l *backendConn, tick time.Time, sent *bulletin) *clusterpb.ToBackend {
 	m, latest := &clusterpb.Alive{}, o.dest.bulletinAt(tick)
-	if latest.version != nil && latest.version != sent.version {
+	if latest.version != nil && latest.version != sent.version && !l.isPremature(latest.status) {
 		if l.takesChanges {
 			m.StatusChange = latest.version.Since(sent.version)
 		} else {

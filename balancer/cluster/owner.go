@@ -110,6 +110,8 @@ type backendConn struct {
 	name    string
 	since   time.Time
 	standby bool
+	// wasOwner means that the backend owned the Destination when it connected, as far as it knew.
+	wasOwner bool
 	// keyPerType means that the backend's sessions have a key for each encryption type.
 	keyPerType   bool
 	takesChanges bool // as in clusterpb.BackendHello
@@ -375,6 +377,7 @@ func (o *owners) attach(name string, hello *clusterpb.BackendHello) (*backendCon
 	l.close = sync.OnceFunc(func() { close(l.done) })
 	if hello.GetNumber() != 0 {
 		l.heldOwnership = ownership{name, hello.GetGeneration(), hello.GetNumber()}
+		l.wasOwner = true
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()

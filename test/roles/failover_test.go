@@ -115,6 +115,25 @@ func TestLeaderLoss(t *testing.T) {
 	})
 }
 
+// TestOwnerStaysReady checks that the owner is ready at every moment of many elections, which end at
+// different times between two heartbeats.
+func TestOwnerStaysReady(t *testing.T) {
+	runCluster(t, 3, 2, 1, func(t *testing.T, w *testCluster) {
+		for election := range 20 {
+			leader := w.Leader().Name()
+			w.Kill(leader)
+			for range 60 {
+				time.Sleep(100 * time.Millisecond)
+				if err := w.Backends["w1"].Status().Own.Unreachable; err != nil {
+					t.Fatalf("election %d: the owner is not ready: %v", election, err)
+				}
+			}
+			w.Revive(leader)
+			time.Sleep(5 * time.Second)
+		}
+	})
+}
+
 // TestStoppingBackend checks that a stopping backend is not appointed owner again, even by a new
 // leader that has no other candidate.
 func TestStoppingBackend(t *testing.T) {
