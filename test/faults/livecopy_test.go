@@ -187,6 +187,18 @@ func TestLiveCopyAwaitsSecondRestart(t *testing.T) {
 	})
 }
 
+// TestLiveCopyIgnoresAbortedReturn checks that a start which ends before the machine serves does not
+// prolong the wait for it.
+func TestLiveCopyIgnoresAbortedReturn(t *testing.T) {
+	runNotes(t, "http", func(c *notesCluster) {
+		c.m1.Stop()
+		time.Sleep(40 * time.Second)
+		testkit.Check(c.t, c.m1.Start())
+		c.m1.Stop()
+		c.expectMove(c.m2, mt.NotReturned, 40*time.Second)
+	})
+}
+
 // TestLiveCopyFollowsCommands also checks that neither an undrain nor an older backup moves it back.
 func TestLiveCopyFollowsCommands(t *testing.T) {
 	runNotes(t, "http", func(c *notesCluster) {

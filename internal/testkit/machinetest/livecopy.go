@@ -36,8 +36,9 @@ type Move struct {
 }
 
 type liveCopy struct {
-	holder    *Machine // the machine that was last chosen
-	requested *Machine // set during Machine.Choose
+	holder    *Machine  // the machine that was last chosen
+	requested *Machine  // set during Machine.Choose
+	leftAt    time.Time // the holder's first stop since it was last chosen; zero if there was none
 	reasons   map[*Machine]datedReason
 	moves     []Move
 }
@@ -76,6 +77,9 @@ func (w *World) checkLiveCopyLocked(s *Site) {
 	if len(s.OneAtATime) == 0 {
 		return
 	}
+	if holder := s.live.holder; holder != nil && s.live.leftAt.IsZero() {
+		s.live.leftAt = holder.stoppedAt
+	}
 	w.noteReasonsLocked(s)
 	i := slices.IndexFunc(w.Machines, func(m *Machine) bool { return m.Chosen(s) })
 	if i < 0 {
@@ -100,6 +104,7 @@ func (w *World) checkLiveCopyLocked(s *Site) {
 		w.checkMoveLocked(s, move, chosen.applicationLocked(s))
 	}
 	s.live.holder = chosen
+	s.live.leftAt = chosen.stoppedAt
 }
 
 func (w *World) checkMoveLocked(s *Site, move Move, successor *Application) {
@@ -144,10 +149,19 @@ func (w *World) reasonLocked(s *Site, m, leader *Machine) Reason {
 		return CutOff
 	case !m.Runs() && !stopped:
 		return Dead
-	case stopped && time.Since(m.stoppedAt) >= restartLimit:
+	case stopped && time.Since(s.live.awaySince(m)) >= restartLimit:
 		return NotReturned
 	case m.applicationLocked(s).hasFailedLocked(failoverDelay):
 		return ApplicationFailed
 	}
 	return ""
+}
+
+// awaySince returns when the absence of a stopped machine began. A start does not end the holder's
+// absence until it is chosen again.
+func (l *liveCopy) awaySince(m *Machine) time.Time {
+	if m == l.holder {
+		return l.leftAt
+	}
+	return m.stoppedAt
 }
