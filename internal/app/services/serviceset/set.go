@@ -238,7 +238,7 @@ func (set *Set) Late() error {
 	if set.stopErr == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %w", ErrCut, set.stopErr)
+	return uncleanStopError{set.stopErr}
 }
 
 var _ backend.Service = (*Set)(nil)

@@ -15,6 +15,12 @@ import (
 // the shutdown timed out.
 var ErrCut = errors.New("exited with open streams")
 
+// An uncleanStopError is an ErrCut that reports a service's failure to stop, which need not involve streams.
+type uncleanStopError struct{ cause error }
+
+func (e uncleanStopError) Error() string   { return "a service did not stop cleanly: " + e.cause.Error() }
+func (e uncleanStopError) Unwrap() []error { return []error{ErrCut, e.cause} }
+
 const (
 	// gracePeriod is how much longer than the DrainLimit a shutdown may take. It includes the 10 s in
 	// which a plugin saves its state.
@@ -79,7 +85,10 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 	case <-abort.Done():
 		return ErrCut
 	case <-overdue:
-		return s.limitError()
+		if syncutil.IsClosed(cut) {
+			return s.limitError()
+		}
+		return uncleanStopError{fmt.Errorf("still running after %v", limit+gracePeriod)}
 	}
 }
 
