@@ -164,6 +164,12 @@ func (s *site) testBrowserResumes(t *testing.T) {
 // testAddressBook checks that i2pd reads a subscription, and does not download it again. It makes its
 // first request three minutes after each start.
 func (s *site) testAddressBook(t *testing.T, subscriber *i2pd.Router) {
+	t.Cleanup(func() {
+		if t.Failed() {
+			lines, _ := subscriber.Mentions("Addressbook")
+			t.Logf("errors of the subscriber:\n%s", strings.Join(lines, "\n"))
+		}
+	})
 	book := filepath.Join(subscriber.Dir(), "addressbook")
 	await(t, "i2pd stores the name and the ETag", func() bool {
 		validators := read(book, "etags", strings.TrimSuffix(s.address, ".b32.i2p")+".txt")
