@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
-// ErrCut means that streams were closed prematurely, because the process had to exit immediately or
-// the shutdown timed out.
+// ErrCut means that a shutdown was not clean: the process had to exit immediately, streams were still
+// open at the limit, or a service failed to stop.
 var ErrCut = errors.New("exited with open streams")
 
 // An uncleanStopError is an ErrCut that reports a service's failure to stop, which need not involve streams.

@@ -45,3 +45,13 @@ func TestHungStopWithoutStreams(t *testing.T) {
 		}
 	})
 }
+
+// TestFailedStopWithoutStreams checks that the error is the service's own, and blames no streams.
+func TestFailedStopWithoutStreams(t *testing.T) {
+	failure := errors.New("cannot save the data")
+	err := (&Set{stopErr: failure}).Late()
+	const want = "a service did not stop cleanly: cannot save the data"
+	if !errors.Is(err, ErrCut) || !errors.Is(err, failure) || err.Error() != want {
+		t.Errorf("Late = %v, want an ErrCut that wraps the failure and says %q", err, want)
+	}
+}
