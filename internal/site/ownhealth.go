@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/lib/beat"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/retry"
@@ -84,7 +83,10 @@ func routesErr(routes []owner.RouteStatus) error {
 	if slices.ContainsFunc(routes, func(r owner.RouteStatus) bool { return r.Err == nil && !r.Suspected }) {
 		return nil
 	}
-	return fmt.Errorf("no router is connected: %s: %w", routes[0].Name, cmp.Or(routes[0].Err, link.ErrSilent))
+	if i := slices.IndexFunc(routes, func(r owner.RouteStatus) bool { return r.Err == nil }); i >= 0 {
+		return fmt.Errorf("no router responds: %s is connected but unresponsive", routes[i].Name)
+	}
+	return fmt.Errorf("no router is connected: %s: %w", routes[0].Name, routes[0].Err)
 }
 
 // frontends returns the addresses of the remote frontends whose routers are up.

@@ -59,7 +59,7 @@ func (o *ownPath) status() *OwnStatus {
 		}
 		return s
 	}
-	routes := own.Routes()
+	routes := withoutBriefSuspicions(own.Routes())
 	s.LeaseSet, s.Routers = leaseSetStatus(leader), o.routerStatus(routes, leader)
 	s.Unreachable = cmp.Or(routesErr(routes), o.endpoint.CheckStore())
 	if s.Unreachable == nil && o.cluster != nil {
@@ -75,6 +75,15 @@ func (o *ownPath) status() *OwnStatus {
 		s.Unreachable = errors.New("the LeaseSet has expired, and no leader has signed another")
 	}
 	return s
+}
+
+// withoutBriefSuspicions clears the suspicions that are too young for an alarm. It modifies routes.
+func withoutBriefSuspicions(routes []owner.RouteStatus) []owner.RouteStatus {
+	now := time.Now()
+	for i, r := range routes {
+		routes[i].Suspected = r.Suspected && liveness.IsLasting(r.SuspectedAt, now)
+	}
+	return routes
 }
 
 func leaseSetStatus(leader *controlpb.Status) endpoint.PublisherStatus {
@@ -97,8 +106,7 @@ func (o *ownPath) routerStatus(routes []owner.RouteStatus, leader *controlpb.Sta
 	for _, route := range routes {
 		r := OwnRouterStatus{
 			Name: route.Name, Up: route.Err == nil, Err: route.Err, Draining: route.Drained,
-			Suspected:  route.Suspected && liveness.IsLasting(route.SuspectedAt, time.Now()),
-			Suspicions: route.Suspicions, Losses: route.Losses,
+			Suspected: route.Suspected, Suspicions: route.Suspicions, Losses: route.Losses,
 		}
 		for _, f := range leader.GetFrontends() {
 			if f.GetName() == r.Name {

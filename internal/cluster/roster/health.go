@@ -16,7 +16,7 @@ func RouterProblem(s *controlpb.Status, f *controlpb.FrontendStatus) string {
 	case f.GetError() != "":
 		return f.GetError()
 	case f.GetSuspected():
-		return "the router does not respond to the owner"
+		return "the router is connected but unresponsive"
 	case !f.GetServing() && !f.GetDraining() && len(f.GetLeases()) == 0:
 		return "the router has no tunnels"
 	}
@@ -26,7 +26,7 @@ func RouterProblem(s *controlpb.Status, f *controlpb.FrontendStatus) string {
 // BackendProblem returns why an attached backend cannot serve visitors, or "".
 func BackendProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
 	health := b.GetHealth()
-	if problem := cmp.Or(health.GetRoutersError(), health.GetServiceError()); problem != "" || health.GetSam() == "" || health.GetStopping() || b.GetName() == s.GetOwner() {
+	if problem := cmp.Or(routersProblem(s, b), health.GetServiceError()); problem != "" || health.GetSam() == "" || health.GetStopping() || b.GetName() == s.GetOwner() {
 		return problem
 	}
 	if s.GetExclusive() { // no backend attaches to the owner
@@ -39,6 +39,16 @@ func BackendProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
 		}
 	}
 	return ""
+}
+
+// routersProblem returns why a backend reaches no router, or "". For the sake of a quick election, an
+// owner reports even brief suspicions. They are no problem while the Destination counts as reachable.
+func routersProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
+	isOwnerOfReachable := b.GetName() == s.GetOwner() && s.GetOwnRouters() && s.GetUnreachable() == ""
+	if isOwnerOfReachable {
+		return ""
+	}
+	return b.GetHealth().GetRoutersError()
 }
 
 // DrainedProblem returns nodepb.Node.Problem for a drained backend, which may have another problem.

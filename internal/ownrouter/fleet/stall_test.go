@@ -96,3 +96,21 @@ func TestDrainedRouterReplacesStalledOne(t *testing.T) {
 		}
 	})
 }
+
+// TestBriefSuspicionIsNoOutage checks the reachability of a Destination whose only router is suspected.
+func TestBriefSuspicionIsNoOutage(t *testing.T) {
+	runWorld(t, 1, 1, func(w *world) {
+		time.Sleep(3 * time.Minute)
+		w.setSuspected(true, 0)
+		time.Sleep(1500 * time.Millisecond)
+		if got := w.fleet.Status().GetUnreachable(); got != "" {
+			w.t.Errorf("Unreachable after 1.5 s = %q, want none", got)
+		}
+
+		time.Sleep(time.Second)
+		want := "no router responds: " + w.routers[0].name + " is connected but unresponsive"
+		if got := w.fleet.Status().GetUnreachable(); got != want {
+			w.t.Errorf("Unreachable after 2.5 s = %q, want %q", got, want)
+		}
+	})
+}

@@ -104,13 +104,17 @@ func (f *Fleet) check() error {
 
 func (f *Fleet) checkLocked(planErr error) error {
 	f.inheritedLeaseSet = f.inheritedLeaseSet && planErr != nil && time.Since(f.startTime) < inheritedGrace
-	working := slices.DeleteFunc(slices.Clone(f.routers), func(r *router) bool { return !r.usable() || !r.ownerConnected() || r.suspected.Load() })
+	now := f.config.Now()
+	connected := slices.DeleteFunc(slices.Clone(f.routers), func(r *router) bool { return !r.usable() || !r.ownerConnected() })
+	working := slices.DeleteFunc(slices.Clone(connected), func(r *router) bool { return liveness.IsLasting(r.suspectedSince, now) })
 	switch {
 	case len(f.routers) == 0:
 		return errNoRouters
-	case len(working) == 0:
+	case len(connected) == 0:
 		first := f.routers[0]
 		return fmt.Errorf("%w: %s: %s", errNoRouterUp, first.name, cmp.Or(first.errorText(), "not responding to the owner"))
+	case len(working) == 0:
+		return fmt.Errorf("no router responds: %s is connected but unresponsive", connected[0].name)
 	case f.inheritedLeaseSet:
 		return nil
 	case planErr == nil && !slices.ContainsFunc(working, func(r *router) bool { return r.report.GetSends() }):
