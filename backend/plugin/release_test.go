@@ -77,7 +77,6 @@ func webApp(kind, version string) backend.Service {
 // startWeb starts a plugin of webApp. Only the probation is short, so that a busy machine fails no step.
 func startWeb(t *testing.T, c Config) *rig {
 	c.Probation = 100 * time.Millisecond
-	c.DrainLimit = 500 * time.Millisecond
 	r := start(t, c)
 	r.untilRunning()
 	r.node.await(t, webPort).Close()
