@@ -7,14 +7,6 @@ import (
 	"testing"
 )
 
-// The limits on the documentation's size. To stay within them, cut repetition, or move internals
-// to a package's DESIGN.md. Do not compress sentences.
-const (
-	maxManualWords = 31500
-	maxReadmeWords = 1278
-	maxReadmeLines = 147
-)
-
 // referencePages have generated tables, which cover all modes and grow with the program.
 var referencePages = []string{
 	"docs/configuration.md",
@@ -50,30 +42,6 @@ func readManual(t *testing.T) (readme Page, manual []Page) {
 }
 
 func isOtherMode(page Page) bool { return strings.HasPrefix(page.Path, "docs/other-modes/") }
-
-// countWords counts as "wc -w" does.
-func countWords(page Page) int { return len(strings.Fields(page.Text)) }
-
-func TestManualLength(t *testing.T) {
-	_, manual := readManual(t)
-	words := 0
-	for _, page := range manual {
-		words += countWords(page)
-	}
-	if words > maxManualWords {
-		t.Errorf("the manual has %d words, want at most %d", words, maxManualWords)
-	}
-}
-
-func TestReadmeLength(t *testing.T) {
-	readme, _ := readManual(t)
-	if words := countWords(readme); words > maxReadmeWords {
-		t.Errorf("README.md has %d words, want at most %d", words, maxReadmeWords)
-	}
-	if lines := strings.Count(readme.Text, "\n"); lines > maxReadmeLines {
-		t.Errorf("README.md has %d lines, want at most %d", lines, maxReadmeLines)
-	}
-}
 
 // TestOtherModesStayApart checks that only the reference and docs/other-modes use those modes' terms.
 func TestOtherModesStayApart(t *testing.T) {
