@@ -26,9 +26,10 @@ from sites import Site, Usage
 
 MEAN_PAGE = 27_500
 OVERHEAD = 1.37  # bytes on the line for each byte of a known visitor's page
-PATIENCE = 20  # seconds after which a visitor gives up
+PATIENCE = 30  # seconds after which a visitor gives up
 SETTLE_TIME = 15  # seconds of each load that do not count
 REGULARS = 60
+NUMBERS_PER_SITE = 1_000_000  # visitors whose numbers differ by this have the same distance and speed
 # None of these may be logged because of congestion.
 FAILURE_SIGNS = ["lost connection to the owner", "lost backend", "frontend unavailable", "leads", "owner appointed"]
 
@@ -47,11 +48,12 @@ class Page:
 class Crowd:
     """The process of ./visitors. A visitor is a number."""
 
-    def __init__(self, network: Network, program: str) -> None:
+    def __init__(self, network: Network, program: str, spread: float) -> None:
         self.numbers = itertools.count()
         sh("ip address add 46.0.0.1/32 dev lo")
         netdb = network.hops[0].edge_dir / "netDb"
         command = [program, "-dir", str(network.dir / "visitors"), "-netdb", str(netdb), "-address", "46.0.0.1:20000"]
+        command += ["-spread", str(spread)]
         with open(network.dir / "visitors.log", "ab") as log:
             self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log)
 
@@ -64,7 +66,7 @@ class Crowd:
         """Requests a page for each visitor at a fixed rate. By default the pages have 5 to 50 kB."""
         requests = [(v, size or 5000 + 5000 * ((7 * n + n // 10) % 10)) for n, v in enumerate(visitors)]
         order = {"Site": site.address, "Requests": requests, "PerSecond": rate, "Patience": PATIENCE}
-        order |= {"RoundTrip": 1, "PostQuantum": post_quantum}
+        order |= {"PostQuantum": post_quantum}
         assert self.process.stdin and self.process.stdout
         self.process.stdin.write(json.dumps(order).encode() + b"\n")
         self.process.stdin.flush()
@@ -74,6 +76,8 @@ class Crowd:
     def regulars(self, site: Site) -> list[int]:
         """Returns visitors that have had a page. Those on the dead paths of a young network are left out."""
         wait_for("a first page", lambda: complete(self.request(site, self.newcomers(1), 1, size=100)), 180)
+        # Every site meets the same sequence of distances and speeds.
+        self.numbers = itertools.count((next(self.numbers) // NUMBERS_PER_SITE + 1) * NUMBERS_PER_SITE)
         return [page.visitor for page in complete(self.request(site, self.newcomers(REGULARS), 4, size=100))]
 
 
@@ -114,8 +118,9 @@ def measure_costs(site: Site, crowd: Crowd, regulars: Sequence[int]) -> None:
         )
 
 
-def measure_load(site: Site, crowd: Crowd, regulars: Sequence[int], rate: float, seconds: int) -> float:
+def measure_load(site: Site, crowd: Crowd, regulars: Sequence[int], capacity: float, load: float, seconds: int) -> float:
     """Offers pages, of which every fourth is for a known visitor. It returns the complete pages per second."""
+    rate = load * capacity
     visitors = crowd.newcomers(int(rate * seconds))
     for n in range(0, len(visitors), 4):
         visitors[n] = regulars[n // 4 % len(regulars)]
@@ -134,7 +139,7 @@ def measure_load(site: Site, crowd: Crowd, regulars: Sequence[int], rate: float,
     refused = sum(page.error == "reset" for page in pages)
     known = [page for page in pages if page.visitor in regulars]
     print(
-        f"  {rate:7.1f} {served:6.1f} {len(pages):8} {refused:7} {len(pages) - len(complete(pages)) - refused:6}"
+        f"  {rate:7.1f} {served:6.1f} {served / capacity:7.0%} {len(pages):8} {refused:7} {len(pages) - len(complete(pages)) - refused:6}"
         f" {100 * len(complete(known)) / len(known):6.0f}% {median_time(pages):6.1f}s {used.cpu / 1000:5.1f}"
         f" {max(used.sent) / 1e6:5.1f} {warns!s:>6}"
         f"   {len(complete(afterwards))} of 5 in {median_time(afterwards):.1f} s, warns: {still_warns}"
@@ -157,9 +162,8 @@ def measure(site: Site, crowd: Crowd, options: argparse.Namespace) -> list[tuple
         site.limit_cpu(options.cpu)
     capacity = options.line * 1000 / OVERHEAD / MEAN_PAGE
     print(f"  lines of {options.line} kB/s, which carry {capacity:.1f} known visitors' pages per second")
-    print("  offered served requests refused failed   known  median CPU s    MB  warns   15 s later")
-    rates = [load * capacity for load in options.loads]
-    curve = [(rate, measure_load(site, crowd, regulars, rate, options.seconds)) for rate in rates]
+    print("  offered served of line requests refused failed   known  median CPU s    MB  warns   15 s later")
+    curve = [(n * capacity, measure_load(site, crowd, regulars, capacity, n, options.seconds)) for n in options.loads]
 
     for m, start in zip(site.machines, logged, strict=True):
         for line in site.log(m)[start:].splitlines():
@@ -176,7 +180,8 @@ def main() -> None:
     parser.add_argument("--line", type=int, default=200, help="kB/s that each machine can send")
     parser.add_argument("--hop-line", type=int, default=100_000, help="kB/s that each hop can send")
     parser.add_argument("--cpu", type=float, default=100, help="percent of the time in which each Onelease may run")
-    parser.add_argument("--loads", type=float, nargs="+", default=[0.5, 1, 2], help="multiples of the line's capacity")
+    parser.add_argument("--loads", type=float, nargs="+", default=[0.2, 1, 2], help="multiples of the line's capacity")
+    parser.add_argument("--spread", type=float, default=1, help="factor for the spread of the visitors' round trips")
     parser.add_argument("--seconds", type=int, default=60, help="duration of each load")
     parser.add_argument("--costs", action=argparse.BooleanOptionalAction, default=True, help="also on unlimited lines")
     parser.add_argument("--chart", type=Path, default=Path("bin/crowd.svg"), help="where to draw the result")
@@ -190,7 +195,7 @@ def main() -> None:
         directory = (options.logs or Path(temporary) / "crowd").resolve()
         directory.mkdir()
         network = Network(directory)
-        crowd = Crowd(network, options.visitors)
+        crowd = Crowd(network, options.visitors, options.spread)
         curves = {}
         for count in options.machines:
             site = Site(network, count, os.path.abspath(options.program))

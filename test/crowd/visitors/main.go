@@ -1,8 +1,8 @@
 // Visitors is a load generator for a private network: thousands of Destinations that share the tunnels of one router.
 //
 // Each has its own keys and encrypted session, and publishes no LeaseSet. Like i2pd's HTTP proxy, it sends its request in
-// the SYN, repeats that after 9 s, and acks several times per round trip. A delay on its packets stands for the round trip of
-// real tunnels. Each line of the standard input is a burst, and each line of the output its pages.
+// the SYN, repeats that after 9 s, and acks several times per round trip. Its distance, speed, losses and pauses are drawn from
+// the public profile. Each line of the standard input is a burst, and each line of the output its pages.
 package main
 
 import (
@@ -31,11 +31,14 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 const (
 	resendDelay = 9 * time.Second
 	ackDelay    = 100 * time.Millisecond
+	// numbersPerSite lets each site have other Destinations on the same paths. bench.py has it too.
+	numbersPerSite = 1_000_000
 )
 
 // A burst is a list of requests, which start at a fixed rate whether or not earlier ones have been answered.
@@ -44,7 +47,6 @@ type burst struct {
 	Requests    [][2]int // the visitor's number, and the page's size
 	PerSecond   float64
 	Patience    float64
-	RoundTrip   float64
 	PostQuantum bool // for visitors that do not exist yet
 }
 
@@ -56,19 +58,11 @@ type page struct {
 	Error string
 }
 
-type delayed struct {
-	due    time.Time
-	to     i2p.Lease
-	flow   uint64
-	garlic []byte
-}
-
 type crowd struct {
-	pool      *router.Pool
-	line      chan delayed
-	roundTrip atomic.Int64
-	site      atomic.Pointer[i2p.LeaseSet2]
-	visitors  map[int]*visitor
+	pool     *router.Pool
+	profile  netprofile.Profile
+	site     atomic.Pointer[i2p.LeaseSet2]
+	visitors map[int]*visitor
 
 	mu     sync.RWMutex
 	active []*visitor // those with a request, or one that has just ended
@@ -76,6 +70,7 @@ type crowd struct {
 
 type visitor struct {
 	*crowd
+	distance distance
 	origin   datagram.Origin
 	keys     *i2p.Keys
 	sessions *ratchet.Sessions
@@ -101,14 +96,14 @@ func main() {
 	dir := flag.String("dir", "", "the router's directory")
 	netDB := flag.String("netdb", "", "a folder with the RouterInfos of private network 99")
 	address := flag.String("address", "", "the router's ip:port")
+	spread := flag.Float64("spread", 1, "factor for the spread of the public profile's round trips")
 	flag.Parse()
 	r := must(router.Start(context.Background(), router.Config{
 		Dir: *dir, Network: &router.Network{ID: 99, Routers: []string{*netDB}}, Bandwidth: 1 << 30, Share: -1,
 		Addresses: []netip.AddrPort{netip.MustParseAddrPort(*address)},
 	}))
-	c := &crowd{line: make(chan delayed, 1<<16), visitors: map[int]*visitor{}}
+	c := &crowd{profile: netprofile.Public().ScaleSpread(*spread), visitors: map[int]*visitor{}}
 	c.pool = r.NewPool(router.PoolConfig{InboundLength: 1, OutboundLength: 1, Inbound: 8, Outbound: 8, Receive: c.receive})
-	go c.transmit()
 	for in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout); in.More(); {
 		var b burst
 		must(0, in.Decode(&b))
@@ -125,10 +120,9 @@ func (c *crowd) run(b burst) []page {
 		return slices.Repeat([]page{{Error: "no LeaseSet"}}, len(b.Requests))
 	}
 	c.site.Store(site)
-	c.roundTrip.Store(int64(seconds(b.RoundTrip)))
 	for _, request := range b.Requests {
 		if c.visitors[request[0]] == nil {
-			c.visitors[request[0]] = c.newVisitor(b.PostQuantum)
+			c.visitors[request[0]] = c.newVisitor(request[0], b.PostQuantum)
 		}
 	}
 
@@ -145,22 +139,29 @@ func (c *crowd) run(b burst) []page {
 	return pages
 }
 
-func (c *crowd) newVisitor(postQuantum bool) *visitor {
+// newVisitor returns a visitor whose path depends only on its number, less any multiple of numbersPerSite.
+func (c *crowd) newVisitor(number int, postQuantum bool) *visitor {
 	types := []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519}
 	if !postQuantum {
 		types = types[1:]
 	}
 	v := &visitor{crowd: c, keys: must(i2p.GenerateKeys()), sessions: must(ratchet.New(ratchet.Config{Types: types}))}
+	v.distance.path = c.profile.NewPath(uint64(number%numbersPerSite), time.Now())
 	v.origin = datagram.Origin{Destination: v.keys.Destination, Signer: v.keys}
 	v.endpoint = endpoint.New(endpoint.Config{Sessions: v.sessions, Log: slog.New(slog.DiscardHandler)})
 	v.endpoint.Attach(v)
-	v.link = v.endpoint.Connect("shared", c)
+	v.link = v.endpoint.Connect("shared", v)
 	return v
 }
 
 // Send and FindLeaseSet implement endpoint.Router.
-func (c *crowd) Send(to i2p.Lease, flow uint64, garlic []byte) error {
-	c.line <- delayed{time.Now().Add(time.Duration(c.roundTrip.Load())), to, flow, bytes.Clone(garlic)}
+func (v *visitor) Send(to i2p.Lease, flow uint64, garlic []byte) error {
+	garlic = bytes.Clone(garlic)
+	v.distance.send(len(garlic), func() {
+		if out := v.pool.Outbound(flow, to.Gateway); out != nil {
+			_ = out.SendGarlic(to, garlic) // like a loss
+		}
+	})
 	return nil
 }
 
@@ -169,15 +170,6 @@ func (c *crowd) FindLeaseSet(_ context.Context, hash i2p.Hash) (*i2p.LeaseSet2, 
 		return site, nil
 	}
 	return nil, i2p.ErrNotFound
-}
-
-func (c *crowd) transmit() {
-	for m := range c.line {
-		time.Sleep(time.Until(m.due))
-		if out := c.pool.Outbound(m.flow, m.to.Gateway); out != nil {
-			_ = out.SendGarlic(m.to, m.garlic) // like a loss
-		}
-	}
 }
 
 // receive passes a message to the visitor whose session expects it.
@@ -191,7 +183,9 @@ func (c *crowd) receive(_ *tunnel.Inbound, m i2np.Message) {
 	c.mu.RUnlock()
 	for _, v := range slices.Backward(active) {
 		if v.sessions.Expects(garlic) {
-			v.link.Receive(garlic)
+			if v.distance.admit(len(garlic)) {
+				v.link.Receive(garlic)
+			}
 			return
 		}
 	}
@@ -203,12 +197,14 @@ func (v *visitor) Receive(in endpoint.Packet) {
 	if p.Parse(bytes.Clone(in.Data)) != nil {
 		return
 	}
-	if packets, ok := v.streams.Load(p.SendID); ok {
-		select {
-		case packets.(chan streaming.Packet) <- p:
-		default:
+	v.distance.onArrival(func() {
+		if packets, ok := v.streams.Load(p.SendID); ok {
+			select {
+			case packets.(chan streaming.Packet) <- p:
+			default:
+			}
 		}
-	}
+	})
 }
 
 func (*visitor) Active(i2p.Hash) bool      { return false }
