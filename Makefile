@@ -165,12 +165,13 @@ test-longrun: routers ## A cluster, one machine and a server tunnel for 70 minut
 	$(I2PD) -timeout 100m -run '^TestLongRun$$' ./test/wan -args $(ARGS)
 
 .PHONY: routers
-routers: # for tests: the machine's i2pd, those of other Debian releases, Java I2P
+routers: # for tests: the machine's i2pd, those of other Debian releases, Java I2P, NetworkManager
 	go mod download # tests build programs where no network is
 	go -C examples/board mod download
 	test/i2pd/install.sh
 	test/i2pd/versions.sh
 	test/javai2p/install.sh
+	test/networkmanager/install.sh
 
 .PHONY: test-routers
 test-routers: routers ## Sites on i2pd and on Java I2P, visited from both: losses, drains, restarts; a table of seconds after half an hour
@@ -195,7 +196,7 @@ test-units: ## The package's units under a systemd of their own; a cluster upgra
 	packaging/testupgrade.sh
 
 .PHONY: test-edge-units
-test-edge-units: routers ## The commands of docs/setup.md, and an upgrade from 0.6 behind a NAT, with systemd and Debian's i2pd; needs root
+test-edge-units: routers ## The commands of docs/setup.md, and upgrades from 0.6 and 0.7 behind a NAT, with systemd and Debian's i2pd; needs root
 	packaging/testedge.sh
 	SCENARIO=changeover packaging/testedge.sh
 

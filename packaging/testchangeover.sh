@@ -1,15 +1,15 @@
 # shellcheck shell=bash
-# Upgrades and downgrades of a machine behind a NAT that release 0.6 has set up, and then the commands of
+# Upgrades and downgrades of a machine behind a NAT that release 0.6 has set up, also by way of 0.7, and then the commands of
 # docs/first-trial.md. It uses the machines of testedge.sh, which reads this file, and needs the git history.
 #
 # shellcheck disable=SC2154,SC2034 # testboot.sh sets here and tmp, and testedge.sh reads b32
 
 fixed=192.175.48.201
-release=366286d2
 
 # The functions below run on a machine.
 
-link_address() { ip -oneline -4 address show dev lo | sed -n 's/.* inet \([0-9.]*\)\/32 .*/\1/p'; }
+link_address() { ip route show table local protocol 79 | cut -d ' ' -f 2; }
+old_address() { ip -oneline -4 address show dev lo | sed -n 's/.* inet \([0-9.]*\)\/32 .*/\1/p'; }
 connections() { grep -c 'edge connected' /result/nodes || true; }
 connected_after() { [ "$(connections)" -gt "$1" ]; }
 is_filtered() { nft list table ip onelease | grep -qF "$(link_address)"; }
@@ -29,22 +29,39 @@ has_secret_address() {
 	local link code=0
 	link=$(link_address)
 	[[ $link =~ ^[0-9.]+$ && $link != "$fixed" ]] || fail "the link addresses are \"$link\", want one random address"
+	[ -z "$(old_address)" ] || fail "lo has the address $(old_address), which other programs see"
 	setpriv --reuid i2pd --regid i2pd --clear-groups timeout 2 bash -c ": </dev/tcp/$link/9" || code=$?
 	[ "$code" = 124 ] || fail "i2pd's connection to the link address ended with $code, want a timeout"
 	{ onelease status --all; onelease doctor; onelease report; journalctl; } >/tmp/out 2>&1 || true
 	if grep -rsF "$link" /tmp/out /result/nodes /etc /var/lib/onelease; then fail "the link address is shown or stored"; fi
 }
 
-# upgrades_in_place checks that the running processes stay, and that the site keeps its tunnels.
-upgrades_in_place() {
-	local before resumed
-	[ "$(link_address)" = "$fixed" ] || fail "release 0.6 has not added its fixed address"
-	before=$(processes)
+# changes_over checks that an upgrade gives the machine another address, and that the site keeps its tunnels.
+changes_over() {
+	local old router connected resumed
+	old=$(old_address)
+	[ -n "$old" ] || fail "the earlier release has not added its address"
+	router=$(shows i2pd MainPID)
+	connected=$(connections)
 	resumed=$(resumptions)
 	reconnects install_version 1.0
-	[ "$(processes)" = "$before" ] || fail "the upgrade restarted i2pd or the site"
-	resumed_after "$resumed" || fail "the upgrade cost the site its tunnels"
+	await "a connection from the new address" sh -c "ss -Htn state established src $(link_address) | grep -q ."
+	await "the site's status" onelease status --check
+	[ "$(shows i2pd MainPID)" = "$router" ] || fail "the upgrade restarted i2pd"
+	[ $(($(resumptions) - resumed)) = $(($(connections) - connected)) ] || fail "the upgrade cost the site its tunnels"
+	[ "$(link_address)" != "$old" ] || fail "the upgrade kept an address that may have been published"
 	has_secret_address
+}
+
+# upgrades_in_place checks that an upgrade restarts nothing once the machine has changed over.
+upgrades_in_place() {
+	local before
+	before=$(processes && link_address)
+	install_version 1.0
+	[ "$(processes && link_address)" = "$before" ] || fail "the upgrade restarted i2pd or the site, or changed the address"
+}
+
+upgrade_gave_resources() {
 	if prlimit --nofile=524288 true 2>/dev/null; then # a container may forbid that
 		[ "$(files_of "$(shows i2pd MainPID)")" -gt 8192 ] || fail "the running i2pd keeps its 8,192 files"
 	fi
@@ -62,19 +79,21 @@ filter_survives_firewall() {
 	[ "$(link_address)" = "$link" ] || fail "the firewall changed the link address"
 }
 
+# downgrades VERSION checks that both the running process and the older program reach the edge.
 downgrades() {
-	reconnects install_version 0.6
-	[ "$(link_address)" = "$fixed" ] || fail "after a downgrade the link addresses are \"$(link_address)\", want $fixed"
+	reconnects install_version "$1"
+	[[ -z $(link_address) && $(old_address) =~ ^[0-9.]+$ ]] || fail "after a downgrade the link addresses are \"$(link_address) $(old_address)\", want one on lo"
 	grep -q WARNING /tmp/dpkg || fail "the downgrade gives no warning"
 	reconnects systemctl restart onelease-up@site
 }
 
-# upgrades_bound_site checks the upgrade of a process that cannot find another address by itself.
-upgrades_bound_site() {
-	reconnects systemctl restart onelease-up@site
-	install_version 1.0
-	grep -q 'restarting onelease-up@site' /tmp/dpkg || fail "the upgrade did not restart the site"
-	await "a connection from the new address" sh -c "ss -Htn state established src $(link_address) | grep -q ."
+advice() { { onelease status || true; } | grep -m 1 -oE 'systemctl [a-z-]+ onelease-edge-address'; }
+
+# advice_restores_address removes the address while its unit is active, and runs the command that the status prints.
+advice_restores_address() {
+	ip route flush table local protocol 79
+	await "the advice in the status" advice
+	reconnects sh -c "$(advice)"
 	has_secret_address
 }
 
@@ -101,7 +120,7 @@ keeps_manual_address() {
 	ip address add $fixed/32 dev lo scope host
 	reconnects install_version 1.0
 	grep -q WARNING /tmp/dpkg || fail "the upgrade does not warn of the fixed address"
-	[ "$(link_address)" = "$fixed" ] || fail "the upgrade changed an address that was added by hand"
+	[ "$(old_address)" = "$fixed" ] || fail "the upgrade changed an address that was added by hand"
 	await "the warning in the status" status_warns
 	onelease doctor --quick >/tmp/out || fail "the doctor fails: $(cat /tmp/out)"
 	grep -qF $fixed /tmp/out || fail "the doctor does not warn: $(cat /tmp/out)"
@@ -129,10 +148,11 @@ removal_leaves_nothing() {
 
 # The functions below run in the world.
 
+# build_release VERSION COMMIT
 build_release() {
-	mkdir "$tmp/release"
-	git -C "$here/.." archive $release | tar -x -C "$tmp/release" || fail "commit $release is missing: fetch the whole history"
-	mv "$(VERSION=0.6 COMMIT=$release SOURCE_DATE_EPOCH=1767225600 COMPRESSION=none DIST=$tmp/dist nice "$tmp/release/packaging/build.sh")" "$tmp/packages/0.6.deb"
+	mkdir "$tmp/release-$1"
+	git -C "$here/.." archive "$2" | tar -x -C "$tmp/release-$1" || fail "commit $2 is missing: fetch the whole history"
+	mv "$(VERSION=$1 COMMIT=$2 SOURCE_DATE_EPOCH=1767225600 COMPRESSION=none DIST=$tmp/dist nice "$tmp/release-$1/packaging/build.sh")" "$tmp/packages/$1.deb"
 }
 
 # by_hand follows the steps of docs/edges.md on Debian's own files.
@@ -161,8 +181,9 @@ first_trial() {
 }
 
 changeover() {
-	local original
-	build_release
+	local original release
+	build_release 0.6 366286d2
+	build_release 0.7 21e8bbc0
 	start_world
 	on west add_tunnel
 	on west start_i2pd
@@ -173,20 +194,31 @@ changeover() {
 	on west onelease setup --yes --skip ssh
 	visit
 
-	on west upgrades_in_place
+	on west changes_over
+	on west upgrade_gave_resources
 	visit
 	address_is_hidden
-	on west reconnects systemctl restart onelease-up@site
+	on west upgrades_in_place
 	on west filter_survives_firewall
 	visit
 
-	on west downgrades
-	on west pin_fixed_address
-	on west upgrades_bound_site
+	on west downgrades 0.7
+	on west changes_over
 	visit
-	on west downgrades
+	on west downgrades 0.6
+	on west pin_fixed_address
+	on west reconnects systemctl restart onelease-up@site
+	on west changes_over
+	visit
+
 	on west confine_instead
-	on west upgrades_bound_site
+	for release in 0.6 0.7; do
+		on west downgrades $release
+		on west changes_over
+		on west is_confined
+		visit
+	done
+	on west advice_restores_address
 	visit
 
 	on west keeps_manual_address

@@ -75,11 +75,12 @@ func setupCommand() *cobra.Command {
 }
 
 const linkAddressLong = `Link-address gives a machine behind a NAT an address from which i2pd accepts connections. The
-address is random, and an nftables filter lets nothing connect to it. It lasts until the next boot.
-If the machine has one already, only the filter is restored. The fixed address of release 0.6 is removed.
+address is a random local route, and an nftables filter lets nothing connect to it. It lasts until the
+next boot. If the machine has one already, only the filter is restored. The address of release 0.7 or
+earlier is removed, so first restart the processes that still run such a release.
 
 The package's unit onelease-edge-address runs this command. Without the package, run it as root at each
-boot, and whenever a firewall has flushed the nftables rules. It needs Linux, ip, ss and nft.
+boot, and whenever a firewall has flushed the nftables rules. It needs Linux, ip and nft.
 
 Exit codes: 0 done; 1 failure; 2 invalid usage.`
 

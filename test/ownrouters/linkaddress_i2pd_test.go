@@ -27,12 +27,12 @@ func (e *lonelyEdge) output(args ...string) string {
 	return string(testkit.Must(e.machine.Command(args...).Output()))
 }
 
-var linkLine = regexp.MustCompile(`inet ([\d.]+)/32`)
+var linkLine = regexp.MustCompile(`local ([\d.]+) dev lo table local proto 79`)
 
 // link returns the machine's only link address, or the zero Addr.
 func (e *lonelyEdge) link() (link netip.Addr) {
 	e.t.Helper()
-	for i, match := range linkLine.FindAllStringSubmatch(e.output("ip", "-4", "address", "show", "lo"), -1) {
+	for i, match := range linkLine.FindAllStringSubmatch(e.output("ip", "-4", "route", "show", "table", "all"), -1) {
 		if i > 0 {
 			e.t.Fatalf("the machine has %v and %s, want one link address", link, match[1])
 		}
@@ -126,6 +126,9 @@ func TestLinkAddressAnswersNobody(t *testing.T) {
 func TestLinkAddressLifetime(t *testing.T) {
 	e := newLonelyEdge(t)
 	first := e.link()
+	if addresses := e.output("ip", "address"); strings.Contains(addresses, first.String()) {
+		t.Errorf("an interface has the link address:\n%s", addresses)
+	}
 	e.machine.Shell(t, "nft flush ruleset; %s setup link-address", e.program)
 	if rules := e.output("nft", "list", "ruleset"); e.link() != first || !strings.Contains(rules, first.String()) {
 		t.Errorf("a second run left %v and the rules %q, want %v with its filter", e.link(), rules, first)
@@ -171,29 +174,40 @@ func TestEdgeDialsLinkAddress(t *testing.T) {
 	}
 }
 
-// TestFixedLinkAddress starts on a machine that was set up by hand for release 0.6, and changes over.
-func TestFixedLinkAddress(t *testing.T) {
-	e := newLonelyEdge(t)
-	e.machine.Shell(t, "%s setup link-address --undo; ip address add %v/32 dev lo scope host", e.program, linkaddr.Fixed)
-	e.start(e.machine)
-	const warning = "has the fixed address 192.175.48.201"
-	e.wantDoctor(warning)
-	site := e.startSite()
-	site.await("edge connected", 1)
-	site.await(warning, 1)
+// TestObsoleteLinkAddress starts on a machine that was set up by hand for an earlier release, and changes over.
+func TestObsoleteLinkAddress(t *testing.T) {
+	for _, c := range []struct{ release, address, add, warning string }{
+		{"0.6", linkaddr.Fixed.String(), "ip address add 192.175.48.201/32 dev lo scope host", "has the fixed address 192.175.48.201"},
+		{"0.7", visibleAddress, addVisibleAddress, "link address of release 0.7 is on the interface lo"},
+		{"0.7 after 0.6", visibleAddress, addVisibleAddress + "-0.6", "link address of release 0.7 is on the interface lo"},
+	} {
+		t.Run(c.release, func(t *testing.T) {
+			t.Parallel()
+			e := newLonelyEdge(t)
+			e.machine.Shell(t, "%s setup link-address --undo; %s", e.program, c.add)
+			e.start(e.machine)
+			e.wantDoctor(c.warning)
+			site := e.startSite()
+			site.await("edge connected", 1)
+			site.await(c.warning, 1)
 
-	e.machine.Shell(t, "%s setup link-address", e.program)
-	first := e.link()
-	site.await("edge connected", 2)
-	e.wantDoctor("is suitable")
+			e.machine.Shell(t, "%s setup link-address", e.program)
+			first := e.link()
+			if left := e.output("ip", "route", "show", "table", "all"); strings.Contains(left, c.address+" ") {
+				t.Errorf("the machine keeps %s:\n%s", c.address, left)
+			}
+			site.await("edge connected", 2)
+			e.wantDoctor("is suitable")
 
-	// A restart of the unit changes the address, and resets no connection.
-	e.machine.Shell(t, "%s setup link-address --undo; %[1]s setup link-address", e.program)
-	site.await("edge connected", 3)
-	log := string(testkit.Must(os.ReadFile(site.log)))
-	for _, link := range []netip.Addr{first, e.link()} {
-		if link == linkaddr.Fixed || strings.Contains(log, link.String()) {
-			t.Errorf("the link address %v is the fixed one, or is in the log:\n%s", link, log)
-		}
+			// A restart of the unit changes the address, and resets no connection.
+			e.machine.Shell(t, "%s setup link-address --undo; %[1]s setup link-address", e.program)
+			site.await("edge connected", 3)
+			log := string(testkit.Must(os.ReadFile(site.log)))
+			for _, link := range []netip.Addr{first, e.link()} {
+				if !link.IsValid() || strings.Contains(log, link.String()) {
+					t.Errorf("the link address %v is missing, or is in the log:\n%s", link, log)
+				}
+			}
+		})
 	}
 }

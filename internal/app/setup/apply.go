@@ -87,7 +87,7 @@ func (r *run) enter(ctx context.Context) error {
 			return err
 		}
 	}
-	if r.replacesAddress() { // a rollback does not bring the fixed address back
+	if r.replacesAddress() { // a rollback does not bring an obsolete address back
 		if err := r.control(ctx, "reload", addressUnit); err != nil {
 			return err
 		}

@@ -253,6 +253,7 @@ func onEachRelease(t *testing.T, test func(m *machine, released string)) {
 func (m *machine) restoreReleased(released string) {
 	m.root = m.t.TempDir()
 	testkit.Check(m.t, os.CopyFS(m.root, os.DirFS(released+"setup")))
+	m.installPrograms()
 	for line := range strings.Lines(string(testkit.Must(os.ReadFile(released + "setup-links.txt")))) {
 		paths := strings.Fields(line)
 		testkit.Check(m.t, os.Symlink(m.path(paths[1]), m.path(paths[0])))

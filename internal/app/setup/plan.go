@@ -60,6 +60,7 @@ type Plan struct {
 	restartI2pd     bool
 	needsAddress    bool // the machine has no address from which i2pd accepts connections
 	hasFixedAddress bool // it has linkaddr.Fixed
+	hasSoundAddress bool // it has a link address that needs no repair
 	restartSite     bool
 	usesToken       bool
 	// becomesFloodfill means that an undo makes i2pd a floodfill again, which must not find the
@@ -197,6 +198,7 @@ func (p *Plan) planEdge() (target netip.AddrPort, err error) {
 		p.notef("%v", advice)
 	}
 	p.hasFixedAddress = slices.Contains(local, linkaddr.Fixed)
+	p.hasSoundAddress = linkaddr.Find(local).IsValid() && edgedir.Exposure(local) == nil
 	local = slices.DeleteFunc(local, linkaddr.Is)
 	info, err := prepared.Target(netip.AddrPort{}, local)
 	if err != nil {
@@ -399,8 +401,8 @@ func (p *Plan) actions() (all []string) {
 	}
 	add(p.stopsSite(), "stop and disable "+siteUnit)
 	add(p.stopsAddress(), "stop "+addressUnit)
-	add(p.startsAddress(), "start "+addressUnit+", which adds a random, filtered address to lo")
-	add(p.replacesAddress(), "reload "+addressUnit+", which adds a random, filtered address to lo")
+	add(p.startsAddress(), "start "+addressUnit+", which adds a random, filtered link address")
+	add(p.replacesAddress(), "reload "+addressUnit+", which adds a random, filtered link address")
 	add(p.needsAddress && p.hasFixedAddress, "remove "+linkaddr.Fixed.String()+", through which strangers can reach this machine")
 	add(p.becomesFloodfill, "delete Onelease's RouterInfos from i2pd's netDb, because a floodfill would hand them out")
 	add(p.restartI2pd, "restart "+i2pdUnit+", which interrupts its tunnels")
@@ -414,7 +416,7 @@ func (p *Plan) stopsSite() bool     { return p.undo && (p.site.active || p.site.
 func (p *Plan) enablesSite() bool   { return !p.undo && !p.site.enabled }
 func (p *Plan) startsAddress() bool { return !p.undo && p.needsAddress && !p.address.active }
 func (p *Plan) replacesAddress() bool {
-	return !p.undo && p.needsAddress && p.address.active && p.hasFixedAddress
+	return !p.undo && p.needsAddress && p.address.active && !p.hasSoundAddress
 }
 func (p *Plan) stopsAddress() bool {
 	return p.undo && p.needsAddress && p.address.active && !p.address.enabled

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/url"
 	"os"
@@ -18,6 +19,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/linkaddr"
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/plugins/site"
 )
@@ -37,7 +40,7 @@ func (p *Plan) preflight(ctx context.Context) error {
 		return nil
 	}
 
-	errs := []error{p.checkListeners(), p.checkMembership(ctx)}
+	errs := []error{p.checkAddressPrograms(), p.checkListeners(), p.checkMembership(ctx)}
 	for _, s := range p.config.AllSites() {
 		for _, err := range append(p.checkServices(ctx, s), p.checkKeys(ctx, s)) {
 			if err != nil {
@@ -46,6 +49,23 @@ func (p *Plan) preflight(ctx context.Context) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// unitPath is where systemd's units find programs. The caller's PATH may differ.
+var unitPath = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
+
+// checkAddressPrograms checks that the unit of the link address can run, if the plan needs it.
+func (p *Plan) checkAddressPrograms() (err error) {
+	if !p.startsAddress() && !p.replacesAddress() {
+		return nil
+	}
+	for _, program := range slices.Sorted(maps.Keys(linkaddr.Programs)) {
+		hasProgram := func(dir string) bool { return userfile.Exists(p.host.path(filepath.Join(dir, program))) }
+		if !slices.ContainsFunc(unitPath, hasProgram) {
+			err = errors.Join(err, fmt.Errorf("this machine is behind a NAT, and its link address needs %s: run apt install %s", program, linkaddr.Programs[program]))
+		}
+	}
+	return err
 }
 
 func (p *Plan) checkListeners() error {

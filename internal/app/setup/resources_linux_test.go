@@ -94,15 +94,30 @@ func TestPlanWarnsOfUntestedI2pd(t *testing.T) {
 	})
 }
 
-func TestFixedAddressIsReplaced(t *testing.T) {
+// TestLinkAddressIsRepaired covers a unit that is active, whatever has become of its address.
+func TestLinkAddressIsRepaired(t *testing.T) {
+	reload := []string{"reload " + addressUnit}
+	for address, want := range map[string][]string{linkaddr.Fixed.String(): reload, "192.168.1.5": reload, "22.3.4.5": nil} {
+		onMachine(t, func(m *machine) {
+			testkit.Check(t, m.setUp(Options{}))
+			m.addresses = func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr(address)}, nil }
+			m.calls = nil
+			testkit.Check(t, m.setUp(Options{}))
+			if !slices.Equal(m.calls, want) {
+				t.Errorf("with the address %s, commands = %q, want %q", address, m.calls, want)
+			}
+		})
+	}
+}
+
+func TestOnlyALinkAddressNeedsNft(t *testing.T) {
 	onMachine(t, func(m *machine) {
+		testkit.Check(t, os.Remove(m.path("/usr/sbin/nft")))
+		_, err := m.Plan(m.t.Context(), Options{})
+		wantError(t, err, "needs nft: run apt install nftables")
+
+		m.addresses = func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("91.1.1.2")}, nil }
 		testkit.Check(t, m.setUp(Options{}))
-		m.addresses = func() ([]netip.Addr, error) { return []netip.Addr{linkaddr.Fixed}, nil }
-		m.calls = nil
-		testkit.Check(t, m.setUp(Options{}))
-		if want := []string{"reload " + addressUnit}; !slices.Equal(m.calls, want) {
-			t.Errorf("commands = %q, want %q", m.calls, want)
-		}
 	})
 }
 

@@ -70,7 +70,7 @@ func newMachine(t *testing.T) *machine {
 		unitMay:             func(context.Context, string, string, []string) bool { return true },
 		clockIsSynchronized: func() bool { return true },
 		readEdge:            func(int) (*edgedir.Edge, error) { return edgedir.Read(m.path(i2pdDir)) },
-		addresses:           func() ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr("192.168.1.5")}, nil },
+		addresses:           m.addressesBehindNAT,
 		doctor:              func(context.Context, doctor.Config) doctor.Report { return doctor.Report{Results: m.faults} },
 		report:              func(context.Context, string) (admin.Report, error) { return admin.Report{Checks: m.checks}, nil },
 		status: func(context.Context, string) (upprocess.Status, error) {
@@ -88,7 +88,21 @@ func newMachine(t *testing.T) *machine {
 	for _, dir := range []string{etcDir, "/etc/systemd/system"} {
 		testkit.Check(t, os.MkdirAll(m.path(dir), 0o755))
 	}
+	m.installPrograms()
 	return m
+}
+
+func (m *machine) installPrograms() {
+	m.write("/usr/bin/ip", "", 0o755)
+	m.write("/usr/sbin/nft", "", 0o755)
+}
+
+func (m *machine) addressesBehindNAT() ([]netip.Addr, error) {
+	all := []netip.Addr{netip.MustParseAddr("192.168.1.5")}
+	if m.units[addressUnit].active {
+		all = append(all, netip.MustParseAddr("22.3.4.5"))
+	}
+	return all, nil
 }
 
 func (m *machine) write(name, content string, mode fs.FileMode) {

@@ -25,6 +25,10 @@ func RandomPort() uint16 {
 // publishes its port, and a common one would mark it.
 const choosePort = "set port to a random number from 9151 to 30777"
 
+// addLinkAddress is the advice for a link address that is missing or obsolete. It works whether or not the unit is active.
+const addLinkAddress = "run systemctl reload-or-restart onelease-edge-address and systemctl enable onelease-edge-address, " +
+	"or without the package onelease setup link-address at each boot"
+
 // localAddress returns where the edge accepts NTCP2 connections from this machine, which has the
 // local addresses. published are the hosts of its RouterInfo, and port is 0 if that has none.
 func (e *Edge) localAddress(published, local []netip.Addr, port uint16) (netip.AddrPort, error) {
@@ -71,8 +75,7 @@ func (e *Edge) localHost(published, local []netip.Addr, port uint16) (netip.Addr
 	if e.Network() != publicNetwork && e.config.isOff("reservedrange") {
 		return loopback, nil
 	}
-	return netip.Addr{}, &Finding{NoAddress, true, "this machine has no public address, and i2pd refuses connections from loopback and private ones",
-		"run systemctl enable --now onelease-edge-address, or without the package onelease setup link-address at each boot"}
+	return netip.Addr{}, &Finding{NoAddress, true, "this machine has no public address, and i2pd refuses connections from loopback and private ones", addLinkAddress}
 }
 
 // linkHost returns the address to connect to from the link address. A container's published port is
@@ -104,16 +107,18 @@ func Endpoint(target *i2p.RouterInfo) netip.AddrPort {
 	return netip.AddrPortFrom(host, parsePort(options["port"]))
 }
 
-// Exposure returns a warning if strangers can reach the machine through one of its addresses, or nil.
+// Exposure returns a warning if strangers can reach or recognise the machine through one of its addresses, or nil.
 func Exposure(local []netip.Addr) *Finding {
 	switch {
 	case slices.Contains(local, linkaddr.Fixed):
 		return &Finding{Exposed, false,
 			"this machine has the fixed address " + linkaddr.Fixed.String() + ", through which strangers can make i2pd connect to its local services, and learn that it runs Onelease",
-			"stop adding that address, and run systemctl enable onelease-edge-address and systemctl reload-or-restart onelease-edge-address, or without the package onelease setup link-address at each boot"}
-	case linkaddr.IsUnfiltered(linkaddr.Find(local)):
+			"stop adding that address, and " + addLinkAddress}
+	case linkaddr.IsVisible(linkaddr.Find(local)):
+		return &Finding{Exposed, false, "the link address of release 0.7 is on the interface lo, where Java I2P publishes it and NetworkManager removes it", addLinkAddress}
+	case linkaddr.Find(local).IsValid() && linkaddr.IsUnfiltered():
 		return &Finding{Exposed, false, "the link address has lost its nftables filter, so neighbours can search for it",
-			"run systemctl reload onelease-edge-address, or without the package onelease setup link-address"}
+			"run systemctl reload-or-restart onelease-edge-address, or without the package onelease setup link-address"}
 	}
 	return nil
 }

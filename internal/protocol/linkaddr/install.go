@@ -8,18 +8,16 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
-	"os/user"
 	"slices"
 	"strings"
 )
 
-// The address's label on lo is the only record of it.
-const (
-	label = "lo:onelease"
-	// changeoverLabel marks an address that has replaced Fixed. Processes of earlier releases may still run
-	// then, and they connect to the address instead of only from it.
-	changeoverLabel = "lo:onelease-0.6"
-)
+// routeProtocol marks the address's route, which is the only record of it. No routing daemon is registered with
+// this number, so network managers leave the route alone. The package's postrm has it too.
+const routeProtocol = 79
+
+// Programs are the programs that Add and Remove run, with their Debian packages.
+var Programs = map[string]string{"ip": "iproute2", "nft": "nftables"}
 
 // Bridges are the default bridges of Docker and Podman, through which an edge in a container replies.
 var Bridges = []string{"docker0", "podman0"}
@@ -35,7 +33,6 @@ table arp onelease {
 }
 table ip onelease {
 	chain link {
-		%s
 		tcp flags & (syn | ack) != syn accept
 		drop
 	}
@@ -57,79 +54,50 @@ type assignment struct {
 	device string
 }
 
-func (a assignment) isOurs() bool  { return a.Label == label || a.Label == changeoverLabel }
-func (a assignment) isFixed() bool { return a.Addr == Fixed && a.Bits == 32 }
-
-func (a assignment) deletion() string {
-	return fmt.Sprintf("address delete %v/%d dev %s\n", a.Addr, a.Bits, a.device)
+// isObsolete reports whether a is the link address of release 0.7 or earlier.
+func (a assignment) isObsolete() bool {
+	isFixed := a.Addr == Fixed && a.Bits == 32
+	return isFixed || strings.HasPrefix(a.Label, "lo:onelease")
 }
 
-// Add gives the machine a filtered link address, and removes Fixed. If the machine has a link address
-// already, Add keeps it and restores its filter. An error may contain the address.
+// Add gives the machine a filtered link address, and removes those of earlier releases. If the machine has a
+// link address already, Add keeps it and restores its filter. An error may contain the address.
 func Add(ctx context.Context) error {
-	all, err := assignments(ctx)
+	link, all, err := inspect(ctx)
 	if err != nil {
 		return err
 	}
-	link := choose(all)
-	if _, err := run(ctx, deleteTables+link.rules(), "nft", "-f", "-"); err != nil {
-		return err
+	if !link.IsValid() {
+		link = choose(all) // never an obsolete one, which another program may have published
 	}
 
-	// With scope host, the address is never the source of other traffic.
-	commands := fmt.Sprintf("address replace %v/32 dev lo scope host label %s\n", link.Addr, link.Label)
-	fixed := slices.IndexFunc(all, assignment.isFixed)
-	if fixed >= 0 {
-		commands += all[fixed].deletion()
-	}
-	if _, err := run(ctx, commands, "ip", "-batch", "-"); err != nil || fixed < 0 {
+	definitions := fmt.Sprintf("define link = %v\ndefine inside = { lo, %s }\n", link, strings.Join(Bridges, ", "))
+	if _, err := run(ctx, deleteTables+definitions+filter, "nft", "-f", "-"); err != nil {
 		return err
 	}
-	// A connection outlives its address, and a process of an earlier release would wait for it to time out.
-	_, err = run(ctx, "", "ss", "--kill", "--tcp", "--numeric", "src", Fixed.String())
+	_, err = run(ctx, routeCommand("replace", link)+deleteObsolete(all), "ip", "-batch", "-")
 	return err
 }
 
-// choose returns the machine's link address, or a new one that is in none of its networks.
-func choose(all []assignment) assignment {
-	if i := slices.IndexFunc(all, assignment.isOurs); i >= 0 {
-		return all[i]
-	}
-	link := assignment{Addr: random(), Label: label}
-	shadows := func(a assignment) bool { return a.Bits >= 8 && netip.PrefixFrom(a.Addr, a.Bits).Contains(link.Addr) }
+// choose returns a new link address that is in none of the machine's networks.
+func choose(all []assignment) netip.Addr {
+	link := random()
+	shadows := func(a assignment) bool { return a.Bits >= 8 && netip.PrefixFrom(a.Addr, a.Bits).Contains(link) }
 	for slices.ContainsFunc(all, shadows) {
-		link.Addr = random()
-	}
-	if slices.ContainsFunc(all, assignment.isFixed) {
-		link.Label = changeoverLabel
+		link = random()
 	}
 	return link
 }
 
-// rules returns the filter of a link address.
-func (a assignment) rules() string {
-	definitions := fmt.Sprintf("define link = %v\ndefine inside = { lo, %s }\n", a.Addr, strings.Join(Bridges, ", "))
-	exception := ""
-	if a.Label == changeoverLabel {
-		exception = "meta l4proto tcp meta skuid >= 0 accept"
-		if i2pd, err := user.Lookup("i2pd"); err == nil {
-			exception = "meta l4proto tcp meta skuid != " + i2pd.Uid + " accept"
-		}
-	}
-	return definitions + fmt.Sprintf(filter, exception)
-}
-
-// Remove removes the link address, Fixed, and their filter. An error may contain the address.
+// Remove removes the link address, those of earlier releases, and their filter. An error may contain the address.
 func Remove(ctx context.Context) error {
-	all, err := assignments(ctx)
+	link, all, err := inspect(ctx)
 	if err != nil {
 		return err
 	}
-	commands := ""
-	for _, a := range all {
-		if a.isOurs() || a.isFixed() {
-			commands += a.deletion()
-		}
+	commands := deleteObsolete(all)
+	if link.IsValid() {
+		commands += routeCommand("delete", link)
 	}
 	if _, err := run(ctx, commands, "ip", "-batch", "-"); err != nil {
 		return err
@@ -138,18 +106,31 @@ func Remove(ctx context.Context) error {
 	return err
 }
 
-// assignments returns the machine's IPv4 addresses.
-func assignments(ctx context.Context) (all []assignment, err error) {
+func routeCommand(verb string, link netip.Addr) string {
+	return fmt.Sprintf("route %s local %v/32 dev lo protocol %d\n", verb, link, routeProtocol)
+}
+
+func deleteObsolete(all []assignment) (commands string) {
+	for _, a := range all {
+		if a.isObsolete() {
+			commands += fmt.Sprintf("address delete %v/%d dev %s\n", a.Addr, a.Bits, a.device)
+		}
+	}
+	return commands
+}
+
+// inspect returns the result of Routed, and the IPv4 addresses of the machine's interfaces.
+func inspect(ctx context.Context) (link netip.Addr, all []assignment, err error) {
 	out, err := run(ctx, "", "ip", "-json", "-4", "address", "show")
 	if err != nil {
-		return nil, err
+		return link, nil, err
 	}
 	var devices []struct {
 		Name      string       `json:"ifname"`
 		Addresses []assignment `json:"addr_info"`
 	}
 	if err := json.Unmarshal(out, &devices); err != nil {
-		return nil, fmt.Errorf("output of ip address show: %w", err)
+		return link, nil, fmt.Errorf("output of ip address show: %w", err)
 	}
 	for _, device := range devices {
 		for _, a := range device.Addresses {
@@ -157,7 +138,8 @@ func assignments(ctx context.Context) (all []assignment, err error) {
 			all = append(all, a)
 		}
 	}
-	return all, nil
+	link, err = Routed()
+	return link, all, err
 }
 
 // run runs a program. The address belongs in its input, because all users can read its arguments.
@@ -166,7 +148,7 @@ func run(ctx context.Context, input, program string, args ...string) ([]byte, er
 	cmd.Stdin = strings.NewReader(input)
 	out, err := cmd.Output()
 	if errors.Is(err, exec.ErrNotFound) {
-		return nil, fmt.Errorf("%w: install nftables and iproute2, and run this as root", err)
+		return nil, fmt.Errorf("%w: install %s, and run this as root", err, Programs[program])
 	}
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 		reason, _, _ := bytes.Cut(bytes.TrimSpace(failed.Stderr), []byte("\n"))

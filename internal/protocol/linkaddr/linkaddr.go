@@ -5,7 +5,8 @@
 //	source := linkaddr.Find(localAddresses)
 //
 // i2pd also dials any such address at a stranger's request. The link address is therefore random, is stored
-// nowhere, and accepts no connection. DESIGN.md gives the reasons.
+// nowhere, and accepts no connection. It is a local route, since other programs publish or remove the addresses
+// of interfaces. DESIGN.md gives the reasons.
 package linkaddr
 
 import (
@@ -36,7 +37,7 @@ func isRandom(a netip.Addr) bool { return a.Is4() && slices.Contains(blocks[:], 
 // Is reports whether a can be a link address.
 func Is(a netip.Addr) bool { return a == Fixed || isRandom(a) }
 
-// Find returns the link address among a machine's addresses, preferably a random one, or the zero Addr.
+// Find returns the link address among a machine's addresses, preferably the first random one, or the zero Addr.
 func Find(local []netip.Addr) netip.Addr {
 	if i := slices.IndexFunc(local, isRandom); i >= 0 {
 		return local[i]
@@ -50,10 +51,11 @@ func Find(local []netip.Addr) netip.Addr {
 // probeTimeout is how long IsUnfiltered waits for a datagram, which the loopback interface delivers during the write.
 const probeTimeout = 50 * time.Millisecond
 
-// IsUnfiltered reports whether a is a random link address of this machine that has lost its filter. It needs
-// no privileges: it sends itself a datagram, which the filter would drop.
-func IsUnfiltered(a netip.Addr) bool {
-	if !isRandom(a) || !isOnLoopback(a) {
+// IsUnfiltered reports whether the result of Routed has lost its filter. It needs no privileges: it sends
+// itself a datagram, which the filter would drop.
+func IsUnfiltered() bool {
+	a, _ := Routed() // an error leaves no address
+	if !a.IsValid() {
 		return false
 	}
 	conn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 0)))
@@ -71,8 +73,12 @@ func IsUnfiltered(a netip.Addr) bool {
 	return err == nil
 }
 
-// isOnLoopback tells a link address from that of a provider or VPN which uses the same blocks.
-func isOnLoopback(a netip.Addr) bool {
+// IsVisible reports whether a is the link address of release 0.7, which other programs find on the loopback
+// interface. A provider or VPN that uses the same blocks has another interface.
+func IsVisible(a netip.Addr) bool {
+	if !isRandom(a) {
+		return false
+	}
 	lo, err := net.InterfaceByName("lo")
 	if err != nil {
 		return false

@@ -13,7 +13,7 @@ func TestChoose(t *testing.T) {
 	vpn := assignment{Addr: netip.MustParseAddr("26.1.2.3"), Bits: 8}
 	seen, octets := map[netip.Addr]bool{}, map[byte]bool{}
 	for range draws {
-		a := choose([]assignment{vpn}).Addr
+		a := choose([]assignment{vpn})
 		if !transport.IsPublic(a) || !Is(a) || a.As4()[0] == 26 {
 			t.Fatalf("choose = %v, want a public link address outside the VPN", a)
 		}

@@ -3,12 +3,14 @@
 package routerenv
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"time"
 
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/transport"
+	"github.com/onelease/onelease/internal/protocol/linkaddr"
 )
 
 // A Machine is the environment in which a router runs.
@@ -38,15 +40,19 @@ func (Host) NewTransport(c ntcp2.Config) (Transport, error) {
 // Now implements Machine.
 func (Host) Now() time.Time { return time.Now().Round(0) }
 
-// Addresses implements Machine.
+// Addresses implements Machine. The link address, which no interface has, comes first.
 func (Host) Addresses() (all []netip.Addr, err error) {
+	link, linkErr := linkaddr.Routed()
+	if link.IsValid() {
+		all = append(all, link)
+	}
 	addresses, err := net.InterfaceAddrs()
 	for _, a := range addresses {
 		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().IsGlobalUnicast() {
 			all = append(all, p.Addr())
 		}
 	}
-	return all, err
+	return all, cmp.Or(err, linkErr)
 }
 
 var _ Machine = Host{}
