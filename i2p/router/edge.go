@@ -165,8 +165,7 @@ func (r *Router) reportEdge(edge *edgedir.Edge) {
 		}
 	}
 	if len(warnings) == 0 && r.edge.refusals.Load() >= maxEdgeRefusals {
-		warnings = append(warnings, "the edge refuses our tunnels, because it is at a limit: "+
-			"set bandwidth = X, share = 100, and transittunnels = 1000000 under [limits] in i2pd.conf, and restart i2pd")
+		warnings = append(warnings, "the edge refuses our tunnels, because it is at a limit: "+edge.CongestionFix())
 	}
 	local, _ := r.machine.Addresses() // a sandbox may hide the addresses
 	if exposure := edgedir.Exposure(local); exposure != nil {

@@ -37,6 +37,7 @@ func TestFindings(t *testing.T) {
 		{option("caps", "XU"), "", edgedir.Unreachable, false, "[ssu2]"},
 		{option("caps", "LR"), "", edgedir.LowBandwidth, false, "bandwidth = X"},
 		{option("caps", "XRD"), "", edgedir.Congested, false, "transittunnels"},
+		{option("caps", "PRE"), "bandwidth = 350", edgedir.Congested, false, "limits it to 350 KB/s"},
 		{func(ri *i2p.RouterInfo) { ri.Published = ri.Published.Add(-2 * time.Hour) }, "", edgedir.Stale, false, "systemctl start i2pd"},
 		{nil, "reservedrange=false", edgedir.ReservedRange, false, "reservedrange = true"},
 		{nil, "reservedrange = No", edgedir.ReservedRange, false, "reservedrange = true"},

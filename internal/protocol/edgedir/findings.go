@@ -114,7 +114,7 @@ func (e *Edge) Findings(now time.Time) (all []*Finding) {
 		"the edge's bandwidth class is below X, so it refuses our tunnels whenever it is busy",
 		fmt.Sprintf("set bandwidth = X, or on a metered line a number of at least %d, and share = 100%s", minBandwidth, restart))
 	add(strings.ContainsAny(caps, "DE"), Congested, false,
-		"the edge reports congestion, and refuses some of our tunnels", "set bandwidth = X, share = 100, and transittunnels = 1000000 under [limits]"+restart)
+		"the edge reports congestion, and refuses some of our tunnels", e.CongestionFix())
 	add(e.config.isBelow("limits.transittunnels", minTransitTunnels), TransitLimit, false,
 		fmt.Sprintf("the edge carries at most %s transit tunnels, which strangers use up", e.config["limits.transittunnels"]),
 		"set transittunnels = 1000000 under [limits]"+restart)
