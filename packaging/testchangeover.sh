@@ -169,7 +169,7 @@ by_hand() {
 
 first_trial() {
 	local line
-	on east sed -i '1i bandwidth = 350' /etc/i2pd/i2pd.conf
+	on east sed -i 's/--sam.enabled=false//' /etc/default/i2pd
 	on east start_i2pd
 	follow east 'apt install'
 	while read -r -u 3 line; do

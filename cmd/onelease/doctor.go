@@ -6,10 +6,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/netip"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
 	"github.com/onelease/onelease/internal/app/diagnosis/doctorconfig"
 	"github.com/onelease/onelease/internal/app/process/routers"
@@ -31,7 +34,8 @@ running in --dir, or of --proxy and --site. It looks for secrets among the files
 pages and the machine's names in responses. It sends requests only to the configured target.
 
 --visit proves that a site works. The running onelease up builds new tunnels, looks each site up
-in the netDB, and requests its page through each lease, from new Destinations.
+in the netDB, and requests its page through each lease, from new Destinations. With --sam,
+a stock router then visits too, with new keys, and doctor shows how long each step took.
 
 --console is an i2pd web console. It reveals whether that router hosts the Destination too,
 and, if it is a floodfill that holds the LeaseSet, whose leases are published.
@@ -52,6 +56,7 @@ func doctorCommand() *cobra.Command {
   onelease doctor --keys site.dat --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher
   onelease doctor --dir /var/lib/onelease/router-1 --router router-1=127.0.0.1:7654,member --running
   onelease doctor --dir site-1 --running --visit
+  onelease doctor --dir site-1 --visit --sam 127.0.0.1:7656    # can that router reach the site?
   onelease doctor --proxy http://127.0.0.1:8080    # what would visitors learn?
   onelease doctor --config /etc/onelease/sam.toml --quick --json
   onelease doctor --keys site.dat --router a=127.0.0.1:7654 --stopped    # does another machine have the key?
@@ -72,6 +77,7 @@ func doctorCommand() *cobra.Command {
 	flags.BoolVar(&f.running, "running", false, "the site is running, so the netDB should have its LeaseSet")
 	flags.BoolVar(&f.stopped, "stopped", false, "the site has been stopped everywhere for ten minutes, so the netDB should have no LeaseSet")
 	flags.BoolVar(&f.Visit, "visit", false, "fetch each running site through the network, as a new visitor, through each of its leases")
+	flags.StringArrayVar(&f.sam, "sam", nil, "with --visit: also visit through the SAM port at `host:port`, on this machine or a private IP address; repeatable")
 	flags.StringVar(&f.clientKey, "client-key", "", "with --visit: `file` with the key of a private site's client, mode 0600")
 	flags.BoolVar(&f.quick, "quick", false, "skip the checks that take up to two minutes: tunnels and publish-option")
 	f.json.add(cmd)
@@ -83,6 +89,7 @@ type doctorFlags struct {
 	doctorconfig.Request
 	dir, file, clientKey               string
 	balancers, keys, routers, consoles []string
+	sam                                []string
 	running, stopped, quick            bool
 	edgeAddress                        edgeAddressFlag
 	json                               jsonFlag
@@ -127,7 +134,13 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 			return cfg, wrongUse(cmd, fmt.Errorf("--console %q: want host:port on this machine, such as 127.0.0.1:7070", addr))
 		}
 	}
-	cfg = doctor.Config{Dir: f.dir, Balancers: f.balancers, Keys: f.keys, Consoles: f.consoles, Quick: f.quick}
+	for _, addr := range f.sam {
+		if !isPrivatePort(addr) {
+			return cfg, wrongUse(cmd, fmt.Errorf("--sam %q: want host:port on this machine or at a private IP address, such as 127.0.0.1:7656; "+
+				"SAM is not encrypted, so forward a distant router's port with ssh", addr))
+		}
+	}
+	cfg = doctor.Config{Dir: f.dir, SAM: f.sam, Balancers: f.balancers, Keys: f.keys, Consoles: f.consoles, Quick: f.quick}
 	if err := f.addRouters(cmd, &cfg); err != nil {
 		return cfg, err
 	}
@@ -146,6 +159,12 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 		return cfg, wrongUse(cmd, err)
 	}
 	return cfg, nil
+}
+
+// isPrivatePort reports whether a connection to addr stays off the Internet, where it would show the site's address.
+func isPrivatePort(addr string) bool {
+	at, err := netip.ParseAddrPort(strings.Replace(addr, "localhost:", "127.0.0.1:", 1))
+	return err == nil && at.Port() != 0 && !transport.IsPublic(at.Addr().Unmap())
 }
 
 // addRouters adds the routers from --config and from each --router. Flags take precedence over the

@@ -1,9 +1,13 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io"
 	"io/fs"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/samtest"
 )
 
 // TestOperatorChecksACluster runs the commands with which an operator proves that a site works, and asks for
@@ -36,7 +41,9 @@ func TestOperatorChecksACluster(t *testing.T) {
 	}
 
 	awaitCommand(t, 0, []string{"LeaseSet2 of", "m1.edge", "m3.edge"}, "lookup", dest.Base32(), "--dir", dir)
-	awaitCommand(t, 0, []string{"(m1.edge) answered", "(m2.edge) answered", "(m3.edge) answered", "with status 200"}, "doctor", "--dir", dir, "--quick", "--visit")
+	bridge := samtest.Bridge{Dial: servesOnly(t, dest.Base32())}.Start(t)
+	answers := []string{"(m1.edge) answered", "(m2.edge) answered", "(m3.edge) answered", "through " + bridge + ": answered with status 200 (hello "}
+	awaitCommand(t, 0, answers, "doctor", "--dir", dir, "--quick", "--visit", "--sam", bridge)
 
 	machines[2].process.kill()
 	awaitStatus(t, dir, "m3 is down")
@@ -58,6 +65,18 @@ func TestOperatorChecksACluster(t *testing.T) {
 	}
 }
 
+// servesOnly returns the Dial of a SAM port, which reaches a web server at one address.
+func servesOnly(t *testing.T, address string) func(context.Context, string) (net.Conn, error) {
+	web := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(web.Close)
+	return func(_ context.Context, dialed string) (net.Conn, error) {
+		if dialed != address {
+			return nil, errors.New("unknown address")
+		}
+		return net.Dial("tcp", web.Listener.Addr().String())
+	}
+}
+
 func TestVisitPrivateSite(t *testing.T) {
 	w := newEdgeWorld(t)
 	key := blind.NewKey().Base64()
@@ -65,7 +84,7 @@ func TestVisitPrivateSite(t *testing.T) {
 	m.run("--private", "psk", "--clients", secretFile(t, "alice "+key+"\n"))
 	awaitStatus(t, m.dir, "up is ready")
 	visit := []string{"doctor", "--dir", m.dir, "--quick", "--visit"}
-	awaitCommand(t, exitFailed, []string{"give --client-key"}, visit...)
+	awaitCommand(t, exitFailed, []string{"give --client-key", "private sites are not visited"}, append(visit, "--sam", samtest.Bridge{}.Start(t))...)
 	awaitCommand(t, 0, []string{"with status 200"}, append(visit, "--client-key", secretFile(t, key))...)
 }
 

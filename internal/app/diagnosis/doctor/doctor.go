@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/diagnosis/samvisit"
 	"github.com/onelease/onelease/internal/app/diagnosis/visit"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
@@ -52,6 +53,8 @@ type Config struct {
 	Status    func(ctx context.Context) ([]admin.Check, error)
 	// Visit, if set, fetches the running sites through the network.
 	Visit func(ctx context.Context) ([]visit.Result, error)
+	// SAM are the host:port addresses of stock routers' SAM ports, through which Visit's sites are fetched too.
+	SAM []string
 	// Consoles are the host:port addresses of i2pd web consoles on this machine. They show the
 	// Destinations that the router itself hosts, and the leases that it stores as a floodfill.
 	Consoles []string
@@ -79,6 +82,8 @@ type Config struct {
 
 	// greetEdge, if set, replaces the handshake with an edge. One process cannot have two clocks.
 	greetEdge func(*edgeProbe, context.Context) error
+	// fetchThroughSAM, if set, replaces samvisit.Fetch, which needs real sockets.
+	fetchThroughSAM func(ctx context.Context, samAddr, address string, port uint16) samvisit.Result
 }
 
 // A Router is a router of the setup, identified by its I2CP address.
@@ -143,6 +148,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.greetEdge == nil {
 		c.greetEdge = (*edgeProbe).greet
+	}
+	if c.fetchThroughSAM == nil {
+		c.fetchThroughSAM = samvisit.Fetch
 	}
 	if c.Hostnames == nil {
 		c.Hostnames = hostnames

@@ -10,13 +10,18 @@ import (
 	"github.com/onelease/onelease/internal/app/diagnosis/visit"
 )
 
-// visits fetches the running sites through the network.
+// visits fetches the running sites through the network: first with their own routers, which name the sites, and
+// then through each SAM port.
 func (r *run) visits() {
 	if r.cfg.Visit == nil {
 		return
 	}
+	var sites []visit.Result
+	named := make(chan struct{})
 	r.start(checkVisit, "", func(ctx context.Context) (results []Result) {
-		sites, err := r.cfg.Visit(ctx)
+		defer close(named)
+		var err error
+		sites, err = r.cfg.Visit(ctx)
 		if err != nil {
 			return faultResult("visit-impossible", "", err.Error())
 		}
@@ -25,6 +30,9 @@ func (r *run) visits() {
 		}
 		return results
 	})
+	for _, addr := range r.cfg.SAM {
+		r.start(checkVisit, "through "+addr, func(ctx context.Context) []Result { return r.visitThroughSAM(ctx, addr, sites) }, named)
+	}
 }
 
 // judgeVisit returns a Result for each lease.

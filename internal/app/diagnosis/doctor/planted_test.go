@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/app/diagnosis/samvisit"
 	"github.com/onelease/onelease/internal/app/diagnosis/visit"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
@@ -91,6 +92,9 @@ var planted = map[string]func(s *setup){
 	"visit-impossible": visited(visit.Result{Error: "no tunnels"}),
 	"lease-silent":     visited(visit.Result{Answers: []visit.Answer{{}, {Answered: true, Status: 200}}}),
 	"visit-refused":    visited(visit.Result{Answers: []visit.Answer{{Answered: true, Status: 403}}}),
+	"sam-unusable":     visitedThroughSAM(samvisit.Tunnels, false),
+	"sam-visit-failed": visitedThroughSAM(samvisit.Reply, false),
+	"sam-no-port":      visitedThroughSAM(samvisit.Reply, true),
 	"balancer-locked":  failedCheck("locked"),
 	"two-voters":       failedCheck("voters"),
 	"machines-differ":  failedCheck("settings"),

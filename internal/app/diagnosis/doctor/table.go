@@ -261,7 +261,7 @@ var Table = []Check{
 		{"target-remote", Warn, "The target is another machine or a DNS name, so visitors can trigger network traffic and correlate its timing",
 			"Run the target on this machine, and specify it as 127.0.0.1"},
 	}},
-	{checkVisit, "With --visit: a new Destination finds the site in the netDB, and gets an answer through each lease", 4 * time.Minute, []Fault{
+	{checkVisit, "With --visit: a new Destination finds the site in the netDB, and gets an answer through each lease. With --sam, so does a visitor on that stock router", 4 * time.Minute, []Fault{
 		{"visit-failed", Fail, "A new visitor gets no page",
 			"See onelease status. After a start, wait a minute"},
 		{"visit-impossible", Fail, "No visit could be made, so nothing is known about the site",
@@ -270,6 +270,12 @@ var Table = []Check{
 			"Repeat the visit, since single tunnels fail. If it is always the same router's, check that router"},
 		{"visit-refused", Warn, "The site answers, but refuses a new visitor or has no page at /",
 			"That is expected with an access list or a login. Otherwise check the service and its port"},
+		{"sam-unusable", Fail, "The router of --sam gives no session, so nothing is known about its visitors",
+			"Enable that router's SAM port, without a password or TLS, and wait until the router has tunnels"},
+		{"sam-visit-failed", Fail, "A visitor on a stock router gets no page",
+			"Repeat the visit, since single tunnels fail. If only that router always fails, report its version and the step"},
+		{"sam-no-port", Warn, "The stream closes without data, and the service needs a port number, which i2pd's SAM does not send",
+			"Set default-port = true for a proxy, or port = 0 for any service. Or visit through Java I2P"},
 	}},
 }
 

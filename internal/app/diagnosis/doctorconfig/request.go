@@ -84,6 +84,8 @@ func (f *Request) addVisit(cfg *doctor.Config) error {
 	switch {
 	case !f.Visit && len(f.ClientKeys) > 0:
 		return errors.New("--client-key requires --visit")
+	case !f.Visit && len(cfg.SAM) > 0:
+		return errors.New("--sam requires --visit")
 	case !f.Visit:
 		return nil
 	case cfg.Site == "" && !clustermember.Is(dir):

@@ -30,6 +30,11 @@ const (
 // A Result is the outcome of a visit to one site.
 type Result struct {
 	Site string `json:"site"`
+	// Address is the site's b32 or b33 address, and Port that of the visited service, or 0 for any.
+	// NeedsPort means that the service accepts no stream to port 0.
+	Address   string `json:"address"`
+	Port      uint16 `json:"port"`
+	NeedsPort bool   `json:"needs_port"`
 	// WantsPage means that the site's service is known to speak HTTP.
 	WantsPage bool `json:"wants_page"`
 	// NotFound means that the netDB has no LeaseSet. Error is any other reason why no visit was made.
@@ -128,10 +133,21 @@ func (a *Answer) request(ctx context.Context, visitor *backend.Host, address, ho
 
 func getPage(conn net.Conn, host string) (status int, err error) {
 	_ = conn.SetDeadline(time.Now().Add(answerTimeout)) // fails only once the stream is closed
-	if _, err := fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", host); err != nil {
+	if err := RequestPage(conn, host); err != nil {
 		return 0, err
 	}
-	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, 2*maxPage)), nil)
+	return ReadPage(conn)
+}
+
+// RequestPage sends a request for "/".
+func RequestPage(w io.Writer, host string) error {
+	_, err := fmt.Fprintf(w, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", host)
+	return err
+}
+
+// ReadPage reads the response, up to a limit, and returns its status.
+func ReadPage(r io.Reader) (status int, err error) {
+	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(r, 2*maxPage)), nil)
 	if err != nil {
 		return 0, err
 	}

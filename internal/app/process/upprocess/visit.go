@@ -51,7 +51,7 @@ func (p *Process) Visit(ctx context.Context, clientKeys []blind.Key) ([]visit.Re
 	for i, s := range sites {
 		visiting.Go(func() {
 			r := &results[i]
-			r.Site = s.Name()
+			*r = s.visitTarget()
 			err := p.visitSite(ctx, s, clientKeys, r)
 			r.NotFound = errors.Is(err, link.ErrNotFound)
 			if err != nil {
@@ -78,10 +78,8 @@ func (p *Process) visitSite(ctx context.Context, s *Site, clientKeys []blind.Key
 		return err
 	}
 
-	var port uint16
-	port, r.WantsPage = s.visitedPort()
 	frontends := s.state().Leader.GetFrontends()
-	r.Answers, err = tunnels.Fetch(ctx, leaseSet, s.Address(), cmp.Or(port, 80))
+	r.Answers, err = tunnels.Fetch(ctx, leaseSet, s.Address(), cmp.Or(r.Port, 80))
 	for i, a := range r.Answers {
 		for _, f := range frontends {
 			if slices.ContainsFunc(f.GetLeases(), func(l *controlpb.Lease) bool { return l.GetTunnelId() == a.Lease.Tunnel }) {
@@ -92,21 +90,23 @@ func (p *Process) visitSite(ctx context.Context, s *Site, clientKeys []blind.Key
 	return err
 }
 
-// visitedPort returns the port of the site's first web service, or else of a proxy, or 0.
-func (s *Site) visitedPort() (port uint16, isHTTP bool) {
+// visitTarget describes what to visit: the site's first web service, or else a proxy, or else any port.
+func (s *Site) visitTarget() visit.Result {
+	target := visit.Result{Site: s.Name(), Address: s.Address()}
 	for _, d := range s.set.Describe() {
 		settings, _ := d.Open() // the check "service" reports an error
 		switch service := settings.(type) {
 		case *site.Service:
-			return service.Port, true
+			target.Port, target.NeedsPort, target.WantsPage = service.Port, service.Port != 0, true
 		case *proxy.Service:
-			if strings.HasPrefix(service.Target, "http") || strings.HasPrefix(service.Target, "unix:") {
-				return service.Port, true
-			}
-			port = service.Port
+			target.Port, target.NeedsPort = service.Port, service.Port != 0 && !service.DefaultPort
+			target.WantsPage = strings.HasPrefix(service.Target, "http") || strings.HasPrefix(service.Target, "unix:")
+		}
+		if target.WantsPage {
+			break
 		}
 	}
-	return port, false
+	return target
 }
 
 func (p *Process) serveVisit(w http.ResponseWriter, r *http.Request) {
