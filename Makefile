@@ -234,8 +234,8 @@ bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about thre
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -run '^$$' -bench '^BenchmarkSSU2$$' -benchtime 1x ./test/transports
 
 .PHONY: bench-wan
-bench-wan: routers ## Onelease beside i2pd in three networks with latency: many hours; flags in ARGS, see docs/performance.md
-	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles 1,2,3 $(ARGS)
+bench-wan: routers ## Pages for the public network's visitors, beside server tunnels: an hour; flags in ARGS, see docs/performance.md
+	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles public $(ARGS)
 
 .PHONY: bench-wan-short
 bench-wan-short: ## The sites behind edges beside i2pd, in two networks of profile 1: 15 minutes

@@ -3,6 +3,7 @@ package javai2p
 import (
 	"context"
 	"errors"
+	"net"
 	"sync"
 	"time"
 
@@ -19,7 +20,8 @@ func (r *Router) probe(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p := &probeHandler{cancel: cancel}
-	client := i2cp.New(i2cp.Config{Addr: r.I2CPAddr(), SignedConfig: func(context.Context) ([]byte, error) {
+	connect := func(ctx context.Context) (net.Conn, error) { return dial(ctx, r.host, r.I2CPAddr()) }
+	client := i2cp.New(i2cp.Config{Addr: r.I2CPAddr(), Dial: connect, SignedConfig: func(context.Context) ([]byte, error) {
 		options := i2cp.SessionOptions()
 		options["inbound.length"], options["outbound.length"] = "1", "1"
 		return i2cp.BuildSessionConfig(keys, keys.Destination, options, time.Now())

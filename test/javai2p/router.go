@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -34,6 +35,7 @@ const firstTunnelTimeout = 50 * time.Second
 type Config struct {
 	Routers      int           // default 1
 	Addrs        []netip.Addr  // addresses of the first routers; the others get one from i2pd.NewAddr
+	Hosts        []Host        // where the first routers and their Visitors run; the others run in the test's namespace
 	Floodfill    bool          // whether the routers are floodfills
 	Throttles    bool          // limits builds per neighbour and checks addresses, as in the public network
 	Settings     string        // extra lines for router.config, which override the defaults
@@ -46,10 +48,31 @@ type Network interface {
 	RouterInfos() ([][]byte, error)
 }
 
+// A Host is a network namespace.
+type Host interface {
+	// Do calls f in the namespace, so that the sockets and processes that f creates belong to it.
+	Do(f func() error) error
+}
+
+// ownHost is the test's own namespace.
+type ownHost struct{}
+
+func (ownHost) Do(f func() error) error { return f() }
+
+// dial connects from a host to a numeric TCP address.
+func dial(ctx context.Context, from Host, addr string) (conn net.Conn, err error) {
+	err = from.Do(func() error {
+		conn, err = new(net.Dialer).DialContext(ctx, "tcp", addr)
+		return err
+	})
+	return conn, err
+}
+
 // A Router is one Java I2P router. Its addresses, keys and files stay the same across Kill and
 // Restart.
 type Router struct {
 	*i2pd.Process
+	host Host
 	dir  string
 	java javaInstallation
 	addr netip.AddrPort
@@ -80,6 +103,9 @@ func Start(tb testing.TB, net Network, cfg Config) []*Router {
 	var group errgroup.Group
 	for i := range max(1, cfg.Routers) {
 		r := newRouter(tb, java, i, cfg.addr(tb, i))
+		if i < len(cfg.Hosts) {
+			r.host = cfg.Hosts[i]
+		}
 		if err := r.prepare(cfg, infos); err != nil {
 			tb.Fatalf("prepare %s: %v", r, err)
 		}
@@ -110,6 +136,7 @@ func newRouter(tb testing.TB, java javaInstallation, index int, addr netip.Addr)
 	local[0] = 127
 	return &Router{
 		Process: i2pd.NewProcess("Java router "+strconv.Itoa(index), filepath.Join(dir, "java.out")),
+		host:    ownHost{},
 		dir:     dir,
 		java:    java,
 		addr:    netip.AddrPortFrom(addr, transportPort+uint16(local[3])),
@@ -171,7 +198,7 @@ func (r *Router) launch() error {
 	}
 	cmd := r.java.command(options, "net.i2p.router.Router")
 	cmd.Dir = r.dir
-	return r.Launch(cmd)
+	return r.host.Do(func() error { return r.Launch(cmd) })
 }
 
 func (r *Router) shutdown(tb testing.TB) {

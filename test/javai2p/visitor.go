@@ -28,8 +28,13 @@ type VisitorOptions struct {
 // first packet carries the data of the first write.
 type Visitor struct {
 	*i2pd.Process
+	host              Host
+	out               string
 	addr, destination string
 }
+
+// OutputPath returns the file in which the Visitor reports why streams have failed.
+func (v *Visitor) OutputPath() string { return v.out }
 
 // Destination returns the Visitor's Destination in base64.
 func (v *Visitor) Destination() string { return v.destination }
@@ -39,7 +44,7 @@ func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 	tb.Helper()
 	dir := tb.TempDir()
 	out := filepath.Join(dir, "visitor.out")
-	v := &Visitor{Process: i2pd.NewProcess("visitor of "+r.String(), out)}
+	v := &Visitor{Process: i2pd.NewProcess("visitor of "+r.String(), out), host: r.host, out: out}
 	cmd := r.java.command([]string{"-Di2p.dir.base=" + dir, "-Di2p.dir.config=" + dir}, "Visitor",
 		r.i2cp.Addr().String(), fmt.Sprint(r.i2cp.Port()),
 		fmt.Sprint("inbound.length=", max(1, o.Hops)), fmt.Sprint("outbound.length=", max(1, o.Hops)),
@@ -49,7 +54,7 @@ func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 		"i2p.streaming.connectDelay=1000",
 	)
 	cmd.Dir = dir
-	if err := v.Launch(cmd); err != nil {
+	if err := r.host.Do(func() error { return v.Launch(cmd) }); err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
@@ -93,7 +98,7 @@ func (v *Visitor) readAddr(out string) error {
 // Dial opens a stream to a b32 address or a base64 Destination. A port suffix is ignored. A b33 address
 // may be followed by a space and a client key. Dial returns before the peer has responded, and a later failure closes the connection.
 func (v *Visitor) Dial(ctx context.Context, dest string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, "tcp", v.addr)
+	conn, err := dial(ctx, v.host, v.addr)
 	if err != nil {
 		return nil, err
 	}

@@ -21,9 +21,11 @@ import (
 )
 
 var (
-	profilesFlag  = flag.String("profiles", "", "networks to measure in: 1 (delay), 2 (and slow hops), 3 (and dead routers, churn)")
-	sitesFlag     = flag.String("sites", "edge,edge-far,cluster near,far stock,stock-far", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
-	phasesFlag    = flag.String("phases", "whole:5,pages,six,down1:5,down8:5,up1:5,kill,hole", "phases in order, each NAME or NAME:TIMES; also back, up8 and idle")
+	profilesFlag  = flag.String("profiles", "", "networks to measure in: public, 1 (delay), 2 (and slow hops), 3 (and dead routers, churn)")
+	sitesFlag     = flag.String("sites", "i2pd-gzip,machine,cluster", "sites beside i2pd, each KIND or KIND=PROGRAM; a space starts another run")
+	phasesFlag    = flag.String("phases", visitorsPhase, "phases in order, each NAME or NAME:TIMES; go doc lists them")
+	visitorsFlag  = flag.Int("visitors", 60, "pages that each site serves in the phase visitors")
+	routersFlag   = flag.Int("routers", 6, "routers of each kind on which those visitors take turns")
 	strangers     = flag.Int("strangers", 5, "visitors that begin with six parallel requests")
 	transfersFlag = flag.Int("transfers", 2, "number of visitors per site that download or upload concurrently; each is a sample")
 	aloneFlag     = flag.Bool("alone", false, "sites take turns in each phase instead of competing for the hops")
@@ -54,23 +56,35 @@ func BenchmarkWAN(b *testing.B) {
 	for phase := range strings.SplitSeq(*phasesFlag, ",") {
 		name, count, _ := strings.Cut(phase, ":")
 		n, err := strconv.Atoi(cmp.Or(count, "1"))
-		if phases[name] == nil || err != nil || n < 1 {
+		known := phases[name] != nil || name == visitorsPhase
+		if !known || err != nil || n < 1 {
 			b.Fatalf("unknown phase %q", phase)
 		}
 		names = append(names, slices.Repeat([]string{name}, n)...)
+	}
+	if *visitorsFlag < 1 || *routersFlag < 1 {
+		b.Fatal("-visitors and -routers must be at least 1")
 	}
 	program := *programFlag
 	if program == "" {
 		program = programs.Build(b, "cmd/onelease")
 	}
 	logs := cmp.Or(*logsFlag, b.TempDir()) // a sub-benchmark's TempDir would be too long for socket paths
-	for number := range strings.SplitSeq(*profilesFlag, ",") {
-		p, err := strconv.Atoi(number)
-		if err != nil || networkProfile(p) < withDelay || networkProfile(p) > withChurn {
-			b.Fatalf("unknown profile %q: want 1, 2 or 3", number)
+	for name := range strings.SplitSeq(*profilesFlag, ",") {
+		p := slices.Index(profileNames, name)
+		if p < 0 {
+			b.Fatalf("unknown profile %q: want public, 1, 2 or 3", name)
+		}
+		if networkProfile(p) == public && needsPool(names) {
+			b.Fatalf("the public profile has only the phase %s: choose -profiles 1, 2 or 3 for the others", visitorsPhase)
 		}
 		measureProfile(b, worldConfig{dir: logs, program: program, profile: networkProfile(p), hops: benchmarkHops, publicRules: true, hopRate: *hopRateFlag * kB}, names)
 	}
+}
+
+// needsPool reports whether any of the named phases uses the visitors of a visitorPool.
+func needsPool(names []string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return name != visitorsPhase })
 }
 
 // measureProfile runs the named phases for each seed and group of sites, prints the results of all
@@ -80,16 +94,14 @@ func measureProfile(b *testing.B, cfg worldConfig, names []string) {
 	var sum totals
 	for cfg.seed = *seedFlag; cfg.seed < *seedFlag+*seedsFlag; cfg.seed++ {
 		for i, group := range strings.Fields(*sitesFlag) {
-			name := fmt.Sprintf("p%d-seed%d-run%d", cfg.profile, cfg.seed, i+1)
+			name := fmt.Sprintf("profile-%v-seed%d-run%d", cfg.profile, cfg.seed, i+1)
 			b.Run(name, func(b *testing.B) {
 				cfg.dir = filepath.Join(logs, name)
 				if _, err := os.Stat(cfg.dir); err == nil {
 					b.Fatalf("%s exists: choose another directory for -logs", cfg.dir)
 				}
 				c := newComparison(newWorld(b, cfg), strings.Split("i2pd,"+group, ","), pairs)
-				if slices.Contains(names, "whole") {
-					c.addBrowser()
-				}
+				c.addVisitors(names)
 				c.run(names)
 				sum.add(c.sites, c.results)
 			})
@@ -99,8 +111,8 @@ func measureProfile(b *testing.B, cfg worldConfig, names []string) {
 		return
 	}
 
-	fmt.Printf("profile %d, %d networks\n%s%s", cfg.profile, *seedsFlag, table(sum.sites, sum.results), pairs.table())
-	if err := os.WriteFile(filepath.Join(logs, fmt.Sprintf("pages-%d.svg", cfg.profile)), []byte(sum.chart()), 0o644); err != nil {
+	fmt.Printf("profile %v, %d networks\n%s%s", cfg.profile, *seedsFlag, table(sum.sites, sum.results), pairs.table())
+	if err := os.WriteFile(filepath.Join(logs, fmt.Sprintf("pages-%v.svg", cfg.profile)), []byte(sum.chart()), 0o644); err != nil {
 		b.Error(err)
 	}
 }
@@ -115,6 +127,7 @@ type comparison struct {
 	pairs        pairedSamples        // shared by the runs of a profile
 	discarded    []string
 	javaBrowsers []*visitor       // as many as sites
+	stations     []*station       // for the phase visitors
 	warm         <-chan time.Time // ends the warm-up
 }
 
@@ -122,22 +135,31 @@ func newComparison(w *testNetwork, specs []string, pairs pairedSamples) *compari
 	c := &comparison{testNetwork: w, pairs: pairs, results: make([]samples, len(specs)), last: make([]map[string]float64, len(specs))}
 	c.warm = time.After(warmUp)
 	c.scouts = w.newProxies("scout", 2)
-	c.readers = w.newProxies("reader", 12)
-	c.strangers = w.newProxies("stranger", *strangers)
-	if *othersFlag {
-		c.others = []*visitor{w.newJavaVisitor(3), w.newOneleaseVisitor()}
-	}
 	for _, spec := range specs {
 		c.sites = append(c.sites, w.newSite(spec))
 	}
 	return c
 }
 
-// addBrowser starts Chromium, and a visitor on Java I2P for each site.
-func (c *comparison) addBrowser() {
-	c.browser = c.newBrowser(c.sites)
-	for range c.sites {
-		c.javaBrowsers = append(c.javaBrowsers, c.newJavaVisitor(3))
+// addVisitors starts the visitors that the named phases need.
+func (c *comparison) addVisitors(names []string) {
+	if needsPool(names) {
+		c.readers = c.newProxies("reader", 12)
+		c.strangers = c.newProxies("stranger", *strangers)
+		if *othersFlag {
+			c.others = []*visitor{c.newJavaVisitor(3), c.newOneleaseVisitor()}
+		}
+	}
+	if slices.Contains(names, "whole") {
+		for range c.sites {
+			c.javaBrowsers = append(c.javaBrowsers, c.newJavaVisitor(3))
+		}
+	}
+	if slices.Contains(names, visitorsPhase) {
+		c.stations = c.newStations(*routersFlag)
+	}
+	if c.javaBrowsers != nil || c.stations != nil {
+		c.browser = c.newBrowser()
 	}
 }
 
@@ -147,51 +169,77 @@ func (c *comparison) run(names []string) {
 		c.startChurn(time.Minute)
 	}
 	begin := time.Now()
-	c.phase("start", (*trial).start)
+	c.phase("start", c.onAllSites((*trial).start))
 	var report string
 	for _, name := range names {
-		c.phase(name, phases[name])
-		report = fmt.Sprintf("profile %d, %v, discarded phases: %v\n%s",
+		if name == visitorsPhase {
+			c.phase(name, c.receiveVisitors)
+		} else {
+			c.phase(name, c.onAllSites(phases[name]))
+		}
+		report = fmt.Sprintf("profile %v, %v, discarded phases: %v\n%s",
 			c.profile, time.Since(begin).Round(time.Second), c.discarded, table(c.sites, c.results))
 		c.write("table", []byte(report))
 	}
 	fmt.Print(report)
 }
 
-func (c *comparison) phase(name string, run func(*trial)) {
+// A round has a trial for each site, all under the same conditions.
+type round []*trial
+
+func (c *comparison) newRound() (r round) {
+	for _, s := range c.sites {
+		r = append(r, &trial{testNetwork: c.testNetwork, visitorPool: &c.visitorPool, site: s, timeout: pageTimeout})
+	}
+	return r
+}
+
+// onAllSites returns a phase that has one round.
+func (c *comparison) onAllSites(run func(*trial)) func() []round {
+	return func() []round {
+		trials := c.newRound()
+		var turn sync.Mutex
+		// Each site gets other readers while there are enough, so that sites share no visitor's tunnels.
+		order, rotation := rand.Perm(len(c.readers)), rand.IntN(len(c.sites))
+		each(trials, func(i int, t *trial) {
+			if *aloneFlag {
+				turn.Lock()
+				defer turn.Unlock()
+			}
+			for j := range min(*transfersFlag, len(order)) {
+				t.transferrers = append(t.transferrers, c.readers[order[(i**transfersFlag+j)%len(order)]])
+			}
+			if c.javaBrowsers != nil {
+				t.javaBrowser = c.javaBrowsers[(i+rotation)%len(c.javaBrowsers)]
+			}
+			run(t)
+		})
+		return []round{trials}
+	}
+}
+
+func (c *comparison) phase(name string, run func() []round) {
 	c.events.Println("phase", name)
-	begin, before := time.Now(), c.net.Stats()
-	trials := make([]*trial, len(c.sites))
-	var turn sync.Mutex
-	// Each site gets other readers while there are enough, so that sites share no visitor's tunnels.
-	order, rotation := rand.Perm(len(c.readers)), rand.IntN(len(c.sites))
-	each(c.sites, func(i int, s *site) {
-		if *aloneFlag {
-			turn.Lock()
-			defer turn.Unlock()
-		}
-		trials[i] = &trial{testNetwork: c.testNetwork, visitorPool: &c.visitorPool, site: s, timeout: pageTimeout}
-		for j := range min(*transfersFlag, len(order)) {
-			trials[i].transferrers = append(trials[i].transferrers, c.readers[order[(i**transfersFlag+j)%len(order)]])
-		}
-		if c.javaBrowsers != nil {
-			trials[i].javaBrowser = c.javaBrowsers[(i+rotation)%len(c.javaBrowsers)]
-		}
-		run(trials[i])
-	})
+	begin, before, load := time.Now(), c.net.Stats(), newReport()
+	stop := load.watchLoad(c.net)
+	rounds := run()
+	stop()
 	late := c.net.Stats().LateSince(before)
-	fmt.Printf("%s %s: %.1f %% of packets late, load %.1f\n", time.Now().Format(time.TimeOnly), name, 100*late, loadAverage())
-	for i, t := range trials {
+	fmt.Printf("%s %s: %.1f %% of packets late; load average %.1f, at most %.1f\n",
+		time.Now().Format(time.TimeOnly), name, 100*late, medianOf(load.loads), slices.Max(load.loads))
+	for i, t := range rounds[0] {
 		c.recordCounters(i, t, time.Since(begin))
 	}
 	if late > maxLate {
 		c.discarded = append(c.discarded, name)
 		return
 	}
-	c.pairs.add(c.seed, trials)
-	for i, t := range trials {
-		for kind, values := range t.values {
-			c.results[i].add(kind, values...)
+	for _, trials := range rounds {
+		c.pairs.add(c.seed, trials)
+		for i, t := range trials {
+			for kind, values := range t.values {
+				c.results[i].add(kind, values...)
+			}
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os/exec"
-	"path"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,13 +27,12 @@ import (
 const wholePageTimeout = 90 * time.Second
 
 // A browser is one headless Chromium that loads pages for all visitors, each in a frame. Starting one
-// for each page would take more processor time than the network can spare. Its proxy passes each
-// connection to the visitor that the page's path names, and refuses all others.
+// for each page would take more processor time than the network can spare. Each tab has its own proxy,
+// so that tabs on the same site do not share their six connections.
 type browser struct {
-	events   *log.Logger
-	jobs     chan string // URLs to load
-	visitors sync.Map    // *visitor by the directory of its page
-	results  sync.Map    // chan pageResult by URL
+	events  *log.Logger
+	jobs    chan string // URLs to load
+	results sync.Map    // chan pageResult by URL
 }
 
 // A pageResult is the report of a page that has loaded. It is zero for an error page.
@@ -54,13 +53,14 @@ function load(url) {
     frame.remove();
     fetch("/result?" + url, {method: "POST", body: JSON.stringify(result)});
   }, 300);
+  frame.hidden = true; // layout and painting would make concurrent pages wait for each other
   frame.src = url;
   document.body.append(frame);
 }
 (async () => { for (;;) load(await (await fetch("/next", {method: "POST"})).text()); })();
 </script>`
 
-func (w *testNetwork) newBrowser(sites []*site) *browser {
+func (w *testNetwork) newBrowser() *browser {
 	b := &browser{events: w.events, jobs: make(chan string)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(rw http.ResponseWriter, _ *http.Request) { io.WriteString(rw, controlPage) })
@@ -69,11 +69,12 @@ func (w *testNetwork) newBrowser(sites []*site) *browser {
 	control := httptest.NewServer(mux)
 	w.tb.Cleanup(control.Close)
 
+	script := "data:application/x-ns-proxy-autoconfig;base64," + base64.StdEncoding.EncodeToString([]byte(proxyScript))
 	chromium := i2pd.NewProcess("chromium", w.path("chromium/log"))
 	w.check(chromium.Launch(exec.Command("chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage",
 		"--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic",
 		"--disable-site-isolation-trials", "--remote-debugging-port=0", // the port keeps it running
-		"--user-data-dir="+w.path("chromium/profile"), "--proxy-pac-url="+b.startProxies(w, sites), control.URL)))
+		"--user-data-dir="+w.path("chromium/profile"), "--proxy-pac-url="+script, control.URL)))
 	w.tb.Cleanup(func() {
 		chromium.Kill()
 		control.CloseClientConnections()
@@ -81,28 +82,11 @@ func (w *testNetwork) newBrowser(sites []*site) *browser {
 	return b
 }
 
-// startProxies returns the URL of a proxy configuration. Each site has its own proxy, because Chromium
-// opens at most 32 connections to one.
-func (b *browser) startProxies(w *testNetwork, sites []*site) string {
-	script := "function FindProxyForURL(url, host) {"
-	for _, s := range sites {
-		script += fmt.Sprintf(`if (host == %q) return "PROXY %s";`, s.b32, b.startProxy(w))
-	}
-	script += fmt.Sprintf(`return "PROXY %s"; }`, b.startProxy(w))
-	return "data:application/x-ns-proxy-autoconfig;base64," + base64.StdEncoding.EncodeToString([]byte(script))
-}
-
-func (b *browser) startProxy(w *testNetwork) net.Addr {
-	proxy, err := net.Listen("tcp", "127.0.0.1:0")
-	w.check(err)
-	w.tb.Cleanup(func() { proxy.Close() })
-	go func() {
-		for conn, err := proxy.Accept(); err == nil; conn, err = proxy.Accept() {
-			go b.serveProxy(w.tb.Context(), conn)
-		}
-	}()
-	return proxy.Addr()
-}
+// proxyScript chooses the proxy by the port that begins a page's directory. Nothing listens on port 9.
+const proxyScript = `function FindProxyForURL(url, host) {
+  const found = /\/page\/(\d+)-/.exec(url);
+  return "PROXY 127.0.0.1:" + (found ? found[1] : 9);
+}`
 
 func (b *browser) serveNext(w http.ResponseWriter, r *http.Request) {
 	select {
@@ -123,53 +107,115 @@ func (b *browser) serveResult(_ http.ResponseWriter, r *http.Request) {
 // badGateway is the response to a request that has failed. Without one the browser would retry.
 const badGateway = "HTTP/1.1 502 Bad Gateway\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 
-// serveProxy passes the requests of a browser's connection to their visitors.
-func (b *browser) serveProxy(ctx context.Context, conn net.Conn) {
+// A tab is a page's directory, for which the browser's cache is empty at first, and a proxy that passes
+// its requests to a visitor.
+type tab struct {
+	url   string
+	close func() // aborts the open requests, and waits for them
+
+	mu    sync.Mutex
+	parts []part // the requests that have ended
+}
+
+// A part is the outcome of a request for one of a page's files.
+type part struct {
+	path       string
+	begin, end time.Time
+	status     int       // 0 if no response has arrived
+	lastByte   time.Time // zero if nothing has arrived
+	err        error
+}
+
+// newTab starts the proxy for a page.
+func (b *browser) newTab(ctx context.Context, v *visitor, s *site, page string) (*tab, error) {
+	proxy, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	var serving sync.WaitGroup
+	t := &tab{url: s.url("%s%d-%s/%s", pagePrefix, proxy.Addr().(*net.TCPAddr).Port, rand.Text(), page)}
+	t.close = func() {
+		cancel()
+		proxy.Close()
+		serving.Wait()
+	}
+	serving.Go(func() {
+		for conn, err := proxy.Accept(); err == nil; conn, err = proxy.Accept() {
+			serving.Go(func() { b.serveProxy(ctx, conn, t, v) })
+		}
+	})
+	return t, nil
+}
+
+// serveProxy passes the requests of a browser's connection to a visitor.
+func (b *browser) serveProxy(ctx context.Context, conn net.Conn, t *tab, v *visitor) {
 	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	requests := bufio.NewReader(conn)
 	for keepAlive := true; keepAlive; {
 		request, err := http.ReadRequest(requests)
 		if err != nil {
 			return
 		}
-		v, ok := b.visitors.Load(path.Dir(request.URL.Path))
-		if !ok {
-			return
-		}
 
 		request.RequestURI = ""
 		request.Header.Del("Proxy-Connection")
-		ctx, cancel := context.WithTimeout(ctx, wholePageTimeout)
-		begin := time.Now()
-		keepAlive = v.(*visitor).relay(request.WithContext(ctx), conn)
-		cancel()
-		b.events.Printf("%s: %s in %.2f s", v.(*visitor).name, request.URL, time.Since(begin).Seconds())
+		p := part{path: request.URL.Path, begin: time.Now()}
+		keepAlive = v.relay(request.WithContext(ctx), conn, &p)
+		if p.err != nil && ctx.Err() != nil {
+			p.err = ctx.Err()
+		}
+		p.end = time.Now()
+		b.events.Printf("%s: %s in %.2f s, status %d, error %v", v.name, request.URL, p.end.Sub(p.begin).Seconds(), p.status, p.err)
+		t.mu.Lock()
+		t.parts = append(t.parts, p)
+		t.mu.Unlock()
 	}
 }
 
+// forward passes a response to the browser, and records its progress.
+func (p *part) forward(response *http.Response, browser io.Writer) {
+	p.status, p.lastByte = response.StatusCode, time.Now()
+	response.Body = io.NopCloser(io.TeeReader(response.Body, p))
+	p.err = response.Write(browser)
+}
+
+// Write records that more of the response has arrived.
+func (p *part) Write(b []byte) (int, error) {
+	p.lastByte = time.Now()
+	return len(b), nil
+}
+
+// fail answers a request that got no response.
+func (p *part) fail(err error, browser io.Writer) {
+	p.err = err
+	io.WriteString(browser, badGateway)
+}
+
 // relay forwards a request, and reports whether the browser's connection stays open. i2pd closes it.
-func (v *visitor) relay(request *http.Request, browser io.Writer) (keepAlive bool) {
+func (v *visitor) relay(request *http.Request, browser io.Writer, p *part) (keepAlive bool) {
 	if v.java != nil {
-		return v.relayAsJava(request, browser)
+		return v.relayAsJava(request, browser, p)
 	}
 	response, err := v.client.Transport.RoundTrip(request)
 	if err != nil {
-		io.WriteString(browser, badGateway)
+		p.fail(err, browser)
 		return false
 	}
 	defer response.Body.Close()
 
 	response.Close = true
-	_ = response.Write(browser) // the page reports missing parts
+	p.forward(response, browser)
 	return false
 }
 
 // relayAsJava behaves as the HTTP proxy of Java I2P 2.8. It keeps the browser's connection, opens a stream
 // with "Connection: close" for each request, and is ready for the next only when that stream has ended.
-func (v *visitor) relayAsJava(request *http.Request, browser io.Writer) (keepAlive bool) {
+func (v *visitor) relayAsJava(request *http.Request, browser io.Writer, p *part) (keepAlive bool) {
 	stream, err := v.java.Dial(request.Context(), request.Host)
 	if err != nil {
-		io.WriteString(browser, badGateway)
+		p.fail(err, browser)
 		return false
 	}
 	defer stream.Close()
@@ -179,23 +225,17 @@ func (v *visitor) relayAsJava(request *http.Request, browser io.Writer) (keepAli
 	_ = request.Write(stream) // reading then fails too
 	response, err := http.ReadResponse(bufio.NewReader(stream), request)
 	if err != nil {
-		io.WriteString(browser, badGateway)
+		p.fail(err, browser)
 		return false
 	}
 	response.Close = response.ContentLength < 0 && response.TransferEncoding == nil
-	if response.Write(browser) != nil || response.Close {
+	p.forward(response, browser)
+	if p.err != nil || response.Close {
 		return false
 	}
 
 	_, err = io.Copy(io.Discard, stream)
 	return err == nil
-}
-
-// newVisit returns the URL of a page for v, with an empty cache.
-func (b *browser) newVisit(v *visitor, s *site, page string) string {
-	dir := pagePrefix + rand.Text()
-	b.visitors.Store(dir, v)
-	return s.url("%s/%s", dir, page)
 }
 
 // load returns the seconds from the request until the page's load event.
@@ -240,13 +280,23 @@ func (t *trial) loadWholePages() {
 // ports. A server tunnel has one port, so it does not take part in the last.
 func (t *trial) loadWholePage(v *visitor, router string) {
 	t.fetchPage(v, unreported, kB)
-	url := t.browser.newVisit(v, t.site, plainPage)
-	if t.timeLoad(v, emptyCacheOf(router), url) {
-		t.timeLoad(v, warmCacheOf(router), url)
-	}
+	t.loadInTab(v, plainPage, emptyCacheOf(router), warmCacheOf(router))
 	if !t.site.control {
-		t.timeLoad(v, morePortsOf(router), t.browser.newVisit(v, t.site, portsPage))
+		t.loadInTab(v, portsPage, morePortsOf(router))
 	}
+}
+
+// loadInTab loads a page in a new tab, once for each kind of sample. It stops at a failure, and then
+// returns the page's requests.
+func (t *trial) loadInTab(v *visitor, page string, kinds ...string) (parts []part, complete bool) {
+	tab, err := t.browser.newTab(t.tb.Context(), v, t.site, page)
+	if err != nil {
+		t.tb.Error(err)
+		return nil, false
+	}
+	complete = !slices.ContainsFunc(kinds, func(kind string) bool { return !t.timeLoad(v, kind, tab.url) })
+	tab.close()
+	return tab.parts, complete
 }
 
 // readingTime is the pause after a page, in which its streams end.

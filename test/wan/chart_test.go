@@ -41,6 +41,7 @@ func (t *totals) median(i int, kind string) float64 {
 var siteTitles = map[string]string{
 	"i2pd":      "i2pd server tunnel",
 	"i2pd-gzip": "server tunnel with gzip",
+	"machine":   "Onelease, one machine",
 	"edge":      "Onelease behind edges",
 	"cluster":   "Onelease cluster",
 }

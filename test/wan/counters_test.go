@@ -24,6 +24,8 @@ const (
 	pathsWon    = "onelease_backend_path_trials_won_total"
 	builds      = "onelease_router_builds_total"
 	lookups     = "onelease_router_lookups_total"
+	refusals    = "onelease_streams_refused_total"
+	sheds       = "onelease_streams_shed_total"
 	drops       = "onelease_router_dropped_total"
 	leaseSets   = "LeaseSets"
 	seconds     = "seconds"
@@ -31,13 +33,20 @@ const (
 
 // counters returns the counters of a site and its routers, by name and also by name with labels.
 func (w *testNetwork) counters(s *site) map[string]float64 {
-	all := map[string]float64{leaseSets: float64(w.leaseSetsSeen(s))}
+	all := w.metrics(s)
+	all[leaseSets] = float64(w.leaseSetsSeen(s))
+	return all
+}
+
+// metrics returns those counters that are metrics. A server tunnel has none.
+func (w *testNetwork) metrics(s *site) map[string]float64 {
+	all := map[string]float64{}
 	if s.control {
 		return all
 	}
 	nodes := []*node{s.server}
 	switch {
-	case s.cluster:
+	case s.cluster, s.alone:
 		nodes = s.routers
 	case !s.stock:
 		nodes = append(nodes, s.routers...)

@@ -5,22 +5,25 @@
 // "make test-longrun", lets three sites live for 70 minutes; it takes -logs, -program, -seed and -lifetime.
 // BenchmarkWAN, run by "make bench-wan", compares Onelease with an i2pd server tunnel. BenchmarkDisturbances,
 // run by "make bench-disturbances", does so after pauses, cuts, restarts and wrong clocks. DESIGN.md describes the methods,
-// and docs/performance.md has the results. All need root, ip and /dev/net/tun. Each router runs in a network namespace,
+// and docs/performance.md has the results. All need root, ip and /dev/net/tun, and the public profile gcc. Each router runs in a network namespace,
 // and package netem forwards packets between them; nothing leaves the machine.
 //
 // Pass flags in the make variable ARGS. BenchmarkWAN takes these:
 //
-//	-profiles      networks to measure in: 1, 2, 3
-//	-sites         sites beside i2pd, separated by commas; a space starts another run: edge, edge-far,
-//	               cluster, i2pd-gzip, near, far, stock, stock-far. far=/path/to/onelease measures another build
+//	-profiles      networks to measure in: public (the default), 1 (delay), 2 (and slow hops), 3 (and churn)
+//	-sites         sites beside i2pd, separated by commas; a space starts another run: i2pd-gzip, machine, cluster,
+//	               edge, edge-far, near, far, stock, stock-far. machine=/path/to/onelease measures another build
 //	-seeds         number of networks in which each run is repeated; default 3. -seed is the first
-//	-phases        whole (needs chromium), pages, six, kill, hole, back, down1, down8, up1, up8, idle; down1:5 runs one five times
+//	-phases        visitors (the default, and the only one of the public profile), whole, pages, six, kill, hole, back,
+//	               down1, down8, up1, up8, idle; down1:5 runs one five times. The first two need chromium
+//	-visitors      visitors in the phase visitors, of which each loads the page from every site; default 60
+//	-routers       routers of each kind, i2pd and Java I2P, on which they take turns; default 6
 //	-transfers     visitors of each site that download or upload concurrently; default 2
 //	-alone         sites take turns instead of competing for the hops
 //	-hop-rate      bandwidth of the hops in kB/s
 //	-strangers     visitors that take part in six without a session
 //	-others=false  leaves out the visitors on Java I2P and Onelease
-//	-logs          a directory for logs, metrics, a line per request, and the chart pages-PROFILE.svg
+//	-logs          a directory for logs, metrics, a line per request, each failed page's log, and the chart pages-PROFILE.svg
 //	-program       the onelease to measure; by default it is built from this checkout
 //
 // BenchmarkDisturbances also needs nft, strace, libfaketime, ptrace and, for the clocks, amd64. It takes

@@ -79,11 +79,11 @@ func (t *trial) withFailures(kind string) []float64 {
 // resamples is the number of bootstrap rounds.
 const resamples = 2000
 
-// ratio returns the site's median divided by the control's, with a 95 % interval. The interval comes
+// ratio returns a quantile of the site's samples divided by the control's, with a 95 % interval. The interval comes
 // from a bootstrap that draws networks, then phases within each, then samples within each phase. A
 // phase is always drawn for both sides, so what they share cancels out. With few networks the
 // interval is too narrow, since it cannot show how much they differ.
-func ratio(networks [][]pair) (estimate, low, high float64) {
+func ratio(networks [][]pair, q float64) (estimate, low, high float64) {
 	of := func(pick func(i, n int) int) float64 {
 		var site, control []float64
 		for i := range networks {
@@ -100,7 +100,7 @@ func ratio(networks [][]pair) (estimate, low, high float64) {
 		}
 		slices.Sort(site)
 		slices.Sort(control)
-		if a, b := quantile(site, 0.5), quantile(control, 0.5); a != b {
+		if a, b := quantile(site, q), quantile(control, q); a != b {
 			return a / b
 		}
 		return 1 // also if neither side transferred anything
@@ -125,12 +125,12 @@ func (p pairedSamples) table() string {
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 1, ' ', 0)
 	fmt.Fprintln(w, "ratio to i2pd (95 % interval, samples)\t| "+strings.Join(sites, "\t| "))
-	for _, kind := range ratioKinds {
-		cells, empty := []string{kind}, true
+	printRow := func(title, kind string, q float64) {
+		cells, empty := []string{title}, true
 		for _, site := range sites {
 			cell := "-"
 			if bySeed := p[pairKey{site, kind}]; len(bySeed) > 0 {
-				cell, empty = ratioCell(bySeed), false
+				cell, empty = ratioCell(bySeed, q), false
 			}
 			cells = append(cells, cell)
 		}
@@ -138,11 +138,17 @@ func (p pairedSamples) table() string {
 			fmt.Fprintln(w, strings.Join(cells, "\t| "))
 		}
 	}
+	for _, kind := range ratioKinds {
+		printRow(kind, kind, 0.5)
+	}
+	for _, kind := range []string{emptyCacheOf(i2pdRouter), emptyCacheOf(javaRouter)} {
+		printRow(kind+", p95", kind, 0.95)
+	}
 	w.Flush()
 	return text.String()
 }
 
-func ratioCell(bySeed map[uint64][]pair) string {
+func ratioCell(bySeed map[uint64][]pair, q float64) string {
 	var networks [][]pair
 	count := 0
 	for _, seed := range slices.Sorted(maps.Keys(bySeed)) {
@@ -151,7 +157,7 @@ func ratioCell(bySeed map[uint64][]pair) string {
 			count += len(p.site)
 		}
 	}
-	estimate, low, high := ratio(networks)
+	estimate, low, high := ratio(networks, q)
 	return fmt.Sprintf("%.2f (%.2f-%.2f, n=%d)", estimate, low, high, count)
 }
 
@@ -173,7 +179,7 @@ func TestRatioIntervals(t *testing.T) {
 				})
 			}
 		}
-		_, low, high := ratio(networks)
+		_, low, high := ratio(networks, 0.5)
 		if low <= truth && truth <= high {
 			covered++
 		}

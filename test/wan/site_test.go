@@ -65,6 +65,7 @@ var siteKinds = map[string]siteKind{
 	"i2pd-gzip": {control: true, gzip: true},
 	"near":      {},
 	"far":       {far: true},
+	"machine":   {edges: true, alone: true},
 	"edge":      {edges: true},
 	"edge-far":  {edges: true, far: true},
 	"cluster":   {edges: true, far: true, cluster: true},
@@ -89,7 +90,7 @@ func (w *testNetwork) newSite(spec string) *site {
 	name, program, _ := strings.Cut(spec, "=")
 	kind, ok := siteKinds[name]
 	if !ok {
-		w.tb.Fatalf("unknown site %q: want i2pd-gzip, near, far, edge, edge-far, cluster, stock or stock-far", name)
+		w.tb.Fatalf("unknown site %q: want i2pd-gzip, near, far, machine, edge, edge-far, cluster, stock or stock-far", name)
 	}
 	if program != "" {
 		name += "-" + filepath.Base(program)
@@ -289,7 +290,7 @@ func (s *site) busiestRouter(d time.Duration) *node {
 
 // processorTime returns the CPU time that the site and its routers have used, and that of its edges.
 func (s *site) processorTime() (site, edges time.Duration) {
-	if !s.cluster {
+	if !s.cluster && !s.alone {
 		site = i2pd.ProcessorTime(s.server.Pid())
 	}
 	for _, r := range s.routers {

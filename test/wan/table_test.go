@@ -69,6 +69,22 @@ func pageRow(kind string) row {
 	}}
 }
 
+// wholePageRow counts a failed page with the time that the visitor waits for it.
+func wholePageRow(kind string) row {
+	return row{kind + ": failed, p50, p95 s", kind, func(s *samples) string {
+		ok, all := s.successCount(kind)
+		times := append(s.sorted(kind), s.sorted(failedKind(kind))...)
+		return fmt.Sprintf("%d/%d %.1f %.1f", all-ok, all, quantile(times, 0.5), quantile(times, 0.95))
+	}}
+}
+
+func spreadRow(kind string) row {
+	return row{kind + ": p5, p50, p95 s", kind, func(s *samples) string {
+		v := s.sorted(kind)
+		return fmt.Sprintf("%.1f %.1f %.1f", quantile(v, 0.05), quantile(v, 0.5), quantile(v, 0.95))
+	}}
+}
+
 func countRow(kind string) row {
 	return row{kind, kind, func(s *samples) string {
 		ok, all := s.successCount(kind)
@@ -102,7 +118,11 @@ func sumRow(title, kind string) row {
 func rows() []row {
 	all := []row{medianRow(startTime)}
 	for _, router := range []string{i2pdRouter, javaRouter} {
-		all = append(all, pageRow(emptyCacheOf(router)), pageRow(warmCacheOf(router)), pageRow(morePortsOf(router)))
+		all = append(all, wholePageRow(emptyCacheOf(router)), wholePageRow(warmCacheOf(router)), wholePageRow(morePortsOf(router)))
+		all = append(all, spreadRow(roundTripOf(router)))
+		for _, c := range causes {
+			all = append(all, sumRow(c.kind(router), c.kind(router)))
+		}
 	}
 	for _, kind := range []string{firstVisit, repeatVisit, smallPage, pageOf("Java I2P"), pageOf("Onelease"), sixCold, sixWarm, pageAtFault, pageAfter} {
 		all = append(all, pageRow(kind))
@@ -120,6 +140,7 @@ func rows() []row {
 	return append(all,
 		countRow(survivors),
 		ratioRow("packets retransmitted, %", retransmits, packetsOut, 100),
+		sumRow("streams refused for overload", sheds),
 		sumRow("paths tried", pathTrials),
 		sumRow("paths that were faster", pathsWon),
 		ratioRow("tunnel builds that succeeded, %", builds+`{result="succeeded"}`, builds, 100),

@@ -87,6 +87,7 @@ func (m *transferMeter) longestPause(since time.Time) (longest time.Duration) {
 // An originServer is a site's web server.
 type originServer struct {
 	uploads    sync.Map // meters by path
+	requested  sync.Map // the paths of the pages' files for which a request has arrived
 	compresses bool     // whether it compresses the text of the whole page
 }
 
@@ -98,6 +99,7 @@ func (o *originServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if strings.HasPrefix(r.URL.Path, pagePrefix) {
+		o.requested.Store(r.URL.Path, true)
 		servePage(w, r, o.compresses)
 		return
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/javai2p"
+	"github.com/onelease/onelease/test/wan/netem"
 )
 
 // A visitor has its own Destination, and opens a stream for each request.
@@ -31,7 +32,10 @@ func (w *testNetwork) newProxies(name string, n int) []*visitor {
 
 // newProxyRouter prepares the i2pd of newProxies. Its proxies have new Destinations at each start.
 func (w *testNetwork) newProxyRouter(name string, n int) (router *node, visitors []*visitor) {
-	host := w.newHost(edgeLink)
+	return w.newProxyRouterOn(w.newHost(edgeLink), name, n)
+}
+
+func (w *testNetwork) newProxyRouterOn(host *netem.Host, name string, n int, args ...string) (router *node, visitors []*visitor) {
 	var conf strings.Builder
 	for i := range n {
 		port := 4400 + i
@@ -49,7 +53,7 @@ func (w *testNetwork) newProxyRouter(name string, n int) (router *node, visitors
 			},
 		}}})
 	}
-	return w.newTunnels(name, host, conf.String()), visitors
+	return w.newTunnels(name, host, conf.String(), args...), visitors
 }
 
 // newJavaRouter starts Java I2P in the test's own namespace, where package javai2p can reach it.

@@ -38,14 +38,20 @@ const (
 	startTimeout = 4 * time.Minute
 )
 
-// A networkProfile is a kind of network. Each includes the ones before it.
+// A networkProfile is a kind of network. Each numbered one includes those with lower numbers.
 type networkProfile int
 
 const (
-	withDelay    networkProfile = 1 + iota // 20 to 150 ms between two hops, one way
-	withSlowHops                           // every fourth hop is slow, some of them lossy
-	withChurn                              // half of the netDB is dead; hops refuse tunnels, lack a transport, are firewalled, and fail
+	public       networkProfile = iota // the hops are close and lose messages; visitors have the distances and speeds of netprofile.Public
+	withDelay                          // 20 to 150 ms between two hops, one way
+	withSlowHops                       // every fourth hop is slow, some of them lossy
+	withChurn                          // half of the netDB is dead; hops refuse tunnels, lack a transport, are firewalled, and fail
 )
+
+// profileNames has the value of -profiles for each profile.
+var profileNames = []string{"public", "1", "2", "3"}
+
+func (p networkProfile) String() string { return profileNames[p] }
 
 // firewall admits only replies. i2pd detects it by peer tests, and publishes introducers.
 const firewall = `add table ip firewall
@@ -82,6 +88,7 @@ type testNetwork struct {
 	relays     []*node     // the live hops
 	floodfills []*i2pd.Router
 	java       *javai2p.Router // nil until a visitor needs it
+	i2pdEnv    []string        // further environment variables of every i2pd
 	infos      [][]byte        // RouterInfos of all hops, dead ones included
 }
 
@@ -105,6 +112,9 @@ func newWorld(tb testing.TB, cfg worldConfig) *testNetwork {
 	w.net, err = netem.New()
 	w.check(err)
 	tb.Cleanup(w.net.Close)
+	if w.profile == public {
+		w.buildPreload()
+	}
 	w.startHops()
 	for i, info := range w.infos {
 		w.write(fmt.Sprintf("netDb/routerInfo-%d.dat", i), info)
@@ -148,6 +158,9 @@ func (w *testNetwork) startHops() {
 	}
 	w.check(group.Wait())
 	w.relays = nodes[:w.hops]
+	if w.profile == public {
+		w.makeLossy(w.relays)
+	}
 	for i, n := range w.relays {
 		w.check(routers[i].Learn(slices.Concat(w.infos[:i], w.infos[i+1:])))
 		w.check(n.start())
@@ -168,6 +181,9 @@ func (w *testNetwork) startHops() {
 // describeHop returns the link and settings of hop i, which has the given rank by delay.
 func (w *testNetwork) describeHop(i, rank int) (netem.Link, i2pd.RouterConfig) {
 	link := netem.Link{Delay: 10*ms + 65*ms*time.Duration(rank)/time.Duration(w.hops-1), Rate: cmp.Or(w.hopRate, defaultHopRate)}
+	if w.profile == public {
+		link.Delay = closeHopDelay
+	}
 	var cfg i2pd.RouterConfig
 	switch {
 	case i%4 == 0:
@@ -198,12 +214,13 @@ func (w *testNetwork) newI2pd(name string, host *netem.Host, cfg i2pd.RouterConf
 		"--exploratory.inbound.quantity=3", "--exploratory.outbound.quantity=3")
 	r := i2pd.NewRouter(w.tb, cfg)
 	w.check(r.Learn(w.infos))
-	return &node{Process: r.Process, host: host, launch: r.Start, router: r}, r
+	launch := func() error { return r.StartWith(w.i2pdEnv) }
+	return &node{Process: r.Process, host: host, launch: launch, router: r}, r
 }
 
 // newTunnels prepares an i2pd that runs the given tunnels.conf and carries no transit.
-func (w *testNetwork) newTunnels(name string, host *netem.Host, conf string) *node {
-	args := []string{"--tunconf=" + w.write(name+"/tunnels.conf", []byte(conf))}
+func (w *testNetwork) newTunnels(name string, host *netem.Host, conf string, args ...string) *node {
+	args = append(args, "--tunconf="+w.write(name+"/tunnels.conf", []byte(conf)))
 	n, _ := w.newI2pd(name, host, i2pd.RouterConfig{NoTransit: true, Args: args})
 	return n
 }

@@ -20,8 +20,16 @@ const threadNamespace = "/proc/thread-self/ns/net"
 const deviceSetup = `link set lo up
 link set wan mtu %d txqueuelen 4000 up
 addr add %v/32 dev wan
-route add %d.0.0.0/8 dev wan congctl cubic
+route add %d.0.0.0/8 dev wan congctl cubic %s
+route add %d.0.0.0/8 dev wan congctl cubic %s
 `
+
+// detourRoute has the options of the routes from and to a distant host. TCP must not react to a detour,
+// which stands for delays on other connections. So it starts with a large window, and has a long timeout.
+const detourRoute = "initcwnd 1000 initrwnd 1000 rto_min 30s"
+
+// receiveBuffers is the value of tcp_rmem. Its default must hold what a detour does.
+const receiveBuffers = "4096 1048576 6291456"
 
 // A Host is a network namespace whose only external interface is a TUN device.
 type Host struct {
@@ -39,6 +47,7 @@ func newHost(addr netip.Addr, link Link) (*Host, error) {
 		return nil, fmt.Errorf("open /dev/net/tun: %w", err)
 	}
 	h := &Host{Addr: addr, tun: tun, port: port{
+		addr:    addr,
 		link:    link,
 		paths:   map[*port]*path{},
 		deliver: func(b []byte) { rawIO(unix.SYS_WRITE, tun, b) },
@@ -59,8 +68,15 @@ func (h *Host) configure() error {
 	if err := unix.IoctlIfreq(h.tun, unix.TUNSETIFF, request); err != nil {
 		return fmt.Errorf("create a TUN device: %w", err)
 	}
+	if err := os.WriteFile("/proc/sys/net/ipv4/tcp_rmem", []byte(receiveBuffers), 0); err != nil {
+		return err
+	}
+	var options string
+	if h.Addr.As4()[0] == distantOctet {
+		options = detourRoute
+	}
 	ip := exec.Command("ip", "-batch", "-")
-	ip.Stdin = strings.NewReader(fmt.Sprintf(deviceSetup, mtu, h.Addr, firstOctet))
+	ip.Stdin = strings.NewReader(fmt.Sprintf(deviceSetup, mtu, h.Addr, firstOctet, options, distantOctet, detourRoute))
 	if out, err := ip.CombinedOutput(); err != nil {
 		return fmt.Errorf("run ip (package iproute2): %w: %s", err, out)
 	}

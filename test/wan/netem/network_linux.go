@@ -17,7 +17,9 @@ const (
 	// Host i has the address 30.(i+1).0.1. That looks public to I2P routers, and gives each host
 	// its own /16, which no two hops of a tunnel may share.
 	firstOctet = 30
-	maxHosts   = 250
+	// distantOctet replaces it for distant hosts, so that one route covers them.
+	distantOctet = 31
+	maxHosts     = 250
 )
 
 // A Network forwards packets between its hosts.
@@ -56,24 +58,39 @@ func (n *Network) Close() {
 }
 
 // Add adds a host in a new network namespace. It must not run concurrently with itself or AddSelf.
-func (n *Network) Add(link Link) (h *Host, err error) {
+func (n *Network) Add(link Link) (*Host, error) { return n.addNamespace(firstOctet, link) }
+
+// AddDistant is like Add, for a host that can have a detour. Its link must lose nothing, since its TCP
+// connections have a timeout of 30 s.
+func (n *Network) AddDistant(link Link) (*Host, error) { return n.addNamespace(distantOctet, link) }
+
+// SetDetour replaces the detour of a distant host. The forwarder calls it for one packet at a time.
+func (n *Network) SetDetour(h *Host, detour Detour) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	h.detour = detour
+}
+
+func (n *Network) addNamespace(octet byte, link Link) (h *Host, err error) {
 	err = onThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("netem: create a namespace: %w", err)
 		}
-		h, err = n.AddSelf(link)
+		h, err = n.add(octet, link)
 		return err
 	})
 	return h, err
 }
 
 // AddSelf adds the caller's own network namespace as a host.
-func (n *Network) AddSelf(link Link) (*Host, error) {
+func (n *Network) AddSelf(link Link) (*Host, error) { return n.add(firstOctet, link) }
+
+func (n *Network) add(octet byte, link Link) (*Host, error) {
 	index := len(n.hosts)
 	if index >= maxHosts {
 		return nil, errors.New("netem: too many hosts")
 	}
-	h, err := newHost(netip.AddrFrom4([4]byte{firstOctet, byte(index + 1), 0, 1}), link)
+	h, err := newHost(netip.AddrFrom4([4]byte{octet, byte(index + 1), 0, 1}), link)
 	if err != nil {
 		return nil, fmt.Errorf("netem: %w", err)
 	}
@@ -152,7 +169,7 @@ func (n *Network) destinationLocked(ip []byte) *Host {
 	if len(ip) < 20 || ip[0]>>4 != 4 {
 		return nil
 	}
-	if i := int(ip[17]) - 1; ip[16] == firstOctet && i >= 0 && i < len(n.hosts) {
+	if i := int(ip[17]) - 1; i >= 0 && i < len(n.hosts) && ip[16] == n.hosts[i].Addr.As4()[0] {
 		return n.hosts[i]
 	}
 	return nil

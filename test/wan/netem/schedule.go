@@ -2,6 +2,7 @@ package netem
 
 import (
 	"math/rand/v2"
+	"net/netip"
 	"sync/atomic"
 	"time"
 )
@@ -15,6 +16,9 @@ const (
 	tick = 4 * time.Millisecond
 	// maxQueueDelay is the size of a link's queue. Packets that would wait longer are dropped.
 	maxQueueDelay = 300 * time.Millisecond
+	// handshakeTime is how long a new TCP connection's packets take no detour. Routers give up a handshake
+	// after a few seconds.
+	handshakeTime = 500 * time.Millisecond
 	// jitter is the fraction by which a delay varies.
 	jitter = 0.05
 	mtu    = 1500
@@ -28,6 +32,11 @@ type Link struct {
 	Loss  float64 // fraction of packets
 }
 
+// A Detour holds the packets between a distant host and one of its peers, in addition to their links.
+// It stands for delays that arise beyond that peer. It returns when a packet of the given size continues,
+// and should keep the order of each direction.
+type Detour func(peer netip.Addr, inbound bool, now time.Duration, size int) time.Duration
+
 // Stats counts delivered packets. Late packets indicate that the machine, not the links, limited
 // the speed.
 type Stats struct{ Packets, Late int64 }
@@ -39,7 +48,9 @@ func (s Stats) LateSince(earlier Stats) float64 {
 
 // A port is a host as the scheduler sees it. Times are offsets from the start of the network.
 type port struct {
+	addr        netip.Addr
 	link        Link
+	detour      Detour // nil unless the host is distant
 	deliver     func([]byte)
 	cut         atomic.Bool
 	uplinkCut   atomic.Bool  // like cut, but spares direct links
@@ -52,9 +63,10 @@ type port struct {
 
 // A path leads from one port to another.
 type path struct {
-	direct      *Link // replaces the links of both ports, if set
-	cut         bool
-	lastArrival time.Duration
+	direct       *Link // replaces the links of both ports, if set
+	cut          bool
+	lastArrival  time.Duration
+	handshakeEnd time.Duration // of the latest TCP connection
 }
 
 func (p *port) pathTo(to *port) *path {
@@ -77,8 +89,8 @@ type packet struct {
 // A scheduler holds packets in a timing wheel until they are due. It allocates nothing in steady state.
 type scheduler struct {
 	random *rand.Rand
-	wheel  [1024][]*packet
-	next   int // the first tick that has not been processed
+	wheel  [1 << 15][]*packet // covers two minutes
+	next   int                // the first tick that has not been processed
 	free   []*packet
 	stats  Stats
 }
@@ -111,9 +123,32 @@ func (s *scheduler) send(p *packet, from, to *port, now time.Duration) {
 		return
 	}
 	p.due += time.Duration(float64(link.Delay) * (1 + jitter*(2*s.random.Float64()-1)))
+	if isSYN(p.data[:p.size]) {
+		path.handshakeEnd = now + handshakeTime
+	}
+	if now >= path.handshakeEnd {
+		p.due += detourDelay(from, to, now, p.size)
+	}
 	p.due = max(p.due, path.lastArrival) // jitter does not reorder
 	path.lastArrival = p.due
 	s.insert(p)
+}
+
+// isSYN reports whether an IPv4 packet without options opens or accepts a TCP connection.
+func isSYN(ip []byte) bool {
+	const protocolAt, tcp, flagsAt, syn = 9, 6, 33, 2
+	return len(ip) > flagsAt && ip[protocolAt] == tcp && ip[flagsAt]&syn != 0
+}
+
+// detourDelay returns how long the detours of its sender and its receiver hold a packet.
+func detourDelay(from, to *port, now time.Duration, size int) (delay time.Duration) {
+	if from.detour != nil {
+		delay += from.detour(to.addr, false, now, size) - now
+	}
+	if to.detour != nil {
+		delay += to.detour(from.addr, true, now, size) - now
+	}
+	return delay
 }
 
 // loses reports whether a host's added loss drops a packet.

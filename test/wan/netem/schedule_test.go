@@ -3,6 +3,7 @@ package netem
 import (
 	"encoding/binary"
 	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -114,5 +115,30 @@ func TestOneWayCut(t *testing.T) {
 		if p.run(tick); (len(p.got) == 0) != forward {
 			t.Errorf("%d packets arrived; their direction is cut: %t", len(p.got), forward)
 		}
+	}
+}
+
+func TestDetour(t *testing.T) {
+	const delay = 20 * time.Second
+	p := newPair(Link{Rate: 1e7}, Link{Rate: 1e7})
+	p.to.detour = func(_ netip.Addr, inbound bool, now time.Duration, _ int) time.Duration {
+		if !inbound {
+			t.Error("a packet to the distant host counts as outbound")
+		}
+		return now + delay
+	}
+	syn := p.newPacket()
+	syn.size, syn.data[9], syn.data[33] = 40, 6, 2
+	p.send(syn, p.from, p.to, p.now)
+
+	p.run(tick)
+	if want := 1 + int(handshakeTime/tick); len(p.got) != want {
+		t.Errorf("%d packets took no detour, want the %d of the handshake", len(p.got), want)
+	}
+	if p.advance(delay); len(p.got) > 200 {
+		t.Errorf("%d packets arrived before the end of the detour", len(p.got))
+	}
+	if p.advance(p.now + delay); len(p.got) != 1001 || !slices.IsSorted(p.got) {
+		t.Errorf("%d packets arrived (in order: %t), want 1001", len(p.got), slices.IsSorted(p.got))
 	}
 }
