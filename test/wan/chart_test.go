@@ -31,13 +31,6 @@ func (t *totals) add(sites []*site, results []samples) {
 	}
 }
 
-// median returns the median time of site i's pages, including those that failed. It is NaN if there were none.
-func (t *totals) median(i int, kind string) float64 {
-	all := slices.Concat(t.results[i].sorted(kind), t.results[i].sorted(failedKind(kind)))
-	slices.Sort(all)
-	return quantile(all, 0.5)
-}
-
 var siteTitles = map[string]string{
 	"i2pd":      "i2pd server tunnel",
 	"i2pd-gzip": "server tunnel with gzip",
@@ -48,19 +41,20 @@ var siteTitles = map[string]string{
 
 // The chart's layout, in pixels.
 const (
-	panelWidth = 430
+	chartWidth = 760
 	labelWidth = 170
-	longestBar = 200
+	longestBar = 400
 	rowHeight  = 22
 )
 
-// chart draws the median time of a whole page as SVG, with a panel for each kind of visitor and cache.
+// chart draws the times of complete pages with an empty cache as SVG, with a panel for each kind of visitor.
+// A bar reaches the 95th percentile, and its dark part the median.
 func (t *totals) chart() string {
-	kinds := []string{emptyCacheOf(i2pdRouter), emptyCacheOf(javaRouter), warmCacheOf(i2pdRouter), warmCacheOf(javaRouter)}
+	routers := []string{i2pdRouter, javaRouter}
 	slowest := 0.0
-	for _, kind := range kinds {
+	for _, router := range routers {
 		for i := range t.sites {
-			if seconds := t.median(i, kind); seconds > slowest {
+			if seconds := quantile(t.results[i].sorted(emptyCacheOf(router)), 0.95); seconds > slowest {
 				slowest = seconds
 			}
 		}
@@ -68,14 +62,15 @@ func (t *totals) chart() string {
 
 	panelHeight := (len(t.sites) + 2) * rowHeight
 	var svg strings.Builder
-	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="13">`+"\n", 2*panelWidth, 2*panelHeight)
+	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="13">`+"\n", chartWidth, 2*panelHeight)
 	svg.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
-	for n, kind := range kinds {
-		fmt.Fprintf(&svg, `<g transform="translate(%d %d)">`+"\n", n%2*panelWidth+labelWidth, n/2*panelHeight+rowHeight)
-		fmt.Fprintf(&svg, `<text x="%d" font-weight="bold">%s visitor</text>`+"\n", 10-labelWidth, kind)
+	for n, router := range routers {
+		fmt.Fprintf(&svg, `<g transform="translate(%d %d)">`+"\n", labelWidth, n*panelHeight+rowHeight)
+		fmt.Fprintf(&svg, `<text x="%d" font-weight="bold">Visitors on %s: median and 95th percentile of complete pages</text>`+"\n", 10-labelWidth, router)
 		for i, s := range t.sites {
-			if seconds := t.median(i, kind); seconds > 0 {
-				svg.WriteString(bar(s, (i+1)*rowHeight, longestBar*seconds/slowest, seconds))
+			if times := t.results[i].sorted(emptyCacheOf(router)); len(times) > 0 {
+				_, all := t.results[i].successCount(emptyCacheOf(router))
+				svg.WriteString(bar(s, (i+1)*rowHeight, longestBar/slowest, times, all))
 			}
 		}
 		svg.WriteString("</g>\n")
@@ -83,20 +78,23 @@ func (t *totals) chart() string {
 	return svg.String() + "</svg>\n"
 }
 
-func bar(s *site, y int, width, seconds float64) string {
+// bar draws the sorted times of a site's complete pages. The scale is in pixels per second.
+func bar(s *site, y int, scale float64, times []float64, requested int) string {
 	colour := "#1f6feb"
 	if s.control {
-		colour = "#9aa0a6"
+		colour = "#80868b"
 	}
+	median, high := quantile(times, 0.5), quantile(times, 0.95)
 	return fmt.Sprintf(`<text x="-8" y="%d" text-anchor="end">%s</text>`, y, cmp.Or(siteTitles[s.name], s.name)) +
-		fmt.Sprintf(`<rect y="%d" width="%.0f" height="16" fill="%s"/>`, y-13, width, colour) +
-		fmt.Sprintf(`<text x="%.0f" y="%d">%.1f s</text>`+"\n", width+6, y, seconds)
+		fmt.Sprintf(`<rect y="%d" width="%.0f" height="16" fill="%s" fill-opacity="0.3"/>`, y-13, scale*high, colour) +
+		fmt.Sprintf(`<rect y="%d" width="%.0f" height="16" fill="%s"/>`, y-13, scale*median, colour) +
+		fmt.Sprintf(`<text x="%.0f" y="%d">%.0f s, %.0f s; %d of %d failed</text>`+"\n", scale*high+6, y, median, high, requested-len(times), requested)
 }
 
-func TestChartShowsTheMedianOfAllRuns(t *testing.T) {
+func TestChartShowsAllRuns(t *testing.T) {
 	var sum totals
 	page := emptyCacheOf(i2pdRouter)
-	for _, seconds := range []float64{4, 6} {
+	for _, seconds := range []float64{4, 6, 14} {
 		results := make([]samples, 2)
 		results[0].add(page, 20)
 		results[1].add(page, seconds)
@@ -108,10 +106,14 @@ func TestChartShowsTheMedianOfAllRuns(t *testing.T) {
 		Width int `xml:"width,attr"`
 	}
 	var svg struct {
-		Bars []rect `xml:"g>rect"`
+		Bars   []rect   `xml:"g>rect"`
+		Labels []string `xml:"g>text"`
 	}
 	err := xml.Unmarshal([]byte(sum.chart()), &svg)
-	if want := []rect{{longestBar}, {longestBar * 6 / 20}}; err != nil || !slices.Equal(svg.Bars, want) {
+	if want := []rect{{longestBar}, {longestBar}, {longestBar * 10 / 20}, {longestBar * 6 / 20}}; err != nil || !slices.Equal(svg.Bars, want) {
 		t.Errorf("bars = %v, %v; want %v", svg.Bars, err, want)
+	}
+	if want := "6 s, 10 s; 1 of 4 failed"; !slices.Contains(svg.Labels, want) {
+		t.Errorf("labels = %q, want %q among them", svg.Labels, want)
 	}
 }

@@ -124,7 +124,7 @@ func (p pairedSamples) table() string {
 
 	var text strings.Builder
 	w := tabwriter.NewWriter(&text, 0, 0, 1, ' ', 0)
-	fmt.Fprintln(w, "ratio to i2pd (95 % interval, samples)\t| "+strings.Join(sites, "\t| "))
+	fmt.Fprintln(w, "ratio to i2pd, failures as timeouts (95 % interval, samples)\t| "+strings.Join(sites, "\t| "))
 	printRow := func(title, kind string, q float64) {
 		cells, empty := []string{title}, true
 		for _, site := range sites {

@@ -69,15 +69,6 @@ func pageRow(kind string) row {
 	}}
 }
 
-// wholePageRow counts a failed page with the time that the visitor waits for it.
-func wholePageRow(kind string) row {
-	return row{kind + ": failed, p50, p95 s", kind, func(s *samples) string {
-		ok, all := s.successCount(kind)
-		times := append(s.sorted(kind), s.sorted(failedKind(kind))...)
-		return fmt.Sprintf("%d/%d %.1f %.1f", all-ok, all, quantile(times, 0.5), quantile(times, 0.95))
-	}}
-}
-
 func spreadRow(kind string) row {
 	return row{kind + ": p5, p50, p95 s", kind, func(s *samples) string {
 		v := s.sorted(kind)
@@ -118,7 +109,7 @@ func sumRow(title, kind string) row {
 func rows() []row {
 	all := []row{medianRow(startTime)}
 	for _, router := range []string{i2pdRouter, javaRouter} {
-		all = append(all, wholePageRow(emptyCacheOf(router)), wholePageRow(warmCacheOf(router)), wholePageRow(morePortsOf(router)))
+		all = append(all, pageRow(emptyCacheOf(router)), pageRow(warmCacheOf(router)), pageRow(morePortsOf(router)))
 		all = append(all, spreadRow(roundTripOf(router)))
 		for _, c := range causes {
 			all = append(all, sumRow(c.kind(router), c.kind(router)))
