@@ -74,7 +74,7 @@ func TestReleasedNames(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, release := range []string{"4a45c36", "3aa7bf25", "98301160", "ef0f0c9a", "366286d2"} {
+	for _, release := range []string{"4a45c36", "3aa7bf25", "98301160", "ef0f0c9a", "366286d2", "21e8bbc0"} {
 		text = append(text, testkit.Must(os.ReadFile(filepath.Join(releasedDir, "testdata", release, "commands.txt")))...)
 	}
 	for line := range strings.Lines(string(text)) {
@@ -152,7 +152,7 @@ func addMetrics(all map[string]bool) {
 // TestReleasedFiles checks that the configuration files of released versions are still accepted.
 func TestReleasedFiles(t *testing.T) {
 	t.Parallel()
-	for _, dir := range []string{"testdata/config", "testdata/4a45c36/config", "testdata/3aa7bf25/config", "testdata/98301160/config", "testdata/ef0f0c9a/config", "testdata/366286d2/config"} {
+	for _, dir := range []string{"testdata/config", "testdata/4a45c36/config", "testdata/3aa7bf25/config", "testdata/98301160/config", "testdata/ef0f0c9a/config", "testdata/366286d2/config", "testdata/21e8bbc0/config"} {
 		files, err := os.ReadDir(filepath.Join(releasedDir, dir))
 		if err != nil {
 			t.Fatal(err)

@@ -220,6 +220,7 @@ func TestSoakUpgrade(t *testing.T) {
 		"98301160": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
 		"ef0f0c9a": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
 		"366286d2": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3", "plugin-data": "m2 m1 m3"},
+		"21e8bbc0": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3", "plugin-data": "m2 m1 m3"},
 	} {
 		t.Run(release, func(t *testing.T) {
 			old := buildRelease(t, release)

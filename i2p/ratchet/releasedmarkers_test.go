@@ -19,12 +19,12 @@ import (
 // decoded, and that each of their sessions and incoming handshakes decrypts the message that was in
 // flight. test/released/record wrote the stores and the messages.
 func TestReleasedStoreWithMarkers(t *testing.T) {
-	for _, release := range []string{"3aa7bf25", "366286d2"} {
-		t.Run(release, func(t *testing.T) { testReleasedStore(t, release) })
+	for release, fileNumber := range map[string]uint64{"3aa7bf25": 1, "366286d2": 1, "21e8bbc0": 2} {
+		t.Run(release, func(t *testing.T) { testReleasedStore(t, release, fileNumber) })
 	}
 }
 
-func testReleasedStore(t *testing.T, release string) {
+func testReleasedStore(t *testing.T, release string, fileNumber uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
 		testkit.Check(t, os.CopyFS(dir, os.DirFS("../../test/released/testdata/"+release+"/sessions")))
@@ -37,11 +37,11 @@ func testReleasedStore(t *testing.T, release string) {
 		time.Sleep(time.Until(recorded.At) + time.Second)
 
 		// A copy is never resumed, so give this one the identity of an original.
-		f := testkit.Must(os.OpenFile(filePath(dir, 1), os.O_RDWR, 0))
+		f := testkit.Must(os.OpenFile(filePath(dir, fileNumber), os.O_RDWR, 0))
 		defer f.Close()
 		identity := identityOf(f)
 		testkit.Must(f.WriteAt(identity[:], int64(len(fileMagic)+saltSize)))
-		values, err := readFile(dir, 1, [32]byte{})
+		values, err := readFile(dir, fileNumber, [32]byte{})
 		testkit.Check(t, err)
 
 		sessions, err := New(Config{Key: testkit.Must(ecdh.X25519().NewPrivateKey(recorded.Key)), Store: NewCopyStore(values)})

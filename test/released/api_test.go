@@ -27,7 +27,7 @@ var record = flag.Bool("record", false, "rewrite api.txt; use only to change an 
 
 // releases lists the releases that have a directory in testdata. The files of the first release,
 // a2b961f, are in testdata itself.
-var releases = []string{"4a45c36", "3aa7bf25", "98301160", "ef0f0c9a", "366286d2"}
+var releases = []string{"4a45c36", "3aa7bf25", "98301160", "ef0f0c9a", "366286d2", "21e8bbc0"}
 
 const module = "github.com/onelease/onelease"
 

@@ -28,8 +28,22 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// withRevisions is release 0.6, the first that stores revisions, and the data and versions of plugins.
-const withRevisions = "366286d2/"
+// Release 0.6 is the first that stores revisions, and the data and versions of plugins. Release 0.7 is the first
+// that copies such data, encrypts all of a backup, and withdraws votes.
+const (
+	release06 = "366286d2/"
+	release07 = "21e8bbc0/"
+)
+
+// eachWithRevisions runs a parallel subtest for each release that stores revisions.
+func eachWithRevisions(t *testing.T, test func(t *testing.T, release string)) {
+	for _, release := range []string{release06, release07} {
+		t.Run(filepath.Base(release), func(t *testing.T) {
+			t.Parallel()
+			test(t, release)
+		})
+	}
+}
 
 // notesData is the data of the recorded plugin "notes". That is a script which appends its version to the file
 // "starts" there, and then runs the file "program".
@@ -39,7 +53,11 @@ type notesData string
 func provideProgram(t *testing.T, dir, program string) notesData {
 	data := filepath.Join(dir, "services/notes/data")
 	testkit.Check(t, os.MkdirAll(data, 0o700))
-	testkit.Check(t, os.Symlink(program, filepath.Join(data, "program")))
+	for _, version := range testkit.Must(filepath.Glob(data + "*")) { // with its copies
+		if testkit.Must(os.Stat(version)).IsDir() {
+			testkit.Check(t, os.Symlink(program, filepath.Join(version, "program")))
+		}
+	}
 	return notesData(data)
 }
 
@@ -57,22 +75,28 @@ func (d notesData) wantStart(t *testing.T, before, version string) {
 	}
 }
 
+// runNotes runs the recorded plugin in dir.
+func runNotes(t *testing.T, dir, program string) (notesData, *upprocess.Process) {
+	data := provideProgram(t, dir, program)
+	process, _ := runSites(t, dir, false, func(cfg *upprocess.Config) {
+		path := filepath.Join(dir, "notes.plugin")
+		cfg.Services = []serviceset.Service{{Name: "notes", Path: path, Settings: map[string]any{"port": 7007}}}
+	})
+	return data, process
+}
+
 // TestPluginVersions checks that a plugin keeps its data and its rollback, and that both stored versions run.
 func TestPluginVersions(t *testing.T) {
 	t.Parallel()
 	program := programs.Build(t, "plugins/echo/cmd/echo")
-	run := func(t *testing.T, dir string) (notesData, *upprocess.Process) {
-		data := provideProgram(t, dir, program)
-		process, _ := runSites(t, dir, false, func(cfg *upprocess.Config) {
-			path := filepath.Join(dir, "notes.plugin")
-			cfg.Services = []serviceset.Service{{Name: "notes", Path: path, Settings: map[string]any{"port": 7007}}}
-		})
-		return data, process
-	}
+	eachWithRevisions(t, func(t *testing.T, release string) { testPluginVersions(t, release, program) })
+}
 
+func testPluginVersions(t *testing.T, release, program string) {
+	run := func(t *testing.T, dir string) (notesData, *upprocess.Process) { return runNotes(t, dir, program) }
 	t.Run("rollback to the earlier version", func(t *testing.T) {
 		t.Parallel()
-		data, process := run(t, copyOf(t, withRevisions+"plugin"))
+		data, process := run(t, copyOf(t, release+"plugin"))
 		testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
 		data.wantStart(t, "1\n2\n", "2")
 		testkit.Must(backendprocess.Rollback(t.Context(), process.Control(), "notes"))
@@ -80,7 +104,7 @@ func TestPluginVersions(t *testing.T) {
 	})
 	t.Run("a broken program yields to the confirmed one", func(t *testing.T) {
 		t.Parallel()
-		dir := copyOf(t, withRevisions+"plugin")
+		dir := copyOf(t, release+"plugin")
 		testkit.Check(t, os.Remove(filepath.Join(dir, "notes.plugin")))
 		testkit.WriteFile(t, filepath.Join(dir, "notes.plugin"), "#!/bin/sh\nexit 1\n", 0o500)
 		data, _ := run(t, dir)
@@ -88,14 +112,14 @@ func TestPluginVersions(t *testing.T) {
 	})
 	t.Run("a rollback holds", func(t *testing.T) {
 		t.Parallel()
-		data, _ := run(t, copyOf(t, withRevisions+"plugin-withdrawn"))
+		data, _ := run(t, copyOf(t, release+"plugin-withdrawn"))
 		data.wantStart(t, "1\n2\n2\n1\n", "1")
 	})
 }
 
 // restoredWhole restores a backup with nothing but its passphrase.
 func restoredWhole(t *testing.T, name string) string {
-	passphrase := testkit.Must(os.ReadFile("testdata/" + withRevisions + "passphrase"))
+	passphrase := testkit.Must(os.ReadFile(filepath.Join("testdata", filepath.Dir(name), "passphrase")))
 	path := testkit.WriteFile(t, filepath.Join(t.TempDir(), "passphrase"), string(passphrase), 0o600)
 	r := &clustermember.Restoration{Dir: t.TempDir(), Secret: testkit.Must(keystore.PassphraseFile(path))}
 	testkit.Check(t, testkit.Must(backupfile.Read("testdata/"+name)).Restore(r))
@@ -107,23 +131,25 @@ func restoredWhole(t *testing.T, name string) string {
 func TestRevisions(t *testing.T) {
 	t.Parallel()
 	program := programs.Build(t, "plugins/echo/cmd/echo")
-	for _, name := range []string{"single", "machine-v8", "single.backup", "machine-v8.backup"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			testRevisions(t, name, program)
-		})
-	}
+	eachWithRevisions(t, func(t *testing.T, release string) {
+		for _, name := range []string{"single", "machine-v8", "single.backup", "machine-v8.backup"} {
+			t.Run(name, func(t *testing.T) {
+				t.Parallel()
+				testRevisions(t, release, name, program)
+			})
+		}
+	})
 }
 
-func testRevisions(t *testing.T, name, program string) {
+func testRevisions(t *testing.T, release, name, program string) {
 	isBackup, inCluster := strings.HasSuffix(name, ".backup"), strings.HasPrefix(name, "machine")
 	open := copyOf
 	if isBackup {
 		open = restoredWhole
 	}
-	dir := open(t, withRevisions+name)
+	dir := open(t, release+name)
 	keysOf := func(siteDir string) *i2p.Keys {
-		return testkit.Must(i2p.ReadKeyFile(filepath.Join("testdata", withRevisions, "up", siteDir, "destination.dat")))
+		return testkit.Must(i2p.ReadKeyFile(filepath.Join("testdata", release, "up", siteDir, "destination.dat")))
 	}
 	main, blog, shop := keysOf("").Destination, keysOf("sites/blog").Destination, keysOf("sites/shop")
 	settings := testkit.Must(testkit.Must(sitestate.Find(dir, shop.Destination.Hash())).Settings(shop))
@@ -198,7 +224,11 @@ func visitorOf(t *testing.T, access string, site i2p.Destination) func(path, wan
 // imported addresses, and keep a revocation that the file of clients lacks.
 func TestMachineAfterSetup(t *testing.T) {
 	t.Parallel()
-	root := copyOf(t, withRevisions+"setup")
+	eachWithRevisions(t, testMachineAfterSetup)
+}
+
+func testMachineAfterSetup(t *testing.T, release string) {
+	root := copyOf(t, release+"setup")
 	path := filepath.Join(root, "etc/onelease/up-site.toml")
 	testkit.WriteFile(t, path, strings.ReplaceAll(string(testkit.Must(os.ReadFile(path))), `"/`, `"`+root+"/"), 0o600)
 	stored := upprocess.Default()

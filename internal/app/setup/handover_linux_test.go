@@ -241,10 +241,11 @@ func TestOnlyHTTPIsShared(t *testing.T) {
 const (
 	release05 = "../../../test/released/testdata/ef0f0c9a/"
 	release06 = "../../../test/released/testdata/366286d2/"
+	release07 = "../../../test/released/testdata/21e8bbc0/"
 )
 
 func onEachRelease(t *testing.T, test func(m *machine, released string)) {
-	for _, released := range []string{release05, release06} {
+	for _, released := range []string{release05, release06, release07} {
 		t.Run(filepath.Base(released), func(t *testing.T) { onMachine(t, func(m *machine) { test(m, released) }) })
 	}
 }

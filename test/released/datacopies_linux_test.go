@@ -1,0 +1,69 @@
+package released_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/programs"
+)
+
+// TestCopiesOfPluginData opens each kind of copy that release 0.7 can leave. Each was made before version 3 of the
+// plugin started. The process continues with that version, or with version 2.
+func TestCopiesOfPluginData(t *testing.T) {
+	t.Parallel()
+	program := programs.Build(t, "plugins/echo/cmd/echo")
+	const copied = "1\n2\n2\n"
+	for _, c := range []struct {
+		name, dir, version string
+		recordedCopy       string
+		wantStarts         string
+		wantCopy           string // "" for none
+	}{
+		{"a release without visitors is undone", "plugin-undo", "2", "data.undo", copied + "2\n", ""},
+		{"a release without visitors begins again", "plugin-undo", "3", "data.undo", copied + "3\n", "data.trial"},
+		{"a trial continues", "plugin-trial", "3", "data.trial", copied + "3\n3\n", "data.trial"},
+		{"an abandoned trial keeps both", "plugin-trial", "2", "data.trial", copied + "3\n2\n", "data.before-"},
+		{"a kept copy stays", "plugin-kept", "2", "data.before-", copied + "3\n2\n2\n", "data.before-"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			dir := copyOf(t, release07+c.dir)
+			copyIn := func(prefix string) notesData {
+				return notesData(strings.Join(testkit.Must(filepath.Glob(filepath.Join(dir, "services/notes", prefix+"*"))), " "))
+			}
+			if got := copyIn(c.recordedCopy).starts(); got != copied {
+				t.Fatalf("recorded starts in %s = %q, want %q", c.recordedCopy, got, copied)
+			}
+			if c.version == "2" {
+				confirmed := testkit.Must(os.ReadFile("testdata/" + release07 + "plugin/notes.plugin"))
+				testkit.Check(t, os.Remove(filepath.Join(dir, "notes.plugin")))
+				testkit.WriteFile(t, filepath.Join(dir, "notes.plugin"), confirmed, 0o500)
+			}
+
+			data, process := runNotes(t, dir, program)
+			testkit.Within(t, 2*time.Minute, "the plugin runs on its data", func() bool {
+				return process.Watch().Ready() && copyIn("data.undo") == ""
+			})
+			if got := data.starts(); got != c.wantStarts {
+				t.Errorf("starts of the plugin = %q, want %q", got, c.wantStarts)
+			}
+			if c.wantCopy == "" {
+				if left := copyIn("data."); left != "" {
+					t.Errorf("copies = %s, want none", left)
+				}
+			} else if got := copyIn(c.wantCopy).starts(); got != copied {
+				t.Errorf("starts in %s = %q, want %q", c.wantCopy, got, copied)
+			}
+			for _, kept := range plugindata.Of(dir, "notes").Kept() {
+				if status := process.Watch().Line(); !strings.Contains(status, kept) {
+					t.Errorf("status = %q, want it to name %s", status, kept)
+				}
+			}
+		})
+	}
+}

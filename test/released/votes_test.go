@@ -1,0 +1,94 @@
+package released_test
+
+import (
+	"context"
+	"net"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/linktest"
+)
+
+// A memoryNetwork lets machines listen at their recorded addresses.
+type memoryNetwork struct{ listeners sync.Map }
+
+func (n *memoryNetwork) Listen(address string) (net.Listener, error) {
+	ln := memconn.Listen(address)
+	n.listeners.Store(address, ln)
+	return ln, nil
+}
+
+func (n *memoryNetwork) Dial(ctx context.Context, address string) (net.Conn, error) {
+	ln, ok := n.listeners.Load(address)
+	if !ok {
+		return nil, syscall.ECONNREFUSED
+	}
+	return ln.(*memconn.Listener).Dial(ctx)
+}
+
+// TestWaitingMembers opens two machines of which one waits for its vote: it has never had one in "joined", and
+// has lost it in "demoted". Both must serve the site, and all must vote once another machine has joined.
+func TestWaitingMembers(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"joined", "demoted"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			testWaitingMembers(t, copyOf(t, "21e8bbc0/"+name))
+		})
+	}
+}
+
+func testWaitingMembers(t *testing.T, dir string) {
+	site := testkit.Must(i2p.ReadKeyFile(filepath.Join(dir, "one/destination.dat"))).Destination
+	routers, lan := privateNetwork(t), new(memoryNetwork)
+	run := func(name, address, token string) *upprocess.Process {
+		access, _ := linktest.Serve(t.Context(), t, routers, name)
+		cfg := upprocess.Default()
+		cfg.Dir, cfg.Hops, cfg.Logger = filepath.Join(dir, name), 2, quiet(t)
+		cfg.Name, cfg.Cluster, cfg.Join, cfg.Environment.TCP = name, address, token, lan
+		cfg.OwnRouters = []upprocess.OwnRouter{{Name: "own", Access: access}}
+		cfg.Services = []serviceset.Service{{Builtin: "echo"}}
+		process, err := upprocess.Start(cfg)
+		testkit.Check(t, err)
+		result := make(chan error, 1)
+		go func() { result <- process.Run(t.Context(), context.Background()) }()
+		t.Cleanup(func() { testkit.Check(t, <-result) })
+		return process
+	}
+	one, two := run("one", "127.0.0.1:7660", ""), run("two", "127.0.0.1:7661", "")
+	testkit.Within(t, 2*time.Minute, "both machines are ready", func() bool { return one.Watch().Ready() && two.Watch().Ready() })
+	if got := two.Sites()[0].Address(); got != site.Base32() {
+		t.Errorf("the second machine serves %s, want %s", got, site.Base32())
+	}
+
+	machine, _ := one.Member()
+	voters := func() (names []string) {
+		for _, m := range testkit.Must(machine.Node().Store().Members()) {
+			if m.Voter {
+				names = append(names, m.ID)
+			}
+		}
+		return names
+	}
+	if got := voters(); !slices.Equal(got, []string{"one"}) {
+		t.Errorf("voters = %q, want only one", got)
+	}
+
+	operator := testkit.Must(machine.Node().Client().Commander(t.Context()))
+	leader := testkit.Must(operator.AwaitLeader(t.Context()))
+	defer leader.Close()
+	invitation := testkit.Must(leader.Invite(t.Context(), &clusterpb.InviteRequest{Role: string(pki.Machine)}))
+	run("four", "127.0.0.1:7663", testkit.TempFile(t, "token", invitation.GetToken(), 0o600))
+	testkit.Within(t, time.Minute, "all three machines vote", func() bool { return len(voters()) == 3 })
+}
