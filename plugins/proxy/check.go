@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -227,9 +226,5 @@ func (c *checker) request(ctx context.Context) error {
 
 // checkHost returns the Host header of a check.
 func (c *checker) checkHost() string {
-	host := backend.AddressOf(c.node)
-	if i := slices.IndexFunc(c.Names, func(name string) bool { return name != onlyB32 }); i >= 0 {
-		host = c.Names[i]
-	}
-	return cmp.Or(c.SpoofHost, host)
+	return cmp.Or(c.SpoofHost, backend.AddressOf(c.node))
 }

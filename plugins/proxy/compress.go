@@ -65,12 +65,12 @@ func mayCompressFor(r *http.Request) bool {
 	if r.Header.Get("Cookie") == "" && r.Header.Get("Authorization") == "" {
 		return true
 	}
-	return isOwnReferer(r.Referer(), r.Host)
+	return exchangeOf(r).isOwnReferer(r.Referer())
 }
 
 // isOwnReferer reports whether a Referer is a page of the site. Java I2P's proxy reduces such a
 // Referer to its path, and removes all others. A browser never sends a path.
-func isOwnReferer(referer, host string) bool {
+func (v *visit) isOwnReferer(referer string) bool {
 	u, err := url.Parse(referer)
 	if err != nil {
 		return false
@@ -78,7 +78,7 @@ func isOwnReferer(referer, host string) bool {
 	if u.Host == "" {
 		return u.Scheme == "" && strings.HasPrefix(u.Path, "/")
 	}
-	return strings.EqualFold(u.Host, host)
+	return v.isOwnHost(u.Host)
 }
 
 // isCompressible reports whether a response with that header is worth compressing. A download keeps its

@@ -33,7 +33,7 @@ func TestCompression(t *testing.T) {
 		}
 		http.ServeContent(w, r, "", time.Time{}, strings.NewReader(page))
 	})
-	w := newWorld(t, &Service{Target: target.URL})
+	w := newWorld(t, &Service{Target: target.URL, Names: []string{"site.i2p"}})
 	for _, test := range []struct {
 		name, query string
 		header      []string

@@ -3,6 +3,7 @@ package proxy
 import (
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 )
@@ -26,15 +27,45 @@ func restoreCookies(h http.Header) {
 	}
 }
 
-// setCookie rewrites a Set-Cookie header so that browsers accept it over HTTP, and so that it
-// contains no absolute date. The argument now is the current time on the target's clock. The
-// cookie's value is not changed.
-func (v *visit) setCookie(header string, now time.Time) string {
+// setCookies rewrites Set-Cookie headers. The argument now is the current time on the target's clock.
+//
+// A browser rejects a cookie whose Domain does not cover its host. If that host is unknown, the cookie is
+// sent without a Domain, which works under every name, and then with it, which reaches the subdomains.
+func (v *visit) setCookies(headers []string, now time.Time) (rewritten []string) {
+	for _, header := range headers {
+		cookie, domain := rewriteCookie(header, now)
+		mayCover := v.mayCoverBrowser(strings.ToLower(strings.TrimPrefix(domain, ".")))
+		if !mayCover || v.hidesName {
+			rewritten = append(rewritten, cookie)
+		}
+		if mayCover {
+			rewritten = append(rewritten, cookie+"; Domain="+domain)
+		}
+	}
+	return rewritten
+}
+
+// mayCoverBrowser reports whether a cookie's domain may cover the browser's host, and may be shown.
+func (v *visit) mayCoverBrowser(domain string) bool {
+	switch {
+	case isAddress(domain), !isRegistered(domain) && !v.isListed(domain):
+		return false
+	case v.hidesName && len(v.Names) == 0:
+		return true
+	}
+	return slices.ContainsFunc(v.browserHosts(), func(host string) bool {
+		name, _ := splitHost(host)
+		return strings.HasSuffix("."+name, "."+domain)
+	})
+}
+
+// rewriteCookie rewrites a Set-Cookie header so that browsers accept it over HTTP, and so that it
+// contains no absolute date. Its Domain is returned separately. The cookie's value is not changed.
+func rewriteCookie(header string, now time.Time) (cookie, domain string) {
 	parts := strings.Split(header, ";")
 	if secureCookie.MatchString(parts[0]) {
 		parts[0] = cookieAlias + parts[0]
 	}
-	visited, _ := splitHost(v.host)
 	kept, maxAge, hasMaxAge := parts[:1], "", false
 	for _, attribute := range parts[1:] {
 		name, value, _ := strings.Cut(attribute, "=")
@@ -42,8 +73,7 @@ func (v *visit) setCookie(header string, now time.Time) string {
 		keep := true
 		switch name {
 		case "domain":
-			domain := strings.ToLower(strings.TrimPrefix(value, "."))
-			keep = (isI2P(domain) || v.isListed(domain)) && (visited == domain || strings.HasSuffix(visited, "."+domain))
+			domain, keep = value, false
 		case "samesite":
 			keep = !strings.EqualFold(value, "none")
 		case "secure", "partitioned":
@@ -63,5 +93,5 @@ func (v *visit) setCookie(header string, now time.Time) string {
 	if maxAge != "" && !hasMaxAge {
 		kept = append(kept, " Max-Age="+maxAge)
 	}
-	return strings.Join(kept, ";")
+	return strings.Join(kept, ";"), domain
 }

@@ -128,9 +128,10 @@ func (w *world) do(r *http.Request) (*http.Response, string) {
 	return resp, string(body)
 }
 
+// get requests a path with the site's address as Host, as routers do.
 func (w *world) get(path string, header ...string) (*http.Response, string) {
 	w.t.Helper()
-	r, err := http.NewRequest("GET", "http://site.i2p"+path, nil)
+	r, err := http.NewRequest("GET", "http://"+w.site.Base32()+path, nil)
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -71,7 +71,7 @@ func TestRequestHeaders(t *testing.T) {
 		"X-Accept-Encoding: x-i2p-gzip;q=1.0", "Accept-Encoding: br, x-i2p-gzip", "User-Agent: MYOB/6.66", "Cookie: a=b",
 	)
 	want := "GET /a%2Fb?c;d=%zz HTTP/1.1\r\n" +
-		"Host: site.i2p\r\n" +
+		"Host: " + w.site.Base32() + "\r\n" +
 		"User-Agent: MYOB/6.66\r\n" +
 		"Accept-Encoding: br, x-i2p-gzip\r\n" +
 		"Cookie: a=b\r\n" +
@@ -85,8 +85,9 @@ func TestRequestHeaders(t *testing.T) {
 
 func TestSpoofHost(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Host) })
-	for spoof, want := range map[string]string{"": "site.i2p", "shop.local:8080": "shop.local:8080"} {
-		if _, body := newWorld(t, &Service{Target: target.URL, SpoofHost: spoof}).get("/"); body != want {
+	for spoof, want := range map[string]string{"": "B32", "shop.local:8080": "shop.local:8080"} {
+		w := newWorld(t, &Service{Target: target.URL, SpoofHost: spoof})
+		if _, body := w.get("/"); strings.ReplaceAll(body, w.site.Base32(), "B32") != want {
 			t.Errorf("spoof-host %q: Host = %q, want %q", spoof, body, want)
 		}
 	}
@@ -106,7 +107,7 @@ func TestResponseHeaders(t *testing.T) {
 		fmt.Fprint(w, "page")
 	})
 	w := newWorld(t, &Service{Target: target.URL})
-	r, err := http.NewRequest("GET", "http://site.i2p/", nil)
+	r, err := http.NewRequest("GET", "http://"+w.site.Base32()+"/", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,8 +164,9 @@ func TestUnixTarget(t *testing.T) {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.Host, r.URL.Path) })}
 	go server.Serve(ln)
 	defer server.Close()
-	if _, body := newWorld(t, &Service{Target: "unix:" + socket}).get("/x"); body != "site.i2p/x" {
-		t.Errorf("body = %q, want site.i2p/x", body)
+	w := newWorld(t, &Service{Target: "unix:" + socket})
+	if _, body := w.get("/x"); body != w.site.Base32()+"/x" {
+		t.Errorf("body = %q, want the site's address and /x", body)
 	}
 }
 

@@ -64,6 +64,11 @@ type visit struct {
 	// host is the site's host name for this visitor. targetHost is the Host header that is sent to
 	// the target.
 	host, targetHost string
+	// hidesName means that host is the site's address. Routers send that whatever the visitor has
+	// typed, so the browser may be at any of the site's names.
+	hidesName bool
+	// pageHost is the host of the site's page that has caused the request, or "" if that is unknown.
+	pageHost string
 }
 
 // newVisit chooses the site's name for a request. A Host header that is not one of the site's names
@@ -72,18 +77,65 @@ type visit struct {
 func (p *proxy) newVisit(r *http.Request) *visit {
 	v := &visit{proxy: p, requestedHost: r.Host}
 	name, port := splitHost(r.Host)
-	registered := i2pName.MatchString(name) && !strings.Contains(name, ".b32.")
-	if p.isListed(name) || (len(p.Names) == 0 && registered) {
-		v.host = name
-	} else {
-		v.host = backend.AddressOf(p.node)
+	if !p.accepts(name) {
+		name = backend.AddressOf(p.node)
 	}
+	v.host, v.hidesName = name, isAddress(name)
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*i2p.Addr)
 	if local != nil && local.Port != 0 && port == strconv.Itoa(int(local.Port)) {
 		v.host = net.JoinHostPort(v.host, port)
 	}
 	v.targetHost = cmp.Or(p.SpoofHost, v.host)
+
+	page, err := url.Parse(cmp.Or(r.Header.Get("Origin"), r.Referer()))
+	if err == nil && v.isOwnHost(page.Host) {
+		if name, _ := splitHost(page.Host); v.isOwnName(name) {
+			v.pageHost = v.withPort(name)
+		}
+	}
 	return v
+}
+
+// accepts reports whether a visitor may use name for the site.
+func (p *proxy) accepts(name string) bool {
+	return p.isListed(name) || (len(p.Names) == 0 && isRegistered(name))
+}
+
+// isOwnName reports whether the settings give the site that name. Any other name that the proxy
+// accepts as Host may also be another site's.
+func (p *proxy) isOwnName(name string) bool {
+	spoofed, _ := splitHost(p.SpoofHost)
+	return p.isListed(name) || (name == spoofed && p.accepts(name))
+}
+
+// isOwnHost reports whether an authority in a request's header is the requested service.
+func (v *visit) isOwnHost(authority string) bool {
+	name, port := splitHost(authority)
+	_, requestedPort := splitHost(v.requestedHost)
+	return strings.EqualFold(authority, v.requestedHost) || (v.isOwnName(name) && port == requestedPort)
+}
+
+// browserHosts returns the known hosts at which the browser may be.
+func (v *visit) browserHosts() []string {
+	hosts := []string{v.host}
+	if !v.hidesName {
+		return hosts
+	}
+	hosts = append(hosts, v.withPort(backend.AddressOf(v.node)))
+	for _, name := range v.Names {
+		if name := strings.ToLower(name); isI2P(name) {
+			hosts = append(hosts, v.withPort(name))
+		}
+	}
+	return hosts
+}
+
+// withPort returns name with the visited port.
+func (v *visit) withPort(name string) string {
+	if _, port := splitHost(v.host); port != "" {
+		return net.JoinHostPort(name, port)
+	}
+	return name
 }
 
 // isListed reports whether name is the b32 or b33 address, or one of Service.Names.
@@ -106,6 +158,14 @@ func (p *proxy) isWebHost(authority string) bool {
 
 func isI2P(name string) bool {
 	return strings.HasSuffix(name, ".i2p") || strings.HasSuffix(name, ".i2p.alt")
+}
+
+// isAddress reports whether name has the form of a b32 or b33 address.
+func isAddress(name string) bool { return strings.HasSuffix(name, ".b32.i2p") }
+
+// isRegistered reports whether name has the form of a name in an address book.
+func isRegistered(name string) bool {
+	return i2pName.MatchString(name) && !strings.Contains("."+name, ".b32.")
 }
 
 // isPublic reports whether name has the form of a name in the public DNS.

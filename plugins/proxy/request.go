@@ -173,10 +173,9 @@ func (v *visit) requestURL(value string) string {
 	}
 	end := strings.IndexAny(rest+"/", "/?#")
 	authority, path := rest[:end], rest[end:]
-	name, port := splitHost(authority)
-	_, requestedPort := splitHost(v.requestedHost)
+	name, _ := splitHost(authority)
 	switch {
-	case strings.EqualFold(authority, v.requestedHost), v.isListed(name) && port == requestedPort:
+	case v.isOwnHost(authority):
 		return v.scheme + "://" + v.targetHost + path
 	case validAuthority.MatchString(authority) && (isI2P(name) || v.isWebHost(authority)):
 		return value

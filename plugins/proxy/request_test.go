@@ -107,8 +107,9 @@ func TestWeakSettingsAreLogged(t *testing.T) {
 }
 
 func TestForwardedHeaders(t *testing.T) {
-	spoofed := Service{SpoofHost: "app.example"}
-	secure := Service{SpoofHost: "app.example", Headers: []string{"X-Forwarded-Proto: https", "X-Site: one"}}
+	names := []string{"site.i2p"}
+	spoofed := Service{SpoofHost: "app.example", Names: names}
+	secure := Service{SpoofHost: "app.example", Names: names, Headers: []string{"X-Forwarded-Proto: https", "X-Site: one"}}
 	upgrade := []string{"Connection: Upgrade", "HTTP2-Settings: x"}
 	for _, test := range []struct {
 		settings   Service
@@ -123,6 +124,9 @@ func TestForwardedHeaders(t *testing.T) {
 		{spoofed, []string{"Origin: http://site.i2p:81"}, "Origin", "http://site.i2p:81"},
 		{spoofed, []string{"Origin: http://app.example"}, "Origin", foreignOrigin},
 		{spoofed, []string{"Origin: null"}, "Origin", "null"},
+		{Service{SpoofHost: "site.i2p:8080"}, []string{"Origin: http://site.i2p"}, "Origin", "http://site.i2p:8080"},
+		{Service{SpoofHost: "site.i2p"}, []string{"Origin: http://B32"}, "Origin", "http://site.i2p"},
+		{Service{SpoofHost: "site.i2p"}, []string{"Origin: http://evil.i2p"}, "Origin", "http://evil.i2p"},
 		{secure, []string{"Origin: http://site.i2p"}, "Origin", "https://app.example"},
 		{secure, []string{"X-Forwarded-Proto: ftp"}, "X-Forwarded-Proto", "https"},
 		{secure, []string{"X-Site: two", "Connection: X-Site"}, "X-Site", "one"},
@@ -137,8 +141,10 @@ func TestForwardedHeaders(t *testing.T) {
 		{Service{Upgrades: []string{"h2c"}}, append(upgrade, "Upgrade: h2c"), "Upgrade", "h2c"},
 	} {
 		show := func(r *http.Request) string { return strings.Join(r.Header[test.name], "|") }
-		if got := received(t, test.settings, show, append([]string{"GET / HTTP/1.1", "Host: site.i2p"}, test.sent...)...); got != test.want {
-			t.Errorf("%q: the target received %s: %q, want %q", test.sent, test.name, got, test.want)
+		for _, host := range []string{"Host: B32", "Host: site.i2p"} {
+			if got := received(t, test.settings, show, append([]string{"GET / HTTP/1.1", host}, test.sent...)...); got != test.want {
+				t.Errorf("%s, %q: the target received %s: %q, want %q", host, test.sent, test.name, got, test.want)
+			}
 		}
 	}
 }

@@ -42,6 +42,10 @@ func (v *visit) filterResponse(h http.Header) {
 	}
 	for name, values := range h {
 		lower := strings.ToLower(name)
+		if lower == "set-cookie" {
+			h[name] = v.setCookies(values, now)
+			continue
+		}
 		for i, value := range values {
 			values[i] = v.filterValue(lower, value, now)
 		}
@@ -55,16 +59,14 @@ func (v *visit) filterResponse(h http.Header) {
 // filterValue rewrites one value of a header, whose name is in lower case.
 func (v *visit) filterValue(name, value string, now time.Time) string {
 	switch name {
-	case "location", "content-location":
-		return v.rewriteLocation(value)
 	case "link":
 		return v.rewriteLinks(value)
 	case "refresh":
 		return v.rewriteRefresh(value)
 	case "content-security-policy", "content-security-policy-report-only":
 		return v.rewritePolicy(value)
-	case "set-cookie":
-		return v.setCookie(value, now)
+	case "permissions-policy":
+		return v.rewritePermissions(value)
 	case "allow":
 		// Sort the methods. Apache lists them in a different order in each process, which would
 		// link the sites that one process serves.
@@ -76,8 +78,11 @@ func (v *visit) filterValue(name, value string, now time.Time) string {
 			return secondsUntil(at, now)
 		}
 	}
-	if opaqueHeaders[name] {
+	switch {
+	case opaqueHeaders[name]:
 		return value
+	case strings.HasSuffix(name, "location"), strings.HasSuffix(name, "redirect"): // also those for scripts, such as HX-Redirect
+		return v.rewriteLocation(value)
 	}
 	return v.rewriteURLs(value)
 }

@@ -3,7 +3,6 @@ package proxy
 import (
 	"net/url"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -14,6 +13,9 @@ import (
 // visitors in redirects, so a comparison would let a visitor confirm a guess. Instead the proxy
 // replaces every host that is not known to be harmless, and the set of harmless hosts is the same
 // on every machine.
+//
+// The Host header rarely tells the name in the browser: see visit.hidesName. So a URL that the browser
+// follows is reduced to its path, and a policy lists all of the site's names.
 
 // routerConsoles are the addresses of the router consoles of Java I2P and i2pd. They are not rewritten,
 // because sites link to the console on the visitor's own machine.
@@ -30,22 +32,62 @@ func (v *visit) shouldReplace(authority string) bool {
 	case v.isWebHost(authority), routerConsoles[strings.ToLower(authority)]:
 		return false
 	case isI2P(name):
-		return name == targetName
+		return name == targetName || v.isOtherName(name)
 	}
 	return !v.isListed(name)
 }
 
-// rewriteLocation rewrites a Location header. A URL of the site is reduced to its path, which is valid
-// under every name of the site.
+// isOtherName reports whether name is a listed I2P name at which the browser may be, but which the
+// target was not given. The target may mean to send visitors there, so only its scheme and port change.
+func (v *visit) isOtherName(name string) bool {
+	siteName, _ := splitHost(v.host)
+	targetName, _ := splitHost(v.targetHost)
+	return v.hidesName && isI2P(name) && v.isListed(name) && name != siteName && name != targetName
+}
+
+// replacementFor returns the host that replaces name where only one can stand.
+func (v *visit) replacementFor(name string) string {
+	switch {
+	case v.isOtherName(name):
+		return v.withPort(name)
+	case !v.hidesName:
+		return v.host
+	case v.pageHost != "":
+		return v.pageHost
+	case v.isOwnName(name):
+		return v.withPort(name)
+	}
+	return v.host
+}
+
+// rewriteLocation rewrites the target of a redirect.
 func (v *visit) rewriteLocation(value string) string {
 	value = strings.TrimSpace(value)
+	if authority, _ := cutOrigin(value); authority != "" && v.shouldReplace(authority) {
+		v.noteRedirect(authority)
+	}
+	return v.reduceToPath(value)
+}
+
+// cutOrigin splits a URL after its authority, which is "" if the URL does not begin with one.
+func cutOrigin(value string) (authority, rest string) {
 	m := originPattern.FindStringSubmatchIndex(value)
-	if m == nil || m[0] != 0 || value[m[4]:m[5]] != "//" || !v.shouldReplace(value[m[6]:m[7]]) {
+	if m == nil || m[0] != 0 || value[m[4]:m[5]] != "//" {
+		return "", value
+	}
+	return value[m[6]:m[7]], value[m[1]:]
+}
+
+// reduceToPath rewrites a URL. One of the site is reduced to its path, which is valid under every
+// name of the site.
+func (v *visit) reduceToPath(value string) string {
+	authority, path := cutOrigin(value)
+	name, _ := splitHost(authority)
+	if authority == "" || !v.shouldReplace(authority) || v.isOtherName(name) {
 		return v.rewriteURLs(value)
 	}
-	v.noteRedirect(value[m[6]:m[7]])
 	// Browsers would read a second slash or a backslash as the start of another host.
-	path := strings.TrimLeft(value[m[1]:], "/\t")
+	path = strings.TrimLeft(path, "/\t")
 	if rest, ok := strings.CutPrefix(path, `\`); ok {
 		path = "%5C" + rest
 	}
@@ -68,17 +110,22 @@ var originPattern = regexp.MustCompile(`(?i)(?:(?:http|ws)s?(:|%3A)|^)(//|%2F%2F
 	`((?:[a-z0-9._*-]|\[[0-9a-z:.%]+\]|%5B[0-9a-f:.%]+?%5D)+(?:(?::|%3A)(?:[0-9]+|\*))?)`)
 
 // rewriteURLs rewrites all URLs in a header value.
-func (v *visit) rewriteURLs(value string) string {
+func (v *visit) rewriteURLs(value string) string { return v.replaceHosts(value, v.replacementFor) }
+
+// replaceHosts is like rewriteURLs, but replacement chooses the new host for a name.
+func (v *visit) replaceHosts(value string, replacement func(name string) string) string {
 	if !strings.Contains(value, "//") && !strings.Contains(strings.ToLower(value), "%2f%2f") {
 		return value
 	}
 	return originPattern.ReplaceAllStringFunc(value, func(origin string) string {
 		m := originPattern.FindStringSubmatch(origin)
 		colon, slashes, authority := m[1], m[2], m[3]
-		if plain, err := url.PathUnescape(authority); err == nil && !v.shouldReplace(plain) {
+		plain, err := url.PathUnescape(authority)
+		if err == nil && !v.shouldReplace(plain) {
 			return origin
 		}
-		host := v.host
+		name, _ := splitHost(plain)
+		host := replacement(name)
 		if slashes != "//" {
 			host = url.QueryEscape(host)
 		}
@@ -97,7 +144,11 @@ var linkTarget = regexp.MustCompile(`<[^>]*>`)
 // rewriteLinks rewrites a Link header. URLs outside angle brackets identify relation types, and are left
 // unchanged.
 func (v *visit) rewriteLinks(value string) string {
-	return linkTarget.ReplaceAllStringFunc(value, func(link string) string { return "<" + v.rewriteURLs(link[1:]) })
+	rewrite := v.rewriteURLs // some clients expect an absolute URL
+	if v.hidesName && v.pageHost == "" {
+		rewrite = v.reduceToPath
+	}
+	return linkTarget.ReplaceAllStringFunc(value, func(link string) string { return "<" + rewrite(link[1:]) })
 }
 
 var refreshDelay = regexp.MustCompile(`(?i)^[0-9.\s]*[;,]?\s*(?:url\s*=\s*)?['"]?`)
@@ -105,48 +156,5 @@ var refreshDelay = regexp.MustCompile(`(?i)^[0-9.\s]*[;,]?\s*(?:url\s*=\s*)?['"]
 // rewriteRefresh rewrites a Refresh header.
 func (v *visit) rewriteRefresh(value string) string {
 	delay := refreshDelay.FindString(value)
-	return delay + v.rewriteURLs(value[len(delay):])
-}
-
-// droppedDirectives are the Content-Security-Policy directives that are removed. They make a
-// browser use HTTPS, or send reports to an endpoint that is defined in a removed header.
-var droppedDirectives = setOf("upgrade-insecure-requests", "block-all-mixed-content", "report-to")
-
-// rewritePolicy rewrites a Content-Security-Policy header, so that the sources that the site could load
-// over HTTPS can be loaded over HTTP.
-func (v *visit) rewritePolicy(value string) string {
-	var policies []string
-	for policy := range strings.SplitSeq(value, ",") {
-		var directives []string
-		for directive := range strings.SplitSeq(policy, ";") {
-			words := strings.Fields(directive)
-			if len(words) == 0 || droppedDirectives[strings.ToLower(words[0])] {
-				continue
-			}
-			for i, word := range words[1:] {
-				words[i+1] = v.policySource(strings.ToLower(words[0]), word)
-			}
-			directives = append(directives, strings.Join(slices.Compact(words), " "))
-		}
-		if len(directives) > 0 {
-			policies = append(policies, strings.Join(directives, "; "))
-		}
-	}
-	return strings.Join(policies, ", ")
-}
-
-// policySource rewrites one word of a directive.
-func (v *visit) policySource(directive, word string) string {
-	hasSources := strings.Contains(directive, "-src") || directive == "frame-ancestors" || directive == "form-action" || directive == "base-uri"
-	switch lower := strings.ToLower(word); {
-	case !hasSources:
-		return v.rewriteURLs(word)
-	case lower == "https:", lower == "wss:", lower == "https://*":
-		return "'self'"
-	case strings.Contains(word, "//"):
-		return v.rewriteURLs(word)
-	case word == "*", strings.HasPrefix(word, "'"), strings.HasSuffix(word, ":"):
-		return word
-	}
-	return strings.TrimPrefix(v.rewriteURLs("//"+word), "//") // a host without a scheme
+	return delay + v.reduceToPath(value[len(delay):])
 }

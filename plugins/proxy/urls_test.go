@@ -11,7 +11,8 @@ import (
 
 const testDate = "Mon, 02 Jan 2006 15:04:05 GMT"
 
-// filtered returns a response header as a visitor of site.i2p receives it from s.
+// filtered returns a response header as a visitor receives it from s, if its router sends site.i2p as
+// Host. names_test.go has the visitors that send the address.
 func filtered(s Service, name, value string) http.Header {
 	s.Target = "http://127.0.0.1:8080"
 	p := testkit.Must(s.prepare())
@@ -66,8 +67,8 @@ func TestHeaderValues(t *testing.T) {
 	const csp = "Content-Security-Policy"
 	for _, test := range []struct{ name, from, to string }{
 		{"Content-Location", "//127.0.0.1:8080/a", "/a"},
-		{"Refresh", "5; url=http://127.0.0.1:8080/a", "5; url=http://site.i2p/a"},
-		{"Refresh", "0;URL='//alice/a'", "0;URL='//site.i2p/a'"},
+		{"Refresh", "5; url=http://127.0.0.1:8080/a", "5; url=/a"},
+		{"Refresh", "0;URL='//alice/a'", "0;URL='/a'"},
 		{"Link", `<http://site.i2p:8080/a.css>; rel=preload, <//alice/b>; rel="https://api.w.org/"`, `<http://site.i2p/a.css>; rel=preload, <//site.i2p/b>; rel="https://api.w.org/"`},
 		{"Content-Type", `application/ld+json; profile="https://www.w3.org/ns/activitystreams"`, `application/ld+json; profile="https://www.w3.org/ns/activitystreams"`},
 		{"X-Pingback", "https://alice.example/xmlrpc.php", "http://site.i2p/xmlrpc.php"},
@@ -79,7 +80,7 @@ func TestHeaderValues(t *testing.T) {
 		{csp, "Upgrade-Insecure-Requests", ""},
 		{"Retry-After", "Mon, 02 Jan 2006 15:04:35 GMT", "30"},
 		{"Set-Cookie", "a=http://alice; Domain=127.0.0.1; Path=/; Secure; SameSite=None; Partitioned", "a=http://alice; Path=/"},
-		{"Set-Cookie", "a=b; domain=.Site.i2p; HttpOnly; SameSite=Lax", "a=b; domain=.Site.i2p; HttpOnly; SameSite=Lax"},
+		{"Set-Cookie", "a=b; domain=.Site.i2p; HttpOnly; SameSite=Lax", "a=b; HttpOnly; SameSite=Lax; Domain=.Site.i2p"},
 		{"Set-Cookie", "__Host-id=1; Secure; Path=/", "i2p-__Host-id=1; Path=/"},
 		{"Set-Cookie", "a=b; expires=Mon, 02-Jan-2006 16:04:04 GMT; Path=/", "a=b; Path=/; Max-Age=3600"},
 		{"Set-Cookie", "a=b; Expires=Mon, 02 Jan 2006 16:04:05 GMT; Max-Age=7", "a=b; Max-Age=7"},
@@ -115,11 +116,11 @@ func TestExpires(t *testing.T) {
 // FuzzFilterResponse checks that no header value makes the filter panic or redirect a browser to
 // another host.
 func FuzzFilterResponse(f *testing.F) {
-	for _, seed := range []string{"http://a//b", `//a/\b`, "a; b c, d", "<//a>", "__Host-a=b; expires=0", "http%3A%2F%2F%5B::1%5D"} {
+	for _, seed := range []string{"http://a//b", `//a/\b`, "a; b c, d", "<//a>", `a=(self "//b"), c="d`, "__Host-a=b; expires=0", "http%3A%2F%2F%5B::1%5D"} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
-		for _, name := range []string{"Link", "Refresh", "Set-Cookie", "Content-Security-Policy", "Expires", "X-Other"} {
+		for _, name := range []string{"Link", "Refresh", "Set-Cookie", "Content-Security-Policy", "Permissions-Policy", "Expires", "X-Other"} {
 			filtered(Service{}, name, value)
 		}
 		got := filtered(Service{}, "Location", "http://alice/"+value).Get("Location")

@@ -236,7 +236,7 @@ func (d *deployment) holdStreams(site string) {
 		visitor := d.openVisitor("stranger")
 		conn, err := visitor.Host().DialContext(d.ctx, "i2p", fmt.Sprint(d.keys[site].Destination.Base32(), ":", homePort))
 		testkit.Check(d.t, err)
-		fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: site.i2p\r\nConnection: close\r\n\r\n", slowPath)
+		fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", slowPath, d.keys[site].Destination.Base32())
 		go func() {
 			defer visitor.Close()
 			io.Copy(io.Discard, conn)

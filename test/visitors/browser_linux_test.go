@@ -7,6 +7,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -22,7 +24,8 @@ import (
 )
 
 // TestLoginInABrowser checks that Chromium can log in to an application that is written for
-// https://app.example, through simnet's HTTP proxy and "onelease up".
+// https://app.example, through simnet's HTTP proxy and "onelease up". It does so at the
+// site's address and at its name, which the site does not get as Host.
 func TestLoginInABrowser(t *testing.T) {
 	if !switches.On(switches.Page) {
 		t.Skip("needs Chromium: make test-page")
@@ -34,22 +37,33 @@ func TestLoginInABrowser(t *testing.T) {
 	startProgram(t, onelease, "simnet", "--i2cp", router, "--http-proxy", httpProxy)
 	log := startProgram(t, onelease, "up", "--dir", filepath.Join(dir, "site"), "--router", "a="+router, "--builtin", "proxy",
 		"--set", fmt.Sprintf("proxy.target=%q", app.URL), "--set", `proxy.spoof-host="app.example"`,
-		"--set", `proxy.headers=["X-Forwarded-Proto: https"]`)
+		"--set", `proxy.names=["blog.i2p"]`, "--set", `proxy.headers=["X-Forwarded-Proto: https"]`)
 	var site string
 	testkit.Until(t, "the site responds", func() bool {
 		site = "http://" + regexp.MustCompile(`[a-z2-7]{52}\.b32\.i2p`).FindString(log.String())
 		return exec.Command("curl", "--fail", "--max-time", "20", "--noproxy", "", "--proxy", httpProxy, site).Run() == nil
 	})
 
+	// addressBook resolves every name to the site, and sends its address as Host.
+	addressBook := httptest.NewServer(&httputil.ReverseProxy{
+		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(testkit.Must(url.Parse(site))) },
+		Transport: &http.Transport{Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: httpProxy})},
+	})
+	defer addressBook.Close()
+	checkLogin(t, httpProxy, site)
+	checkLogin(t, addressBook.Listener.Addr().String(), "http://blog.i2p")
+}
+
+func checkLogin(t *testing.T, httpProxy, site string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	browser := exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-quic",
 		"--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",
-		"--user-data-dir="+filepath.Join(dir, "profile"), "--proxy-server="+httpProxy, "--virtual-time-budget=30000", "--dump-dom", site)
+		"--user-data-dir="+t.TempDir(), "--proxy-server="+httpProxy, "--virtual-time-budget=30000", "--dump-dom", site)
 	browser.WaitDelay = time.Second
 	page, err := browser.Output()
 	if want := "account: alice, inline script blocked"; !strings.Contains(string(page), want) {
-		t.Errorf("the browser shows %q (err = %v), want %q", page, err, want)
+		t.Errorf("at %s the browser shows %q (err = %v), want %q", site, page, err, want)
 	}
 }
 
@@ -94,7 +108,7 @@ func httpsApplication() http.Handler {
 			return
 		}
 		w.Header().Set("Strict-Transport-Security", "max-age=31536000")
-		w.Header().Set("Content-Security-Policy", "default-src 'none'; script-src "+origin+"; connect-src 'self'; upgrade-insecure-requests")
+		w.Header().Set("Content-Security-Policy", "default-src 'none'; script-src "+origin+"/app.js; connect-src 'self'; upgrade-insecure-requests")
 		mux.ServeHTTP(w, r)
 	})
 }

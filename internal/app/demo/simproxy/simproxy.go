@@ -5,6 +5,7 @@
 package simproxy
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -13,13 +14,16 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"strings"
+
+	"github.com/onelease/onelease/i2p"
 )
 
-// New returns a proxy that connects with dial. Each request uses its own stream.
+// New returns a proxy that connects with dial. Each request uses its own stream. As with Java I2P and
+// current i2pd, the site gets its b32 address as Host instead of the name that the visitor has typed.
 func New(dial func(ctx context.Context, network, address string) (net.Conn, error)) http.Handler {
 	forward := &httputil.ReverseProxy{
 		Rewrite:   func(*httputil.ProxyRequest) {}, // a request to a proxy already has an absolute URL
-		Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true},
+		Transport: transport(dial),
 		ErrorLog:  log.New(io.Discard, "", 0),
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
 			http.Error(w, fmt.Sprintf("cannot reach the site: %v", err), http.StatusBadGateway)
@@ -36,3 +40,27 @@ func New(dial func(ctx context.Context, network, address string) (net.Conn, erro
 		}
 	})
 }
+
+// A transport dials before it writes a request, since only the stream tells the site's address.
+type transport func(ctx context.Context, network, address string) (net.Conn, error)
+
+func (dial transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	name := r.URL.Hostname()
+	conn, err := dial(r.Context(), "tcp", net.JoinHostPort(name, cmp.Or(r.URL.Port(), "80")))
+	if err != nil {
+		return nil, err
+	}
+	if site, ok := conn.RemoteAddr().(*i2p.Addr); ok && !strings.HasSuffix(name, ".b32.i2p") {
+		r = r.Clone(r.Context())
+		r.Host = site.Hash.Base32() + strings.TrimPrefix(r.URL.Host, name)
+	}
+
+	dialed := func(context.Context, string, string) (net.Conn, error) { return conn, nil }
+	response, err := (&http.Transport{DialContext: dialed, DisableKeepAlives: true}).RoundTrip(r)
+	if err != nil {
+		conn.Close()
+	}
+	return response, err
+}
+
+var _ http.RoundTripper = transport(nil)

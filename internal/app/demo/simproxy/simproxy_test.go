@@ -10,7 +10,16 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/i2p"
 )
+
+var siteHash = i2p.Hash{1}
+
+// A stream is a socket to the site.
+type stream struct{ net.Conn }
+
+func (stream) RemoteAddr() net.Addr { return &i2p.Addr{Hash: siteHash} }
 
 func TestProxy(t *testing.T) {
 	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -22,13 +31,15 @@ func TestProxy(t *testing.T) {
 		if dialed = address; strings.HasPrefix(address, "gone") {
 			return nil, errors.New("no such Destination")
 		}
-		return new(net.Dialer).DialContext(ctx, "tcp", site.Listener.Addr().String())
+		conn, err := new(net.Dialer).DialContext(ctx, "tcp", site.Listener.Addr().String())
+		return stream{conn}, err
 	}))
 	defer proxy.Close()
 	proxyURL, _ := url.Parse(proxy.URL)
 	client := http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(proxyURL)}}
 	for target, want := range map[string]string{
 		"http://site.b32.i2p/page": "200 site.b32.i2p/page",
+		"http://blog.i2p/page":     "200 " + siteHash.Base32() + "/page",
 		"http://gone.b32.i2p/":     "502 cannot reach the site: no such Destination",
 		"http://example.org/":      "400 this is a proxy",
 	} {
