@@ -90,7 +90,7 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	defer stop()
 	ln.Close()
 	<-serveErr // now server tracks all accepted connections
-	server.firstRequests.wait()
+	server.firstRequests.wait(min(max(limit, silentConnAge), firstRequestTimeout))
 	err = server.Shutdown(shutdownCtx)
 	if err == nil {
 		err = server.work.wait(shutdownCtx)
@@ -237,8 +237,12 @@ var (
 )
 
 // firstRequestTimeout limits the wait for the first request on a connection that was accepted just
-// before shutdown.
-const firstRequestTimeout = 5 * time.Second
+// before shutdown. Routers resend a lost packet of a new stream after 9 s.
+const firstRequestTimeout = 15 * time.Second
+
+// silentConnAge is the age from which Shutdown closes a connection that has sent nothing, as browsers open
+// them in advance. A shorter wait would report it as a request that was cut off.
+const silentConnAge = 5 * time.Second
 
 // firstRequests tracks an http.Server's connections whose first request has not reached the handler
 // yet. Shutdown would drop them without a response, even after reading the request, because
@@ -287,9 +291,9 @@ func (f *firstRequests) untrack(conn net.Conn) {
 	}
 }
 
-// wait waits until no connection is pending, or firstRequestTimeout has passed. It must be called
-// only after the server has stopped accepting connections.
-func (f *firstRequests) wait() {
+// wait waits until no connection is pending, or timeout has passed. It must be called only after the
+// server has stopped accepting connections.
+func (f *firstRequests) wait(timeout time.Duration) {
 	f.mu.Lock()
 	if len(f.pending) == 0 {
 		f.mu.Unlock()
@@ -300,6 +304,6 @@ func (f *firstRequests) wait() {
 	f.mu.Unlock()
 	select {
 	case <-drained:
-	case <-time.After(firstRequestTimeout):
+	case <-time.After(timeout):
 	}
 }

@@ -354,7 +354,7 @@ func TestHTTPAnswersAcceptedConnections(t *testing.T) {
 		time.Sleep(time.Second)
 		stopped := make(chan error, 1)
 		go func() { stopped <- stop() }()
-		time.Sleep(time.Second)
+		time.Sleep(12 * time.Second) // a router's first timeout, and a slow path
 		fmt.Fprint(conn, "Host: x\r\n\r\n")
 		response, err := io.ReadAll(conn)
 		if err != nil || !strings.HasSuffix(string(response), "hello") {
@@ -364,4 +364,26 @@ func TestHTTPAnswersAcceptedConnections(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// TestSilentConnectionDelaysShutdownBriefly has a connection that a browser has opened in advance.
+func TestSilentConnectionDelaysShutdownBriefly(t *testing.T) {
+	for limit, want := range map[time.Duration]time.Duration{time.Second: silentConnAge, 8 * time.Second: 8 * time.Second, time.Minute: firstRequestTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newStreamRig(t, 1, nil)
+			defer r.stop()
+			ctx, cancel := context.WithCancelCause(t.Context())
+			stopped := make(chan error, 1)
+			go func() { stopped <- HTTP(80, http.NotFoundHandler()).Serve(ctx, r.host) }()
+			synctest.Wait()
+			defer r.dial(r.net.NewRemote(0, false), 80).Close()
+			time.Sleep(time.Second)
+
+			began := time.Now()
+			cancel(&Ending{Limit: limit})
+			if err := <-stopped; err != nil || (time.Since(began)-want).Abs() > time.Second {
+				t.Errorf("with a limit of %v, Serve = %v after %v, want nil after %v", limit, err, time.Since(began), want)
+			}
+		})
+	}
 }
