@@ -28,7 +28,7 @@ func evaluateRoles(routers []Router, hasOtherRouters bool) []Result {
 		}
 	}
 	if !hasOtherRouters {
-		results = append(results, missingRoles(members, publishers)...)
+		results = append(results, missingRoles(members, publishers, routers[0].Own)...)
 	}
 	if len(results) == 0 {
 		return passed(checkRoles, "", fmt.Sprintf("members: %d, publishers: %d", members, publishers))
@@ -36,11 +36,12 @@ func evaluateRoles(routers []Router, hasOtherRouters bool) []Result {
 	return results
 }
 
-func missingRoles(members, publishers int) (results []Result) {
-	switch members {
-	case 0:
+// missingRoles accepts a single Onelease router, which is the recommended setup of a machine.
+func missingRoles(members, publishers int, ownRouters bool) (results []Result) {
+	switch {
+	case members == 0:
 		results = faultResult("no-member", "", "no router is a member")
-	case 1:
+	case members == 1 && !ownRouters:
 		results = faultResult("single-member", "", "only one router is a member")
 	}
 	if publishers == 0 {

@@ -20,6 +20,15 @@ func TestOwnRoutersHaveNoRoles(t *testing.T) {
 	}
 }
 
+// TestOneEdgeIsNoFault checks the recommended setup of a machine.
+func TestOneEdgeIsNoFault(t *testing.T) {
+	for _, r := range evaluateRoles([]Router{{Name: "edge", Member: true, Publisher: true, Own: true}}, false) {
+		if r.State != OK {
+			t.Errorf("check %s: %s; want ok", r.Check, r.Found)
+		}
+	}
+}
+
 // TestMemberStartedLater checks that a LeaseSet without the tunnels of a newly started member is
 // reported as a single member's LeaseSet only after listingDelay.
 func TestMemberStartedLater(t *testing.T) {

@@ -156,7 +156,7 @@ var Table = []Check{
 			"Give one the role publisher, preferably a small, dedicated router"},
 		{"no-member", Fail, "No router is a member",
 			"Give two routers the role member"},
-		{"single-member", Warn, "Only one router is a member",
+		{"single-member", Warn, "Only one stock router is a member",
 			"Give a second router the role member"},
 		{"both-roles", Warn, "A member that also publishes serves alone or is a spare, and draining it interrupts its visitors",
 			"Publish through a separate router, such as i2pd with notransit=true"},
