@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
+	"github.com/onelease/onelease/internal/lib/dirlock"
 )
 
 // errDegraded makes the command fail after it has shown the problems.
@@ -29,6 +30,8 @@ type clusterStatus struct {
 	watch  watchFlags
 	json   jsonFlag
 	check  bool
+	// machine is the name of the directory's machine, if the command fails unless that runs.
+	machine string
 }
 
 // statusCommand returns the legacy form of "onelease status" for a node's directory.
@@ -59,16 +62,35 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 		return err // retrying would not help
 	}
 	return f.watch.run(cmd, f.json, func() error {
+		stopped := f.stoppedMachine()
+		if len(stopped) > 0 && !f.json.on {
+			fmt.Fprintf(cmd.OutOrStdout(), "%s\n\n", stopped[0].Text)
+		}
 		status, err := f.query(cmd, client)
 		if err == nil {
+			status.Checks = append(stopped, status.Checks...)
 			status.Checks = append(status.Checks, failedReload(cmd.Context(), f.access.dir)...)
 			err = f.json.show(cmd, status)
 		}
-		if err == nil && f.check && !status.healthy() {
-			err = errDegraded
+		switch {
+		case err != nil:
+			return err
+		case f.check && !status.healthy():
+			return errDegraded
+		case len(stopped) > 0:
+			return errNotReady
 		}
-		return err
+		return nil
 	})
+}
+
+// stoppedMachine returns a failed check if no process runs the machine. One that a Go program runs has no
+// control socket, so only the directory's lock tells.
+func (f *clusterStatus) stoppedMachine() []rolestatus.CheckResult {
+	if f.machine == "" || !dirlock.IsFree(f.access.dir) {
+		return nil
+	}
+	return []rolestatus.CheckResult{{Name: "running", Text: fmt.Sprintf("machine %s is NOT RUNNING: start it", f.machine)}}
 }
 
 func (f *clusterStatus) query(cmd *cobra.Command, client *cluster.Client) (statusView, error) {

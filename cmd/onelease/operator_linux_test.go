@@ -45,8 +45,14 @@ func TestOperatorChecksACluster(t *testing.T) {
 	answers := []string{"(m1.edge) answered", "(m2.edge) answered", "(m3.edge) answered", "through " + bridge + ": answered with status 200 (hello "}
 	awaitCommand(t, 0, answers, "doctor", "--dir", dir, "--quick", "--visit", "--sam", bridge)
 
-	machines[2].process.kill()
+	machines[2].process.stop()
 	awaitStatus(t, dir, "m3 is down")
+	awaitCommand(t, exitFailed, []string{"Leader "}, "status", "--dir", machines[2].dir)
+	if text := try(t, "", "status", "--dir", machines[2].dir).stdout; !strings.HasPrefix(text, "machine m3 is NOT RUNNING") {
+		t.Errorf("status of a stopped machine, want that in the first line:\n%s", text)
+	}
+	awaitCommand(t, exitFailed, []string{`"running"`}, "status", "--dir", machines[2].dir, "--json")
+	awaitCommand(t, 0, nil, "cluster", "status", "--dir", machines[2].dir)
 	text := do(t, "report", "--dir", dir)
 	report := decode[admin.BugReport](t, text)
 	if report.Checks["machines"].Failed != 1 || len(report.Counters) == 0 || len(report.Events) == 0 || len(report.Others) != 2 {

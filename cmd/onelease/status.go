@@ -62,8 +62,8 @@ how far its clock is ahead of the leader's.
 --admin asks a node of any role at its admin address. Except on loopback this uses TLS and
 needs --token-file, and --ca if the system does not trust the node's certificate.
 
-Exit codes: 0 the node is ready, or the leader answered; 1 it is not ready, does not answer, or
-with --check has any problem; 2 invalid usage.`,
+Exit codes: 0 the node is ready, or the leader answered; 1 it is not ready, does not answer, is a
+cluster's machine that does not run, or with --check has any problem; 2 invalid usage.`,
 		Example: `  onelease status --dir /var/lib/onelease/site-1
   onelease status --dir /var/lib/onelease/b1 --watch
   onelease status --dir /var/lib/onelease/backend-1 --json
@@ -111,12 +111,16 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 			return err
 		}
 		// A running machine reports its own checks as well as the cluster's, even without a leader.
-		running := clustermember.Is(dir) && userfile.Exists(backendprocess.ControlPath(dir)) && f.access.destination == "" && len(f.access.balancers) == 0
+		asksMachine := clustermember.Is(dir) && f.access.destination == "" && len(f.access.balancers) == 0
+		running := asksMachine && userfile.Exists(backendprocess.ControlPath(dir))
 		if err == nil && node.Role != string(pki.Backend) && !running {
 			if f.site != "" {
 				return wrongUse(cmd, errSiteFlag)
 			}
 			leader := clusterStatus{access: f.access, watch: f.watch, json: f.json, check: f.check}
+			if asksMachine {
+				leader.machine = node.Name
+			}
 			return leader.run(cmd, args)
 		}
 		f.client.Addr = admin.Unix + backendprocess.ControlPath(dir)

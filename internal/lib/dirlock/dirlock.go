@@ -41,3 +41,13 @@ func Lock(dir string) (*os.File, error) {
 		}
 	}
 }
+
+// IsFree reports whether no process holds the lock of dir. It is false if that cannot be determined.
+func IsFree(dir string) bool {
+	f, err := os.Open(filepath.Join(dir, "lock"))
+	if err != nil {
+		return errors.Is(err, os.ErrNotExist)
+	}
+	defer f.Close()
+	return tryLock(f) == nil // a concurrent Lock tries again
+}
