@@ -152,6 +152,9 @@ func (s service) RemoveDestination(ctx context.Context, r *clusterpb.RemoveDesti
 	}
 	n.changeMu.Lock()
 	defer n.changeMu.Unlock()
+	if err := n.setErasure(ctx, hash, r.GetDeleteKeyFiles()); err != nil {
+		return nil, grpcError(err)
+	}
 	command := ledger.RemoveDestination(hash)
 	if blocks := admission.Blocks(n.store.State().Destination(hash).Blocks); len(blocks.Current()) > 0 {
 		command.Version = ledger.ChoiceVersion // it keeps them, for a site that is added again under another name
@@ -163,6 +166,17 @@ func (s service) RemoveDestination(ctx context.Context, r *clusterpb.RemoveDesti
 	n.wakeSync()
 	n.cfg.Logger.Info("Destination removed", "address", hash.Base32())
 	return &clusterpb.RemoveDestinationReply{}, nil
+}
+
+// setErasure records whether the machines delete their key files once the Destination is removed.
+func (n *Node) setErasure(ctx context.Context, hash i2p.Hash, erase bool) (err error) {
+	if sealedkeys.IsErased(n.store.State(), hash) { // by an earlier removal
+		_, err = n.store.Apply(ctx, ledger.RemoveInvite(sealedkeys.ErasureID(hash)))
+	}
+	if err == nil && erase {
+		_, err = n.store.Apply(ctx, ledger.PutInvite(sealedkeys.Erasure(hash, time.Now()), time.Now()))
+	}
+	return err
 }
 
 // ListDestinations implements clusterpb.ClusterServer.

@@ -187,10 +187,13 @@ func destinationRemoveCommand() *cobra.Command {
 		Short: "Stop serving a Destination and delete its keys from the balancers",
 		Long: `Remove closes an added Destination's streams and deletes its keys from the balancers.
 The other Destinations are not interrupted. First remove the site from the configuration, or stop
-its backends. On a terminal the command asks first.
+its backends.
 
-Only a backup, or a key file outside the machines' directories, brings the Destination back;
-"onelease key export --site" writes one. Its backends' certificates are then valid again.
+On a terminal the command asks first. After that confirmation, or with --yes, it also deletes the
+site's key files in the machines' directories. Otherwise they stay.
+
+A key file or a backup brings the Destination back; "onelease key export --site" writes one. Its
+backends' certificates are then valid again.
 The cluster's first Destination cannot be removed.`,
 		Example: `  onelease cluster destination remove shop --dir b1`,
 		Args:    oneArg("name"),
@@ -201,18 +204,22 @@ The cluster's first Destination cannot be removed.`,
 					return err
 				}
 			}
+			isConfirmed := yes || atTerminal()
 			err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-				_, err := leader.RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: args[0]})
+				_, err := leader.RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: args[0], DeleteKeyFiles: isConfirmed})
 				return err
 			})
 			if err == nil {
 				_, err = fmt.Fprintf(cmd.OutOrStdout(), "Removed Destination %s.\n", args[0])
 			}
+			if err == nil && !isConfirmed {
+				fmt.Fprintln(cmd.ErrOrStderr(), "Its key files in the machines' directories stay, since --yes was not given.")
+			}
 			return err
 		},
 	}
 	access.add(cmd)
-	cmd.Flags().BoolVar(&yes, "yes", false, "delete the keys without asking")
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask, and also delete the machines' key files")
 	return cmd
 }
 

@@ -183,7 +183,7 @@ func TestRenameKeepsProtections(t *testing.T) {
 			testkit.Check(t, m.Reload())
 		}
 		time.Sleep(15 * time.Second) // the site drains
-		testkit.Check(t, w.RemoveDestination(club))
+		testkit.Check(t, w.RemoveDestination(club, true))
 		for _, m := range w.Machines {
 			table := m.File.Add(club)
 			*table = mt.Table{Site: club, Name: "lodge", KeyFile: table.KeyFile}

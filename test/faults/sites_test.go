@@ -60,7 +60,7 @@ func TestSitesComeAndGo(t *testing.T) {
 
 		m1.Stop()
 		d.Await("a leader", time.Minute, func() bool { return d.Leader() != nil })
-		testkit.Check(t, d.RemoveDestination(&mt.Site{Keys: oldWiki}))
+		testkit.Check(t, d.RemoveDestination(&mt.Site{Keys: oldWiki}, true))
 		d.apply(1, d.write(blog+wiki, "x"), "the keys of site wiki are in no backup")
 		testkit.Check(t, m1.Start())
 		d.awaitHealthy()
@@ -73,6 +73,34 @@ func TestSitesComeAndGo(t *testing.T) {
 
 		d.apply(2, d.write(staticSite("notes", "")+blog+wiki, "back"))
 		d.NewVisitor().Await(d.site, "back", 2*time.Minute)
+	})
+}
+
+// TestUnconfirmedRemovalKeepsKeyFile removes a Destination as a script without --yes does. Its key file brings it
+// back, also if an earlier removal of the same keys was confirmed.
+func TestUnconfirmedRemovalKeepsKeyFile(t *testing.T) {
+	runDeployer(t, func(t *testing.T, d *deployer) {
+		m1, notes, wiki := d.Machines[0], staticSite("notes", ""), staticSite("wiki", "")
+		d.apply(0, d.write(notes+wiki, "x"))
+		keyFile := filepath.Join(clustermember.SiteDir(m1.Dir, "wiki"), "destination.dat")
+		keys := testkit.Must(i2p.ReadKeyFile(keyFile))
+		for _, isConfirmed := range []bool{true, false} {
+			d.apply(0, d.write(notes, "x"))
+			time.Sleep(15 * time.Second) // the site drains
+			testkit.Check(t, d.RemoveDestination(&mt.Site{Keys: keys}, isConfirmed))
+			time.Sleep(time.Minute)
+			testkit.Check(t, m1.Restart())
+			d.awaitHealthy()
+			if _, err := os.Stat(keyFile); (err != nil) != isConfirmed {
+				t.Fatalf("key file after a removal with confirmation = %t: %v", isConfirmed, err)
+			}
+
+			if isConfirmed {
+				testkit.Check(t, i2p.WriteKeyFile(keyFile, keys, i2p.KeyBinary))
+			}
+			d.apply(0, d.write(notes+wiki, "back"))
+			d.NewVisitor().Await(&mt.Site{Keys: keys}, "back", 2*time.Minute)
+		}
 	})
 }
 

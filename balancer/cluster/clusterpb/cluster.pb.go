@@ -194,10 +194,11 @@ func (x *AddDestinationReply) GetPending() []string {
 }
 
 type RemoveDestinationRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Destination   string                 `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Destination    string                 `protobuf:"bytes,1,opt,name=destination,proto3" json:"destination,omitempty"`                                // name or b32 address
+	DeleteKeyFiles bool                   `protobuf:"varint,2,opt,name=delete_key_files,json=deleteKeyFiles,proto3" json:"delete_key_files,omitempty"` // also the plain key files in the machines' directories
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RemoveDestinationRequest) Reset() {
@@ -235,6 +236,13 @@ func (x *RemoveDestinationRequest) GetDestination() string {
 		return x.Destination
 	}
 	return ""
+}
+
+func (x *RemoveDestinationRequest) GetDeleteKeyFiles() bool {
+	if x != nil {
+		return x.DeleteKeyFiles
+	}
+	return false
 }
 
 type RemoveDestinationReply struct {
@@ -3228,9 +3236,10 @@ const file_balancer_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12!\n" +
 	"\fprivate_keys\x18\x02 \x01(\fR\vprivateKeys\"/\n" +
 	"\x13AddDestinationReply\x12\x18\n" +
-	"\apending\x18\x01 \x03(\tR\apending\"<\n" +
+	"\apending\x18\x01 \x03(\tR\apending\"f\n" +
 	"\x18RemoveDestinationRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\x18\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\x12(\n" +
+	"\x10delete_key_files\x18\x02 \x01(\bR\x0edeleteKeyFiles\"\x18\n" +
 	"\x16RemoveDestinationReply\"\x19\n" +
 	"\x17ListDestinationsRequest\"]\n" +
 	"\x15ListDestinationsReply\x12D\n" +

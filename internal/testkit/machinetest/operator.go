@@ -142,10 +142,10 @@ func (m *Machine) Lead() error {
 	})
 }
 
-// RemoveDestination is "onelease cluster destination remove".
-func (w *World) RemoveDestination(s *Site) error {
+// RemoveDestination is "onelease cluster destination remove", with --yes if isConfirmed.
+func (w *World) RemoveDestination(s *Site, isConfirmed bool) error {
 	return w.Command("destination remove", func(ctx context.Context, conn *cluster.Conn) error {
-		_, err := conn.RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: s.Keys.Destination.Base32()})
+		_, err := conn.RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: s.Keys.Destination.Base32(), DeleteKeyFiles: isConfirmed})
 		return err
 	})
 }

@@ -10,13 +10,15 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
 )
 
 // The machine that has generated a site's keys has a plain copy in the site's directory, which must go when the
-// cluster deletes the keys. A key file that the cluster has not served since it was put there may be the only one.
+// operator confirms the deletion of the keys. A key file that the cluster has not served since it was put there may be
+// the only one.
 
 // copyMark, beside a key file, has the address of that file's keys once the cluster has them.
 const copyMark = "destination.copy"
@@ -58,18 +60,19 @@ func (m *Machine) keyCopies() (all []keyCopy) {
 	return all
 }
 
-// tendKeyCopies marks the copies of the cluster's keys, and deletes those whose Destination has been removed. Only the
-// leader can confirm a removal.
+// tendKeyCopies marks the copies of the cluster's keys, and deletes those whose Destination has been removed with an
+// erasure. Only the leader can confirm a removal.
 func (m *Machine) tendKeyCopies(ctx context.Context) (err error) {
 	m.copiesMu.Lock()
 	defer m.copiesMu.Unlock()
 	var suspects []keyCopy
 	for _, c := range m.keyCopies() {
-		d, isKnown := m.state().Destinations[c.hash]
+		state := m.state()
+		d := state.Destinations[c.hash]
 		switch isMarked := c.isMarked(); {
 		case d.Name != "" && !isMarked:
 			err = errors.Join(err, c.mark())
-		case d.Name == "" && isMarked && isKnown: // a state that never had the Destination has not deleted it
+		case d.Name == "" && isMarked && sealedkeys.IsErased(state, c.hash):
 			suspects = append(suspects, c)
 		}
 	}
