@@ -22,7 +22,10 @@ func reportCommand() *cobra.Command {
 		Long: `Report prints versions, the results of checks, rounded counters and recent events of the process
 that runs in --dir, as JSON, where that process has crashed, and why it cannot start. It has no
 address, port, hash, name, path or time of day. Attach it to a bug report instead of the status,
-the doctor's output or the log, which name your site.`,
+the doctor's output or the log, which name your site.
+
+Once the process has served 50 visitors, the report also has coarse quantiles of their round
+trips. In a cluster, each machine reports the visitors that it has served.`,
 		Example: "  onelease report --dir site-1 > report.json",
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -347,6 +347,7 @@ func (st *Stream) measureLocked(f *flow, a arrivals, now time.Duration) {
 	// The ack of a segment that was sent twice may be for either time.
 	if oldest.transmissions == 1 && newest.transmissions == 1 {
 		st.timing.sample(now, now-oldest.sentAt, rtt)
+		st.countRoundTripLocked(rtt, now)
 		st.timing.unreliable = st.timing.unreliable || oldest.flags&FlagSync != 0
 	} else if newest.transmissions > 1 && st.timing.isUsual(rtt) {
 		st.timing.resetTimeout() // the packet was really lost, so the timeout was long enough

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/fault"
 	"github.com/onelease/onelease/internal/lib/lru"
 	"github.com/onelease/onelease/internal/lib/rate"
+	"github.com/onelease/onelease/internal/lib/roundtrips"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
@@ -235,6 +236,7 @@ type Stack struct {
 	records  records
 	history  admission.History
 	crowd    crowd
+	census   roundTripCensus
 	buffered atomic.Int64 // bytes in the buffers of all streams
 	budget   int64        // bufferBudget, except in tests
 
@@ -377,7 +379,7 @@ func (s *Stack) Stats() Stats {
 		Retransmits: c.retransmits.Load(), Duplicates: c.duplicates.Load(),
 		Resets: c.resets.Load(), Timeouts: c.timeouts.Load(),
 		Invalid: c.invalid.Load(), Unsigned: c.unsigned.Load(), Unclaimed: c.unclaimed.Load(),
-		Choked: c.choked.Load(), Faults: s.faults.Count(),
+		Choked: c.choked.Load(), Faults: s.faults.Count(), RoundTrips: s.census.read(),
 	}
 }
 
@@ -392,6 +394,9 @@ type Stats struct {
 	Resets, Timeouts             uint64
 	Invalid, Unsigned, Unclaimed uint64 // packets dropped
 	Choked                       uint64 // packets dropped because the application did not read
+	// RoundTrips counts the peers that have opened a stream by their round trip, for "onelease report". Its
+	// buckets may change.
+	RoundTrips roundtrips.Histogram `json:"-"`
 	// Faults counts recovered panics, which are bugs. Each one ended a stream or dropped a packet.
 	Faults uint64
 	// Full means that Limits.Streams has refused or displaced a stream within the last minute.

@@ -63,6 +63,8 @@ type meter struct {
 	mu                sync.Mutex
 	period            time.Duration // number of the current period
 	current, previous Usage
+
+	census censusEntry
 }
 
 func (m *meter) add(u Usage, now time.Duration) {

@@ -1,9 +1,11 @@
 package machinetest
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/cluster/fulldisk"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
@@ -296,6 +299,16 @@ func (m *Machine) Status() string {
 		lines = append(lines, check.String())
 	}
 	return strings.Join(lines, "\n")
+}
+
+// Report is "onelease report".
+func (m *Machine) Report() (report admin.BugReport) {
+	response := httptest.NewRecorder()
+	watcher := admin.Watch(m.process.Load().Watch)
+	defer watcher.Close()
+	watcher.ServeBugReport(nil)(response, httptest.NewRequest("GET", "/", nil))
+	testkit.Check(m.w.t, json.Unmarshal(response.Body.Bytes(), &report))
+	return report
 }
 
 // AwaitStatus waits until Status contains all of the texts.

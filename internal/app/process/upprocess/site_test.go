@@ -60,9 +60,11 @@ func TestServicesEndAfterNodeIsTold(t *testing.T) {
 }
 
 // startSite runs an echo site on an embedded network until the test ends.
-func startSite(t *testing.T) *Process {
+func startSite(t *testing.T) *Process { return startSiteOn(t, embedded.Start(embedded.Config{})) }
+
+// startSiteOn is like startSite, and closes the network afterwards.
+func startSiteOn(t *testing.T, network *embedded.Network) *Process {
 	t.Helper()
-	network := embedded.Start(embedded.Config{})
 	cfg := Default()
 	cfg.Dir, cfg.Embedded, cfg.Services, cfg.Logger = t.TempDir(), network.Routers(), []serviceset.Service{{Builtin: "echo"}}, slog.New(slog.DiscardHandler)
 	s, err := Start(cfg)

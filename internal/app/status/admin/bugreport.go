@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/crashlog"
 	"github.com/onelease/onelease/internal/lib/release"
+	"github.com/onelease/onelease/internal/lib/roundtrips"
 )
 
 // A BugReport describes a node without identifying it. It is built from the lists in this file, and never
@@ -32,6 +33,8 @@ type BugReport struct {
 	FailingServices []string `json:"failing_services,omitempty"`
 	// Counters are sums over all sites and routers.
 	Counters map[string]float64 `json:"counters,omitempty"`
+	// RoundTrips describes the visitors of all sites, once there are enough.
+	RoundTrips *roundtrips.Summary `json:"round_trip_seconds,omitempty"`
 	// Events are the last changes of checks, oldest first.
 	Events []Event `json:"events,omitempty"`
 	// Failure is why a node that does not run has exited, if that is known.
@@ -151,6 +154,11 @@ func (r *BugReport) addSnapshot(s *Snapshot) {
 	}
 	for name, value := range r.Counters {
 		r.Counters[name] = roundToOneDigit(value)
+	}
+
+	r.RoundTrips = s.RoundTrips.Summary()
+	if r.RoundTrips != nil {
+		r.RoundTrips.Visitors = roundToOneDigit(r.RoundTrips.Visitors)
 	}
 }
 

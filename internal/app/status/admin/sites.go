@@ -13,6 +13,7 @@ const siteLabel = "site"
 // metric and history. If name is empty, the checks and metrics are added unchanged.
 func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 	s.joinChosen(name, part)
+	s.RoundTrips.Add(part.RoundTrips)
 	samples := part.samples
 	if name != "" {
 		var ready Snapshot

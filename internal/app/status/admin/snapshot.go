@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/release"
+	"github.com/onelease/onelease/internal/lib/roundtrips"
 )
 
 // A Snapshot holds the checks, metrics and status of a node at one moment.
@@ -19,6 +20,8 @@ type Snapshot struct {
 	Brief string
 	// Status is the role-specific status, which is encoded as JSON.
 	Status any
+	// RoundTrips counts the visitors that the node has served. Only a BugReport shows it.
+	RoundTrips roundtrips.Histogram
 
 	samples []sample
 	chosen  map[string]bool // by site; see SetChosen

@@ -51,6 +51,7 @@ func measureHost(s *admin.Snapshot, stats backend.Stats) {
 }
 
 func measureStreams(s *admin.Snapshot, streams streaming.Stats) {
+	s.RoundTrips.Add(streams.RoundTrips)
 	if streams.Full {
 		s.Advise("stream-limit", false, "", "streams were refused or displaced in the last minute: raise --max-streams")
 	}
