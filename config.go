@@ -100,7 +100,7 @@ type Config struct {
 const KeysFile = site.KeysFile
 
 // Visitors holds the settings for serving many visitors. Zero means the default. All but MaxStreams
-// need Onelease routers. See docs/performance.md.
+// and NoLoadShedding need Onelease routers. See docs/performance.md.
 type Visitors struct {
 	// MaxStreams bounds the open streams of each backend: 20,000 by default.
 	MaxStreams int `toml:"max-streams" example:"40000" comment:"limit of open streams; 20000 by default"`
@@ -111,6 +111,8 @@ type Visitors struct {
 	MaxHandshakes int `toml:"max-handshakes" example:"4000" comment:"on Onelease routers, limit of key exchanges per second; 1000 by default"`
 	// NoPathSelection keeps each visitor on one path, instead of trying more and faster tunnels.
 	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, keep each visitor on one path instead of trying more and faster tunnels"`
+	// NoLoadShedding accepts new streams even while the site is overloaded. All pages then wait longer.
+	NoLoadShedding bool `toml:"no-load-shedding" default:"false" comment:"accept new streams even while the site is overloaded, so that all pages wait longer"`
 }
 
 // Validate returns an error for the first setting that is invalid, or that has no effect on the

@@ -147,8 +147,6 @@ func (l ownerLink) Path(n int) streaming.NumberedLink {
 
 func (l ownerLink) Open(to *streaming.Remote) bool { return l.cfg.Owner.OpenPath(to.Hash, l.path) }
 
-func (l ownerLink) Line() (clock time.Time, congested bool) { return l.cfg.Owner.Line() }
-
 func (l ownerLink) Admit(to *streaming.Remote, burst bool) time.Duration {
 	return l.cfg.Owner.Admit(to.Hash, l.path, burst)
 }

@@ -70,10 +70,6 @@ func (l pathLink) Open(to *streaming.Remote) bool  { return l.pathTo(to).Open() 
 func (l pathLink) PathFailed(to *streaming.Remote) { l.pathTo(to).Reroute() }
 func (l pathLink) PeerDone(to *streaming.Remote)   { l.cfg.Endpoint.ExpectSilence(to.Hash) }
 
-func (l pathLink) Line() (clock time.Time, congested bool) {
-	return time.Now(), l.cfg.Endpoint.Congested()
-}
-
 func (l pathLink) Admit(to *streaming.Remote, burst bool) time.Duration {
 	return l.pathTo(to).Admit(burst)
 }

@@ -158,15 +158,15 @@ func TestRequestWithinTheSYN(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				response := seeded(4000)
+				response := seeded(1000)
 				conn.Write(response)
 				time.Sleep(100 * time.Millisecond)
 				var reply streaming.Packet
 				if sent := r.frontends[0].Sent(); len(sent) == 0 || reply.Parse(sent[0].Data) != nil {
 					t.Fatalf("sent %d packets, want a SYN reply first", len(sent))
 				}
-				if n := len(reply.Payload); reply.Flags&streaming.FlagSync == 0 || n == 0 || !bytes.HasPrefix(response, reply.Payload) {
-					t.Errorf("SYN reply has flags %b and %d bytes of payload, want SYN and the start of the response", reply.Flags, n)
+				if n := len(reply.Payload); reply.Flags&streaming.FlagSync == 0 || !bytes.Equal(response, reply.Payload) {
+					t.Errorf("SYN reply has flags %b and %d bytes of payload, want SYN and the response", reply.Flags, n)
 				}
 			})
 		})

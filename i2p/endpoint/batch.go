@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/payload"
+	"github.com/onelease/onelease/i2p/streaming"
 )
 
 // Until a new visitor has answered, each message to it is a reply to its handshake, with a key exchange
@@ -11,12 +12,10 @@ import (
 const (
 	// batchDelay is how long a packet waits for others. It outlasts a stream's wait for its last packet to fill.
 	batchDelay = 5 * time.Millisecond
-	// maxFirstBatch is the number of packets in the first batch. It is small, since no ack can report the loss of a SYN reply.
-	maxFirstBatch = 2
-	// maxBatch is the number of packets in later ones. The second batch follows packets 0 and 1, and
-	// i2pd reports its loss only if the next packet's number is at most 10 (libi2pd/Streaming.cpp, SendQuickAck).
-	maxBatch = 8
-	// maxBatchBytes limits a batch of packets that are larger than usual.
+	// maxBatch and maxBatchBytes limit a batch to eight full packets and the copies of a stream's first two.
+	// i2pd reports the loss of the second batch only if the next packet's number is at most 10
+	// (libi2pd/Streaming.cpp, SendQuickAck).
+	maxBatch      = 10
 	maxBatchBytes = 16 << 10
 	// batchTimeout is how long batches may go unanswered before packets are sent singly. It is shorter
 	// than a stream's first retransmission timeout, so a peer or a path that drops large messages gets
@@ -70,15 +69,16 @@ func (p *Peer) nextBatchLocked(now time.Time) []heldMessage {
 		// The last packet travels alone. Its ack then reports a lost batch, which would otherwise take two timeouts.
 		held = held[:len(held)-1]
 	}
-	size, limit := 0, maxBatch
-	if p.sentAt.Before(p.batchingSince) {
-		limit = maxFirstBatch
-	}
+	size, newest := 0, uint32(0)
 	for i, m := range held {
 		size += len(m.framed)
-		if i == limit || size > maxBatchBytes || !isStreamPacket(m.framed) {
+		// i2pd drops a stream without its packets 0 and 1, so they travel in a small message of their own.
+		endsLead := newest == 1
+		packet, ok := parseStreamPacket(m.framed)
+		if !ok || endsLead || i == maxBatch || size > maxBatchBytes {
 			return held[:max(i, 1)]
 		}
+		newest = max(newest, packet.Seq)
 	}
 	return held
 }
@@ -86,3 +86,16 @@ func (p *Peer) nextBatchLocked(now time.Time) []heldMessage {
 // isStreamPacket reads the protocol of a framed payload, which follows the length and nine bytes of the
 // gzip header.
 func isStreamPacket(framed []byte) bool { return framed[4+9] == payload.ProtocolStreaming }
+
+// parseStreamPacket parses a payload that frame has made.
+func parseStreamPacket(framed []byte) (p streaming.Packet, ok bool) {
+	const header, trailer = 4 + 15, 8 // the length, and gzip with one stored block
+	ok = isStreamPacket(framed) && p.Parse(framed[header:len(framed)-trailer]) == nil
+	return p, ok
+}
+
+// isStreamReset reports whether a framed payload is a reset, as which a refusal is sent.
+func isStreamReset(framed []byte) bool {
+	p, ok := parseStreamPacket(framed)
+	return ok && p.Flags&streaming.FlagReset != 0
+}

@@ -337,6 +337,8 @@ func (l *Link) isCongested(now time.Time) bool {
 
 // Congested reports whether the round trips to at least half of the routers have grown. The cause is then this
 // machine's line or processor.
+//
+// Deprecated: Streams no longer use it; see streaming.Stats.Overloaded.
 func (e *Endpoint) Congested() bool {
 	now, links, congested := time.Now(), *e.links.Load(), 0
 	for _, l := range links {

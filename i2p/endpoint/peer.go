@@ -138,6 +138,9 @@ func frame(m *payload.Payload) *[]byte {
 
 // send sends a framed payload on path n, or holds it for a batch, or until the handshake has completed.
 func (p *Peer) send(n int, framed []byte) error {
+	if !isStreamReset(framed) {
+		p.session.Store()
+	}
 	now := time.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -91,12 +91,15 @@ func (l *Link) ReceiveFrom(tunnel uint32, garlic []byte) {
 		if size := binary.BigEndian.Uint32(c.Body); uint64(size) <= uint64(len(data)) {
 			data = data[:size]
 		}
-		payload, err := r.inflater.Parse(data)
+		inner, err := r.inflater.Parse(data)
 		if err != nil {
 			e.drops.add(dropMalformed)
 			continue
 		}
-		(*e.user.Load()).Receive(Packet{Payload: payload, From: from, Peer: p})
+		if p != nil && inner.Protocol != payload.ProtocolStreaming { // a datagram needs no reply
+			p.session.Store()
+		}
+		(*e.user.Load()).Receive(Packet{Payload: inner, From: from, Peer: p})
 	}
 	if p != nil {
 		p.scheduleAck()

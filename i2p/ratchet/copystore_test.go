@@ -112,7 +112,7 @@ func oldCopies(t *rapid.T) {
 	n := &network{tags: map[[tagSize]byte]bool{}, next: 2}
 	a, copy := newSide(t, Config{}), replica{}
 	store := NewCopyStore(nil)
-	b := newSide(t, Config{Store: store, Owner: 1})
+	b := newSide(t, Config{Store: store, Owner: 1, StoreOnRequest: rapid.Bool().Draw(t, "on request")})
 	a.newKeysAfter, b.newKeysAfter = 40, 30
 	n.sides = [2]*side{a, b}
 	a.dial(t, b)
@@ -161,6 +161,11 @@ func oldCopies(t *rapid.T) {
 		},
 		"lose": func(t *rapid.T) { n.inFlight[rapid.IntRange(0, 1).Draw(t, "to")] = nil },
 		"copy": func(*rapid.T) { copy.update(store) },
+		"store": func(*rapid.T) {
+			if b.session != nil {
+				b.session.Store()
+			}
+		},
 		"merge": func(t *rapid.T) {
 			if len(before) == 0 {
 				return
@@ -193,5 +198,47 @@ func oldCopies(t *rapid.T) {
 			}
 			time.Sleep(ackTimeout + time.Second)
 		}
+	}
+}
+
+// TestStoreOnRequest checks that a provisional session leaves no copy, and that one which is stored at any
+// point of its life can be taken over.
+func TestStoreOnRequest(t *testing.T) {
+	for _, storedAfter := range []uint32{0, 1, 2, 40} {
+		synctest.Test(t, func(t *testing.T) {
+			a, store, copy := newSide(t, Config{}), NewCopyStore(nil), replica{}
+			b := newSide(t, Config{Store: store, Owner: 7, StoreOnRequest: true})
+			a.dial(t, b)
+			b.open(t, a.seal(t, 1, Options{}))
+			exchange := func(first, n uint32) {
+				for i := range n {
+					a.open(t, b.seal(t, first+i, Options{}))
+					b.open(t, a.seal(t, first+i, Options{}))
+				}
+				synctest.Wait()
+				copy.update(store)
+			}
+			exchange(10, storedAfter)
+			for key := range copy {
+				if number := key >> 2; number == b.session.number && key&3 != seenValue {
+					t.Errorf("after %d exchanges, a provisional session has stored a value of kind %d", storedAfter, key&3)
+				}
+			}
+
+			b.session.Store()
+			exchange(100, 1-min(storedAfter, 1)) // completes the handshake
+			b.takeOver(t, copy)
+			if b.session == nil || b.session.LeaseSet() == nil {
+				t.Fatalf("stored after %d exchanges: the successor lacks the session or its LeaseSet", storedAfter)
+			}
+			b.open(t, a.seal(t, 200, Options{}))
+			a.open(t, b.seal(t, 201, Options{}))
+		})
+	}
+}
+
+func TestStoreOnRequestNeedsOwner(t *testing.T) {
+	if _, err := New(Config{Store: NewCopyStore(nil), StoreOnRequest: true}); err == nil {
+		t.Error("New accepts StoreOnRequest without Owner, which would repeat nonces")
 	}
 }

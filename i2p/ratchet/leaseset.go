@@ -55,7 +55,7 @@ func replaces(ls, old *i2p.LeaseSet2) bool {
 // peers publish none. The stored value has an extra byte if the peer vouched for it.
 func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
 	x.leaseSet = ls
-	if !x.sessions.persistent {
+	if !x.isStored() {
 		return
 	}
 	value, err := ls.AppendBody(nil)

@@ -85,6 +85,7 @@ func (s *Sessions) mergeSession(theirs *Session, now time.Time) *Session {
 	if x.forgotten {
 		return nil
 	}
+	x.endProvisional()
 	before := x.opened
 	newHandshakes := x.suite == theirs.suite && x.mergeInitiators(theirs)
 	newPairs := x.mergePairs(theirs, now)

@@ -110,7 +110,7 @@ func (x *Session) open(in *inbound, number int, garlic []byte, m *Message, now t
 		x.onReceive(in, m, now)
 	}
 	err = x.read(payload, in, number, m, now)
-	if x.sessions.persistent && x.pair != nil && x.saver.busy == nil && (len(x.pair.out.ready) == 0 || x.saver.stored < x.saver.state) {
+	if x.isStored() && x.pair != nil && x.saver.busy == nil && (len(x.pair.out.ready) == 0 || x.saver.stored < x.saver.state) {
 		x.save(x.pair) // store the session while the caller prepares its reply
 	}
 	return err
@@ -315,6 +315,9 @@ func (s *Sessions) openNewSession(share quota, garlic []byte, m *Message, now ti
 		return err
 	}
 	defer x.mu.Unlock()
+	if s.storeOnRequest && x.isBlank() {
+		x.provisional.Store(true)
+	}
 	m.Session = x
 	x.receivedAt = now
 	x.usedAt.Store(now.UnixNano())

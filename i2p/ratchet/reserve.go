@@ -212,7 +212,7 @@ func (x *Session) save(p *pair) {
 			out.chain, out.ready = next, append(out.ready, keys...)
 		}
 	}
-	if !x.sessions.persistent {
+	if !x.isStored() {
 		done(nil)
 		return
 	}
@@ -239,7 +239,7 @@ func (x *Session) save(p *pair) {
 
 // erase removes a session from the store.
 func (x *Session) erase() {
-	if x.sessions.persistent {
+	if x.isStored() {
 		// A failure is harmless: the state has expired, so a successor ignores it.
 		_ = x.sessions.store.Delete(storeKey(x.number, sessionValue), storeKey(x.number, positionValue), storeKey(x.number, leaseSetValue))
 	}
@@ -252,7 +252,7 @@ const resaveMessages = 4096
 // storePosition records in the store that a message of a tag set was received, so that no successor
 // process opens it again. A successor also cannot open earlier messages that had not arrived yet.
 func (x *Session) storePosition(in *inbound, oldNext int, now time.Time) error {
-	if !x.sessions.persistent || in.next() == oldNext {
+	if !x.isStored() || in.next() == oldNext {
 		return nil
 	}
 	if oldNext/resaveMessages != in.next()/resaveMessages && x.saver.busy == nil {
@@ -264,7 +264,7 @@ func (x *Session) storePosition(in *inbound, oldNext int, now time.Time) error {
 // putPositions stores the positions of all tag sets, with the time at which the peer was last heard.
 func (x *Session) putPositions(heard time.Time) error {
 	x.positions = x.appendPositions(x.positions[:0], heard)
-	if len(x.positions) == 0 {
+	if len(x.positions) == 0 || x.provisional.Load() {
 		return nil
 	}
 	return x.sessions.store.Put(storeKey(x.number, positionValue), x.positions, false)

@@ -84,6 +84,8 @@ type Session struct {
 	usedAt atomic.Int64
 	// confirmed is set once the peer has proved that it has the session's keys.
 	confirmed atomic.Bool
+	// provisional is set while the session stays out of the Store. It is written with mu held.
+	provisional atomic.Bool
 
 	mu        sync.Mutex
 	forgotten bool   // removed from Sessions

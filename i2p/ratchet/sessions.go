@@ -61,6 +61,9 @@ type Config struct {
 	// the processes that have held the sessions and must differ for each, because it partitions the
 	// message numbers among them.
 	Owner uint64
+	// StoreOnRequest keeps a session that a peer starts out of the Store until Session.Store is called. A
+	// cluster thus copies nothing for a visitor that it refuses. It needs Owner.
+	StoreOnRequest bool
 	// InDoubt, if set, reports whether another owner may have been appointed. No working session is
 	// renewed meanwhile, and no keys are changed, since that owner could not follow. It must not block.
 	InDoubt func() bool
@@ -68,18 +71,19 @@ type Config struct {
 
 // Sessions are the encrypted sessions of one Destination. They are safe for concurrent use.
 type Sessions struct {
-	key          *ecdh.PrivateKey            // static key of suites[0]
-	keys         map[*suite]*ecdh.PrivateKey // static key of each suite
-	suites       []*suite
-	maxSessions  int
-	newKeysAfter int
-	store        *watchedStore
-	persistent   bool // a Store is configured
-	owner        uint64
-	inDoubt      func() bool
-	index        tagIndex
-	resuming     atomic.Bool // see Resuming
-	leaseSet     atomic.Pointer[ownLeaseSet]
+	key            *ecdh.PrivateKey            // static key of suites[0]
+	keys           map[*suite]*ecdh.PrivateKey // static key of each suite
+	suites         []*suite
+	maxSessions    int
+	newKeysAfter   int
+	store          *watchedStore
+	persistent     bool // a Store is configured
+	storeOnRequest bool
+	owner          uint64
+	inDoubt        func() bool
+	index          tagIndex
+	resuming       atomic.Bool // see Resuming
+	leaseSet       atomic.Pointer[ownLeaseSet]
 	// oneKeyUntil is the time until which peers may use key for all types, in Unix nanoseconds; see
 	// oneKeyGracePeriod.
 	oneKeyUntil       atomic.Int64
@@ -119,6 +123,11 @@ func New(config Config) (*Sessions, error) {
 		claimed:      map[uint64]struct{}{},
 		tombstones:   map[[keySize]byte]storedTombstone{},
 		inDoubt:      config.InDoubt,
+
+		storeOnRequest: config.StoreOnRequest,
+	}
+	if config.StoreOnRequest && config.Owner == 0 {
+		return nil, fmt.Errorf("StoreOnRequest without Owner: %w", i2p.ErrInvalid)
 	}
 	if s.inDoubt == nil {
 		s.inDoubt = func() bool { return false }

@@ -36,7 +36,7 @@ type PeerEvent struct {
 // A PeerEventType is the EVENT of a SESSION PEER line.
 type PeerEventType string
 
-// The server sends PeerMoved, PeerOpened, PeerChanged, PeerSwitched and PeerLine. Backends send the others.
+// The server sends PeerMoved, PeerOpened, PeerChanged and PeerSwitched. Backends send the others.
 const (
 	PeerMoved      PeerEventType = "MOVED"    // the path to Peer failed Age ago: retransmit now
 	PeerReroute    PeerEventType = "REROUTE"  // the path to Peer loses too many packets
@@ -48,8 +48,12 @@ const (
 	PeerMeasured   PeerEventType = "MEASURED" // a round trip of a transfer over Path
 	PeerChanged    PeerEventType = "CHANGED"  // Path has another route, because its last one failed
 	PeerSwitched   PeerEventType = "SWITCHED" // Path has another route, and its last one still works
-	PeerLine       PeerEventType = "LINE"     // the server's minute began Age ago; Saturated if its line is congested
 )
+
+// PeerLine is the event with which an owner of release 0.7 reports its clock and the state of its line.
+//
+// Deprecated: Backends ignore it, and owners no longer send it.
+const PeerLine PeerEventType = "LINE"
 
 const (
 	maxRecord = 2048 // bounds PeerEvent.Record, in bytes

@@ -176,6 +176,7 @@ type segment struct {
 
 	// For sent segments:
 	queuedAt, sentAt time.Duration
+	firstSentAt      time.Duration // differs from sentAt after a retransmission
 	transmissions    int
 	flight           int // packets in flight to the peer, this one included
 	acked, lost      bool

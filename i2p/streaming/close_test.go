@@ -46,7 +46,7 @@ func TestCloseFollowsData(t *testing.T) {
 		unknownPeer: false, i2pdPeer: false, wideI2pdPeer: false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			if took := timeToEOF(t, newWire(1), kind, 9000, func() {}); (took < 2*javaOneWay) != want {
+			if took := timeToEOF(t, newUniformWire(1), kind, 9000, func() {}); (took < 2*javaOneWay) != want {
 				t.Errorf("kind %d read the end after %v, want it within a round trip: %t", kind, took, want)
 			}
 		})
@@ -57,7 +57,7 @@ func TestCloseFollowsData(t *testing.T) {
 func TestCloseOvertakesData(t *testing.T) {
 	for seed := range 100 {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWire(uint64(seed))
+			w := newUniformWire(uint64(seed))
 			timeToEOF(t, w, javaPeer, 500*seed, func() {
 				w.loss = 0.1
 				w.duplicate = 0.05

@@ -245,8 +245,8 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 		return
 	}
 	newcomer := s.history.Since(remote.Hash).IsZero()
-	if s.crowd.refuses(newcomer, s.now()) {
-		s.counters.shed.Add(1)
+	syn := synKey{remote.Hash, p.ReceiveID}
+	if s.sheds(syn, newcomer) {
 		s.refuse(remote, p, in)
 		return
 	}
@@ -255,13 +255,12 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	st.share.newcomer = newcomer
 	st.state = open
 	st.remoteID = p.ReceiveID
-	st.syn = synKey{remote.Hash, p.ReceiveID}
+	st.syn = syn
 	st.transient = p.transientSender(remote)
 	// Without our hash, the SYN may be a replay of one that the peer sent to another Destination.
 	// Unless it arrived on the peer's own session, the peer gets only a SYN reply, and the
 	// application no data, until the peer answers.
 	st.validated = p.NACKCount() == replayNACKs || in.Sender.Hash == remote.Hash
-	st.lossyPath = s.lossy.startStream(remote.Hash, s.now())
 	s.makeRoom(remote)
 	s.displaceFor(remote.Hash)
 	st.mu.Lock()

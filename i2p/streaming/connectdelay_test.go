@@ -12,7 +12,7 @@ import (
 func TestConnectDelay(t *testing.T) {
 	const roundTrip, delay = 2 * time.Second, 300 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(1)
+		w := newUniformWire(1)
 		w.delay = roundTrip / 2
 		client, server := w.add(t, Config{}), w.add(t, Config{})
 		dial := func(port uint16) *Stream {

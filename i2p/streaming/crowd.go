@@ -21,6 +21,10 @@ const (
 	standingTime = 3 * time.Second
 	// While both wait, pages send up to pagesPerDownload packets for each that downloads send.
 	pagesPerDownload = 4
+	// messageLifetime is how long routers keep a message queued. A stream's timeout may be much longer.
+	messageLifetime = 8 * time.Second
+	// maxShed is the number of refused SYNs that are remembered.
+	maxShed = 4096
 	// overloadMemory is how long Stats.Overloaded lasts after the last evidence.
 	overloadMemory = 5 * time.Second
 )
@@ -40,7 +44,7 @@ var (
 // A crowd decides which streams send, and which are refused, while all peers together want more than
 // the Stack's routes carry. Its lock is acquired last.
 type crowd struct {
-	limiting atomic.Bool // whether the window's state is not unlimited
+	limiting atomic.Bool // a copy of window.limited
 	inFlight atomic.Int64
 
 	mu               sync.Mutex
@@ -60,6 +64,7 @@ type crowdShare struct {
 	expected bool // see expectTime
 	held     bool // its next packet waits for the shared window or the Link
 	granted  int  // packets that it may still send in its turn
+	resent   int  // retransmissions of data
 	// inFlight and backlog are what it has added to the crowd's and the bundle's counts.
 	inFlight, backlog int
 
@@ -88,8 +93,16 @@ func (t *turns) Pop() any {
 	return x
 }
 
+// isSilentLocked reports whether a retransmission has had no ack either, so that the peer may be gone.
+func (st *Stream) isSilentLocked() bool { return st.timing.backoff > 1 }
+
 // isPageLocked reports whether the stream has a short response to send.
 func (st *Stream) isPageLocked() bool { return st.queue.len() <= maxBurstResponse }
+
+// resentShareLocked returns the share of retransmissions among the packets that the stream has sent.
+func (st *Stream) resentShareLocked() float64 {
+	return float64(st.share.resent) / float64(st.share.resent+int(st.una)+st.sent)
+}
 
 // admit reports whether st may send g now. If not, st gets a turn. Pages are sent whole, in the order
 // in which they were written. Downloads take turns packet by packet, as do the pages of a peer that
@@ -105,13 +118,13 @@ func (c *crowd) admit(st *Stream, g *segment, now time.Duration) bool {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.pages)+len(c.downloads) == 0 && c.hasRoomLocked(now) {
+	if len(c.pages)+len(c.downloads) == 0 && c.hasRoomLocked() {
 		return true
 	}
 	c.window.waitedAt = now
 	switch {
 	case st.share.queued:
-	case !st.isPageLocked() || st.bundle.backlog-st.share.backlog >= maxPeerBacklog:
+	case !st.isPageLocked(), st.isSilentLocked(), st.bundle.backlog-st.share.backlog >= maxPeerBacklog:
 		heap.Push(&c.downloads, turn{st, now})
 	case st.share.newcomer:
 		heap.Push(&c.pages, turn{st, g.queuedAt + newcomerDelay})
@@ -122,21 +135,19 @@ func (c *crowd) admit(st *Stream, g *segment, now time.Duration) bool {
 	return false
 }
 
-func (c *crowd) hasRoomLocked(now time.Duration) bool {
-	return c.window.hasRoom(int(c.inFlight.Load()), now)
-}
+func (c *crowd) hasRoomLocked() bool { return c.window.hasRoom(int(c.inFlight.Load())) }
 
 // update records the stream's packets in flight and its backlog, and lets others use the room that
 // it has freed.
 func (c *crowd) update(st *Stream) {
 	inFlight, backlog := st.inFlight, 0
-	if st.timing.backoff > 0 || st.choked {
-		inFlight = min(inFlight, minWindow) // only the last retransmissions can still be queued
+	if st.due.dequeued == 0 || st.timing.backoff > 0 || st.choked {
+		inFlight = 0 // its packets have left the queue, and its peer may never ack them
 	}
 	switch {
 	case st.share.expected && !st.served && st.state == open:
 		backlog = expectedPackets
-	case st.share.held && st.isPageLocked():
+	case st.share.held && st.isPageLocked() && !st.isSilentLocked():
 		backlog = st.queue.len() - st.sent + st.lost
 	}
 	change := inFlight - st.share.inFlight
@@ -144,7 +155,7 @@ func (c *crowd) update(st *Stream) {
 	switch {
 	case change == 0:
 	case st.err != nil && c.limiting.Load():
-		c.abandon(st.stack, -change)
+		c.abandon(-change)
 	default:
 		c.inFlight.Add(int64(change))
 	}
@@ -159,7 +170,7 @@ func (c *crowd) update(st *Stream) {
 		c.addBacklogLocked(st.bundle, backlog-st.share.backlog, now)
 		st.share.backlog = backlog
 	}
-	c.wakeLocked(st.stack, now)
+	c.wakeLocked()
 }
 
 // expectResponseLocked makes a new stream count towards the backlog, if there is a crowd.
@@ -176,12 +187,12 @@ func (st *Stream) expectResponseLocked() {
 }
 
 // abandon keeps counting the packets of a stream that was reset, until they have left the queue.
-func (c *crowd) abandon(s *Stack, packets int) {
+func (c *crowd) abandon(packets int) {
 	time.AfterFunc(c.minTimeout()/2, func() {
 		c.inFlight.Add(-int64(packets))
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.wakeLocked(s, s.now())
+		c.wakeLocked()
 	})
 }
 
@@ -197,24 +208,24 @@ func (c *crowd) addBacklogLocked(b *bundle, packets int, now time.Duration) {
 
 // wakeLocked gives the waiting streams their turns while there is room. That needs a goroutine,
 // because the caller holds the lock of a stream.
-func (c *crowd) wakeLocked(s *Stack, now time.Duration) {
-	if c.dispatching || len(c.pages)+len(c.downloads) == 0 || !c.hasRoomLocked(now) {
+func (c *crowd) wakeLocked() {
+	if c.dispatching || len(c.pages)+len(c.downloads) == 0 || !c.hasRoomLocked() {
 		return
 	}
 	c.dispatching = true
 	go func() {
-		for st, packets := c.next(s.now()); st != nil; st, packets = c.next(s.now()) {
+		for st, packets := c.next(); st != nil; st, packets = c.next() {
 			st.useGrant(packets)
 		}
 	}()
 }
 
 // next returns the stream whose turn it is and how many packets it may send, or nil.
-func (c *crowd) next(now time.Duration) (st *Stream, packets int) {
+func (c *crowd) next() (st *Stream, packets int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case len(c.pages)+len(c.downloads) == 0 || !c.hasRoomLocked(now):
+	case len(c.pages)+len(c.downloads) == 0 || !c.hasRoomLocked():
 		c.dispatching = false
 		return nil, 0
 	case len(c.pages) == 0 || (len(c.downloads) > 0 && c.downloadsInARow < c.window.burst()/pagesPerDownload):
@@ -237,26 +248,45 @@ func (st *Stream) useGrant(packets int) {
 }
 
 // recordAck passes an ack to the window.
-func (c *crowd) recordAck(s *Stack, a ackSample, now time.Duration) {
+func (c *crowd) recordAck(v vote, packets int, now time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ackedAt = now
-	c.window.onAck(a, c.backlogPeers, s.cfg.Link, now)
-	if limiting := c.window.state != unlimited; limiting != c.limiting.Swap(limiting) {
+	c.window.onAck(v, packets, now)
+	if limiting := c.window.limited; limiting != c.limiting.Swap(limiting) {
 		c.backlogSince = now
 	}
-	c.wakeLocked(s, now)
+	c.wakeLocked()
 }
 
 // minTimeout returns how long a packet may be in the shared queue. An earlier retransmission would
-// only lengthen it. The queues of single connections are much longer than the median.
+// only lengthen it. The queues of single connections are much longer than the mean.
 func (c *crowd) minTimeout() time.Duration {
 	if !c.limiting.Load() {
 		return 0
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return min(initialRTO+2*c.window.median, maxRTO)
+	return min(initialRTO+2*c.window.current.mean, maxRTO)
+}
+
+// sheds reports whether a SYN is refused because of an overload. A refusal is final, since the peer may have
+// retransmitted the SYN before the reset has arrived. The response would then be sent to nobody.
+func (s *Stack) sheds(syn synKey, newcomer bool) bool {
+	if s.cfg.Limits.NoLoadShedding {
+		return false
+	}
+	refuses := s.crowd.refuses(newcomer, s.now())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, isRepeated := s.shed.Get(syn); isRepeated {
+		return true
+	}
+	if refuses {
+		s.shed.Put(syn, struct{}{})
+		s.counters.shed.Add(1)
+	}
+	return refuses
 }
 
 // refuses reports whether a new stream would wait too long, and records that.
@@ -270,7 +300,7 @@ func (c *crowd) refuses(newcomer bool, now time.Duration) bool {
 	if c.backlogPeers < limit.peers || !c.hasStandingBacklogLocked(now) {
 		return false
 	}
-	if float64(c.backlog) <= c.window.usualRate(now)*limit.delay.Seconds() {
+	if float64(c.backlog) <= c.window.acked.Rate(time.Now())*limit.delay.Seconds() {
 		return false
 	}
 	c.window.refusedAt = now
@@ -278,12 +308,9 @@ func (c *crowd) refuses(newcomer bool, now time.Duration) bool {
 }
 
 func (c *crowd) hasStandingBacklogLocked(now time.Duration) bool {
-	switch c.window.state {
-	case limited:
+	if c.window.limited {
 		streamsWait := len(c.pages) > 0 || now-c.window.waitedAt < newcomerLimit.delay
 		return streamsWait // otherwise it has only expected responses
-	case suspected:
-		return false
 	}
 	linkWorks := now-c.ackedAt < standingTime/2
 	return linkWorks && now-c.backlogSince >= standingTime

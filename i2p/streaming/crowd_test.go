@@ -1,255 +1,39 @@
 package streaming
 
 import (
-	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
 	"math"
-	"net"
-	"slices"
+	"os"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
-const (
-	meanPage     = 27_500
-	pagePatience = 20 * time.Second
-	// settleTime lets the pages finish or fail that were accepted before the queue showed.
-	settleTime = pagePatience + 10*time.Second
-)
+// settleTime lets the pages finish or fail that were accepted before the bottleneck showed.
+const settleTime = time.Minute
 
-// A town is a site on a limited line with a long queue, and its visitors.
-type town struct {
-	t    *testing.T
-	wire *wire
-	site *end
-	// spread is the standard deviation of the logarithm of the visitors' distances.
-	spread  float64
-	running sync.WaitGroup
+// spreads are the factors by which the tests scale the profile's spread, since its value is an estimate.
+var spreads = []float64{0.5, 1, 2}
 
-	mu    sync.Mutex
-	pages []pageResult
-}
-
-type pageResult struct {
-	known      bool
-	size       int
-	begun, end time.Time
-	err        error
-}
-
-func runTown(t *testing.T, rate int, spread float64, test func(*testing.T, *town)) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		w := newWire(1)
-		w.delay, w.rate, w.queue = 200*time.Millisecond, rate, 8*time.Second
-		tn := &town{t: t, wire: w, site: w.add(t, Config{}), spread: spread}
-		ln, err := tn.site.Listen(80)
-		if err != nil {
-			t.Fatal(err)
-		}
-		go func() {
-			for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
-				go servePages(conn)
-			}
-		}()
-		t.Cleanup(func() { time.Sleep(time.Minute) })
-		test(t, tn)
-		tn.running.Wait()
-	})
-}
-
-// servePages answers each size with that many bytes.
-func servePages(conn net.Conn) {
-	defer conn.Close()
-	var size uint32
-	for binary.Read(conn, binary.BigEndian, &size) == nil {
-		conn.Write(make([]byte, size))
+// TestIdleSiteRefusesNobody lasts for ten minutes from the site's start. Unless ONELEASE_SOAK is set, it ends
+// earlier at the higher rates.
+func TestIdleSiteRefusesNobody(t *testing.T) {
+	maxVisitors := 1500.0
+	switch {
+	case os.Getenv("ONELEASE_SOAK") != "":
+		maxVisitors = math.Inf(1)
+	case testing.Short():
+		maxVisitors = 200
 	}
-}
-
-func (tn *town) newVisitor() *end {
-	v := tn.wire.add(tn.t, Config{})
-	tn.wire.set(func() {
-		v.distance = time.Duration(float64(time.Second) * math.Exp(tn.spread*tn.wire.random.NormFloat64()))
-	})
-	return v
-}
-
-// get fetches a page in the background.
-func (tn *town) get(v *end, size int, known bool) {
-	tn.running.Go(func() {
-		r := pageResult{known: known, size: size, begun: time.Now()}
-		r.err = tn.fetch(v, size, pagePatience)
-		r.end = time.Now()
-		tn.mu.Lock()
-		defer tn.mu.Unlock()
-		tn.pages = append(tn.pages, r)
-	})
-}
-
-func (tn *town) fetch(v *end, size int, patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
-	st, err := v.Dial(ctx, tn.site.remote, 0, 80)
-	if err != nil {
-		return err
-	}
-	deadline, _ := ctx.Deadline()
-	st.SetDeadline(deadline)
-	binary.Write(st, binary.BigEndian, uint32(size))
-	if _, err := io.CopyN(io.Discard, st, int64(size)); err != nil {
-		st.Reset()
-		return err
-	}
-	return st.Close()
-}
-
-// regulars returns visitors that have been served.
-func (tn *town) regulars(n int) (all []*end) {
-	for range n {
-		all = append(all, tn.newVisitor())
-		tn.get(all[len(all)-1], 100, false)
-		time.Sleep(100 * time.Millisecond)
-	}
-	tn.running.Wait()
-	return all
-}
-
-// offer requests pages of 5 to 50 kB at a multiple of the line's rate. Every nth is for one of the
-// regulars, if there are any, and the others are for newcomers.
-func (tn *town) offer(load float64, d time.Duration, regulars []*end, nth int) {
-	pause := time.Duration(float64(time.Second) * meanPage / (load * float64(tn.wire.rate)))
-	for i := range int(d / pause) {
-		size := 5000 + 5000*(7*i%10)
-		if len(regulars) > 0 && i%nth == 0 {
-			tn.get(regulars[i/nth%len(regulars)], size, true)
-		} else {
-			tn.get(tn.newVisitor(), size, false)
-		}
-		time.Sleep(pause)
-	}
-}
-
-// A tally sums up the pages of a time span.
-type tally struct {
-	use                     float64 // of the line, by the pages that were completed in the span
-	served, refused, failed int     // of those that were requested in it
-	knownRefused            int
-	median, longest         time.Duration
-}
-
-func (tn *town) tally(from, to time.Time) (o tally) {
-	tn.running.Wait()
-	var took []time.Duration
-	for _, p := range tn.pages {
-		if p.err == nil && p.end.After(from) && p.end.Before(to) {
-			o.use += float64(p.size) / to.Sub(from).Seconds() / float64(tn.wire.rate)
-		}
-		switch {
-		case p.begun.Before(from) || !p.begun.Before(to):
-		case p.err == nil:
-			o.served++
-			took = append(took, p.end.Sub(p.begun))
-		case !errors.Is(p.err, ErrRefused):
-			o.failed++
-		case p.known:
-			o.knownRefused++
-		default:
-			o.refused++
-		}
-	}
-	if slices.Sort(took); len(took) > 0 {
-		o.median, o.longest = took[len(took)/2], took[len(took)-1]
-	}
-	return o
-}
-
-func (o tally) String() string {
-	return fmt.Sprintf("%.0f %% of the line; %d served in %.1f s at the median and %.1f s at most, %d newcomers and %d known visitors refused, %d failed",
-		100*o.use, o.served, o.median.Seconds(), o.longest.Seconds(), o.refused, o.knownRefused, o.failed)
-}
-
-// expectNormal checks that light load is served without delay or warning.
-func (tn *town) expectNormal() {
-	tn.t.Helper()
-	if tn.site.Stats().Overloaded {
-		tn.t.Error("Overloaded = true after the crowd has left, want false")
-	}
-	start := time.Now()
-	tn.offer(0.3, 20*time.Second, nil, 0)
-	if o := tn.tally(start, time.Now()); o.refused+o.failed > 0 || o.median > 8*time.Second {
-		tn.t.Errorf("after the crowd has left: %v; want all served without a wait", o)
-	}
-}
-
-func TestCrowdKeepsTheLineBusy(t *testing.T) {
-	for _, test := range []struct {
-		rate         int
-		load, spread float64
-		duration     time.Duration
-		minUse       float64 // lower where few pages decide it, or refusals take a part of the line
-	}{
-		{40_000, 2, 0, 100 * time.Second, 0.7},
-		{150_000, 2, 0, 3 * time.Minute, 0.8},
-		{150_000, 2, 0.4, 100 * time.Second, 0.8},
-		{150_000, 1.1, 0.4, 100 * time.Second, 0.8},
-		{150_000, 6, 0.4, 80 * time.Second, 0.7},
-		{1_000_000, 2, 0.4, 50 * time.Second, 0.8},
-	} {
-		t.Run(fmt.Sprintf("%v times %d, spread %v", test.load, test.rate, test.spread), func(t *testing.T) {
-			if testing.Short() && test.rate > 40_000 {
-				t.Skip("thousands of pages")
-			}
-			runTown(t, test.rate, test.spread, func(t *testing.T, tn *town) {
-				regulars := tn.regulars(30)
-				start := time.Now()
-				tn.offer(test.load, test.duration, regulars, int(math.Ceil(test.load*2))|1)
-				end := time.Now()
-				if !tn.site.Stats().Overloaded {
-					t.Error("Overloaded = false during the crowd, want true")
-				}
-				time.Sleep(15 * time.Second)
-				tn.expectNormal()
-
-				t.Log("at first:", tn.tally(start, start.Add(settleTime)))
-				o := tn.tally(start.Add(settleTime), end)
-				t.Log("then:", o)
-				if o.use < test.minUse || o.failed > o.served/20 || o.knownRefused > o.refused/10 {
-					t.Errorf("got %v; want %.0f %%, and hardly any failures or refusals of known visitors", o, 100*test.minUse)
-				}
-			})
-		})
-	}
-}
-
-// TestCrowdLeavesDownloadsRunning also checks that downloads alone make no page fail.
-func TestCrowdLeavesDownloadsRunning(t *testing.T) {
-	runTown(t, 150_000, 0.4, func(t *testing.T, tn *town) {
-		tn.regulars(10)
-		var downloads sync.WaitGroup
-		for range 30 {
-			v := tn.newVisitor()
-			downloads.Go(func() {
-				if err := tn.fetch(v, 400_000, 5*time.Minute); err != nil {
-					t.Errorf("download: %v", err)
-				}
+	for _, perSecond := range []float64{0.2, 1, 5, 20} {
+		for _, spread := range spreads {
+			t.Run(fmt.Sprintf("%v a second, %v times the spread", perSecond, spread), func(t *testing.T) {
+				runTown(t, townConfig{spread: spread}, func(t *testing.T, tn *town) {
+					tn.expectNoOverload(perSecond, time.Duration(min(600, maxVisitors/perSecond))*time.Second)
+				})
 			})
 		}
-		time.Sleep(20 * time.Second)
-
-		start := time.Now()
-		tn.offer(0.3, 30*time.Second, nil, 0)
-		if o := tn.tally(start, time.Now()); o.refused+o.failed > 0 || o.median > 8*time.Second {
-			t.Errorf("beside downloads: %v; want all served promptly", o)
-		}
-		tn.offer(2, time.Minute, nil, 0)
-		downloads.Wait()
-	})
+	}
 }
 
 // TestNoRefusalsBelowCapacity has the situations that resemble a full line.
@@ -266,26 +50,21 @@ func TestNoRefusalsBelowCapacity(t *testing.T) {
 			tn.wire.set(func() { tn.site.distance = 0 })
 		}
 	}
-	cut := func(tn *town) {
-		tn.wire.set(func() { tn.wire.cut = true })
-		time.Sleep(5 * time.Second)
-		tn.wire.set(func() { tn.wire.cut = false })
-	}
-	seemsCongested := func(disturb func(*town)) func(*town) {
+	cut := func(d time.Duration) func(*town) {
 		return func(tn *town) {
-			tn.wire.set(func() { tn.wire.lineClock, tn.wire.congestedUntil = time.Now, time.Now().Add(time.Hour) })
-			disturb(tn)
+			tn.wire.set(func() { tn.wire.cut = true })
+			time.Sleep(d)
+			tn.wire.set(func() { tn.wire.cut = false })
 		}
 	}
 	for name, disturb := range map[string]func(*town){
-		"nothing":                     func(*town) {},
-		"a pause of five seconds":     pause(5 * time.Second),
-		"a cut of five seconds":       cut,
-		"a line that seems congested": seemsCongested(func(*town) {}),
-		"that line and a short pause": seemsCongested(pause(2 * time.Second)),
-		"that line and a long pause":  seemsCongested(pause(5 * time.Second)),
-		"that line and a cut":         seemsCongested(cut),
-		"slower tunnels":              func(tn *town) { tn.wire.set(func() { tn.site.distance = 1500 * time.Millisecond }) },
+		"a pause of two seconds":  pause(2 * time.Second),
+		"a pause of five seconds": pause(5 * time.Second),
+		"a pause of 20 seconds":   pause(20 * time.Second),
+		"a cut of five seconds":   cut(5 * time.Second),
+		"a cut of 20 seconds":     cut(20 * time.Second),
+		"slower tunnels":          func(tn *town) { tn.wire.set(func() { tn.site.distance = 1500 * time.Millisecond }) },
+		"tunnels that lose 8 %":   func(tn *town) { tn.wire.set(func() { tn.wire.loss = 0.06 }) },
 		"visitors that delay their acks": func(tn *town) {
 			for range 100 {
 				v := tn.newVisitor()
@@ -296,9 +75,7 @@ func TestNoRefusalsBelowCapacity(t *testing.T) {
 		},
 		"visitors that ack immediately": func(tn *town) {
 			for range 20 {
-				v := tn.newVisitor()
-				tn.wire.set(func() { v.distance = 0 })
-				go tn.fetch(v, 10_000, time.Minute)
+				go tn.fetch(tn.visitorAt(time.Millisecond), 10_000, time.Minute)
 				time.Sleep(time.Second)
 			}
 		},
@@ -310,19 +87,144 @@ func TestNoRefusalsBelowCapacity(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runTown(t, 1_000_000, 0.4, func(t *testing.T, tn *town) {
+			runTown(t, townConfig{rate: 1_000_000}, func(t *testing.T, tn *town) {
 				time.AfterFunc(20*time.Second, func() { disturb(tn) })
-				start := time.Now()
-				tn.offer(0.2, 90*time.Second, nil, 0)
-				o := tn.tally(start, time.Now())
-				t.Log(o)
-				if name == "slower tunnels" { // they can pass for a queue until the first drain
-					o = tn.tally(start.Add(50*time.Second), time.Now())
+				tn.expectNoOverload(0.2*tn.capacity(), 90*time.Second)
+			})
+		})
+	}
+}
+
+// TestSlowPeersSlowNobodyElse has downloaders whose own tunnels are slow, and a few that begin to ack late.
+func TestSlowPeersSlowNobodyElse(t *testing.T) {
+	for _, spread := range spreads {
+		t.Run(fmt.Sprintf("%v times the spread", spread), func(t *testing.T) {
+			if testing.Short() && spread != 1 {
+				t.Skip("long downloads")
+			}
+			runTown(t, townConfig{spread: spread}, func(t *testing.T, tn *town) {
+				const slowPeers, latePeers, duration = 20, 5, 3 * time.Minute
+				for i := range slowPeers + latePeers {
+					v := tn.newVisitor()
+					tn.wire.set(func() {
+						v.profile = tn.wire.profile
+						v.profile.SlowShare = 1
+					})
+					if i < latePeers {
+						time.AfterFunc(time.Minute, func() { tn.wire.set(func() { v.distance = 5 * time.Second }) })
+					}
+					go tn.fetch(v, 10<<20, duration)
 				}
-				if o.refused > 0 || o.failed > o.served/50 {
-					t.Errorf("got %v; want no refusal", o)
+				for range duration / time.Second {
+					time.AfterFunc(time.Duration(tn.random.Int64N(int64(duration))), func() {
+						if tn.site.crowd.limiting.Load() {
+							t.Error("the shared window is limited")
+						}
+					})
+				}
+				tn.expectNoOverload(0.5, duration)
+			})
+		})
+	}
+}
+
+func TestCrowdKeepsTheLineBusy(t *testing.T) {
+	for _, test := range []struct {
+		townConfig
+		load     float64
+		measured time.Duration
+		minUse   float64 // lower where few pages decide it, or refusals and losses take a part of the line
+	}{
+		{townConfig{rate: 40_000, spread: 1}, 2, 2 * time.Minute, 0.7},
+		{townConfig{rate: 150_000, spread: 0.5}, 2, 2 * time.Minute, 0.8},
+		{townConfig{rate: 150_000, spread: 1}, 2, 2 * time.Minute, 0.8},
+		{townConfig{rate: 150_000, spread: 2}, 2, 3 * time.Minute, 0.8},
+		{townConfig{rate: 150_000, spread: 1}, 1.1, 100 * time.Second, 0.8},
+		{townConfig{rate: 150_000, spread: 1}, 6, time.Minute, 0.7},
+		{townConfig{rate: 150_000, spread: 1, queue: 2 * time.Second}, 2, 2 * time.Minute, 0.7},
+		{townConfig{rate: 600_000, spread: 1}, 2, 30 * time.Second, 0.8},
+	} {
+		t.Run(fmt.Sprintf("%v times %d, %v times the spread, queue %v", test.load, test.rate, test.spread, test.queue), func(t *testing.T) {
+			if testing.Short() && test.rate > 40_000 {
+				t.Skip("thousands of pages")
+			}
+			runTown(t, test.townConfig, func(t *testing.T, tn *town) {
+				regulars := tn.regulars(30)
+				start := time.Now()
+				tn.offer(test.load*tn.capacity(), settleTime+test.measured, regulars, int(math.Ceil(test.load*2))|1)
+				end := time.Now()
+				if !tn.site.Stats().Overloaded {
+					t.Error("Overloaded = false during the crowd, want true")
+				}
+				time.Sleep(30 * time.Second)
+				tn.expectNoOverload(0.3*tn.capacity(), 20*time.Second)
+
+				t.Log("at first:", tn.summarize(start, start.Add(settleTime)))
+				o := tn.summarize(start.Add(settleTime), end)
+				t.Log("then:", o)
+				if o.use < test.minUse || o.failed > o.served/20 || o.knownRefused > o.refused/10 {
+					t.Errorf("got %v; want %.0f %%, and hardly any failures or refusals of known visitors", o, 100*test.minUse)
 				}
 			})
 		})
+	}
+}
+
+// TestNoLoadShedding also checks that the overload is still reported.
+func TestNoLoadShedding(t *testing.T) {
+	runTown(t, townConfig{rate: 40_000, limits: Limits{NoLoadShedding: true}}, func(t *testing.T, tn *town) {
+		start, stop := time.Now(), tn.watchOverload()
+		tn.offer(2*tn.capacity(), settleTime, nil, 0)
+		o := tn.summarize(start, time.Now())
+		if overloaded := stop(); o.refused > 0 || overloaded == 0 {
+			t.Errorf("got %v, and an overload for %d s; want no refusal, but an overload", o, overloaded)
+		}
+	})
+}
+
+// TestLongerPathsEndTheLimit makes all paths so much longer that they pass for a queue.
+func TestLongerPathsEndTheLimit(t *testing.T) {
+	runTown(t, townConfig{}, func(t *testing.T, tn *town) {
+		tn.offer(2, 30*time.Second, nil, 0)
+		tn.wire.set(func() { tn.site.distance = 5 * time.Second })
+		tn.offer(2, time.Minute, nil, 0)
+		tn.expectNoOverload(2, time.Minute)
+	})
+}
+
+// TestCrowdLeavesDownloadsRunning also checks that downloads alone make no page fail.
+func TestCrowdLeavesDownloadsRunning(t *testing.T) {
+	runTown(t, townConfig{rate: 150_000}, func(t *testing.T, tn *town) {
+		tn.regulars(10)
+		var downloads sync.WaitGroup
+		for range 30 {
+			v := tn.newVisitor()
+			downloads.Go(func() {
+				if err := tn.fetch(v, 400_000, 5*time.Minute); err != nil {
+					t.Errorf("download: %v", err)
+				}
+			})
+		}
+		time.Sleep(20 * time.Second)
+
+		start := time.Now()
+		tn.offer(0.3*tn.capacity(), 30*time.Second, nil, 0)
+		if o := tn.summarize(start, time.Now()); o.refused > 0 || o.failed > min(o.dropped, 1) || o.median > 8*time.Second {
+			t.Errorf("beside downloads: %v; want all served promptly", o)
+		}
+		tn.offer(2*tn.capacity(), time.Minute, nil, 0)
+		downloads.Wait()
+	})
+}
+
+// TestWaitingPagesAreABacklog has a bottleneck so slow that no stream has tried to send for seconds.
+func TestWaitingPagesAreABacklog(t *testing.T) {
+	c := crowd{window: sharedWindow{limited: true}, backlog: 3 * expectedPackets, backlogPeers: 3}
+	if c.refuses(true, 5*time.Second) {
+		t.Error("a newcomer is refused while no page waits")
+	}
+	c.pages = make(turns, 3)
+	if !c.refuses(true, 5*time.Second) {
+		t.Error("a newcomer is accepted behind three waiting pages")
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // highLatencyBubble is like bubble, with a round-trip time of 1.4 s.
 func highLatencyBubble(t *testing.T, test func(t *testing.T, w *wire, a, b *end)) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.delay, w.rate, w.queue = 700*time.Millisecond, 2<<20, time.Minute })
 		test(t, w, a, b)
 	})
@@ -101,7 +101,7 @@ func TestReplyOnABusyPathGoesAlone(t *testing.T) {
 			time.Sleep(300 * time.Millisecond)
 			packets[i] = b.packets() - before
 		}
-		if want := [3]int{initialWindow, 1, 1}; packets != want {
+		if want := [3]int{initialWindow + 2, 1, 1}; packets != want { // with the two copies
 			t.Errorf("three streams began with %v packets, want %v", packets, want)
 		}
 	})
@@ -110,7 +110,7 @@ func TestReplyOnABusyPathGoesAlone(t *testing.T) {
 // TestBusyMachine checks that throughput holds when routers on a busy machine add a delay of many
 // times the round trip of a short path.
 func TestBusyMachine(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.set(func() { w.delay, w.rate, w.queue = 5*time.Millisecond, 500_000, time.Minute })
 		startDownload(t, a, b)
 		time.Sleep(time.Second)

@@ -2,103 +2,75 @@ package streaming
 
 import (
 	"io"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// A leadFixture is a site that sends a page on each stream.
-type leadFixture struct {
-	t    *testing.T
-	wire *wire
-	site *end
-}
-
-func inLeadFixture(t *testing.T, test func(t *testing.T, f leadFixture, visitor *end)) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWire(1)
-		w.delay = 700 * time.Millisecond
-		w.rate, w.queue = 10<<20, time.Second // keeps the packets in order
-		site := w.add(t, Config{})
-		go respondAndClose(testkit.Must(site.Listen(80)), make([]byte, 20_000))
-		test(t, leadFixture{t, w, site}, w.add(t, Config{}))
-	})
-}
-
-// Functions that decide whether a packet is lost, by its number and the time since its first transmission.
-func noLoss(uint32, time.Duration) bool            { return false }
-func oneLoss(seq uint32, age time.Duration) bool   { return seq == 5 && age == 0 }
-func silentStart(_ uint32, age time.Duration) bool { return age < 2*initialRTO }
-
-// isPaced fetches a page, and reports whether its first packets were lossyLead apart.
-func (f leadFixture) isPaced(visitor *end, lose func(seq uint32, age time.Duration) bool) bool {
-	sent := map[uint32]time.Time{}
-	f.wire.set(func() {
-		f.wire.drop = func(from *end, p *Packet) bool {
-			isPlainAck := p.Seq == 0 && p.Flags&FlagSync == 0
-			if from != f.site || isPlainAck {
-				return false
-			}
-			if sent[p.Seq].IsZero() {
-				sent[p.Seq] = time.Now()
-			}
-			return lose(p.Seq, time.Since(sent[p.Seq])) && time.Since(sent[0]) < 2*initialRTO
+// fetchWithLosses has a strict visitor fetch a page that takes the application the given time. It loses the
+// site's first packets whose positions are bits of lost. It returns the numbers of the packets that were
+// sent before the first ack, and the size of those with the number 0.
+func fetchWithLosses(t *testing.T, applicationDelay time.Duration, lost uint) (numbers []uint32, replyBytes int) {
+	const size = 20_000
+	w := newUniformWire(1)
+	w.delay, w.strict = 700*time.Millisecond, true
+	w.rate, w.queue = 10<<20, time.Second // keeps the packets in order
+	site, visitor := w.add(t, Config{}), w.add(t, Config{})
+	ln := testkit.Must(site.Listen(80))
+	go func() {
+		if conn, err := ln.Accept(); err == nil {
+			time.Sleep(applicationDelay)
+			conn.Write(make([]byte, size))
 		}
-	})
-
-	conn, err := visitor.Dial(f.t.Context(), f.site.remote, 0, 80)
-	testkit.Check(f.t, err)
-	io.Copy(io.Discard, conn)
-	conn.Close()
-	time.Sleep(10 * time.Second)
-	f.wire.set(func() { f.wire.drop = nil })
-	return min(sent[1].Sub(sent[0]), sent[2].Sub(sent[1])) >= lossyLead
-}
-
-// TestLossyPathStartsSlowly checks that only repeated losses pace a peer's streams, that other peers are
-// not slowed down, and that clean starts end it.
-func TestLossyPathStartsSlowly(t *testing.T) {
-	inLeadFixture(t, func(t *testing.T, f leadFixture, visitor *end) {
-		for losses := range minLosses {
-			if f.isPaced(visitor, oneLoss) {
-				t.Errorf("a stream is paced after %d losses, want %d", losses, minLosses)
-			}
+	}()
+	firstAck := time.Now().Add(3 * w.delay)
+	w.drop = func(from *end, p *Packet) bool {
+		if from != site || !time.Now().Before(firstAck) {
+			return false
 		}
-		if f.isPaced(f.wire.add(t, Config{}), noLoss) {
-			t.Error("another peer's stream is paced")
+		numbers = append(numbers, p.Seq)
+		if p.Seq == 0 {
+			replyBytes += len(p.Payload)
 		}
-		for i := range cleanStarts + 1 {
-			if got, want := f.isPaced(visitor, noLoss), i < cleanStarts; got != want {
-				t.Errorf("paced after %d clean starts = %t, want %t", i, got, want)
-			}
-		}
-	})
-}
-
-func TestDroppedStreamPacesTheNext(t *testing.T) {
-	inLeadFixture(t, func(t *testing.T, f leadFixture, visitor *end) {
-		f.isPaced(visitor, silentStart)
-		if !f.isPaced(visitor, noLoss) {
-			t.Error("a stream is not paced after one that got no acks")
-		}
-		time.Sleep(lossMemory)
-		if f.isPaced(visitor, noLoss) {
-			t.Error("streams are still paced after lossMemory, want the loss forgotten")
-		}
-	})
-}
-
-func TestSimultaneousLossesCountOnce(t *testing.T) {
-	var l lossyPeers
-	l.records.Size = 1
-	for range 6 {
-		l.add(i2p.Hash{}, time.Minute, false)
+		return lost&(1<<(len(numbers)-1)) != 0
 	}
-	if l.startStream(i2p.Hash{}, time.Minute) {
-		t.Error("one delay in six parallel streams made the path lossy")
+
+	conn := testkit.Must(visitor.Dial(WithConnectDelay(t.Context(), time.Second), site.remote, 0, 80))
+	defer conn.Reset()
+	conn.SetDeadline(time.Now().Add(10 * time.Second))
+	conn.Write([]byte("request"))
+	if n, err := io.ReadFull(conn, make([]byte, size)); err != nil {
+		t.Errorf("after %v and the losses %05b: read %d of %d bytes: %v", applicationDelay, lost, n, size, err)
+	}
+	w.set(func() { w.drop = nil })
+	return numbers, replyBytes
+}
+
+func TestLeadIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		numbers, replyBytes := fetchWithLosses(t, 0, 0)
+		if want := []uint32{0, 1, 0, 2, 1, 3, 4}; len(numbers) < len(want) || !slices.Equal(numbers[:len(want)], want) {
+			t.Errorf("numbers of the first packets = %v, want %v", numbers, want)
+		}
+		if replyBytes != 0 {
+			t.Errorf("the reply and its copy carry %d bytes of data, want 0", replyBytes)
+		}
+	})
+}
+
+// TestStreamSurvivesEarlyLosses loses any of the first six packets, except both copies of one.
+func TestStreamSurvivesEarlyLosses(t *testing.T) {
+	const bothReplies, bothFirstPackets = 0b00101, 0b10010
+	for lost := range uint(1 << 6) {
+		if lost&bothReplies == bothReplies || lost&bothFirstPackets == bothFirstPackets {
+			continue
+		}
+		for _, applicationDelay := range []time.Duration{0, 500 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) { fetchWithLosses(t, applicationDelay, lost) })
+		}
 	}
 }
 
@@ -107,7 +79,7 @@ func TestSimultaneousLossesCountOnce(t *testing.T) {
 func TestGapBeforeTheFirstAck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const missing, size = firstAckReach + 3, 30_000
-		w := newWire(1)
+		w := newUniformWire(1)
 		w.delay = 700 * time.Millisecond
 		w.rate, w.queue = 10<<20, time.Second // keeps the packets in order
 		site, visitor := w.add(t, Config{}), w.add(t, Config{})
@@ -120,7 +92,7 @@ func TestGapBeforeTheFirstAck(t *testing.T) {
 				case from == visitor:
 					return !isSYN && transmissions < 2
 				case isSYN && transmissions == 0:
-					requested = p.Flags&FlagDelay != 0 && p.Delay > 0
+					requested = requested || p.Flags&FlagDelay != 0 && p.Delay > 0
 				case p.Seq == missing:
 					transmissions++
 					return transmissions == 1
@@ -131,7 +103,7 @@ func TestGapBeforeTheFirstAck(t *testing.T) {
 
 		conn := testkit.Must(visitor.Dial(t.Context(), site.remote, 0, 80))
 		defer conn.Close()
-		conn.SetDeadline(time.Now().Add(15 * time.Second))
+		conn.SetDeadline(time.Now().Add(25 * time.Second)) // the third timeout is after 17 s
 		if n, err := io.ReadFull(conn, make([]byte, size)); err != nil {
 			t.Errorf("read %d of %d bytes: %v", n, size, err)
 		}

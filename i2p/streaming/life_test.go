@@ -14,13 +14,18 @@ import (
 	"time"
 )
 
-// bubble runs a test with two Stacks, a and b, in virtual time.
+// bubble runs a test with two Stacks, a and b, in virtual time. A path of the public profile joins them.
 func bubble(t *testing.T, cfg Config, test func(t *testing.T, w *wire, a, b *end)) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWire(7)
-		a, b := w.add(t, cfg), w.add(t, cfg)
-		test(t, w, a, b)
-	})
+	runPair(t, newWire(7), cfg, test)
+}
+
+// uniformBubble is like bubble, on a uniform wire.
+func uniformBubble(t *testing.T, cfg Config, test func(t *testing.T, w *wire, a, b *end)) {
+	runPair(t, newUniformWire(7), cfg, test)
+}
+
+func runPair(t *testing.T, w *wire, cfg Config, test func(t *testing.T, w *wire, a, b *end)) {
+	synctest.Test(t, func(t *testing.T) { test(t, w, w.add(t, cfg), w.add(t, cfg)) })
 }
 
 func wantError(t *testing.T, err, want error) {
@@ -31,7 +36,7 @@ func wantError(t *testing.T, err, want error) {
 }
 
 func TestHalfClose(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		dialled.Write([]byte("request"))
 		dialled.CloseWrite()
@@ -59,7 +64,7 @@ func TestHalfClose(t *testing.T) {
 }
 
 func TestCloseSendsTheRest(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.loss = 0.05
 		dialled, accepted := connect(t, a, b)
 		go func() {
@@ -81,7 +86,7 @@ func TestCloseSendsTheRest(t *testing.T) {
 }
 
 func TestReset(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		accepted.Write([]byte("last words"))
 		time.Sleep(time.Second)
@@ -104,7 +109,7 @@ func TestReset(t *testing.T) {
 
 // TestResetIsRepeated checks that a lost reset is sent again when the peer sends more data.
 func TestResetIsRepeated(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		w.set(func() { w.cut = true })
 		accepted.Reset()
@@ -116,7 +121,7 @@ func TestResetIsRepeated(t *testing.T) {
 }
 
 func TestDeadlines(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		start := time.Now()
 		dialled.SetReadDeadline(start.Add(time.Second))
@@ -142,7 +147,7 @@ func TestDeadlines(t *testing.T) {
 }
 
 func TestCloseEndsCalls(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		time.AfterFunc(time.Second, func() { dialled.Close() })
 		go func() {
@@ -156,7 +161,7 @@ func TestCloseEndsCalls(t *testing.T) {
 }
 
 func TestListener(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		ln, err := b.Listen(80)
 		if err != nil {
 			t.Fatal(err)
@@ -187,7 +192,7 @@ func TestListener(t *testing.T) {
 // answered.
 func TestIdleTimeout(t *testing.T) {
 	cfg := Config{IdleTimeout: 5 * time.Minute}
-	bubble(t, cfg, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, cfg, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		time.Sleep(time.Hour)
 		if n := a.Stats().Open; n != 1 {
@@ -206,7 +211,7 @@ func TestIdleTimeout(t *testing.T) {
 }
 
 func TestGiveUp(t *testing.T) {
-	bubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		w.set(func() { w.cut = true })
 		start := time.Now()
@@ -221,7 +226,7 @@ func TestGiveUp(t *testing.T) {
 
 // TestWaitAnew checks that WaitAnew restarts the timeout for the peer's ack.
 func TestWaitAnew(t *testing.T) {
-	bubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		w.set(func() { w.cut = true })
 		start := time.Now()
@@ -239,7 +244,7 @@ func TestWaitAnew(t *testing.T) {
 // TestSlowReader checks that a slow reader pauses its peer and loses no data.
 func TestSlowReader(t *testing.T) {
 	cfg := Config{ReceiveBuffer: 64 << 10, GiveUp: time.Minute}
-	bubble(t, cfg, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, cfg, func(t *testing.T, w *wire, a, b *end) {
 		w.loss = 0.02
 		dialled, accepted := connect(t, a, b)
 		const size = 1 << 20
@@ -274,7 +279,7 @@ func TestOverrunAtTheEnd(t *testing.T) {
 	const buffer, start = 512 << 10, 2 << 20
 	var longest time.Duration
 	for rest := buffer; rest < buffer+300<<10; rest += 10 << 10 {
-		bubble(t, Config{ReceiveBuffer: buffer}, func(t *testing.T, w *wire, a, b *end) {
+		uniformBubble(t, Config{ReceiveBuffer: buffer}, func(t *testing.T, w *wire, a, b *end) {
 			dialled, accepted := connect(t, a, b)
 			go dialled.Write(make([]byte, start+rest))
 			read := func(n int) {
@@ -295,7 +300,7 @@ func TestOverrunAtTheEnd(t *testing.T) {
 }
 
 func TestStackCloseLeavesNothing(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		ln, _ := b.Listen(90)
 		a.Dial(context.Background(), b.remote, 0, 90)

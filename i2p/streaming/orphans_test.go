@@ -133,7 +133,7 @@ func TestOrphans(t *testing.T) {
 // siteBubble runs a test with a site and a visitor in virtual time.
 func siteBubble(t *testing.T, test func(t *testing.T, w *wire, visitor *end, s *site)) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(7)
+		w := newUniformWire(7)
 		test(t, w, w.add(t, Config{}), newSite(t, w))
 	})
 }

@@ -80,10 +80,6 @@ func (st *Stream) nextSegmentLocked(now time.Duration) *segment {
 	if st.sent > 0 && (st.state == dialling || !st.validated || (st.pathCongested && st.una == 0)) {
 		return nil
 	}
-	if ready := st.afterReplyLocked(); ready > now {
-		st.due.send = ready
-		return nil
-	}
 	g := st.queue.at(st.sent)
 	if g.flags&FlagClose != 0 && !st.mayCloseLocked(now) {
 		return nil
@@ -144,6 +140,7 @@ func (st *Stream) firstLostLocked() *segment {
 func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 	switch {
 	case g.transmissions == 0:
+		g.firstSentAt = now
 		st.sent++
 		st.inFlight++
 	case g.lost:
@@ -156,10 +153,16 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 	}
 	if g.transmissions > 0 {
 		st.stack.counters.retransmits.Add(1)
+		if g.flags == 0 {
+			st.share.resent++
+		}
 	}
 	st.trail.remove(g)
 	g.transmissions++
 	g.sentAt = now
+	if g.flags == 0 {
+		st.due.dequeued = now + messageLifetime
+	}
 	if g.flags&FlagClose != 0 {
 		st.canWrite.Broadcast() // for Settle
 	}
@@ -170,6 +173,7 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 		st.requestedAckAt = now
 	}
 	st.sendSegmentLocked(g, requestAck)
+	st.repeatLeadLocked(g)
 	if st.due.retry == 0 {
 		st.setRetryLocked(now)
 	}
@@ -178,23 +182,30 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 	}
 }
 
-// sendSegmentLocked writes the header and passes the packet to the Link. It acks all data that
-// was received in order.
-func (st *Stream) sendSegmentLocked(g *segment, requestAck bool) {
-	p := Packet{
+// packetOfLocked returns the packet for g, without options. It acks all data that was received in order.
+func (st *Stream) packetOfLocked(g *segment) Packet {
+	return Packet{
 		SendID: st.remoteID, ReceiveID: st.id, Seq: g.seq,
 		AckThrough:  st.receiver.next - 1,
 		ResendDelay: st.timing.resendDelay(),
 		Flags:       g.flags,
 		Payload:     g.payload(),
 	}
+}
+
+// sendSegmentLocked writes the header and passes the packet to the Link.
+func (st *Stream) sendSegmentLocked(g *segment, requestAck bool) {
+	p := st.packetOfLocked(g)
 	if requestAck {
 		p.Flags |= FlagDelay
 		p.Delay = ownAckRequest
 	}
 	switch {
 	case g.flags&FlagSync != 0:
-		st.addSYNOptionsLocked(&p, g)
+		st.addSYNOptionsLocked(&p)
+		if st.remoteID != 0 {
+			st.requestReplyAckLocked(&p, g)
+		}
 		st.sendPacketLocked(&p)
 	case g.flags&FlagClose != 0:
 		st.sendPacketLocked(&p)
@@ -213,22 +224,14 @@ func (st *Stream) sendSegmentLocked(g *segment, requestAck bool) {
 	}
 }
 
-// addSYNOptionsLocked adds the options of a SYN. A retransmitted SYN reply requests an ack, because
-// i2pd 2.58 does not ack a duplicate otherwise (libi2pd/Streaming.cpp, HandleNextPacket).
-// So does the first one to i2pd; see firstAckReach.
-func (st *Stream) addSYNOptionsLocked(p *Packet, g *segment) {
+// addSYNOptionsLocked adds the options of a SYN or a SYN reply.
+func (st *Stream) addSYNOptionsLocked(p *Packet) {
 	p.Flags |= FlagFrom | FlagMaxSize
 	p.MaxSize = uint16(st.stack.cfg.MaxPayload)
 	if st.remoteID == 0 {
 		p.Flags |= FlagNoAck
 		p.AckThrough = 0
 		p.NACKs = st.remote.Hash[:]
-	} else if g.transmissions > 1 {
-		p.Flags |= FlagDelay
-		p.Delay = i2pdAckRequest
-	} else if st.bundle.peer().lead {
-		p.Flags |= FlagDelay
-		p.Delay = ownAckRequest // i2pd would act on 0 before it has counted the packet
 	}
 }
 
@@ -282,9 +285,11 @@ func (st *Stream) processAckLocked(p *Packet, now time.Duration) {
 	if current.packets > 0 {
 		st.measureLocked(st.flow, current, now)
 	}
-	st.watchGapLocked(gap, now)
-	if gap {
+	switch {
+	case gap:
 		st.detectLostLocked(now)
+	case current.packets > 0:
+		st.awaitOlderLocked(current.newest, now)
 	}
 	st.popAckedLocked()
 	if current.packets+trailing.packets > 0 {
@@ -351,8 +356,8 @@ func (st *Stream) measureLocked(f *flow, a arrivals, now time.Duration) {
 		st.timing.unreliable = st.timing.unreliable || oldest.flags&FlagSync != 0
 	} else if newest.transmissions > 1 && st.timing.isUsual(rtt) {
 		st.timing.resetTimeout() // the packet was really lost, so the timeout was long enough
-	} else {
-		st.timing.keepBackoff()
+	} else if st.timing.backoff > 0 {
+		st.timing.keepBackoff(now - newest.firstSentAt)
 	}
 	if newest.transmissions == 1 || rtt >= st.timing.minRTT.Get()/2 {
 		if newest.sentAt >= st.newestSent {
@@ -360,6 +365,7 @@ func (st *Stream) measureLocked(f *flow, a arrivals, now time.Duration) {
 		}
 	}
 	st.timing.backoff = 0
+	st.meter.nextTimeout.Store(int64(st.timing.inheritedTimeout()))
 	d := delivery{sentAt: newest.sentAt, flight: newest.flight}
 	followsData := newest.flags == FlagClose && a.bytes > 0
 	if newest.transmissions == 1 && (newest.flags == 0 || followsData) {
@@ -367,10 +373,10 @@ func (st *Stream) measureLocked(f *flow, a arrivals, now time.Duration) {
 	}
 	f.recordAck(now, oldest.sentAt, d, a.packets, a.bytes)
 
-	st.stack.crowd.recordAck(st.stack, ackSample{
-		peer: st.remote.Hash, packets: a.packets, sentAt: newest.sentAt, rtt: rtt,
-		retransmitted: newest.transmissions > 1, admitted: newest.flags == 0,
-	}, now)
+	if a.bytes > 0 {
+		v := vote{peer: st.remote.Hash, firstSentAt: newest.firstSentAt, rtt: rtt, resent: st.resentShareLocked()}
+		st.stack.crowd.recordAck(v, a.packets, now)
+	}
 }
 
 // popAckedLocked removes acked segments from the start of the queue. It keeps the last data for
@@ -421,6 +427,25 @@ func (st *Stream) detectLostLocked(now time.Duration) {
 	}
 }
 
+// ackSpread is how much later than usual an ack may arrive without any loss.
+const ackSpread = time.Second
+
+// awaitOlderLocked runs after an ack without NACKs, whose newest segment is acked. If that was retransmitted,
+// the segments that were sent in between may all be lost, and no NACK can report them. But the ack may also
+// be for the first transmission. So they get that round trip, and their acks cancel the check.
+func (st *Stream) awaitOlderLocked(acked *segment, now time.Duration) {
+	st.due.loss = 0
+	if acked.transmissions == 1 {
+		return
+	}
+	longestRTT := now - acked.firstSentAt
+	for i := range st.sent {
+		if g := st.queue.at(i); !g.acked && !g.lost && g.sentAt < acked.sentAt {
+			st.due.loss = max(st.due.loss, now+ackSpread, min(g.sentAt+longestRTT+ackSpread, now+maxRTO))
+		}
+	}
+}
+
 // markLostLocked counts g as lost, so that it is sent again.
 func (st *Stream) markLostLocked(g *segment) {
 	g.lost = true
@@ -453,9 +478,10 @@ const (
 	closeTimeout = 30 * time.Second
 )
 
-// closedAckTimeout is how long a peer that has closed its side may go without acking. i2pd does not
-// support half-closed streams: once its client has gone, it closes and stops acking.
-const closedAckTimeout = 15 * time.Second
+// closedAckTimeout is how long a peer that has closed its side may go without acking. It is shorter than
+// Config.GiveUp, because i2pd closes and stops acking once its client has gone. Other peers may still be
+// reading, so it outlasts an outage of half a minute and the retransmission that follows.
+const closedAckTimeout = time.Minute
 
 // rearmLocked sets the timer to the next time in due. The timer may fire earlier, so that it need
 // not be reset for each packet.
@@ -491,6 +517,9 @@ func (st *Stream) onTimer() {
 		return
 	case reached(d.idle, now):
 		st.probeLocked(now)
+	}
+	if reached(st.due.dequeued, now) {
+		st.due.dequeued = 0
 	}
 	if reached(st.due.loss, now) {
 		st.detectLostLocked(now)
@@ -548,22 +577,33 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 		st.endLocked(ErrTimeout, now)
 		return
 	}
-	if st.una <= 1 && st.sent > 1 {
-		st.noteSilentStartLocked(now)
-	}
 	st.pathFailedLocked()
 	st.timeoutWindow = min(st.inFlight+minWindow, maxWindow)
 	onTrial := st.sent > 0 && st.flow.trialEnd(st.queue.at(0)) != 0
-	if c.backoff > 1 || st.overrun || onTrial {
+	mayBeDistant := st.mayBeDistantLocked()
+	if (c.backoff > 1 && !mayBeDistant) || st.overrun || onTrial {
 		st.restartLocked(now)
 	}
 	st.overrun = st.choked
-	if st.stack.crowd.limiting.Load() && !st.choked {
+	switch {
+	case mayBeDistant:
+		st.transmitLocked(st.queue.at(0), now)
+	case st.stack.crowd.limiting.Load() && !st.choked:
 		st.loseOldestLocked()
-	} else {
+	default:
 		st.resendOldestLocked(now)
 	}
 	st.setRetryLocked(now)
+}
+
+// silentTimeouts is the number of timeouts that together outlast the longest round trip.
+const silentTimeouts = 3
+
+// mayBeDistantLocked reports whether the timeouts so far may only mean that the round trip is long.
+// Repeating the SYN or the SYN reply then tests the path, and costs no data.
+func (st *Stream) mayBeDistantLocked() bool {
+	hasNoAck := st.una == 0 && st.sent > 0 && st.timing.srtt == 0
+	return hasNoAck && st.timing.backoff < silentTimeouts && !st.choked
 }
 
 // maxResent is the number of segments that are retransmitted at a timeout.
@@ -583,7 +623,8 @@ func (st *Stream) pathFailedLocked() {
 	if st.timing.backoff > 0 && st.flow.othersProgress(st, st.stack.now()) {
 		return
 	}
-	if paths := st.flow.view.paths; paths != nil && !st.receiver.closed && !st.choked {
+	isDone := st.receiver.closed && st.buffered == 0 // i2pd does not ack our CLOSE then
+	if paths := st.flow.view.paths; paths != nil && !isDone && !st.choked {
 		paths.PathFailed(st.remote)
 	}
 }

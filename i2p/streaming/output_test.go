@@ -28,7 +28,7 @@ func outage(t *testing.T, w *wire, nudger *end, remote *end, reader io.Reader) t
 }
 
 func TestNudgeRevivesADownload(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		go io.Copy(writerOnly{accepted}, noise(1, 10<<20))
 		if took := outage(t, w, b, a, dialled); took > 3*time.Second {
@@ -42,7 +42,7 @@ func TestNudgeRevivesADownload(t *testing.T) {
 // TestNudgeRevivesAnUpload checks that a nudge from the receiver of an upload makes the sender
 // retransmit.
 func TestNudgeRevivesAnUpload(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		go io.Copy(writerOnly{dialled}, noise(1, 10<<20))
 		if took := outage(t, w, b, a, accepted); took > 3*time.Second {
@@ -55,7 +55,7 @@ func TestNudgeRevivesAnUpload(t *testing.T) {
 // peer has received data or only the SYN reply.
 func TestNudgeOfIdleStream(t *testing.T) {
 	for _, sendData := range []bool{false, true} {
-		bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+		uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 			dialled, accepted := connect(t, a, b)
 			if sendData {
 				accepted.Write([]byte("hello"))
@@ -82,7 +82,7 @@ func TestNudgeOfIdleStream(t *testing.T) {
 // TestNudgeOfAHealthyStream checks that a nudge without packet loss, as during a drain, does not
 // slow the stream down.
 func TestNudgeOfAHealthyStream(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		go io.Copy(writerOnly{accepted}, noise(1, 10<<20))
 		io.CopyN(io.Discard, dialled, 2<<20)
@@ -92,42 +92,6 @@ func TestNudgeOfAHealthyStream(t *testing.T) {
 		if after := windowOf(accepted); after < before {
 			t.Errorf("window after Nudge = %v, want at least %v", after, before)
 		}
-	})
-}
-
-// TestReplyHasALead checks that all packets but one are sent some time after the SYN reply.
-// Otherwise, routers that reorder packets could cause i2pd to close the stream.
-func TestReplyHasALead(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
-		w.delay = time.Second
-		sent := map[uint32]time.Time{}
-		w.drop = func(from *end, p *Packet) bool {
-			if from == b && (p.Seq != 0 || p.Flags&FlagSync != 0) {
-				sent[p.Seq] = time.Now()
-			}
-			return false
-		}
-		ln, err := b.Listen(80)
-		if err != nil {
-			t.Fatal(err)
-		}
-		go func() {
-			if conn, err := ln.Accept(); err == nil {
-				io.Copy(conn, noise(1, 20_000))
-			}
-		}()
-		conn, err := a.Dial(t.Context(), b.remote, 7, 80)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := io.CopyN(io.Discard, conn, 20_000); err != nil {
-			t.Fatal(err)
-		}
-		w.set(func() {
-			if one, two := sent[1].Sub(sent[0]), sent[2].Sub(sent[0]); one > 20*time.Millisecond || two < replyLead || two > 2*replyLead {
-				t.Errorf("the next two packets were sent %v and %v after the SYN reply, want within 20ms and after one to two replyLead", one, two)
-			}
-		})
 	})
 }
 
@@ -142,9 +106,8 @@ func windowOf(st *Stream) float64 {
 func TestTimeoutOutgrowsAQueue(t *testing.T) {
 	var c timing
 	c.smooth(100 * time.Millisecond)
-	for _, want := range []time.Duration{4 * c.rto, 16 * c.rto, maxRTO} {
-		c.backoff = 5
-		c.keepBackoff()
+	for _, want := range []time.Duration{4 * c.rto, 16 * c.rto, 64 * c.rto, maxKeptRTO} {
+		c.keepBackoff(time.Minute)
 		if c.rto != want {
 			t.Errorf("timeout after a silence = %v, want %v", c.rto, want)
 		}

@@ -23,7 +23,7 @@ const (
 type treatment struct {
 	holdAcks  bool // some acks of its long transfers are held, which makes it send faster; see ackHold
 	askOften  bool // it acks only after half a second unless it is asked; see needsAckLocked
-	lead      bool // it drops a stream whose first packets are overtaken; see replyLead
+	lead      bool // it drops a stream whose first packets are overtaken; see lead.go
 	closeSoon bool // it passes on all data before a CLOSE, whenever that arrives; see mayCloseLocked
 	span      int  // how far a stream's newest packet may be ahead of its oldest unacked one
 	window    int  // maximum window of one path

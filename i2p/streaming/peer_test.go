@@ -70,7 +70,7 @@ const (
 
 // newJavaVisitor returns a visitor of a site that responds to each stream with size bytes.
 func newJavaVisitor(t *testing.T, size int) *javaVisitor {
-	w := newWire(1)
+	w := newUniformWire(1)
 	v := &javaVisitor{t: t, site: w.add(t, Config{}), origin: newOrigin(t, i2p.SigEd25519)}
 	w.add(t, Config{Origin: v.origin})
 	w.drop = func(_ *end, p *Packet) bool {
@@ -240,7 +240,7 @@ func TestFullWindowRequestsAnAck(t *testing.T) {
 
 // TestNoRequestDuringOurPause checks that our packets do not end a pause that we have asked for.
 func TestNoRequestDuringOurPause(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		go accepted.Write(make([]byte, 16<<20))
 		time.Sleep(20 * time.Second)

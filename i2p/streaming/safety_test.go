@@ -47,7 +47,7 @@ func (f *forger) receive(b []byte, via any) bool {
 // listening returns a Stack that listens on port 80, and its wire.
 func listening(t *testing.T, cfg Config) (*wire, *end) {
 	t.Helper()
-	w := newWire(9)
+	w := newUniformWire(9)
 	e := w.add(t, cfg)
 	ln, err := e.Listen(80)
 	if err != nil {
@@ -115,7 +115,7 @@ func TestUnsignedSYN(t *testing.T) {
 }
 
 func TestUnsignedEnds(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		f := newForger(t, b)
 		for _, flags := range []Flags{FlagClose, FlagReset} {
@@ -138,7 +138,7 @@ func TestUnsignedEnds(t *testing.T) {
 
 func TestOfflineSignature(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(2)
+		w := newUniformWire(2)
 		a := w.add(t, Config{Origin: offlineOrigin(t, time.Now().Add(time.Hour))})
 		b := w.add(t, Config{Origin: offlineOrigin(t, time.Now().Add(time.Hour))})
 		dialled, accepted := connect(t, a, b)

@@ -29,7 +29,7 @@ func TestReplayedSYN(t *testing.T) {
 	} {
 		for _, order := range [][2]int{{0, 1}, {1, 0}} {
 			synctest.Test(t, func(t *testing.T) {
-				site := newWire(1).add(t, Config{})
+				site := newUniformWire(1).add(t, Config{})
 				ln, _ := site.Listen(0)
 				syn, err := (&Packet{ReceiveID: 77, Flags: FlagSync | FlagFrom | FlagNoAck, Payload: []byte("signed, ")}).AppendSigned(nil, &alice)
 				if err != nil {
@@ -55,7 +55,7 @@ func TestReplayedSYN(t *testing.T) {
 // TestFirstPacket checks that the first packet has the same resend delay as i2pd's.
 func TestFirstPacket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(1)
+		w := newUniformWire(1)
 		w.drop = func(_ *end, p *Packet) bool {
 			if p.Flags&FlagSync != 0 && p.ResendDelay != 9 {
 				t.Errorf("SYN resend delay = %d, want 9", p.ResendDelay)
@@ -70,7 +70,7 @@ func TestFirstPacket(t *testing.T) {
 // stream. i2pd acknowledges nothing after its own CLOSE.
 func TestSettleAfterPeerHasGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(1)
+		w := newUniformWire(1)
 		a, b := w.add(t, Config{}), w.add(t, Config{})
 		visitor, served := connect(t, a, b)
 		served.Write([]byte("page"))

@@ -1,323 +1,193 @@
 package streaming
 
 import (
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/beat"
-	"github.com/onelease/onelease/internal/lib/rtt"
 	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
-// A windowState is the state of a sharedWindow:
-//
-//	unlimited --most peers are slow-> suspected --they get slower, or a drain helps--> limited
-//	  ^  ^                                |                                               |
-//	  |  '--that ends, no stream waits, --'                                               |
-//	  |     or a drain changes nothing                                                    |
-//	  '------------------- no stream has waited for releaseDelay -------------------------'
-//
-// The window already applies while it is suspected, but no stream is refused. While the line is known to
-// be congested, each of the two steps takes only one slow period.
-type windowState uint8
-
 const (
-	unlimited windowState = iota
-	suspected
-	limited
-)
-
-const (
-	// A period lasts at least minPeriod, and until periodPeers peers have acked.
-	minPeriod   = 500 * time.Millisecond
-	periodPeers = 4
-	// A queue is suspected after suspectPeriods periods with a delay of at least suspectDelay.
-	suspectPeriods = 2
-	futilePeriods  = 4 // see costsThroughput
-	suspectDelay   = 750 * time.Millisecond
-	// On a congested line one period suffices, unless its delay exceeds maxEarlyDelay, as after a pause.
-	maxEarlyDelay = 2500 * time.Millisecond
+	// Each of the last votingPeers peers has one vote. All but fastPeers must be slow to show a queue.
+	votingPeers = 16
+	fastPeers   = 3
+	// votePeriod is the time between two counts of the votes.
+	votePeriod = 500 * time.Millisecond
 	// targetDelay is the queue that keeps the bottleneck busy.
-	targetDelay     = 500 * time.Millisecond
-	minSharedWindow = 8 // packets
-	// probeGrowth is the least growth in a period without a queue. It makes up for the part of the
-	// window that is held by peers that never ack.
-	probeGrowth  = 1.05
+	targetDelay = 500 * time.Millisecond
+	// excessLoss is the rise in the share of retransmissions that reveals a bottleneck with a short queue.
+	excessLoss = 0.2
+	// A bottleneck must show for limitDelay before the window applies. The limit ends once no stream has
+	// waited for releaseDelay, or once it has been futile for that long.
+	limitDelay   = 2 * time.Second
 	releaseDelay = 10 * time.Second
-	// The base is remembered for at least basePeriod, and at most twice as long.
-	basePeriod = time.Minute
 
-	// At each multiple of remeasureInterval on the line's clock, the window is a third for drainTime, and
-	// the packets sent after drainLead give the new base. All Stacks on a line thus drain it together.
-	remeasureInterval = 30 * time.Second
-	drainTime         = 3 * time.Second
-	drainLead         = 1500 * time.Millisecond
-	// maxBaseRise and maxTotalRise keep Stacks that share a queue from outbidding each other.
-	maxBaseRise  = 100 * time.Millisecond
-	maxTotalRise = suspectDelay
+	// The usual delays are means over memoryPeriods, so that a queue that grows slowly does not become usual.
+	// They start from what initialRTO assumes, with the weight of priorPeriods, because the first peers
+	// to ack are the fastest.
+	memoryPeriods = 600
+	priorPeriods  = 60
+
+	// The peak rate approaches a lower rate over peakPeriods.
+	peakPeriods = 60
+
+	// Behind a bottleneck, the window approaches the ideal over shrinkPeriods. Otherwise it grows by
+	// probeGrowth in each period.
+	shrinkPeriods   = 8
+	probeGrowth     = 1.03
+	minSharedWindow = 8 // packets
 )
 
-// A lineLink is a Link that knows the line which all packets of the Destination pass.
-type lineLink interface {
-	// Line returns the clock of the machine that has the line, or the zero time. It also reports whether
-	// that machine has seen a queue on its own connections, whose timing no peer can forge.
-	Line() (clock time.Time, congested bool)
+// A vote describes a peer's latest ack.
+type vote struct {
+	peer             i2p.Hash
+	firstSentAt, rtt time.Duration // of the newest packet
+	resent           float64       // the share of retransmissions among the packets of its stream
 }
 
-// lineOf is like lineLink.Line for any Link. It substitutes a random time for a missing clock, because
-// peers can time the drains, and the local clock would let them recognize the machine.
-func lineOf(link Link) (clock time.Time, congested bool) {
-	if l, ok := link.(lineLink); ok {
-		clock, congested = l.Line()
-	}
-	if clock.IsZero() {
-		clock = time.Unix(0, 0).Add(rand.N(remeasureInterval))
-	}
-	return clock, congested
+// A tally summarizes the votes. Only fastPeers round trips are below fast, and a quarter reach slow.
+type tally struct {
+	fast, mean, slow time.Duration
+	resent           float64 // the mean
 }
 
-// A sharedWindow limits the packets in flight to all peers together, while a queue delays most.
+func countVotes(votes []vote) (t tally) {
+	var sorted [votingPeers]time.Duration
+	for i, v := range votes {
+		sorted[i] = v.rtt
+		t.mean += v.rtt / votingPeers
+		t.resent += v.resent / votingPeers
+	}
+	slices.Sort(sorted[:])
+	t.fast, t.slow = sorted[fastPeers], sorted[votingPeers*3/4]
+	return t
+}
+
+// A sharedWindow limits the packets in flight to all peers together, while they share a bottleneck.
 // DESIGN.md explains it under "Crowds".
 type sharedWindow struct {
-	state               windowState
-	packets             float64       // the limit, unless the state is unlimited
-	suspectedAt         time.Duration // when the last suspicion began
-	waitedAt            time.Duration // when a stream last had to wait
-	refusedAt           time.Duration // when a stream was last refused
-	fullAt              time.Duration // when streams last waited behind a queue
-	slowPeriods, futile int           // consecutive periods
+	limited   bool
+	packets   float64       // the limit
+	limitedAt time.Duration // when the last limit began
+	waitedAt  time.Duration // when a stream last had to wait
+	refusedAt time.Duration // when a stream was last refused
+	fullAt    time.Duration // when streams last waited behind a bottleneck
 
-	base          time.Duration // the mean round trip without a queue
-	maxBase       time.Duration // the limit of base while the window is limited
-	median        time.Duration // the median round trip of the last period
-	queueDelay    time.Duration // of the last period; see samples.queueDelay
-	previousDelay time.Duration // queueDelay of the period before
-	firstDelay    time.Duration // queueDelay when the suspicion began
-	recentBase    rtt.WindowedMin
-	acked         capacity.Meter // packets
-	peakRate      float64        // of acked, since the base was measured
+	votes     []vote // oldest first
+	countedAt time.Duration
+	current   tally
+	usual     tally // without a bottleneck
+	learned   int   // the weight of usual, in periods
 
-	period     samples
-	periodFrom time.Duration
-	peers      []i2p.Hash // of the period, up to periodPeers
+	clearAt  time.Duration  // when the votes last showed no certain bottleneck
+	usefulAt time.Duration  // when the limit was last not futile
+	acked    capacity.Meter // packets
+	peakRate float64        // of acked
+}
 
-	drainAt time.Duration
-	drained samples
-	lowest  time.Duration // the shortest round trip since drainAt was set
+func newSharedWindow() sharedWindow {
+	return sharedWindow{usual: tally{mean: initialRTO - targetDelay, slow: initialRTO}, learned: priorPeriods}
 }
 
 // hasRoom reports whether a packet may be sent.
-func (w *sharedWindow) hasRoom(inFlight int, now time.Duration) bool {
-	switch {
-	case w.state == unlimited:
-		return true
-	case now >= w.drainAt && now < w.drainAt+drainTime:
-		return float64(inFlight) < w.packets/3
-	}
-	return float64(inFlight) < w.packets
-}
-
-// usualRate returns the packets that are acked per second, disregarding the dip that a drain causes.
-func (w *sharedWindow) usualRate(now time.Duration) float64 {
-	if w.state == limited && now >= w.drainAt {
-		return w.peakRate
-	}
-	return w.acked.Rate(time.Now())
-}
+func (w *sharedWindow) hasRoom(inFlight int) bool { return !w.limited || float64(inFlight) < w.packets }
 
 // burst returns how many packets of a page are sent together, even if that exceeds the window.
 func (w *sharedWindow) burst() int {
 	return min(max(int(w.packets/4), minSharedWindow/2), initialWindow)
 }
 
-// An ackSample describes the packets that one ack reports.
-type ackSample struct {
-	peer    i2p.Hash
-	packets int
-	// sentAt and rtt are those of the newest. If that was retransmitted, rtt is only a lower bound.
-	sentAt, rtt   time.Duration
-	retransmitted bool
-	// admitted means that the packet was subject to the window, unlike a SYN or a CLOSE.
-	admitted bool
-}
-
-// onAck records an ack.
-func (w *sharedWindow) onAck(a ackSample, waitingPeers int, link Link, now time.Duration) {
-	w.acked.Add(time.Now(), float64(a.packets))
-	// Behind a queue that exceeds the timeouts, every packet is retransmitted.
-	provesDelay := w.base > 0 && a.rtt >= w.base+suspectDelay
-	if !a.retransmitted || provesDelay {
-		w.sample(a)
+// onAck records the ack of some packets.
+func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
+	w.acked.Add(time.Now(), float64(packets))
+	if v.firstSentAt >= w.limitedAt { // earlier packets do not show the limit's effect
+		w.addVote(v)
 	}
-
-	hasPeers := len(w.peers) == periodPeers
-	switch age := now - w.periodFrom; {
-	case hasPeers && age >= minPeriod:
-		w.endPeriod(link, now)
-		w.period.reset()
-		w.periodFrom, w.peers = now, w.peers[:0]
-	case !hasPeers && age > w.maxPeriod(now) && waitingPeers < periodPeers:
-		w.release() // the flows' own windows suffice for so few peers
+	if w.limited && now-w.waitedAt > releaseDelay {
+		w.limited, w.clearAt = false, now
 	}
-}
-
-// maxPeriod returns how long a period may wait for its peers. Behind a very slow bottleneck, the refusals
-// leave so few peers that they would pass for the end of the crowd.
-func (w *sharedWindow) maxPeriod(now time.Duration) time.Duration {
-	if w.refusedAt != 0 && now-w.refusedAt < releaseDelay {
-		return 3 * releaseDelay
+	if len(w.votes) < votingPeers {
+		w.clearAt, w.usefulAt = now, now
+		return
 	}
-	return releaseDelay
-}
-
-func (w *sharedWindow) sample(a ackSample) {
-	w.period.add(a.rtt, a.packets)
-	w.lowest = min(w.lowest, a.rtt)
-	if len(w.peers) < periodPeers && !slices.Contains(w.peers, a.peer) {
-		w.peers = append(w.peers, a.peer)
-	}
-
-	// If round trips are as long as the drain, nothing may be sent during it. The next packets then count.
-	measuresDrain := a.sentAt < w.drainAt+drainTime || w.drained.packets < minSharedWindow
-	if a.admitted && a.sentAt >= w.drainAt+drainLead && measuresDrain {
-		w.drained.add(a.rtt, a.packets)
-	}
-}
-
-func (w *sharedWindow) release() { w.state, w.slowPeriods = unlimited, 0 }
-
-func (w *sharedWindow) endPeriod(link Link, now time.Duration) {
-	clock, congested := lineOf(link)
-	w.previousDelay = w.queueDelay
-	w.median, w.queueDelay = w.period.median(), w.period.queueDelay(w.base)
-	rate := w.acked.Rate(time.Now())
-	w.peakRate = max(w.peakRate, rate)
-
-	// A pause makes the line seem congested too, but the packets that follow it are fast.
-	showsOnLine := congested && w.period.fastest-w.base >= targetDelay
-	isSuspectedEarly := w.state == suspected && w.slowPeriods < suspectPeriods
-	switch {
-	case isSuspectedEarly && showsOnLine:
-		w.limit(now, clock)
-	case isSuspectedEarly || w.state == unlimited:
-		w.state = unlimited
-		w.watch(rate, showsOnLine, now)
-	case now-w.waitedAt > releaseDelay && w.queueDelay < suspectDelay:
-		w.release()
-	case w.state == suspected && now < w.drainAt && w.queueDelay < targetDelay/2:
-		w.release() // it was a pause, or chance
-	case w.state == suspected && now >= w.drainAt && w.waitedAt == w.suspectedAt:
-		w.release() // the window has held nothing back, as when only a crowd's slowest peers are left
-	case w.state == suspected && w.isOurQueue(now):
-		w.limit(now, clock)
-	case now >= w.drainAt:
-		w.finishDrain(rate, now, clock)
-	case w.state == limited && w.costsThroughput(rate):
-		w.drainAt = now
-	default:
-		w.adjust(rate)
-	}
-
-	hasQueue := w.queueDelay >= targetDelay/2 || now >= w.drainAt
-	if w.state == limited && hasQueue && w.waitedAt >= w.periodFrom {
-		w.fullAt = now
-	}
-}
-
-// isOurQueue reports whether a suspected queue has kept growing, or has given way to the window. One
-// period proves no growth, since it may have only slow peers.
-func (w *sharedWindow) isOurQueue(now time.Duration) bool {
-	grows := min(w.queueDelay, w.previousDelay) > w.firstDelay+2*targetDelay
-	drains := now >= w.drainAt && w.queueDelay < targetDelay/2
-	mayBePause := now < w.drainAt && w.period.fastest-w.base < targetDelay // its last acks arrive among fast ones
-	return (grows && !mayBePause) || drains
-}
-
-// costsThroughput reports whether the window has lowered the rate for futilePeriods, without lowering the
-// delay. The base must then be measured early.
-func (w *sharedWindow) costsThroughput(rate float64) bool {
-	w.futile++
-	if rate > w.peakRate*2/3 || w.period.fastest-w.base < suspectDelay {
-		w.futile = 0
-	}
-	return w.futile == futilePeriods
-}
-
-// watch follows the base, and starts to limit the window once most peers are slow.
-func (w *sharedWindow) watch(rate float64, showsOnLine bool, now time.Duration) {
-	isFirst := w.base == 0
-	w.base = w.recentBase.Add(w.period.mean(), basePeriod, now)
-	w.slowPeriods++
-	if isFirst || w.queueDelay < suspectDelay {
-		w.slowPeriods = 0
-	}
-	suspectsEarly := showsOnLine && !isFirst && w.queueDelay <= maxEarlyDelay
-	if w.slowPeriods < suspectPeriods && !suspectsEarly {
+	if now-w.countedAt < votePeriod {
 		return
 	}
 
-	w.state, w.suspectedAt, w.waitedAt = suspected, now, now
-	w.peakRate, w.firstDelay = rate, w.queueDelay
-	pauseEnds := w.base + max(suspectDelay, w.queueDelay/2) // its last acks take that long
-	w.drainAt, w.drained = now+pauseEnds, samples{}
-	w.packets, w.maxBase = w.ideal(rate), w.base+maxTotalRise
+	w.current = countVotes(w.votes)
+	rate := w.acked.Rate(time.Now())
+	w.peakRate = max(rate, w.peakRate+(rate-w.peakRate)/peakPeriods)
+	if w.limited {
+		w.adjust(rate, now)
+	} else {
+		w.watch(rate, now)
+	}
+	w.countedAt = now
+}
+
+// addVote replaces the peer's earlier vote, or the oldest one.
+func (w *sharedWindow) addVote(v vote) {
+	w.votes = slices.DeleteFunc(w.votes, func(earlier vote) bool { return earlier.peer == v.peer })
+	if len(w.votes) == votingPeers {
+		w.votes = slices.Delete(w.votes, 0, 1)
+	}
+	w.votes = append(w.votes, v)
+}
+
+// isLikely and isCertain are the two degrees of evidence for a bottleneck. Only the stronger one starts a
+// limit. However much peers differ, chance hardly ever makes nearly all slower than the slow ones usually are.
+func (w *sharedWindow) isLikely() bool  { return w.exceeds(w.usual.mean) }
+func (w *sharedWindow) isCertain() bool { return w.exceeds(max(w.usual.mean, w.usual.slow)) }
+
+// exceeds reports whether nearly all peers take much longer than rtt, or lose far more packets than usual.
+func (w *sharedWindow) exceeds(rtt time.Duration) bool {
+	return w.current.fast > rtt+targetDelay || w.current.resent > w.usual.resent+excessLoss
+}
+
+// watch learns the usual delays, and limits the window once a bottleneck has lasted.
+func (w *sharedWindow) watch(rate float64, now time.Duration) {
+	if !w.isLikely() {
+		w.learned = min(w.learned+1, memoryPeriods)
+		w.usual.mean += (w.current.mean - w.usual.mean) / time.Duration(w.learned)
+		w.usual.slow += (w.current.slow - w.usual.slow) / time.Duration(w.learned)
+		w.usual.resent += (w.current.resent - w.usual.resent) / float64(w.learned)
+	}
+	isEbbing := rate < w.peakRate/2 // only the slowest peers of a burst are left
+	if !w.isCertain() || isEbbing {
+		w.clearAt = now
+	}
+	if now-w.clearAt >= limitDelay {
+		w.limited, w.limitedAt, w.waitedAt = true, now, now
+		w.votes = w.votes[:0]
+		w.packets = w.ideal()
+	}
+}
+
+// adjust sizes a limited window, or ends the limit.
+func (w *sharedWindow) adjust(rate float64, now time.Duration) {
+	// Behind a queue the window lowers the delay, and not the rate.
+	isFutile := w.isCertain() && rate < w.peakRate*3/4
+	if !isFutile {
+		w.usefulAt = now
+	}
+
+	streamsWait := w.waitedAt >= w.countedAt
+	switch {
+	case now-w.usefulAt > releaseDelay: // the paths have become longer, or lossy
+		w.limited, w.clearAt = false, now
+		w.usual, w.learned = w.current, priorPeriods
+	case w.isLikely():
+		w.packets += (w.ideal() - w.packets) / shrinkPeriods
+		if streamsWait {
+			w.fullAt = now
+		}
+	case streamsWait:
+		w.packets *= probeGrowth
+	}
 }
 
 // ideal returns what the paths carry without a queue, plus the target queue.
-func (w *sharedWindow) ideal(rate float64) float64 {
-	carried := rate * min(w.period.mean()-w.queueDelay, 2*w.base).Seconds()
-	return max(carried+w.peakRate*targetDelay.Seconds(), minSharedWindow)
-}
-
-// adjust moves the window towards the ideal. It shrinks only for a queue, and grows only for streams
-// that wait.
-func (w *sharedWindow) adjust(rate float64) {
-	hasQueue := w.queueDelay >= targetDelay/2
-	streamsWait := w.waitedAt >= w.periodFrom
-	switch {
-	case hasQueue:
-		w.packets = (w.packets + w.ideal(rate)) / 2
-	case streamsWait:
-		w.packets = max(w.packets*probeGrowth, w.ideal(rate))
-	}
-}
-
-// limit confirms the window until the next drain, which leaves time for an earlier queue to disappear.
-func (w *sharedWindow) limit(now time.Duration, clock time.Time) {
-	w.futile, w.lowest = 0, w.median
-	w.state, w.drainAt, w.drained = limited, now+beat.Until(clock, remeasureInterval), samples{}
-}
-
-// finishDrain adopts the new base once the packets of the drain have been acked. A delay that has
-// outlasted the drain is not our queue.
-func (w *sharedWindow) finishDrain(rate float64, now time.Duration, clock time.Time) {
-	if now < w.drainAt+drainTime+max(w.base, w.median)+targetDelay || w.drained.packets == 0 {
-		return
-	}
-	if w.outlastsDrain() {
-		w.setBase(w.drained.mean(), now)
-		w.release()
-		return
-	}
-	if w.state == limited {
-		w.setBase(min(w.drained.mean(), w.base+maxBaseRise, w.maxBase), now)
-	}
-	w.peakRate = rate
-	w.limit(now, clock)
-}
-
-func (w *sharedWindow) setBase(base, now time.Duration) {
-	w.base, w.recentBase = base, rtt.WindowedMin{}
-	w.recentBase.Add(base, basePeriod, now)
-}
-
-// outlastsDrain reports whether the drain has left the delay unchanged. That takes stronger evidence for a
-// confirmed queue, which other Stacks may have kept filled: no packet since the last drain was fast.
-func (w *sharedWindow) outlastsDrain() bool {
-	if w.state == suspected {
-		return w.drained.queueDelay(w.base) >= suspectDelay
-	}
-	return w.lowest-w.base >= suspectDelay
+func (w *sharedWindow) ideal() float64 {
+	return max(w.peakRate*(w.usual.mean+targetDelay).Seconds(), minSharedWindow)
 }

@@ -144,6 +144,8 @@ type Limits struct {
 	TotalPerMinute, TotalPerHour, TotalPerDay int
 	// Allow, if set, is called for each incoming stream and reports whether to accept it.
 	Allow func(remote i2p.Hash) bool
+	// NoLoadShedding accepts new streams even while the Stack is overloaded; see Stats.Shed.
+	NoLoadShedding bool
 }
 
 const (
@@ -153,8 +155,6 @@ const (
 	// packet per byte. Java I2P has the same limit.
 	minPayload = 512
 	maxPayload = 32 << 10
-	// maxLossyPeers limits the number of peers whose paths are remembered as lossy.
-	maxLossyPeers = 8192
 )
 
 // withDefaults validates c and fills in the defaults. Any error wraps ErrConfig.
@@ -229,7 +229,6 @@ type Stack struct {
 	counters counters
 	pings    rate.SharedBucket
 	resets   rate.SharedBucket
-	lossy    lossyPeers
 	early    earlyPackets
 	faults   fault.Log
 	closed   atomic.Bool // written with mu held
@@ -253,6 +252,7 @@ type Stack struct {
 	ended     ring[endedStream]
 	limiter   admission.Limiter
 	meters    lru.Cache[i2p.Hash, *meter]
+	shed      lru.Cache[synKey, struct{}]
 	fullUntil time.Duration // see Stats.Full
 
 	nextPortWarning time.Duration // see logClosedPort
@@ -301,8 +301,9 @@ func New(cfg Config) (*Stack, error) {
 	l := cfg.Limits
 	s.limiter.Each = admission.Rates{l.PerMinute, l.PerHour, l.PerDay}
 	s.limiter.Total = admission.Rates{l.TotalPerMinute, l.TotalPerHour, l.TotalPerDay}
-	s.lossy.records.Size = maxLossyPeers
 	s.meters.Size = maxMeters
+	s.shed.Size = maxShed
+	s.crowd.window = newSharedWindow()
 	return s, nil
 }
 
@@ -468,6 +469,7 @@ func (s *Stack) addLocked(st *Stream) bool {
 	}
 	s.streams[st.id] = st
 	st.meter = s.meterLocked(st.remote.Hash)
+	st.timing.rto = max(initialRTO, time.Duration(st.meter.nextTimeout.Load()))
 	byID := s.peers[st.remote.Hash]
 	if byID == nil {
 		byID = make(map[uint32]*Stream)

@@ -37,7 +37,7 @@ func TestConfigErrors(t *testing.T) {
 func TestNewID(t *testing.T) {
 	var next atomic.Uint32
 	newID := func() uint32 { return next.Add(1) / 2 } // 0, 1, 1, 2, 2 ...
-	bubble(t, Config{NewID: newID}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{NewID: newID}, func(t *testing.T, w *wire, a, b *end) {
 		ids := make(map[uint32]bool)
 		b.Listen(80)
 		for range 50 {
@@ -55,7 +55,7 @@ func TestNewID(t *testing.T) {
 
 // TestIDsInUse checks that Dial fails if there is no free stream ID.
 func TestIDsInUse(t *testing.T) {
-	bubble(t, Config{NewID: func() uint32 { return 7 }}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{NewID: func() uint32 { return 7 }}, func(t *testing.T, w *wire, a, b *end) {
 		b.Listen(80)
 		if _, err := a.Dial(context.Background(), b.remote, 0, 80); err != nil {
 			t.Fatal(err)
@@ -69,7 +69,7 @@ func TestIDsInUse(t *testing.T) {
 // TestOutageWithoutNudge checks that without a nudge, a stream recovers from a one-minute outage at
 // the next timeout, and then retransmits all lost packets together.
 func TestOutageWithoutNudge(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		go io.Copy(writerOnly{dialled}, noise(1, 10<<20))
 		io.CopyN(io.Discard, accepted, 2<<20)
@@ -146,7 +146,7 @@ func TestOutOfOrderFlood(t *testing.T) {
 // TestManyAtOnce makes all calls concurrently, with duplicated SYNs. It runs in real time, for the
 // race detector.
 func TestManyAtOnce(t *testing.T) {
-	w := newWire(4)
+	w := newUniformWire(4)
 	a, b := w.add(t, Config{}), w.add(t, Config{})
 	w.duplicate, w.delay, w.jitter = 1, 0, time.Millisecond
 	ln, err := b.Listen(0)
@@ -193,7 +193,7 @@ func echo(ln net.Listener) {
 }
 
 func TestSettle(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		open, _ := connect(t, a, b)
 		const size = 50 << 10
@@ -215,7 +215,7 @@ func TestSettle(t *testing.T) {
 }
 
 func TestSettleGivesUp(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		_, accepted := connect(t, a, b)
 		w.set(func() { w.cut = true })
 		accepted.Write([]byte("never arrives"))
@@ -231,7 +231,7 @@ func TestSettleGivesUp(t *testing.T) {
 }
 
 func TestPing(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		ping, err := AppendPing(nil, &a.cfg.Origin, 42, []byte("payload"))
 		if err != nil {
 			t.Fatal(err)

@@ -26,6 +26,9 @@ func (st *Stream) checkStallLocked(now time.Duration) {
 		return
 	}
 	maxAge := max(maxRTO, stallFactor*st.timing.minRTT.Get())
+	if st.timing.srtt == 0 { // the round trip may be longer still
+		maxAge = max(maxAge, st.timing.rto)
+	}
 	if now-oldest.sentAt >= maxAge {
 		maxAge <<= st.flow.recentStalls(oldest.sentAt, now)
 	}

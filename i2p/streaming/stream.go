@@ -50,12 +50,9 @@ type Stream struct {
 	early                       [][]byte // packets received before the SYN reply
 	transient                   *Remote  // the peer with its transient key, if it has one
 	origin                      *datagram.Origin
-	validated                   bool          // the peer has proved that its SYN is not a replay
-	gotReply                    bool          // the peer knows our ID
-	lossyPath                   bool          // earlier streams with the peer saw several losses
-	pathCongested               bool          // the SYN reply is likely to be lost, so data waits for its ack; see replyLead
-	gapSince                    time.Duration // since when acks report missing packets, or 0
-	sawLoss                     bool
+	validated                   bool // the peer has proved that its SYN is not a replay
+	gotReply                    bool // the peer knows our ID
+	pathCongested               bool // the SYN reply is likely to be lost, so data waits for its ack; see lead.go
 	appClosed                   bool // Close was called
 	served                      bool // the application has written data
 	charged                     int  // bytes counted in Stack.buffered
@@ -112,20 +109,21 @@ type Stream struct {
 
 // dueTimes holds the due times of a stream's pending actions. 0 means never.
 type dueTimes struct {
-	ack     time.Duration // send an ack
-	retry   time.Duration // retransmit if nothing was acked
-	loss    time.Duration // mark unacked segments as lost
-	stall   time.Duration // give up on the path of the oldest unacked segment
-	send    time.Duration // send the next packet
-	giveUp  time.Duration // give up waiting for an ack
-	idle    time.Duration // send a keep-alive
-	closing time.Duration // stop waiting for the peer's CLOSE after Close
+	ack      time.Duration // send an ack
+	retry    time.Duration // retransmit if nothing was acked
+	loss     time.Duration // mark unacked segments as lost
+	stall    time.Duration // give up on the path of the oldest unacked segment
+	send     time.Duration // send the next packet
+	giveUp   time.Duration // give up waiting for an ack
+	idle     time.Duration // send a keep-alive
+	dequeued time.Duration // stop counting the unacked packets against the shared window
+	closing  time.Duration // stop waiting for the peer's CLOSE after Close
 }
 
 // next returns the earliest time that is set, or 0.
 func (t *dueTimes) next() time.Duration {
 	var first time.Duration
-	for _, at := range [...]time.Duration{t.ack, t.retry, t.loss, t.stall, t.send, t.giveUp, t.idle, t.closing} {
+	for _, at := range [...]time.Duration{t.ack, t.retry, t.loss, t.stall, t.send, t.giveUp, t.idle, t.dequeued, t.closing} {
 		if at != 0 && (first == 0 || at < first) {
 			first = at
 		}
@@ -259,16 +257,20 @@ func (st *Stream) enqueueLocked(b []byte) int {
 	}
 	copied := 0
 	if tail := st.openTail(); tail != nil {
-		copied = tail.add(b, st.limitOf(tail))
-		if copied > 0 && tail.flags&FlagSync != 0 {
+		limit := st.limitOf(tail)
+		willBeRepeated := tail.flags&FlagSync != 0 && st.needsLeadLocked() && len(b) > tail.room(limit)
+		if !willBeRepeated {
+			copied = tail.add(b, limit)
+		}
+		if limit > 0 && tail.flags&FlagSync != 0 {
 			st.notBefore = now // the SYN reply was waiting for this data
 		}
 	}
 	for copied < len(b) {
 		g := st.stack.segments.get(st.payloadLimit)
 		g.queuedAt = now
-		copied += g.add(b[copied:], st.payloadLimit)
 		st.pushLocked(g)
+		copied += g.add(b[copied:], st.limitOf(g))
 	}
 	st.buffered += copied
 	return copied
@@ -294,6 +296,9 @@ func (st *Stream) openTail() *segment {
 // limitOf returns the maximum payload size of g. A SYN has less room because of its options. Their
 // size depends on the stream's signer, since the Stack's own Origin may have no Signer.
 func (st *Stream) limitOf(g *segment) int {
+	if g.seq == 1 && st.needsLeadLocked() {
+		return min(st.payloadLimit, leadPayload)
+	}
 	if g.flags&FlagSync == 0 {
 		return st.payloadLimit
 	}

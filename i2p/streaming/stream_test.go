@@ -39,7 +39,7 @@ func TestTransfers(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWire(1)
+				w := newUniformWire(1)
 				a, b := w.add(t, Config{}), w.add(t, Config{})
 				w.loss, w.duplicate, w.delay, w.jitter = c.loss, c.duplicate, c.delay, c.jitter
 				w.rate, w.queue = c.rate, c.queue
@@ -68,7 +68,7 @@ func TestTransfers(t *testing.T) {
 // TestCloseWaitsUntilAllIsAcked checks that the CLOSE is delayed. The client of i2pd's SAM bridge
 // needs time to read the data that the router has acknowledged.
 func TestCloseWaitsUntilAllIsAcked(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		accepted.Write(make([]byte, 100<<10))
 		accepted.Close()
@@ -90,7 +90,7 @@ func TestCloseWaitsUntilAllIsAcked(t *testing.T) {
 // TestWriteToARemoteThatClosed checks that Write fails soon if the peer has closed the stream and
 // stopped acknowledging. i2pd does this when its client exits during a download.
 func TestWriteToARemoteThatClosed(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		dialled.CloseWrite()
 		time.Sleep(time.Second)
@@ -108,7 +108,7 @@ func TestWriteToARemoteThatClosed(t *testing.T) {
 // then does not block.
 func TestAwaitRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(1)
+		w := newUniformWire(1)
 		x, y := w.add(t, Config{}), w.add(t, Config{})
 		ln, err := y.Listen(80)
 		if err != nil {
@@ -174,7 +174,7 @@ func TestFaultEndsOneStream(t *testing.T) {
 		"application": func(_ *wire, _, ours *Stream) { ours.Write([]byte("x")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+			uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 				remote, ours := connect(t, a, b)
 				otherRemote, other := connect(t, a, b)
 				time.Sleep(time.Second)
@@ -207,7 +207,7 @@ func TestFaultEndsOneStream(t *testing.T) {
 
 // TestFaultDropsOnePacket checks that a panic outside any stream drops only one packet.
 func TestFaultDropsOnePacket(t *testing.T) {
-	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		ping, err := AppendPing(nil, &a.cfg.Origin, 5, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -223,7 +223,7 @@ func TestFaultDropsOnePacket(t *testing.T) {
 
 func TestHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(3)
+		w := newUniformWire(3)
 		client, server := w.add(t, Config{}), w.add(t, Config{})
 		w.loss, w.jitter = 0.03, 10*time.Millisecond
 		ln, err := server.Listen(0)

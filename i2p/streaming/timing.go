@@ -15,10 +15,13 @@ const (
 	// maxRTO is low because a path may be replaced at any time. The limit is raised to two round
 	// trips if that is longer.
 	maxRTO = 8 * time.Second
+	// maxKeptRTO exceeds the longest round trip that can be measured. I2P's streaming documentation advises
+	// testing with 15 s.
+	maxKeptRTO = 24 * time.Second
 )
 
 // timing holds a stream's round-trip time and the timeouts derived from it. Streams do not share
-// them, since i2pd acks each stream with its own tunnels and timer.
+// them, since i2pd acks each stream with its own tunnels and timer. A new one inherits only a timeout.
 type timing struct {
 	// unreliable means that srtt was measured on a SYN, which may have waited for a LeaseSet, or on
 	// another path. The next sample replaces it.
@@ -26,7 +29,7 @@ type timing struct {
 	srtt, rttvar, rto time.Duration
 	minRTT            rtt.WindowedMin
 	backoff           int // timeouts since the last ack of new data
-	reorder           int // tolerated reordering, in quarters of srtt
+	reorder           int // tolerated reordering, in steps; see reorderWindow
 }
 
 // sample records the round-trip times of the oldest and newest packets covered by an ack. The
@@ -63,21 +66,31 @@ func (t *timing) isUsual(rtt time.Duration) bool {
 }
 
 // timeout returns the retransmission timeout with its backoff.
-func (t *timing) timeout() time.Duration { return min(t.rto<<min(t.backoff, 6), t.maxTimeout()) }
+func (t *timing) timeout() time.Duration {
+	return min(t.rto<<min(t.backoff, 6), max(t.maxTimeout(), t.rto))
+}
 
-// keepBackoff keeps the backed-off timeout until the next round-trip sample (Karn's algorithm).
-// Otherwise a round-trip time that has grown beyond the timeout would never be measured, and every
-// packet would be sent twice. At most two doublings of each silence are kept, since a longer
-// one indicates a pause or an outage.
-func (t *timing) keepBackoff() {
-	rto := t.timeout()
+// keepBackoff handles the ack of a packet that had timed out, and was first sent longestRTT ago. The timeout
+// covers that until the next sample, as in Karn's algorithm. Otherwise a round trip that has grown beyond
+// the timeout would never be measured, and every packet would be sent twice. A measured timeout grows at
+// most fourfold, since a longer silence indicates a pause or an outage.
+func (t *timing) keepBackoff(longestRTT time.Duration) {
+	limit := maxKeptRTO
 	if t.srtt > 0 {
-		rto = min(rto, 4*t.rto)
+		limit = min(limit, 4*t.rto)
 	}
-	t.rto = rto
+	t.rto = max(t.rto, min(longestRTT*5/4, limit))
 }
 
 func (t *timing) maxTimeout() time.Duration { return max(maxRTO, 2*t.srtt) }
+
+// inheritedTimeout returns the first timeout of the peer's next stream.
+func (t *timing) inheritedTimeout() time.Duration {
+	if t.srtt == 0 {
+		return t.rto
+	}
+	return t.srtt * 3 / 2
+}
 
 // resendDelay returns the value of the ResendDelay header field, in seconds. No receiver uses it,
 // but before the first sample any value other than i2pd's would identify this implementation.
@@ -89,7 +102,8 @@ func (t *timing) resendDelay() uint8 {
 }
 
 // reorderWindow returns how much later than its successors a packet may arrive before it counts
-// as lost.
+// as lost. Long round trips do not reorder more, and a real loss pauses the reader for this time too.
 func (t *timing) reorderWindow() time.Duration {
-	return max(t.srtt*time.Duration(t.reorder)/4, 2*time.Millisecond)
+	const maxStep = 250 * time.Millisecond
+	return max(min(t.srtt/4, maxStep)*time.Duration(t.reorder), 2*time.Millisecond)
 }

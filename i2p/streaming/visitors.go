@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -58,8 +59,11 @@ const (
 	maxMeters = 4096
 )
 
-// A meter counts a peer's recent usage. No other lock is acquired while its lock is held.
+// A meter holds what has been measured of a peer, and outlives its streams. No other lock is acquired
+// while its lock is held.
 type meter struct {
+	nextTimeout atomic.Int64 // the first retransmission timeout of its next stream, as a time.Duration
+
 	mu                sync.Mutex
 	period            time.Duration // number of the current period
 	current, previous Usage

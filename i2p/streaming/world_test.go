@@ -1,6 +1,7 @@
 package streaming
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -13,14 +14,20 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 // A wire is a network between Stacks that delays, drops, duplicates and reorders packets. Its
 // fields may be changed at any time while mu is held.
 type wire struct {
 	mu     sync.Mutex
+	seed   uint64
 	random *rand.Rand
 	ends   map[i2p.Hash]*end
+
+	// profile gives each pair of ends a path of its own. The fields below add to its effects.
+	profile netprofile.Profile
+	paths   map[[2]*end]*netprofile.Path // by visitor and site
 
 	delay, jitter   time.Duration
 	loss, duplicate float64
@@ -29,15 +36,11 @@ type wire struct {
 	// for longer than queue are dropped.
 	rate  int
 	queue time.Duration
-	// lineClock, if set, makes ends report their line, with that clock. It is congested while a packet would be
-	// queued for 50 ms, and until congestedUntil.
-	lineClock      func() time.Time
-	congestedUntil time.Time
-	via            any
+	via   any
 	// drop, if set, is called for each packet and reports whether to drop it.
 	drop func(from *end, p *Packet) bool
-	// strict makes ends accept a reset only if it has the next expected sequence number, as i2pd
-	// does.
+	// strict makes ends as demanding as i2pd. They accept a reset only if it has the next expected sequence
+	// number, and drop a stream whose first packets are overtaken.
 	strict bool
 }
 
@@ -46,16 +49,46 @@ type end struct {
 	*Stack
 	wire      *wire
 	remote    *Remote
-	distance  time.Duration // added to the delay of its packets
-	sent      int           // bytes
-	count     int           // packets
-	busyUntil time.Time     // time until which the end is transmitting, at the wire's rate
+	distance  time.Duration      // added to the delay of its packets
+	profile   netprofile.Profile // if set, replaces the wire's for the paths that it begins
+	seed      uint64             // of those paths
+	dropped   map[uint32]bool    // the streams that a strict end has dropped
+	sent      int                // bytes
+	count     int                // packets
+	busyUntil time.Time          // time until which the end is transmitting, at the wire's rate
 	// vias holds the via argument of each call to Heard.
 	vias []any
 }
 
+// newWire returns a wire with the public network's paths.
 func newWire(seed uint64) *wire {
-	return &wire{random: rand.New(rand.NewPCG(seed, 1)), ends: make(map[i2p.Hash]*end), delay: 20 * time.Millisecond}
+	return &wire{
+		seed: seed, random: rand.New(rand.NewPCG(seed, 1)), ends: make(map[i2p.Hash]*end),
+		profile: netprofile.Public(), paths: make(map[[2]*end]*netprofile.Path),
+	}
+}
+
+// newUniformWire returns a wire without loss, on which every packet takes 20 ms. It is for tests that time or
+// count single packets.
+func newUniformWire(seed uint64) *wire {
+	w := newWire(seed)
+	w.profile, w.delay = netprofile.Profile{}, 20*time.Millisecond
+	return w
+}
+
+// passLocked returns when a packet arrives that enters the path between two ends at the given time.
+func (w *wire) passLocked(from, to *end, at time.Time, size int) (arrival time.Time, delivered bool) {
+	if w.profile == (netprofile.Profile{}) {
+		return at, true
+	}
+	if path := w.paths[[2]*end{to, from}]; path != nil {
+		return path.ToVisitor(at, size)
+	}
+	pair := [2]*end{from, to}
+	if w.paths[pair] == nil {
+		w.paths[pair] = cmp.Or(from.profile, w.profile).NewPath(from.seed, at)
+	}
+	return w.paths[pair].ToSite(at, size)
 }
 
 func (w *wire) add(t testing.TB, cfg Config) *end {
@@ -63,14 +96,17 @@ func (w *wire) add(t testing.TB, cfg Config) *end {
 	if cfg.Origin.Destination.IsZero() {
 		cfg.Origin = newOrigin(t, i2p.SigEd25519)
 	}
-	e := &end{wire: w, remote: NewRemote(cfg.Origin.Destination)}
+	e := &end{wire: w, dropped: map[uint32]bool{}, remote: NewRemote(cfg.Origin.Destination)}
 	cfg.Link, cfg.Logger = e, slog.New(slog.DiscardHandler)
 	stack, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	e.Stack = stack
-	w.set(func() { w.ends[e.remote.Hash] = e })
+	w.set(func() {
+		e.seed = w.seed<<32 + uint64(len(w.ends))
+		w.ends[e.remote.Hash] = e
+	})
 	t.Cleanup(func() { stack.Close() })
 	return e
 }
@@ -81,16 +117,6 @@ func (e *end) Heard(from *Remote, via any) {
 	if len(e.vias) < 100 {
 		e.vias = append(e.vias, via)
 	}
-}
-
-func (e *end) Line() (clock time.Time, congested bool) {
-	w := e.wire
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.lineClock == nil {
-		return time.Time{}, false
-	}
-	return w.lineClock(), time.Until(e.busyUntil) > 50*time.Millisecond || time.Now().Before(w.congestedUntil)
 }
 
 var errCut = errors.New("the wire is cut")
@@ -133,8 +159,12 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 		if w.jitter > 0 {
 			delay += time.Duration(w.random.Int64N(int64(w.jitter)))
 		}
+		arrival, delivered := w.passLocked(e, target, time.Now().Add(delay), len(packet))
+		if !delivered {
+			continue
+		}
 		strict := w.strict
-		time.AfterFunc(delay, func() {
+		time.AfterFunc(time.Until(arrival), func() {
 			if !strict || target.accepts(in.Data) {
 				target.Receive(in)
 			}
@@ -144,10 +174,10 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 }
 
 // accepts reports whether i2pd would accept the packet. It is false for a reset whose sequence
-// number is too low or too high.
+// number is too low or too high, and for the packets of a stream that i2pd would have dropped.
 func (e *end) accepts(packet []byte) bool {
 	var p Packet
-	if p.Parse(packet) != nil || p.Flags&FlagReset == 0 {
+	if p.Parse(packet) != nil {
 		return true
 	}
 	st := e.find(p.SendID)
@@ -156,7 +186,35 @@ func (e *end) accepts(packet []byte) bool {
 	}
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return p.Seq == st.receiver.next
+	if p.Flags&FlagReset != 0 {
+		return p.Seq == st.receiver.next
+	}
+	if st.state == dialling && p.Seq > 0 {
+		e.awaitReplyLocked(st)
+	}
+	lacksFirstData := st.receiver.next == 1 && p.Seq > 1 && len(st.receiver.outOfOrder) > 0
+	e.wire.mu.Lock()
+	defer e.wire.mu.Unlock()
+	if lacksFirstData && st.dialled != nil {
+		e.dropped[st.id] = true
+	}
+	return !e.dropped[st.id]
+}
+
+// awaitReplyLocked drops a stream when a second packet overtakes the SYN reply, or 200 ms after the first.
+func (e *end) awaitReplyLocked(st *Stream) {
+	drop := func() { e.wire.set(func() { e.dropped[st.id] = true }) }
+	if len(st.early) > 0 {
+		drop()
+		return
+	}
+	time.AfterFunc(200*time.Millisecond, func() {
+		st.mu.Lock()
+		defer st.mu.Unlock()
+		if st.state == dialling {
+			drop()
+		}
+	})
 }
 
 // sentBytes returns how many bytes the Stack has sent.

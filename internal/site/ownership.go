@@ -93,7 +93,7 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 	owning.init()
 	c.owning = owning
 	var own *owner.Owner
-	err := c.loadSessions(ratchet.Config{Key: o.Key, Store: store, Owner: o.Number, InDoubt: c.client.InDoubt})
+	err := c.loadSessions(ratchet.Config{Key: o.Key, Store: store, Owner: o.Number, StoreOnRequest: true, InDoubt: c.client.InDoubt})
 	if err == nil && c.sharing != nil {
 		err = c.beginSharing(o)
 	}

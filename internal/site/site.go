@@ -170,6 +170,9 @@ func (s *Site) start(spec Spec) error {
 	if n := spec.Visitors.MaxStreams; n > 0 {
 		s.spec.Backend.Streams.Limits.Streams = n
 	}
+	if spec.Visitors.NoLoadShedding {
+		s.spec.Backend.Streams.Limits.NoLoadShedding = true
+	}
 	s.spec.Backends = slices.Clone(spec.Backends)
 	s.setRouters(slices.Clone(spec.Routers))
 	if spec.learnsRouterKind() {

@@ -12,6 +12,7 @@ type Visitors struct {
 	MaxSessions     int
 	MaxHandshakes   int
 	NoPathSelection bool
+	NoLoadShedding  bool
 }
 
 // Validate returns an error for the first setting that is invalid, or that has no effect on the

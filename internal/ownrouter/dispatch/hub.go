@@ -62,7 +62,6 @@ type Hub struct {
 	ids     *affinity.IDs
 	streams streamTable
 	pacer   pacer
-	line    lineReporter // used only by sweep
 	stop    context.CancelFunc
 	wg      sync.WaitGroup
 
@@ -151,9 +150,6 @@ func (h *Hub) ports() []*Port {
 // would otherwise wait for minutes.
 func (h *Hub) sweep(now time.Time) {
 	h.pacer.sweep(now)
-	if e, isDue := h.line.next(h.config.Endpoint.Congested(), !h.streams.isEmpty(), now); isDue {
-		h.server.Notify(e)
-	}
 
 	attached := map[string]bool{}
 	for _, s := range h.server.Sessions() {

@@ -52,12 +52,11 @@ type Port struct {
 }
 
 // An attachment is a Port's connection to a Hub. For a Hub in this process, hub and local are set.
-// For a remote Hub, client and line are set.
+// For a remote Hub, client is set.
 type attachment struct {
 	hub    *Hub
 	local  *sam.Local
 	client *sam.PacketClient
-	line   *remoteLine
 	// abort closes the client after a state update could not be sent. The next attachment sends the
 	// full state.
 	abort context.CancelCauseFunc
@@ -85,16 +84,15 @@ const hubTimeout = 10 * time.Second
 func (p *Port) Connect(ctx context.Context, dial func(context.Context) (net.Conn, error)) error {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	line := new(remoteLine)
 	client, err := sam.Dial(ctx, sam.ClientConfig{
 		Dial: dial, Backend: p.name, Standby: p.standby, PingInterval: pingInterval, PingTimeout: hubTimeout, OnPacket: p.user.Receive,
-		OnPeer: func(e sam.PeerEvent) { p.handleEvent(e, line) },
+		OnPeer: p.handleEvent,
 	})
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	a := &attachment{client: client, line: line, abort: abort}
+	a := &attachment{client: client, abort: abort}
 	if err := p.attach(a, client.IDKey()); err != nil {
 		return err
 	}
@@ -108,10 +106,8 @@ func (p *Port) Connect(ctx context.Context, dial func(context.Context) (net.Conn
 }
 
 // handleEvent handles an event from a remote Hub.
-func (p *Port) handleEvent(e sam.PeerEvent, line *remoteLine) {
+func (p *Port) handleEvent(e sam.PeerEvent) {
 	switch e.Type {
-	case sam.PeerLine:
-		line.record(e, time.Now())
 	case sam.PeerMoved:
 		p.user.Moved(e.Peer, time.Now().Add(-e.Age))
 	case sam.PeerOpened:

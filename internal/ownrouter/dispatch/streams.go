@@ -102,12 +102,6 @@ func (t *streamTable) has(peer i2p.Hash) bool {
 	return t.byPeer[peer] > 0
 }
 
-func (t *streamTable) isEmpty() bool {
-	t.mu.RLock()
-	defer t.mu.RUnlock()
-	return len(t.byID) == 0
-}
-
 // adopt finds the streams whose session has been detached for at least timeout. It reassigns them
 // to adopter, whose session ID is session, and returns their records.
 func (t *streamTable) adopt(attached map[string]bool, now time.Time, timeout time.Duration, session string, adopter User) map[uint32][]byte {

@@ -219,6 +219,7 @@ func (c *Config) tables() (all []SiteConfig) {
 		s.Visitors = onelease.Visitors{
 			MaxStreams: cmp.Or(s.MaxStreams, c.MaxStreams), MaxSessions: cmp.Or(s.MaxSessions, c.MaxSessions),
 			MaxHandshakes: cmp.Or(s.MaxHandshakes, c.MaxHandshakes), NoPathSelection: s.NoPathSelection || c.NoPathSelection,
+			NoLoadShedding: s.NoLoadShedding || c.NoLoadShedding,
 		}
 		all = append(all, s)
 	}

@@ -1,0 +1,235 @@
+package streaming
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+const (
+	meanPage     = 27_500
+	pagePatience = time.Minute
+)
+
+// A town is a site and its visitors, which are as demanding as i2pd.
+type town struct {
+	t       *testing.T
+	wire    *wire
+	site    *end
+	random  *rand.Rand // for the arrivals
+	running sync.WaitGroup
+
+	mu    sync.Mutex
+	pages []pageResult
+}
+
+// A townConfig describes a town. The zero value has an unlimited line and the public profile.
+type townConfig struct {
+	rate   int           // of the site's line, in bytes per second
+	queue  time.Duration // of that line; 8 s by default
+	spread float64       // scales the spread of the round trips; 1 by default
+	limits Limits
+}
+
+type pageResult struct {
+	known      bool
+	dropped    bool // the visitor has dropped a stream, as i2pd does if both copies of a first packet are lost
+	size       int
+	begun, end time.Time
+	err        error
+}
+
+func runTown(t *testing.T, c townConfig, test func(*testing.T, *town)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newWire(1)
+		w.profile = w.profile.ScaleSpread(cmp.Or(c.spread, 1))
+		w.rate, w.queue, w.strict = c.rate, cmp.Or(c.queue, 8*time.Second), true
+		tn := &town{t: t, wire: w, site: w.add(t, Config{Limits: c.limits}), random: rand.New(rand.NewPCG(1, 2))}
+		ln, err := tn.site.Listen(80)
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
+				go servePages(conn)
+			}
+		}()
+		t.Cleanup(func() { time.Sleep(time.Minute) })
+		test(t, tn)
+		tn.running.Wait()
+	})
+}
+
+// servePages answers each size with that many bytes.
+func servePages(conn net.Conn) {
+	defer conn.Close()
+	var size uint32
+	for binary.Read(conn, binary.BigEndian, &size) == nil {
+		conn.Write(make([]byte, size))
+	}
+}
+
+func (tn *town) newVisitor() *end { return tn.wire.add(tn.t, Config{}) }
+
+// visitorAt returns a visitor with the given round trip.
+func (tn *town) visitorAt(roundTrip time.Duration) *end {
+	v := tn.newVisitor()
+	tn.wire.set(func() {
+		v.profile = tn.wire.profile.ScaleSpread(0)
+		v.profile.RoundTrip = roundTrip
+	})
+	return v
+}
+
+// get fetches a page in the background.
+func (tn *town) get(v *end, size int, known bool) {
+	tn.running.Go(func() {
+		r := pageResult{known: known, size: size, begun: time.Now()}
+		r.err = tn.fetch(v, size, pagePatience)
+		r.end = time.Now()
+		tn.wire.set(func() { r.dropped = len(v.dropped) > 0 })
+		tn.mu.Lock()
+		defer tn.mu.Unlock()
+		tn.pages = append(tn.pages, r)
+	})
+}
+
+// fetch sends its request with the SYN, as a browser's proxy does.
+func (tn *town) fetch(v *end, size int, patience time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	st, err := v.Dial(WithConnectDelay(ctx, time.Millisecond), tn.site.remote, 0, 80)
+	if err != nil {
+		return err
+	}
+	deadline, _ := ctx.Deadline()
+	st.SetDeadline(deadline)
+	binary.Write(st, binary.BigEndian, uint32(size))
+	if _, err := io.CopyN(io.Discard, st, int64(size)); err != nil {
+		st.Reset()
+		return err
+	}
+	return st.Close()
+}
+
+// regulars returns visitors that have been served.
+func (tn *town) regulars(n int) (all []*end) {
+	for range n {
+		all = append(all, tn.newVisitor())
+		tn.get(all[len(all)-1], 100, false)
+		time.Sleep(100 * time.Millisecond)
+	}
+	tn.running.Wait()
+	return all
+}
+
+// capacity returns the pages per second that would fill the line, if they had no overhead.
+func (tn *town) capacity() float64 { return float64(tn.wire.rate) / meanPage }
+
+// offer requests pages of 5 to 50 kB at random times. Every nth is for one of the regulars, if there are any,
+// and the others are for newcomers.
+func (tn *town) offer(perSecond float64, d time.Duration, regulars []*end, nth int) {
+	end := time.Now().Add(d)
+	for i := 0; time.Now().Before(end); i++ {
+		size := 5000 + 5000*(7*i%10)
+		if len(regulars) > 0 && i%nth == 0 {
+			tn.get(regulars[i/nth%len(regulars)], size, true)
+		} else {
+			tn.get(tn.newVisitor(), size, false)
+		}
+		time.Sleep(time.Duration(tn.random.ExpFloat64() / perSecond * float64(time.Second)))
+	}
+}
+
+// A summary describes the pages of a time span.
+type summary struct {
+	use                     float64 // of the line, by the pages that were completed in the span
+	served, refused, failed int     // of those that were requested in it
+	knownRefused            int
+	dropped                 int // of the failed ones
+	median, longest         time.Duration
+}
+
+func (tn *town) summarize(from, to time.Time) (o summary) {
+	tn.running.Wait()
+	var took []time.Duration
+	for _, p := range tn.pages {
+		if tn.wire.rate > 0 && p.err == nil && p.end.After(from) && p.end.Before(to) {
+			o.use += float64(p.size) / to.Sub(from).Seconds() / float64(tn.wire.rate)
+		}
+		switch {
+		case p.begun.Before(from) || !p.begun.Before(to):
+		case p.err == nil:
+			o.served++
+			took = append(took, p.end.Sub(p.begun))
+		case !errors.Is(p.err, ErrRefused):
+			o.failed++
+			if p.dropped {
+				o.dropped++
+			}
+		case p.known:
+			o.knownRefused++
+		default:
+			o.refused++
+		}
+	}
+	if slices.Sort(took); len(took) > 0 {
+		o.median, o.longest = took[len(took)/2], took[len(took)-1]
+	}
+	return o
+}
+
+func (o summary) String() string {
+	return fmt.Sprintf("%.0f %% of the line; %d served in %.1f s at the median and %.1f s at most, %d newcomers and %d known visitors refused, %d failed, %d of them dropped",
+		100*o.use, o.served, o.median.Seconds(), o.longest.Seconds(), o.refused, o.knownRefused, o.failed, o.dropped)
+}
+
+// watchOverload polls the site's Stats until the returned function is called, which returns the seconds
+// in which they have reported an overload.
+func (tn *town) watchOverload() (stop func() int) {
+	done, result := make(chan struct{}), make(chan int)
+	go func() {
+		seconds := 0
+		for {
+			select {
+			case <-done:
+				result <- seconds
+				return
+			case <-time.After(time.Second):
+				if tn.site.Stats().Overloaded {
+					seconds++
+				}
+			}
+		}
+	}()
+	return func() int {
+		close(done)
+		return <-result
+	}
+}
+
+// expectNoOverload offers pages, and checks that none is refused, that hardly any fails, and that the site
+// reports no overload.
+func (tn *town) expectNoOverload(perSecond float64, d time.Duration) summary {
+	tn.t.Helper()
+	start, stop := time.Now(), tn.watchOverload()
+	tn.offer(perSecond, d, nil, 0)
+	o := tn.summarize(start, time.Now())
+	overloaded := stop()
+	tn.t.Log(o)
+	if o.refused > 0 || o.failed > 1+o.served/100 || overloaded > 0 {
+		tn.t.Errorf("got %v, and an overload for %d s; want no refusal, hardly a failure and no overload", o, overloaded)
+	}
+	return o
+}
