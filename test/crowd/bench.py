@@ -118,7 +118,9 @@ def measure_costs(site: Site, crowd: Crowd, regulars: Sequence[int]) -> None:
         )
 
 
-def measure_load(site: Site, crowd: Crowd, regulars: Sequence[int], capacity: float, load: float, seconds: int) -> float:
+def measure_load(
+    site: Site, crowd: Crowd, regulars: Sequence[int], capacity: float, load: float, seconds: int
+) -> float:
     """Offers pages, of which every fourth is for a known visitor. It returns the complete pages per second."""
     rate = load * capacity
     visitors = crowd.newcomers(int(rate * seconds))
@@ -139,7 +141,8 @@ def measure_load(site: Site, crowd: Crowd, regulars: Sequence[int], capacity: fl
     refused = sum(page.error == "reset" for page in pages)
     known = [page for page in pages if page.visitor in regulars]
     print(
-        f"  {rate:7.1f} {served:6.1f} {served / capacity:7.0%} {len(pages):8} {refused:7} {len(pages) - len(complete(pages)) - refused:6}"
+        f"  {rate:7.1f} {served:6.1f} {served / capacity:7.0%} {len(pages):8} {refused:7}"
+        f" {len(pages) - len(complete(pages)) - refused:6}"
         f" {100 * len(complete(known)) / len(known):6.0f}% {median_time(pages):6.1f}s {used.cpu / 1000:5.1f}"
         f" {max(used.sent) / 1e6:5.1f} {warns!s:>6}"
         f"   {len(complete(afterwards))} of 5 in {median_time(afterwards):.1f} s, warns: {still_warns}"
