@@ -11,6 +11,7 @@ fixed=192.175.48.201
 link_address() { ip route show table local protocol 79 | cut -d ' ' -f 2; }
 old_address() { ip -oneline -4 address show dev lo | sed -n 's/.* inet \([0-9.]*\)\/32 .*/\1/p'; }
 connections() { grep -c 'edge connected' /result/nodes || true; }
+fresh_starts() { grep 'edge connected' /result/nodes | grep -cv 'tunnels-kept=true' || true; }
 connected_after() { [ "$(connections)" -gt "$1" ]; }
 is_filtered() { nft list table ip onelease | grep -qF "$(link_address)"; }
 files_of() { sed -n 's/^Max open files *\([0-9]*\).*/\1/p' "/proc/$1/limits"; }
@@ -38,17 +39,16 @@ has_secret_address() {
 
 # changes_over checks that an upgrade gives the machine another address, and that the site keeps its tunnels.
 changes_over() {
-	local old router connected resumed
+	local old router starts
 	old=$(old_address)
 	[ -n "$old" ] || fail "the earlier release has not added its address"
 	router=$(shows i2pd MainPID)
-	connected=$(connections)
-	resumed=$(resumptions)
+	starts=$(fresh_starts)
 	reconnects install_version 1.0
 	await "a connection from the new address" sh -c "ss -Htn state established src $(link_address) | grep -q ."
 	await "the site's status" onelease status --check
 	[ "$(shows i2pd MainPID)" = "$router" ] || fail "the upgrade restarted i2pd"
-	[ $(($(resumptions) - resumed)) = $(($(connections) - connected)) ] || fail "the upgrade cost the site its tunnels"
+	[ "$(fresh_starts)" = "$starts" ] || fail "the upgrade cost the site its tunnels"
 	[ "$(link_address)" != "$old" ] || fail "the upgrade kept an address that may have been published"
 	has_secret_address
 }
