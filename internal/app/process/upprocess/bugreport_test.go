@@ -3,8 +3,10 @@ package upprocess
 import (
 	"io"
 	"net/http"
+	"sync"
 	"testing"
 
+	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/roundtrips"
@@ -14,7 +16,9 @@ import (
 
 // TestReportHasRoundTrips checks a machine without a cluster. test/faults has a cluster.
 func TestReportHasRoundTrips(t *testing.T) {
-	network := embedded.Start(embedded.Config{})
+	profile := simnet.I2PD258
+	profile.Ratchet.NewInterval = 0 // or the routers would drop most of the simultaneous visitors
+	network := embedded.Start(embedded.Config{Profile: profile})
 	s := startSiteOn(t, network)
 	await(t, s, "all checks pass", func() bool { return allPassed(s.Watch()) })
 	reported := func() *roundtrips.Summary {
@@ -23,15 +27,24 @@ func TestReportHasRoundTrips(t *testing.T) {
 		return report.RoundTrips
 	}
 
-	for visitors := range roundtrips.MinVisitors {
-		if got := reported(); got != nil {
-			t.Fatalf("round trips of %d visitors = %+v, want none", visitors, got)
+	visit := func(visitors int) {
+		var wg sync.WaitGroup
+		for range visitors {
+			wg.Go(func() {
+				conn := testkit.Must(network.Remote().DialContext(t.Context(), "tcp", s.Sites()[0].Address()+":7"))
+				defer conn.Close()
+				testkit.Must(conn.Write([]byte{1}))
+				testkit.Must(io.ReadFull(conn, make([]byte, 1)))
+			})
 		}
-		conn := testkit.Must(network.Remote().DialContext(t.Context(), "tcp", s.Sites()[0].Address()+":7"))
-		testkit.Must(conn.Write([]byte{1}))
-		testkit.Must(io.ReadFull(conn, make([]byte, 1)))
-		conn.Close()
+		wg.Wait()
 	}
+
+	visit(roundtrips.MinVisitors - 1)
+	if got := reported(); got != nil {
+		t.Errorf("round trips of too few visitors = %+v, want none", got)
+	}
+	visit(1)
 	await(t, s, "the report has round trips", func() bool { return reported() != nil })
 	if got := reported(); got.Visitors != roundtrips.MinVisitors || got.Median == 0 {
 		t.Errorf("round trips = %+v, want those of %d visitors", got, roundtrips.MinVisitors)
