@@ -12,7 +12,7 @@ import (
 // each of them is slower at first, and faster after its first minute.
 func TestRoundTripsCountEachVisitorOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(1)
+		w := newUniformWire(1)
 		site := w.add(t, Config{})
 		answerOnce(t, site)
 		var want roundtrips.Histogram
