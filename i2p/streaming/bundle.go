@@ -60,8 +60,8 @@ func (s *Stack) setLink(link Link) {
 type bundle struct {
 	stack  *Stack
 	remote *Remote
-	// backlog is the sum of its streams' crowdShare.backlog. The crowd's lock guards it.
-	backlog int
+	// These are the sums of its streams' crowdShare. The crowd's lock guards them.
+	backlog, pagesInFlight int
 
 	mu    sync.Mutex
 	kind  atomic.Uint32   // a peerKind; reading it needs no lock

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// A peer counts for at most maxPeerBacklog packets of the backlog.
+	// A peer counts for at most maxPeerBacklog packets of the backlog, and of the pages in flight.
 	maxPeerBacklog = 30
 	// newcomerDelay is the head start of a known peer's response.
 	newcomerDelay = 2 * time.Second
@@ -52,10 +52,21 @@ type crowd struct {
 	pages, downloads turns
 	downloadsInARow  int
 	dispatching      bool
-	backlog          int // packets of pages that wait for the window or the Link
-	backlogPeers     int
+	inFlightPages    peerCounts
+	backlog          peerCounts    // of pages that wait for the window or the Link
 	backlogSince     time.Duration // when backlog rose from 0
 	ackedAt          time.Duration
+}
+
+// peerCounts sums up the packets of many peers, of which each counts for at most maxPeerBacklog.
+type peerCounts struct{ packets, peers int }
+
+// add adds packets to one peer's own count, and updates the sums.
+func (p *peerCounts) add(count *int, packets int) {
+	before := *count
+	*count += packets
+	p.packets += min(*count, maxPeerBacklog) - min(before, maxPeerBacklog)
+	p.peers += min(*count, 1) - min(before, 1)
 }
 
 // A crowdShare is a stream's part in the crowd. The Stream's lock guards it.
@@ -65,8 +76,8 @@ type crowdShare struct {
 	held     bool // its next packet waits for the shared window or the Link
 	granted  int  // packets that it may still send in its turn
 	resent   int  // retransmissions of data
-	// inFlight and backlog are what it has added to the crowd's and the bundle's counts.
-	inFlight, backlog int
+	// These are what it has added to the crowd's and the bundle's counts.
+	inFlight, pageInFlight, backlog int
 
 	queued bool // it has a turn; guarded by the crowd's lock instead
 }
@@ -99,16 +110,21 @@ func (st *Stream) isSilentLocked() bool { return st.timing.backoff > 1 }
 // isPageLocked reports whether the stream has a short response to send.
 func (st *Stream) isPageLocked() bool { return st.queue.len() <= maxBurstResponse }
 
-// resentShareLocked returns the share of retransmissions among the packets that the stream has sent.
-func (st *Stream) resentShareLocked() float64 {
-	return float64(st.share.resent) / float64(st.share.resent+int(st.una)+st.sent)
+// voteLocked returns the peer's vote after the ack of g.
+func (st *Stream) voteLocked(g *segment, now time.Duration) vote {
+	v := vote{peer: st.remote.Hash, firstSentAt: g.firstSentAt, rtt: now - g.sentAt}
+	if g.transmissions > 1 && !st.timing.isUsual(v.rtt) { // the ack is probably for the first transmission
+		v.rtt = now - g.firstSentAt
+	}
+	v.resent = float64(st.share.resent) / float64(st.share.resent+int(st.una)+st.sent)
+	return v
 }
 
 // admit reports whether st may send g now. If not, st gets a turn. Pages are sent whole, in the order
 // in which they were written. Downloads take turns packet by packet, as do the pages of a peer that
 // already has its share waiting.
 func (c *crowd) admit(st *Stream, g *segment, now time.Duration) bool {
-	if !c.limiting.Load() {
+	if !c.limiting.Load() && !st.isPageLocked() {
 		return true
 	}
 	if st.share.granted > 0 {
@@ -135,7 +151,12 @@ func (c *crowd) admit(st *Stream, g *segment, now time.Duration) bool {
 	return false
 }
 
-func (c *crowd) hasRoomLocked() bool { return c.window.hasRoom(int(c.inFlight.Load())) }
+func (c *crowd) hasRoomLocked() bool {
+	if c.window.limited {
+		return float64(c.inFlight.Load()) < c.window.packets
+	}
+	return c.inFlightPages.peers <= guardPeers || float64(c.inFlightPages.packets) < c.window.packets
+}
 
 // update records the stream's packets in flight and its backlog, and lets others use the room that
 // it has freed.
@@ -159,17 +180,24 @@ func (c *crowd) update(st *Stream) {
 	default:
 		c.inFlight.Add(int64(change))
 	}
-	if backlog == st.share.backlog && !c.limiting.Load() {
+	pageInFlight := 0
+	if st.isPageLocked() && st.err == nil {
+		pageInFlight = inFlight
+	}
+	if backlog == st.share.backlog && pageInFlight == st.share.pageInFlight && !c.limiting.Load() {
 		return
 	}
 
 	now := st.stack.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if backlog != st.share.backlog {
-		c.addBacklogLocked(st.bundle, backlog-st.share.backlog, now)
-		st.share.backlog = backlog
+	c.inFlightPages.add(&st.bundle.pagesInFlight, pageInFlight-st.share.pageInFlight)
+	st.share.pageInFlight = pageInFlight
+	if c.backlog.packets == 0 {
+		c.backlogSince = now
 	}
+	c.backlog.add(&st.bundle.backlog, backlog-st.share.backlog)
+	st.share.backlog = backlog
 	c.wakeLocked()
 }
 
@@ -194,16 +222,6 @@ func (c *crowd) abandon(packets int) {
 		defer c.mu.Unlock()
 		c.wakeLocked()
 	})
-}
-
-func (c *crowd) addBacklogLocked(b *bundle, packets int, now time.Duration) {
-	if c.backlog == 0 {
-		c.backlogSince = now
-	}
-	before := b.backlog
-	b.backlog += packets
-	c.backlog += min(b.backlog, maxPeerBacklog) - min(before, maxPeerBacklog)
-	c.backlogPeers += min(b.backlog, 1) - min(before, 1)
 }
 
 // wakeLocked gives the waiting streams their turns while there is room. That needs a goroutine,
@@ -252,6 +270,9 @@ func (c *crowd) recordAck(v vote, packets int, now time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.ackedAt = now
+	if len(c.pages) > 0 {
+		c.window.waitedAt = now
+	}
 	c.window.onAck(v, packets, now)
 	if limiting := c.window.limited; limiting != c.limiting.Swap(limiting) {
 		c.backlogSince = now
@@ -297,10 +318,10 @@ func (c *crowd) refuses(newcomer bool, now time.Duration) bool {
 	if newcomer {
 		limit = newcomerLimit
 	}
-	if c.backlogPeers < limit.peers || !c.hasStandingBacklogLocked(now) {
+	if c.backlog.peers < limit.peers || !c.hasStandingBacklogLocked(now) {
 		return false
 	}
-	if float64(c.backlog) <= c.window.acked.Rate(time.Now())*limit.delay.Seconds() {
+	if float64(c.backlog.packets) <= c.window.acked.Rate(time.Now())*limit.delay.Seconds() {
 		return false
 	}
 	c.window.refusedAt = now
@@ -313,7 +334,8 @@ func (c *crowd) hasStandingBacklogLocked(now time.Duration) bool {
 		return streamsWait // otherwise it has only expected responses
 	}
 	linkWorks := now-c.ackedAt < standingTime/2
-	return linkWorks && now-c.backlogSince >= standingTime
+	guardHolds := now-c.window.waitedAt < standingTime
+	return linkWorks && !guardHolds && now-c.backlogSince >= standingTime
 }
 
 // overloaded implements Stats.Overloaded.

@@ -219,7 +219,7 @@ func TestCrowdLeavesDownloadsRunning(t *testing.T) {
 
 // TestWaitingPagesAreABacklog has a bottleneck so slow that no stream has tried to send for seconds.
 func TestWaitingPagesAreABacklog(t *testing.T) {
-	c := crowd{window: sharedWindow{limited: true}, backlog: 3 * expectedPackets, backlogPeers: 3}
+	c := crowd{window: sharedWindow{limited: true}, backlog: peerCounts{3 * expectedPackets, 3}}
 	if c.refuses(true, 5*time.Second) {
 		t.Error("a newcomer is refused while no page waits")
 	}

@@ -374,8 +374,7 @@ func (st *Stream) measureLocked(f *flow, a arrivals, now time.Duration) {
 	f.recordAck(now, oldest.sentAt, d, a.packets, a.bytes)
 
 	if a.bytes > 0 {
-		v := vote{peer: st.remote.Hash, firstSentAt: newest.firstSentAt, rtt: rtt, resent: st.resentShareLocked()}
-		st.stack.crowd.recordAck(v, a.packets, now)
+		st.stack.crowd.recordAck(st.voteLocked(newest, now), a.packets, now)
 	}
 }
 

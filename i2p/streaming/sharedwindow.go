@@ -23,6 +23,11 @@ const (
 	limitDelay   = 2 * time.Second
 	releaseDelay = 10 * time.Second
 
+	// The guard applies while more than guardPeers peers have pages in flight. Once it has made pages wait for
+	// plateauDelay without a growing rate, there is a bottleneck.
+	guardPeers   = 8
+	plateauDelay = 5 * time.Second
+
 	// The usual delays are means over memoryPeriods, so that a queue that grows slowly does not become usual.
 	// They start from what initialRTO assumes, with the weight of priorPeriods, because the first peers
 	// to ack are the fastest.
@@ -52,7 +57,11 @@ type tally struct {
 	resent           float64 // the mean
 }
 
+// countVotes returns the zero tally for too few votes.
 func countVotes(votes []vote) (t tally) {
+	if len(votes) < votingPeers {
+		return t
+	}
 	var sorted [votingPeers]time.Duration
 	for i, v := range votes {
 		sorted[i] = v.rtt
@@ -64,11 +73,15 @@ func countVotes(votes []vote) (t tally) {
 	return t
 }
 
-// A sharedWindow limits the packets in flight to all peers together, while they share a bottleneck.
-// DESIGN.md explains it under "Crowds".
+// A sharedWindow limits the packets in flight to all peers together. DESIGN.md explains it under "Crowds".
+//
+//	guarding --the votes show a bottleneck, or pages wait and the rate stops growing--> limited
+//	    ^---------------------no stream waits, or the limit is futile--------------------'
+//
+// While guarding it is generous, applies only to pages, and causes no refusal.
 type sharedWindow struct {
 	limited   bool
-	packets   float64       // the limit
+	packets   float64       // the size
 	limitedAt time.Duration // when the last limit began
 	waitedAt  time.Duration // when a stream last had to wait
 	refusedAt time.Duration // when a stream was last refused
@@ -76,22 +89,21 @@ type sharedWindow struct {
 
 	votes     []vote // oldest first
 	countedAt time.Duration
-	current   tally
+	current   tally // zero unless there are votingPeers votes
 	usual     tally // without a bottleneck
 	learned   int   // the weight of usual, in periods
 
-	clearAt  time.Duration  // when the votes last showed no certain bottleneck
-	usefulAt time.Duration  // when the limit was last not futile
-	acked    capacity.Meter // packets
-	peakRate float64        // of acked
+	acked     capacity.Meter // packets
+	peakRate  float64        // of acked
+	grownRate float64        // peakRate at grownAt
+	grownAt   time.Duration  // when the guard last held nothing back, or the rate last grew
+	clearAt   time.Duration  // when the votes last showed no certain bottleneck
+	usefulAt  time.Duration  // when the limit was last not futile
 }
 
 func newSharedWindow() sharedWindow {
 	return sharedWindow{usual: tally{mean: initialRTO - targetDelay, slow: initialRTO}, learned: priorPeriods}
 }
-
-// hasRoom reports whether a packet may be sent.
-func (w *sharedWindow) hasRoom(inFlight int) bool { return !w.limited || float64(inFlight) < w.packets }
 
 // burst returns how many packets of a page are sent together, even if that exceeds the window.
 func (w *sharedWindow) burst() int {
@@ -104,13 +116,6 @@ func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
 	if v.firstSentAt >= w.limitedAt { // earlier packets do not show the limit's effect
 		w.addVote(v)
 	}
-	if w.limited && now-w.waitedAt > releaseDelay {
-		w.limited, w.clearAt = false, now
-	}
-	if len(w.votes) < votingPeers {
-		w.clearAt, w.usefulAt = now, now
-		return
-	}
 	if now-w.countedAt < votePeriod {
 		return
 	}
@@ -118,10 +123,11 @@ func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
 	w.current = countVotes(w.votes)
 	rate := w.acked.Rate(time.Now())
 	w.peakRate = max(rate, w.peakRate+(rate-w.peakRate)/peakPeriods)
+	streamsWait := w.waitedAt >= w.countedAt
 	if w.limited {
-		w.adjust(rate, now)
+		w.adjust(rate, streamsWait, now)
 	} else {
-		w.watch(rate, now)
+		w.watch(rate, streamsWait, now)
 	}
 	w.countedAt = now
 }
@@ -145,49 +151,72 @@ func (w *sharedWindow) exceeds(rtt time.Duration) bool {
 	return w.current.fast > rtt+targetDelay || w.current.resent > w.usual.resent+excessLoss
 }
 
-// watch learns the usual delays, and limits the window once a bottleneck has lasted.
-func (w *sharedWindow) watch(rate float64, now time.Duration) {
-	if !w.isLikely() {
-		w.learned = min(w.learned+1, memoryPeriods)
-		w.usual.mean += (w.current.mean - w.usual.mean) / time.Duration(w.learned)
-		w.usual.slow += (w.current.slow - w.usual.slow) / time.Duration(w.learned)
-		w.usual.resent += (w.current.resent - w.usual.resent) / float64(w.learned)
+// watch sizes the guard, and limits the window once a bottleneck has lasted.
+func (w *sharedWindow) watch(rate float64, streamsWait bool, now time.Duration) {
+	if w.current.mean > 0 && !w.isLikely() && !streamsWait {
+		w.learn()
 	}
-	isEbbing := rate < w.peakRate/2 // only the slowest peers of a burst are left
-	if !w.isCertain() || isEbbing {
+	isEbbing := rate < w.peakRate/2 // in a pause, or when only the slowest peers of a burst are left
+	if isEbbing || !w.isCertain() {
 		w.clearAt = now
 	}
-	if now-w.clearAt >= limitDelay {
-		w.limited, w.limitedAt, w.waitedAt = true, now, now
-		w.votes = w.votes[:0]
-		w.packets = w.ideal()
+	if isEbbing || !streamsWait || w.peakRate > w.grownRate*5/4 {
+		w.grownAt, w.grownRate = now, w.peakRate
 	}
+
+	if now-w.clearAt < limitDelay && now-w.grownAt < plateauDelay {
+		w.packets = w.ceiling()
+		return
+	}
+	w.limited, w.limitedAt, w.waitedAt, w.usefulAt = true, now, now, now
+	w.packets, w.votes = w.ideal(), w.votes[:0]
+}
+
+func (w *sharedWindow) learn() {
+	w.learned = min(w.learned+1, memoryPeriods)
+	w.usual.mean += (w.current.mean - w.usual.mean) / time.Duration(w.learned)
+	w.usual.slow += (w.current.slow - w.usual.slow) / time.Duration(w.learned)
+	w.usual.resent += (w.current.resent - w.usual.resent) / float64(w.learned)
 }
 
 // adjust sizes a limited window, or ends the limit.
-func (w *sharedWindow) adjust(rate float64, now time.Duration) {
+func (w *sharedWindow) adjust(rate float64, streamsWait bool, now time.Duration) {
 	// Behind a queue the window lowers the delay, and not the rate.
 	isFutile := w.isCertain() && rate < w.peakRate*3/4
 	if !isFutile {
 		w.usefulAt = now
 	}
 
-	streamsWait := w.waitedAt >= w.countedAt
+	hasRoom := w.current.mean > 0 && !w.isLikely()
 	switch {
 	case now-w.usefulAt > releaseDelay: // the paths have become longer, or lossy
-		w.limited, w.clearAt = false, now
 		w.usual, w.learned = w.current, priorPeriods
-	case w.isLikely():
+		w.usual.mean = min(w.usual.mean, messageLifetime)
+		w.release(now)
+	case now-w.waitedAt > releaseDelay:
+		w.release(now)
+	case !hasRoom:
 		w.packets += (w.ideal() - w.packets) / shrinkPeriods
-		if streamsWait {
+		if streamsWait && w.isLikely() {
 			w.fullAt = now
 		}
 	case streamsWait:
-		w.packets *= probeGrowth
+		w.packets = min(w.packets*probeGrowth, max(w.ceiling(), w.ideal()))
 	}
+}
+
+func (w *sharedWindow) release(now time.Duration) {
+	w.limited, w.packets = false, w.ceiling()
+	w.clearAt, w.grownAt = now, now
 }
 
 // ideal returns what the paths carry without a queue, plus the target queue.
 func (w *sharedWindow) ideal() float64 {
 	return max(w.peakRate*(w.usual.mean+targetDelay).Seconds(), minSharedWindow)
+}
+
+// ceiling returns twice what the paths carry without a queue, which lets the rate double in each round trip.
+// On short paths it allows for a busy machine.
+func (w *sharedWindow) ceiling() float64 {
+	return 2 * w.peakRate * max(w.usual.mean, time.Second).Seconds()
 }
