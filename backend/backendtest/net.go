@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 const (
@@ -35,6 +36,7 @@ type Net struct {
 	loss    float64
 	lost    int
 	rng     *rand.Rand
+	paths   *rand.Rand // seeds the peers' paths; nil unless they follow the public profile
 }
 
 // NewNet returns a Net that carries the packets sent through frontends, as stock routers do. A peer
@@ -89,6 +91,40 @@ func (n *Net) Lose(probability float64, seed uint64) {
 	n.loss, n.rng = probability, rand.New(rand.NewPCG(seed, seed))
 }
 
+// UsePublicProfile gives each later peer a path like a visitor's on the public network, beside Latency: a
+// round trip of usually 1 to 5 s, a limited speed, losses and pauses. seed seeds the paths.
+func (n *Net) UsePublicProfile(seed uint64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.paths = rand.New(rand.NewPCG(seed, 0))
+}
+
+// newPath returns the path of a new peer, or nil.
+func (n *Net) newPath() *netprofile.Wire {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.paths == nil {
+		return nil
+	}
+	return netprofile.Public().NewWire(n.paths.Uint64())
+}
+
+// carry passes a copy of p over one direction of a peer's path, and then over w. It counts the packet if it is lost.
+func (n *Net) carry(p sam.Packet, path func([]byte, func([]byte)) bool, w wire, deliver func(sam.Packet)) {
+	if n.shouldDrop() {
+		return
+	}
+	delivered := path(bytes.Clone(p.Data), func(data []byte) {
+		p.Data = data
+		w.send(func() { deliver(p) })
+	})
+	if !delivered {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.lost++
+	}
+}
+
 func (n *Net) shouldDrop() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -108,9 +144,8 @@ func (n *Net) Lost() int {
 
 // send carries a packet from a frontend to its peer.
 func (n *Net) send(frontend int, p sam.Packet) {
-	if r := n.remote(p.Peer); r != nil && !n.shouldDrop() {
-		p.Data = bytes.Clone(p.Data)
-		r.in.send(func() { r.receive(frontend, p) })
+	if r := n.remote(p.Peer); r != nil {
+		n.carry(p, r.path.ToVisitor, r.in, func(p sam.Packet) { r.receive(frontend, p) })
 	}
 }
 

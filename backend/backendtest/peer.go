@@ -1,12 +1,12 @@
 package backendtest
 
 import (
-	"bytes"
 	"sync"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 // A peer holds the state common to all remote Destinations on a Net: keys, and a session with one
@@ -16,6 +16,7 @@ type peer struct {
 
 	net         *Net
 	unpublished bool
+	path        *netprofile.Wire // nil unless the Net uses the public profile
 	in, out     wire
 	deliver     func(sam.Packet) // handles a received packet
 	stop        func()
@@ -35,7 +36,7 @@ func (n *Net) newPeer(frontend int, unpublished bool) *peer {
 		n.t.Fatal(err)
 	}
 	return &peer{
-		Keys: keys, net: n, unpublished: unpublished, in: newWire(), out: newWire(),
+		Keys: keys, net: n, unpublished: unpublished, path: n.newPath(), in: newWire(), out: newWire(),
 		frontend: frontend, sessionStart: time.Now(), sent: make([]int, len(n.frontends)),
 	}
 }
@@ -94,10 +95,7 @@ func (r *peer) send(p sam.Packet) {
 	r.mu.Lock()
 	r.sent[i]++
 	r.mu.Unlock()
-	if !r.net.shouldDrop() {
-		p.Data = bytes.Clone(p.Data)
-		r.out.send(func() { frontend.Deliver(p) })
-	}
+	r.net.carry(p, r.path.ToSite, r.out, frontend.Deliver)
 }
 
 // Use makes r send through another frontend, in a new session.

@@ -49,8 +49,12 @@ type Options struct {
 	Frontends int
 	// Loss is the probability that a packet is lost, 0 to 1. I2P loses a few percent.
 	Loss float64
-	// Seed seeds the random packet loss, which is reproducible if there is only one stream at a
-	// time.
+	// PublicProfile makes the visitors differ as on the public network. Each has its own round trip,
+	// usually of 1 to 5 s, a speed of 5 to 50 kB/s, 2 % loss beside Loss, and pauses of up to 20 s.
+	// Otherwise every packet takes backendtest.Latency.
+	PublicProfile bool
+	// Seed seeds the visitors' paths and the random packet loss, which is reproducible if there is only
+	// one stream at a time.
 	Seed uint64
 	// Logger is for the service and its Host; nil discards the log.
 	Logger *slog.Logger
@@ -149,6 +153,9 @@ func (w *World) startNet() {
 		w.attached, w.net = []*backendtest.Frontend{owner}, backendtest.NewEdgeNet(w.t, owner, w.frontends)
 	}
 	w.net.Lose(w.options.Loss, w.options.Seed)
+	if w.options.PublicProfile {
+		w.net.UsePublicProfile(w.options.Seed)
+	}
 }
 
 // A cluster's transient keys last a day. They change more often here, so that a test need not run

@@ -351,3 +351,23 @@ func TestCluster(t *testing.T) {
 		}
 	})
 }
+
+func TestPublicProfile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hello := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "hello") }))
+		world := servicetest.Start(t, hello, servicetest.Options{PublicProfile: true})
+		var took []time.Duration
+		for range 60 {
+			client, start := world.Unpublished().Client(), time.Now()
+			response, err := client.Get("http://" + world.Address(80))
+			testkit.Check(t, err)
+			response.Body.Close()
+			took = append(took, time.Since(start))
+		}
+		slices.Sort(took)
+		fastest, median, slowest := took[0], took[len(took)/2], took[len(took)-1]
+		if median < time.Second || slowest < 4*fastest || world.Lost() == 0 {
+			t.Errorf("pages took %v to %v, with a median of %v, and %d packets were lost; want seconds, a wide spread and losses", fastest, slowest, median, world.Lost())
+		}
+	})
+}

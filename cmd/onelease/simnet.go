@@ -50,11 +50,13 @@ first tunnels are built within a second, unless you give --slow. From another te
 sites at zzz.i2p, i2p-projekt.i2p and idk.i2p.
 
 --http-proxy is a visitor's proxy into the network, for a browser or curl -x.
---latency is about how long a packet takes from a visitor to a site. On the public
-network that is 500ms to 1.5s.`,
+With --public-profile, each proxy is a visitor as on the public network: its round trip is
+usually 1 to 5 s and changes every ten minutes, its speed is 5 to 50 kB/s, and it has
+losses and pauses. Use that to try your application's timeouts.
+--latency instead delays every packet from a visitor to a site by about the same time.`,
 		Example: `  onelease simnet --plugin ./app
   onelease simnet --edge edge-a --edge edge-b --http-proxy 127.0.0.1:4444
-  onelease simnet --network network.toml --http-proxy 127.0.0.1:4444 --latency 500ms
+  onelease simnet --network network.toml --http-proxy 127.0.0.1:4444 --public-profile
   onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674 --http-proxy 127.0.0.1:4444
   curl -x http://127.0.0.1:4444 http://....b32.i2p/
   onelease simnet kill 127.0.0.1:7654`,
@@ -75,6 +77,7 @@ network that is 500ms to 1.5s.`,
 	flags.StringArrayVar(&f.Edges, "edge", nil, "new `directory` to prepare for an i2pd that joins the network; repeatable")
 	flags.StringVar(&f.Network, "network", "", "run Onelease routers, and create this `file` for those that join")
 	flags.DurationVar(&f.Latency, "latency", 0, "one-way `delay` from a visitor to a site; by default 50ms with --i2cp or --plugin, and otherwise none")
+	flags.BoolVar(&f.PublicProfile, "public-profile", false, "make each proxy's visitor as distant, slow and lossy as one on the public network")
 	flags.BoolVar(&f.Slow, "slow", false, "build first tunnels as slowly as real routers")
 	flags.Uint64Var(&f.Seed, "seed", 1, "random seed of the simulated routers")
 	for _, f := range networkCommands {
@@ -99,6 +102,12 @@ func (f *simnetFlags) check(cmd *cobra.Command) error {
 	}
 	if len(f.I2CP)+len(f.Edges) == 0 && f.Network == "" && f.Plugin == nil {
 		return wrongUse(cmd, errors.New("--i2cp is not set: give host:port for each simulated stock router, --edge DIR for each i2pd edge, --network FILE for Onelease routers, or --plugin PATH"))
+	}
+	if err := atMostOne(cmd, "public-profile", "latency"); err != nil {
+		return err
+	}
+	if f.PublicProfile && len(f.Proxy) == 0 {
+		return wrongUse(cmd, errors.New("--public-profile applies to the visitors of --http-proxy: give one"))
 	}
 	if f.Latency < 0 || f.Latency > maxLatency {
 		return wrongUse(cmd, fmt.Errorf("--latency %v: want 0s to %v", f.Latency, maxLatency))

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -21,10 +22,16 @@ func TestSimnetLatency(t *testing.T) {
 		t.Skip("builds tunnels with latency in real time")
 	}
 	t.Parallel()
-	const latency = 350 * time.Millisecond
+	t.Run("latency", func(t *testing.T) { testSimnetDelay(t, 350*time.Millisecond, "--latency", "350ms") })
+	t.Run("public profile", func(t *testing.T) { testSimnetDelay(t, netprofile.MinRoundTrip, "--public-profile") })
+}
+
+// testSimnetDelay checks that with the given flags a page takes at least latency.
+func testSimnetDelay(t *testing.T, latency time.Duration, flags ...string) {
+	t.Parallel()
 	dir, proxy, keys := t.TempDir(), freeAddr(t), keyFile(t)
 	network, config := filepath.Join(dir, "network.toml"), filepath.Join(dir, "up.toml")
-	simnet := start(t, "simnet", "--network", network, "--http-proxy", proxy, "--latency", latency.String())
+	simnet := start(t, append([]string{"simnet", "--network", network, "--http-proxy", proxy}, flags...)...)
 	testkit.Until(t, "simnet has written the network file", func() bool { _, err := os.Stat(network); return err == nil })
 	testkit.WriteFile(t, config, fmt.Sprintf("[[own-router]]\nname = 'a'\nnetwork = %q\n", network), 0o644)
 	start(t, "up", "--config", config, "--keys", keys, "--dir", filepath.Join(dir, "site"), "--site", page(t, "hello"))
@@ -60,6 +67,8 @@ func TestSimnetBadInput(t *testing.T) {
 	t.Parallel()
 	existing := secretFile(t, "mine")
 	fails(t, exitUsage, []string{"want 0s to 3s"}, "", "simnet", "--network", existing, "--latency", "1m")
+	fails(t, exitUsage, []string{"--http-proxy: give one"}, "", "simnet", "--network", existing, "--public-profile")
+	fails(t, exitUsage, []string{"--latency"}, "", "simnet", "--network", existing, "--public-profile", "--latency", "1s")
 	fails(t, exitFailed, []string{"exists: give another name"}, "", "simnet", "--network", existing)
 	if text, _ := os.ReadFile(existing); string(text) != "mine" {
 		t.Errorf("simnet --network changed the existing file to %q", text)

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 const (
@@ -37,6 +38,9 @@ type RemoteConfig struct {
 	// its router's own would (StreamRules). Java I2P answers pings only for such clients; i2pd
 	// for all (PingRules).
 	Streams bool
+	// PublicProfile gives the packets of Streams a path like a visitor's on the public network, beside the
+	// Link: a round trip of usually 1 to 5 s, a limited speed, losses and pauses. Each Remote's differs.
+	PublicProfile bool
 	// NoPongs leaves pings unanswered, as i2p.streaming.answerPings=false does. That is the default
 	// for client tunnels of both implementations (i2pd ClientContext.cpp, ReadI2CPOptions; Java
 	// i2ptunnel/I2PTunnelClientBase), but not for SAM clients.
@@ -65,6 +69,7 @@ type Remote struct {
 	private *ecdh.PrivateKey
 	inbox   chan []byte
 	done    chan struct{}
+	wire    *netprofile.Wire // nil without PublicProfile
 
 	// The remaining fields are guarded by net.mu.
 	pingInflater payload.Inflater
@@ -98,6 +103,9 @@ func (n *Network) NewRemote(cfg RemoteConfig) *Remote {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if cfg.PublicProfile {
+		r.wire = netprofile.Public().NewWire(n.rng.Uint64())
+	}
 	if r.cfg.Router == nil {
 		r.cfg.Router = n.newRouterLocked(RouterConfig{Profile: cfg.Profile})
 	}
@@ -289,6 +297,16 @@ type streamLink struct{ r *Remote }
 
 // Send implements streaming.Link.
 func (l streamLink) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
+	if l.r.wire == nil {
+		return l.transmit(to, fromPort, toPort, packet)
+	}
+	l.r.wire.ToSite(packet, func(packet []byte) {
+		_ = l.transmit(to, fromPort, toPort, packet) // a failure is a loss
+	})
+	return nil
+}
+
+func (l streamLink) transmit(to *streaming.Remote, fromPort, toPort uint16, packet []byte) error {
 	var p streaming.Packet
 	if err := p.Parse(packet); err != nil {
 		return fmt.Errorf("send from %s: %w", l.r.cfg.Router.cfg.Name, err)
@@ -345,7 +363,9 @@ func (r *Remote) receiveStream(m i2cp.Payload) {
 	accepted := stack != nil && r.dest.receiveStreamLocked(&p)
 	r.net.mu.Unlock()
 	if accepted {
-		stack.Receive(streaming.Inbound{Data: m.Data, FromPort: m.FromPort, ToPort: m.ToPort})
+		r.wire.ToVisitor(m.Data, func(packet []byte) {
+			stack.Receive(streaming.Inbound{Data: packet, FromPort: m.FromPort, ToPort: m.ToPort})
+		})
 	}
 }
 

@@ -43,6 +43,9 @@ type Config struct {
 	Profile simnet.Profile
 	// Link is the latency and loss between any two Destinations.
 	Link simnet.Link
+	// PublicProfile makes each Remote as distant and slow as a visitor on the public network; see
+	// simnet.RemoteConfig.
+	PublicProfile bool
 	// Seed seeds all random choices.
 	Seed uint64
 	// Slow makes first tunnels take as long as later ones.
@@ -61,10 +64,11 @@ const firstTunnelDelay = 800 * time.Millisecond
 // network.Router("member-1").Kill() simulates a power cut.
 type Network struct {
 	*simnet.Network
-	profile  simnet.Profile
-	routers  []onelease.Router
-	sites    sync.WaitGroup
-	errorLog *log.Logger
+	profile       simnet.Profile
+	publicProfile bool
+	routers       []onelease.Router
+	sites         sync.WaitGroup
+	errorLog      *log.Logger
 }
 
 // Start starts a Network. Close it after the Destinations on it have stopped.
@@ -76,7 +80,7 @@ func Start(cfg Config) *Network {
 	if !cfg.Slow {
 		sim.Tunnels.Opening = firstTunnelDelay
 	}
-	n := &Network{Network: simnet.New(sim), profile: cfg.Profile, errorLog: slog.NewLogLogger(sim.Logger.Handler(), slog.LevelDebug)}
+	n := &Network{Network: simnet.New(sim), profile: cfg.Profile, publicProfile: cfg.PublicProfile, errorLog: slog.NewLogLogger(sim.Logger.Handler(), slog.LevelDebug)}
 	for i := range cmp.Or(cfg.Members, 2) {
 		n.add(onelease.Router{Name: fmt.Sprintf("member-%d", i+1), Member: true})
 	}

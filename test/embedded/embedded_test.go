@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -126,4 +127,29 @@ func TestInBubble(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestPublicProfile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := embedded.Start(embedded.Config{PublicProfile: true})
+		defer network.Close()
+		b32, stop := serve(t, network)
+		defer stop()
+		var took []time.Duration
+		for range 20 {
+			remote := network.Remote()
+			for range 2 { // the first request waits for tunnels
+				start := time.Now()
+				if err := fetch(remote, b32); err != nil {
+					t.Fatal(err)
+				}
+				took = append(took, time.Since(start))
+			}
+			took = slices.Delete(took, len(took)-2, len(took)-1)
+		}
+		slices.Sort(took)
+		if fastest, slowest := took[0], took[len(took)-1]; took[len(took)/2] < time.Second || slowest < 3*fastest {
+			t.Errorf("requests took %v, want seconds and a wide spread", took)
+		}
+	})
 }

@@ -28,7 +28,7 @@ type Remote struct {
 
 // Remote adds a Remote to the network.
 func (n *Network) Remote() *Remote {
-	return &Remote{n.NewRemote(simnet.RemoteConfig{Profile: n.profile, Published: true, Streams: true}), n}
+	return &Remote{n.NewRemote(simnet.RemoteConfig{Profile: n.profile, Published: true, Streams: true, PublicProfile: n.publicProfile}), n}
 }
 
 // DialContext opens a stream to "host:port", where the host is a b32 address or one of

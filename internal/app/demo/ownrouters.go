@@ -21,13 +21,10 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/endpoint"
-	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/app/demo/simvisitor"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
@@ -109,7 +106,7 @@ func (d *ownDemo) run(ctx context.Context) (err error) {
 	if err := d.startSite(ctx); err != nil {
 		return err
 	}
-	d.visitor, err = newVisitor(ctx, d.network, d.quiet)
+	d.visitor, err = newVisitor(ctx, d.network)
 	if err != nil {
 		return err
 	}
@@ -134,7 +131,7 @@ func (d *ownDemo) pause() string { return formatMS(d.report.Events[0].RecoveredM
 func (d *ownDemo) close() error {
 	var errs []error
 	if d.visitor != nil {
-		d.visitor.close()
+		d.visitor.Close()
 	}
 	if d.site != nil {
 		errs = append(errs, d.site.Close())
@@ -185,7 +182,7 @@ func (d *ownDemo) awaitSite(ctx context.Context) error {
 // await looks up the site repeatedly, until cond reports true for the LeaseSet that was found.
 func (d *ownDemo) await(ctx context.Context, cond func() bool) error {
 	for {
-		ls, err := d.visitor.pool.FindLeaseSet(ctx, d.site.Host().Destination().Hash())
+		ls, err := d.visitor.Pool.FindLeaseSet(ctx, d.site.Host().Destination().Hash())
 		if err == nil && (d.found == nil || ls.Published.After(d.found.Published)) {
 			d.found = ls
 			d.report.LeaseSet.Publishes++
@@ -394,52 +391,22 @@ func (m *machine) close() {
 	m.running.Wait()
 }
 
-// A visitor is a browser and its router. Its LeaseSet is not in the netDB, so only the Destinations
-// that it contacts can reach it.
+// A visitor is a browser and its router.
 type visitor struct {
-	pool    *router.Pool
-	client  http.Client
-	stop    context.CancelFunc
-	running sync.WaitGroup
+	*simvisitor.Visitor
+	client http.Client
 }
 
-func newVisitor(ctx context.Context, network *privatenet.Network, quiet *slog.Logger) (*visitor, error) {
+func newVisitor(ctx context.Context, network *privatenet.Network) (*visitor, error) {
 	r, err := network.Join(ctx, "visitor", router.Config{Share: -1})
 	if err != nil {
 		return nil, err
 	}
-	keys, err := i2p.GenerateKeys()
+	v, err := simvisitor.Start(ctx, r, 0, nil)
 	if err != nil {
 		return nil, err
 	}
-	sessions, err := ratchet.New(ratchet.Config{})
-	if err != nil {
-		return nil, err
-	}
-	ep := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
-	host, err := backend.NewHost(backend.Config{Endpoint: ep, Destination: keys.Destination, Signer: keys, Logger: quiet})
-	if err != nil {
-		return nil, err
-	}
-	//lint:ignore SA1019 the demonstration's visitor needs no balancer
-	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
-	v := &visitor{client: http.Client{Transport: &http.Transport{DialContext: host.DialContext, DisableKeepAlives: true}}}
-	poolRef := &struct{ *router.Pool }{}
-	l := ep.Connect("visitor", poolRef)
-	v.pool = r.NewPool(router.PoolConfig{
-		Key: [32]byte(keys.Destination.Hash()), Inbound: 3, Outbound: 3,
-		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
-			if garlic, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
-				l.Receive(garlic)
-			}
-		},
-		Changed: func(leases []i2p.Lease) { publisher.Report(l, leases, nil) },
-	})
-	poolRef.Pool = v.pool // must be set before the first stream
-	ctx, v.stop = context.WithCancel(ctx)
-	v.running.Go(func() { publisher.Run(ctx) })
-	v.running.Go(func() { _ = host.Run(ctx) })
-	return v, nil
+	return &visitor{v, http.Client{Transport: &http.Transport{DialContext: v.DialContext, DisableKeepAlives: true}}}, nil
 }
 
 func (v *visitor) get(ctx context.Context, site, path string) (*http.Response, error) {
@@ -448,9 +415,4 @@ func (v *visitor) get(ctx context.Context, site, path string) (*http.Response, e
 		return nil, err
 	}
 	return v.client.Do(request)
-}
-
-func (v *visitor) close() {
-	v.stop()
-	v.running.Wait()
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"math/rand/v2"
+	"net"
 	"os"
 	"path/filepath"
 
@@ -15,7 +17,9 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/app/demo/simvisitor"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 // linksPerPath is the number of connections that a packet crosses in two tunnels of three hops.
@@ -49,14 +53,12 @@ func (f *Config) runOwn(ctx context.Context, out io.Writer) error {
 	}
 	for i, addr := range f.Proxy {
 		name := fmt.Sprint("visitor-", i)
-		visitor, err := onelease.Start(onelease.Config{Dir: filepath.Join(dir, name+"-state"), Logger: slog.New(slog.DiscardHandler), Routers: []onelease.Router{
-			{Name: name, Own: &onelease.OwnRouter{Config: network.Config(name, router.Config{})}},
-		}})
+		dial, stop, err := f.startVisitor(ctx, network, dir, name)
 		if err != nil {
 			return err
 		}
-		defer visitor.Close()
-		if err := serveProxy(ctx, group, addr, visitor.DialContext); err != nil {
+		defer stop()
+		if err := serveProxy(ctx, group, addr, dial); err != nil {
 			return err
 		}
 	}
@@ -68,4 +70,29 @@ func (f *Config) runOwn(ctx context.Context, out io.Writer) error {
 	}
 	<-ctx.Done()
 	return group.Wait()
+}
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// startVisitor starts the Destination behind a proxy, on a router of its own.
+func (f *Config) startVisitor(ctx context.Context, network *privatenet.Network, dir, name string) (dial dialFunc, stop func(), err error) {
+	if f.PublicProfile {
+		r, err := network.Join(ctx, name, router.Config{})
+		if err != nil {
+			return nil, nil, err
+		}
+		visitor, err := simvisitor.Start(ctx, r, 0, netprofile.Public().NewWire(rand.Uint64()))
+		if err != nil {
+			return nil, nil, err
+		}
+		return visitor.DialContext, visitor.Close, nil
+	}
+
+	node, err := onelease.Start(onelease.Config{Dir: filepath.Join(dir, name+"-state"), Logger: slog.New(slog.DiscardHandler), Routers: []onelease.Router{
+		{Name: name, Own: &onelease.OwnRouter{Config: network.Config(name, router.Config{})}},
+	}})
+	if err != nil {
+		return nil, nil, err
+	}
+	return node.DialContext, func() { node.Close() }, nil
 }

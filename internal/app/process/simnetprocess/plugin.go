@@ -52,7 +52,9 @@ type Plugin struct {
 // runPlugin serves the plugin on simulated stock routers until ctx is canceled, or its service returns. Those
 // routers have tunnels within a second, and take no processor time while they are idle.
 func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
-	network := embedded.Start(embedded.Config{Members: 1, Link: simnet.Link{Latency: f.Latency}, Slow: f.Slow, Seed: f.Seed, Names: demo.Names})
+	network := embedded.Start(embedded.Config{
+		Members: 1, Link: simnet.Link{Latency: f.Latency}, Slow: f.Slow, Seed: f.Seed, Names: demo.Names, PublicProfile: f.PublicProfile,
+	})
 	defer network.Close()
 	temp, err := os.MkdirTemp("", "onelease-simnet-")
 	if err != nil {

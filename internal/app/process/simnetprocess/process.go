@@ -29,6 +29,8 @@ type Config struct {
 	Network string
 	// Latency is the delay from a visitor to a site.
 	Latency time.Duration
+	// PublicProfile gives each proxy's visitor a path of netprofile.Public.
+	PublicProfile bool
 	// Slow and Seed are as in embedded.Config.
 	Slow bool
 	Seed uint64
@@ -51,6 +53,7 @@ func (f *Config) Run(ctx context.Context, out io.Writer) error {
 func (f *Config) runStock(ctx context.Context, out io.Writer) error {
 	network := embedded.Start(embedded.Config{
 		Members: len(f.I2CP), Profile: simnet.I2PD245, Link: simnet.Link{Latency: f.Latency}, Slow: f.Slow, Seed: f.Seed, Names: demo.Names,
+		PublicProfile: f.PublicProfile,
 	})
 	defer network.Close()
 	group, ctx := errgroup.WithContext(ctx)

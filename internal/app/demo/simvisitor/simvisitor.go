@@ -1,0 +1,91 @@
+// Package simvisitor runs a visitor on an Onelease router of a private network, optionally at the end of a
+// simulated path. Its LeaseSet is not in the netDB, so only the Destinations that it contacts can reach it.
+package simvisitor
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
+)
+
+// A Visitor is a Destination that dials through its Host.
+type Visitor struct {
+	*backend.Host
+	Pool *router.Pool
+
+	wire    *netprofile.Wire
+	stop    context.CancelFunc
+	running sync.WaitGroup
+}
+
+// Start starts a visitor with tunnels of the given length, or of three hops if that is 0. Its messages pass
+// wire, which may be nil.
+func Start(ctx context.Context, r *router.Router, length int, wire *netprofile.Wire) (*Visitor, error) {
+	quiet := slog.New(slog.DiscardHandler)
+	keys, err := i2p.GenerateKeys()
+	if err != nil {
+		return nil, err
+	}
+	sessions, err := ratchet.New(ratchet.Config{})
+	if err != nil {
+		return nil, err
+	}
+	ep := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
+	host, err := backend.NewHost(backend.Config{Endpoint: ep, Destination: keys.Destination, Signer: keys, Logger: quiet})
+	if err != nil {
+		return nil, err
+	}
+	//lint:ignore SA1019 a visitor needs no balancer
+	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
+
+	v := &Visitor{Host: host, wire: wire}
+	link := ep.Connect("visitor", wiredRouter{v})
+	v.Pool = r.NewPool(router.PoolConfig{
+		Key: [32]byte(keys.Destination.Hash()), Inbound: 3, Outbound: 3, InboundLength: length, OutboundLength: length,
+		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
+			if garlic, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
+				wire.ToVisitor(garlic, link.Receive)
+			}
+		},
+		Changed: func(leases []i2p.Lease) { publisher.Report(link, leases, nil) },
+	})
+	ctx, v.stop = context.WithCancel(ctx)
+	v.running.Go(func() { publisher.Run(ctx) })
+	v.running.Go(func() { _ = host.Run(ctx) })
+	return v, nil
+}
+
+// Close stops the visitor, and leaves its router running.
+func (v *Visitor) Close() {
+	v.stop()
+	v.running.Wait()
+	v.Pool.Close()
+}
+
+// A wiredRouter sends a Visitor's messages over its wire, and then through its tunnels.
+type wiredRouter struct{ v *Visitor }
+
+func (r wiredRouter) Send(to i2p.Lease, key uint64, garlic []byte) error {
+	if r.v.wire == nil {
+		return r.v.Pool.Send(to, key, garlic)
+	}
+	r.v.wire.ToSite(garlic, func(garlic []byte) {
+		_ = r.v.Pool.Send(to, key, garlic) // a failure is a loss
+	})
+	return nil
+}
+
+func (r wiredRouter) FindLeaseSet(ctx context.Context, remote i2p.Hash) (*i2p.LeaseSet2, error) {
+	return r.v.Pool.FindLeaseSet(ctx, remote)
+}
+
+var _ endpoint.Router = wiredRouter{}
