@@ -67,7 +67,7 @@ public class Visitor {
             if (line.length > 1) {
                 addKey(manager, name, line[1]);
             }
-            Destination to = name.endsWith(".i2p") ? manager.getSession().lookupDest(name) : new Destination(name);
+            Destination to = name.endsWith(".i2p") ? manager.getSession().lookupDest(name, Long.getLong("lookupTimeout")) : new Destination(name);
             if (to == null) {
                 throw new IOException("not found: " + name);
             }

@@ -2,6 +2,7 @@ package javai2p
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,17 +12,20 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// VisitorOptions configures a Visitor's session. The zero value matches Java I2P's HTTP proxy.
+// VisitorOptions configures a Visitor's session. The zero value resembles Java I2P's HTTP proxy.
 type VisitorOptions struct {
 	// Published publishes the session's LeaseSet in the netDB, as for a SAM client. The Visitor
 	// then also echoes incoming streams.
 	Published bool
 	// Hops is the tunnel length; 0 means 1.
 	Hops int
+	// LookupTimeout is 10 s by default, as in the client library. The HTTP proxy allows 20 s.
+	LookupTimeout time.Duration
 }
 
 // A Visitor opens streams with Java I2P's streaming library, in a separate process. A stream's
@@ -45,7 +49,8 @@ func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 	dir := tb.TempDir()
 	out := filepath.Join(dir, "visitor.out")
 	v := &Visitor{Process: i2pd.NewProcess("visitor of "+r.String(), out), host: r.host, out: out}
-	cmd := r.java.command([]string{"-Di2p.dir.base=" + dir, "-Di2p.dir.config=" + dir}, "Visitor",
+	lookupTimeout := fmt.Sprint("-DlookupTimeout=", cmp.Or(o.LookupTimeout, 10*time.Second).Milliseconds())
+	cmd := r.java.command([]string{"-Di2p.dir.base=" + dir, "-Di2p.dir.config=" + dir, lookupTimeout}, "Visitor",
 		r.i2cp.Addr().String(), fmt.Sprint(r.i2cp.Port()),
 		fmt.Sprint("inbound.length=", max(1, o.Hops)), fmt.Sprint("outbound.length=", max(1, o.Hops)),
 		"inbound.quantity=2", "outbound.quantity=2",

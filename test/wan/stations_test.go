@@ -33,6 +33,9 @@ type station struct {
 	logs   []string // paths
 }
 
+// proxyLookupTimeout is how long Java I2P's HTTP proxy waits for a lookup. Each dead floodfill takes about 3 s of it.
+const proxyLookupTimeout = 20 * time.Second
+
 // javaStationLog makes Java I2P log the tunnels of each message promptly.
 const javaStationLog = `logger.record.net.i2p.router.message.OutboundClientMessageOneShotJob=DEBUG
 logger.flushInterval=1
@@ -64,7 +67,7 @@ func (w *testNetwork) newStations(n int) (stations []*station) {
 		java.Hosts, java.Addrs = append(java.Hosts, host), append(java.Addrs, host.Addr)
 	}
 	for i, router := range javai2p.Start(w.tb, w, java) {
-		client := router.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: netprofile.HopsPerTunnel})
+		client := router.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: netprofile.HopsPerTunnel, LookupTimeout: proxyLookupTimeout})
 		logs := testkit.Must(filepath.Glob(filepath.Join(router.Dir(), "logs", "*"))) // each start has its own
 		v := &visitor{name: fmt.Sprint("java", i), client: client.HTTPClient(), java: client}
 		stations = append(stations, &station{v, javaRouter, javaHosts[i], append(logs, client.OutputPath())})
