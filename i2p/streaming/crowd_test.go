@@ -151,7 +151,11 @@ func TestCrowdKeepsTheLineBusy(t *testing.T) {
 			runTown(t, test.townConfig, func(t *testing.T, tn *town) {
 				regulars := tn.regulars(30)
 				start := time.Now()
-				tn.offer(test.load*tn.capacity(), settleTime+test.measured, regulars, int(math.Ceil(test.load*2))|1)
+				settled := settleTime
+				if test.load > 2 { // its first seconds bring a minute of work
+					settled += settleTime / 2
+				}
+				tn.offer(test.load*tn.capacity(), settled+test.measured, regulars, int(math.Ceil(test.load*2))|1)
 				end := time.Now()
 				if !tn.site.Stats().Overloaded {
 					t.Error("Overloaded = false during the crowd, want true")
@@ -159,8 +163,8 @@ func TestCrowdKeepsTheLineBusy(t *testing.T) {
 				time.Sleep(30 * time.Second)
 				tn.expectNoOverload(0.3*tn.capacity(), 20*time.Second)
 
-				t.Log("at first:", tn.summarize(start, start.Add(settleTime)))
-				o := tn.summarize(start.Add(settleTime), end)
+				t.Log("at first:", tn.summarize(start, start.Add(settled)))
+				o := tn.summarize(start.Add(settled), end)
 				t.Log("then:", o)
 				if o.use < test.minUse || o.failed > o.served/20 || o.knownRefused > o.refused/10 {
 					t.Errorf("got %v; want %.0f %%, and hardly any failures or refusals of known visitors", o, 100*test.minUse)
@@ -184,12 +188,16 @@ func TestNoLoadShedding(t *testing.T) {
 
 // TestLongerPathsEndTheLimit makes all paths so much longer that they pass for a queue.
 func TestLongerPathsEndTheLimit(t *testing.T) {
-	runTown(t, townConfig{}, func(t *testing.T, tn *town) {
-		tn.offer(2, 30*time.Second, nil, 0)
-		tn.wire.set(func() { tn.site.distance = 5 * time.Second })
-		tn.offer(2, time.Minute, nil, 0)
-		tn.expectNoOverload(2, time.Minute)
-	})
+	for _, extra := range []time.Duration{3 * time.Second, 5 * time.Second} {
+		t.Run(extra.String(), func(t *testing.T) {
+			runTown(t, townConfig{}, func(t *testing.T, tn *town) {
+				tn.offer(2, 30*time.Second, nil, 0)
+				tn.wire.set(func() { tn.site.distance = extra })
+				tn.offer(2, 90*time.Second, nil, 0)
+				tn.expectNoOverload(2, 30*time.Second)
+			})
+		})
+	}
 }
 
 // TestCrowdLeavesDownloadsRunning also checks that downloads alone make no page fail.

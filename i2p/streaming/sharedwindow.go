@@ -93,12 +93,13 @@ type sharedWindow struct {
 	usual     tally // without a bottleneck
 	learned   int   // the weight of usual, in periods
 
-	acked     capacity.Meter // packets
-	peakRate  float64        // of acked
-	grownRate float64        // peakRate at grownAt
-	grownAt   time.Duration  // when the guard last held nothing back, or the rate last grew
-	clearAt   time.Duration  // when the votes last showed no certain bottleneck
-	usefulAt  time.Duration  // when the limit was last not futile
+	acked       capacity.Meter // packets
+	peakRate    float64        // of acked
+	limitedRate float64        // peakRate at limitedAt
+	grownRate   float64        // peakRate at grownAt
+	grownAt     time.Duration  // when the guard last held nothing back, or the rate last grew
+	clearAt     time.Duration  // when the votes last showed no certain bottleneck
+	usefulAt    time.Duration  // when the limit was last not futile
 }
 
 func newSharedWindow() sharedWindow {
@@ -169,7 +170,7 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, now time.Duration) 
 		return
 	}
 	w.limited, w.limitedAt, w.waitedAt, w.usefulAt = true, now, now, now
-	w.packets, w.votes = w.ideal(), w.votes[:0]
+	w.packets, w.limitedRate, w.votes = w.ideal(), w.peakRate, w.votes[:0]
 }
 
 func (w *sharedWindow) learn() {
@@ -182,7 +183,7 @@ func (w *sharedWindow) learn() {
 // adjust sizes a limited window, or ends the limit.
 func (w *sharedWindow) adjust(rate float64, streamsWait bool, now time.Duration) {
 	// Behind a queue the window lowers the delay, and not the rate.
-	isFutile := w.isCertain() && rate < w.peakRate*3/4
+	isFutile := w.isCertain() && rate < w.limitedRate/2
 	if !isFutile {
 		w.usefulAt = now
 	}

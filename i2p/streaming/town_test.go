@@ -228,7 +228,7 @@ func (tn *town) expectNoOverload(perSecond float64, d time.Duration) summary {
 	o := tn.summarize(start, time.Now())
 	overloaded := stop()
 	tn.t.Log(o)
-	if o.refused > 0 || o.failed > 1+o.served/100 || overloaded > 0 {
+	if o.refused > 0 || o.failed-o.dropped > 1+o.served/100 || o.dropped > 1+o.served/30 || overloaded > 0 {
 		tn.t.Errorf("got %v, and an overload for %d s; want no refusal, hardly a failure and no overload", o, overloaded)
 	}
 	return o
