@@ -190,7 +190,7 @@ func (s routerLossScenario) failRouters(w *testNetwork, reach *reachability) {
 // finishSurvivors is like finish, but tolerates streams that could not have survived. An upload
 // counts as complete once all its data and its close have arrived, even if the visitor is still
 // waiting for our close. If that close is lost together with the router, it is retransmitted for
-// only 15 s (see closedAckTimeout in i2p/streaming). i2pd does not wait for it, because it has no
+// only a minute (see closedAckTimeout in i2p/streaming). i2pd does not wait for it, because it has no
 // half-closed streams.
 func (s *streamRuns) finishSurvivors(reach *reachability, limit time.Duration) {
 	t, began := s.w.t, time.Now()
