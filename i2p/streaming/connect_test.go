@@ -15,7 +15,7 @@ import (
 )
 
 func TestRefused(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		start := time.Now()
 		_, err := a.Dial(context.Background(), b.remote, 0, 81)
 		wantError(t, err, ErrRefused)
@@ -30,7 +30,7 @@ func TestRefused(t *testing.T) {
 }
 
 func TestDialTimesOut(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.cut = true
 		start := time.Now()
 		_, err := a.Dial(context.Background(), b.remote, 0, 80)
@@ -48,7 +48,7 @@ func TestDialTimesOut(t *testing.T) {
 // TestDialGivenUpIsReset checks that the peer receives a reset if its reply arrives after Dial has
 // given up.
 func TestDialGivenUpIsReset(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		ln, _ := b.Listen(80)
 		w.delay = time.Second
 		ctx, cancel := context.WithTimeout(context.Background(), 1500*time.Millisecond)

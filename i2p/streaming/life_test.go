@@ -36,7 +36,7 @@ func wantError(t *testing.T, err, want error) {
 }
 
 func TestHalfClose(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		dialled.Write([]byte("request"))
 		dialled.CloseWrite()
@@ -64,7 +64,7 @@ func TestHalfClose(t *testing.T) {
 }
 
 func TestCloseSendsTheRest(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		w.loss = 0.05
 		dialled, accepted := connect(t, a, b)
 		go func() {
@@ -86,7 +86,7 @@ func TestCloseSendsTheRest(t *testing.T) {
 }
 
 func TestReset(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		accepted.Write([]byte("last words"))
 		time.Sleep(time.Second)
@@ -109,7 +109,7 @@ func TestReset(t *testing.T) {
 
 // TestResetIsRepeated checks that a lost reset is sent again when the peer sends more data.
 func TestResetIsRepeated(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		w.set(func() { w.cut = true })
 		accepted.Reset()
@@ -121,7 +121,7 @@ func TestResetIsRepeated(t *testing.T) {
 }
 
 func TestDeadlines(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		start := time.Now()
 		dialled.SetReadDeadline(start.Add(time.Second))
@@ -147,7 +147,7 @@ func TestDeadlines(t *testing.T) {
 }
 
 func TestCloseEndsCalls(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		time.AfterFunc(time.Second, func() { dialled.Close() })
 		go func() {
@@ -161,7 +161,7 @@ func TestCloseEndsCalls(t *testing.T) {
 }
 
 func TestListener(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		ln, err := b.Listen(80)
 		if err != nil {
 			t.Fatal(err)
@@ -192,7 +192,7 @@ func TestListener(t *testing.T) {
 // answered.
 func TestIdleTimeout(t *testing.T) {
 	cfg := Config{IdleTimeout: 5 * time.Minute}
-	uniformBubble(t, cfg, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, cfg, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		time.Sleep(time.Hour)
 		if n := a.Stats().Open; n != 1 {
@@ -211,7 +211,7 @@ func TestIdleTimeout(t *testing.T) {
 }
 
 func TestGiveUp(t *testing.T) {
-	uniformBubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		w.set(func() { w.cut = true })
 		start := time.Now()
@@ -226,7 +226,7 @@ func TestGiveUp(t *testing.T) {
 
 // TestWaitAnew checks that WaitAnew restarts the timeout for the peer's ack.
 func TestWaitAnew(t *testing.T) {
-	uniformBubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{GiveUp: 3 * time.Minute}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, _ := connect(t, a, b)
 		w.set(func() { w.cut = true })
 		start := time.Now()
@@ -300,7 +300,7 @@ func TestOverrunAtTheEnd(t *testing.T) {
 }
 
 func TestStackCloseLeavesNothing(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		ln, _ := b.Listen(90)
 		a.Dial(context.Background(), b.remote, 0, 90)

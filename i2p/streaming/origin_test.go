@@ -106,7 +106,7 @@ func TestStreamKeepsTheKeyThatItBeganWith(t *testing.T) {
 	for name, accept := range map[string]bool{"dialled": false, "accepted": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, c := newUniformWire(7), newRotatingOrigin(t)
+				w, c := newWire(7), newRotatingOrigin(t)
 				first := c.renew(t, 24*time.Hour)
 				ours, remote := w.add(t, c.config()), w.add(t, Config{})
 				seen := w.watch(ours)
@@ -143,7 +143,7 @@ func connectEither(t *testing.T, ours, remote *end, accept bool) (local, peer *S
 // closed with the newest one.
 func TestStreamOutlivesItsPermission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := newUniformWire(7), newRotatingOrigin(t)
+		w, c := newWire(7), newRotatingOrigin(t)
 		c.renew(t, time.Hour)
 		ours, remote := w.add(t, c.config()), w.add(t, Config{})
 		local, peer := connect(t, ours, remote)
@@ -186,7 +186,7 @@ func TestStreamEndsWithAPermissionThatIsOver(t *testing.T) {
 // was not in the SYN.
 func TestExpiredBlockOfAnotherKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := newUniformWire(7), newRotatingOrigin(t)
+		w, c := newWire(7), newRotatingOrigin(t)
 		other := c.renew(t, time.Minute)
 		c.renew(t, 24*time.Hour)
 		ours, remote := w.add(t, c.config()), w.add(t, Config{})
@@ -213,7 +213,7 @@ func (st *Stream) sendWithLocked(o *datagram.Origin, flags Flags) {
 // that the peer's next SYN is accepted once there is one.
 func TestNoStreamsBeforeAPermission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, c := newUniformWire(7), newRotatingOrigin(t)
+		w, c := newWire(7), newRotatingOrigin(t)
 		ours, remote := w.add(t, c.config()), w.add(t, Config{})
 		ln, err := ours.Listen(80)
 		if err != nil {

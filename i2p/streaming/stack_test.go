@@ -193,7 +193,7 @@ func echo(ln net.Listener) {
 }
 
 func TestSettle(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		open, _ := connect(t, a, b)
 		const size = 50 << 10
@@ -215,7 +215,7 @@ func TestSettle(t *testing.T) {
 }
 
 func TestSettleGivesUp(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		_, accepted := connect(t, a, b)
 		w.set(func() { w.cut = true })
 		accepted.Write([]byte("never arrives"))

@@ -90,7 +90,7 @@ func TestCloseWaitsUntilAllIsAcked(t *testing.T) {
 // TestWriteToARemoteThatClosed checks that Write fails soon if the peer has closed the stream and
 // stopped acknowledging. i2pd does this when its client exits during a download.
 func TestWriteToARemoteThatClosed(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		dialled, accepted := connect(t, a, b)
 		dialled.CloseWrite()
 		time.Sleep(time.Second)
@@ -108,7 +108,7 @@ func TestWriteToARemoteThatClosed(t *testing.T) {
 // then does not block.
 func TestAwaitRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newUniformWire(1)
+		w := newWire(1)
 		x, y := w.add(t, Config{}), w.add(t, Config{})
 		ln, err := y.Listen(80)
 		if err != nil {
@@ -174,7 +174,7 @@ func TestFaultEndsOneStream(t *testing.T) {
 		"application": func(_ *wire, _, ours *Stream) { ours.Write([]byte("x")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+			bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 				remote, ours := connect(t, a, b)
 				otherRemote, other := connect(t, a, b)
 				time.Sleep(time.Second)
@@ -207,7 +207,7 @@ func TestFaultEndsOneStream(t *testing.T) {
 
 // TestFaultDropsOnePacket checks that a panic outside any stream drops only one packet.
 func TestFaultDropsOnePacket(t *testing.T) {
-	uniformBubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
 		ping, err := AppendPing(nil, &a.cfg.Origin, 5, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -223,7 +223,7 @@ func TestFaultDropsOnePacket(t *testing.T) {
 
 func TestHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newUniformWire(3)
+		w := newWire(3)
 		client, server := w.add(t, Config{}), w.add(t, Config{})
 		w.loss, w.jitter = 0.03, 10*time.Millisecond
 		ln, err := server.Listen(0)

@@ -49,7 +49,7 @@ func TestFullStackServesKnownVisitorsFirst(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const limit = 20
-				w := newUniformWire(1)
+				w := newWire(1)
 				site, regular := w.add(t, Config{Limits: Limits{Streams: limit}}), w.add(t, Config{})
 				answerOnce(t, site)
 				session := visit(regular, site)
@@ -82,7 +82,7 @@ func TestFullStackServesKnownVisitorsFirst(t *testing.T) {
 
 func TestOneVisitorCannotFillTheStack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newUniformWire(1)
+		w := newWire(1)
 		site, greedy := w.add(t, Config{Limits: Limits{Streams: 20}}), w.add(t, Config{})
 		answerOnce(t, site)
 		for range 25 {
@@ -107,7 +107,7 @@ func TestOneVisitorCannotFillTheStack(t *testing.T) {
 
 func TestBlockedPeerDisplacesNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newUniformWire(1)
+		w := newWire(1)
 		abuser := w.add(t, Config{})
 		var blocked atomic.Bool
 		site := w.add(t, Config{Limits: Limits{Streams: 1}, Blocked: func(peer i2p.Hash) bool { return blocked.Load() && peer == abuser.self.Hash }})
@@ -129,7 +129,7 @@ func TestBlockedPeerDisplacesNobody(t *testing.T) {
 func TestBuffersShareABudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const budget, streams = 1 << 20, 10
-		w := newUniformWire(1)
+		w := newWire(1)
 		site, idler := w.add(t, Config{}), w.add(t, Config{ReceiveBuffer: 16 << 10})
 		site.budget = budget
 		for range streams {
