@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 )
 
@@ -121,7 +122,7 @@ func busiestLine(t *testing.T, machines int) float64 {
 	runWorld(t, func(t *testing.T, w *mt.World) {
 		site := w.NewSite("web")
 		w.StartCluster(machines, site)
-		c := newCrowd(w, site, 24)
+		c := newCrowd(w, site, 24, netprofile.Profile{})
 		time.Sleep(10 * time.Second)
 
 		// sent returns what each machine sends while pages are requested at that rate, and until they have ended.

@@ -402,7 +402,7 @@ func newVisitor(ctx context.Context, network *privatenet.Network) (*visitor, err
 	if err != nil {
 		return nil, err
 	}
-	v, err := simvisitor.Start(ctx, r, 0, nil)
+	v, err := simvisitor.Start(ctx, r, simvisitor.Config{})
 	if err != nil {
 		return nil, err
 	}

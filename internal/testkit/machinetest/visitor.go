@@ -10,22 +10,27 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/demo/simvisitor"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
 // A Visitor is a Destination with a browser, on a router that no fault affects.
 type Visitor struct {
-	*onelease.Hosted
-	w *World
+	*onelease.Hosted // nil for a public visitor
+	host             *backend.Host
+	w                *World
 }
 
 func (w *World) startHosting() {
-	own := &onelease.OwnRouter{Running: w.network.NewMachineBehindEdge(false).Start(), Length: 1, Tunnels: 2}
+	w.visitorsRouter = w.network.NewMachineBehindEdge(false).Start()
+	own := &onelease.OwnRouter{Running: w.visitorsRouter, Length: 1, Tunnels: 2}
 	w.hosting = testkit.Must(onelease.NewHosting(onelease.HostingConfig{
 		Routers: []onelease.Router{{Name: "visitors", Own: own}}, Logger: clustertest.Quiet,
 	}))
@@ -41,7 +46,15 @@ func (w *World) NewClient(key blind.Key) *Visitor {
 
 func (w *World) newVisitor(options i2p.Mapping) *Visitor {
 	options["inbound.quantity"] = "2"
-	return &Visitor{testkit.Must(w.hosting.Open(w.t.Context(), onelease.Opening{Options: options})), w}
+	hosted := testkit.Must(w.hosting.Open(w.t.Context(), onelease.Opening{Options: options}))
+	return &Visitor{hosted, hosted.Host(), w}
+}
+
+// NewPublicVisitor is like NewVisitor, with a path of the given profile. It can only fetch pages.
+func (w *World) NewPublicVisitor(profile netprofile.Profile, seed uint64) *Visitor {
+	v := testkit.Must(simvisitor.Start(w.t.Context(), w.visitorsRouter, simvisitor.Config{Tunnels: 1, Length: 1, Wire: profile.NewWire(seed)}))
+	w.t.Cleanup(v.Close)
+	return &Visitor{host: v.Host, w: w}
 }
 
 // machineDetail matches the names of machines, and the addresses of their applications.
@@ -62,7 +75,7 @@ func (v *Visitor) GetLarge(s *Site, size int, timeout time.Duration) (string, er
 }
 
 func (v *Visitor) get(s *Site, path string, timeout time.Duration) (string, error) {
-	browser := http.Client{Transport: &http.Transport{DialContext: v.Host().DialContext, DisableKeepAlives: true}, Timeout: timeout}
+	browser := http.Client{Transport: &http.Transport{DialContext: v.host.DialContext, DisableKeepAlives: true}, Timeout: timeout}
 	defer browser.CloseIdleConnections() // cancels a pending dial
 	response, err := browser.Get("http://" + s.Address() + path)
 	if err != nil {

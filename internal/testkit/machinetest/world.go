@@ -26,6 +26,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
@@ -44,14 +45,15 @@ type World struct {
 	// Dials counts the attempts to connect over the LAN.
 	Dials atomic.Int64
 
-	t       *testing.T
-	dir     string
-	log     logtest.Buffer
-	network *netsim.Network
-	hosting *onelease.Hosting // runs the visitors
-	records records
-	secrets []string // must not be logged
-	running sync.WaitGroup
+	t              *testing.T
+	dir            string
+	log            logtest.Buffer
+	network        *netsim.Network
+	hosting        *onelease.Hosting // runs the visitors
+	visitorsRouter *router.Router
+	records        records
+	secrets        []string // must not be logged
+	running        sync.WaitGroup
 
 	// mu guards what the referee reads: the lists above, and the marked fields of their elements.
 	mu         sync.Mutex

@@ -28,6 +28,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -56,8 +57,8 @@ type Config struct {
 	// Sealed, if set, is called with each encrypted message for the gateway of an inbound tunnel. It must
 	// neither call the Network nor modify the message.
 	Sealed func(garlic []byte)
-	// Reliable makes all peers fast and reachable. They always run, accept every tunnel and lose nothing,
-	// and no floodfill keeps an outdated LeaseSet, so that every failure is the test's doing.
+	// Reliable makes all peers fast and reachable. They always run, accept every tunnel, lose nothing and never pause,
+	// no floodfill keeps an outdated LeaseSet, and all Visitors are near, so that every failure is the test's doing.
 	Reliable bool
 }
 
@@ -129,7 +130,7 @@ func newNetwork(c Config, start time.Time) *Network {
 		slots: make([]*peer, c.Crowd+c.Routers), peers: map[i2p.Hash]*peer{}, hops: map[*peer]*hop{},
 		leaseSets: map[i2p.Hash]map[*peer]leaseSet{}, transports: map[i2p.Hash]*transport{}, visitors: map[i2p.Hash]*Visitor{},
 	}
-	n.SetBuildSuccess(cmp.Or(c.BuildSuccess, 0.25))
+	n.SetBuildSuccess(cmp.Or(c.BuildSuccess, profile.BuildSuccess))
 	return n
 }
 
@@ -239,8 +240,11 @@ func (n *Network) indexFloodfillsLocked() {
 	slices.SortFunc(n.floodfills, func(a, b *peer) int { return cmp.Compare(a.position, b.position) })
 }
 
-// lossRate is the probability that a running peer drops a message.
-const lossRate = 0.001
+// profile gives the hops their losses and pauses, and the visitors their round trips.
+var profile = netprofile.Public()
+
+// lossRate is the probability that a running peer drops a message. Each direction has two tunnels.
+var lossRate = profile.Loss / (2 * netprofile.HopsPerTunnel)
 
 // sendLocked delivers a copy of m to a peer or a real router after the given delay.
 func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Duration) {
@@ -251,7 +255,7 @@ func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Durat
 		return
 	}
 	if v := n.visitors[to]; v != nil {
-		time.AfterFunc(delay+visitorDelay, func() { v.receive(m) })
+		time.AfterFunc(delay+v.tunnelDelayLocked(), func() { v.receive(m) })
 		return
 	}
 	p := n.peers[to]

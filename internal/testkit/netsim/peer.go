@@ -355,8 +355,17 @@ func (p *peer) Send(to i2p.Hash, m i2np.Message) error {
 	if m.Type == i2np.TypeShortBuild || m.Type == i2np.TypeGarlic {
 		delay *= connectFactor
 	}
+	delay += p.pause()
 	p.n.sendLocked(p.hash, to, m, delay)
 	return nil
+}
+
+// pause returns how long the peer holds a message that it forwards now. An edge pauses only if a test makes it.
+func (p *peer) pause() time.Duration {
+	if p.edge != nil || p.n.config.Reliable {
+		return 0
+	}
+	return time.Until(profile.AfterPause(time.Now(), p.position, 1))
 }
 
 // connectFactor lengthens the delay of builds and netDB messages, which often need a new connection.

@@ -14,12 +14,13 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
 const (
-	// visitorDelay is the delay of one of a visitor's own tunnels.
-	visitorDelay = 3 * medianDelay
+	// tunnelDelay is about the delay of one tunnel.
+	tunnelDelay = netprofile.HopsPerTunnel * medianDelay
 	// Like i2pd, a visitor keeps a LeaseSet until refreshMargin before it expires, even if no lease
 	// works. (i2pd 2.59, Streaming.cpp: UpdateCurrentRemoteLease.)
 	refreshMargin = 51 * time.Second
@@ -42,6 +43,10 @@ type Visitor struct {
 	replies  chan uint64
 	request  uint64
 
+	// Guarded by Network.mu.
+	roundTrip time.Duration
+	redrawAt  time.Time
+
 	mu    sync.Mutex
 	lease i2p.Lease // its only inbound tunnel
 }
@@ -57,6 +62,19 @@ func (s *Site) NewVisitor() *Visitor {
 	defer s.n.mu.Unlock()
 	s.n.visitors[v.lease.Gateway] = v
 	return v
+}
+
+// tunnelDelayLocked returns the delay of one of the visitor's own tunnels. With the site's, they give it a round
+// trip of the profile.
+func (v *Visitor) tunnelDelayLocked() time.Duration {
+	n := v.site.n
+	if n.config.Reliable {
+		return tunnelDelay
+	}
+	if now := time.Now(); now.After(v.redrawAt) {
+		v.roundTrip, v.redrawAt = profile.DrawRoundTrip(n.rand), now.Add(profile.RedrawInterval)
+	}
+	return max(v.roundTrip/2-tunnelDelay, medianDelay)
 }
 
 // Rest ends the visitor's inbound tunnel, as happens within minutes to one that is idle. The site
@@ -146,7 +164,7 @@ func (r visitorRouter) Send(to i2p.Lease, _ uint64, garlic []byte) error {
 	n := r.site.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.sendLocked(i2p.Hash{}, to.Gateway, tunnel.GatewayMessage(to.Tunnel, i2np.New(i2np.TypeGarlic, body)), visitorDelay)
+	n.sendLocked(i2p.Hash{}, to.Gateway, tunnel.GatewayMessage(to.Tunnel, i2np.New(i2np.TypeGarlic, body)), r.tunnelDelayLocked())
 	return nil
 }
 

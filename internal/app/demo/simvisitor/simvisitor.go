@@ -3,6 +3,7 @@
 package simvisitor
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -17,6 +18,13 @@ import (
 	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
+// A Config describes a visitor. The zero value has three tunnels of three hops in each direction.
+type Config struct {
+	Tunnels, Length int
+	// Wire, if set, carries all messages between the visitor and its router.
+	Wire *netprofile.Wire
+}
+
 // A Visitor is a Destination that dials through its Host.
 type Visitor struct {
 	*backend.Host
@@ -27,9 +35,8 @@ type Visitor struct {
 	running sync.WaitGroup
 }
 
-// Start starts a visitor with tunnels of the given length, or of three hops if that is 0. Its messages pass
-// wire, which may be nil.
-func Start(ctx context.Context, r *router.Router, length int, wire *netprofile.Wire) (*Visitor, error) {
+// Start starts a visitor on r.
+func Start(ctx context.Context, r *router.Router, c Config) (*Visitor, error) {
 	quiet := slog.New(slog.DiscardHandler)
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
@@ -47,13 +54,14 @@ func Start(ctx context.Context, r *router.Router, length int, wire *netprofile.W
 	//lint:ignore SA1019 a visitor needs no balancer
 	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
 
-	v := &Visitor{Host: host, wire: wire}
+	v := &Visitor{Host: host, wire: c.Wire}
+	tunnels := cmp.Or(c.Tunnels, 3)
 	link := ep.Connect("visitor", wiredRouter{v})
 	v.Pool = r.NewPool(router.PoolConfig{
-		Key: [32]byte(keys.Destination.Hash()), Inbound: 3, Outbound: 3, InboundLength: length, OutboundLength: length,
+		Key: [32]byte(keys.Destination.Hash()), Inbound: tunnels, Outbound: tunnels, InboundLength: c.Length, OutboundLength: c.Length,
 		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
 			if garlic, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
-				wire.ToVisitor(garlic, link.Receive)
+				v.wire.ToVisitor(garlic, link.Receive)
 			}
 		},
 		Changed: func(leases []i2p.Lease) { publisher.Report(link, leases, nil) },

@@ -81,7 +81,7 @@ func (f *Config) startVisitor(ctx context.Context, network *privatenet.Network, 
 		if err != nil {
 			return nil, nil, err
 		}
-		visitor, err := simvisitor.Start(ctx, r, 0, netprofile.Public().NewWire(rand.Uint64()))
+		visitor, err := simvisitor.Start(ctx, r, simvisitor.Config{Wire: netprofile.Public().NewWire(rand.Uint64())})
 		if err != nil {
 			return nil, nil, err
 		}
