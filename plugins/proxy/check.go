@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -226,5 +227,9 @@ func (c *checker) request(ctx context.Context) error {
 
 // checkHost returns the Host header of a check.
 func (c *checker) checkHost() string {
-	return cmp.Or(c.SpoofHost, backend.AddressOf(c.node))
+	host := backend.AddressOf(c.node)
+	if i := slices.IndexFunc(c.Names, func(name string) bool { return name != onlyB32 }); i >= 0 {
+		host = c.Names[i]
+	}
+	return cmp.Or(c.SpoofHost, host)
 }

@@ -40,7 +40,7 @@ func TestCheckRequest(t *testing.T) {
 		for status, want := range test.passes {
 			s := Service{CheckPath: test.path, Names: strings.Fields("b32 " + test.host)}
 			c := newChecker(t, s, func(w http.ResponseWriter, r *http.Request) {
-				path, host := cmp.Or(test.path, "/"), r.Header.Get(headerB32) // the address, as from a visitor's router
+				path, host := cmp.Or(test.path, "/"), cmp.Or(test.host, r.Header.Get(headerB32))
 				if r.RequestURI != path || r.Host != host {
 					t.Errorf("check requests %s of %s, want %s of %s", r.RequestURI, r.Host, path, host)
 				}

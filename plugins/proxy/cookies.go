@@ -30,32 +30,30 @@ func restoreCookies(h http.Header) {
 // setCookies rewrites Set-Cookie headers. The argument now is the current time on the target's clock.
 //
 // A browser rejects a cookie whose Domain does not cover its host. If that host is unknown, the cookie is
-// sent without a Domain, which works under every name, and then with it, which reaches the subdomains.
+// sent without a Domain, which works under every name. It is sent with it too only if the site has names
+// that share it, because a script cannot delete both copies with one statement.
 func (v *visit) setCookies(headers []string, now time.Time) (rewritten []string) {
 	for _, header := range headers {
 		cookie, domain := rewriteCookie(header, now)
-		mayCover := v.mayCoverBrowser(strings.ToLower(strings.TrimPrefix(domain, ".")))
-		if !mayCover || v.hidesName {
+		keepsDomain := v.needsDomain(strings.ToLower(strings.TrimPrefix(domain, ".")))
+		if !keepsDomain || v.hidesName {
 			rewritten = append(rewritten, cookie)
 		}
-		if mayCover {
+		if keepsDomain {
 			rewritten = append(rewritten, cookie+"; Domain="+domain)
 		}
 	}
 	return rewritten
 }
 
-// mayCoverBrowser reports whether a cookie's domain may cover the browser's host, and may be shown.
-func (v *visit) mayCoverBrowser(domain string) bool {
-	switch {
-	case isAddress(domain), !isRegistered(domain) && !v.isListed(domain):
+// needsDomain reports whether a cookie's domain may be shown, and covers the browser's host or a listed subdomain.
+func (v *visit) needsDomain(domain string) bool {
+	if isAddress(domain) || (!isRegistered(domain) && !v.isListed(domain)) {
 		return false
-	case v.hidesName && len(v.Names) == 0:
-		return true
 	}
 	return slices.ContainsFunc(v.browserHosts(), func(host string) bool {
 		name, _ := splitHost(host)
-		return strings.HasSuffix("."+name, "."+domain)
+		return strings.HasSuffix(name, "."+domain) || (name == domain && !v.hidesName)
 	})
 }
 

@@ -85,16 +85,17 @@ func TestHeadersWhenHostIsTheAddress(t *testing.T) {
 }
 
 // TestCookiesWhenHostIsTheAddress checks that a browser keeps a cookie under every name, and shares it with
-// the subdomains that the target has named.
+// the listed subdomains. Any other cookie is stored only once, so that a script can delete it.
 func TestCookiesWhenHostIsTheAddress(t *testing.T) {
 	for _, test := range []struct {
 		settings Service
 		domain   string
 		isShared bool
 	}{
-		{imported, "blog.i2p", true},
-		{listed, ".Blog.i2p", true},
-		{Service{}, "blog.i2p", true},
+		{Service{Names: []string{"blog.i2p", "forum.blog.i2p"}}, ".Blog.i2p", true},
+		{Service{Names: []string{"blog.i2p"}}, "blog.i2p", false},
+		{imported, "blog.i2p", false},
+		{Service{}, "blog.i2p", false},
 		{Service{}, "B32", false},
 		{Service{}, "b32.i2p", false},
 		{listed, "localhost", false},
@@ -108,6 +109,9 @@ func TestCookiesWhenHostIsTheAddress(t *testing.T) {
 			if !has(host) {
 				t.Errorf("Domain=%s: a browser at %s rejects %q", test.domain, host, h["Set-Cookie"])
 			}
+		}
+		if copies := len(h["Set-Cookie"]); copies > 1 && !test.isShared {
+			t.Errorf("Domain=%s: the cookie is sent %d times, want once", test.domain, copies)
 		}
 		if got := has("forum.blog.i2p"); got != test.isShared {
 			t.Errorf("Domain=%s: %q reaches a subdomain = %t, want %t", test.domain, h["Set-Cookie"], got, test.isShared)
