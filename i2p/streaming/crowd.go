@@ -162,7 +162,7 @@ func (c *crowd) hasRoomLocked() bool {
 // it has freed.
 func (c *crowd) update(st *Stream) {
 	inFlight, backlog := st.inFlight, 0
-	if st.due.dequeued == 0 || st.timing.backoff > 0 || st.choked {
+	if st.due.dequeued == 0 || st.isSilentLocked() || st.choked {
 		inFlight = 0 // its packets have left the queue, and its peer may never ack them
 	}
 	switch {
