@@ -10,7 +10,7 @@ import (
 // A distance stands for the tunnels between one visitor and the site.
 //
 // A message must be decrypted when it reaches the shared router, or the session would not recognise the ones that follow.
-// So the whole round trip delays what the visitor sends. What it receives waits only for queues, jitter and pauses.
+// So the whole round trip delays outbound messages. Inbound ones wait only for queues, jitter and pauses.
 type distance struct {
 	outbound, inbound delayLine
 
