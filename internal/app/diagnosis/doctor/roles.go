@@ -28,7 +28,8 @@ func evaluateRoles(routers []Router, hasOtherRouters bool) []Result {
 		}
 	}
 	if !hasOtherRouters {
-		results = append(results, missingRoles(members, publishers, routers[0].Own)...)
+		ownRouters := len(routers) > 0 && routers[0].Own
+		results = append(results, missingRoles(members, publishers, ownRouters)...)
 	}
 	if len(results) == 0 {
 		return passed(checkRoles, "", fmt.Sprintf("members: %d, publishers: %d", members, publishers))

@@ -29,6 +29,12 @@ func TestOneEdgeIsNoFault(t *testing.T) {
 	}
 }
 
+func TestClusterWithoutRouters(t *testing.T) {
+	if results := evaluateRoles(nil, false); len(results) == 0 || results[0].State == OK {
+		t.Errorf("results = %+v, want a missing member", results)
+	}
+}
+
 // TestMemberStartedLater checks that a LeaseSet without the tunnels of a newly started member is
 // reported as a single member's LeaseSet only after listingDelay.
 func TestMemberStartedLater(t *testing.T) {
