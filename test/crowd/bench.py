@@ -6,6 +6,7 @@ It judges nothing. test/wan/DESIGN.md has the method, and "Sizing" in docs/perfo
 from __future__ import annotations
 
 import argparse
+import collections
 import concurrent.futures
 import dataclasses
 import itertools
@@ -115,6 +116,7 @@ def measure_costs(site: Site, crowd: Crowd, regulars: Sequence[int]) -> None:
         print(
             f"  {title:18} {len(served):6} {len(pages) - len(served):7} {median_time(pages):6.1f}s"
             f" {used.cpu / len(pages):12.1f} {max(used.sent) / max(sum(page.size for page in served), 1):10.2f}"
+            f"   {dict(collections.Counter(page.error for page in pages if page.error)) or ''}"
         )
 
 
