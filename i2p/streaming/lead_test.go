@@ -92,7 +92,7 @@ func TestGapBeforeTheFirstAck(t *testing.T) {
 				case from == visitor:
 					return !isSYN && transmissions < 2
 				case isSYN && transmissions == 0:
-					requested = requested || p.Flags&FlagDelay != 0 && p.Delay > 0
+					requested = requested || (p.Flags&FlagDelay != 0 && p.Delay > 0)
 				case p.Seq == missing:
 					transmissions++
 					return transmissions == 1
