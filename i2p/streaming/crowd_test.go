@@ -28,6 +28,9 @@ func TestIdleSiteRefusesNobody(t *testing.T) {
 	for _, perSecond := range []float64{0.2, 1, 5, 20} {
 		for _, spread := range spreads {
 			t.Run(fmt.Sprintf("%v a second, %v times the spread", perSecond, spread), func(t *testing.T) {
+				if testing.Short() && spread != 1 {
+					t.Skip("hundreds of pages")
+				}
 				runTown(t, townConfig{spread: spread}, func(t *testing.T, tn *town) {
 					tn.expectNoOverload(perSecond, time.Duration(min(600, maxVisitors/perSecond))*time.Second)
 				})
