@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -140,7 +141,45 @@ func overwrite(t *testing.T, path, content string, mode fs.FileMode) {
 	}
 }
 
+// setAccounts replaces the system's accounts. UID and GID stand for those of this process.
+func setAccounts(t *testing.T, passwd, group string) {
+	system := accountsDir
+	t.Cleanup(func() { accountsDir = system })
+	accountsDir = t.TempDir()
+	ids := strings.NewReplacer("UID", strconv.Itoa(os.Geteuid()), "GID", strconv.Itoa(os.Getegid()))
+	overwrite(t, accountsDir+"/passwd", ids.Replace(passwd), 0o600)
+	overwrite(t, accountsDir+"/group", ids.Replace(group), 0o600)
+}
+
+func TestOnlyAPrivateGroupMayWrite(t *testing.T) {
+	const ann = "ann:x:UID:GID::/home/ann:/bin/sh\n"
+	for name, test := range map[string]struct {
+		passwd, group string
+		mode          os.FileMode
+		want          error
+	}{
+		"private group":            {ann + "bob:x:4711:4711:::\n", "bob:x:4711:ann\nann:x:GID:\n", 0o775, nil},
+		"owner is listed":          {ann, "ann:x:GID:ann", 0o775, nil},
+		"writable by all":          {ann, "ann:x:GID:", 0o777, ErrUnsafe},
+		"another member":           {ann, "ann:x:GID:ann,bob", 0o775, ErrUnsafe},
+		"another user's group too": {ann + "bob:x:4711:GID:::", "ann:x:GID:", 0o775, ErrUnsafe},
+		"another user's group":     {"bob:x:4711:GID:::", "bob:x:GID:", 0o775, ErrUnsafe},
+		"a second name":            {ann, "ann:x:GID:\nstaff:x:GID:bob", 0o775, ErrUnsafe},
+		"a common group":           {ann, "users:x:GID:", 0o775, ErrUnsafe},
+		"unknown accounts":         {"", "", 0o775, ErrUnsafe},
+		"after chmod go-w":         {"", "", 0o755, nil},
+	} {
+		setAccounts(t, test.passwd, test.group)
+		path := program(t, "built")
+		os.Chmod(path, test.mode)
+		if err := CheckProgram(path); !errors.Is(err, test.want) {
+			t.Errorf("%s: CheckProgram = %v, want %v", name, err, test.want)
+		}
+	}
+}
+
 func TestUnsafePlaces(t *testing.T) {
+	setAccounts(t, "ann:x:UID:GID:::", "ann:x:GID:bob")
 	for name, makeUnsafe := range map[string]func(t *testing.T, c *Catalog, e Entry){
 		"directory writable by all":   func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.Dir(), 0o777) },
 		"directory writable by group": func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.Dir(), 0o770) },

@@ -8,7 +8,7 @@ import (
 )
 
 // owner reports that a file's owner is unknown on this platform.
-func owner(fs.FileInfo) (uid int, ok bool) { return 0, false }
+func owner(fs.FileInfo) (uid, gid int, ok bool) { return 0, 0, false }
 
 // lock does nothing on this platform, so only one program at a time may change a catalog.
 func lock(*os.File, bool) error { return nil }

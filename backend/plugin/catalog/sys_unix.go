@@ -11,13 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// owner returns a file's owner, if that is known.
-func owner(info fs.FileInfo) (uid int, ok bool) {
+// owner returns a file's user and group, if those are known.
+func owner(info fs.FileInfo) (uid, gid int, ok bool) {
 	stat, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
-		return 0, false
+		return 0, 0, false
 	}
-	return int(stat.Uid), true
+	return int(stat.Uid), int(stat.Gid), true
 }
 
 // lock waits for a shared or exclusive lock on f, which is released when f is closed.

@@ -20,6 +20,12 @@ const (
 	aclOther   = 0x20
 )
 
+// HasACL reports whether a file has an access control list.
+func HasACL(path string) bool {
+	_, err := unix.Getxattr(path, aclName, nil)
+	return err == nil
+}
+
 // hasPrivateACL reports whether a file has an access control list that lets only its owner, root
 // and the user of this process read it.
 func hasPrivateACL(path string) bool {

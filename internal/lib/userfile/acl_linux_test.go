@@ -32,6 +32,9 @@ func TestAccessList(t *testing.T) {
 		if err := os.WriteFile(path, []byte("s3cret"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+		if HasACL(path) {
+			t.Error("HasACL = true for a plain file")
+		}
 		list := binary.LittleEndian.AppendUint32(nil, aclVersion)
 		for _, e := range test.list {
 			list = binary.LittleEndian.AppendUint16(list, e.tag)
@@ -46,6 +49,9 @@ func TestAccessList(t *testing.T) {
 		info, err := os.Stat(path)
 		if err != nil {
 			t.Fatal(err)
+		}
+		if !HasACL(path) {
+			t.Errorf("%s: HasACL = false", name)
 		}
 		if got := IsPrivate(path, info); got != test.want {
 			t.Errorf("%s, mode %v: IsPrivate = %v, want %v", name, info.Mode(), got, test.want)

@@ -2,6 +2,9 @@
 
 package userfile
 
+// HasACL is implemented only on Linux.
+func HasACL(string) bool { return false }
+
 // hasPrivateACL is implemented only on Linux.
 func hasPrivateACL(string) bool { return false }
 
