@@ -62,7 +62,6 @@ func (i *instance) receive() error {
 		case *pluginpb.FromPlugin_Requests:
 			for _, r := range m.Requests.GetRequests() {
 				i.responses.Add(1)
-				i.noteStatus(int(r.GetStatus()))
 				i.monitor.Responded(int(r.GetStatus()))
 				backend.CountRequest(i.s.node, int(r.GetStatus()), time.Duration(r.GetLatencyUs())*time.Microsecond)
 			}

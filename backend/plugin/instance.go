@@ -51,9 +51,8 @@ type instance struct {
 	responses       atomic.Uint64 // requests that the plugin has reported as finished
 	suspected, hung atomic.Bool   // see hang.go
 
-	view          *confine.View // nil if the process is not confined
-	requestFailed atomic.Bool   // see noteStatus
-	outdated      chan struct{} // see watchView
+	view     *confine.View // nil if the process is not confined
+	outdated chan struct{} // see watchView
 
 	exposeMu sync.Mutex
 	exposed  atomic.Bool // see expose

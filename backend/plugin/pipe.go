@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
@@ -30,10 +29,7 @@ func (i *instance) acceptStream(conn *pluginwire.Conn, id uint64) {
 	}
 	responded, end := i.monitor.WatchStream(&w.port.streams.spokeHTTP)
 	defer end()
-	i.join(conn, w.stream, &i.traffic, func(first []byte) {
-		i.noteStatus(healthcheck.Status(first))
-		responded(first)
-	})
+	i.join(conn, w.stream, &i.traffic, responded)
 }
 
 // dial opens a stream for the plugin.

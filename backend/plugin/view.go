@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -74,13 +73,6 @@ func pathsIn(value any) (paths []string) {
 	return paths
 }
 
-// noteStatus records a response that a missing permission could explain.
-func (i *instance) noteStatus(status int) {
-	if status >= http.StatusInternalServerError || status == http.StatusForbidden {
-		i.requestFailed.Store(true)
-	}
-}
-
 // resolverFiles are read again by running programs, which fail to resolve names without any other sign.
 var resolverFiles = []string{"/etc/resolv.conf", "/etc/hosts"}
 
@@ -105,7 +97,7 @@ func (i *instance) reasonForNewView() string {
 		return ""
 	}
 
-	isFailing := i.requestFailed.Swap(false) || i.Health() != nil
+	isFailing := i.Health() != nil
 	isIdle := i.traffic.streamsOpen.Load() == 0
 	if !isFailing && !isIdle {
 		return ""

@@ -29,7 +29,13 @@ func TestViewIsRenewedOnlyWhenNeeded(t *testing.T) {
 	if !canRead(nextKey) || r.pid() != pid {
 		t.Fatal("a new file that the plugin does not use has disturbed it")
 	}
-	testkit.Until(t, "the plugin can read a file that has appeared beside the key", func() bool { return canRead(later) })
+	for range 20 { // with Landlock, each response is an error
+		canRead(later)
+		time.Sleep(r.sup.timing.view)
+	}
+	if r.pid() != pid {
+		t.Fatal("a response to a visitor has restarted the plugin")
+	}
 	if canRead(key) == confine.Supported() {
 		t.Errorf("the key is readable = %v, with Landlock = %[1]v", confine.Supported())
 	}
