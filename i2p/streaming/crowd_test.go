@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -35,6 +36,25 @@ func TestIdleSiteRefusesNobody(t *testing.T) {
 					tn.expectNoOverload(perSecond, time.Duration(min(600, maxVisitors/perSecond))*time.Second)
 				})
 			})
+		}
+	}
+}
+
+// TestNewSiteRefusesNobody tries many first minutes, in which a few distant visitors can decide what the site
+// measures.
+func TestNewSiteRefusesNobody(t *testing.T) {
+	forSeeds(t, []uint64{38, 39}, func(t *testing.T, seed uint64) {
+		runTown(t, townConfig{spread: 2, seed: seed}, func(t *testing.T, tn *town) {
+			tn.expectNoOverload(2, 40*time.Second)
+		})
+	})
+}
+
+// forSeeds runs a subtest for each of the hardest seeds, or with ONELEASE_SOAK for the first hundred.
+func forSeeds(t *testing.T, hardest []uint64, test func(*testing.T, uint64)) {
+	for seed := range uint64(100) {
+		if os.Getenv("ONELEASE_SOAK") != "" || slices.Contains(hardest, seed) {
+			t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) { test(t, seed) })
 		}
 	}
 }
@@ -193,11 +213,13 @@ func TestNoLoadShedding(t *testing.T) {
 func TestLongerPathsEndTheLimit(t *testing.T) {
 	for _, extra := range []time.Duration{3 * time.Second, 5 * time.Second} {
 		t.Run(extra.String(), func(t *testing.T) {
-			runTown(t, townConfig{}, func(t *testing.T, tn *town) {
-				tn.offer(2, 30*time.Second, nil, 0)
-				tn.wire.set(func() { tn.site.distance = extra })
-				tn.offer(2, 90*time.Second, nil, 0)
-				tn.expectNoOverload(2, 30*time.Second)
+			forSeeds(t, []uint64{2}, func(t *testing.T, seed uint64) {
+				runTown(t, townConfig{seed: seed}, func(t *testing.T, tn *town) {
+					tn.offer(2, 30*time.Second, nil, 0)
+					tn.wire.set(func() { tn.site.distance = extra })
+					tn.offer(2, 90*time.Second, nil, 0)
+					tn.expectNoOverload(2, 30*time.Second)
+				})
 			})
 		})
 	}

@@ -22,11 +22,13 @@ const (
 	// waited for releaseDelay, or once it has been futile for that long.
 	limitDelay   = 2 * time.Second
 	releaseDelay = 10 * time.Second
+	// A limit is futile while it has cut the peak rate below futileShare, and the delay stays.
+	futileShare = 0.85
 
 	// The guard applies while more than guardPeers peers have pages in flight. Once it has made pages wait for
-	// plateauDelay without a growing rate, there is a bottleneck.
+	// plateauDelay without a growing rate, and the acks are late, there is a bottleneck.
 	guardPeers   = 8
-	plateauDelay = 5 * time.Second
+	plateauDelay = 10 * time.Second
 
 	// The usual delays are means over memoryPeriods, so that a queue that grows slowly does not become usual.
 	// They start from what initialRTO assumes, with the weight of priorPeriods, because the first peers
@@ -126,7 +128,7 @@ func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
 	w.peakRate = max(rate, w.peakRate+(rate-w.peakRate)/peakPeriods)
 	streamsWait := w.waitedAt >= w.countedAt
 	if w.limited {
-		w.adjust(rate, streamsWait, now)
+		w.adjust(streamsWait, now)
 	} else {
 		w.watch(rate, streamsWait, now)
 	}
@@ -165,12 +167,24 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, now time.Duration) 
 		w.grownAt, w.grownRate = now, w.peakRate
 	}
 
-	if now-w.clearAt < limitDelay && now-w.grownAt < plateauDelay {
+	isVoted := now-w.clearAt >= limitDelay
+	isPlateau := now-w.grownAt >= plateauDelay && w.fillsGuard()
+	if !isVoted && !isPlateau {
 		w.packets = w.ceiling()
 		return
 	}
 	w.limited, w.limitedAt, w.waitedAt, w.usefulAt = true, now, now, now
 	w.packets, w.limitedRate, w.votes = w.ideal(), w.peakRate, w.votes[:0]
+}
+
+// fillsGuard reports whether the peers, however few, are as late on average as a queue that fills the guard
+// would make them. Otherwise it is filled by the packets of a few distant peers.
+func (w *sharedWindow) fillsGuard() bool {
+	var sum time.Duration
+	for _, v := range w.votes {
+		sum += v.rtt
+	}
+	return sum > time.Duration(len(w.votes))*w.usual.mean*3/2
 }
 
 func (w *sharedWindow) learn() {
@@ -181,9 +195,9 @@ func (w *sharedWindow) learn() {
 }
 
 // adjust sizes a limited window, or ends the limit.
-func (w *sharedWindow) adjust(rate float64, streamsWait bool, now time.Duration) {
+func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 	// Behind a queue the window lowers the delay, and not the rate.
-	isFutile := w.isCertain() && rate < w.limitedRate/2
+	isFutile := w.isLikely() && w.peakRate < futileShare*w.limitedRate
 	if !isFutile {
 		w.usefulAt = now
 	}

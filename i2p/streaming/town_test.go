@@ -39,6 +39,7 @@ type townConfig struct {
 	queue  time.Duration // of that line; 8 s by default
 	spread float64       // scales the spread of the round trips; 1 by default
 	limits Limits
+	seed   uint64 // of the visitors and their arrivals
 }
 
 type pageResult struct {
@@ -52,10 +53,10 @@ type pageResult struct {
 func runTown(t *testing.T, c townConfig, test func(*testing.T, *town)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		w := newWire(1)
+		w := newWire(1 + c.seed)
 		w.profile = w.profile.ScaleSpread(cmp.Or(c.spread, 1))
 		w.rate, w.queue, w.strict = c.rate, cmp.Or(c.queue, 8*time.Second), true
-		tn := &town{t: t, wire: w, site: w.add(t, Config{Limits: c.limits}), random: rand.New(rand.NewPCG(1, 2))}
+		tn := &town{t: t, wire: w, site: w.add(t, Config{Limits: c.limits}), random: rand.New(rand.NewPCG(1+c.seed, 2))}
 		ln, err := tn.site.Listen(80)
 		if err != nil {
 			t.Fatal(err)
