@@ -47,7 +47,17 @@ const (
 // When ctx is canceled, the service stops accepting connections and closes idle ones; a handler
 // learns of that from Draining. Requests in flight and hijacked connections get TimeToEnd, usually
 // 30 s. They are then cut off, and their contexts canceled.
-func HTTP(port uint16, h http.Handler) Service { return &httpService{port, h} }
+//
+// A nil h is http.DefaultServeMux, with whatever imported packages such as expvar have registered there.
+//
+// HTTP passes headers and bodies unchanged. A handler that was written for the web needs the middleware
+// Filter of package plugins/proxy.
+func HTTP(port uint16, h http.Handler) Service {
+	if h == nil {
+		h = http.DefaultServeMux
+	}
+	return &httpService{port, h}
+}
 
 type httpService struct {
 	port    uint16

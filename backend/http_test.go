@@ -84,6 +84,17 @@ func TestHTTPRequestsCarryTheirRemote(t *testing.T) {
 	})
 }
 
+func TestHTTPWithoutHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newStreamRig(t, 1, nil)
+		defer r.stop()
+		defer r.serve(HTTP(80, nil))()
+		if resp, _ := fetch(t, r.browser(r.net.NewRemote(0, false)), "/"); resp.StatusCode != http.StatusNotFound {
+			t.Errorf("status = %s, want the 404 of http.DefaultServeMux", resp.Status)
+		}
+	})
+}
+
 // TestHTTPDrain checks that when the service is stopped, a response in progress arrives complete,
 // idle connections are closed, and new connections are refused.
 func TestHTTPDrain(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/plugins/proxy"
 )
 
 //go:embed pages.html
@@ -47,7 +48,11 @@ func service(s store) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 		b := &board{store: s, node: node, news: newNews(), hashing: make(chan struct{}, 1)}
 		backend.ReportHealth(node, errors.New("connecting to the database"))
-		return backend.Services(backend.ServiceFunc(b.watchDatabase), backend.HTTP(80, b.routes())).Serve(ctx, node)
+		handler, err := proxy.Filter{}.Wrap(node, b.routes())
+		if err != nil {
+			return err
+		}
+		return backend.Services(backend.ServiceFunc(b.watchDatabase), backend.HTTP(80, handler)).Serve(ctx, node)
 	})
 }
 

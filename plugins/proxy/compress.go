@@ -36,26 +36,26 @@ const (
 	hashedSize = 64 << 10
 )
 
-// forwardCompressed forwards a request, and compresses the response if that is safe and useful. If the
-// target's response breaks off, the visitor gets what has arrived, without its end.
-func (h *handler) forwardCompressed(w http.ResponseWriter, r *http.Request) {
-	z := &gzipWriter{ResponseWriter: w, compressors: &h.compressors, allowed: !h.NoGzip && mayCompressFor(r)}
+// serveCompressed passes a request to target, and compresses the response if that is safe and useful. If the
+// response breaks off, the visitor gets what has arrived, without its end.
+func (v *visit) serveCompressed(target http.Handler, w http.ResponseWriter, r *http.Request) {
+	z := &gzipWriter{ResponseWriter: w, compressors: &v.compressors, allowed: !v.NoGzip && v.mayCompressFor(r)}
 	defer z.release()
 	complete := false
 	defer func() {
-		if !complete {
+		if !complete && z.responded {
 			_ = z.FlushError()
 		}
 	}()
 
-	h.reverse.ServeHTTP(z, r)
+	target.ServeHTTP(z, r)
 	complete = true
 	z.finish()
 }
 
 // mayCompressFor reports whether the response to r may be compressed. Without chunks, as in HTTP/1.0, a
 // visitor could not tell if it were cut off.
-func mayCompressFor(r *http.Request) bool {
+func (v *visit) mayCompressFor(r *http.Request) bool {
 	if r.Method == http.MethodHead || !r.ProtoAtLeast(1, 1) || r.Header.Get("Range") != "" {
 		return false
 	}
@@ -65,7 +65,7 @@ func mayCompressFor(r *http.Request) bool {
 	if r.Header.Get("Cookie") == "" && r.Header.Get("Authorization") == "" {
 		return true
 	}
-	return exchangeOf(r).isOwnReferer(r.Referer())
+	return v.isOwnReferer(r.Referer())
 }
 
 // isOwnReferer reports whether a Referer is a page of the site. Java I2P's proxy reduces such a
@@ -122,6 +122,7 @@ type gzipWriter struct {
 	compressors *counter
 	allowed     bool
 
+	responded  bool
 	compresses bool
 	head       []byte       // the body, until the padding is known
 	gzip       *gzip.Writer // nil until then
@@ -130,6 +131,7 @@ type gzipWriter struct {
 // WriteHeader implements http.ResponseWriter.
 func (z *gzipWriter) WriteHeader(status int) {
 	h := z.Header()
+	z.responded = true
 	if z.allowed && !z.compresses && isCompressible(status, h) && z.compressors.begin(maxCompressors) {
 		z.compresses = true
 		h.Set("Content-Encoding", "gzip")

@@ -111,7 +111,7 @@ func TestTargetIsWatched(t *testing.T) {
 		r := reporter{reports: make(chan error, 100)}
 		socket := filepath.Join(t.TempDir(), "gone.sock")
 		p := &proxy{
-			Service: Service{Target: "unix:" + socket}, target: target{http: true, network: "unix", address: socket},
+			filter: filter{Service: Service{Target: "unix:" + socket}}, target: target{http: true, network: "unix", address: socket},
 			health: health{log: slog.New(slog.DiscardHandler)},
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -163,7 +163,7 @@ func TestCheckInterval(t *testing.T) {
 				t.Fatal(err)
 			}
 			p := &proxy{
-				Service: Service{CheckInterval: backend.Duration(setting)}, target: target{network: "unix", address: path},
+				filter: filter{Service: Service{CheckInterval: backend.Duration(setting)}}, target: target{network: "unix", address: path},
 				health: health{log: slog.New(slog.DiscardHandler)}, dialSocket: dialAndClose,
 			}
 			go p.runHealthChecks(t.Context(), failoverReporter{r})

@@ -27,11 +27,11 @@ type world struct {
 	done    chan error
 }
 
-func newWorld(t testing.TB, s *Service) *world { return newReportingWorld(t, s, nil) }
+func newWorld(t testing.TB, s backend.Service) *world { return newReportingWorld(t, s, nil) }
 
 // newReportingWorld is like newWorld, but sends the service's health reports to reports unless that is
 // nil.
-func newReportingWorld(t testing.TB, s *Service, reports chan error) *world {
+func newReportingWorld(t testing.TB, s backend.Service, reports chan error) *world {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
 	if err != nil {

@@ -10,7 +10,6 @@ import (
 	"net/http/httputil"
 	"net/netip"
 	"net/url"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,10 +36,9 @@ const (
 // A handler forwards HTTP requests to the target.
 type handler struct {
 	*proxy
-	reverse     *httputil.ReverseProxy
-	bodies      *admission.Pool // bytes of memory
-	uploads     counter
-	compressors counter
+	reverse *httputil.ReverseProxy
+	bodies  *admission.Pool // bytes of memory
+	uploads counter
 
 	mu        sync.Mutex
 	transport *http.Transport // see currentTransport
@@ -110,19 +108,12 @@ func (h *handler) close() { h.currentTransport().CloseIdleConnections() }
 
 // ServeHTTP implements http.Handler.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	target, valid := targetURL(r)
-	switch {
-	case refusedMethods[strings.ToUpper(r.Method)]:
-		writeError(w, http.StatusMethodNotAllowed)
-		return
-	case !valid:
-		writeError(w, http.StatusBadRequest)
-		return
-	case h.RejectInproxy && fromInproxy(r.Header):
-		writeError(w, http.StatusForbidden)
+	if status := h.refusal(r); status != 0 {
+		writeError(w, status)
 		return
 	}
-	e := &exchange{visit: h.newVisit(r), url: target, ifNoneMatch: strings.Join(r.Header["If-None-Match"], ",")}
+	e := &exchange{visit: h.newVisit(r)}
+	e.url, _ = targetURL(r)
 	if visitor := backend.RemoteOf(r.Context()); visitor != nil {
 		e.visitor = visitor.Hash
 	}
@@ -153,7 +144,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e.body.ReadCloser = r.Body
 	r.Body = &e.body
 	h.limitUpgrade(r.Header)
-	h.forwardCompressed(filteredWriter{w, e.visit}, r)
+	e.serveCompressed(h.reverse, forwardingWriter{w, &h.health}, r)
 	if !e.abandoned {
 		work.End()
 	}
@@ -180,20 +171,14 @@ func (h *handler) outlastVisitor(r *http.Request, b *body) (context.Context, con
 	}
 }
 
-// refusedMethods are the methods that are never forwarded. CONNECT would turn a target that is
-// itself a proxy into an open proxy. TRACE and TRACK would echo spoof-host and the added headers to
-// the visitor.
-var refusedMethods = setOf(http.MethodConnect, http.MethodTrace, "TRACK")
-
 // An exchange is the state of one request. The ReverseProxy hooks get it from the request's
 // context.
 type exchange struct {
 	*visit
-	url         *url.URL // the URL to request from the target, without a host
-	body        body
-	ifNoneMatch string // as the visitor sent it
-	visitor     i2p.Hash
-	answered    func() // see awaitTurn
+	url      *url.URL // the URL to request from the target, without a host
+	body     body
+	visitor  i2p.Hash
+	answered func() // see awaitTurn
 	// stallTimer makes the target suspect unless it responds in time.
 	stallTimer *time.Timer
 	// abandoned means that the target may still be working on the request.
@@ -227,12 +212,7 @@ func (h *handler) rewrite(r *httputil.ProxyRequest) {
 	e, visitor := exchangeOf(r.In), backend.RemoteOf(r.In.Context())
 	r.Out.URL, r.Out.Host, r.Out.Trailer = e.url, e.targetHost, nil
 	r.Out.URL.Host = h.poolKey(visitor) // dial adds TLS
-	h.stripRequest(r.Out.Header)
-	e.rewriteOrigins(r.Out.Header)
-	restoreCookies(r.Out.Header)
-	restoreTags(r.Out.Header)
-	addIdentity(r.Out.Header, visitor)
-	h.addHeaders(r.Out.Header, visitor)
+	e.filterRequest(r.Out.Header, visitor)
 }
 
 // modifyResponse prepares the target's response for the visitor.
@@ -245,10 +225,7 @@ func (h *handler) modifyResponse(response *http.Response) error {
 	}
 	e.abandoned = response.StatusCode == http.StatusGatewayTimeout // from a server in front of the application
 	h.health.recordResponse(response.StatusCode)
-	e.filterResponse(response.Header)
-	if response.StatusCode == http.StatusNotModified {
-		confirmCachedTag(response.Header, e.ifNoneMatch)
-	}
+	e.filterResponse(response.StatusCode, response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
 		response.Status = "" // ReverseProxy forwards the target's reason phrase only for this status
 	} else {

@@ -64,7 +64,7 @@ func TestRequestBreaksOff(t *testing.T) {
 		t.Fatal(err)
 	}
 	var log logtest.Buffer
-	p := &proxy{Service: Service{MaxBody: 100}, target: parsed, health: health{log: slog.New(slog.NewTextHandler(&log, nil))}}
+	p := &proxy{filter: filter{Service: Service{MaxBody: 100}}, target: parsed, health: health{log: slog.New(slog.NewTextHandler(&log, nil))}}
 	p.node = destinationNode{dest: testkit.Keys(t).Destination}
 	h := p.handler()
 	defer h.close()

@@ -57,7 +57,7 @@ func (s *Service) checkNames() error {
 
 // A visit holds the host names that apply to one request.
 type visit struct {
-	*proxy
+	*filter
 	// requestedHost is the visitor's Host header, unchecked. It is compared only with other request
 	// headers.
 	requestedHost string
@@ -69,23 +69,25 @@ type visit struct {
 	hidesName bool
 	// pageHost is the host of the site's page that has caused the request, or "" if that is unknown.
 	pageHost string
+	// ifNoneMatch is that header as the visitor sent it.
+	ifNoneMatch string
 }
 
 // newVisit chooses the site's name for a request. A Host header that is not one of the site's names
 // is replaced by its address, so a visitor can neither select another virtual host nor provoke
 // the target's error page for invalid hosts, which often names the machine.
-func (p *proxy) newVisit(r *http.Request) *visit {
-	v := &visit{proxy: p, requestedHost: r.Host}
+func (f *filter) newVisit(r *http.Request) *visit {
+	v := &visit{filter: f, requestedHost: r.Host, ifNoneMatch: strings.Join(r.Header["If-None-Match"], ",")}
 	name, port := splitHost(r.Host)
-	if !p.accepts(name) {
-		name = backend.AddressOf(p.node)
+	if !f.accepts(name) {
+		name = backend.AddressOf(f.node)
 	}
 	v.host, v.hidesName = name, isAddress(name)
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(*i2p.Addr)
 	if local != nil && local.Port != 0 && port == strconv.Itoa(int(local.Port)) {
 		v.host = net.JoinHostPort(v.host, port)
 	}
-	v.targetHost = cmp.Or(p.SpoofHost, v.host)
+	v.targetHost = cmp.Or(f.SpoofHost, v.host)
 
 	page, err := url.Parse(cmp.Or(r.Header.Get("Origin"), r.Referer()))
 	if err == nil && v.isOwnHost(page.Host) {
@@ -97,15 +99,15 @@ func (p *proxy) newVisit(r *http.Request) *visit {
 }
 
 // accepts reports whether a visitor may use name for the site.
-func (p *proxy) accepts(name string) bool {
-	return p.isListed(name) || (len(p.Names) == 0 && isRegistered(name))
+func (f *filter) accepts(name string) bool {
+	return f.isListed(name) || (len(f.Names) == 0 && isRegistered(name))
 }
 
 // isOwnName reports whether the settings give the site that name. Any other name that the proxy
 // accepts as Host may also be another site's.
-func (p *proxy) isOwnName(name string) bool {
-	spoofed, _ := splitHost(p.SpoofHost)
-	return p.isListed(name) || (name == spoofed && p.accepts(name))
+func (f *filter) isOwnName(name string) bool {
+	spoofed, _ := splitHost(f.SpoofHost)
+	return f.isListed(name) || (name == spoofed && f.accepts(name))
 }
 
 // isOwnHost reports whether an authority in a request's header is the requested service.
@@ -139,21 +141,21 @@ func (v *visit) withPort(name string) string {
 }
 
 // isListed reports whether name is the b32 or b33 address, or one of Service.Names.
-func (p *proxy) isListed(name string) bool {
+func (f *filter) isListed(name string) bool {
 	if blind.IsAddress(name) {
 		address, err := blind.ParseAddress(name)
-		if err == nil && address.Names(p.site) {
+		if err == nil && address.Names(f.site) {
 			return true
 		}
 	}
-	return name == p.b32 || (name != onlyB32 && containsFold(p.Names, name))
+	return name == f.b32 || (name != onlyB32 && containsFold(f.Names, name))
 }
 
 // isWebHost reports whether Service.WebHosts matches an authority, which is "name" or "name:port".
-func (p *proxy) isWebHost(authority string) bool {
+func (f *filter) isWebHost(authority string) bool {
 	name, port := splitHost(authority)
-	return containsFold(p.WebHosts, authority) || containsFold(p.WebHosts, name) ||
-		(port == "" && isPublic(name) && slices.Contains(p.WebHosts, anyWebHost))
+	return containsFold(f.WebHosts, authority) || containsFold(f.WebHosts, name) ||
+		(port == "" && isPublic(name) && slices.Contains(f.WebHosts, anyWebHost))
 }
 
 func isI2P(name string) bool {

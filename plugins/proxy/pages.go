@@ -55,17 +55,25 @@ func writeErrorUntil(w http.ResponseWriter, status int, until time.Time) {
 // built-in error pages end with the server name, which is the machine's name if a visitor makes the
 // request fail before Apache has read the Host header.
 func replaceServerPage(r *http.Response) {
-	redirect := r.StatusCode/100 == 3 && r.StatusCode != http.StatusMultipleChoices && r.StatusCode != http.StatusNotModified &&
-		r.Header.Get("Location") != ""
-	if !redirect && !isApachePage(r) {
+	if !isRedirect(r.StatusCode, r.Header) && !isApachePage(r) {
 		return
 	}
-	page := statusPage(r.StatusCode)
+	page := announceStatusPage(r.StatusCode, r.Header)
 	r.Body.Close()
 	r.Body, r.ContentLength = io.NopCloser(strings.NewReader(page)), int64(len(page))
-	r.Header.Del("Content-Encoding")
-	r.Header.Set("Content-Type", pageType)
-	r.Header.Set("Content-Length", strconv.Itoa(len(page)))
+}
+
+func isRedirect(status int, h http.Header) bool {
+	return status/100 == 3 && status != http.StatusMultipleChoices && status != http.StatusNotModified && h.Get("Location") != ""
+}
+
+// announceStatusPage returns statusPage, and makes h describe it.
+func announceStatusPage(status int, h http.Header) string {
+	page := statusPage(status)
+	h.Del("Content-Encoding")
+	h.Set("Content-Type", pageType)
+	h.Set("Content-Length", strconv.Itoa(len(page)))
+	return page
 }
 
 // isApachePage reports whether r is one of Apache's built-in error pages. It does not consume the

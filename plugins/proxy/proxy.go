@@ -8,6 +8,8 @@
 // of the site's own names as the Host header. Headers that could identify the machine are removed
 // from responses, and URLs outside I2P are rewritten to the site's name. Bodies are not filtered.
 //
+// Filter gives the same treatment to an http.Handler in the same process.
+//
 // Without UniqueLocal all visitors reach the target from this host's address. A target that trusts
 // 127.0.0.1, as status pages and databases often do, then trusts them all.
 package proxy
@@ -24,7 +26,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
@@ -108,7 +109,7 @@ func (s *Service) Check() error {
 
 // prepare checks the settings and reads the files that they name.
 func (s *Service) prepare() (p *proxy, err error) {
-	p = &proxy{Service: *s}
+	p = &proxy{filter: filter{Service: *s}}
 	p.SetDefaults()
 	p.limiter.limit, p.queue.limit = p.MaxPerRemote, p.MaxRequests
 	p.target, err = parseTarget(s.Target)
@@ -175,8 +176,7 @@ func (p *proxy) serve(ctx context.Context, node backend.Node) error {
 	onPort := func(port uint16) backend.Service { return backend.Listener(port, p.tunnel) }
 	switch {
 	case p.target.http:
-		p.site = node.Destination()
-		p.b32 = p.site.Base32()
+		p.attach(node)
 		p.logWarnings()
 		if n, ok := node.(builtinNode); ok {
 			n.WatchQueue(p.queue.length)
@@ -223,8 +223,7 @@ type builtinNode interface {
 
 // A proxy is a running Service.
 type proxy struct {
-	Service
-	node     backend.Node
+	filter
 	target   target
 	tls      *tls.Config // nil unless the target speaks TLS
 	gate     gate
@@ -236,14 +235,9 @@ type proxy struct {
 	limiter    visitorLimiter
 
 	// The remaining fields are used only for HTTP targets.
-	site             i2p.Destination
-	b32              string // the site's address
-	scheme           string // the scheme that the target expects in its own URLs
-	headers          []addedHeader
-	warnedOfRedirect atomic.Bool
-	history          admission.History
-	queue            queue
-	posts            postLimiter
+	history admission.History
+	queue   queue
+	posts   postLimiter
 }
 
 var _ backend.Settings = (*Service)(nil)

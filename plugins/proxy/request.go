@@ -78,22 +78,51 @@ var (
 	)
 )
 
+// refusedMethods are the methods that are never forwarded. CONNECT would turn a target that is
+// itself a proxy into an open proxy. TRACE and TRACK would echo spoof-host and the added headers to
+// the visitor.
+var refusedMethods = setOf(http.MethodConnect, http.MethodTrace, "TRACK")
+
+// refusal returns the status for a request that the target must not receive, or 0.
+func (f *filter) refusal(r *http.Request) int {
+	_, valid := targetURL(r)
+	switch {
+	case refusedMethods[strings.ToUpper(r.Method)]:
+		return http.StatusMethodNotAllowed
+	case !valid:
+		return http.StatusBadRequest
+	case f.RejectInproxy && fromInproxy(r.Header):
+		return http.StatusForbidden
+	}
+	return 0
+}
+
+// filterRequest rewrites a visitor's headers for the target.
+func (v *visit) filterRequest(h http.Header, visitor *i2p.Addr) {
+	v.stripRequest(h)
+	v.rewriteOrigins(h)
+	restoreCookies(h)
+	restoreTags(h)
+	addIdentity(h, visitor)
+	v.addHeaders(h, visitor)
+}
+
 // stripRequest removes the headers that a visitor must not send to a target.
-func (p *proxy) stripRequest(h http.Header) {
+func (f *filter) stripRequest(h http.Header) {
 	for name := range h {
 		normalized := normalizeHeaderName(name)
 		strip := requestNames[normalized]
 		for _, prefix := range requestPrefixes {
 			strip = strip || strings.HasPrefix(normalized, prefix)
 		}
-		for _, added := range p.headers {
+		for _, added := range f.headers {
 			strip = strip || normalized == normalizeHeaderName(added.name)
 		}
 		if strip {
 			delete(h, name)
 		}
 	}
-	if !p.FileDates {
+	if !f.FileDates {
 		stripDateConditions(h)
 	}
 }
@@ -107,9 +136,9 @@ func normalizeHeaderName(name string) string {
 // limitUpgrade turns an upgrade request for a protocol that is not allowed into an ordinary
 // request. After an upgrade the proxy filters nothing, so HTTP/2 (h2c) would let a visitor forge
 // and read any header.
-func (p *proxy) limitUpgrade(h http.Header) {
+func (f *filter) limitUpgrade(h http.Header) {
 	protocol := strings.Join(h["Upgrade"], ",")
-	if !strings.EqualFold(protocol, "websocket") && !containsFold(p.Upgrades, protocol) {
+	if !strings.EqualFold(protocol, "websocket") && !containsFold(f.Upgrades, protocol) {
 		h.Del("Upgrade")
 		h.Del("Http2-Settings")
 	}
@@ -218,12 +247,12 @@ func (p *proxy) prepareHeaders() error {
 }
 
 // addHeaders adds Service.Headers to a request, and expands their placeholders.
-func (p *proxy) addHeaders(h http.Header, visitor *i2p.Addr) {
+func (f *filter) addHeaders(h http.Header, visitor *i2p.Addr) {
 	var hash i2p.Hash
 	if visitor != nil {
 		hash = visitor.Hash
 	}
-	for _, added := range p.headers {
+	for _, added := range f.headers {
 		value := added.value
 		if strings.Contains(value, "{") {
 			value = strings.NewReplacer("{b32}", hash.Base32(), "{ip}", admission.StandIn(hash).String()).Replace(value)

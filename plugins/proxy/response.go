@@ -31,7 +31,10 @@ var responseNames = setOf(
 var opaqueHeaders = setOf("content-type", "content-disposition", "accept-patch", "accept-post", "dav", "etag")
 
 // filterResponse rewrites the target's headers for the visitor.
-func (v *visit) filterResponse(h http.Header) {
+func (v *visit) filterResponse(status int, h http.Header) {
+	if status == http.StatusNotModified {
+		confirmCachedTag(h, v.ifNoneMatch)
+	}
 	now, ok := parseDate(h.Get("Date"))
 	if !ok {
 		now = time.Now()
@@ -150,19 +153,19 @@ func (b trailerlessBody) Close() error {
 	return err
 }
 
-// A filteredWriter keeps net/http from guessing a Content-Type, and releases the visitors of a failing
+// A forwardingWriter keeps net/http from guessing a Content-Type, and releases the visitors of a failing
 // target. ReverseProxy does not filter informational responses, but backend.HTTP sends none.
-type filteredWriter struct {
+type forwardingWriter struct {
 	http.ResponseWriter
-	visit *visit
+	health *health
 }
 
 // WriteHeader implements http.ResponseWriter.
-func (w filteredWriter) WriteHeader(status int) {
+func (w forwardingWriter) WriteHeader(status int) {
 	if _, ok := w.Header()["Content-Type"]; !ok {
 		w.Header()["Content-Type"] = nil
 	}
-	failing := status >= http.StatusInternalServerError || w.visit.health.unhealthy.Load()
+	failing := status >= http.StatusInternalServerError || w.health.unhealthy.Load()
 	if failing && status >= http.StatusOK {
 		w.Header().Set("Connection", "close") // only a new connection can reach another backend
 	}
@@ -170,4 +173,4 @@ func (w filteredWriter) WriteHeader(status int) {
 }
 
 // Unwrap supports http.ResponseController.
-func (w filteredWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w forwardingWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

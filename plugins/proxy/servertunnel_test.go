@@ -241,7 +241,7 @@ func TestUniqueLocal(t *testing.T) {
 	tcp := tcpTarget(t, func(conn *net.TCPConn) { io.WriteString(conn, ip(conn.RemoteAddr().String())); conn.Close() })
 	w := newTunnelWorld(t)
 	w.serve(3, web, &Service{Port: 22, UniqueLocal: true, Target: strings.Replace(tcp, "127.0.0.1", "localhost", 1)}, &Service{Port: 53, UniqueLocal: true, Target: udpTarget(t)})
-	p := proxy{Service: *web}
+	p := proxy{filter: filter{Service: *web}}
 	for _, r := range []*servicetest.Remote{w.alice, w.bob, w.alice} { // an idle HTTP connection is reused only for the same visitor
 		source := p.source(i2p.NewAddr(r.Destination(), 0)).String()
 		w.want(source+" "+source+" "+source, w.get(r, 80), w.read(r, 22), ip(w.exchange(r, backend.Datagram, 1000, 53)))
@@ -251,7 +251,7 @@ func TestUniqueLocal(t *testing.T) {
 // TestUniqueLocalIsNeverTrusted checks that no hash maps to 127.0.0.1 or another address that the
 // target may trust, because a visitor can choose the first bytes of its hash.
 func TestUniqueLocalIsNeverTrusted(t *testing.T) {
-	p := proxy{Service: Service{UniqueLocal: true}, target: target{address: "127.64.0.2:80"}}
+	p := proxy{filter: filter{Service: Service{UniqueLocal: true}}, target: target{address: "127.64.0.2:80"}}
 	for hash, want := range map[i2p.Hash]string{
 		{10, 20, 30, 40}: "127.10.20.30",
 		{0, 2, 1}:        "127.0.2.1",

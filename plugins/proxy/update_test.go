@@ -173,7 +173,7 @@ func TestProxyProtocol(t *testing.T) {
 			t.Fatalf("%s: the stream does not work", version)
 		}
 		added := http.Header{}
-		(&proxy{headers: []addedHeader{{"Ip", "{ip}"}}}).addHeaders(added, w.visitor)
+		(&filter{headers: []addedHeader{{"Ip", "{ip}"}}}).addHeaders(added, w.visitor)
 		want := netip.AddrPortFrom(netip.MustParseAddr(added.Get("Ip")), w.visitor.Port).String()
 		if h := <-headers; h == nil || fmt.Sprint("v", h.Version) != version || h.SourceAddr.String() != want {
 			t.Errorf("header = %+v, want %s from %s", h, version, want)

@@ -99,7 +99,7 @@ func (v *visit) reduceToPath(value string) string {
 func (v *visit) noteRedirect(authority string) {
 	name, _ := splitHost(authority)
 	if sent, _ := splitHost(v.targetHost); name != sent && isPublic(name) && !v.warnedOfRedirect.Swap(true) {
-		v.health.log.Warn("redirect to the web was rewritten to this site; to allow it, add the host to the setting web-hosts", "host", name)
+		v.node.Logger().Warn("redirect to the web was rewritten to this site; to allow it, add the host to the setting web-hosts", "host", name)
 	}
 }
 

@@ -18,7 +18,7 @@ func filtered(s Service, name, value string) http.Header {
 	p := testkit.Must(s.prepare())
 	p.warnedOfRedirect.Store(true)
 	h := http.Header{name: {value}, "Date": {testDate}}
-	p.newVisit(httptest.NewRequest("GET", "http://site.i2p/", nil)).filterResponse(h)
+	p.newVisit(httptest.NewRequest("GET", "http://site.i2p/", nil)).filterResponse(http.StatusOK, h)
 	return h
 }
 

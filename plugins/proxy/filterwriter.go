@@ -1,0 +1,147 @@
+package proxy
+
+import (
+	"bufio"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+)
+
+// A handlerWriter is the ResponseWriter of a handler behind the middleware. Like that of net/http, it holds the
+// beginning of a body back. That yields the type and the length on which compression depends.
+type handlerWriter struct {
+	next    http.ResponseWriter // compresses
+	visitor http.ResponseWriter // lies behind next
+	visit   *visit
+	header  http.Header // the handler's; later changes to it, such as trailers, reach nobody
+
+	status   int    // 0 until the handler has responded
+	head     []byte // the body, until begun
+	begun    bool   // next has the header, or the connection is hijacked
+	replaced bool   // the visitor gets another body
+}
+
+// Header implements http.ResponseWriter.
+func (w *handlerWriter) Header() http.Header { return w.header }
+
+// WriteHeader implements http.ResponseWriter. It drops informational responses.
+func (w *handlerWriter) WriteHeader(status int) {
+	isInformational := status/100 == 1 && status != http.StatusSwitchingProtocols
+	if w.status != 0 || isInformational {
+		return
+	}
+	w.status = status
+	h := w.next.Header()
+	clear(h)
+	maps.Copy(h, canonical(w.header))
+	maps.DeleteFunc(h, func(name string, _ []string) bool {
+		return name == "Trailer" || strings.HasPrefix(name, http.TrailerPrefix)
+	})
+	w.visit.filterResponse(status, h)
+
+	switch {
+	case status == http.StatusSwitchingProtocols:
+		_ = w.begin()
+	case isRedirect(status, h):
+		w.head, w.replaced = []byte(announceStatusPage(status, h)), true
+	}
+}
+
+// Write implements http.ResponseWriter.
+func (w *handlerWriter) Write(b []byte) (int, error) {
+	w.WriteHeader(http.StatusOK)
+	switch {
+	case w.replaced:
+		return len(b), nil
+	case w.begun:
+		return w.next.Write(b)
+	}
+	held := min(len(b), minCompressed-len(w.head))
+	w.head = append(w.head, b[:held]...)
+	if len(w.head) < minCompressed {
+		return held, nil
+	}
+	if err := w.begin(); err != nil {
+		return 0, err
+	}
+	n, err := w.next.Write(b[held:])
+	return held + n, err
+}
+
+// WriteString implements io.StringWriter.
+func (w *handlerWriter) WriteString(s string) (int, error) { return w.Write([]byte(s)) }
+
+// begin passes on the header, and what has been held back.
+func (w *handlerWriter) begin() error {
+	if w.begun {
+		return nil
+	}
+	w.begun = true
+	h := w.next.Header()
+	if _, hasType := h["Content-Type"]; !hasType && len(w.head) > 0 && h.Get("Content-Encoding") == "" {
+		h.Set("Content-Type", http.DetectContentType(w.head))
+	}
+	w.next.WriteHeader(w.status)
+	if len(w.head) == 0 {
+		return nil
+	}
+	_, err := w.next.Write(w.head)
+	return err
+}
+
+// finish is called when the handler has returned.
+func (w *handlerWriter) finish(method string) {
+	if w.begun {
+		return
+	}
+	w.WriteHeader(http.StatusOK)
+	h := w.next.Header()
+	if _, hasLength := h["Content-Length"]; !hasLength && method != http.MethodHead {
+		h.Set("Content-Length", strconv.Itoa(len(w.head))) // net/http removes it if the status allows no body
+	}
+	_ = w.begin() // fails only if the visitor is gone
+}
+
+// Flush implements http.Flusher.
+func (w *handlerWriter) Flush() { _ = w.FlushError() }
+
+// FlushError supports http.ResponseController.
+func (w *handlerWriter) FlushError() error {
+	w.WriteHeader(http.StatusOK)
+	if err := w.begin(); err != nil {
+		return err
+	}
+	return http.NewResponseController(w.next).Flush()
+}
+
+// Hijack implements http.Hijacker.
+func (w *handlerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	if w.status != 0 {
+		_ = w.begin()
+	}
+	conn, buffer, err := http.NewResponseController(w.visitor).Hijack()
+	if err == nil {
+		w.begun = true
+	}
+	return conn, buffer, err
+}
+
+// CloseNotify implements the deprecated http.CloseNotifier, which some web frameworks require.
+func (w *handlerWriter) CloseNotify() <-chan bool {
+	if notifier, ok := w.visitor.(interface{ CloseNotify() <-chan bool }); ok {
+		return notifier.CloseNotify()
+	}
+	return nil
+}
+
+// Unwrap supports http.ResponseController.
+func (w *handlerWriter) Unwrap() http.ResponseWriter { return w.next }
+
+var (
+	_ http.Flusher    = (*handlerWriter)(nil)
+	_ http.Hijacker   = (*handlerWriter)(nil)
+	_ io.StringWriter = (*handlerWriter)(nil)
+)
