@@ -139,10 +139,10 @@ func (f *applyFlags) run(ctx context.Context, cmd *cobra.Command, client rollout
 
 	plan.Trial.Withdraws = f.withdraw
 	plan.Describe(out)
-	if plan.Empty() {
+	err = plan.CheckLosses(f.drop)
+	if plan.Empty() && err == nil {
 		return nil
 	}
-	err = plan.CheckLosses(f.drop)
 	if f.dryRun {
 		return cmp.Or(err, errChanges)
 	}

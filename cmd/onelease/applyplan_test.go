@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -54,7 +55,7 @@ func TestPrintedDefinitionChangesOnlyTheEdit(t *testing.T) {
 	p := deployProject(t)
 	printed := p.apply("--show")
 	home := t.TempDir()
-	testkit.WriteFile(t, filepath.Join(home, "index.html"), "private", 0o644)
+	testkit.WriteFile(t, filepath.Join(home, "letter.txt"), "private", 0o644)
 	elsewhere := func(name, text string) string { return testkit.WriteFile(t, filepath.Join(home, name), text, 0o644) }
 
 	p.expect(0, "Nothing to change", elsewhere("same.toml", printed))
@@ -76,6 +77,53 @@ func TestPrintedDefinitionChangesOnlyTheEdit(t *testing.T) {
 		p.awaitPage("blog", "", text)
 	}
 	p.expect(exitUsage, "damaged line", elsewhere("damaged.toml", strings.Replace(printed, "revision 1", "revision one", 1)))
+}
+
+// TestPrintedDefinitionSkipsNoChange follows each remedy of the refusal.
+func TestPrintedDefinitionSkipsNoChange(t *testing.T) {
+	p := deployProject(t)
+	checkout := t.TempDir()
+	printElsewhere := func(old, new string) string {
+		return testkit.WriteFile(t, filepath.Join(checkout, "sites.toml"), strings.Replace(p.apply("--show"), old, new, 1), 0o644)
+	}
+
+	p.write("index.html", "second")
+	p.expect(exitUsage, p.root+" differs from revision 1", printElsewhere("", ""))
+	p.expect(exitFailed, "--drop files", printElsewhere("", ""), "--dry-run")
+	p.expect(0, "Nothing to change", printElsewhere("", ""), "--drop", "files")
+	p.expect(0, "Done", printElsewhere("5m", "9m"), "--drop", "files")
+	p.awaitPage("blog", "", "first")
+	p.apply(printElsewhere("root = '.'", "root = '"+p.root+"'"))
+	p.awaitPage("blog", "", "second")
+
+	p.apply(p.definition)
+	testkit.WriteFile(t, filepath.Join(checkout, "index.html"), "second", 0o644)
+	p.expect(0, "Nothing to change", printElsewhere("", ""))
+	testkit.WriteFile(t, filepath.Join(checkout, "index.html"), "third", 0o644)
+	p.expect(exitUsage, `remove the line of "."`, printElsewhere("", ""))
+	p.apply(printElsewhere(originLine.FindString(p.apply("--show")), ""))
+	p.awaitPage("blog", "", "third")
+}
+
+var originLine = regexp.MustCompile(`#: "\." from .*\n`)
+
+// TestPrintedDefinitionWithoutOrigin has the stamp of a revision that release 0.6 has made.
+func TestPrintedDefinitionWithoutOrigin(t *testing.T) {
+	p := deployProject(t)
+	print := func(dir string) string {
+		text := originLine.ReplaceAllString(p.apply("--show"), `#: "." from machine "" at ""`+"\n")
+		return testkit.WriteFile(t, filepath.Join(dir, "sites.toml"), text, 0o644)
+	}
+	other := t.TempDir()
+	testkit.WriteFile(t, filepath.Join(other, "letter.txt"), "private", 0o644)
+	p.expect(0, "Nothing to change", print(other))
+	testkit.WriteFile(t, filepath.Join(other, "index.html"), "private", 0o644)
+	p.expect(exitUsage, "--drop files", print(other))
+	p.awaitPage("blog", "", "first")
+
+	p.write("index.html", "second")
+	p.apply(print(p.root))
+	p.awaitPage("blog", "", "second")
 }
 
 func TestDryRunListAndReturn(t *testing.T) {

@@ -95,7 +95,7 @@ var plans = map[string]Plan{
 		{Of: "sudo", Each: true, Not: "packaging/testedge.sh runs it"},
 		{Of: "echo", Each: true, Not: "packaging/testedge.sh runs it"},
 	}},
-	"docs/deploying.md":           {Notes: []Note{{Of: "sudo", Each: true, Not: "packaging/testmonth.sh runs it"}}},
+	"docs/deploying.md":           {Notes: []Note{{Of: "sudo", Each: true, Not: "packaging/testmonth.sh runs it"}, {Of: "#: revision", Not: "a part of the output"}}},
 	"docs/replicated-database.md": {Notes: []Note{{Each: true, Not: "packaging/testboard.sh runs it"}}},
 	"docs/plugin-data.md":         {Notes: []Note{{Each: true, Not: "TestMoveData runs it"}}},
 	"docs/tutorial.md": {Notes: []Note{

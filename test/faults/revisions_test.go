@@ -244,7 +244,11 @@ func TestPrintedDefinitionReadsOneMachine(t *testing.T) {
 		testkit.WriteFile(t, file, testkit.Must(machine.Definition()), 0o644)
 		testkit.WriteFile(t, filepath.Join(filepath.Dir(file), "public", "page"), "two", 0o644)
 
-		d.apply(1, file, "Nothing to change", "public came from another place")
+		_, err := d.try(1, file)
+		expectError(t, "apply on another machine", err, "public differs from revision 1")
+		_, err = d.try(1, file, deploy.SkippedLoss)
+		testkit.Check(t, err)
+		d.expectPage("one")
 		d.apply(0, file, `change "page"`)
 		d.expectPage("two")
 	})

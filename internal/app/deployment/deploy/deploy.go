@@ -41,23 +41,32 @@ func Ask(ctx context.Context, client rollout.Client) (m Machine, err error) {
 
 // Plan has all machines check the definition in a file. An error in the operator's files is a userfile.ErrMistake.
 func (m Machine) Plan(ctx context.Context, path string) (*rollout.Plan, error) {
-	bundle, err := m.Pack(ctx, path)
+	p, err := m.pack(ctx, path)
 	if err != nil {
 		return nil, userfile.Mistake(err)
 	}
-	next := bundle.Manifest
+	bundle, next := p.Bundle, p.Manifest
 	if m.Manifest != nil && m.Manifest.ServesAs(&next) {
 		bundle.Manifest = *m.Manifest
 	}
 	plan, err := m.client.Plan(ctx, m.Record, bundle)
 	if err == nil {
 		m.checkBase(plan, &next)
+		plan.Losses = append(plan.Losses, p.skipped...)
 	}
 	return plan, err
 }
 
 // Pack collects a definition and its files. The machine's own file counts as the definition of its sites.
 func (m Machine) Pack(ctx context.Context, path string) (*revision.Bundle, error) {
+	p, err := m.pack(ctx, path)
+	if err != nil {
+		return nil, err
+	}
+	return p.Bundle, nil
+}
+
+func (m Machine) pack(ctx context.Context, path string) (*packer, error) {
 	for protected, kind := range m.Protected {
 		userfile.Protect(protected, kind)
 	}
@@ -86,7 +95,7 @@ func (m Machine) Pack(ctx context.Context, path string) (*revision.Bundle, error
 	if err := p.pack(ctx); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
-	return p.Bundle, nil
+	return p, nil
 }
 
 // PackFirst is like Pack, for a machine that is to start in stateDir, and has no process yet.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,9 +11,11 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/deployment/revision"
+	"github.com/onelease/onelease/internal/app/deployment/safeguard"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/plugins/site"
 )
 
 // A packer adds what a definition names to its Bundle.
@@ -27,6 +28,8 @@ type packer struct {
 	local   []string // upprocess.Definition.Local
 	temp    string   // holds the settings files that only the revision in force has
 
+	// skipped has the changed files that a printed definition leaves out.
+	skipped []safeguard.Loss
 	// directories are read last, when all files that must not be shipped as content are known.
 	directories []func(context.Context) error
 }
@@ -50,10 +53,8 @@ func (p *packer) pack(ctx context.Context) error {
 			return fmt.Errorf("local: no setting names %q: write it as that setting does", source)
 		}
 	}
-	for _, add := range p.directories {
-		if err := add(ctx); err != nil {
-			return err
-		}
+	if err := p.addDirectories(ctx); err != nil {
+		return err
 	}
 
 	if base := p.machine.Manifest; base != nil {
@@ -68,6 +69,15 @@ func (p *packer) pack(ctx context.Context) error {
 	return nil
 }
 
+func (p *packer) addDirectories(ctx context.Context) error {
+	for _, add := range p.directories {
+		if err := add(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // locate implements upprocess.Locator.
 func (p *packer) locate(ctx context.Context, part revision.Part, settings tomlconf.Table) (string, error) {
 	path, err := resolve(part, p.dir)
@@ -78,8 +88,15 @@ func (p *packer) locate(ctx context.Context, part revision.Part, settings tomlco
 		part.Kind = revision.Local
 	}
 
-	if origin, isElsewhere := p.originElsewhere(part, path); isElsewhere {
+	origin, isElsewhere, err := p.originElsewhere(ctx, part, path, settings)
+	if err != nil {
+		return "", err
+	}
+	if isElsewhere {
 		if old, ok := p.inForce(part); ok {
+			p.directories = append(p.directories, func(ctx context.Context) error {
+				return p.checkSkipped(ctx, old, path, origin, settings)
+			})
 			return p.keep(old, path, "came from another place", "; to read it here, write the path in another way, or remove its line from the top")
 		}
 		if origin.Path == "" && part.Kind != revision.Plugin {
@@ -90,8 +107,7 @@ func (p *packer) locate(ctx context.Context, part revision.Part, settings tomlco
 	p.Origin.Places[part.Source] = revision.Place{Machine: p.machine.Name, Path: path}
 
 	err = p.fill(ctx, &part, path, settings)
-	isMissing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, catalog.ErrNotFound)
-	if old, ok := p.inForce(part); isMissing && ok {
+	if old, ok := p.inForce(part); isMissing(err) && ok {
 		return p.keep(old, path, "does not exist here", "")
 	}
 	if err != nil && part.Kind != revision.Local { // each machine checks its own files
@@ -99,16 +115,6 @@ func (p *packer) locate(ctx context.Context, part revision.Part, settings tomlco
 	}
 	p.Parts = append(p.Parts, part)
 	return path, nil
-}
-
-// originElsewhere returns where a part of a printed definition came from, and reports whether that is not path. It
-// does not for a part that the operator has edited.
-func (p *packer) originElsewhere(part revision.Part, path string) (revision.Place, bool) {
-	if p.stamp == nil {
-		return revision.Place{}, false
-	}
-	origin, isUnedited := p.stamp.origins[part.Source]
-	return origin, isUnedited && !p.machine.isHere(origin, path)
 }
 
 // resolve returns the absolute path of a part's source. For a plugin it is empty, which means a machine's catalog.
@@ -181,11 +187,10 @@ func (p *packer) planDirectory(path string, settings tomlconf.Table) error {
 	if _, err := os.Stat(path); err != nil {
 		return err
 	}
-	static, err := upprocess.StaticService(settings)
+	static, err := staticService(path, settings)
 	if err != nil {
 		return err
 	}
-	static.Root = path
 
 	index := len(p.Parts)
 	p.directories = append(p.directories, func(ctx context.Context) error {
@@ -195,6 +200,15 @@ func (p *packer) planDirectory(path string, settings tomlconf.Table) error {
 		return nil
 	})
 	return static.Check()
+}
+
+// staticService returns the service that would serve a directory with the given settings.
+func staticService(root string, settings tomlconf.Table) (*site.Service, error) {
+	static, err := upprocess.StaticService(settings)
+	if err == nil {
+		static.Root = root
+	}
+	return static, err
 }
 
 // inForce returns what the revision in force has for the same value, preferably of the same setting.

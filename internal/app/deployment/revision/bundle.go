@@ -150,7 +150,7 @@ func (b *Bundle) noteOmitted(root string, visited map[string]bool) {
 // is no such case.
 func (b *Bundle) hiddenIn(root string) func(name string, info fs.FileInfo) bool {
 	top, err := os.Stat(root)
-	applies := err == nil && b.Hidden != nil && (!b.Hidden(top) || isHome(root))
+	applies := err == nil && b.Hidden != nil && (!b.Hidden(top) || IsHome(root))
 
 	hidden := map[string]bool{}
 	return func(name string, info fs.FileInfo) bool {
@@ -161,8 +161,8 @@ func (b *Bundle) hiddenIn(root string) func(name string, info fs.FileInfo) bool 
 	}
 }
 
-// isHome reports whether a directory is root's home, that of the caller, or one in /home.
-func isHome(dir string) bool {
+// IsHome reports whether a directory is root's home, that of the caller, or one in /home.
+func IsHome(dir string) bool {
 	dir, _ = filepath.EvalSymlinks(dir) // it exists
 	own, _ := os.UserHomeDir()
 	return dir == own || dir == "/root" || filepath.Dir(dir) == "/home"

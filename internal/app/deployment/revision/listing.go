@@ -58,6 +58,24 @@ func parseEntry(line string) (e entry, err error) {
 	return e, checkName(e.name)
 }
 
+// ListedFiles returns the names of the files of a Directory part, given a stream of its revision's objects.
+func ListedFiles(stream io.Reader, p Part) (names map[string]bool, err error) {
+	names = map[string]bool{}
+	err = readStream(stream, func(d Digest, size int64, content io.Reader) error {
+		if d != p.Digest {
+			_, err := io.CopyN(io.Discard, content, size)
+			return err
+		}
+		return readListing(io.LimitReader(content, size), func(e entry) error {
+			if !e.isDir() {
+				names[e.name] = true
+			}
+			return nil
+		})
+	})
+	return names, err
+}
+
 // readListing calls visit for each entry, and stops at the first error.
 func readListing(r io.Reader, visit func(entry) error) error {
 	lines := bufio.NewScanner(r)
