@@ -1,5 +1,6 @@
 // Package simproxy implements an HTTP proxy into the embedded network, like a router's proxy into
-// the real one. It lets programs that only speak HTTP reach a Destination there.
+// the real one. It lets ordinary programs reach a Destination there: by HTTP, or by CONNECT for
+// other protocols.
 //
 //	server := &http.Server{Handler: simproxy.New(network.Remote().DialContext)}
 package simproxy
@@ -14,6 +15,7 @@ import (
 	"net/http"
 	"net/http/httputil"
 	"strings"
+	"sync"
 
 	"github.com/onelease/onelease/i2p"
 )
@@ -21,24 +23,28 @@ import (
 // New returns a proxy that connects with dial. Each request uses its own stream. As with Java I2P and
 // current i2pd, the site gets its b32 address as Host instead of the name that the visitor has typed.
 func New(dial func(ctx context.Context, network, address string) (net.Conn, error)) http.Handler {
-	forward := &httputil.ReverseProxy{
-		Rewrite:   func(*httputil.ProxyRequest) {}, // a request to a proxy already has an absolute URL
-		Transport: transport(dial),
-		ErrorLog:  log.New(io.Discard, "", 0),
-		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
-			http.Error(w, fmt.Sprintf("cannot reach the site: %v", err), http.StatusBadGateway)
-		},
+	pages := &httputil.ReverseProxy{
+		Rewrite:      func(*httputil.ProxyRequest) {}, // a request to a proxy already has an absolute URL
+		Transport:    transport(dial),
+		ErrorLog:     log.New(io.Discard, "", 0),
+		ErrorHandler: reportUnreachable,
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		isConnect := r.Method == http.MethodConnect
+		isForProxy := isConnect || r.URL.Scheme == "http"
 		switch {
-		case r.Method == http.MethodConnect:
-			http.Error(w, "this proxy is for http:// only", http.StatusMethodNotAllowed)
-		case r.URL.Scheme != "http" || !strings.HasSuffix(r.URL.Hostname(), ".i2p"):
+		case !isForProxy || !strings.HasSuffix(r.URL.Hostname(), ".i2p"):
 			http.Error(w, "this is a proxy: request http://<address>.b32.i2p/, as with curl -x", http.StatusBadRequest)
+		case isConnect:
+			transport(dial).connect(w, r)
 		default:
-			forward.ServeHTTP(w, r)
+			pages.ServeHTTP(w, r)
 		}
 	})
+}
+
+func reportUnreachable(w http.ResponseWriter, _ *http.Request, err error) {
+	http.Error(w, fmt.Sprintf("cannot reach the site: %v", err), http.StatusBadGateway)
 }
 
 // A transport dials before it writes a request, since only the stream tells the site's address.
@@ -61,6 +67,39 @@ func (dial transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		conn.Close()
 	}
 	return response, err
+}
+
+// connect joins the client of a CONNECT request with a stream, until both have closed.
+func (dial transport) connect(w http.ResponseWriter, r *http.Request) {
+	// The server cancels the request's context if the client closes its side early, which a stream allows.
+	stream, err := dial(context.WithoutCancel(r.Context()), "tcp", r.URL.Host)
+	if err != nil {
+		reportUnreachable(w, r, err)
+		return
+	}
+	defer stream.Close()
+	client, buffered, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		reportUnreachable(w, r, err)
+		return
+	}
+	defer client.Close()
+
+	fmt.Fprint(client, "HTTP/1.1 200 Connection established\r\n\r\n")
+	var upload sync.WaitGroup
+	upload.Go(func() { forward(stream, buffered.Reader) })
+	forward(client, stream)
+	upload.Wait()
+}
+
+// forward copies one direction, and passes its end on.
+func forward(to net.Conn, from io.Reader) {
+	_, err := io.Copy(to, from)
+	if half, ok := to.(interface{ CloseWrite() error }); ok && err == nil {
+		half.CloseWrite()
+	} else {
+		to.Close()
+	}
 }
 
 var _ http.RoundTripper = transport(nil)

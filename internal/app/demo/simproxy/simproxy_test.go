@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 var siteHash = i2p.Hash{1}
@@ -53,10 +54,44 @@ func TestProxy(t *testing.T) {
 			t.Errorf("GET %s = %q, want prefix %q", target, got, want)
 		}
 	}
-	if _, err := client.Get("https://site.b32.i2p/"); err == nil || !strings.Contains(err.Error(), "Method Not Allowed") {
-		t.Errorf("CONNECT error = %v, want Method Not Allowed", err)
-	}
 	if !strings.HasSuffix(dialed, ":80") {
 		t.Errorf("dialled %s, want port 80", dialed)
+	}
+}
+
+func TestConnect(t *testing.T) {
+	site := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
+	defer site.Close()
+	go func() { // speaks first as SSH does, and replies after the client's last byte
+		conn, err := site.Accept()
+		if err != nil {
+			return
+		}
+		defer conn.Close()
+		io.WriteString(conn, "hello ")
+		request, _ := io.ReadAll(conn)
+		conn.Write(request)
+	}()
+	proxy := httptest.NewServer(New(func(_ context.Context, _, address string) (net.Conn, error) {
+		if address != "site.i2p:22" {
+			return nil, errors.New("no such Destination")
+		}
+		return net.Dial("tcp", site.Addr().String())
+	}))
+	defer proxy.Close()
+
+	for target, want := range map[string]string{
+		"site.i2p:22": "HTTP/1.1 200 Connection established\r\n\r\nhello early",
+		"gone.i2p:22": "HTTP/1.1 502 ",
+		"invalid:22":  "HTTP/1.1 400 ",
+	} {
+		conn := testkit.Must(net.Dial("tcp", proxy.Listener.Addr().String()))
+		io.WriteString(conn, "CONNECT "+target+" HTTP/1.0\r\n\r\nearly")
+		conn.(*net.TCPConn).CloseWrite()
+		got, _ := io.ReadAll(conn)
+		conn.Close()
+		if !strings.HasPrefix(strings.Replace(string(got), "HTTP/1.0", "HTTP/1.1", 1), want) {
+			t.Errorf("CONNECT %s = %q, want prefix %q", target, got, want)
+		}
 	}
 }
