@@ -42,7 +42,9 @@ func (a archive) open(entry string) *spec {
 	if err != nil {
 		return nil
 	}
-	stored, _ := Config{Name: entry, Catalog: c, StartLimit: a.source.StartLimit, UnmanagedData: a.source.UnmanagedData, Hidden: a.source.Hidden}.resolve()
+	config := *a.source
+	config.Catalog, config.Entry, config.Edit = c, entry, nil
+	stored, _ := config.resolve()
 	return stored
 }
 

@@ -3,8 +3,10 @@ package plugin
 import (
 	"cmp"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"log/slog"
+	"regexp"
 	"time"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
@@ -36,6 +38,9 @@ type Config struct {
 	// Edit, if set, transforms the settings each time they are read from the Catalog, the file or
 	// this Config.
 	Edit func(settings string) (string, error)
+	// Env has further environment variables, each as NAME=VALUE. They may replace PATH and HOME, but not those of
+	// the plugin protocol. Their values are never logged.
+	Env []string
 	// NoTLS disables mutual TLS on the control connection, for plugins in languages where it is
 	// hard to set up. The socket is in a private directory either way.
 	NoTLS bool
@@ -50,11 +55,17 @@ type Config struct {
 	// Otherwise two processes never use them concurrently, and they are restored if a version is refused before its first
 	// visitor.
 	UnmanagedData bool
-	// Hidden, if set, returns the files and directories that the plugin must not use, besides Dir and the secret
-	// files that Onelease has read. Its program, its data and the paths in its settings stay usable. This needs
-	// Landlock in the kernel, and otherwise has no effect. To apply it, the current program is started again for a
-	// moment, and runs the init functions of some packages.
+	// Hidden, if set, confines the plugin: it returns the files and directories that the plugin must not use, besides
+	// Dir and the secret files that Onelease has read. If it is nil, the plugin can use all files of this user,
+	// including the keys.
+	//
+	// The program, its data and the paths in its settings and Env stay usable, but it cannot create or replace a file
+	// in a directory that leads to a hidden one. This needs Landlock in the kernel, and otherwise has no effect. To
+	// apply it, the current program is started again for a moment, and runs the init functions of some packages.
 	Hidden func() []string
+	// MayRunUnconfined ignores Hidden if the plugin could otherwise not save a path in its settings or Env. Either
+	// way, such a conflict is logged, and reported in InstanceStats.
+	MayRunUnconfined bool
 
 	// StartLimit is how long a plugin may take to become ready and to open its first port. The default is 10 s.
 	StartLimit time.Duration
@@ -99,8 +110,31 @@ func (c Config) check() error {
 	if sum, err := hex.DecodeString(c.SHA256); err != nil || (len(sum) != 32 && len(sum) != 0) {
 		return fmt.Errorf("%w: plugin %s: SHA256 %.80q, want 64 hexadecimal digits", ErrConfig, c.Name, c.SHA256)
 	}
+	if err := checkEnv(c.Env); err != nil {
+		return fmt.Errorf("%w: plugin %s: %w", ErrConfig, c.Name, err)
+	}
 	if err := c.Limits.Check(); err != nil {
 		return fmt.Errorf("%w: plugin %s: %w", ErrConfig, c.Name, err)
+	}
+	return nil
+}
+
+var (
+	variablePattern = regexp.MustCompile(`^([A-Za-z_][A-Za-z0-9_.-]*)=[^\x00]*$`)
+	// reservedVariables matches those that docs/plugin-protocol.md gives a meaning, and the others of go-plugin.
+	reservedVariables = regexp.MustCompile(`^(ONELEASE_PLUGIN|STATE_DIRECTORY|PLUGIN_(PROTOCOL_VERSIONS|CLIENT_CERT|UNIX_SOCKET_.*|M.._PORT|MULTIPLEX_GRPC))$`)
+)
+
+// checkEnv validates Config.Env. Its errors quote no value.
+func checkEnv(env []string) error {
+	for _, variable := range env {
+		match := variablePattern.FindStringSubmatch(variable)
+		if match == nil {
+			return errors.New("env: want names such as API_KEY, and values without a zero byte")
+		}
+		if reservedVariables.MatchString(match[1]) {
+			return fmt.Errorf("env: Onelease sets %s itself: remove it", match[1])
+		}
 	}
 	return nil
 }

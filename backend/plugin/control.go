@@ -190,7 +190,7 @@ func (i *instance) Health() error {
 // healthError returns the value for InstanceStats.Problem.
 func (i *instance) healthError() string {
 	if err := i.Health(); err != nil {
-		return err.Error()
+		return i.mentionConfinement(err).Error()
 	}
 	return ""
 }

@@ -12,6 +12,11 @@
 //	c, err := catalog.Open("/var/lib/onelease/plugins")
 //	s, err := plugin.New(plugin.Config{Name: "site", Catalog: c})
 //
+// Such a plugin can read all that this program can, including the keys. To confine it, as the onelease command
+// does, name the site's directory and other secrets in Config.Hidden:
+//
+//	config.Hidden = func() []string { return []string{"/var/lib/mysite"} }
+//
 // A plugin that misbehaves harms only itself: its process group is killed, its streams are reset,
 // and it is restarted. Neither it nor its log can block the host or another service. See
 // DESIGN.md for the reaction to each fault, and docs/plugin-protocol.md for the protocol. The

@@ -16,7 +16,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
@@ -51,8 +50,10 @@ type instance struct {
 	responses       atomic.Uint64 // requests that the plugin has reported as finished
 	suspected, hung atomic.Bool   // see hang.go
 
-	view     *confine.View // nil if the process is not confined
-	outdated chan struct{} // see watchView
+	confinement atomic.Pointer[confinement] // never nil
+	lackedPath  atomic.Pointer[string]      // see watchView
+	outdated    chan struct{}               // see watchView
+	tempDir     string                      // the process's $TMPDIR, if it needs one
 
 	exposeMu sync.Mutex
 	exposed  atomic.Bool // see expose
@@ -85,6 +86,7 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 		outdated: make(chan struct{}), opened: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), cleanedUp: make(chan struct{}),
 	}
 	rand.Read(i.token[:])
+	i.confinement.Store(new(confinement))
 	i.client = i.newClient()
 	i.ctx, i.cancel = context.WithCancelCause(context.Background())
 	context.AfterFunc(i.ctx, i.killProcess)
@@ -163,7 +165,7 @@ func (i *instance) shutDown(err error) {
 	if i.hung.Load() {
 		cause = errNoProgress
 	}
-	i.err = cause
+	i.err = i.mentionConfinement(cause)
 	i.cancel(cause)
 	i.log.Log(context.Background(), i.exitLogLevel(), "plugin exited", i.exitAttrs()...)
 	i.s.recordExit(i)
@@ -196,6 +198,7 @@ func (i *instance) cleanUp() {
 		i.data.close(i.s.timing.linger)
 	}
 	os.RemoveAll(i.dir)
+	os.RemoveAll(i.tempDir)
 	i.spec.release()
 	i.s.removeInstance(i)
 	close(i.cleanedUp)

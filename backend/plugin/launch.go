@@ -64,7 +64,7 @@ func (s *Supervisor) launchOnData(ctx context.Context, spec *spec) (*instance, e
 		i.discard(err)
 		return nil, err
 	}
-	i.log.Info("plugin ready", "pid", i.pid(), "version", i.version(), "sha256", spec.sum,
+	i.log.Info("plugin ready", "pid", i.pid(), "version", i.version(), "sha256", spec.sum, "confined", i.isConfined(),
 		"duration", time.Since(i.startTime).Round(time.Millisecond))
 	go i.run()
 	return i, nil
@@ -89,7 +89,7 @@ func (i *instance) startWithin(ctx context.Context, setup func() error) error {
 	if err != nil {
 		err = fmt.Errorf("start plugin %s: %w", i.s.cfg.Name, err)
 	}
-	return err
+	return i.mentionConfinement(err)
 }
 
 // awaitExitBriefly waits a short time for the process to exit.

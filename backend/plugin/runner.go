@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -59,7 +60,7 @@ func (i *instance) newClient() *goplugin.Client {
 			if err != nil {
 				return nil, err
 			}
-			cmd.Env = append(cmd.Env, env...)
+			cmd.Env = slices.Concat(cmd.Env, env, i.spec.env) // the last value of a name counts
 			start, err := i.confine(cmd)
 			return &processRunner{instance: i, cmd: cmd, start: start}, err
 		},

@@ -27,7 +27,9 @@ type spec struct {
 	limits              Limits
 	startLimit          time.Duration // 0 for that of the Supervisor
 	unmanagedData       bool
-	hidden              func() []string // as in Config
+	hidden              func() []string // these are as in Config
+	mayRunUnconfined    bool
+	env                 []string
 
 	users atomic.Int32  // reference count, held by instances and reloads
 	held  *catalog.Held // nil if it is not from a catalog
@@ -46,6 +48,7 @@ func (c Config) resolve() (*spec, error) {
 	}
 	s.users.Store(1)
 	s.startLimit, s.unmanagedData, s.hidden = c.StartLimit, c.UnmanagedData, c.Hidden
+	s.mayRunUnconfined, s.env = c.MayRunUnconfined, c.Env
 	if c.Edit == nil {
 		return s, nil
 	}

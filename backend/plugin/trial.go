@@ -107,6 +107,7 @@ func (s *Supervisor) try(ctx context.Context, next *spec, a attempt) (*instance,
 	if err == nil {
 		err = i.expose() // a crash must not undo an accepted release
 	}
+	err = i.mentionConfinement(err)
 
 	switch {
 	case err == nil:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/backend/pluginpb"
@@ -24,7 +25,8 @@ func (s *Supervisor) UpdateFrom(ctx context.Context, c Config) error {
 
 // sameProgram reports whether two specs differ at most in their settings.
 func (s *spec) sameProgram(other *spec) bool {
-	return s.sum == other.sum && s.noTLS == other.noTLS && s.limits == other.limits && (s.hidden == nil) == (other.hidden == nil)
+	sameConfinement := (s.hidden == nil) == (other.hidden == nil) && s.mayRunUnconfined == other.mayRunUnconfined
+	return s.sum == other.sum && s.noTLS == other.noTLS && s.limits == other.limits && sameConfinement && slices.Equal(s.env, other.env)
 }
 
 // tryInPlace gives the old instance the settings of next, and reports whether it has taken them. If so, it

@@ -1,17 +1,19 @@
 package plugin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
@@ -21,65 +23,111 @@ import (
 // A confined process keeps the view of the file system that it started with. This file decides what it gets, and
 // when that is worth a restart.
 
-// errOutdatedView is no failure of the plugin.
-var errOutdatedView = errors.New("plugin needs a new view of the file system")
+var (
+	// errOutdatedView is no failure of the plugin.
+	errOutdatedView = errors.New("plugin needs a new view of the file system")
+	// errConfined is added to the failures of a confined plugin, whose own errors rarely name that cause.
+	errConfined = errors.New("the plugin is confined: if it lacks a file, put that file's absolute path in its settings, or set unconfined = true")
+)
 
-// confine sets the instance's view unless it is to run unconfined, and returns the function that starts cmd.
+// A confinement is how the process of a spec is confined.
+type confinement struct {
+	view     *confine.View // nil if it is not
+	named    []string      // the paths in its settings and variables
+	conflict string        // see confine.View.Conflict
+}
+
+// hiddenPaths returns all that the plugin of a spec must not use.
+func (s *Supervisor) hiddenPaths(spec *spec) []string {
+	return slices.Concat(spec.hidden(), slices.Collect(maps.Keys(userfile.ProtectedPaths())), []string{s.cfg.Dir})
+}
+
+// confinementOf decides on the confinement of a process that has its sockets in socketDir.
+func (s *Supervisor) confinementOf(spec *spec, socketDir string) *confinement {
+	if spec.hidden == nil || !confine.Supported() {
+		return new(confinement)
+	}
+	settings, _ := tomlconf.ParseTable(spec.settings) // the plugin reports invalid ones
+	values := []any{settings}
+	for _, variable := range spec.env {
+		_, value, _ := strings.Cut(variable, "=")
+		values = append(values, value)
+	}
+	shown := []string{spec.path, socketDir}
+	if s.cfg.Dir != "" {
+		shown = append(shown, plugindata.Dir(s.cfg.Dir).Data())
+	}
+
+	c := &confinement{named: confine.PathsIn(values...)}
+	c.view = confine.NewView(s.hiddenPaths(spec), shown, c.named)
+	c.conflict = c.view.Conflict(!spec.mayRunUnconfined)
+	if c.conflict != "" && spec.mayRunUnconfined {
+		c.view = nil
+	}
+	return c
+}
+
+// confine sets the instance's confinement, and returns the function that starts cmd.
 func (i *instance) confine(cmd *exec.Cmd) (start func() error, err error) {
-	if i.spec.hidden == nil || !confine.Supported() {
+	c := i.s.confinementOf(i.spec, i.dir)
+	i.confinement.Store(c)
+	if c.conflict != "" {
+		i.log.Warn("plugin's settings conflict with its confinement", "problem", c.conflict)
+	}
+	if c.view == nil {
 		return cmd.Start, nil
 	}
-	hidden := slices.Concat(i.spec.hidden(), slices.Collect(maps.Keys(userfile.ProtectedPaths())), []string{i.s.cfg.Dir, i.s.cfg.TempDir})
-	shown := append(i.spec.settingPaths(), i.spec.path, i.dir)
-	if i.s.cfg.Dir != "" {
-		shown = append(shown, plugindata.Dir(i.s.cfg.Dir).Data())
-	}
-	i.view = confine.NewView(hidden, shown)
 
-	if i.view.Splits("/tmp") {
-		temp := filepath.Join(i.dir, "tmp")
-		if err := os.Mkdir(temp, 0o700); err != nil {
+	if c.view.Splits("/tmp") {
+		i.tempDir, err = os.MkdirTemp(cmp.Or(i.s.cfg.Dir, i.dir), "tmp-")
+		if err != nil {
 			return nil, fmt.Errorf("create the plugin's temporary directory: %w", err)
 		}
-		cmd.Env = append(cmd.Env, "TMPDIR="+temp)
+		c.view.Show(i.tempDir)
+		cmd.Env = slices.Insert(cmd.Env, 0, "TMPDIR="+i.tempDir) // Config.Env overrides it
+		i.log.Warn("confined plugin can create files in $TMPDIR, but not in /tmp: move Onelease's files out of /tmp, or set unconfined = true")
 	}
-	return func() error { return i.view.Start(cmd) }, nil
+	return func() error { return c.view.Start(cmd) }, nil
 }
 
-// settingPaths returns the absolute paths among the settings. The operator has meant the plugin to use those.
-func (s *spec) settingPaths() []string {
-	settings, _ := tomlconf.ParseTable(s.settings) // the plugin reports invalid ones
-	return pathsIn(map[string]any(settings))
+// isConfined reports whether the instance's process was started with a view.
+func (i *instance) isConfined() bool { return i.confinement.Load().view != nil }
+
+// mentionConfinement adds errConfined to the failure of a confined process.
+func (i *instance) mentionConfinement(err error) error {
+	isFailure := err != nil && !errors.Is(err, errStopped) && !errors.Is(err, healthcheck.ErrBusy)
+	if !isFailure || !i.isConfined() || errors.Is(err, errConfined) {
+		return err
+	}
+	return fmt.Errorf("%w; %w", err, errConfined)
 }
 
-// canUse reports whether the instance's view has the paths in the settings of next.
+// confinementProblem returns the value for InstanceStats.ConfinementProblem.
+func (i *instance) confinementProblem() string {
+	if path := i.lackedPath.Load(); path != nil && *path != "" {
+		return fmt.Sprintf("%s is newer than the confined plugin, which cannot open it: reload the plugin, and keep that file in a directory of its own", *path)
+	}
+	return i.confinement.Load().conflict
+}
+
+// canUse reports whether the instance's confinement also suits the settings of next.
 func (i *instance) canUse(next *spec) bool {
-	return i.view == nil || !i.view.Lacks(next.settingPaths())
-}
-
-func pathsIn(value any) (paths []string) {
-	switch v := value.(type) {
-	case string:
-		if filepath.IsAbs(v) {
-			return []string{v}
-		}
-	case []any:
-		for _, element := range v {
-			paths = append(paths, pathsIn(element)...)
-		}
-	case map[string]any:
-		return pathsIn(slices.Collect(maps.Values(v)))
+	current, wanted := i.confinement.Load(), i.s.confinementOf(next, i.dir)
+	if current.view == nil || wanted.view == nil {
+		return current.view == wanted.view && current.conflict == wanted.conflict
 	}
-	return paths
+	return i.confinementProblem() == wanted.conflict && current.view.Covers(wanted.view)
 }
 
 // resolverFiles are read again by running programs, which fail to resolve names without any other sign.
 var resolverFiles = []string{"/etc/resolv.conf", "/etc/hosts"}
 
-// watchView closes i.outdated once the instance should be restarted for a new view.
+// watchView closes i.outdated once the instance should be restarted for a new view. It lists no directory.
 func (i *instance) watchView(ctx context.Context) {
-	for i.view != nil && retry.Sleep(ctx, i.s.timing.view) {
-		if reason := i.reasonForNewView(); reason != "" {
+	c := i.confinement.Load()
+	for c.view != nil && retry.Sleep(ctx, i.s.timing.view) {
+		i.lackedPath.Store(new(c.view.Lacks(c.named)))
+		if reason := i.reasonForNewView(c.view); reason != "" {
 			i.log.Info("restarting plugin for a new view of the file system", "reason", reason)
 			close(i.outdated)
 			return
@@ -87,25 +135,24 @@ func (i *instance) watchView(ctx context.Context) {
 	}
 }
 
-// reasonForNewView returns "" unless the view lacks a file and the plugin seems to miss it, or has a new secret.
-// A restart ends streams and loses what is in memory, so a new neighbour alone is no reason.
-func (i *instance) reasonForNewView() string {
-	if i.view.Exposes(i.spec.hidden()) {
+// reasonForNewView returns "" unless the view has a new secret, or the plugin seems to lack a file. A restart ends
+// streams and loses what is in memory, so neither a new file alone nor anything that a visitor can cause is a reason.
+func (i *instance) reasonForNewView(view *confine.View) string {
+	if view.Exposes(i.s.hiddenPaths(i.spec)) {
 		return "another file is to be hidden"
 	}
 	if last := i.s.renewedAt.Load(); last != nil && time.Since(*last) < i.s.timing.backoff.stable {
 		return ""
 	}
 
-	isFailing := i.Health() != nil
-	isIdle := i.traffic.streamsOpen.Load() == 0
-	if !isFailing && !isIdle {
-		return ""
+	err := i.Health()
+	isUnhealthy := err != nil && !errors.Is(err, healthcheck.ErrBusy)
+	if dir := view.Changed(); isUnhealthy && dir != "" {
+		return "the plugin is unhealthy, and " + dir + " has changed"
 	}
-	for _, path := range i.view.Missed() {
-		if isFailing || slices.Contains(resolverFiles, path) {
-			return path + " is new"
-		}
+	isIdle := i.traffic.streamsOpen.Load() == 0
+	if path := view.Lacks(resolverFiles); isIdle && path != "" {
+		return path + " is new"
 	}
 	return ""
 }

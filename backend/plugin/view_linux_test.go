@@ -1,23 +1,30 @@
 package plugin
 
 import (
+	"errors"
+	"fmt"
+	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestViewIsRenewedOnlyWhenNeeded(t *testing.T) {
-	t.Parallel()
+	// It is not parallel, since protected files concern all plugins of the process.
 	dir := t.TempDir()
 	write := func(name string) string { return testkit.WriteFile(t, filepath.Join(dir, name), "content ", 0o600) }
 	key, nextKey := write("etc/key"), write("www/key")
+	nextSettings := write("conf/settings")
 	var hidden atomic.Pointer[[]string]
 	hidden.Store(&[]string{key})
-	r := start(t, Config{Path: program(t, "serial"), Hidden: func() []string { return *hidden.Load() }}, func(s *Supervisor) {
+	r := start(t, Config{Path: smallProgram(t, "serial"), Hidden: func() []string { return *hidden.Load() }}, func(s *Supervisor) {
 		s.timing.view = 10 * time.Millisecond
 	})
 	r.node.await(t, webPort).Close()
@@ -42,7 +49,137 @@ func TestViewIsRenewedOnlyWhenNeeded(t *testing.T) {
 
 	hidden.Store(&[]string{key, nextKey})
 	testkit.Until(t, "a new secret is hidden", func() bool { return r.get("/file?"+nextKey) == "ok" || !confine.Supported() })
+	userfile.Protect(nextSettings, "settings file")
+	testkit.Until(t, "a new settings file is hidden", func() bool { return r.get("/file?"+nextSettings) == "ok" || !confine.Supported() })
 	if restarts := r.sup.Stats().Restarts; restarts != 0 {
 		t.Errorf("restarts = %d, want none that counts as a failure", restarts)
+	}
+}
+
+// smallProgram is like program, but its checksum costs nothing.
+func smallProgram(t *testing.T, kind string) string {
+	syscall.ForkLock.RLock() // a child of another test would keep the script open for writing
+	defer syscall.ForkLock.RUnlock()
+	return testkit.TempFile(t, kind, "#!/bin/sh\nexec "+program(t, kind), 0o700)
+}
+
+// besideKey returns the Config of a confined plugin, and the path of a hidden key.
+func besideKey(t *testing.T, kind string) (c Config, key string) {
+	key = testkit.TempFile(t, "key", "content ", 0o600)
+	return Config{Path: smallProgram(t, kind), NoTLS: true, Hidden: func() []string { return []string{key} }}, key
+}
+
+func watchOften(s *Supervisor) { s.timing.view = 10 * time.Millisecond }
+
+func (r *rig) confinementProblem() string { return r.sup.running().confinementProblem() }
+
+func TestUnhealthyPluginGetsANewView(t *testing.T) {
+	t.Parallel()
+	c, key := besideKey(t, "sick")
+	r := start(t, c, watchOften)
+	pid := r.untilRunning()
+	testkit.Until(t, "the plugin is restarted", func() bool {
+		testkit.WriteFile(t, fmt.Sprint(key, time.Now().UnixNano()), "", 0o600)
+		return r.pid() != pid || !confine.Supported()
+	})
+}
+
+func TestSavingComesBeforeConfinement(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		mayRunUnconfined bool
+		mode             os.FileMode
+		problem          string
+		readsKey         bool
+	}{
+		"writable":  {true, 0o600, "runs unconfined", true},
+		"enforced":  {false, 0o600, "cannot save", false},
+		"read-only": {true, 0o400, "", false},
+	} {
+		c, key := besideKey(t, "serial")
+		db := testkit.WriteFile(t, key+".db", "", test.mode)
+		c.Env, c.MayRunUnconfined = []string{"DATABASE=file:" + db + "?mode=rwc"}, test.mayRunUnconfined
+		r := start(t, c)
+		r.node.await(t, webPort).Close()
+		r.untilRunning()
+		if !confine.Supported() {
+			test.problem, test.readsKey = "", true
+		}
+		if got := r.confinementProblem(); !strings.Contains(got, test.problem) || (got == "") != (test.problem == "") {
+			t.Errorf("%s: problem = %q, want %q", name, got, test.problem)
+		}
+		if got := r.get("/file?"+key) == "content ok"; got != test.readsKey {
+			t.Errorf("%s: the key is readable = %v, want %v", name, got, test.readsKey)
+		}
+		r.stop()
+	}
+}
+
+func TestReplacedFileIsReported(t *testing.T) {
+	t.Parallel()
+	c, key := besideKey(t, "serial")
+	cert := testkit.WriteFile(t, key+".pem", "old ", 0o400)
+	c.Env = []string{"CERT=" + cert}
+	r := start(t, c, watchOften)
+	r.node.await(t, webPort).Close()
+	pid := r.untilRunning()
+
+	testkit.Check(t, os.Rename(testkit.WriteFile(t, key+".next", "new ", 0o400), cert))
+	testkit.Until(t, "the file is reported", func() bool { return strings.Contains(r.confinementProblem(), cert) || !confine.Supported() })
+	if r.pid() != pid {
+		t.Error("the new file has restarted a healthy plugin")
+	}
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	if got, problem := r.get("/file?"+cert), r.confinementProblem(); got != "new ok" || problem != "" {
+		t.Errorf("after a reload the file = %q and the problem = %q, want the new file and none", got, problem)
+	}
+}
+
+func TestFailuresMentionTheConfinement(t *testing.T) {
+	t.Parallel()
+	c, _ := besideKey(t, "serial")
+	c.Name, c.Dir, c.UnmanagedData = "site", t.TempDir(), true
+	r := start(t, c)
+	r.node.await(t, webPort).Close()
+	check := func(failure, text string) {
+		t.Helper()
+		if got := strings.Count(text, errConfined.Error()) == 1; got != confine.Supported() {
+			t.Errorf("%s = %q, want the confinement mentioned once = %v", failure, text, confine.Supported())
+		}
+	}
+
+	for _, kind := range []string{"notes-sqlite.1.broken", "notes-sqlite.1.exits"} {
+		c.Path = smallProgram(t, kind)
+		check("refusal of "+kind, fmt.Sprint(r.sup.ReloadFrom(t.Context(), c)))
+	}
+	c.Path = "/bin/false"
+	check("failed start", fmt.Sprint(r.sup.ReloadFrom(t.Context(), c)))
+	c.Hidden = nil
+	if err := r.sup.ReloadFrom(t.Context(), c); err == nil || errors.Is(err, errConfined) {
+		t.Errorf("failed start of an unconfined plugin = %v, want an error without the confinement", err)
+	}
+}
+
+func TestEnvironment(t *testing.T) {
+	t.Parallel()
+	c := Config{Name: "site", Path: smallProgram(t, "serial"), Env: []string{"TOKEN=first-secret", "PATH=/opt/bin"}}
+	r := start(t, c)
+	r.node.await(t, webPort).Close()
+	r.untilRunning()
+	c.Env = []string{"TOKEN=second-secret", "PATH=/opt/bin"}
+	testkit.Check(t, r.sup.UpdateFrom(t.Context(), c))
+	env := r.get("/file?/proc/self/environ")
+	if !strings.Contains(env, "TOKEN=second-secret\x00") || strings.Contains(env, "PATH=/usr") {
+		t.Errorf("environment = %q, want the new TOKEN, and only the given PATH", env)
+	}
+	if text := fmt.Sprint(r.logs, r.sup.Stats()); strings.Contains(text, "-secret") {
+		t.Errorf("the log or the statistics have a variable's value:\n%s", text)
+	}
+
+	for _, variable := range []string{"secret", "=secret", "A B=secret", "A=secret\x00", "STATE_DIRECTORY=secret", "PLUGIN_CLIENT_CERT=secret"} {
+		c.Env = []string{variable}
+		if _, err := New(c); !errors.Is(err, ErrConfig) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("New with the variable %q = %v, want ErrConfig without the value", variable, err)
+		}
 	}
 }

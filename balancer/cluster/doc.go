@@ -41,7 +41,7 @@
 //	ca.crt ca.key.sealed
 //	                 the cluster's CA, with its key sealed by the Destination's keys
 //	node.crt node.key
-//	commands.sock    for commands with this directory while the balancer runs
+//	commands.sock    for commands with this directory while the balancer runs; they need commands.sock.cookie
 //	destination.age  the Destination's keys, sealed; missing if they are only in memory
 //	destinations/    the keys of added Destinations, sealed by the first Destination's
 //	raft/            the replicated state

@@ -30,6 +30,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/visitorpb"
 	"github.com/onelease/onelease/internal/lib/beat"
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -98,7 +99,7 @@ type Node struct {
 	store  *raftstate.Store
 	memory *keystore.Memory
 	server *grpc.Server
-	socket net.Listener // for commands; nil if there is none
+	socket *unixsock.CookieListener // for commands; nil if there is none
 	first  *destination
 	keyDir sealedkeys.Dir
 	nodes  *nodeList

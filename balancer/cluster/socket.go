@@ -22,9 +22,9 @@ import (
 // A balancer's certificate carries no operator rights, because its key is not sealed: a locked
 // balancer must be reachable. When a command is run with a balancer's directory, the balancer
 // running there issues an operator certificate that is valid for operatorCertLifetime. The request
-// arrives on a socket that only the balancer's user and root can connect to. A copy of the
-// directory therefore grants no operator rights, and an operator on the machine needs no other
-// certificate.
+// arrives on a socket that only the balancer's user and root can connect to, and needs the cookie
+// beside it. A copy of the directory therefore grants no operator rights, and an operator on the
+// machine needs no other certificate.
 
 const (
 	// operatorCertLifetime covers one command, including the wait for a leader and clock skew.
@@ -47,7 +47,7 @@ func (n *Node) listenSocket() (err error) {
 	if n.cfg.inProcess {
 		return nil
 	}
-	n.socket, err = unixsock.Listen(socketPath(n.cfg.Dir))
+	n.socket, err = unixsock.ListenWithCookie(socketPath(n.cfg.Dir))
 	if err != nil {
 		n.cfg.Logger.Warn("cannot listen on the command socket; use an operator's directory for commands", "err", err)
 	}
@@ -62,6 +62,7 @@ func (n *Node) serveSocket() {
 	mux.HandleFunc("POST /pass", n.handleOperatorCert)
 	mux.HandleFunc("POST /unlock", n.handleUnlock)
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second}
+	ln.Guard(server, func(*http.Request) bool { return true })
 	n.running.Go(func() { _ = server.Serve(accept.WithRetry(ln, n.cfg.Logger)) }) // returns when the server closes
 	n.running.Go(func() {
 		<-n.ctx.Done()

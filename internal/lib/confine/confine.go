@@ -1,6 +1,6 @@
 // Package confine starts a program that cannot use some files, with Linux's Landlock. It needs no privilege.
 //
-//	view := confine.NewView(hidden, shown)
+//	view := confine.NewView(hidden, shown, confine.PathsIn(settings))
 //	err := view.Start(cmd)
 //
 // Landlock only lists what is allowed, by inode. A View therefore lists the neighbours of each hidden path and of
@@ -24,21 +24,32 @@ type View struct {
 	hidden []string
 	// allowed has the files and whole directories that may be used.
 	allowed map[string]fs.FileInfo
-	// split has the entries that each directory with a hidden descendant had.
-	split map[string][]fs.FileInfo
+	// split has each directory with a hidden descendant, as it was before it was listed.
+	split map[string]fs.FileInfo
+	// granted has the paths that the named ones need, and unsavable those named paths that cannot be saved.
+	granted, unsavable []string
 }
 
 // NewView returns a View of everything but the hidden files and directories. The shown paths are exceptions
-// within those directories. Paths that do not exist are ignored.
-func NewView(hidden, shown []string) *View {
-	v := &View{hidden: secretsAmong(hidden), allowed: map[string]fs.FileInfo{}, split: map[string][]fs.FileInfo{}}
+// within those directories, and so are the named paths of the program's settings: see Conflict. Hidden and shown
+// paths that do not exist are ignored.
+func NewView(hidden, shown, named []string) *View {
+	v := &View{hidden: secretsAmong(hidden), allowed: map[string]fs.FileInfo{}, split: map[string]fs.FileInfo{}}
 	v.allow("/")
 	for _, path := range shown {
-		if path, err := resolve(path); err == nil && !v.allows(path) {
-			v.allow(path)
-		}
+		v.Show(path)
 	}
+	v.showNamed(slices.DeleteFunc(slices.Clone(named), func(path string) bool {
+		return slices.ContainsFunc(shown, func(dir string) bool { return path == dir || isBelow(path, dir) })
+	}))
 	return v
+}
+
+// Show makes another exception within the hidden directories. It must be called before Start.
+func (v *View) Show(path string) {
+	if path, err := resolve(path); err == nil {
+		v.show(path)
+	}
 }
 
 func resolve(path string) (string, error) {
@@ -68,14 +79,26 @@ func isBelow(path, dir string) bool {
 	return path != dir && strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
+func (v *View) leadsToHidden(dir string) bool {
+	return slices.ContainsFunc(v.hidden, func(hidden string) bool { return isBelow(hidden, dir) })
+}
+
+// show is like allow, for a path that the View may have already.
+func (v *View) show(path string) {
+	if !v.allows(path) && v.split[path] == nil {
+		v.allow(path)
+	}
+}
+
 // allow adds a path, without what is hidden in it. A link needs no rule, since its target decides.
 func (v *View) allow(path string) {
 	info, err := os.Lstat(path)
 	switch {
 	case err != nil, info.Mode()&fs.ModeSymlink != 0, slices.Contains(v.hidden, path), v.isHardLink(info):
-	case slices.ContainsFunc(v.hidden, func(hidden string) bool { return isBelow(hidden, path) }):
-		v.split[path] = entriesOf(path)
-		for _, entry := range v.split[path] {
+	case v.leadsToHidden(path):
+		v.split[path] = info
+		entries, _ := os.ReadDir(path) // without a list, nothing there is allowed
+		for _, entry := range entries {
 			v.allow(filepath.Join(path, entry.Name()))
 		}
 	default:
@@ -91,16 +114,6 @@ func (v *View) isHardLink(info fs.FileInfo) bool {
 	})
 }
 
-func entriesOf(dir string) (all []fs.FileInfo) {
-	entries, _ := os.ReadDir(dir) // without a list, nothing there is allowed
-	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil && info.Mode()&fs.ModeSymlink == 0 {
-			all = append(all, info)
-		}
-	}
-	return all
-}
-
 func (v *View) allows(path string) bool { return v.allowed[v.ruleFor(path)] != nil }
 
 // ruleFor returns the allowed file or directory that covers a path, or else the root.
@@ -111,19 +124,27 @@ func (v *View) ruleFor(path string) string {
 	return path
 }
 
-// Lacks reports whether only a new View would let the program use one of the shown paths.
-func (v *View) Lacks(shown []string) bool {
-	fresh := NewView(v.hidden, shown)
-	return slices.ContainsFunc(shown, func(path string) bool {
-		path, err := resolve(path)
-		if err != nil || !fresh.allows(path) {
-			return false
+// Lacks returns the first of the paths that has appeared or was replaced, so that only a new View would let the
+// program use it. It returns "" if there is none.
+func (v *View) Lacks(paths []string) string {
+	for _, name := range paths {
+		path, exists := v.follow(name)
+		info, err := os.Lstat(path)
+		if !exists || err != nil {
+			continue
 		}
+		isNeverAllowed := v.split[path] != nil || slices.Contains(v.hidden, path) || v.isHardLink(info)
 		rule := v.ruleFor(path)
 		current, err := os.Lstat(rule) // a rule does not follow a file that was replaced
-		return err != nil || !os.SameFile(v.allowed[rule], current)
-	})
+		if !isNeverAllowed && err == nil && !os.SameFile(v.allowed[rule], current) {
+			return name
+		}
+	}
+	return ""
 }
+
+// Covers reports whether v has all that next has for its named paths.
+func (v *View) Covers(next *View) bool { return v.Lacks(next.granted) == "" }
 
 // Splits reports whether the program cannot create files in a directory.
 func (v *View) Splits(dir string) bool {
@@ -136,20 +157,14 @@ func (v *View) Exposes(hidden []string) bool {
 	return slices.ContainsFunc(secretsAmong(hidden), func(path string) bool { return !slices.Contains(v.hidden, path) && v.allows(path) })
 }
 
-// Missed returns the paths that have appeared in split directories or were replaced there, so that only a new View
-// allows them. In a directory for temporary files only sockets count.
-func (v *View) Missed() (paths []string) {
-	for dir, known := range v.split {
-		info, err := os.Stat(dir)
-		isTemporary := err == nil && info.Mode()&fs.ModeSticky != 0
-		for _, entry := range entriesOf(dir) {
-			path := filepath.Join(dir, entry.Name())
-			isKnown := slices.ContainsFunc(known, func(old fs.FileInfo) bool { return os.SameFile(old, entry) })
-			isIrrelevant := slices.Contains(v.hidden, path) || (isTemporary && entry.Mode()&fs.ModeSocket == 0)
-			if !isKnown && !isIrrelevant {
-				paths = append(paths, path)
-			}
+// Changed returns a split directory whose entries have changed, so that a new View may allow more. It returns "" if
+// there is none. It lists no directory, and ignores those for temporary files, which change all the time.
+func (v *View) Changed() string {
+	for dir, before := range v.split {
+		now, err := os.Lstat(dir)
+		if err == nil && now.Mode()&fs.ModeSticky == 0 && !now.ModTime().Equal(before.ModTime()) {
+			return dir
 		}
 	}
-	return paths
+	return ""
 }

@@ -3,13 +3,15 @@ package confine
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
+	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -41,7 +43,7 @@ func newTree(t *testing.T) (dir string, v *View) {
 	}
 	testkit.Check(t, os.Link(dir+"/etc/token", dir+"/etc/other-name"))
 	testkit.Check(t, os.Symlink("token", dir+"/etc/link"))
-	return dir, NewView([]string{dir + "/site", dir + "/etc/link", dir + "/missing", "/dev/null", ""}, []string{dir + "/site/a/data", dir + "/etc/token"})
+	return dir, NewView([]string{dir + "/site", dir + "/etc/link", dir + "/missing", "/dev/null", ""}, []string{dir + "/site/a/data", dir + "/etc/token"}, nil)
 }
 
 // hasLandlock reports whether the kernel has it. Otherwise it checks that nothing starts unconfined.
@@ -49,16 +51,19 @@ func hasLandlock(t *testing.T) bool {
 	if Supported() {
 		return true
 	}
-	if err := NewView(nil, nil).Start(exec.Command("/bin/true")); !errors.Is(err, ErrUnsupported) {
+	if err := NewView(nil, nil, nil).Start(exec.Command("/bin/true")); !errors.Is(err, ErrUnsupported) {
 		t.Errorf("Start without Landlock = %v, want ErrUnsupported", err)
 	}
 	return false
 }
 
 func TestOnlySecretsAreHidden(t *testing.T) {
-	if !hasLandlock(t) {
-		return
+	if hasLandlock(t) {
+		WithEachVersion(t, testOnlySecretsAreHidden)
 	}
+}
+
+func testOnlySecretsAreHidden(t *testing.T) {
 	dir, v := newTree(t)
 	for command, want := range map[string]bool{
 		"cat site/a/data/db www/page etc/resolv.conf /etc/passwd >/dev/null":      true,
@@ -86,9 +91,12 @@ func TestOnlySecretsAreHidden(t *testing.T) {
 }
 
 func TestSockets(t *testing.T) {
-	if !hasLandlock(t) {
-		return
+	if hasLandlock(t) {
+		WithEachVersion(t, testSockets)
 	}
+}
+
+func testSockets(t *testing.T) {
 	dir, v := newTree(t)
 	for path, want := range map[string]bool{"site/s": !HidesSockets(), "www/s": true} {
 		defer testkit.Must(net.Listen("unix", filepath.Join(dir, path))).Close()
@@ -100,11 +108,14 @@ func TestSockets(t *testing.T) {
 
 func TestLaterFiles(t *testing.T) {
 	dir, v := newTree(t)
+	maps.DeleteFunc(v.split, func(path string, _ os.FileInfo) bool { return !strings.HasPrefix(path, dir) }) // others write there
 	testkit.WriteFile(t, dir+"/www/later", "", 0o600)
-	testkit.Check(t, os.Rename(testkit.WriteFile(t, dir+"/etc/next", "", 0o600), dir+"/etc/resolv.conf"))
-	missed := v.Missed()
-	if !slices.Contains(missed, dir+"/etc/resolv.conf") || slices.Contains(missed, dir+"/www/later") {
-		t.Errorf("Missed = %q, want the replaced file, and not the one in an allowed directory", missed)
+	if changed := v.Changed(); changed != "" {
+		t.Errorf("Changed after a new file in an allowed directory = %q, want none", changed)
+	}
+	testkit.Check(t, os.Chtimes(dir+"/etc", time.Time{}, time.Now().Add(time.Minute))) // as by a later file
+	if changed := v.Changed(); changed != dir+"/etc" {
+		t.Errorf("Changed = %q, want the split directory", changed)
 	}
 	if !v.Exposes([]string{dir + "/www/later"}) || v.Exposes([]string{dir + "/site/key", dir + "/etc/token"}) {
 		t.Error("Exposes is not true for a new secret alone")
@@ -115,7 +126,7 @@ func TestStartReportsTheErrorOfExec(t *testing.T) {
 	if !hasLandlock(t) {
 		return
 	}
-	err := NewView(nil, nil).Start(exec.Command(testkit.TempFile(t, "text", "no program", 0o700)))
+	err := NewView(nil, nil, nil).Start(exec.Command(testkit.TempFile(t, "text", "no program", 0o700)))
 	if !errors.Is(err, syscall.ENOEXEC) {
 		t.Errorf("Start = %v, want ENOEXEC", err)
 	}
@@ -126,11 +137,94 @@ func TestLacks(t *testing.T) {
 	testkit.WriteFile(t, filepath.Join(dir, "later/page"), "content", 0o600)
 	testkit.Check(t, os.Rename(filepath.Join(dir, "www/page"), filepath.Join(dir, "etc/resolv.conf")))
 	for name, want := range map[string]bool{
-		"www": false, "site/a/data/db": false, "missing": false, "etc/token": false,
+		"www": false, "site/a/data/db": false, "missing": false, "etc/token": false, "etc": false, "etc/other-name": false,
 		"later/page": true, "site/b/data": true, "etc/resolv.conf": true,
 	} {
-		if got := v.Lacks([]string{filepath.Join(dir, name)}); got != want {
+		if got := v.Lacks([]string{filepath.Join(dir, name)}) != ""; got != want {
 			t.Errorf("Lacks(%s) = %v, want %v", name, got, want)
+		}
+	}
+}
+
+func TestWatchingCostsNoMoreInALargeDirectory(t *testing.T) {
+	allocations := func(files int) float64 {
+		dir := t.TempDir()
+		for i := range files {
+			testkit.Check(t, os.WriteFile(fmt.Sprint(dir, "/", i), nil, 0o600))
+		}
+		hidden, named := []string{dir + "/0"}, []string{dir + "/1"}
+		v := NewView(hidden, nil, named)
+		maps.DeleteFunc(v.split, func(path string, _ os.FileInfo) bool { return path != dir }) // others write there
+		return testing.AllocsPerRun(10, func() { _, _, _ = v.Changed(), v.Lacks(named), v.Exposes(hidden) })
+	}
+	if small, large := allocations(2), allocations(1000); large > small+10 {
+		t.Errorf("allocations of a check = %v with 1,000 files, want about the %v with 2", large, small)
+	}
+}
+
+func TestPathsIn(t *testing.T) {
+	for setting, want := range map[string]string{
+		"/a/db":                       "/a/db",
+		"/a/db?_journal=WAL":          "/a/db",
+		"file:/a/my%20db?mode=rwc":    "/a/my db",
+		"file:///a/db":                "/a/db",
+		"file://localhost/a/db":       "/a/db",
+		"sqlite:////a/db":             "/a/db",
+		"jdbc:sqlite:/a/db":           "/a/db",
+		"file::memory:":               "",
+		"file:db":                     "",
+		"a/db":                        "",
+		"/usr/bin:/bin":               "",
+		"http://example.i2p/a/db":     "",
+		"postgres://localhost/sqlite": "",
+	} {
+		if got := strings.Join(PathsIn(map[string]any{"table": []any{1, setting}}), " "); got != want {
+			t.Errorf("PathsIn(%q) = %q, want %q", setting, got, want)
+		}
+	}
+}
+
+func TestNamedFilesAreSavedOrReported(t *testing.T) {
+	dir := t.TempDir()
+	secrets := []string{"home/up.toml", "lib/site/key", "lib/site/sites/blog/key", "lib/keys/key", "lib/other/key"}
+	for _, name := range append(secrets, "lib/site/lock", "lib/other/lock", "home/count", "home/app/db", "lib/forum/db", "lib/empty/x") {
+		testkit.WriteFile(t, filepath.Join(dir, name), "content", 0o600)
+	}
+	testkit.WriteFile(t, dir+"/home/read-only", "content", 0o400)
+	for link, target := range map[string]string{
+		"home/link": "../lib/forum", "home/loop": "loop", "home/app/to-key": "../../lib/site/key", "home/app/to-home": "..",
+	} {
+		testkit.Check(t, os.Symlink(target, filepath.Join(dir, link)))
+	}
+	t.Chdir(dir + "/home")
+	hidden := []string{dir + "/home/up.toml", dir + "/lib", dir + "/lib/site", dir + "/lib/keys/key"}
+
+	const saved, reported, ignored = "saved", "reported", "ignored"
+	for name, want := range map[string]string{
+		"home/app/db": saved, "home/app/new": saved, "lib/forum/db": saved, "lib/empty/new": saved, "home/link/db": saved,
+
+		"home/count": reported, "home/new": reported, "home/new/db": reported, "home": reported, "home/up.toml": reported,
+		"lib/db": reported, "lib/keys/db": reported, "lib/site/db": reported, "lib/site/sites/db": reported, "lib/other/db": reported,
+
+		"home/read-only": ignored, "home/loop": ignored, "/": ignored, "/feed/all": ignored, "/dev/stdout": ignored, "/proc/self/cwd": ignored,
+		"home/app/to-key": ignored, "home/app/to-home/count": ignored, // the program could have made these links
+	} {
+		path := name
+		if !filepath.IsAbs(name) {
+			path = filepath.Join(dir, name)
+		}
+		v := NewView(hidden, nil, []string{path})
+		if conflict := v.Conflict(true); strings.Contains(conflict, "save "+path+" ") != (want == reported) {
+			t.Errorf("%s: Conflict = %q, want it %s", name, conflict, want)
+		}
+		if !Supported() {
+			continue
+		}
+		if want == saved && !succeeds(t, v, dir, fmt.Sprintf("echo a >>%[1]s; : >%[1]s-wal; mv %[1]s-wal %[1]s", path)) {
+			t.Errorf("%s cannot be written, journalled and replaced", name)
+		}
+		if succeeds(t, v, dir, "cat "+strings.Join(secrets, " || cat ")) {
+			t.Errorf("naming %s exposes a secret", name)
 		}
 	}
 }

@@ -31,13 +31,19 @@ const (
 		unix.LANDLOCK_ACCESS_FS_MAKE_SYM
 )
 
-// version returns that of the kernel's Landlock, or 0 if it is missing, disabled or filtered.
-func version() int {
+// version returns that of the kernel's Landlock, or 0 if it is missing, disabled or filtered. Each version also
+// works as any earlier one, which tests choose.
+var version = func() int {
+	v, _ := kernelVersion()
+	return v
+}
+
+func kernelVersion() (int, error) {
 	v, _, errno := unix.Syscall(unix.SYS_LANDLOCK_CREATE_RULESET, 0, 0, unix.LANDLOCK_CREATE_RULESET_VERSION)
 	if errno != 0 {
-		return 0
+		return 0, errno
 	}
-	return int(v)
+	return int(v), nil
 }
 
 // Supported reports whether Start works.
@@ -62,6 +68,14 @@ func isAccessible(path string, info fs.FileInfo) bool {
 		return unix.Access(path, unix.X_OK) == nil
 	}
 	return unix.Access(path, unix.R_OK) == nil || unix.Access(path, unix.W_OK) == nil
+}
+
+func isWritable(path string) bool { return unix.Access(path, unix.W_OK) == nil }
+
+// mayBecomeWritable also counts this user's own files, since Landlock does not restrict chmod.
+func mayBecomeWritable(path string) bool {
+	var stat unix.Stat_t
+	return unix.Stat(path, &stat) != nil || int(stat.Uid) == os.Geteuid() || isWritable(path)
 }
 
 func linkCount(info fs.FileInfo) int { return int(info.Sys().(*syscall.Stat_t).Nlink) }
@@ -164,7 +178,10 @@ func launch(path string, args []string) error {
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
 		return err
 	}
-	if err := dropMemoryCapabilities(); err != nil {
+	if err := setMark(); err != nil {
+		return err
+	}
+	if err := dropCapabilities(); err != nil {
 		return err
 	}
 	if _, _, errno := unix.Syscall(unix.SYS_LANDLOCK_RESTRICT_SELF, rulesetFD, 0, 0); errno != 0 {
@@ -173,16 +190,16 @@ func launch(path string, args []string) error {
 	return syscall.Exec(path, args, os.Environ())
 }
 
-// dropMemoryCapabilities gives up those with which root can read other processes despite Landlock. Without new
-// privileges, exec does not return them.
-func dropMemoryCapabilities() error {
+// dropCapabilities gives up those with which root can read other processes despite Landlock, or remove the mark.
+// Without new privileges, exec does not return them.
+func dropCapabilities() error {
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	var sets [2]unix.CapUserData
 	if err := unix.Capget(&header, &sets[0]); err != nil {
 		return err
 	}
 	before := sets
-	for _, capability := range []uint{unix.CAP_SYS_ADMIN, unix.CAP_SYS_PTRACE, unix.CAP_SYS_RAWIO, unix.CAP_PERFMON, unix.CAP_BPF} {
+	for _, capability := range []uint{unix.CAP_SYS_ADMIN, unix.CAP_SYS_PTRACE, unix.CAP_SYS_RAWIO, unix.CAP_PERFMON, unix.CAP_BPF, unix.CAP_SYS_RESOURCE} {
 		set, bit := &sets[capability/32], uint32(1)<<(capability%32)
 		set.Effective &^= bit
 		set.Permitted &^= bit

@@ -4,6 +4,7 @@ package confine
 
 import (
 	"io/fs"
+	"net"
 	"os/exec"
 )
 
@@ -13,9 +14,16 @@ func Supported() bool { return false }
 // HidesSockets reports whether a View also applies to connections to Unix sockets.
 func HidesSockets() bool { return false }
 
+// MayBeConfined reports false, since no program is.
+func MayBeConfined(*net.UnixConn) bool { return false }
+
 // Start returns ErrUnsupported.
 func (v *View) Start(*exec.Cmd) error { return ErrUnsupported }
 
 func isAccessible(string, fs.FileInfo) bool { return true }
+
+func isWritable(string) bool { return false }
+
+func mayBecomeWritable(string) bool { return true }
 
 func linkCount(fs.FileInfo) int { return 1 }

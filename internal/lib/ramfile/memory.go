@@ -45,15 +45,6 @@ func memoryDirs(dir string) (dirs []string, err error) {
 	return dirs, nil
 }
 
-// Dir returns the directory in which this process keeps its files, or "" if there is none.
-func Dir() string {
-	dirs, err := memoryDirs(".")
-	if err != nil {
-		return ""
-	}
-	return dirs[0]
-}
-
 // candidates returns the directories that may be in memory. By default systemd empties a unit's runtime
 // directory at a restart, so only one that is named for Onelease is preferred to /dev/shm.
 func candidates() []string {

@@ -1,5 +1,5 @@
 // Package unixsock creates Unix sockets that only the process's own user and root can connect to.
-// Their clients therefore need no further authentication.
+// That includes plugins on most kernels, so a CookieListener also requires a secret for some requests.
 package unixsock
 
 import (
@@ -27,7 +27,10 @@ var (
 // Listen listens on a socket with mode 0600. The socket is created in a private directory and then
 // moved to path, replacing any stale socket left by a crash. The caller must remove the file after
 // closing the listener.
-func Listen(path string) (net.Listener, error) {
+func Listen(path string) (net.Listener, error) { return listen(path, func() {}) }
+
+// listen is like Listen, and calls prepare just before a socket appears in the file system.
+func listen(path string, prepare func()) (net.Listener, error) {
 	if n := mountOf(path); n != nil {
 		return n.Listen(path)
 	}
@@ -56,6 +59,7 @@ func Listen(path string) (net.Listener, error) {
 		return nil, fmt.Errorf("socket: %w", err)
 	}
 	ln.(*net.UnixListener).SetUnlinkOnClose(false) // the socket is renamed below
+	prepare()
 	if err := errors.Join(os.Chmod(staged, 0o600), os.Rename(staged, path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("socket: %w", err), ln.Close())
 	}
@@ -64,8 +68,8 @@ func Listen(path string) (net.Listener, error) {
 
 // Transport returns an HTTP transport that sends each request to the socket at path, regardless of
 // the host in its URL. Requests fail with ErrLongPath if path is too long. Use IsUnreachable to
-// recognise connection failures.
-func Transport(path string) *http.Transport {
+// recognise connection failures. Each request carries the socket's cookie, if that can be read.
+func Transport(path string) http.RoundTripper {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		if n := mountOf(path); n != nil {
 			return n.Dial(ctx, path)
@@ -75,7 +79,7 @@ func Transport(path string) *http.Transport {
 		}
 		return new(net.Dialer).DialContext(ctx, "unix", path)
 	}
-	return &http.Transport{DisableKeepAlives: true, DialContext: dial}
+	return cookieTransport{path, &http.Transport{DisableKeepAlives: true, DialContext: dial}}
 }
 
 // IsUnreachable reports whether err is a failure to connect: the socket does not exist, its process

@@ -162,7 +162,7 @@ func post(ctx context.Context, transport http.RoundTripper, host, path string, i
 
 	switch response.StatusCode {
 	case http.StatusOK:
-	case http.StatusConflict:
+	case http.StatusConflict, http.StatusForbidden:
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxMessage))
 		return refusal(strings.TrimSpace(string(text)))
 	default:

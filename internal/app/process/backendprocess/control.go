@@ -13,6 +13,8 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/app/services/serviceset"
@@ -29,7 +31,7 @@ func ControlPath(dir string) string { return filepath.Join(dir, "control.sock") 
 // HTTP with JSON. A nil Control serves nothing.
 type Control struct {
 	path string
-	ln   net.Listener
+	ln   *unixsock.CookieListener
 }
 
 // OpenControl listens on a socket at path. It returns nil if the path is empty. It returns
@@ -38,7 +40,7 @@ func OpenControl(path string) (*Control, error) {
 	if path == "" {
 		return nil, nil
 	}
-	ln, err := unixsock.Listen(path)
+	ln, err := unixsock.ListenWithCookie(path)
 	switch {
 	case errors.Is(err, unixsock.ErrLongPath):
 		return nil, userfile.Mark(fmt.Errorf("control: %w, with --control", err), ErrConfig)
@@ -65,6 +67,7 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 		return func() {}
 	}
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	c.ln.Guard(server, needsCookie)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -77,6 +80,19 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 		c.Close()
 		<-done
 	}
+}
+
+// openRoutes are the first segments of the paths that yield no key or secret setting, and run no program. Scripts
+// use them without the cookie. A new route needs it, unless it is added here.
+var openRoutes = []string{
+	"", "status", "site", "paths", "metrics", "livez", "readyz", "chosen", "status.json", "report.json", "history.json", "debug",
+	"page.css", "page.js", "dom.js", "report.js", "events.js", "charts.js",
+	"visitors", "drain", "undrain", "retire", "visit", "lookup",
+}
+
+func needsCookie(r *http.Request) bool {
+	first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
+	return !slices.Contains(openRoutes, first)
 }
 
 // controlHandler returns the handler for the control socket: GET /status and /services, POST

@@ -31,6 +31,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
 )
@@ -100,7 +101,7 @@ func (d *Daemon) prepare() (err error) {
 // secrets returns the files and directories that plugins must not use.
 func (d *Daemon) secrets() []string {
 	c := &d.cfg
-	paths := []string{c.Keys, c.Control, c.AdminTLSKey, c.AdminTokenFile, serviceset.SocketOf(c.Admin)}
+	paths := []string{c.Keys, c.Control, unixsock.CookiePath(c.Control), c.AdminTLSKey, c.AdminTokenFile, serviceset.SocketOf(c.Admin)}
 	for _, r := range c.OwnRouters {
 		paths = append(paths, r.Access)
 	}

@@ -29,7 +29,9 @@ func (h *host) readOwnFile() rollout.Settings {
 	for _, s := range c.sites() {
 		digests := map[string]string{}
 		for key, setting := range flatten(s) {
-			if key != "hops" && key != "tunnels" && key != "keys" { // they still have an effect
+			hasEffect := key == "hops" || key == "tunnels" || key == "keys"
+			isUnrecorded := strings.HasSuffix(key, " unconfined") && setting.value == "false" // as in release 0.7's records
+			if !hasEffect && !isUnrecorded {
 				digests[key] = digestOf(setting.value)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/unixsock"
 )
 
 // dataLoss is the name with which an operator accepts that a plugin's data is no longer used.
@@ -25,7 +26,20 @@ func (p *Process) secrets() []string {
 	if c == nil {
 		c = &p.cfg
 	}
-	paths := []string{c.Dir, c.Replaces, c.File, c.Control, c.Join, c.PassphraseFile, c.AdminTLSKey, c.AdminTokenFile, serviceset.SocketOf(c.Admin)}
+	return c.secrets()
+}
+
+// confinementNotes returns a plan's lines about the plugins of a site whose settings conflict with their confinement.
+func (c *Config) confinementNotes(site SiteConfig) (notes []string) {
+	services := serviceset.Config{Services: site.Services, Dir: SiteDir(c.Dir, site.Name), Plugins: c.Plugins}
+	for _, note := range services.ConfinementNotes(c.secrets()) {
+		notes = append(notes, "site "+site.Called()+": "+note)
+	}
+	return notes
+}
+
+func (c *Config) secrets() []string {
+	paths := []string{c.Dir, c.Replaces, c.File, c.Control, unixsock.CookiePath(c.Control), c.Join, c.PassphraseFile, c.AdminTLSKey, c.AdminTokenFile, serviceset.SocketOf(c.Admin)}
 	for _, s := range c.sites() {
 		paths = append(paths, s.Keys, s.Clients)
 	}

@@ -50,10 +50,16 @@ func flatten(s SiteConfig) map[string]setting {
 	for _, service := range s.Services {
 		name := "service " + service.Called()
 		all[name] = setting{value: cmp.Or(service.Builtin, service.Plugin, service.Path), common: cmp.Or(service.Builtin, "plugin")}
-		for key, value := range map[string]any{"start-limit": service.StartLimit, "unmanaged-data": service.UnmanagedData, "unconfined": service.Unconfined} {
+		for key, value := range map[string]any{"start-limit": service.StartLimit, "unmanaged-data": service.UnmanagedData} {
 			if !reflect.ValueOf(value).IsZero() {
 				all[name+" "+key] = setting{value: fmt.Sprint(value)}
 			}
+		}
+		if service.Unconfined != nil {
+			all[name+" unconfined"] = setting{value: fmt.Sprint(*service.Unconfined)}
+		}
+		for key, value := range service.Env {
+			all[name+" env "+key] = setting{value: fmt.Sprint(value), secret: true}
 		}
 		settings, _ := service.ConfiguredSettings() // Config.Check reports the error
 		for key, value := range settings {

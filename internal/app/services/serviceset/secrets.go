@@ -1,13 +1,19 @@
 package serviceset
 
 import (
+	"cmp"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/confine"
-	"github.com/onelease/onelease/internal/lib/ramfile"
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // packagedDirs match the directories of the packaged units. These share one user, so a plugin could otherwise read
@@ -26,22 +32,67 @@ func SocketOf(address string) string {
 	return ""
 }
 
-// hidden is the value of plugin.Config.Hidden.
+// hidden is the value of plugin.Config.Hidden. It omits Onelease's files in /tmp and /dev/shm, which hold no usable
+// secret, since plugins could otherwise create no file there.
 func (set *Set) hidden() []string {
-	paths := []string{set.config.Dir, set.config.Plugins, ramfile.Dir()}
+	var secrets []string
+	if set.secrets != nil {
+		secrets = set.secrets()
+	}
+	return set.config.hiddenWith(secrets)
+}
+
+func (c *Config) hiddenWith(secrets []string) []string {
+	paths := append([]string{c.Dir, c.Plugins}, secrets...)
 	for _, pattern := range packagedDirs {
 		dirs, _ := filepath.Glob(pattern)
 		paths = append(paths, dirs...)
 	}
-	if set.secrets != nil {
-		paths = slices.Concat(paths, set.secrets())
-	}
 	return paths
 }
 
-func (u *unit) checkConfinement(s *admin.Snapshot) {
-	if !u.snapshot().Unconfined && !confine.Supported() {
-		s.Advise("confinement "+u.Name, false, "", "the plugin can read the site's keys, since Landlock is missing or disabled: "+
-			"use Linux 5.19 or later with landlock in /sys/kernel/security/lsm, or accept that with unconfined = true")
+func (u *unit) checkConfinement(s *admin.Snapshot, stats plugin.Stats) {
+	service := u.snapshot()
+	problem := ""
+	switch {
+	case service.isUnconfined():
+	case !confine.Supported():
+		problem = "the plugin can read the site's keys, since Landlock is missing or disabled: " +
+			"use Linux 5.19 or later with landlock in /sys/kernel/security/lsm, or accept that with unconfined = true"
+	case len(stats.Instances) > 0:
+		problem = stats.Instances[0].ConfinementProblem
 	}
+	if problem != "" {
+		s.Advise("confinement "+u.Name, false, "", problem)
+	}
+}
+
+// ConfinementNotes returns the conflicts that the check of confinement would report for the Services, for a plan.
+// The secrets are those of SetSecrets.
+func (c *Config) ConfinementNotes(secrets []string) (notes []string) {
+	for _, s := range c.Services {
+		if s.Builtin != "" || s.isUnconfined() || !confine.Supported() {
+			continue
+		}
+		named := confine.PathsIn(s.effectiveSettings(c.Plugins), s.Env)
+		hidden := slices.AppendSeq(c.hiddenWith(secrets), maps.Keys(userfile.ProtectedPaths()))
+		view := confine.NewView(hidden, []string{plugindata.Of(c.Dir, s.Name).Data()}, named)
+		if conflict := view.Conflict(s.Unconfined != nil); conflict != "" {
+			notes = append(notes, "service "+s.Name+": "+conflict)
+		}
+	}
+	return notes
+}
+
+// effectiveSettings is like ConfiguredSettings, but includes those that are registered in a catalog. It ignores
+// errors, which New reports.
+func (s *Service) effectiveSettings(plugins string) tomlconf.Table {
+	text := ""
+	if c, err := catalog.Open(cmp.Or(s.Catalog, plugins)); err == nil && s.Plugin != "" {
+		entry, _ := c.Info(s.Plugin)
+		text, _ = c.Settings(entry)
+	}
+	text, _ = s.mergeSettings(text)
+	settings, _ := tomlconf.ParseTable(text)
+	return settings
 }

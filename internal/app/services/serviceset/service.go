@@ -36,8 +36,11 @@ type Service struct {
 
 	StartLimit    backend.Duration `toml:"start-limit" value:"duration" example:"10m" comment:"how long a plugin may take to start and to open a port, as for a migration; 5m by default" reload:"yes"`
 	UnmanagedData bool             `toml:"unmanaged-data" default:"false" comment:"a plugin's files are a cache, or replicated by itself, and need no care" reload:"yes"`
-	Unconfined    bool             `toml:"unconfined" default:"false" comment:"let a plugin use all files of Onelease's user, including the keys" reload:"yes"`
+	Unconfined    *bool            `toml:"unconfined" example:"true" comment:"let a plugin use all files of Onelease's user, including the keys; by default only if it could otherwise not save a file in its settings" reload:"yes"`
+	Env           tomlconf.Table   `toml:"env" example:"{ LANG = \"C.UTF-8\" }" comment:"a plugin's environment variables" reload:"yes"`
 
+	// NoTLS is plugin.Config.NoTLS, for a program that runs by Path.
+	NoTLS bool `toml:"-"`
 	// Catalog, if set, replaces Config.Plugins for this service.
 	Catalog string `toml:"-"`
 	// Deployed means that the program comes from a revision, and changes only with that.
@@ -60,9 +63,14 @@ func (s *Service) check(plugins bool) (key string, err error) {
 	case s.Builtin != "" && builtins[s.Builtin] == nil:
 		return "builtin", fmt.Errorf("no built-in service %q: want one of %s", s.Builtin, strings.Join(Builtins(), ", "))
 	case s.Builtin != "" && s.conditions() != (conditions{}):
-		return "builtin", errors.New("start-limit, unmanaged-data and unconfined apply only to plugins")
+		return "builtin", errors.New("env, start-limit, unmanaged-data and unconfined apply only to plugins")
 	case s.StartLimit < 0:
 		return "start-limit", errors.New("start-limit must not be negative")
+	}
+	for name, value := range s.Env {
+		if _, ok := value.(string); !ok {
+			return "env", fmt.Errorf("env: the value of %s must be a string in quotes", name)
+		}
 	}
 	if s.Name == "" { // a complete entry may be in use, and must not be written
 		s.Name = s.Called()
@@ -74,10 +82,21 @@ func (s *Service) check(plugins bool) (key string, err error) {
 type conditions struct {
 	startLimit                backend.Duration
 	unmanagedData, unconfined bool
+	env                       string
 }
 
 func (s *Service) conditions() conditions {
-	return conditions{s.StartLimit, s.UnmanagedData, s.Unconfined}
+	return conditions{s.StartLimit, s.UnmanagedData, s.isUnconfined(), strings.Join(s.environment(), "\x00")}
+}
+
+func (s *Service) isUnconfined() bool { return s.Unconfined != nil && *s.Unconfined }
+
+// environment returns the value of plugin.Config.Env.
+func (s *Service) environment() (env []string) {
+	for _, name := range slices.Sorted(maps.Keys(s.Env)) {
+		env = append(env, fmt.Sprintf("%s=%s", name, s.Env[name]))
+	}
+	return env
 }
 
 // defaultStartLimit is generous, since a release may migrate its data, and a slow one has not failed.

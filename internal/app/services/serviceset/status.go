@@ -181,7 +181,7 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 			stats := u.plugin.Stats()
 			MeasureService(s, u.Name, stats)
 			u.checkVersion(s, stats)
-			u.checkConfinement(s)
+			u.checkConfinement(s, stats)
 		}
 	}
 	set.checkData(s)

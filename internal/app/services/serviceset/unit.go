@@ -93,9 +93,10 @@ func (set *Set) prepareUnit(s Service, temp string, mustStart bool) (*unit, erro
 func (u *unit) source(s *Service) (cfg plugin.Config, err error) {
 	cfg = plugin.Config{
 		Name: s.Name, Path: s.Path, Entry: s.Plugin, StartLimit: s.startLimit(), UnmanagedData: s.UnmanagedData,
+		Env: s.environment(), NoTLS: s.NoTLS, MayRunUnconfined: s.Unconfined == nil,
 		Edit: func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) },
 	}
-	if !s.Unconfined {
+	if !s.isUnconfined() {
 		cfg.Hidden = u.set.hidden
 	}
 	if s.Plugin != "" {
@@ -146,7 +147,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 			return "", err
 		}
 		settings, err := s.mergeSettings("")
-		return fmt.Sprint(s.Path, sum, s.conditions(), settings), err
+		return fmt.Sprint(s.Path, sum, s.conditions(), s.Unconfined == nil, settings), err
 	}
 	plugins, err := catalog.Open(cmp.Or(s.Catalog, u.set.config.Plugins))
 	if err != nil {
@@ -161,7 +162,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		return "", err
 	}
 	settings, err = s.mergeSettings(settings)
-	return fmt.Sprint(s.Plugin, s.Catalog, entry.SHA256, entry.NoTLS, entry.Limits, s.conditions(), settings), err
+	return fmt.Sprint(s.Plugin, s.Catalog, entry.SHA256, entry.NoTLS, entry.Limits, s.conditions(), s.Unconfined == nil, settings), err
 }
 
 // reloadBy passes the current program and settings to a method of the plugin's supervisor.
@@ -202,6 +203,7 @@ func (u *unit) setSettings(s *Service) {
 	defer u.mu.Unlock()
 	u.Plugin, u.Path, u.Settings, u.SettingsFile = s.Plugin, s.Path, s.Settings, s.SettingsFile
 	u.StartLimit, u.UnmanagedData, u.Unconfined = s.StartLimit, s.UnmanagedData, s.Unconfined
+	u.Env = s.Env
 	u.Catalog = s.Catalog
 	u.Deployed = s.Deployed
 }

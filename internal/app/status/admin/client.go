@@ -80,7 +80,7 @@ func (c *Client) Report(ctx context.Context) (Report, error) {
 const maxCA = 1 << 20
 
 // transport returns the transport to the node, and the URL of its status.
-func (c *Client) transport() (*http.Transport, string, error) {
+func (c *Client) transport() (http.RoundTripper, string, error) {
 	if path, ok := strings.CutPrefix(c.Addr, Unix); ok {
 		return unixsock.Transport(path), "http://localhost/status.json", nil
 	}

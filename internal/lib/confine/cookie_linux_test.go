@@ -1,0 +1,120 @@
+package confine_test
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/lib/unixsock"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// clientName makes the test binary a client. Its arguments are a kind of client, the socket and the path.
+const clientName = "client"
+
+func init() {
+	if os.Args[0] == clientName {
+		fmt.Print(request(os.Args[1], os.Args[2], os.Args[3]))
+		os.Exit(0)
+	}
+}
+
+// request returns the status of a response, or 0 if the socket is unreachable.
+func request(kind, socket, path string) int {
+	r := testkit.Must(http.NewRequest(http.MethodGet, "http://backend"+path, nil))
+	var transport http.RoundTripper = &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+		return net.Dial("unix", socket)
+	}}
+	switch kind {
+	case "current":
+		transport = unixsock.Transport(socket)
+	case "script":
+		r.Header.Set("User-Agent", "curl")
+	case "unmarked":
+		_ = unix.Setrlimit(unix.RLIMIT_LOCKS, &unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}) // must fail
+	}
+	response, err := transport.RoundTrip(r)
+	if err != nil {
+		return 0
+	}
+	response.Body.Close()
+	return response.StatusCode
+}
+
+// hasPeerPidfd reports whether the kernel can identify the peer of a socket.
+func hasPeerPidfd() bool {
+	pair := testkit.Must(unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0))
+	defer unix.Close(pair[0])
+	defer unix.Close(pair[1])
+	pidfd, err := unix.GetsockoptInt(pair[0], unix.SOL_SOCKET, unix.SO_PEERPIDFD)
+	return err == nil && unix.Close(pidfd) == nil
+}
+
+func client(kind, socket, path string) *exec.Cmd {
+	return &exec.Cmd{Path: testkit.Must(os.Executable()), Args: []string{clientName, kind, socket, path}}
+}
+
+func TestConfinedProgramLacksTheCookie(t *testing.T) {
+	dir := t.TempDir()
+	socket := filepath.Join(dir, "s")
+	ln := testkit.Must(unixsock.ListenWithCookie(socket))
+	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
+	ln.Guard(server, func(r *http.Request) bool { return r.URL.Path == "/keys" })
+	go server.Serve(ln)
+	defer server.Close()
+
+	confine.WithEachVersion(t, func(t *testing.T) {
+		view := confine.NewView([]string{dir}, nil, nil)
+		for _, test := range []struct{ kind, path, want string }{
+			{"current", "/keys", "403"}, {"earlier", "/keys", "403"}, {"unmarked", "/keys", "403"}, {"script", "/status", "200"},
+		} {
+			if confine.HidesSockets() {
+				test.want = "0"
+			}
+			cmd, out := client(test.kind, socket, test.path), new(strings.Builder)
+			cmd.Stdout = out
+			testkit.Check(t, view.Start(cmd))
+			testkit.Check(t, cmd.Wait())
+			if out.String() != test.want {
+				t.Errorf("status of %s for a confined %s client = %s, want %s", test.path, test.kind, out, test.want)
+			}
+		}
+	})
+
+	earlier := http.StatusOK
+	if confine.Supported() && !hasPeerPidfd() {
+		earlier = http.StatusForbidden
+	}
+	for kind, want := range map[string]int{"current": http.StatusOK, "earlier": earlier, "script": http.StatusForbidden} {
+		if got := string(testkit.Must(client(kind, socket, "/keys").Output())); got != fmt.Sprint(want) {
+			t.Errorf("status for an unconfined %s client = %s, want %d", kind, got, want)
+		}
+	}
+}
+
+// TestExitedPeerMayBeConfined checks that a PID is not believed once it can belong to another process.
+func TestExitedPeerMayBeConfined(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "s")
+	ln := testkit.Must(net.Listen("unix", socket))
+	defer ln.Close()
+	cmd := client("earlier", socket, "/")
+	testkit.Check(t, cmd.Start())
+	defer cmd.Wait()
+	conn := testkit.Must(ln.Accept()).(*net.UnixConn)
+	defer conn.Close()
+
+	testkit.Check(t, cmd.Process.Signal(syscall.SIGKILL))
+	io.Copy(io.Discard, conn)
+	testkit.Until(t, "the peer is doubted", func() bool { return confine.MayBeConfined(conn) || !confine.Supported() })
+}

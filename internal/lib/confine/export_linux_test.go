@@ -1,0 +1,19 @@
+package confine
+
+import (
+	"fmt"
+	"testing"
+)
+
+// WithEachVersion runs a test with each version of Landlock that has brought a change for a View, and that the
+// kernel has. Version 8 is the last one without sockets.
+func WithEachVersion(t *testing.T, test func(*testing.T)) {
+	kernel := version
+	defer func() { version = kernel }()
+	for _, v := range []int{minVersion, truncateVersion, socketsVersion - 1, socketsVersion} {
+		if v <= kernel() {
+			version = func() int { return v }
+			t.Run(fmt.Sprint("version ", v), test)
+		}
+	}
+}

@@ -1,0 +1,160 @@
+package confine
+
+import (
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// A program may save the files that its settings name. To create, replace or journal a file, it needs the directory.
+
+// fileURI matches a file: URI, or SQLite's address in the common database libraries, and captures the path.
+var fileURI = regexp.MustCompile(`^(?:file:(?://localhost)?|[a-z:]*sqlite[a-z0-9+]*:)(/[^?#]*)`)
+
+// PathsIn returns the absolute paths among the strings in decoded TOML values, sorted.
+func PathsIn(values ...any) (paths []string) {
+	for _, value := range values {
+		switch v := value.(type) {
+		case string:
+			if path := pathOf(v); path != "" {
+				paths = append(paths, filepath.Clean(path))
+			}
+		case []any:
+			paths = append(paths, PathsIn(v...)...)
+		case map[string]any:
+			paths = append(paths, PathsIn(slices.Collect(maps.Values(v))...)...)
+		}
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
+// pathOf returns the absolute path that a setting names, or "".
+func pathOf(setting string) string {
+	if match := fileURI.FindStringSubmatch(setting); match != nil {
+		path, _ := url.PathUnescape(match[1])
+		return path
+	}
+	isSearchPath := strings.Contains(setting, ":/")
+	if !filepath.IsAbs(setting) || isSearchPath {
+		return ""
+	}
+	path, _, _ := strings.Cut(setting, "?") // database drivers take options there
+	return path
+}
+
+// showNamed allows the named paths, and the directories in which they are saved if those hold no secret.
+func (v *View) showNamed(named []string) {
+	dirs := map[string]string{}
+	for _, name := range named {
+		path, exists := v.follow(name)
+		if path == "" || path == "/" { // "/feed" is more likely a part of a URL than a new file
+			continue
+		}
+		if exists {
+			v.show(path)
+			v.granted = append(v.granted, path)
+		}
+
+		dir := savingDir(path)
+		if dir == "" {
+			continue
+		}
+		dirs[name] = dir
+		if !v.leadsToHidden(dir) && !belongsToNode(dir) {
+			v.show(dir)
+			v.granted = append(v.granted, dir)
+		}
+	}
+	for _, name := range named {
+		if dir := dirs[name]; dir != "" && !v.allows(dir) {
+			v.unsavable = append(v.unsavable, name)
+		}
+	}
+}
+
+// savingDir returns the directory that a program needs to save at an existing path. It returns "" if an unconfined
+// program could not save there either.
+func savingDir(path string) string {
+	info, err := os.Stat(path)
+	switch {
+	case err != nil, info.Mode().Perm()&0o222 == 0, !isWritable(path): // the mode also counts for root
+		return ""
+	case info.IsDir():
+		return path
+	case info.Mode().IsRegular():
+		return savingDir(filepath.Dir(path))
+	}
+	return ""
+}
+
+// belongsToNode reports whether dir is the directory of any Onelease process, or lies within one. Its secrets are
+// not listed one by one.
+func belongsToNode(dir string) bool {
+	for ; dir != "/"; dir = filepath.Dir(dir) {
+		for _, marker := range []string{"lock", "control.sock"} {
+			if _, err := os.Lstat(filepath.Join(dir, marker)); err == nil {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// maxLinks is the kernel's limit on the symbolic links in one path.
+const maxLinks = 40
+
+// follow resolves an absolute path, or else the part of it that exists. It returns "" for a path with a link that
+// the program could have made to get at a secret. So it does for /proc, which means other files to each process.
+func (v *View) follow(name string) (path string, exists bool) {
+	path = "/"
+	steps := strings.Split(name, "/")
+	for links := 0; len(steps) > 0; {
+		next := filepath.Join(path, steps[0])
+		steps = steps[1:]
+		info, err := os.Lstat(next)
+		switch {
+		case next == "/proc":
+			return "", false
+		case err != nil:
+			return path, false
+		case info.Mode()&fs.ModeSymlink == 0:
+			path = next
+			continue
+		}
+
+		links++
+		target, err := os.Readlink(next)
+		isFrozen := v.leadsToHidden(path) || slices.Contains(v.hidden, path)
+		isTrusted := isFrozen || !mayBecomeWritable(path)
+		if err != nil || links > maxLinks || !isTrusted {
+			return "", false
+		}
+		if filepath.IsAbs(target) {
+			path = "/"
+		}
+		steps = append(strings.Split(target, "/"), steps...)
+	}
+	return path, true
+}
+
+// Conflict returns "" unless the View would keep a plugin from saving a named path. Otherwise it returns a warning
+// with the remedies, which says whether the plugin stays confined all the same.
+func (v *View) Conflict(staysConfined bool) string {
+	if len(v.unsavable) == 0 {
+		return ""
+	}
+	paths := strings.Join(v.unsavable, ", ")
+	const move = "move that to a directory of its own, outside Onelease's; or make it read-only with chmod a-w, and reload the plugin"
+	if staysConfined {
+		return fmt.Sprintf("the plugin is confined, and cannot save %s beside Onelease's secrets: %s; or set unconfined = true", paths, move)
+	}
+	return fmt.Sprintf("the plugin runs unconfined and can read the site's keys, since it must be able to save %s beside Onelease's secrets: %s; "+
+		"or decide with unconfined = true or false", paths, move)
+}
