@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,6 +25,8 @@ const pluginProxy = "127.0.0.1:4444"
 type simnetFlags struct {
 	simnetprocess.Config
 	plugin, settings, dir string
+	env                   []string
+	noTLS, unconfined     bool
 }
 
 func simnetCommand() *cobra.Command {
@@ -37,6 +41,7 @@ With --plugin PATH it serves that plugin, prints its URL and a proxy for your br
 reloads it whenever PATH or its --settings change. A version that "onelease up" would refuse
 is refused here too, and the old one keeps serving. The plugin's data survives reloads, and
 with --dir also the end of simnet. The proxy is at 127.0.0.1:4444 unless you give another.
+The plugin is confined as in "onelease up", and inherits only the variables that --env names.
 
 With --edge DIR it runs 14 Onelease routers, and prepares DIR for an i2pd that joins them.
 Start that with "i2pd --datadir DIR", and use it as an edge with --router NAME=DIR.
@@ -49,7 +54,8 @@ first tunnels are built within a second, unless you give --slow. From another te
 "onelease simnet kill", "hang" and "start" control these routers. The network has small
 sites at zzz.i2p, i2p-projekt.i2p and idk.i2p.
 
---http-proxy is a visitor's proxy into the network, for a browser or curl -x.
+--http-proxy is a visitor's proxy into the network, for a browser or curl -x. It also accepts
+CONNECT, for other protocols such as SSH and gRPC.
 With --public-profile, each proxy is a visitor as on the public network: its round trip is
 usually 1 to 5 s and changes every ten minutes, its speed is 5 to 50 kB/s, and it has
 losses and pauses. Use that to try your application's timeouts.
@@ -72,6 +78,9 @@ losses and pauses. Use that to try your application's timeouts.
 	flags.StringVar(&f.plugin, "plugin", "", "`path` of a plugin to serve, and to reload when it changes")
 	flags.StringVar(&f.settings, "settings", "", "TOML `file` with the plugin's settings")
 	flags.StringVar(&f.dir, "dir", "", "`directory` that keeps the plugin's data and address; by default a temporary one")
+	flags.StringArrayVar(&f.env, "env", nil, "`name` of an environment variable to pass on to the plugin; repeatable")
+	flags.BoolVar(&f.noTLS, "no-tls", false, "the plugin does not implement TLS on its control socket")
+	flags.BoolVar(&f.unconfined, "unconfined", false, "let the plugin use all your files; =false confines it even if it then cannot save a file")
 	flags.StringArrayVar(&f.I2CP, "i2cp", nil, "`host:port` of a router's I2CP; repeatable, one router each")
 	flags.StringArrayVar(&f.Proxy, "http-proxy", nil, "`host:port` of a proxy into the network; repeatable, one client each")
 	flags.StringArrayVar(&f.Edges, "edge", nil, "new `directory` to prepare for an i2pd that joins the network; repeatable")
@@ -123,7 +132,7 @@ func (f *simnetFlags) check(cmd *cobra.Command) error {
 // setPlugin applies --plugin, and the flags that belong to it.
 func (f *simnetFlags) setPlugin(cmd *cobra.Command) error {
 	if f.plugin == "" {
-		for _, flag := range []string{"settings", "dir"} {
+		for _, flag := range []string{"settings", "dir", "env", "no-tls", "unconfined"} {
 			if cmd.Flags().Changed(flag) {
 				return wrongUse(cmd, fmt.Errorf("--%s requires --plugin", flag))
 			}
@@ -137,7 +146,18 @@ func (f *simnetFlags) setPlugin(cmd *cobra.Command) error {
 	}
 
 	service := parseProgram(f.plugin)
-	service.SettingsFile = f.settings
+	service.SettingsFile, service.NoTLS, service.Env = f.settings, f.noTLS, map[string]any{}
+	if cmd.Flags().Changed("unconfined") {
+		service.Unconfined = &f.unconfined
+	}
+	for _, variable := range f.env {
+		name, _, hasValue := strings.Cut(variable, "=")
+		value, isSet := os.LookupEnv(name)
+		if hasValue || !isSet { // other users can read a command line
+			return wrongUse(cmd, fmt.Errorf("--env takes the name of a variable that is set: run %s=VALUE onelease simnet --env %[1]s", name))
+		}
+		service.Env[name] = value
+	}
 	f.Plugin = &simnetprocess.Plugin{Service: service, Dir: f.dir, Logger: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))}
 	if len(f.Proxy) == 0 {
 		f.Proxy = []string{pluginProxy}

@@ -2,13 +2,16 @@ package main
 
 import (
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -61,4 +64,31 @@ func TestSimnetPluginBadInput(t *testing.T) {
 	fails(t, exitUsage, []string{missing}, "", "simnet", "--plugin", missing, "--http-proxy", freeAddr(t))
 	fails(t, exitUsage, []string{"--plugin", "--network"}, "", "simnet", "--plugin", missing, "--network", missing)
 	fails(t, exitUsage, []string{"--dir requires --plugin"}, "", "simnet", "--network", missing, "--dir", missing)
+	fails(t, exitUsage, []string{"KEY=VALUE onelease simnet --env KEY"}, "", "simnet", "--plugin", missing, "--env", "KEY=1")
+	fails(t, exitUsage, []string{"variable that is set"}, "", "simnet", "--plugin", missing, "--env", "ONELEASE_UNSET")
+}
+
+// TestSimnetRunsAnyPlugin runs one without TLS, as those in other languages are, and visits it through CONNECT.
+func TestSimnetRunsAnyPlugin(t *testing.T) {
+	skipDeployments(t)
+	settings := testkit.TempFile(t, "settings.toml", "root = '/proc/self/cwd'", 0o644)
+	app := scriptPlugin(t, "app", `[ -z "$PLUGIN_CLIENT_CERT" ] || exit 1
+		{ printf %s "$GREETING"; cat ../../../destination.dat >/dev/null 2>&1 && printf y || printf n; } >index.html`)
+	for flag, readsKey := range map[string]bool{"--unconfined": true, "--unconfined=false": !confine.Supported()} {
+		proxy := freeAddr(t)
+		cmd := program(t, "simnet", "--plugin", app, "--settings", settings, "--http-proxy", proxy, "--no-tls", "--env", "GREETING", flag)
+		simnet := &process{t: t}
+		cmd.Env, cmd.Stdout = append(cmd.Env, "GREETING=hello"), simnet
+		simnet.cmd = startCommand(t, cmd).cmd
+		simnet.awaitLog("http://plugin.i2p/")
+
+		conn := testkit.Must(net.Dial("tcp", proxy))
+		io.WriteString(conn, "CONNECT plugin.i2p:80 HTTP/1.0\r\n\r\nGET / HTTP/1.0\r\n\r\n")
+		response, _ := io.ReadAll(conn)
+		conn.Close()
+		if want := map[bool]string{true: "helloy", false: "hellon"}[readsKey]; !strings.HasSuffix(string(response), want) {
+			t.Errorf("response with %s = %q, want the page %q", flag, response, want)
+		}
+		simnet.stop()
+	}
 }

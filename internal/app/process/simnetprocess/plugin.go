@@ -40,7 +40,7 @@ const (
 // A Plugin is a plugin under development. It runs as in "onelease up", so a changed file is a release, with the
 // same tests and the same care for its data.
 type Plugin struct {
-	// Service has the Name, the Path and the SettingsFile.
+	// Service is the plugin, which runs by its Path.
 	Service serviceset.Service
 	// Dir, if set, keeps the plugin's data and address. The site's other state is always temporary, since it would
 	// describe a network that no longer exists.
@@ -56,7 +56,7 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 		Members: 1, Link: simnet.Link{Latency: f.Latency}, Slow: f.Slow, Seed: f.Seed, Names: demo.Names, PublicProfile: f.PublicProfile,
 	})
 	defer network.Close()
-	temp, err := os.MkdirTemp("", "onelease-simnet-")
+	temp, err := makeSiteDir()
 	if err != nil {
 		return err
 	}
@@ -102,6 +102,23 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 		return nil
 	})
 	return group.Wait()
+}
+
+// maxCacheDir leaves room for the control socket's path.
+const maxCacheDir = 55
+
+// makeSiteDir creates the site's temporary directory. It avoids /tmp unless $TMPDIR is set, since a confined plugin
+// can create no file beside that directory.
+func makeSiteDir() (string, error) {
+	cache, err := os.UserCacheDir()
+	if err == nil && os.Getenv("TMPDIR") == "" && len(cache) <= maxCacheDir {
+		parent := filepath.Join(cache, "onelease")
+		_ = os.MkdirAll(parent, 0o700) // MkdirTemp fails too
+		if dir, err := os.MkdirTemp(parent, "simnet-"); err == nil {
+			return dir, nil
+		}
+	}
+	return os.MkdirTemp("", "onelease-simnet-")
 }
 
 // keep makes a site use the keys and the data in dir, and creates them if necessary. It returns the directory
