@@ -69,16 +69,20 @@ func TestSimnetPluginBadInput(t *testing.T) {
 }
 
 // TestSimnetRunsAnyPlugin runs one without TLS, as those in other languages are, and visits it through CONNECT.
+// It needs /tmp and /dev/shm, so the user's files are elsewhere.
 func TestSimnetRunsAnyPlugin(t *testing.T) {
 	skipDeployments(t)
-	settings := testkit.TempFile(t, "settings.toml", "root = '/proc/self/cwd'", 0o644)
+	home := testkit.Must(os.MkdirTemp("/var/tmp", "home"))
+	t.Cleanup(func() { os.RemoveAll(home) })
+	settings := testkit.WriteFile(t, home+"/settings.toml", "root = '/proc/self/cwd'", 0o644)
 	app := scriptPlugin(t, "app", `[ -z "$PLUGIN_CLIENT_CERT" ] || exit 1
+		rm "$(mktemp -p /tmp)" "$(mktemp -p /dev/shm)" || GREETING='no temporary files'
 		{ printf %s "$GREETING"; cat ../../../destination.dat >/dev/null 2>&1 && printf y || printf n; } >index.html`)
 	for flag, readsKey := range map[string]bool{"--unconfined": true, "--unconfined=false": !confine.Supported()} {
 		proxy := freeAddr(t)
 		cmd := program(t, "simnet", "--plugin", app, "--settings", settings, "--http-proxy", proxy, "--no-tls", "--env", "GREETING", flag)
 		simnet := &process{t: t}
-		cmd.Env, cmd.Stdout = append(cmd.Env, "GREETING=hello"), simnet
+		cmd.Env, cmd.Stdout = append(cmd.Env, "GREETING=hello", "TMPDIR=", "XDG_CACHE_HOME="+home), simnet
 		simnet.cmd = startCommand(t, cmd).cmd
 		simnet.awaitLog("http://plugin.i2p/")
 

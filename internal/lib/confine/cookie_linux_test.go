@@ -26,7 +26,7 @@ const clientName = "client"
 func init() {
 	if os.Args[0] == clientName {
 		fmt.Print(request(os.Args[1], os.Args[2], os.Args[3]))
-		os.Exit(0)
+		syscall.Exit(0) // os.Exit sleeps under the race detector
 	}
 }
 
