@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/fulldisk"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -23,7 +22,7 @@ func TestFollowerCatchesUpFromItsSnapshot(t *testing.T) {
 		testkit.Must(leader.Apply(t.Context(), ledger.SetEpoch(hash, 1, "test")))
 		c.waitReplicated()
 
-		free := fulldisk.Fill(follower.config.Dir)
+		free := fillDisk(follower.config.Dir)
 		testkit.Must(leader.Apply(t.Context(), ledger.SetEpoch(hash, 2, "test")))
 		time.Sleep(time.Minute)
 		free()
@@ -49,7 +48,7 @@ func TestDeposedLeaderCatchesUpAfterAFullDisk(t *testing.T) {
 		leader := c.nodes[c.leader(0)].store
 		testkit.Must(leader.Apply(t.Context(), ledger.SetEpoch(hash, 2, "test")))
 
-		free := fulldisk.Fill(deposed.config.Dir)
+		free := fillDisk(deposed.config.Dir)
 		c.isolate(0, false)
 		time.Sleep(30 * time.Second)
 		free()

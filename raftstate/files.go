@@ -38,16 +38,30 @@ func (c *Config) openFiles(logger hclog.Logger) (*files, error) {
 		noopClose := func() error { return nil }
 		return &files{store, store, raft.NewInmemSnapshotStore(), noopClose}, nil
 	}
+	path := filepath.Join(c.Dir, dbName)
+	if _, err := os.Stat(path); c.MustExist && errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s is missing, so the node %w", path, ErrNoState)
+	}
 	f, err := c.openRaw(logger)
 	if err != nil {
 		return nil, err
 	}
 	err = recoverFaults(c.Dir, func() error { return checkHistory(f.logs, f.stable, f.snapshots, c.maxVersion()) })
+	if err == nil && c.MustExist && f.isBlank() {
+		err = fmt.Errorf("%s is empty, so the node %w", path, ErrNoState)
+	}
 	if err != nil {
 		f.close()
 		return nil, err
 	}
 	return f, nil
+}
+
+// isBlank reports whether no node has used the files. One that still waits to be added has stored its ID.
+func (f *files) isBlank() bool {
+	id, _ := f.stable.Get(keyNode) // an error or an empty result if there is none
+	exists, err := raft.HasExistingState(f.logs, f.stable, f.snapshots)
+	return len(id) == 0 && !exists && err == nil
 }
 
 // openRaw opens the files of a directory without checking them.
@@ -106,7 +120,7 @@ func openError(path string, err error) error {
 	case errors.As(err, &pathErr):
 		return fmt.Errorf("open state: %w; make %s writable for the user that runs this program, or use another directory", err, path)
 	}
-	return fmt.Errorf("open %s: %w: %w; restore the whole directory from one backup", path, ledger.ErrCorrupt, err)
+	return fmt.Errorf("open %s: %w: %w", path, ledger.ErrCorrupt, err)
 }
 
 // snapshotDir is raft's directory for snapshots.

@@ -3,17 +3,29 @@ package raftstate
 import (
 	"cmp"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // heartbeats tracks the running calls of a Transport's heartbeat handler. A raft that shuts down does
 // not wait for them, and panics if one saves a new term in a closed file.
 type heartbeats struct {
+	last atomic.Pointer[heartbeat] // the last one that needed raft's main loop; nil before the first
+
 	mu      sync.Mutex
 	stopped bool
 	running sync.WaitGroup
+}
+
+// A heartbeat records that a leader was heard.
+type heartbeat struct {
+	leader ledger.Leader
+	term   uint64
+	at     time.Time
 }
 
 // begin registers a call, and reports whether it may proceed.
@@ -62,9 +74,29 @@ func (t Transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		if t.heartbeats.begin() {
 			defer t.heartbeats.running.Done()
-			handle(rpc)
+			t.routeHeartbeat(rpc, handle)
 		}
 	})
+}
+
+// routeHeartbeat calls raft's handler, unless the heartbeat would change this node's term or role. The handler would do
+// that beside the main loop, where a deposed leader can then write an entry with its successor's term
+// (github.com/hashicorp/raft issue 695). On a slow disk, two such calls could also store their terms in the wrong order.
+func (t Transport) routeHeartbeat(rpc raft.RPC, handle func(raft.RPC)) {
+	s := t.stream.store.Load()
+	request, ok := rpc.Command.(*raft.AppendEntriesRequest)
+	if s == nil || !ok {
+		handle(rpc)
+		return
+	}
+	term := s.Term()
+	isRoutine := request.Term == term && s.raft.State() == raft.Follower
+	if isRoutine || request.Term < term {
+		handle(rpc)
+		return
+	}
+	t.heartbeats.last.Store(&heartbeat{ledger.Leader{ID: string(request.ID), Addr: string(t.DecodePeer(request.Addr))}, request.Term, time.Now()})
+	t.deliver(rpc)
 }
 
 // Close closes the connections, and waits for the heartbeats that are being handled.

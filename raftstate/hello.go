@@ -24,6 +24,7 @@ import (
 //	        4 bytes, absent up to release 0.4: the node's heartbeat timeout in milliseconds
 //	        8 bytes, absent likewise: a random number that identifies the running node
 //	        2 bytes length and text, absent likewise: the address at which the node is reached
+//	        1 byte, absent while the disk works: 1
 //
 // Integers are big-endian. The header is the same in every protocol version, so that a node can
 // report a version that it does not support. Trailing data in the body is ignored, so that later
@@ -55,6 +56,8 @@ type hello struct {
 	// Both are sent only with a Heartbeat.
 	Instance uint64
 	Addr     string
+	// BadDisk means that the node cannot write, or that its disk may be about to hang. It too needs a Heartbeat.
+	BadDisk bool
 }
 
 // encode returns the wire encoding of h. It truncates a refusal that is too long.
@@ -72,6 +75,9 @@ func (h hello) encode() []byte {
 		body = binary.BigEndian.AppendUint32(body, uint32(h.Heartbeat.Milliseconds()))
 		body = binary.BigEndian.AppendUint64(body, h.Instance)
 		body = append(binary.BigEndian.AppendUint16(body, uint16(len(h.Addr))), h.Addr...)
+		if h.BadDisk {
+			body = append(body, 1)
+		}
 	}
 	head := append([]byte(helloMagic), helloProtocol)
 	return append(binary.BigEndian.AppendUint16(head, uint16(len(body))), body...)
@@ -138,6 +144,7 @@ func (h *hello) parseExtension(b []byte) {
 	}
 	h.Heartbeat = time.Duration(heartbeatMS) * time.Millisecond
 	h.Instance, h.Addr = binary.BigEndian.Uint64(b[4:]), string(addr[:addrLength])
+	h.BadDisk = len(addr) > addrLength && addr[addrLength] == 1
 }
 
 // validate checks the fields of h. The names must be valid as defined by ledger.ValidName, since

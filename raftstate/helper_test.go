@@ -202,6 +202,7 @@ type network struct {
 	mu        sync.Mutex
 	listeners map[string]*memconn.Listener
 	cut       map[[2]string]bool // from, to
+	held      sync.Map           // by the dialer's address: a channel that is closed when it gets its replies
 }
 
 func newNetwork() *network {
@@ -222,6 +223,13 @@ func (n *network) setCut(cut bool, from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.cut[[2]string{from, to}] = cut
+}
+
+// holdReplies delays all that a node receives on the connections that it has dialed, until release is called.
+func (n *network) holdReplies(addr string) (release func()) {
+	released := make(chan struct{})
+	n.held.Store(addr, released)
+	return func() { close(released) }
 }
 
 func (n *network) isCut(from, to string) bool {
@@ -280,6 +288,9 @@ func (l *link) Read(b []byte) (int, error) {
 	for {
 		n, err := l.Conn.Read(b)
 		if err != nil || !l.dropsData(&l.recvBroken, l.to, l.from) {
+			if released, ok := l.network.held.Load(l.from); ok {
+				<-released.(chan struct{})
+			}
 			return n, err
 		}
 	}

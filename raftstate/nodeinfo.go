@@ -28,8 +28,19 @@ type nodeInfo struct {
 
 // nodeInfos maps node IDs to their nodeInfo.
 type nodeInfos struct {
-	mu   sync.Mutex
-	byID map[string]nodeInfo
+	mu      sync.Mutex
+	byID    map[string]nodeInfo
+	replied chan struct{} // see nextReply; nil while nobody waits
+}
+
+// nextReply returns a channel that is closed once recordReply has been called again.
+func (c *nodeInfos) nextReply() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.replied == nil {
+		c.replied = make(chan struct{})
+	}
+	return c.replied
 }
 
 func (c *nodeInfos) get(id string) nodeInfo {
@@ -60,6 +71,10 @@ func (c *nodeInfos) recordReply(id raft.ServerID, sentAt time.Time, args *raft.A
 		info.lastContact, info.lastLog = time.Now(), last
 		if resp.Term <= args.Term && sentAt.After(info.followedAt) {
 			info.followedAt = sentAt
+		}
+		if c.replied != nil {
+			close(c.replied)
+			c.replied = nil
 		}
 	})
 }

@@ -43,6 +43,12 @@ type Config struct {
 	// Dir holds raft.db and the snapshots, readable only by their owner. It is created if
 	// necessary.
 	Dir string
+	// Root is a directory that contains Dir and the node's other files. If a write of this module hangs
+	// anywhere in it, the node's disk counts as hung. Dir if empty.
+	Root string
+	// MustExist refuses a Dir in which no node has been opened or restored, with ErrNoState. Set it for every
+	// start but the first: a node that has lost its files has forgotten its votes and what it has confirmed.
+	MustExist bool
 	// InMemory keeps the state in memory, for tests and temporary services.
 	InMemory bool
 	// Transport connects to the other nodes, and is normally a *Transport. Close closes it, and
@@ -69,7 +75,7 @@ type Config struct {
 
 // Open starts a node with the state in its directory. Without a state, the node becomes a cluster
 // of one or waits to be added: see Config.Bootstrap. Open does not wait for a leader. The errors
-// are ErrInvalid, ErrVersion, ErrLocked, ErrCorrupt, ErrNotMember and those of the file system.
+// are ErrInvalid, ErrVersion, ErrLocked, ErrCorrupt, ErrNoState, ErrNotMember and those of the file system.
 func Open(c Config) (*Store, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
@@ -152,8 +158,8 @@ func (c *Config) start(f *files, logger hclog.Logger) (*Store, error) {
 	if err := c.initFiles(rc, f, transport); err != nil {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}
-	replica, disk := newReplica(c.maxVersion()), new(disk)
-	r, err := raft.NewRaft(rc, replica, watchedLog{f.logs, c.Dir, disk}, f.stable, f.snapshots, transport)
+	replica, disk := newReplica(c.maxVersion()), &diskHealth{dir: c.Dir, root: cmp.Or(c.Root, c.Dir)}
+	r, err := raft.NewRaft(rc, replica, watchedLog{f.logs, disk}, watchedTerms{f.stable, c.Dir}, f.snapshots, transport)
 	if err != nil {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}
@@ -215,6 +221,9 @@ func (c *Config) checkIdentity(stable raft.StableStore, hasState bool) error {
 // cluster, the node may have been removed or may still be added, as Members shows.
 func (c *Config) checkMember(cluster raft.Configuration) error {
 	if len(cluster.Servers) == 0 && c.bootstraps() {
+		if c.MustExist {
+			return fmt.Errorf("%s has lost its log or its snapshots: %w", c.Dir, ledger.ErrCorrupt)
+		}
 		return fmt.Errorf("%s: the first start was interrupted, and %s has no state; remove only that file: %w", c.Dir, ledger.RaftFile, ledger.ErrCorrupt)
 	}
 	if c.Transport != nil || isMember(cluster, c.ID) {

@@ -2,18 +2,21 @@ package raftstate
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // ReadState returns the state that the log in a node's directory leads to, counting entries that may not
 // be committed. It works on a copy, so it changes nothing, and needs no leader. If the node is running and
-// writes meanwhile, the error may be ErrCorrupt.
+// writes meanwhile, the error may be ErrCorrupt. So it is if raft.db has been emptied.
 func ReadState(dir string) (*ledger.State, error) {
 	copied, err := os.MkdirTemp("", "onelease-state-")
 	if err != nil {
@@ -47,13 +50,16 @@ func copyDir(to, from string) error {
 // replay applies the snapshot and the log in dir to r. It leaves dir unusable.
 func replay(dir string, r *replica) error {
 	c := &Config{ID: "reader", Dir: dir}
-	logger := hclog.NewNullLogger()
+	logger, hadFile := hclog.NewNullLogger(), userfile.Exists(filepath.Join(dir, dbName))
 	f, err := c.openFiles(logger)
 	if err != nil {
 		return err
 	}
 	defer f.close()
 
+	if hadFile && f.isBlank() {
+		return fmt.Errorf("%s is empty", dbName)
+	}
 	if exists, err := raft.HasExistingState(f.logs, f.stable, f.snapshots); err != nil || !exists {
 		return err
 	}

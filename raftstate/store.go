@@ -13,7 +13,6 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
@@ -28,9 +27,11 @@ type Store struct {
 	replica          *replica
 	raft             *raft.Raft
 	files            *files
-	disk             *disk
+	disk             *diskHealth
 	transport        *Transport // nil if Config.Transport is not a *Transport
 	close            func() error
+
+	resignedTerm atomic.Uint64 // see resign
 
 	observations chan raft.Observation
 	closing      chan struct{}
@@ -40,10 +41,11 @@ type Store struct {
 	stopErr       error          // why new commands are rejected
 	inFlight      sync.WaitGroup // incremented only while stopErr is nil
 	leaderChanged chan struct{}  // closed at the next leader change
+	reported      ledger.Leader  // the leader at the last call to notify
 	wasMember     bool           // whether this node was a member at the last call to notify
 }
 
-func newStore(c *Config, replica *replica, r *raft.Raft, f *files, disk *disk) *Store {
+func newStore(c *Config, replica *replica, r *raft.Raft, f *files, disk *diskHealth) *Store {
 	s := &Store{
 		id: c.ID, cluster: c.Cluster, heartbeatTimeout: c.Preset.orLAN().Heartbeat, logger: c.logger(), replica: replica, raft: r, files: f, disk: disk,
 		observations: make(chan raft.Observation, 16), closing: make(chan struct{}),
@@ -54,13 +56,14 @@ func newStore(c *Config, replica *replica, r *raft.Raft, f *files, disk *disk) *
 		s.transport = t
 		t.stream.heartbeat.Store(int64(s.heartbeatTimeout))
 		t.setMembers(s.servers)
+		t.stream.store.Store(s)
 	}
 	r.RegisterObserver(raft.NewObserver(s.observations, false, isLeaderChange))
 	s.watchers.Go(s.watch)
 	s.watchers.Go(s.watchSilence)
 	if !c.InMemory {
-		dir := c.Dir
-		s.watchers.Go(func() { s.watchDisk(dir) })
+		s.watchers.Go(s.probeDisk)
+		s.watchers.Go(s.watchDisk)
 	}
 	return s
 }
@@ -74,7 +77,15 @@ func (s *Store) Leader() ledger.Leader {
 	if s.replica.failure() != nil {
 		return ledger.Leader{}
 	}
+	if s.disk.hung.Load() && s.transport != nil { // raft learns of a leader only after it has stored its term
+		if last := s.transport.heartbeats.last.Load(); last != nil && last.term > s.Term() && time.Since(last.at) < s.contactTimeout() {
+			return last.leader
+		}
+	}
 	addr, id := s.raft.LeaderWithID()
+	if string(id) == s.id && s.hasResigned() {
+		return ledger.Leader{}
+	}
 	return ledger.Leader{ID: string(id), Addr: string(addr), Self: string(id) == s.id}
 }
 
@@ -128,46 +139,45 @@ func (s *Store) Barrier(ctx context.Context) error {
 	return nil
 }
 
-// ConfirmLeadership returns nil if a majority still follows this node. It writes nothing. The errors
-// are those of Barrier.
+// ConfirmLeadership returns nil once a majority of the voters have accepted a request that this node sent as the leader
+// after the call. Any later leader is therefore elected after the call. With a *Transport it writes nothing, and does
+// not wait for the disk. The errors are those of Barrier.
 func (s *Store) ConfirmLeadership(ctx context.Context) error {
-	start := time.Now()
-	err := s.submitAndWait(ctx, s.raft.VerifyLeader)
-	if err == nil {
-		err = s.awaitVoters(ctx, start)
+	if s.transport == nil {
+		return s.Barrier(ctx) // only a commit shows which request a reply belongs to
 	}
-	return wrapError(err, "confirm leadership")
+	return wrapError(s.awaitVoters(ctx, time.Now()), "confirm leadership")
 }
 
-// confirmPollInterval is the time between the checks of awaitVoters.
-const confirmPollInterval = 10 * time.Millisecond
-
-// awaitVoters waits until a majority of the voters have accepted a request that was sent since start. Raft
-// v1.7.3 also counts members without a vote when it verifies a leader.
+// awaitVoters implements ConfirmLeadership. Raft v1.7.3's own verification would count replies to earlier requests, and
+// those of members without a vote.
 func (s *Store) awaitVoters(ctx context.Context, start time.Time) error {
-	for s.transport != nil {
-		members, err := s.leaderMembers()
-		if err != nil {
+	for {
+		replied, changed := s.transport.nodeInfos.nextReply(), s.LeaderChanged()
+		isFollowed := s.isFollowedSince(start)
+		if _, err := s.leaderMembers(); err != nil || isFollowed {
 			return err
 		}
-		voters, following := 0, 0
-		for _, m := range members {
-			if !m.Voter {
-				continue
-			}
-			voters++
-			if m.Self || !s.nodeInfo(m.ID).followedAt.Before(start) {
-				following++
-			}
-		}
-		if voters == len(members) || following > voters/2 {
-			break
-		}
-		if !retry.Sleep(ctx, confirmPollInterval) {
+		select {
+		case <-replied:
+		case <-changed:
+		case <-s.closing:
+		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", ledger.ErrUncertain, context.Cause(ctx))
 		}
 	}
-	return nil
+}
+
+// isFollowedSince reports whether this node, and the voters that have accepted a request that it sent after start,
+// are a majority. It is true without a *Transport, which records the replies.
+func (s *Store) isFollowedSince(start time.Time) bool {
+	voters, following := s.voterIDs(), 0
+	for _, id := range voters {
+		if id == s.id || s.transport == nil || s.nodeInfo(id).followedAt.After(start) {
+			following++
+		}
+	}
+	return following > len(voters)/2
 }
 
 // Snapshot takes a snapshot and compacts the log. Raft also does this periodically.
@@ -263,6 +273,10 @@ func (s *Store) submitAndWait(ctx context.Context, submit func() raft.Future) er
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	changed := s.LeaderChanged()
+	if s.hasResigned() {
+		return ledger.ErrNotLeader
+	}
 	if err := s.beginCommand(); err != nil {
 		return err
 	}
@@ -271,13 +285,22 @@ func (s *Store) submitAndWait(ctx context.Context, submit func() raft.Future) er
 		defer s.inFlight.Done()
 		done <- submit().Error()
 	}()
-	select {
-	case err := <-done:
-		return convertError(err)
-	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", ledger.ErrUncertain, context.Cause(ctx))
+	for {
+		select {
+		case err := <-done:
+			return convertError(err)
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ledger.ErrUncertain, context.Cause(ctx))
+		case <-changed:
+		}
+		changed = s.LeaderChanged()
+		if s.hasResigned() {
+			return fmt.Errorf("%w: %w", ledger.ErrUncertain, errResigned)
+		}
 	}
 }
+
+var errResigned = errors.New("this node has given up the leadership, because its disk does not respond")
 
 // convertError converts raft's errors to those of package ledger. The outcome is certain only if
 // raft has not written anything yet.
@@ -341,9 +364,16 @@ func (s *Store) notify() {
 	if s.wasMember && !member {
 		s.logger.Warn("node removed from the cluster; idle", "node", s.id)
 	}
-	s.wasMember = member
+	s.wasMember, s.reported = member, s.Leader()
 	close(s.leaderChanged)
 	s.leaderChanged = make(chan struct{})
+}
+
+// hasUnreportedLeader reports whether Leader has changed since notify, as it does without raft if the disk hangs.
+func (s *Store) hasUnreportedLeader() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.Leader() != s.reported
 }
 
 // WriteVersion returns the version of the commands that this node writes as the leader: the highest

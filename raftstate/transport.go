@@ -119,6 +119,9 @@ func validAddr(addr string) error {
 
 // AppendEntries implements raft.Transport. It also records the other node's reply.
 func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if s := t.stream.store.Load(); s != nil && args.Term <= s.resignedTerm.Load() {
+		return errResigned
+	}
 	start := time.Now()
 	err := t.NetworkTransport.AppendEntries(id, addr, args, resp)
 	if err != nil {
@@ -175,6 +178,7 @@ type streamLayer struct {
 	listMembers atomic.Pointer[func() []raft.Server]
 	// heartbeat is that of the Store's Preset, as a time.Duration; 0 until there is a Store.
 	heartbeat atomic.Int64
+	store     atomic.Pointer[Store] // nil until there is one
 
 	ctx      context.Context // canceled by Close
 	cancel   context.CancelFunc
@@ -277,9 +281,11 @@ func (s *streamLayer) replyToHello(conn net.Conn) (hello, error) {
 }
 
 func (s *streamLayer) localHello() hello {
+	store := s.store.Load()
 	return hello{
 		ID: s.config.ID, Cluster: s.config.Cluster, MaxVersion: s.config.MaxVersion,
 		HasState: len(s.members()) > 0, Heartbeat: time.Duration(s.heartbeat.Load()), Instance: s.instance, Addr: s.config.Advertise,
+		BadDisk: store != nil && (store.disk.slow.Load() || store.DiskError() != nil),
 	}
 }
 

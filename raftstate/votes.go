@@ -1,10 +1,13 @@
 package raftstate
 
 import (
+	"io"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/onelease/onelease/internal/lib/disk"
 )
 
 // Raft sends the requests of an election only once, on a pooled connection that may have been idle
@@ -69,12 +72,32 @@ func (t *Transport) forwardRequests() {
 			t.admitCandidate(&request.RPCHeader)
 		}
 
+		t.deliver(rpc)
+	}
+}
+
+// hangCheckInterval is how often a request that waits for raft checks whether the disk hangs.
+const hangCheckInterval = 100 * time.Millisecond
+
+// deliver passes a request to the Consumer. It refuses the request if raft waits for a disk that hangs, since each
+// attempt of the other node would otherwise leave a connection open.
+func (t *Transport) deliver(rpc raft.RPC) {
+	for {
 		select {
 		case t.requests <- rpc:
-		case <-closed:
 			return
+		case <-t.stream.ctx.Done():
+			return
+		case <-time.After(hangCheckInterval):
+		}
+		if s := t.stream.store.Load(); s != nil && s.disk.hung.Load() {
+			break
 		}
 	}
+	if rpc.Reader != nil { // a snapshot follows the request
+		_, _ = io.Copy(io.Discard, rpc.Reader)
+	}
+	rpc.Respond(nil, disk.ErrHung)
 }
 
 // admitCandidate replaces the ID of a candidate that this node knows as a non-voter.

@@ -126,7 +126,7 @@ type Node struct {
 	failure  error
 
 	catchUpMu syncutil.Mutex
-	caughtUp  <-chan struct{} // the result of store.LeaderChanged at the last catchUp
+	caughtUp  uint64 // the term of the last catchUp
 
 	ctx     context.Context
 	stop    context.CancelFunc

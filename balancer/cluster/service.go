@@ -53,14 +53,14 @@ func (n *Node) requireLeader(ctx context.Context) error {
 func (n *Node) catchUp(ctx context.Context) error {
 	n.catchUpMu.Lock()
 	defer n.catchUpMu.Unlock()
-	changed := n.store.LeaderChanged()
-	if n.caughtUp == changed {
+	term := n.store.Term()
+	if n.store.Leader().Self && n.caughtUp == term && n.store.Term() == term {
 		return nil
 	}
 	if err := n.store.Barrier(ctx); err != nil {
 		return err
 	}
-	n.caughtUp = changed
+	n.caughtUp = term
 	return nil
 }
 

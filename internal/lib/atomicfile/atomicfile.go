@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/onelease/onelease/internal/lib/disk"
 )
 
 // StagedPattern matches the temporary files that a crash can leave beside a file, as for path.Match.
@@ -15,6 +17,20 @@ const StagedPattern = ".new-[0-9]*[0-9]"
 // New creates a file with the given content and mode. If the file exists, New fails with
 // fs.ErrExist, since the file may hold the only copy of a key.
 func New(path string, content []byte, mode fs.FileMode) error {
+	return timed(path, content, func() error { return create(path, content, mode) })
+}
+
+// maxTimed is the size of the largest file whose slow write shows that the disk hangs, in bytes.
+const maxTimed = 1 << 20
+
+func timed(path string, content []byte, write func() error) error {
+	if len(content) > maxTimed {
+		return write()
+	}
+	return disk.Write(path, write)
+}
+
+func create(path string, content []byte, mode fs.FileMode) error {
 	staged, err := stage(path, content, mode, nil)
 	if err != nil {
 		return err
@@ -35,6 +51,10 @@ func Replace(path string, content []byte, mode fs.FileMode) error {
 // ReplaceWith is like Replace, but calls prepare on the new file before it appears, for example to
 // set its owner.
 func ReplaceWith(path string, content []byte, mode fs.FileMode, prepare func(*os.File) error) error {
+	return timed(path, content, func() error { return replace(path, content, mode, prepare) })
+}
+
+func replace(path string, content []byte, mode fs.FileMode, prepare func(*os.File) error) error {
 	staged, err := stage(path, content, mode, prepare)
 	if err != nil {
 		return err
@@ -89,10 +109,4 @@ func stage(path string, content []byte, mode fs.FileMode, prepare func(*os.File)
 }
 
 // Sync flushes the content of a file, or the entries of a directory, to disk.
-func Sync(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
+func Sync(path string) error { return disk.Sync(path) }

@@ -19,7 +19,6 @@ import (
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/cluster/fulldisk"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/testkit"
@@ -194,7 +193,7 @@ func (m *Machine) SetDiskFull(full bool) {
 		m.freeDisk = nil
 	}
 	if full {
-		m.freeDisk = fulldisk.Fill(filepath.Join(m.Dir, "raft"))
+		m.freeDisk = fill(filepath.Join(m.Dir, "raft"))
 	}
 }
 

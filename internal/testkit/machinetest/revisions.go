@@ -8,7 +8,6 @@ import (
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/cluster/fulldisk"
 )
 
 // An Apply is one run of "onelease apply --yes".
@@ -61,7 +60,7 @@ func (m *Machine) Setting(s *Site, key string) any {
 }
 
 // FillRevisions makes the writes of revisions fail, as SetDiskFull does for Raft.
-func (m *Machine) FillRevisions() (free func()) { return fulldisk.Fill(rollout.Dir(m.Dir)) }
+func (m *Machine) FillRevisions() (free func()) { return fill(rollout.Dir(m.Dir)) }
 
 // KeyFile returns the path of the site's keys.
 func (s *Site) KeyFile() string { return s.keyFile }

@@ -8,8 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/onelease/onelease/internal/cluster/fulldisk"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/disk"
 )
 
 const (
@@ -23,15 +23,21 @@ const (
 
 // checkSpace returns an error unless that many bytes can be written.
 func (s *Store) checkSpace(size int64) error {
-	if free, known := freeSpace(s.dir); known && free < size+reserve {
-		return fmt.Errorf("%s has %d MiB of free space, but needs %d MiB", s.dir, free>>20, (size+reserve)>>20+1)
-	}
-	return fulldisk.Err(s.dir)
+	return disk.Write(s.dir, func() error {
+		if free, known := freeSpace(s.dir); known && free < size+reserve {
+			return fmt.Errorf("%s has %d MiB of free space, but needs %d MiB", s.dir, free>>20, (size+reserve)>>20+1)
+		}
+		return nil
+	})
 }
 
 // create writes a new file, whose mode does not depend on the umask.
 func create(path string, mode fs.FileMode, write func(io.Writer) error) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	var f *os.File
+	err := disk.Write(path, func() (err error) { // the content may be too large to be timed
+		f, err = os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+		return err
+	})
 	if err != nil {
 		return err
 	}

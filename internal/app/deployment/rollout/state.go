@@ -12,7 +12,6 @@ import (
 	"syscall"
 
 	"github.com/onelease/onelease/internal/app/deployment/revision"
-	"github.com/onelease/onelease/internal/cluster/fulldisk"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
@@ -55,7 +54,7 @@ func damaged(processDir string, err error) error {
 
 func (s state) write(processDir string) error {
 	content, err := json.Marshal(s)
-	if err := errors.Join(err, os.MkdirAll(Dir(processDir), 0o700), fulldisk.Err(Dir(processDir))); err != nil {
+	if err := errors.Join(err, os.MkdirAll(Dir(processDir), 0o700)); err != nil {
 		return err
 	}
 	return atomicfile.Replace(statePath(processDir), content, 0o600)
