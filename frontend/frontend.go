@@ -253,7 +253,8 @@ type Status struct {
 	// OnReserve means that no balancer has sent a recent LeaseSet, so the router uses the fallback
 	// LeaseSet. The router has no LeaseSet after Expires.
 	OnReserve bool
-	// FenceError explains why a restarted frontend might accept an older LeaseSet.
+	// FenceError explains why a restarted frontend might accept an older LeaseSet, or why this one
+	// refuses those of its leader.
 	FenceError string
 
 	// Owner is the backend that may use an Onelease router, if a leader has named one.

@@ -10,7 +10,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
@@ -18,6 +18,8 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/disk"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 const (
@@ -44,7 +46,10 @@ type leaseSets struct {
 	server          *sam.Server    // lets backends attach once the router has a LeaseSet
 	installOnRouter func(l *leaseSet, listsRouter bool) error
 
-	mu           sync.Mutex
+	saves     disk.Queue             // of the token file
+	saveError atomic.Pointer[string] // why the last token was not saved; nil if it was
+
+	mu           syncutil.Mutex  // held while waiting for saves
 	dest         i2p.Destination // zero until a balancer has named it
 	up           bool            // the router has a session
 	requested    bool            // the router is waiting for a LeaseSet
@@ -54,10 +59,10 @@ type leaseSets struct {
 	held         *leaseSet            // the newest accepted LeaseSet, or nil
 	replyTimer   *time.Timer          // fires after replyTimeout; set while requested
 
-	dir        string       // directory in which highest is saved across restarts; may be empty
-	saved      tokenFile    // the token file left by an earlier run
-	highest    fencingToken // the highest token of all accepted LeaseSets
-	tokenError string       // why highest was not saved
+	dir     string       // directory in which highest is saved across restarts; may be empty
+	saved   tokenFile    // the token file left by an earlier run
+	highest fencingToken // the highest token of all accepted LeaseSets
+	refusal string       // why the leader's generation is refused, or empty
 
 	fallbackTimer *time.Timer // fires when held is to be replaced by its fallback; may be nil
 	onFallback    bool        // held is a fallback
@@ -337,7 +342,7 @@ func (s *leaseSets) describe(status *Status) {
 		status.Expires, status.OnReserve = s.held.parsed.Expires, s.onFallback
 		status.ServesUntil = cmp.Or(s.held.fallback, s.held).parsed.Expires
 	}
-	status.FenceError = s.tokenError
+	status.FenceError = cmp.Or(s.refusal, *cmp.Or(s.saveError.Load(), new("")))
 }
 
 // A fencingToken orders all LeaseSets that were ever signed for a Destination. A deposed leader's
@@ -420,23 +425,36 @@ func (s *leaseSets) resumeTokenLocked(dest i2p.Destination) {
 	}
 }
 
-// raiseTokenLocked records a LeaseSet's token before the LeaseSet is accepted. A failure to save
-// the token, such as a full disk, does not stop the service. The token is then kept only in memory,
-// and the status reports the error.
+// saveTimeout is how long a LeaseSet waits until its token is saved.
+const saveTimeout = time.Second
+
+// raiseTokenLocked records a LeaseSet's token before the LeaseSet is accepted. A disk that is full
+// or stalls does not stop the service. The token is then kept only in memory, and the status reports
+// an error.
 func (s *leaseSets) raiseTokenLocked(token fencingToken) error {
+	if token.Generation < s.highest.Generation && s.dir != "" {
+		s.refusal = fmt.Sprintf("the leader's LeaseSets are refused, because %s records those of a cluster that was created or restored later: "+
+			"if that cluster is gone for good, stop this process, delete the file, and start it again", filepath.Join(s.dir, tokenFileName))
+	}
 	if token.before(s.highest) {
 		return fmt.Errorf("%w: %v, after %v", ErrOlder, token, s.highest)
 	}
-	s.highest = token
-	if s.dir == "" {
-		return nil
-	}
-	s.tokenError = ""
-	if err := (tokenFile{tokenFormat, s.dest.Base32(), token}).write(s.dir); err != nil {
-		s.tokenError = fmt.Sprintf("the fencing token of the newest LeaseSet is not saved: %v", err)
-		s.log.Error("cannot save fencing token; after a restart this frontend could accept an older LeaseSet", "err", err)
+	s.highest, s.refusal = token, ""
+	if s.dir != "" {
+		file := tokenFile{tokenFormat, s.dest.Base32(), token}
+		s.saves.Do(saveTimeout, func() { s.save(file) })
 	}
 	return nil
+}
+
+func (s *leaseSets) save(file tokenFile) {
+	err := file.write(s.dir)
+	if err == nil {
+		s.saveError.Store(nil)
+		return
+	}
+	s.saveError.Store(new(fmt.Sprintf("a restart could forget which LeaseSets are older, since the newest fencing token is not saved: %v", err)))
+	s.log.Error("cannot save fencing token; after a restart this frontend could accept an older LeaseSet", "err", err)
 }
 
 // fallbackMargin is how long before a LeaseSet expires its fallback takes over. i2pd looks for
@@ -481,8 +499,9 @@ func (s *leaseSets) useFallback(held *leaseSet) {
 	s.log.Warn("no newer LeaseSet from a balancer; using the fallback", "expires", s.held.parsed.Expires)
 }
 
-// stop cancels the timers.
+// stop cancels the timers, and waits until the token is saved.
 func (s *leaseSets) stop() {
+	defer s.saves.Flush(disk.HangTimeout)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true

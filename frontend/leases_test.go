@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/lib/disk"
 )
 
 // sendLeaseSet makes the leader send one LeaseSet with the given fencing token. If fallback is
@@ -264,6 +265,59 @@ func TestBackendsKnowTheLeaseSetsDate(t *testing.T) {
 				t.Fatalf("notified of date %d after %d, want increasing dates", second, first)
 			}
 			first = second
+		}
+	})
+}
+
+// TestStatusNamesTheTokenFile follows the message of a frontend that has followed a second cluster.
+func TestStatusNamesTheTokenFile(t *testing.T) {
+	dir := t.TempDir()
+	inWorld(t, simnet.I2PD258, func(c *Config) { c.Dir = dir }, func(w *world) {
+		w.untilServing()
+		w.leader.set(func() { w.leader.noInstall = true })
+		path := filepath.Join(dir, tokenFileName)
+		for _, c := range []struct {
+			token fencingToken
+			names bool
+		}{{fencingToken{9, 2, 1}, false}, {fencingToken{9, 1, 2}, false}, {fencingToken{5, 7, 100}, true}} {
+			w.sendLeaseSet(c.token.Generation, c.token.Term, c.token.Seq, time.Minute, 0)
+			w.untilAnswered(c.token.Term, c.token.Seq)
+			if got := w.frontend.Status().FenceError; strings.Contains(got, path) != c.names {
+				t.Errorf("FenceError after %v = %q; want it to name the file: %v", c.token, got, c.names)
+			}
+		}
+
+		w.stop()
+		if err := os.Remove(path); err != nil {
+			t.Fatal(err)
+		}
+		cfg := w.config()
+		cfg.Dir = dir
+		w.run(cfg)
+		defer w.stop()
+		w.until("the frontend is attached and has tunnels again", func() bool {
+			return w.frontend.Status().Balancer != "" && len(w.frontend.Status().Pool) > 0
+		})
+		w.sendLeaseSet(5, 7, 101, time.Minute, 0)
+		if e := w.untilAnswered(7, 101); e != "" {
+			t.Errorf("LeaseSet was refused: %s", e)
+		}
+	})
+}
+
+func TestHungDiskStopsNoLeaseSet(t *testing.T) {
+	dir := t.TempDir()
+	inWorld(t, simnet.I2PD258, func(c *Config) { c.Dir = dir }, func(w *world) {
+		w.untilServing()
+		repaired := make(chan struct{})
+		defer close(repaired)
+		defer disk.Inject(dir, func() error {
+			<-repaired
+			return nil
+		})()
+		w.sendLeaseSet(0, 9, 9, time.Minute, 0)
+		if e := w.untilAnswered(9, 9); e != "" {
+			t.Errorf("LeaseSet was refused: %s", e)
 		}
 	})
 }

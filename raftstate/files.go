@@ -117,7 +117,7 @@ func openError(path string, err error) error {
 		return fmt.Errorf("open %s: %w; stop the program that has it open, or use another directory", path, ledger.ErrLocked)
 	case errors.Is(err, ledger.ErrVersion):
 		return fmt.Errorf("open %s: %w; upgrade this program, or raise its MaxVersion", path, err)
-	case errors.As(err, &pathErr):
+	case errors.As(err, &pathErr) && !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("open state: %w; make %s writable for the user that runs this program, or use another directory", err, path)
 	}
 	return fmt.Errorf("open %s: %w: %w", path, ledger.ErrCorrupt, err)

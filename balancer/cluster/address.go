@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/beat"
+	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/raftstate"
 )
 
@@ -89,6 +90,10 @@ func (n *Node) announceAddress() error {
 		return nil
 	}
 	report := func(reason string) { n.cutOff.Store(&cutOff{view.GetLeader(), reason}) }
+	if disk.Waited(n.cfg.Dir) > 0 {
+		report("cannot be followed until this machine's disk responds")
+		return nil
+	}
 	listed := slices.IndexFunc(view.GetMembers(), func(m *clusterpb.Member) bool { return m.GetId() == n.info.Name })
 	if listed < 0 || view.GetMembers()[listed].GetAddress() == n.info.Address {
 		report(fmt.Sprintf("does not reach this machine at %s: check that address, and that the port is open", n.info.Address))

@@ -66,6 +66,7 @@ func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 	if err != nil {
 		return nil, err
 	}
+	n.addAddresses(backup.State)
 	backup.SealedKeys = map[i2p.Hash][]byte{}
 	for _, hash := range backup.State.Added() {
 		backup.SealedKeys[hash], err = n.keyDir.Read(hash)
@@ -74,6 +75,18 @@ func (n *Node) backup(ctx context.Context) (*raftstate.Backup, error) {
 		}
 	}
 	return backup, nil
+}
+
+// addAddresses adds the balancers' addresses to a backup's node list, for CheckLost. Raft has them elsewhere.
+func (n *Node) addAddresses(state *ledger.State) {
+	members, _ := n.store.Members() // none once the store is closed
+	for _, m := range members {
+		id := ledger.NodeID{Role: ledger.RoleBalancer, Name: m.ID}
+		if entry, listed := state.Nodes[id]; listed && isWord(m.Addr) {
+			entry.Address = m.Addr
+			state.Nodes[id] = entry
+		}
+	}
 }
 
 // origin returns what a restore onto an empty disk needs from this balancer's directory. It reads
@@ -250,7 +263,10 @@ func RestoreDir(dir string, backup *raftstate.Backup) error {
 			return fmt.Errorf("restore keys: %w", err)
 		}
 	}
-	return raftstate.RestoreDir(filepath.Join(dir, stateName), info.Name, info.Address, backup)
+	if err := raftstate.RestoreDir(filepath.Join(dir, stateName), info.Name, info.Address, backup); err != nil {
+		return err
+	}
+	return nodedir.RecordState(dir)
 }
 
 // readBalancer reads the directory of a balancer.

@@ -163,7 +163,7 @@ func TestKeysAtRest(t *testing.T) {
 	tampered := bytes.Clone(sealed)
 	tampered[len(tampered)-1] ^= 1
 	put(tampered)
-	if err := start(r.secret); !errors.Is(err, keystore.ErrDamaged) || !strings.Contains(err.Error(), "another balancer's") {
+	if err := start(r.secret); !errors.Is(err, keystore.ErrDamaged) || !strings.Contains(err.Error(), "from another balancer") {
 		t.Errorf("Start with a modified key file = %v, want ErrDamaged with a hint", err)
 	}
 	if err := os.Remove(path); err != nil {

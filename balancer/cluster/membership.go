@@ -37,7 +37,7 @@ import (
 func (n *Node) findCA() error {
 	if !pki.HasOpen(n.cfg.Dir) {
 		if !pki.HasSealed(n.cfg.Dir) {
-			return fmt.Errorf("%s has no ca.key.sealed: restore it and ca.crt from one backup, or copy them from another balancer: %w", n.cfg.Dir, fs.ErrNotExist)
+			return pki.Damaged(fmt.Errorf("%s has no ca.key.sealed: %w", n.cfg.Dir, fs.ErrNotExist), n.info.Name)
 		}
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -193,7 +194,7 @@ func (n *Node) load() (err error) {
 		return err
 	}
 	if got := n.creds.Credentials().Identity(); got != n.info.Identity() {
-		return fmt.Errorf("%s has the certificate of %v, but its %s belongs to %v: %w", n.cfg.Dir, got, nodedir.FileName, n.info.Identity(), ErrInvalid)
+		return pki.Damaged(fmt.Errorf("%s has the certificate of %v, but its %s belongs to %v: %w", n.cfg.Dir, got, nodedir.FileName, n.info.Identity(), ErrInvalid), "")
 	}
 	return n.findCA()
 }
@@ -241,16 +242,30 @@ func (n *Node) open() error {
 		return err
 	}
 	n.store, err = raftstate.Open(raftstate.Config{
-		ID: n.info.Name, Dir: filepath.Join(n.cfg.Dir, stateName), Transport: transport,
+		ID: n.info.Name, Dir: filepath.Join(n.cfg.Dir, stateName), Root: n.cfg.Dir, MustExist: n.info.NeedsState(), Transport: transport,
 		Bootstrap: n.info.First, MaxVersion: n.cfg.MaxVersion, Preset: n.cfg.Preset, Logger: n.cfg.Logger,
 	})
 	if err != nil {
 		n.stop() // stops goroutines that wait for the store
 		transport.Close()
-		return err
+		return explainState(err, n.info.Name)
 	}
 	close(n.opened)
+	if err := nodedir.RecordState(n.cfg.Dir); err != nil { // a full disk must not keep a voter from starting
+		n.cfg.Logger.Warn("cannot record that this balancer has a state; its loss would go unnoticed", "err", err)
+	}
 	return nil
+}
+
+// explainState adds the remedy to an error about a Raft state that is damaged or lost.
+func explainState(err error, name string) error {
+	if errors.Is(err, raftstate.ErrNoState) {
+		return pki.Damaged(fmt.Errorf("%w, and a new one would lack the sites' privacy, revoked clients and blocks", err), name)
+	}
+	if errors.Is(err, ledger.ErrCorrupt) {
+		return pki.Damaged(err, name)
+	}
+	return err
 }
 
 // dialRaft connects to another balancer's raft.

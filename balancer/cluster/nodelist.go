@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -263,7 +262,7 @@ func (l *nodeList) follow(leader string, changed <-chan struct{}) error {
 func (n *Node) report() *nodepb.Report {
 	r := &nodepb.Report{Locked: n.isLocked(), AwaitsVote: n.awaitsVote.Load()}
 	if err := n.store.DiskError(); err != nil {
-		r.CannotWrite, r.Problem = true, fmt.Sprintf("cannot write to its directory: %v: free some space there, or repair the disk", err)
+		r.CannotWrite, r.Problem = true, roster.DiskProblem(err)
 		return r
 	}
 	if n.cfg.Problem == nil {

@@ -269,6 +269,9 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 		if !up {
 			c.silentAt = s.now
 		}
+		if c.stream != nil && c.cannotWrite { // it cannot answer a leader whose term it cannot store
+			up = true
+		}
 	}
 	if !up {
 		m.State = nodepb.Node_STATE_DOWN

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/revoke"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
 )
 
@@ -80,24 +81,17 @@ func applyPeers(dir string, info nodedir.Info, dial DialFunc) (nodedir.Info, err
 func checkMajorityLost(dir string, info nodedir.Info, next []raftstate.Member, dial DialFunc) error {
 	old, err := raftstate.ReadMembers(filepath.Join(dir, stateName), info.Name)
 	if err != nil {
-		return err
-	}
-	creds, err := pki.Load(dir)
-	if err != nil {
-		return err
+		return explainState(err, info.Name)
 	}
 	var addrs []string
 	for _, m := range slices.Concat(old, next) {
 		addrs = dialer.Union(addrs, []string{m.Addr})
 	}
 	addrs = dialer.Union(addrs, info.Balancers)
-	client := &Client{creds: pki.Static(creds), dial: dial}
-	replies, errs := make([]*clusterpb.MembersReply, len(addrs)), make([]error, len(addrs))
-	var asking sync.WaitGroup
-	for i, addr := range addrs {
-		asking.Go(func() { replies[i], errs[i] = client.membersAt(context.Background(), addr) })
+	replies, errs, err := askAll(dir, addrs, dial)
+	if err != nil {
+		return err
 	}
-	asking.Wait()
 
 	const advice = "start this one again instead, or join with a new directory"
 	running := map[string]bool{}
@@ -119,6 +113,53 @@ func checkMajorityLost(dir string, info nodedir.Info, next []raftstate.Member, d
 		return fmt.Errorf("%w: %d of its %d voters are running: %s", ErrMajorityRuns, up, all, advice)
 	}
 	return nil
+}
+
+// CheckLost returns an ErrMajorityRuns if a balancer of a backup's cluster responds at one of the addresses that the
+// backup or dir knows. dir is a balancer's directory of that cluster. dial may be nil.
+func CheckLost(dir string, backup *raftstate.Backup, dial DialFunc) error {
+	info, err := readBalancer(dir)
+	if err != nil {
+		return err
+	}
+	addrs := append(info.Balancers, backup.Origin.GetAddress())
+	for _, node := range backup.State.Nodes { // earlier releases list a machine's address only for its other roles
+		addrs = append(addrs, node.Address)
+	}
+	slices.Sort(addrs)
+	addrs = slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool { return addr == "" })
+	replies, errs, err := askAll(dir, addrs, dial)
+	if err != nil {
+		return err
+	}
+
+	for i, reply := range replies {
+		if reply.GetLeader() != "" || revoke.IsRemoval(errs[i]) {
+			return userfile.Mark(fmt.Errorf(`the backup's cluster is running at %s, and a restore would split it: run "onelease cluster remove NAME" there for each lost machine, and join with a new token and a new directory`,
+				addrs[i]), ErrMajorityRuns)
+		}
+	}
+	if i := slices.IndexFunc(replies, func(r *clusterpb.MembersReply) bool { return r != nil }); i >= 0 {
+		return userfile.Mark(fmt.Errorf(`%s of the backup's cluster is running at %s, with a newer state than the backup's: stop it, and run "onelease cluster recover" there instead`,
+			replies[i].GetSelf(), addrs[i]), ErrMajorityRuns)
+	}
+	return nil
+}
+
+// askAll asks the balancers at addrs for their members, concurrently and with the certificate in dir.
+func askAll(dir string, addrs []string, dial DialFunc) (replies []*clusterpb.MembersReply, errs []error, err error) {
+	creds, err := pki.Load(dir)
+	if err != nil {
+		return nil, nil, err
+	}
+	client := &Client{creds: pki.Static(creds), dial: dial}
+	replies, errs = make([]*clusterpb.MembersReply, len(addrs)), make([]error, len(addrs))
+	var asking sync.WaitGroup
+	for i, addr := range addrs {
+		asking.Go(func() { replies[i], errs[i] = client.membersAt(context.Background(), addr) })
+	}
+	asking.Wait()
+	return replies, errs, nil
 }
 
 // hasMembers reports whether a balancer lists exactly the given members.

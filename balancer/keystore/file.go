@@ -181,7 +181,7 @@ func openError(err error, s *Secret) error {
 }
 
 func damaged(err error) error {
-	return fmt.Errorf("%w: %w; restore it from a backup, or copy another balancer's", ErrDamaged, err)
+	return fmt.Errorf("%w: %w; copy this file from another balancer with the same passphrase or identity", ErrDamaged, err)
 }
 
 // sealedWith returns the kind of Secret that opens a file with those stanzas.

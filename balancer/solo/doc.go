@@ -21,7 +21,8 @@
 //
 // ledger.bin consists of a 16-byte magic, the file's version (1 byte), the term (8 bytes, big
 // endian), a statepb.Snapshot, and the SHA-256 of all preceding bytes. The process that uses the
-// directory holds a lock on the file "lock".
+// directory holds a lock on the file "lock". The file "state-required" records that there has
+// been a state: until it is deleted, a missing ledger.bin is an error.
 //
 // A directory belongs to one kind of balancer: Open refuses one with raft state, and raftstate
 // refuses one with a ledger.bin. A new state next to the existing one would not know which

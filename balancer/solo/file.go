@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -61,14 +62,17 @@ func decode(b []byte) (term uint64, state *ledger.State, err error) {
 	return binary.BigEndian.Uint64(b[termOffset:]), state, err
 }
 
-// read returns the state in dir, or a new one if there is none.
+// read returns the state in dir, or a new one if there has never been one.
 func read(dir string) (term uint64, state *ledger.State, err error) {
 	path := filepath.Join(dir, ledger.SoloFile)
+	hadState := statemark.Has(dir) // first, since another process may be creating both files
 	b, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && hadState:
+		return 0, nil, lostError(dir, fmt.Errorf("%w: the file is missing", ledger.ErrCorrupt))
+	case errors.Is(err, fs.ErrNotExist):
 		return 0, ledger.New(), nil
-	}
-	if err != nil {
+	case err != nil:
 		return 0, nil, fmt.Errorf("read balancer state: %w", err)
 	}
 	term, state, err = decode(b)
@@ -76,14 +80,20 @@ func read(dir string) (term uint64, state *ledger.State, err error) {
 	case errors.Is(err, ledger.ErrVersion):
 		return 0, nil, fmt.Errorf("%s: %w", path, err)
 	case err != nil:
-		return 0, nil, fmt.Errorf("%s: %w; remove only this file, since the directory may hold the only copy of the Destination's keys, and start again %s",
-			path, err, restartHint)
+		return 0, nil, lostError(dir, err)
 	}
 	return term, state, nil
 }
 
-// Read returns the state in dir without opening it, or a new one if there is none. Another process
-// may be using dir. The errors are ledger.ErrCorrupt, ErrVersion and those of the file system.
+// lostError adds the remedies for a state that is damaged or missing.
+func lostError(dir string, err error) error {
+	return fmt.Errorf(`%s: %w; run "onelease restore" with a backup, the site's key file and a new directory, and repeat later revocations and blocks; `+
+		`starting afresh instead can make a private site public, and lose its revoked clients and blocks: to accept that, delete only %s and %s in %s, and start again %s`,
+		filepath.Join(dir, ledger.SoloFile), err, ledger.SoloFile, statemark.Name, dir, restartHint)
+}
+
+// Read returns the state in dir without opening it, or a new one if there has never been one. Another
+// process may be using dir. The errors are ledger.ErrCorrupt, ErrVersion and those of the file system.
 func Read(dir string) (*ledger.State, error) {
 	_, state, err := read(dir)
 	return state, err
@@ -95,7 +105,10 @@ func Create(dir string, state *ledger.State) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.New(filepath.Join(dir, ledger.SoloFile), b, 0o600)
+	if err := atomicfile.New(filepath.Join(dir, ledger.SoloFile), b, 0o600); err != nil {
+		return err
+	}
+	return statemark.Set(dir)
 }
 
 func write(dir string, term uint64, state *ledger.State) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/dirlock"
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
 )
@@ -32,7 +33,8 @@ type Store struct {
 }
 
 // Open opens or creates the state in dir, and begins a new term. The errors are ledger.ErrLocked,
-// ErrCorrupt, ErrVersion, ErrInvalid for a directory that raft uses, and those of the file system.
+// ErrCorrupt, also for a state that was lost, ErrVersion, ErrInvalid for a directory that raft uses, and
+// those of the file system.
 func Open(dir string) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the balancer's state directory: %w", err)
@@ -62,12 +64,18 @@ func newStore(dir string) *Store {
 func (s *Store) load() error {
 	removeTemporary(s.dir)
 	term, state, err := read(s.dir)
+	if errors.Is(err, ledger.ErrCorrupt) { // deleting the file must not be enough, even if an earlier release wrote it
+		return errors.Join(err, statemark.Set(s.dir))
+	}
 	if err != nil {
 		return err
 	}
 	s.term = term + 1
 	s.state.Store(state)
-	return write(s.dir, s.term, state)
+	if err := write(s.dir, s.term, state); err != nil {
+		return err
+	}
+	return statemark.Set(s.dir)
 }
 
 // Apply commits cmd and returns when it is on disk. The errors are those of ledger.State.Apply,

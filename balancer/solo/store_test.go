@@ -175,7 +175,7 @@ func TestDamagedFileIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = Open(dir)
-	if !errors.Is(err, ledger.ErrCorrupt) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "remove only this file") {
+	if !errors.Is(err, ledger.ErrCorrupt) || !strings.Contains(err.Error(), path) || !strings.Contains(err.Error(), "onelease restore") {
 		t.Errorf("Open = %v, want ErrCorrupt with the path and a hint", err)
 	}
 	if err := os.WriteFile(path, valid, 0o600); err != nil {

@@ -21,8 +21,10 @@ import (
 	"github.com/onelease/onelease/internal/app/deployment/backupfile"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
+	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
@@ -177,7 +179,8 @@ func restoreCommand() *cobra.Command {
 		Short: "Restore a backup into a new directory, or into a running cluster",
 		Long: `Restore creates --dir from a backup and the first site's key file or the passphrase, after
 everything was lost. Make sure that the lost machines never return. Then run "onelease up" or
-"onelease balancer" with that directory.
+"onelease balancer" with that directory. Restore first asks the backup's machines, and refuses
+while one of them runs: to replace a machine, remove it there, and join again.
 
 A cluster begins again with one balancer, which has the name and address of the one that made
 the backup unless you give others. Invite the other machines and balancers again. Frontends and
@@ -228,7 +231,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, args []string) error {
 // restoreNew creates a directory from a backup.
 func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (err error) {
 	r, backup := &f.into, file.Backup
-	r.Dir = f.access.dir
+	r.Dir, r.Dial = f.access.dir, longhaul.Dial
 	r.Keys, r.Secret, err = readBackupSecrets(cmd, file, f.keys, &f.secret)
 	if err != nil {
 		return err
@@ -294,6 +297,12 @@ func restore(cmd *cobra.Command, access *accessFlags, state []byte, backup *raft
 }
 
 func restoreOffline(cmd *cobra.Command, dir string, backup *raftstate.Backup) error {
+	if _, err := raftstate.HasState(filepath.Join(dir, sitestate.RaftName)); err != nil { // such as a balancer that still runs there
+		return err
+	}
+	if err := cluster.CheckLost(dir, backup, nil); err != nil {
+		return err
+	}
 	if err := cluster.RestoreDir(dir, backup); err != nil {
 		return err
 	}

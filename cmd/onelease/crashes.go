@@ -12,13 +12,15 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/crashlog"
 	"github.com/onelease/onelease/internal/lib/dirlock"
+	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
 // dirPollInterval is how often a role at its first start is checked for having made its directory.
 const dirPollInterval = time.Second
 
-// recordCrashes makes each role keep its crashes in its directory, for onelease report.
+// recordCrashes makes each role keep its crashes in its directory, for onelease report. It also lets a signal end a
+// role whose disk hangs.
 func recordCrashes(root *cobra.Command) {
 	for _, cmd := range root.Commands() {
 		if _, err := roleByName(cmd.Name()); err != nil {
@@ -27,11 +29,13 @@ func recordCrashes(root *cobra.Command) {
 		run := cmd.RunE
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			dir := stateDirOf(cmd)
-			stop := startCrashLog(dir, cmd.ErrOrStderr())
-			err := run(cmd, args)
-			stop() // not deferred, since a panic must not reach it
-			recordFailure(cmd, dir, err)
-			return err
+			return disk.AbandonIfHung(cmd.Context(), dir, func() error {
+				stop := startCrashLog(dir, cmd.ErrOrStderr())
+				err := run(cmd, args)
+				stop() // not deferred, since a panic must not reach it
+				recordFailure(cmd, dir, err)
+				return err
+			})
 		}
 	}
 }

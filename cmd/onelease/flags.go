@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/hostport"
 	"github.com/onelease/onelease/internal/lib/sdnotify"
 	"github.com/onelease/onelease/internal/lib/statedir"
@@ -90,8 +91,15 @@ func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
 		return nil, wrongUse(cmd, fmt.Errorf("--log-level %q: want debug, info, warn or error", l.level))
 	}
-	return redact.Logger(slog.New(slog.NewTextHandler(sdnotify.LogWriter(cmd.ErrOrStderr()), &slog.HandlerOptions{Level: level}))), nil
+	out := cmd.ErrOrStderr()
+	if out == os.Stderr {
+		out = stderrLog
+	}
+	return redact.Logger(slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: level}))), nil
 }
+
+// stderrLog keeps a log output that hangs from stopping the sites.
+var stderrLog = &disk.Log{Out: sdnotify.LogWriter(os.Stderr)}
 
 // operatorErrors are the service and router errors that an operator must fix. They cause exit code
 // 2, which keeps a service manager from restarting the process.

@@ -10,6 +10,7 @@ import (
 	"os/signal"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -34,22 +35,26 @@ func wrongUse(cmd *cobra.Command, err error) error {
 	return usageError{fmt.Errorf("%w (see %s --help)", err, cmd.CommandPath())}
 }
 
+// flushTimeout is how long the exit waits for a log output that stalls.
+const flushTimeout = 10 * time.Second
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cmd, err := root().ExecuteContextC(ctx)
+	logHangs := !stderrLog.Flush(flushTimeout)
 	if err == nil {
 		return
 	}
-	if errors.Is(err, errChanges) {
-		os.Exit(exitChanges)
+	if logHangs || errors.Is(err, errChanges) {
+		os.Exit(exitCode(err))
 	}
 	text := pki.RedactTokens(err.Error()) // a token may have been given instead of its file
 	if hidesAddresses(cmd) {
 		text = redact.Text(text)
 	}
 	priority := either(sdnotify.IsJournal(os.Stderr), "<3>", "")
-	fmt.Fprintln(os.Stderr, priority+"onelease:", text)
+	stderrLog.Do(flushTimeout, func() { fmt.Fprintln(os.Stderr, priority+"onelease:", text) })
 	os.Exit(exitCode(err))
 }
 

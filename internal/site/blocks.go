@@ -23,6 +23,9 @@ import (
 // from the backend's start.
 const blocksFile = "blocked"
 
+// blocksCopy is the last blocksFile that was written or opened. It replaces one that is missing or has no content at all.
+const blocksCopy = "blocked.copy"
+
 var errClusterBlocks = fmt.Errorf("%w: only a cluster's operator can change its blocks: run onelease block with the --dir of a machine, a balancer or an operator", ErrConfig)
 
 // blockList holds the blocked visitors of a Site. Its lock is acquired before Site.mu.
@@ -36,6 +39,9 @@ type blockList struct {
 // ReadBlocks returns the blocks that are stored in a site's directory.
 func ReadBlocks(dir string) (admission.Blocks, error) {
 	path := filepath.Join(dir, blocksFile)
+	if isLost(path) {
+		path = filepath.Join(dir, blocksCopy)
+	}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -55,11 +61,20 @@ func ReadBlocks(dir string) (admission.Blocks, error) {
 			until, err = time.Parse(time.RFC3339, end)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %w: correct the line, or delete it", path, i+1, err)
+			return nil, fmt.Errorf("%s:%d: %w: correct the line, or delete the file to return to the last blocks that Onelease has stored", path, i+1, err)
 		}
 		blocks[visitor] = until
 	}
 	return blocks, nil
+}
+
+// isLost reports whether a blocksFile is missing or empty. WriteBlocks never leaves it so.
+func isLost(path string) bool {
+	info, err := os.Stat(path)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return info.Size() == 0
 }
 
 func (l *blockList) save(blocks admission.Blocks) error {
@@ -77,10 +92,15 @@ func WriteBlocks(dir string, blocks admission.Blocks) error {
 		if !until.IsZero() {
 			line += " " + until.UTC().Format(time.RFC3339)
 		}
-		lines = append(lines, line+"\n")
+		lines = append(lines, line)
 	}
 	slices.Sort(lines)
-	return atomicfile.Replace(filepath.Join(dir, blocksFile), []byte(strings.Join(lines, "")), 0o600)
+	content := []byte(strings.Join(lines, "\n") + "\n")
+	if err := atomicfile.Replace(filepath.Join(dir, blocksFile), content, 0o600); err != nil {
+		return err
+	}
+	_ = atomicfile.Replace(filepath.Join(dir, blocksCopy), content, 0o600) // the blocks are stored, and the next start tries again
+	return nil
 }
 
 // openBlocks reads the stored blocks, which startBackend applies.
@@ -99,7 +119,17 @@ func (s *Site) openBlocks() (err error) {
 		s.log.Warn("cannot read blocked visitors; waiting for the leader's list", "err", err)
 		return nil
 	}
-	return err
+	if err != nil || s.blocked.blocks == nil {
+		return err
+	}
+
+	if isLost(s.blocked.path) && len(s.blocked.blocks) > 0 {
+		s.log.Warn("file of blocked visitors is missing or empty; using its copy", "file", s.blocked.path, "blocks", len(s.blocked.blocks))
+	}
+	if err := s.blocked.save(s.blocked.blocks); err != nil { // an operator or an earlier release may have changed it
+		s.log.Warn("cannot store blocked visitors again", "err", err)
+	}
+	return nil
 }
 
 // Blocked returns the blocked visitors.
@@ -187,9 +217,9 @@ func (s *Site) serveVisitors() error {
 
 func (s *Site) receiveBlocks(blocks admission.Blocks) {
 	s.blocked.mu.Lock()
-	defer s.blocked.mu.Unlock()
 	s.applyBlocksLocked(blocks)
-	if err := s.blocked.save(blocks); err != nil {
+	s.blocked.mu.Unlock()
+	if err := s.blocked.save(blocks); err != nil { // without the lock, since the disk may stall
 		s.log.Warn("cannot store blocked visitors; after a restart they need the leader", "err", err)
 	}
 }

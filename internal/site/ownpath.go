@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
@@ -159,7 +160,21 @@ func (o *ownPath) resumeFromDir() (*ratchet.FileStore, error) {
 		return nil, err
 	}
 	o.closers = append(o.closers, store)
-	return store, o.resumeWith(ratchet.Config{Store: store})
+	return store, o.resumeWith(ratchet.Config{Store: timedSessions{store, o.site.spec.sessionsDir()}})
+}
+
+// timedSessions lets package disk notice a write of the sessions that hangs.
+type timedSessions struct {
+	ratchet.Store
+	dir string
+}
+
+func (s timedSessions) Put(key uint64, value []byte, sync bool) error {
+	return disk.Write(s.dir, func() error { return s.Store.Put(key, value, sync) })
+}
+
+func (s timedSessions) Delete(keys ...uint64) error {
+	return disk.Write(s.dir, func() error { return s.Store.Delete(keys...) })
 }
 
 // resumeWith loads the sessions with the key of the current epoch.

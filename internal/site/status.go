@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/internal/lib/disk"
 )
 
 // Status mirrors onelease.Status, which documents the fields. The root package converts between
@@ -63,7 +64,7 @@ type OwnRouterStatus struct {
 func (s *Site) Status() Status {
 	status := Status{Leader: s.Leader(), Backend: s.host.Stats(), Own: s.OwnRouters()}
 	if b := s.Balancer(); b != nil {
-		status.StoreErr = b.StoreError()
+		status.StoreErr = cmp.Or(disk.Hung(s.spec.Dir), b.StoreError())
 	}
 	if signsByDelegation := s.member != nil && s.spec.Keys == nil; signsByDelegation {
 		status.Delegation = new(s.member.delegate.Status())

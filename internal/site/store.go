@@ -94,7 +94,7 @@ func storedKeys(dir string, fresh bool) (*i2p.Keys, error) {
 	case err == nil:
 		return keys, i2p.CheckKeyFile(path)
 	case !errors.Is(err, fs.ErrNotExist):
-		return nil, err
+		return nil, ExplainKeys(err)
 	case !fresh:
 		return nil, fmt.Errorf("%w: %s has no %s: set Keys, put the file back, or use another Dir for a new Destination", ErrKeysLost, dir, KeysFile)
 	}
@@ -102,4 +102,12 @@ func storedKeys(dir string, fresh bool) (*i2p.Keys, error) {
 		return nil, err
 	}
 	return keys, i2p.WriteKeyFile(path, keys, i2p.KeyBinary)
+}
+
+// ExplainKeys adds the remedy to an error about a KeysFile that is damaged.
+func ExplainKeys(err error) error {
+	if err == nil || errors.As(err, new(*fs.PathError)) {
+		return err
+	}
+	return fmt.Errorf("%w; replace the file with your copy of it", err)
 }

@@ -129,6 +129,7 @@ var plans = map[string]Plan{
 			{Of: "onelease up --dir site", Each: true, Not: "it runs on another machine, as in TestMachinesLosePower"},
 			{Of: "onelease cluster join --dir witness", Not: "it runs on another machine, as in TestWitness"},
 			{Of: "onelease balancer", Not: "it runs on another machine, as in TestWitness"},
+			{Of: "onelease cluster remove east", Not: "it needs another machine, as in TestEachDamagedFileHasARemedy"},
 			{Of: "onelease restore", Stop: []string{"onelease up"}},
 		},
 	},

@@ -29,6 +29,7 @@ import (
 	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/edgedir"
@@ -78,6 +79,8 @@ type Host struct {
 	// listen and dial open a socket, and close it again.
 	listen func(address string) error
 	dial   func(ctx context.Context, network, address string) error
+	// connect is clustermember.Restoration.Dial.
+	connect func(ctx context.Context, address string) (net.Conn, error)
 	// unitMay runs test(1) as the unit's user, with further groups.
 	unitMay             func(ctx context.Context, operator, path string, groups []string) bool
 	clockIsSynchronized func() bool
@@ -114,7 +117,7 @@ func Local() (*Host, error) {
 	return &Host{
 		service: owner{uid, gid}, systemctl: systemctl, siteLog: siteLog, readEdge: edgedir.ReadProcess,
 		addresses: routerenv.Host{}.Addresses, doctor: doctor.Run, status: upprocess.Ask,
-		listen: listen, dial: dial, unitMay: owner{uid, gid}.may, clockIsSynchronized: clockIsSynchronized,
+		listen: listen, dial: dial, connect: longhaul.Dial, unitMay: owner{uid, gid}.may, clockIsSynchronized: clockIsSynchronized,
 		report: func(ctx context.Context, control string) (admin.Report, error) {
 			client := admin.Client{Addr: admin.Unix + control}
 			return client.Report(ctx)

@@ -50,7 +50,7 @@ func (p *Plan) planRestore(o Options, text string) (string, error) {
 		return "", fmt.Errorf("--restore: %w", err)
 	}
 
-	into := &clustermember.Restoration{Dir: cfg.Dir, Keys: r.FirstKeys, Secret: r.Secret, Name: cfg.Name, Address: cfg.Cluster}
+	into := &clustermember.Restoration{Dir: cfg.Dir, Keys: r.FirstKeys, Secret: r.Secret, Name: cfg.Name, Address: cfg.Cluster, Dial: p.host.connect}
 	if err := r.Prepare(into); err != nil {
 		return "", fmt.Errorf("--restore: %w", err)
 	}

@@ -54,18 +54,24 @@ type Info struct {
 	Voter bool `json:"voter,omitempty"`
 	// First means that this balancer created the cluster.
 	First bool `json:"first,omitempty"`
+	// HasState means that this balancer's Raft state has been created, so that it must not start without one.
+	HasState bool `json:"has_state,omitempty"`
 	// Expect is the number of voters that a new cluster needs before a balancer leads.
 	Expect int `json:"expect,omitempty"`
 	// Recovered is when the cluster was last recovered or restored in this directory, in Unix seconds.
 	Recovered int64 `json:"recovered,omitempty"`
 }
 
-// Read reads node.json from a node's directory. It returns ErrInvalid or a file system error.
+// Read reads node.json from a node's directory. It returns ErrInvalid or a file system error. Either is also
+// a pki.ErrDamaged if dir has belonged to a node.
 func Read(dir string) (Info, error) {
 	var info Info
 	path := filepath.Join(dir, FileName)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
+		if creds, loadErr := pki.Load(dir); loadErr == nil {
+			return info, pki.Damaged(err, creds.Identity().Name)
+		}
 		return info, fmt.Errorf("%s is not the directory of a node: create one with \"onelease cluster init\" or \"onelease cluster join\": %w", dir, err)
 	}
 	if err == nil {
@@ -79,10 +85,27 @@ func Read(dir string) (Info, error) {
 	if err == nil && (info.Name == "" || info.Cluster == "") {
 		err = ErrInvalid
 	}
-	if err != nil {
-		return info, fmt.Errorf("%s: %w: correct the file, restore it from a backup, or join again with another directory", path, err)
+	if errors.Is(err, ErrInvalid) {
+		return info, pki.Damaged(fmt.Errorf("%s: %w", path, err), "")
 	}
-	return info, nil
+	return info, err
+}
+
+// RecordState sets HasState in dir's file.
+func RecordState(dir string) error {
+	info, err := Read(dir)
+	if err != nil || info.HasState {
+		return err
+	}
+	info.HasState = true
+	return info.Write(dir)
+}
+
+// NeedsState reports whether the balancer has had a Raft state. Up to release 0.7 that was not recorded, but a machine
+// that created its cluster has always begun with one.
+func (i Info) NeedsState() bool {
+	isFirstMachine := i.First && i.FirstSite != ""
+	return i.HasState || isFirstMachine
 }
 
 // Write writes node.json to dir, which completes a new directory.
@@ -99,7 +122,7 @@ func (i Info) Write(dir string) error {
 func (i Info) ParseDestination() (i2p.Destination, error) {
 	dest, err := i2p.ParseDestinationBase64(i.Destination)
 	if err != nil {
-		return dest, fmt.Errorf("%s: Destination: %w", FileName, err)
+		return dest, pki.Damaged(fmt.Errorf("%s: Destination: %w", FileName, err), i.Name)
 	}
 	return dest, nil
 }

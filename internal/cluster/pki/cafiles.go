@@ -24,19 +24,24 @@ func (ca *CA) SaveSealed(dir string, s Seal) error {
 
 // SaveCredentials creates a key and a certificate for id, and writes them to dir.
 func (ca *CA) SaveCredentials(id Identity, dir string) error {
-	key, err := NewKey()
-	if err != nil {
-		return err
-	}
-	cert, err := ca.Issue(id, key.Public(), DefaultLife, time.Now())
-	if err != nil {
-		return err
-	}
-	creds, err := NewCredentials(key, cert, ca.CertPEM())
+	creds, err := ca.NewCredentials(id)
 	if err != nil {
 		return err
 	}
 	return creds.Save(dir)
+}
+
+// NewCredentials creates a key and a certificate for id.
+func (ca *CA) NewCredentials(id Identity) (*Credentials, error) {
+	key, err := NewKey()
+	if err != nil {
+		return nil, err
+	}
+	cert, err := ca.Issue(id, key.Public(), DefaultLife, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	return NewCredentials(key, cert, ca.CertPEM())
 }
 
 // SaveAuthority writes the result of another balancer's MarshalSealed to dir. A balancer of an
@@ -86,7 +91,7 @@ func LoadSealed(dir string, s Seal) (*CA, error) {
 	}
 	ca, err := openSealed(cert, key, s)
 	if err != nil {
-		return nil, fmt.Errorf("load CA: %s and %s in %s: %w; restore both from one backup, or copy another balancer's", caCertFile, caSealedFile, dir, err)
+		return nil, Damaged(fmt.Errorf("load CA: %s and %s in %s: %w", caCertFile, caSealedFile, dir, err), "")
 	}
 	return ca, nil
 }
@@ -111,7 +116,7 @@ func LoadOpen(dir string) (*CA, error) {
 	defer clear(key)
 	ca, err := newCA(cert, key)
 	if err != nil {
-		return nil, fmt.Errorf("load CA: %s and %s in %s: %w; restore both from one backup", caCertFile, caKeyFile, dir, err)
+		return nil, Damaged(fmt.Errorf("load CA: %s and %s in %s: %w", caCertFile, caKeyFile, dir, err), "")
 	}
 	return ca, nil
 }

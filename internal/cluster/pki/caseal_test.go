@@ -84,7 +84,7 @@ func TestSealedCAIsSealed(t *testing.T) {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := LoadSealed(dir, testSeal); !errors.Is(err, ErrInvalid) || got != nil || !strings.Contains(err.Error(), "another balancer's") {
+		if got, err := LoadSealed(dir, testSeal); !errors.Is(err, ErrInvalid) || got != nil || !strings.Contains(err.Error(), "join again") {
 			t.Errorf("%s: LoadSealed = %v, %v; want ErrInvalid with a hint", name, got, err)
 		}
 	}

@@ -123,8 +123,7 @@ func Load(dir string) (*Credentials, error) {
 	}
 	c, err := NewCredentials(key, public[0], public[1])
 	if err != nil {
-		return nil, fmt.Errorf("load certificate: %s, %s and %s in %s: %w; restore all three from one backup, or join again",
-			nodeCertFile, nodeKeyFile, caCertFile, dir, err)
+		return nil, Damaged(fmt.Errorf("load certificate: %s, %s and %s in %s: %w", nodeCertFile, nodeKeyFile, caCertFile, dir, err), "")
 	}
 	return c, nil
 }
@@ -137,7 +136,7 @@ func loadKey(path string) (*ecdsa.PrivateKey, error) {
 	defer clear(b)
 	key, err := decodeKey(b)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w; restore it from a backup, or join again", path, err)
+		return nil, Damaged(fmt.Errorf("%s: %w", path, err), "")
 	}
 	return key, nil
 }

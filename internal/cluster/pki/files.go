@@ -2,6 +2,7 @@ package pki
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -29,6 +30,17 @@ const (
 	// maxFile is an upper bound on the size of these files, in bytes.
 	maxFile = 64 << 10
 )
+
+// ErrDamaged means that a file in a node's directory is damaged or missing.
+var ErrDamaged = errors.New("the node's directory is damaged")
+
+// Damaged makes err an ErrDamaged, and adds the one remedy that fits all files of a node. A backup does not: beside
+// running members it would begin a second cluster. The node's name may be empty.
+func Damaged(err error, name string) error {
+	return userfile.Mark(fmt.Errorf(`%w; while other machines of the cluster run, run "onelease cluster remove %s" on one of them, and join again with a new token and a new directory; `+
+		`if they have lost their majority, run "onelease cluster recover" there first; only if no machine is left, run "onelease restore" with a new directory`,
+		err, cmp.Or(name, "NAME")), ErrDamaged)
+}
 
 type file struct {
 	name    string
@@ -87,6 +99,9 @@ func readSecret(path string) ([]byte, error) { return readChecked(path, userfile
 
 func readChecked(path string, check func(string, fs.FileInfo) error) ([]byte, error) {
 	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, Damaged(err, "")
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -100,7 +115,7 @@ func readChecked(path string, check func(string, fs.FileInfo) error) ([]byte, er
 	}
 	b, err := io.ReadAll(io.LimitReader(f, maxFile+1))
 	if err == nil && len(b) > maxFile {
-		err = fmt.Errorf("%s has over %d bytes: %w", path, maxFile, ErrInvalid)
+		err = Damaged(fmt.Errorf("%s has over %d bytes: %w", path, maxFile, ErrInvalid), "")
 	}
 	return userfile.PEM(b), err
 }

@@ -2,10 +2,13 @@ package roster
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/lib/disk"
 )
 
 // RouterProblem returns why visitors cannot use an Onelease router that is up, or "".
@@ -77,3 +80,12 @@ func FirstToExpire(list *nodepb.NodeList) (first *nodepb.Destination) {
 
 // RecoveryHint tells an operator what to do without a majority.
 const RecoveryHint = "start the machines that are down; only if they will never return, stop this one and run onelease cluster recover"
+
+// DiskProblem describes a balancer that cannot write.
+func DiskProblem(err error) string {
+	remedy := "free some space there, or repair the disk"
+	if errors.Is(err, disk.ErrHung) {
+		remedy = "repair the disk, or replace the machine"
+	}
+	return fmt.Sprintf("cannot write to its directory: %v: %s", err, remedy)
+}

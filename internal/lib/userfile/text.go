@@ -25,7 +25,7 @@ var ErrText = errors.New("save it as UTF-8")
 
 // errZeroed is returned for a file that has only zero bytes. It does not wrap ErrText, because
 // saving the file in another encoding cannot repair it.
-var errZeroed = errors.New("the file has only zero bytes, as after a power cut or a disk fault: restore it from a backup")
+var errZeroed = errors.New("the file has only zero bytes, as after a power cut or a disk fault")
 
 func isZeroed(content []byte) bool {
 	return len(content) > 0 && len(bytes.TrimLeft(content, "\x00")) == 0

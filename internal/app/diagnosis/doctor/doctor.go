@@ -22,6 +22,8 @@ import (
 type Config struct {
 	// Dir is a cluster node's directory, and Site the directory of onelease up.
 	Dir, Site string
+	// State, if set, returns the damage in that directory.
+	State func() error
 	// Balancers are the host:port addresses to query instead of those in Dir.
 	Balancers []string
 	// Keys are the paths of Destination key files. Destinations are the hashes of further

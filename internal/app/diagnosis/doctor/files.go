@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -36,6 +38,10 @@ const (
 
 // files checks the files that do not belong to a node.
 func (r *run) files() {
+	if r.cfg.State != nil {
+		dir := cmp.Or(r.cfg.Dir, r.cfg.Site)
+		r.start(checkState, dir, func(context.Context) []Result { return storedState(dir, r.cfg.State()) })
+	}
 	for _, path := range r.cfg.Keys {
 		r.start(checkKeys, path, func(context.Context) []Result { return keyFile(path) })
 	}
@@ -63,6 +69,17 @@ func (r *run) directories() (dirs []string) {
 		}
 	}
 	return dirs
+}
+
+// storedState judges the result of Config.State.
+func storedState(dir string, err error) []Result {
+	switch {
+	case err == nil:
+		return passed(checkState, dir, "no damage found")
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, userfile.ErrPermissions), errors.Is(err, syscall.ENOSPC):
+		return unknown(checkState, dir, err.Error())
+	}
+	return faultResult("state-damaged", dir, err.Error())
 }
 
 // keyFile checks a key file. It reports nothing private.

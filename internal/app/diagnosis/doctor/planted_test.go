@@ -27,6 +27,7 @@ const day = 24 * time.Hour
 // planted maps each fault in Table to a function that introduces it into a healthy setup.
 var planted = map[string]func(s *setup){
 	"node-unreadable":      func(s *setup) { s.cfg.Dir = s.t.TempDir() },
+	"state-damaged":        func(s *setup) { s.cfg.State = func() error { return errors.New("raft.db is missing") } },
 	"certificate-unusable": func(s *setup) { joined()(s); s.truncate(s.cfg.Dir + "/node.crt") },
 	"certificate-expired":  nodeFor(-2*time.Hour, time.Hour),
 	"certificate-early":    nodeFor(2*time.Hour, 90*day),
@@ -182,7 +183,7 @@ func TestNothingIsWrong(t *testing.T) {
 	}
 	defer ln.Close()
 	report := inSetup(t, func(s *setup) {
-		s.cfg.Access = []string{file}
+		s.cfg.Access, s.cfg.State = []string{file}, func() error { return nil }
 		withEdge("XR", true)(s)
 		joined("b1:7660")(s).balancer("b1:7660")
 		s.cfg.Quick, s.cfg.Life, s.cfg.Secrets = false, Running, []string{s.write("users", "")}

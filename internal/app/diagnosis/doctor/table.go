@@ -26,6 +26,7 @@ type Fault struct {
 // Names of the checks.
 const (
 	checkNode        = "node"
+	checkState       = "state"
 	checkCertificate = "certificate"
 	checkKeys        = "keys"
 	checkFiles       = "files"
@@ -54,6 +55,7 @@ const (
 
 const (
 	fileTimeout  = 5 * time.Second
+	stateTimeout = 30 * time.Second
 	probeTimeout = 2 * time.Minute
 )
 
@@ -61,11 +63,15 @@ const (
 var Table = []Check{
 	{checkNode, "The directory belongs to a node", fileTimeout, []Fault{
 		{"node-unreadable", Fail, "node.json is missing or damaged",
-			"Use a directory created by onelease cluster init or join. Restore a damaged one, or join again"},
+			"Use a directory created by onelease cluster init or join. If it is damaged, remove the node on another machine, and join again"},
+	}},
+	{checkState, "The stored state is complete and readable", stateTimeout, []Fault{
+		{"state-damaged", Fail, "A file of the state is damaged or missing",
+			"Follow the message. Restore a backup only if no other machine is left"},
 	}},
 	{checkCertificate, "Certificates are valid and not about to expire", fileTimeout, []Fault{
 		{"certificate-unusable", Fail, "A certificate is unreadable, or does not match its key or node",
-			"Restore node.crt, node.key and ca.crt from one backup, or join again. Server certificates must be PEM"},
+			"Remove the node on another machine, and join again. Server certificates must be PEM"},
 		{"certificate-expired", Fail, "A certificate has expired",
 			"Join again with a new token and directory, or renew the server certificate"},
 		{"certificate-early", Fail, "A certificate is not yet valid",
@@ -77,7 +83,7 @@ var Table = []Check{
 		{"keys-unreadable", Fail, "The key file is unreadable",
 			"Check the path and ownership: chown USER FILE; chmod 600 FILE"},
 		{"keys-malformed", Fail, "The key file is invalid or truncated",
-			"Use an i2pd, Java I2P or SAM private key file, or restore it from a backup"},
+			"Use an i2pd, Java I2P or SAM private key file, or replace it with your copy"},
 		{"keys-expired", Fail, "The offline signature has expired",
 			"Sign a new transient key: onelease key offline MASTER NEW --for TIME"},
 		{"keys-expiring", Warn, "The offline signature expires within 30 days",

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
 	"github.com/onelease/onelease/internal/app/diagnosis/visit"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
@@ -29,6 +30,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/blind"
@@ -71,6 +73,12 @@ func (f *Request) Complete(ctx context.Context, cfg *doctor.Config) error {
 		addSite(ctx, cfg, cmp.Or(f.control, backendprocess.ControlPath(cfg.Site)))
 	default:
 		cfg.Site = "" // the site has never been started
+	}
+	if dir := cmp.Or(cfg.Dir, cfg.Site); dir != "" {
+		cfg.State = func() error {
+			_, err := rollout.Stored(dir)
+			return cmp.Or(clustermember.Inspect(dir), err)
+		}
 	}
 	if cfg.RouterDir != "" {
 		cfg.Status = checksAt(backendprocess.ControlPath(cfg.RouterDir))
@@ -129,10 +137,11 @@ func isRouter(dir string) bool {
 }
 
 // IsSite reports whether a directory belongs to onelease up: it is not a cluster node's, and it
-// contains the control socket or keys that onelease up generated.
+// contains the control socket, a state or keys that onelease up generated.
 func IsSite(dir string) bool {
 	_, err := nodedir.Read(dir)
-	return errors.Is(err, fs.ErrNotExist) && (userfile.Exists(backendprocess.ControlPath(dir)) || userfile.Exists(filepath.Join(dir, onelease.KeysFile)))
+	hasRun := userfile.Exists(backendprocess.ControlPath(dir)) || userfile.Exists(filepath.Join(dir, onelease.KeysFile)) || statemark.Has(dir)
+	return errors.Is(err, fs.ErrNotExist) && hasRun
 }
 
 // addSite adds the checks of a Site to cfg. It queries the control socket immediately, to learn the

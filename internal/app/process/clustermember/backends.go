@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
@@ -29,6 +30,7 @@ type Backend struct {
 	machine *Machine
 	config  Site
 	dest    i2p.Destination
+	gate    *gate
 	// leader is the leader's status on stock routers, where backends do not receive it.
 	leader atomic.Pointer[controlpb.Status]
 }
@@ -55,7 +57,8 @@ func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *
 		return nil, err
 	}
 	membership := *cmp.Or(spec.Cluster, &site.Cluster{})
-	membership.Dir, membership.Dial = dir, m.port.dial
+	gate := newGate(m.port)
+	membership.Dir, membership.Dial = dir, gate.dial
 	spec.Dir, spec.Cluster, spec.StockRouters = s.Dir, &membership, !m.cfg.OwnRouters
 	if m.cfg.OwnRouters {
 		spec.LeaderHeard = m.node.LeaderHeard
@@ -64,7 +67,7 @@ func (m *Machine) StartBackend(ctx context.Context, s Site, spec site.Spec) (_ *
 			return m.port.open(target{role: pki.Backend, name: m.info.Name, destination: m.scope(dest)}), nil
 		}
 	}
-	b := &Backend{machine: m, config: s, dest: dest}
+	b := &Backend{machine: m, config: s, dest: dest, gate: gate}
 	b.Site, err = site.Start(spec)
 	if err != nil {
 		return nil, err
@@ -106,7 +109,7 @@ func (m *Machine) prepareBackend(ctx context.Context, s Site) (*i2p.Keys, error)
 	}
 	local, err := s.localKeys()
 	if err != nil {
-		return nil, err
+		return nil, explainKeys(err, m.info.Name)
 	}
 	switch {
 	case known:
@@ -153,10 +156,15 @@ func (m *Machine) servedKeys(dir string) (*i2p.Keys, error) {
 		return nil, err
 	}
 	keys, err := m.keysOf(dest.Hash())
-	if errors.Is(err, fs.ErrNotExist) {
+	if lacksKeys(err) {
 		return nil, nil
 	}
 	return keys, err
+}
+
+// lacksKeys reports whether an error of keysOf means that the balancer must fetch the keys from another.
+func lacksKeys(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, sealedkeys.ErrDamaged)
 }
 
 // findRetryDelay is the delay between attempts to find a site in the cluster.
@@ -186,9 +194,13 @@ func (m *Machine) findOrAdd(ctx context.Context, s Site, local *i2p.Keys) (keys 
 		if last == nil || ctx.Err() == nil {
 			last = err
 		}
-		if !retry.Sleep(ctx, findRetryDelay) {
-			return nil, fmt.Errorf("a new site needs the cluster's leader: %w", last)
+		if retry.Sleep(ctx, findRetryDelay) {
+			continue
 		}
+		if lacksKeys(last) {
+			return nil, pki.Damaged(fmt.Errorf("no other machine has sent the site's keys: %w", last), m.info.Name)
+		}
+		return nil, fmt.Errorf("a new site needs the cluster's leader: %w", last)
 	}
 	if local == nil && keys.Destination.Hash() == candidate.Destination.Hash() {
 		err = cmp.Or(m.keepGenerated(s, keys), keyCopy{s.Dir, keys.Destination.Hash()}.mark())

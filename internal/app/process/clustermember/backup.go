@@ -99,6 +99,8 @@ type Restoration struct {
 	// Name and Address describe the cluster's new first balancer. They default to those of the
 	// balancer that wrote the backup.
 	Name, Address string
+	// Dial connects to the backup's machines, none of which may be running. If it is nil, they are not asked.
+	Dial cluster.DialFunc
 
 	// NewCA is set by Run if neither the backup nor Dir had the cluster's CA, so that all other
 	// nodes must join again.
@@ -118,6 +120,9 @@ func (r *Restoration) Run() error {
 		return err
 	}
 	err := r.stageCluster(staging)
+	if err == nil && r.Dial != nil && !r.NewCA { // without the CA no machine would answer
+		err = cluster.CheckLost(staging, r.Backup, r.Dial)
+	}
 	if err == nil {
 		err = commit(staging, r.Dir)
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 )
@@ -13,7 +14,7 @@ import (
 // A machine has the CA's key, so it reissues its own certificates if their dates are wrong: because
 // they were issued under a wrong clock, or because the machine was off for longer than they last.
 
-// repairCertificates reissues the certificates that are not valid now. The caller must hold
+// repairCertificates reissues the certificates that are not valid now, or damaged. The caller must hold
 // m.membersMu once the machine runs.
 func (m *Machine) repairCertificates() error {
 	now := time.Now()
@@ -31,6 +32,9 @@ func (m *Machine) repairCertificates() error {
 	}
 	for _, dir := range dirs {
 		creds, err := pki.Load(dir)
+		if errors.Is(err, pki.ErrDamaged) && dir != m.cfg.Dir {
+			creds, err = m.replaceCredentials(dir)
+		}
 		if err != nil {
 			continue // its user reports that
 		}
@@ -45,6 +49,26 @@ func (m *Machine) repairCertificates() error {
 	}
 	m.checkedAt = now.Round(0) // by the wall clock
 	return nil
+}
+
+// replaceCredentials gives a member whose key or certificates are damaged new ones.
+func (m *Machine) replaceCredentials(dir string) (*pki.Credentials, error) {
+	info, err := nodedir.Read(dir)
+	if err != nil {
+		return nil, err
+	}
+	dest, err := info.ParseDestination()
+	if err != nil {
+		return nil, err
+	}
+	id := info.Identity()
+	id.Destination = m.scope(dest)
+	creds, err := m.ca.Load().NewCredentials(id)
+	if err != nil {
+		return nil, err
+	}
+	m.log.Warn("certificate reissued, because a file is damaged or missing", "dir", dir)
+	return creds, creds.Overwrite(dir)
 }
 
 // recheckInterval is how far the wall clock may move before the certificates are checked again.

@@ -191,9 +191,9 @@ func create(init cluster.InitConfig, backup *raftstate.Backup, firstSite string)
 		return err
 	}
 	backup.Cluster = info.Cluster
-	if err := cluster.RestoreDir(init.Dir, backup); err != nil {
+	info.FirstSite = firstSite
+	if err := info.Write(init.Dir); err != nil {
 		return err
 	}
-	info.FirstSite = firstSite
-	return info.Write(init.Dir)
+	return cluster.RestoreDir(init.Dir, backup)
 }

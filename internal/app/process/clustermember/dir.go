@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -79,6 +80,9 @@ func (m *Machine) prepareDir(ctx context.Context) error {
 	// files, because the site may have run without a cluster since.
 	staged := userfile.Exists(filepath.Join(staging, nodedir.FileName)) && !userfile.Exists(filepath.Join(staging, raftName))
 	if !staged {
+		if err := checkNeverMember(dir); err != nil {
+			return err
+		}
 		if err := os.RemoveAll(staging); err != nil {
 			return err
 		}
@@ -94,6 +98,19 @@ func (m *Machine) prepareDir(ctx context.Context) error {
 		return fmt.Errorf("move the cluster's files into %s: %w", dir, err)
 	}
 	return m.removeLeftovers()
+}
+
+// checkNeverMember refuses the directory of a machine that has lost its node.json, which would otherwise begin a second
+// cluster without the first one's protections.
+func checkNeverMember(dir string) error {
+	_, err := nodedir.Read(dir)
+	if errors.Is(err, pki.ErrDamaged) {
+		return err
+	}
+	if userfile.Exists(filepath.Join(dir, raftName, ledger.RaftFile)) {
+		return pki.Damaged(fmt.Errorf("%s has a cluster's state, but no %s: %w", dir, nodedir.FileName, fs.ErrNotExist), "")
+	}
+	return nil
 }
 
 // commit moves the files from staging to dir. The Raft state goes first, because from then on a
@@ -146,7 +163,7 @@ func (m *Machine) removeLeftovers() error {
 	}
 
 	for _, s := range m.cfg.Sites {
-		if err := os.Remove(filepath.Join(s.Dir, ledger.SoloFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := sitestate.Remove(s.Dir); err != nil {
 			return err
 		}
 	}

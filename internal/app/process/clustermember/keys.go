@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -57,7 +58,8 @@ func (m *Machine) keepGenerated(s Site, keys *i2p.Keys) error {
 func (m *Machine) firstKeys(sites []Site) (*i2p.Keys, error) {
 	dir, sealedPath := m.cfg.Dir, filepath.Join(m.cfg.Dir, sealedkeys.FirstFile)
 	if m.cfg.Secret != nil && cluster.HasKeys(dir) {
-		return keystore.Open(sealedPath, m.cfg.Secret)
+		keys, err := keystore.Open(sealedPath, m.cfg.Secret)
+		return keys, explainKeys(err, m.info.Name)
 	}
 	want, err := m.info.ParseDestination()
 	if err != nil {
@@ -68,7 +70,7 @@ func (m *Machine) firstKeys(sites []Site) (*i2p.Keys, error) {
 		keys, err := s.localKeys()
 		switch {
 		case err != nil:
-			return nil, err
+			return nil, explainKeys(err, m.info.Name)
 		case keys == nil || keys.Destination.Hash() != want.Hash():
 		case m.cfg.Secret != nil:
 			return keys, keystore.Create(sealedPath, keys, m.cfg.Secret)
@@ -79,8 +81,18 @@ func (m *Machine) firstKeys(sites []Site) (*i2p.Keys, error) {
 	if cluster.HasKeys(dir) {
 		return nil, userfile.Mistake(fmt.Errorf("the keys in %s are encrypted: give --passphrase-file", dir))
 	}
-	return nil, userfile.Mistake(fmt.Errorf("the keys of the cluster's first site, %s, are missing, and they encrypt all others: name their file with --keys or keys, or copy it to %s",
+	return nil, userfile.Mistake(fmt.Errorf("the keys of the cluster's first site, %s, are missing, and they encrypt all others: name their file with --keys or keys, or copy it from another machine to %s",
 		want.Base32(), filepath.Join(kept[0].Dir, site.KeysFile)))
+}
+
+// explainKeys adds the remedy to an error about a key file in a machine's directory, if that is damaged.
+func explainKeys(err error, machine string) error {
+	for _, damage := range []error{keystore.ErrDamaged, i2p.ErrInvalid, i2p.ErrTruncated, i2p.ErrUnsupported} {
+		if errors.Is(err, damage) {
+			return pki.Damaged(err, machine)
+		}
+	}
+	return err
 }
 
 // CheckSite returns why StartBackend would refuse a site, as far as the local copy of the state shows that.

@@ -163,6 +163,7 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	}
 	ctx, m.stop = context.WithCancel(context.Background())
 	m.upkeep.Go(func() { m.maintain(ctx) })
+	m.upkeep.Go(func() { m.watchWithdrawal(ctx) })
 	m.log.Info("machine started", "name", m.info.Name, "addr", m.info.Address)
 	return m, nil
 }

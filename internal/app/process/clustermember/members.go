@@ -1,6 +1,8 @@
 package clustermember
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -8,7 +10,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // frontendName returns the name in the cluster of a machine's router.
@@ -47,8 +48,14 @@ func (m *Machine) createMember(dir string, role pki.Role, name string, dest i2p.
 	return info.Write(dir)
 }
 
-// isMemberDir reports whether createMember has completed dir.
-func isMemberDir(dir string) bool { return userfile.Exists(filepath.Join(dir, nodedir.FileName)) }
+// isMemberDir reports whether createMember has completed dir. One whose node.json is damaged is created again.
+func isMemberDir(dir string) bool {
+	info, err := nodedir.Read(dir)
+	if err == nil {
+		_, err = info.ParseDestination()
+	}
+	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, pki.ErrDamaged)
+}
 
 // balancers returns the addresses of the known balancers, this machine's first.
 func (m *Machine) balancers() []string {

@@ -1,6 +1,7 @@
 package sitestate
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -29,6 +31,9 @@ type Site struct {
 // have locked.
 func (s Site) Continue() error {
 	own, err := readSite(s.Dir, s.Destination)
+	if errors.Is(err, ledger.ErrCorrupt) { // as solo.Open would
+		return errors.Join(err, statemark.Set(s.Dir))
+	}
 	if err != nil {
 		return err
 	}

@@ -11,14 +11,18 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/internal/site"
@@ -55,17 +59,41 @@ func (s Stored) Settings(keys *i2p.Keys) (privacy.Settings, error) {
 // Find returns the newest state of a Destination in a process's directory. The process may be running,
 // and may be a machine of a cluster.
 func Find(dir string, hash i2p.Hash) (Stored, error) {
-	if raftDir := filepath.Join(dir, RaftName); userfile.Exists(filepath.Join(raftDir, ledger.RaftFile)) {
-		state, err := raftstate.ReadState(raftDir)
-		if err != nil {
-			return Stored{}, err
-		}
-		if d, known := state.Destinations[hash]; known {
-			d.Blocks = admission.Blocks(d.Blocks).Current()
-			return Stored{Dir: dir, Destination: d}, nil
-		}
+	state, err := ReadCluster(dir)
+	if err != nil {
+		return Stored{}, err
+	}
+	if d, known := state.Destinations[hash]; known {
+		d.Blocks = admission.Blocks(d.Blocks).Current()
+		return Stored{Dir: dir, Destination: d}, nil
 	}
 	return FindSingle(dir, hash)
+}
+
+// readAttempts allows for a running balancer that writes while its state is copied.
+const readAttempts = 3
+
+// ReadCluster returns the cluster's state in a balancer's directory, or an empty one if there has never been one.
+func ReadCluster(dir string) (state *ledger.State, err error) {
+	info, _ := nodedir.Read(dir) // the state can be read without it
+	path := filepath.Join(dir, RaftName, ledger.RaftFile)
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) && info.NeedsState() {
+		return nil, pki.Damaged(fmt.Errorf("%s is missing: %w", path, ledger.ErrCorrupt), info.Name)
+	}
+	if !userfile.Exists(path) {
+		return ledger.New(), nil
+	}
+
+	for range readAttempts {
+		state, err = raftstate.ReadState(filepath.Dir(path))
+		if err == nil {
+			return state, nil
+		}
+	}
+	if errors.Is(err, ledger.ErrCorrupt) {
+		err = pki.Damaged(err, info.Name)
+	}
+	return nil, err
 }
 
 // FindSingle is like Find, but ignores a cluster's state. If it cannot read some sites, it returns the
@@ -98,14 +126,46 @@ func ProcessDir(siteDir string) string {
 	return siteDir
 }
 
-func findAll(dir string, hash i2p.Hash) (all []Stored, err error) {
+// siteDirs returns the directories in which a process may have sites.
+func siteDirs(dir string) []string {
 	dirs := []string{dir}
 	entries, _ := os.ReadDir(filepath.Join(dir, SitesName)) // a process without a [[site]] has none
 	for _, entry := range entries {
 		dirs = append(dirs, filepath.Join(dir, SitesName, entry.Name()))
 	}
+	return dirs
+}
 
-	for _, siteDir := range dirs {
+// Inspect returns the first damage in the states, blocks and key files of a process's sites.
+func Inspect(dir string) error {
+	for _, siteDir := range siteDirs(dir) {
+		if !hasSingleState(siteDir) {
+			continue
+		}
+		_, stateErr := solo.Read(siteDir)
+		_, blocksErr := site.ReadBlocks(siteDir)
+		_, keysErr := i2p.ReadKeyFile(filepath.Join(siteDir, site.KeysFile))
+		if errors.Is(keysErr, fs.ErrNotExist) { // the configuration may name another file
+			keysErr = nil
+		}
+		if err := cmp.Or(stateErr, blocksErr, site.ExplainKeys(keysErr)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasSingleState reports whether a site's directory has a state, or has lost it. In a cluster the mark means nothing,
+// since a conversion by an earlier release leaves it behind.
+func hasSingleState(dir string) bool {
+	if userfile.Exists(filepath.Join(dir, ledger.SoloFile)) {
+		return true
+	}
+	return statemark.Has(dir) && !userfile.Exists(filepath.Join(ProcessDir(dir), nodedir.FileName))
+}
+
+func findAll(dir string, hash i2p.Hash) (all []Stored, err error) {
+	for _, siteDir := range siteDirs(dir) {
 		stored, readErr := readSite(siteDir, hash)
 		if readErr != nil {
 			err = errors.Join(err, fmt.Errorf("look for earlier state of %s: %w: repair %s, or move it away", hash.Base32(), readErr, siteDir))
@@ -118,7 +178,7 @@ func findAll(dir string, hash i2p.Hash) (all []Stored, err error) {
 
 // readSite reads the directory of a site without a cluster.
 func readSite(dir string, hash i2p.Hash) (Stored, error) {
-	if !userfile.Exists(filepath.Join(dir, ledger.SoloFile)) {
+	if !hasSingleState(dir) {
 		return Stored{}, nil
 	}
 	state, err := solo.Read(dir)
@@ -141,8 +201,16 @@ func Discard(dir string, hash i2p.Hash, except string) (err error) {
 	all, _ := findAll(dir, hash)
 	for _, stored := range all {
 		if !stored.shared && stored.Dir != except {
-			err = errors.Join(err, atomicfile.Remove(filepath.Join(stored.Dir, ledger.SoloFile)))
+			err = errors.Join(err, Remove(stored.Dir))
 		}
 	}
 	return err
+}
+
+// Remove deletes the state in a site's directory, if there is one.
+func Remove(dir string) error {
+	if err := statemark.Clear(dir); err != nil {
+		return err
+	}
+	return atomicfile.RemoveIfExists(filepath.Join(dir, ledger.SoloFile))
 }

@@ -2,6 +2,7 @@ package upprocess
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,6 +12,8 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/app/status/backendstatus"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
+	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/internal/lib/disk"
 )
 
 // memberSnapshot is like View.snapshotOf, for a site on a machine of a cluster. The site is ready
@@ -62,8 +65,11 @@ func (p *Process) addCluster(snap *admin.Snapshot, now time.Time) *rolestatus.Ov
 	overview.MarkSelf(node.Name())
 	dropConsequences(snap, overview)
 	requireMajority(snap)
-	if err := node.Store().DiskError(); err != nil && overview.Tolerates == nil { // otherwise the check "machines" has it
-		snap.Advise("disk", false, "", fmt.Sprintf("this machine cannot write to its directory: %v: free some space there, or repair the disk", err))
+	switch err := node.Store().DiskError(); {
+	case errors.Is(err, disk.ErrHung):
+		snap.Need("disk", false, "", "this machine "+roster.DiskProblem(err))
+	case err != nil && overview.Tolerates == nil: // otherwise the check "machines" has it
+		snap.Advise("disk", false, "", "this machine "+roster.DiskProblem(err))
 	}
 	// Their LeaseSet names tunnels that were lost with the machines, and no router can tell them so.
 	if until := p.machine.Recovered().Add(i2p.MaxLeaseSetLife); now.Before(until) {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/lib/disk"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/testkit/admintest"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/embedded"
@@ -65,4 +67,41 @@ func TestUnreachableIsNotServed(t *testing.T) {
 			t.Errorf("Unreachable = %v; want the site logged as served only if that is nil:\n%s", own.Unreachable, log)
 		}
 	}
+}
+
+// TestHungDiskOfASingleSite checks that the status names a disk that hangs, and not one that is slow.
+func TestHungDiskOfASingleSite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		network := embedded.Start(embedded.Config{Members: 1})
+		defer network.Close()
+		dir := t.TempDir()
+		node, err := onelease.Start(onelease.Config{Dir: dir, Routers: network.Routers(), Logger: slog.New(slog.DiscardHandler)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer node.Close()
+		view := View{Node: node}
+		time.Sleep(time.Minute)
+
+		stalled, repaired := make(chan struct{}, 1), make(chan struct{})
+		defer disk.Inject(dir, func() error {
+			syncutil.Signal(stalled)
+			<-repaired
+			return nil
+		})()
+		<-stalled
+		time.Sleep(25 * time.Second)
+		if code, text := admintest.Readiness(view.Snapshot()); code != 200 {
+			t.Errorf("status after a stall of 25 s:\n%s\nwant ready", text)
+		}
+		time.Sleep(6 * time.Second)
+		if _, text := admintest.Readiness(view.Snapshot()); !strings.Contains(text, "[-] disk: ") || !strings.Contains(text, "the disk hangs: a write to "+dir) {
+			t.Errorf("status:\n%s\nwant a failed disk check that names the directory", text)
+		}
+		close(repaired)
+		time.Sleep(time.Minute)
+		if code, text := admintest.Readiness(view.Snapshot()); code != 200 {
+			t.Errorf("status a minute after the repair:\n%s\nwant ready", text)
+		}
+	})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/mirror"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/redact"
@@ -124,8 +125,12 @@ func (c *Config) linkedRouters() (all []sharedRouter, err error) {
 }
 
 // RunLinked is like Run, but leaves nothing running even if the balancer fails, since the program
-// may continue.
+// may continue. Only a disk that hangs makes it return earlier.
 func (p *Process) RunLinked(ctx context.Context) error {
+	return disk.AbandonIfHung(ctx, p.cfg.Dir, func() error { return p.runLinked(ctx) })
+}
+
+func (p *Process) runLinked(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	err := p.Run(ctx, context.Background())

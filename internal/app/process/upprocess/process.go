@@ -187,7 +187,8 @@ func checkDistinct(sites []*Site) error {
 // cluster.
 func (c *Config) checkDir() error {
 	info, err := nodedir.Read(c.Dir)
-	if errors.Is(err, nodedir.ErrInvalid) {
+	isLost := c.Cluster == "" && errors.Is(err, pki.ErrDamaged) // in a cluster a join may still have to be completed
+	if errors.Is(err, nodedir.ErrInvalid) || isLost {
 		return userfile.Mark(err, ErrConfig)
 	}
 	switch {

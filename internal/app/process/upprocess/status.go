@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/app/status/backendstatus"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
+	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/mirror"
 )
 
@@ -144,7 +145,7 @@ func (v *View) snapshotOf(st *state, set *serviceset.Set) *admin.Snapshot {
 	}
 	snap.Brief = brief(st)
 	snap.Need("disk", st.StoreErr == nil, "the last write succeeded",
-		fmt.Sprintf("no LeaseSet can be signed: %v; check free space and permissions of --dir", st.StoreErr))
+		fmt.Sprintf("no LeaseSet can be signed: %v; check the disk of --dir, its free space and its permissions", st.StoreErr))
 	if st.Own != nil {
 		backendstatus.CheckReachable(snap, st.Own)
 		backendstatus.MeasureOwn(snap, st.Own)
@@ -197,6 +198,9 @@ func (p *Process) Watch() *admin.Snapshot {
 	shared := p.LastReload.AddTo(new(admin.Snapshot)) // concerns all sites
 	for _, r := range p.routers.embedded() {
 		routerprocess.AddEmbedded(shared, r.Name, r.Own.Running)
+	}
+	if disk.Hung(disk.LogPath) != nil {
+		shared.Advise("log", false, "", "the log output hangs, so lines will be dropped: check the disk or the program that receives it")
 	}
 	var overview *rolestatus.Overview
 	if p.machine != nil {
@@ -274,10 +278,13 @@ func checkRoles(snap *admin.Snapshot, frontends []frontend.Status) {
 	snap.NeedRoles(members, publishers)
 }
 
-// checkRouters adds an advisory check for each router, and for each drain.
+// checkRouters adds an advisory check for each router, for each drain, and for a fault of its fence.
 func checkRouters(snap *admin.Snapshot, frontends []frontend.Status) {
 	for _, f := range frontends {
 		snap.Advise("router "+f.Name, f.RouterUp, "session held", "no session: "+cmp.Or(f.RouterError, "still connecting"))
+		if f.FenceError != "" {
+			snap.Advise("fence "+f.Name, false, "", f.FenceError)
+		}
 		if f.Draining {
 			snap.Advise("drain "+f.Name, false, "", rolestatus.OutOfService(f.DrainUntil))
 		}

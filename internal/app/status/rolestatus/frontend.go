@@ -156,7 +156,7 @@ func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
 	snap.Advise("tunnels", hasTunnels, fmt.Sprintf("%d inbound", len(s.Pool)), "the router has no inbound tunnels: it has just started, or finds no peers")
 	snap.Advise("balancer", s.Balancer != "", "attached to "+s.Balancer, detachedText(s, now))
 	snap.Advise("reserve", !s.OnReserve, "not in use", "no balancer has sent a recent LeaseSet: the router uses the fallback until it expires")
-	snap.Advise("fence", s.FenceError == "", "stored", "a restart could forget which LeaseSets are older: "+s.FenceError)
+	snap.Advise("fence", s.FenceError == "", "stored", s.FenceError)
 }
 
 // missingLeaseSet returns why a frontend has no LeaseSet, or "" if it has one, even an expired one.

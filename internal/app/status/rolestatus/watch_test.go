@@ -46,7 +46,7 @@ func TestFrontendReadiness(t *testing.T) {
 		{"no balancer", func(s *frontend.Status) { s.Balancer = "" }, 200, "[!] balancer: none can be reached"},
 		{"no tunnels", func(s *frontend.Status) { s.Pool = nil }, 200, "[!] tunnels: the router has no inbound tunnels"},
 		{"on reserve", func(s *frontend.Status) { s.OnReserve = true }, 200, "[!] reserve: "},
-		{"no fence", func(s *frontend.Status) { s.FenceError = "disk full" }, 200, "[!] fence: a restart could forget which LeaseSets are older: disk full"},
+		{"no fence", func(s *frontend.Status) { s.FenceError = "disk full" }, 200, "[!] fence: disk full"},
 	} {
 		s := serving()
 		c.edit(&s)

@@ -1,0 +1,70 @@
+package clustermember
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/internal/app/process/sitestate"
+	"github.com/onelease/onelease/internal/cluster/accesslist"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
+)
+
+// Inspect returns the damage that would stop a start in the directory of a node or of "onelease up", with its remedy.
+// It changes nothing. It leaves a node's own certificate to the caller, and ignores what a start repairs.
+func Inspect(dir string) error {
+	info, err := nodedir.Read(dir)
+	if err != nil && !errors.Is(err, pki.ErrDamaged) && errors.Is(err, fs.ErrNotExist) {
+		err = nil // there is no cluster
+	}
+	if err == nil && info.Role == string(pki.Balancer) {
+		_, err = sitestate.ReadCluster(dir)
+		err = cmp.Or(err, inspectAuthority(dir, info))
+	}
+	return cmp.Or(err, sitestate.Inspect(dir), accesslist.Check(dir, accesslist.Site{}), inspectFences(dir))
+}
+
+// inspectAuthority checks the CA and the first Destination's keys, as far as that needs no passphrase.
+func inspectAuthority(dir string, info nodedir.Info) error {
+	if cluster.HasKeys(dir) {
+		if _, err := keystore.ReadSealed(filepath.Join(dir, sealedkeys.FirstFile)); err != nil {
+			return explainKeys(err, info.Name)
+		}
+	}
+	keys, err := Site{Dir: firstSiteDir(dir, info)}.localKeys()
+	switch {
+	case err != nil:
+		return explainKeys(err, info.Name)
+	case pki.HasOpen(dir):
+		_, err = pki.LoadOpen(dir)
+	case keys != nil && keys.Destination.Base64() == info.Destination:
+		_, err = pki.LoadSealed(dir, sealedkeys.CASeal(keys))
+	default:
+		if _, err = pki.LoadSealed(dir, pki.Seal{}); errors.Is(err, pki.ErrSealed) {
+			return nil
+		}
+	}
+	return err
+}
+
+// inspectFences checks the files in which frontends store their fencing tokens.
+func inspectFences(dir string) error {
+	for _, pattern := range []string{"fence.json", "destinations/*/fence.json", "members/*/fence.json", "members/*/destinations/*/fence.json"} {
+		names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
+		for _, name := range names {
+			path := filepath.Join(dir, name)
+			if content, err := os.ReadFile(path); err == nil && !json.Valid(content) {
+				return fmt.Errorf("%s is damaged: delete it once you are sure that only one cluster runs", path)
+			}
+		}
+	}
+	return nil
+}

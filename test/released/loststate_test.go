@@ -1,0 +1,63 @@
+package released_test
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/solo"
+	"github.com/onelease/onelease/internal/app/process/clustermember"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// TestOpenedDirectoriesNeedTheirState opens each state of each release once, and then loses it.
+func TestOpenedDirectoriesNeedTheirState(t *testing.T) {
+	t.Parallel()
+	for _, file := range testkit.Files("testdata") {
+		name, isRaft := strings.CutSuffix(filepath.ToSlash(file), "/raft/raft.db")
+		open, state, want := openBalancer, "raft", raftstate.ErrNoState
+		switch _, err := nodedir.Read(filepath.Join("testdata", name)); {
+		case filepath.Base(file) == ledger.SoloFile:
+			name, open, state, want = filepath.Dir(file), openSingle, ledger.SoloFile, ledger.ErrCorrupt
+		case !isRaft || err != nil:
+			continue
+		}
+
+		dir := copyOf(t, name)
+		if err := errors.Join(clustermember.Inspect(dir), open(t, dir)); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		testkit.Check(t, os.RemoveAll(filepath.Join(dir, state)))
+		if err := open(t, dir); !errors.Is(err, want) || clustermember.Inspect(dir) == nil {
+			t.Errorf("%s without its state: open = %v, Inspect = %v; want %v and a damage", name, err, clustermember.Inspect(dir), want)
+		}
+	}
+}
+
+func openSingle(_ *testing.T, dir string) error {
+	store, err := solo.Open(dir)
+	if err != nil {
+		return err
+	}
+	return store.Close()
+}
+
+func openBalancer(t *testing.T, dir string) error {
+	closed := memconn.Listen("closed")
+	closed.Close()
+	dial := func(ctx context.Context, _ string) (net.Conn, error) { return closed.Dial(ctx) }
+	node, err := cluster.Start(cluster.Config{Dir: dir, Listener: memconn.Listen("b1:7660"), Dial: dial, Logger: quiet(t)})
+	if err == nil {
+		node.Kill()
+	}
+	return err
+}
