@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
@@ -29,12 +31,23 @@ var events = []event{
 	{"power loss", (*trial).losePower},
 	{"partition", func(r *trial, m *mt.Machine) { r.LAN.Hang(m.Name) }},
 	{"one-way partition", (*trial).blockOneWay},
-	{"full disk", func(_ *trial, m *mt.Machine) { m.SetDiskFull(true) }},
+	{"delayed replies", (*trial).delayReplies},
 	{"wrong clock", (*trial).leadWithWrongClock},
 	{"edge fault", (*trial).breakEdge},
 	{"application fault", (*trial).breakApplication},
 	{"maintenance", (*trial).maintainApplication},
 	{"shared outage", (*trial).shareOutage},
+
+	{"full disk", func(_ *trial, m *mt.Machine) { m.SetDiskFull(true) }},
+	{"read-only disk", func(_ *trial, m *mt.Machine) { m.SetDiskReadOnly() }},
+	{"stalled disk", func(r *trial, m *mt.Machine) { m.StallDisk(r.upTo(25 * time.Second)) }},
+	{"hung disk", func(r *trial, m *mt.Machine) {
+		m.StallDisk(pick(r, forGood, forGood, 30*time.Second+r.upTo(time.Minute)))
+	}},
+	{"slow disks", (*trial).slowAllDisks},
+	{"lost state", func(r *trial, m *mt.Machine) { r.damage(m, "raft", testkit.Damages[0]) }},
+	{"damaged file", (*trial).damageAnyFile},
+	{"old image", (*trial).bootOldImage},
 
 	{"stop", func(_ *trial, m *mt.Machine) { m.Stop() }},
 	{"restart", (*trial).restart},
@@ -84,6 +97,58 @@ func (r *trial) blockOneWay(m *mt.Machine) {
 	r.LAN.Block(from, m.Name)
 }
 
+// delayReplies holds back all that a machine receives for some seconds, while its own requests arrive.
+func (r *trial) delayReplies(m *mt.Machine) {
+	r.LAN.Block("", m.Name)
+	time.Sleep(r.upTo(8 * time.Second))
+	r.LAN.Unblock("", m.Name)
+}
+
+// slowAllDisks stalls all disks together, as the storage of one host does.
+func (r *trial) slowAllDisks(*mt.Machine) {
+	duration := r.upTo(time.Minute)
+	for _, m := range r.Machines {
+		m.StallDisk(duration)
+	}
+	time.Sleep(duration)
+}
+
+func (r *trial) damageAnyFile(m *mt.Machine) {
+	m.Kill()
+	r.damage(m, pick(r, testkit.Files(m.Dir)...), pick(r, testkit.Damages...))
+}
+
+// damage lets a power cut damage a file. If that costs the machine, it counts as removed.
+func (r *trial) damage(m *mt.Machine, file string, damage testkit.Damage) {
+	if len(r.removed) > 0 {
+		return
+	}
+	r.Logf("%s of %s is %s", file, m.Name, damage.Name)
+	m.Kill()
+	m.ClearMemory()
+	testkit.Check(r.t, damage.Apply(filepath.Join(m.Dir, file)))
+	if r.startDamaged(m, file) {
+		r.removed[m] = true
+	}
+}
+
+// bootOldImage puts a machine back to the start of the trial. It has then forgotten what it had confirmed, which Raft
+// tolerates only while the others have it all.
+func (r *trial) bootOldImage(m *mt.Machine) {
+	r.repair()
+	r.checkHealthy()
+	if r.images[m] == "" {
+		return
+	}
+	m.Kill()
+	m.ClearMemory()
+	time.Sleep(10 * time.Second)
+	m.Dir = r.images[m]
+	m.Dir = m.CopyDir()
+	r.start(m)
+	r.checkHealthy()
+}
+
 func (r *trial) leadWithWrongClock(m *mt.Machine) {
 	if m.Runs() && !m.Node().Store().Leader().Self {
 		m.SetClock(r.upTo(20*time.Minute) - 10*time.Minute)
@@ -128,6 +193,9 @@ func (r *trial) restart(m *mt.Machine) {
 
 // toggleExtraSite adds a site to one machine, or removes it. The former needs a leader.
 func (r *trial) toggleExtraSite(m *mt.Machine) {
+	if m.DiskStalls() { // the reload would wait for it
+		return
+	}
 	if m.File.Table(r.extra) != nil {
 		m.File.Remove(r.extra)
 	} else {
@@ -177,9 +245,17 @@ const month = 30 * 24 * time.Hour
 // returnAfterMonths starts a machine with certificates that are due for renewal, or have expired.
 func (r *trial) returnAfterMonths(m *mt.Machine) {
 	m.Kill()
+	if clustermember.Inspect(m.Dir) != nil || !hasCertificate(m) {
+		return
+	}
 	m.AgeCertificates(pick(r, 10*month, 13*month, 40*month))
 	m.ForgetToken()
 	r.start(m)
+}
+
+func hasCertificate(m *mt.Machine) bool {
+	_, err := pki.Load(m.Dir)
+	return err == nil
 }
 
 // remove removes a machine, which keeps running or boots again later. Only one is removed at a time.
@@ -212,17 +288,20 @@ func (r *trial) handOver(m *mt.Machine) {
 	}
 }
 
+func (r *trial) dialFromLaptop(ctx context.Context, address string) (net.Conn, error) {
+	return r.LAN.Dial(ctx, "laptop", address)
+}
+
 // joinConcurrently lets several operators join at the same moment. The other faults may make that
 // fail, but not for an invalid signature.
 func (r *trial) joinConcurrently(*mt.Machine) {
-	dial := func(ctx context.Context, address string) (net.Conn, error) { return r.LAN.Dial(ctx, "laptop", address) }
 	var configs []cluster.JoinConfig
 	for range 4 {
 		token, err := r.Invite(pki.Operator, fmt.Sprint("operator-", r.random.Uint32()))
 		if err != nil {
 			break
 		}
-		configs = append(configs, cluster.JoinConfig{Dir: r.t.TempDir(), Token: testkit.Must(pki.ParseToken(token)), Dial: dial})
+		configs = append(configs, cluster.JoinConfig{Dir: r.t.TempDir(), Token: testkit.Must(pki.ParseToken(token)), Dial: r.dialFromLaptop})
 	}
 
 	ctx, cancel := context.WithTimeout(r.t.Context(), 10*time.Second)

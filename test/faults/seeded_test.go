@@ -3,7 +3,6 @@ package faults
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"testing"
 	"time"
@@ -21,9 +20,7 @@ func TestFaults(t *testing.T) {
 }
 
 func TestSoakFaults(t *testing.T) {
-	if os.Getenv("ONELEASE_SOAK") == "" {
-		t.Skip("set ONELEASE_SOAK, or run make soak-faults")
-	}
+	soakOnly(t)
 	runSeeds(t, 200)
 }
 
@@ -49,6 +46,8 @@ type trial struct {
 
 	client, revoked blind.Key // of a private site
 	blocked         *mt.Visitor
+
+	images map[*mt.Machine]string // copies of the directories, older than the revocation and the block
 
 	// The changes that repair must undo.
 	brokenEdges      map[*mt.Machine]disturbance
@@ -80,6 +79,10 @@ func startTrial(t *testing.T, w *mt.World, seed uint64) *trial {
 		r.revoked = w.AddClient(r.site, "bob")
 	}
 	r.backup = w.Backup()
+	r.images = map[*mt.Machine]string{}
+	for _, m := range w.Machines {
+		r.images[m] = m.CopyDir()
+	}
 	if r.site.Private != "" {
 		testkit.Check(t, w.Revoke(r.site, "bob"))
 	}
@@ -109,13 +112,18 @@ func (r *trial) run() {
 	}
 
 	r.repair()
+	r.checkHealthy()
+	r.moveSessions()
+	r.checkProtections()
+	r.t.Logf("moves: %v", r.Moves(r.site))
+}
+
+// checkHealthy waits until the three machines are one cluster that serves visitors.
+func (r *trial) checkHealthy() {
 	r.awaitRecovery()
 	for _, m := range r.Machines {
 		m.AwaitStatus("up is ready", "3 of 3 up")
 	}
-	r.moveSessions()
-	r.checkProtections()
-	r.t.Logf("moves: %v", r.Moves(r.site))
 }
 
 func (r *trial) toss() bool { return r.random.IntN(2) == 0 }
@@ -132,7 +140,7 @@ func (r *trial) repair() {
 	r.LAN.Heal()
 	for _, m := range r.Machines {
 		r.repairEdge(m)
-		m.SetDiskFull(false)
+		m.RepairDisk()
 		m.Application(r.site).Set(mt.Healthy)
 		r.start(m)
 	}
@@ -170,12 +178,13 @@ func (r *trial) rejoin(m *mt.Machine) {
 	insist(r.World, m.Name+" to join again", m.Join)
 	r.AwaitVoters(r.Machines...)
 	delete(r.removed, m)
+	delete(r.images, m)
 }
 
 // mustServe reports whether the faults leave enough to serve visitors: two working machines that reach
 // each other, with an edge and an application.
 func (r *trial) mustServe() bool {
-	works := func(m *mt.Machine) bool { return m.Runs() && !m.DiskFull() && !r.removed[m] }
+	works := func(m *mt.Machine) bool { return m.Runs() && m.DiskWorks() && !r.removed[m] }
 	hasEdge := func(m *mt.Machine) bool { return r.brokenEdges[m] == nil }
 	for _, m := range r.Machines {
 		if r.applicationMayHoldVisitors(m) {

@@ -77,6 +77,13 @@ func (n *LAN) Block(from, to string) {
 	n.blocked[[2]string{from, to}] = true
 }
 
+// Unblock undoes one Block. Stalled data is then delivered, as with TCP.
+func (n *LAN) Unblock(from, to string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	delete(n.blocked, [2]string{from, to})
+}
+
 // Hang makes a machine look frozen to all others.
 func (n *LAN) Hang(machine string) {
 	n.Block(machine, "")

@@ -24,6 +24,7 @@ type Reason string
 const (
 	Dead              Reason = "dead"
 	CutOff            Reason = "cut off"
+	DiskHung          Reason = "disk hung"
 	NotReturned       Reason = "not returned from a stop"
 	ApplicationFailed Reason = "application failed"
 	Ordered           Reason = "ordered by the operator"
@@ -136,13 +137,15 @@ func (w *World) noteReasonsLocked(s *Site) {
 }
 
 // reasonLocked returns why the live copy may leave m now, or "". Faults of edges, slow applications,
-// full disks, wrong clocks and restores are no reasons.
+// full or slow disks, wrong clocks and restores are no reasons.
 func (w *World) reasonLocked(s *Site, m, leader *Machine) Reason {
 	otherRequested := s.live.requested != nil && s.live.requested != m
 	stopped := !m.stoppedAt.IsZero()
 	switch {
 	case m.draining || m.removing || otherRequested:
 		return Ordered
+	case m.diskHangs():
+		return DiskHung
 	case leader == nil: // no machine is better off
 		return ""
 	case !w.LAN.Connected(m.Name, leader.Name):

@@ -37,8 +37,9 @@ type Machine struct {
 	host        *netsim.Machine
 	memory      string // the directory that stands for its tmpfs
 	tokenFile   string
-	freeDisk    func()                  // nil unless the disk is full
-	process     atomic.Pointer[process] // nil while none runs
+	freeDisk    func()                    // nil unless the disk is full
+	diskFault   atomic.Pointer[diskFault] // nil unless it stalls or is read-only
+	process     atomic.Pointer[process]   // nil while none runs
 	clockOffset atomic.Int64
 
 	// Guarded by World.mu.
@@ -59,7 +60,7 @@ func (w *World) NewMachine(sites ...*Site) *Machine {
 	}
 	m.File.Name = m.Name
 	w.LAN.SetLine(m.Name, &m.Edge.Line)
-	m.Dir = m.newDir()
+	m.Dir = m.NewDir()
 	m.ClearMemory()
 	for _, s := range sites {
 		m.File.Add(s)
@@ -68,7 +69,8 @@ func (w *World) NewMachine(sites ...*Site) *Machine {
 	return m
 }
 
-func (m *Machine) newDir() string { return testkit.Must(os.MkdirTemp(m.w.dir, m.Name+"-")) }
+// NewDir returns an empty directory.
+func (m *Machine) NewDir() string { return testkit.Must(os.MkdirTemp(m.w.dir, m.Name+"-")) }
 
 // update changes what the referee reads.
 func (m *Machine) update(change func()) {
@@ -89,7 +91,7 @@ func (m *Machine) Start() error {
 		return nil
 	}
 	m.w.Logf("%s starts", m.Name)
-	m.SetDiskFull(false)
+	m.RepairDisk()
 	err := m.startProcess()
 	if err != nil {
 		m.w.Logf("%s cannot start: %v", m.Name, err)
@@ -114,6 +116,10 @@ func (m *Machine) Stop() {
 	case <-time.After(stopLimit):
 		m.w.t.Fatalf("%s has not exited %v after SIGTERM", m.Name, stopLimit)
 	}
+	if p.abandoned {
+		m.leaveFiles()
+	}
+	m.endDiskFault()
 }
 
 // Restart is Stop followed by Start.
@@ -132,21 +138,27 @@ func (m *Machine) Kill() {
 	}
 	m.w.Logf("%s is killed", m.Name)
 	m.w.check() // its state may have a commit that no other machine knows of yet
-	m.Dir = m.CopyDir()
-	m.memory = m.copyOf(m.memory)
+	m.leaveFiles()
 	p.disconnect()
 	p.terminate()
+	m.endDiskFault()
+}
+
+// leaveFiles continues with a copy of the files that the goroutines of a dead process may still change.
+func (m *Machine) leaveFiles() {
+	m.Dir = m.CopyDir()
+	m.memory = m.copyOf(m.memory)
 }
 
 // CopyDir returns a copy of the directory, with its modes and times.
 func (m *Machine) CopyDir() string { return m.copyOf(m.Dir) }
 
 // ClearMemory removes what a stopped process has left for its successor, as a reboot does.
-func (m *Machine) ClearMemory() { m.memory = m.newDir() }
+func (m *Machine) ClearMemory() { m.memory = m.NewDir() }
 
 func (m *Machine) copyOf(dir string) string {
 	synctest.Wait() // nothing writes until the clock advances
-	copied := m.newDir()
+	copied := m.NewDir()
 	testkit.Check(m.w.t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {
 		if err != nil {
 			return err
@@ -176,7 +188,7 @@ func (m *Machine) Reload() error {
 }
 
 func (m *Machine) close() {
-	m.SetDiskFull(false)
+	m.RepairDisk()
 	if p := m.process.Load(); p != nil {
 		p.disconnect()
 		p.terminate()

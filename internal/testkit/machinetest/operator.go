@@ -75,7 +75,7 @@ func (m *Machine) Join() error {
 	if err := m.RenewToken(); err != nil {
 		return err
 	}
-	m.Dir = m.newDir()
+	m.Dir = m.NewDir()
 	m.update(func() {
 		m.removedAt = time.Time{}
 		m.removing = false

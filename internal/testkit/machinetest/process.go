@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/lib/ramfile"
 	"github.com/onelease/onelease/internal/lib/sockets"
@@ -31,6 +32,7 @@ type process struct {
 	machine   *clustermember.Machine
 	terminate context.CancelFunc
 	exited    chan struct{}
+	abandoned bool // its disk hung at the exit; valid once exited is closed
 	alive     context.Context
 	markDead  context.CancelFunc
 	unix      sync.Map // *memconn.Listener by path
@@ -61,7 +63,8 @@ func (m *Machine) startProcess() error {
 		m.stoppedAt = time.Time{}
 		m.process.Store(p)
 	})
-	m.w.running.Go(func() { p.run(ctx) })
+	dir := m.Dir
+	m.w.running.Go(func() { p.run(ctx, dir) })
 	return nil
 }
 
@@ -75,9 +78,14 @@ func (p *process) config() (upprocess.Config, error) {
 	return config, err
 }
 
-func (p *process) run(ctx context.Context) {
+func (p *process) run(ctx context.Context, dir string) {
 	defer close(p.exited)
-	err := p.Run(ctx, context.Background())
+	p.m.w.running.Add(1)
+	err := disk.AbandonIfHung(ctx, dir, func() error {
+		defer p.m.w.running.Done()
+		return p.Run(ctx, context.Background())
+	})
+	p.abandoned = errors.Is(err, disk.ErrHung)
 	p.m.update(func() {
 		if ctx.Err() == nil && !p.m.removing {
 			p.m.w.violationLocked("the process of %s has exited by itself: %v", p.m.Name, err)
@@ -86,7 +94,7 @@ func (p *process) run(ctx context.Context) {
 
 	p.disconnect()
 	p.terminate()
-	if err != nil {
+	if err != nil && !p.abandoned {
 		_ = p.Close() // Run may have left that to the exit of the process
 	}
 }
