@@ -85,7 +85,7 @@ func (f *clusterStatus) run(cmd *cobra.Command, _ []string) error {
 }
 
 // stoppedMachine returns a failed check if no process runs the machine. One that a Go program runs has no
-// control socket, so only the directory's lock tells.
+// control socket, so only the directory's lock shows it.
 func (f *clusterStatus) stoppedMachine() []rolestatus.CheckResult {
 	if f.machine == "" || !dirlock.IsFree(f.access.dir) {
 		return nil

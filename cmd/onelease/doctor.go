@@ -21,13 +21,11 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
-const doctorLong = `Doctor checks a setup, before or while it runs, and suggests a fix for each fault. It checks
-files and their modes, certificates, disk space, edges, router roles, each router's I2CP, clock,
-sessions, tunnels and publishing option, the LeaseSet in the netDB, and exposed ports.
+const doctorLong = `Doctor checks a setup, before or while it runs, and suggests a fix for each fault. It changes
+nothing. docs/troubleshooting.md lists all faults.
 
-Describe the setup with --dir, --keys, --router or --config. With --dir doctor also queries
-the cluster's leader or onelease up. With --running the netDB should have the site's LeaseSet.
-With --stopped it should not; if it does, another machine has the key.
+With --dir it checks a machine: its files and their modes, certificates, disk space, edges and
+exposed ports, and the cluster. --router NAME=DIR checks whether an i2pd is suitable as an edge.
 
 Doctor also examines the built-in services as a visitor would: those of --config, of the process
 running in --dir, or of --proxy and --site. It looks for secrets among the files, and for status
@@ -37,30 +35,36 @@ pages and the machine's names in responses. It sends requests only to the config
 in the netDB, and requests its page through each lease, from new Destinations. With --sam,
 a stock router then visits too, with new keys, and doctor shows how long each step took.
 
---console is an i2pd web console. It reveals whether that router hosts the Destination too,
-and, if it is a floodfill that holds the LeaseSet, whose leases are published.
+A check that cannot be made starts with "?" and gives the reason.
 
-Doctor changes nothing. It opens throwaway Destinations on the routers for up to two minutes;
---quick skips the slow checks. A check that cannot be made starts with "?" and gives the
-reason. docs/troubleshooting.md lists all faults.
+Other modes. --router NAME=HOST:PORT,ROLE checks a router's I2CP, clock, sessions, tunnels and
+publishing option. Doctor opens throwaway Destinations there for up to two minutes, unless you
+give --quick. With --running the netDB should have the site's LeaseSet. With --stopped it should
+not; if it does, another machine has the key. --console is an i2pd web console. It reveals
+whether that router hosts the Destination too, and, if it is a floodfill that holds the LeaseSet,
+whose leases are published.
 
 Exit codes: 0 no check failed, though some may warn; 1 a check failed; 2 invalid usage.`
+
+var doctorFlagGroups = []flagGroup{
+	{"Flags for the setup", "dir router edge-address config keys proxy site"},
+	{"Flags for a visit", "visit sam client-key"},
+	{"Further flags", ""},
+	{"Flags for other modes", "running stopped quick console balancer"},
+}
 
 func doctorCommand() *cobra.Command {
 	var f doctorFlags
 	cmd := &cobra.Command{
-		Use:   "doctor [--dir DIR] [--keys FILE] [--router NAME=HOST:PORT,ROLE]",
+		Use:   "doctor [--dir DIR] [--visit] [--router NAME=DIR]",
 		Short: "Check a setup, and suggest fixes",
 		Long:  doctorLong,
-		Example: `  onelease doctor --router a=/var/lib/i2pd    # is this i2pd suitable as an edge?
-  onelease doctor --keys site.dat --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher
-  onelease doctor --dir /var/lib/onelease/router-1 --router router-1=127.0.0.1:7654,member --running
-  onelease doctor --dir site-1 --running --visit
+		Example: `  onelease doctor --dir site-1    # is this machine in order?
+  onelease doctor --dir site-1 --visit    # does the site work?
   onelease doctor --dir site-1 --visit --sam 127.0.0.1:7656    # can that router reach the site?
+  onelease doctor --router a=/var/lib/i2pd    # is this i2pd suitable as an edge?
   onelease doctor --proxy http://127.0.0.1:8080    # what would visitors learn?
-  onelease doctor --config /etc/onelease/sam.toml --quick --json
-  onelease doctor --keys site.dat --router a=127.0.0.1:7654 --stopped    # does another machine have the key?
-  onelease doctor --keys site.dat --router a=127.0.0.1:7654 --console 127.0.0.1:7070    # or a tunnel of that i2pd?`,
+  onelease doctor --keys site.dat --router a=127.0.0.1:7654 --stopped    # over I2CP: does another machine have the key?`,
 		Args: noArgs,
 		RunE: f.run,
 	}
@@ -68,7 +72,7 @@ func doctorCommand() *cobra.Command {
 	flags.StringVar(&f.dir, "dir", "", "the `directory` of a node, of onelease up, or of onelease router")
 	flags.StringArrayVar(&f.balancers, "balancer", nil, "`host:port` of a balancer, instead of those in --dir; repeatable")
 	flags.StringArrayVar(&f.keys, "keys", nil, "a Destination's private key `file`; repeatable")
-	flags.StringArrayVar(&f.routers, "router", nil, "`name=host:port,role`: a router's I2CP, and member, publisher or refuge, also inverted or auto; or NAME=DIR, an i2pd edge; or NAME=FILE, an access file; repeatable")
+	flags.StringArrayVar(&f.routers, "router", nil, "`name=dir` of an i2pd edge; or NAME=HOST:PORT,ROLE, a router's I2CP with member, publisher or refuge, also inverted or auto; or NAME=FILE, an access file; repeatable")
 	f.edgeAddress.add(cmd)
 	flags.StringArrayVar(&f.consoles, "console", nil, "`host:port` of an i2pd's webconsole on this machine; repeatable")
 	flags.StringVar(&f.file, "config", "", "TOML `file` whose name starts with its role, such as frontend.toml; otherwise one for onelease sam")
@@ -81,6 +85,7 @@ func doctorCommand() *cobra.Command {
 	flags.StringVar(&f.clientKey, "client-key", "", "with --visit: `file` with the key of a private site's client, mode 0600")
 	flags.BoolVar(&f.quick, "quick", false, "skip the checks that take up to two minutes: tunnels and publish-option")
 	f.json.add(cmd)
+	groupFlags(cmd, doctorFlagGroups)
 	return cmd
 }
 

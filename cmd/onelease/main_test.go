@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/onelease/onelease/internal/lib/release"
 )
@@ -204,6 +205,20 @@ func TestHelp(t *testing.T) {
 		out, err := program(t, strings.Fields(args)...).Output()
 		if err != nil || !strings.Contains(string(out), "onelease demo") || !strings.Contains(string(out), "Exit codes") {
 			t.Errorf("onelease %q: %v; want help that mentions the demo and exit codes, got:\n%s", args, err, out)
+		}
+	}
+}
+
+func TestGroupedHelpHasEveryFlagOnce(t *testing.T) {
+	for _, cmd := range []*cobra.Command{upCommand(), doctorCommand()} {
+		help := do(t, cmd.Name(), "--help")
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if n := strings.Count(help, "\n      --"+f.Name+" "); n != 1 && !f.Hidden {
+				t.Errorf("the help of %s lists --%s %d times, want once", cmd.Name(), f.Name, n)
+			}
+		})
+		if recommended, _, _ := strings.Cut(help, "Other modes."); strings.Contains(recommended, "I2CP") {
+			t.Errorf("the help of %s mentions I2CP before the other modes", cmd.Name())
 		}
 	}
 }

@@ -18,40 +18,27 @@ import (
 	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
-var upLong = `Up serves one or more sites on routers of this machine, in one process, until SIGINT or
-SIGTERM. It needs no certificates or passphrase. The sites survive the loss of a router, and
-with --cluster also that of a machine.
+var upLong = `Up serves one or more sites from this machine, in one process, until SIGINT or SIGTERM. On a
+server, "onelease setup" configures it as a service. The sites survive the loss of one of several
+routers, and with --cluster also that of a machine.
 
-Routers. --router NAME=DIR is an i2pd 2.54 or later, by its data directory. This is recommended.
-The i2pd becomes an edge: the only peer of an embedded Onelease router, so the network meets only
-i2pd, and browsers survive the loss of one of several edges. "onelease config example i2pd"
-prints its settings.
+Routers. --router NAME=DIR names an i2pd 2.54 or later by its data directory. That i2pd becomes
+an edge: the only peer of a small router inside Onelease, so the network meets only i2pd.
+"onelease config example i2pd" prints its settings.
 
---router NAME=HOST:PORT is a Java I2P or i2pd, by its I2CP port. Roles follow after
-commas: a member serves visitors (the default), a publisher publishes the LeaseSet, and a
-refuge takes over visitors that no member can serve after a loss. A single router is member
-and publisher. For failover use at least two members and a publisher.
+Services. --proxy forwards to your server, --site serves a directory, and --plugin runs your
+program. --builtin takes ` + strings.Join(serviceset.Builtins(), ", ") + `. Each service needs a port of its own.
 
-"--router own" embeds an Onelease router that connects to the network directly, for experiments.
-"--router NAME=FILE" uses the access file of "onelease router", which may run on another
-machine. Onelease routers are new and have had no outside review. A directly connected one
-is refused beside edges, unless --allow-direct confirms it.
-
-Keys. --keys is the Destination's private key file, mode 0600, in any format that "onelease
-key import" reads. Without it the first start generates keys in --dir: keep a copy.
---private makes the site a private one, with a b33 address: see "onelease client".
-
-Services. --proxy forwards to your server, --site serves a directory, and --echo returns all
-data. --run, --plugin, --builtin (` + strings.Join(serviceset.Builtins(), ", ") + `), --settings and --set are as in "onelease
-backend". Each service needs a port of its own.
+Keys. The first start generates the site's keys in --dir: keep a copy. --keys names an existing
+key file instead, mode 0600, in any format that "onelease key import" reads.
 
 Configuration. --config reads a file, which flags override. Each [[site]] is another
 Destination on the same routers, with its state in DIR/sites/NAME:
 
   dir = "/var/lib/onelease/site-1"
-  [[router]]
+  [[own-router]]
   name = "a"
-  address = "127.0.0.1:7654"
+  edge = "/var/lib/i2pd"
   [[site]]
   name = "blog"
   keys = "blog.dat"
@@ -60,27 +47,40 @@ Destination on the same routers, with its state in DIR/sites/NAME:
   settings = { target = "http://127.0.0.1:8080" }
 
 "onelease config example up" prints all keys, and "onelease config import" converts the server
-tunnels of i2pd or Java I2P. SIGHUP adds and removes sites, routers and services, and applies
-changed service settings and plugins. Other changes need a restart: the log names them, and
-nothing changes.
+tunnels of i2pd or Java I2P. "onelease reload" applies a changed file, or says that it needs a
+restart and changes nothing. That command, "status", "drain" and "backup" find this process by
+the same --dir.
 
-Cluster. --cluster converts the sites in --dir into a cluster, with this process as its first
-machine. Create a token with "onelease cluster invite --dir DIR --role node --uses 2", and run the
-same command on two more machines, each with its own --cluster and with --join TOKEN-FILE. Three
-machines tolerate the loss of one. Each needs one open port, and serves the sites that its own
-configuration names. A site that is new to the cluster is added to it. See docs/cluster.md.
+Cluster. --cluster makes this process the first machine of a cluster. Create a token with
+"onelease cluster invite --dir DIR --role node --uses 2", and run the same command on two more
+machines, each with its own --cluster and with --join TOKEN-FILE. Three machines tolerate the
+loss of one. Each needs one open port, and serves the sites that its own configuration names.
+See docs/cluster.md.
 
-"onelease status", "drain", "undrain", "backup" and "plugin reload" reach
-this process by the same --dir. --replaces takes the sites over from the process with that
---dir, to move them to other routers of either kind. The old process serves its remaining
-visitors, and then exits.
+Stopping. After the first SIGINT or SIGTERM no new streams are accepted, and open ones may
+continue for --drain-limit. If no other machine serves meanwhile, up instead keeps accepting for
+up to 3 s, and resets the remaining streams a second later. A second signal exits immediately.
 
-After the first SIGINT or SIGTERM no new streams are accepted, and open ones may continue for
---drain-limit. If no other machine serves meanwhile, up instead keeps accepting for up to 3 s,
-and resets the remaining streams a second later. A second signal exits immediately.
+Other modes. docs/other-modes describes these, and their risks:
+
+  --router NAME=HOST:PORT,ROLE   a Java I2P or i2pd by its I2CP port, as member, publisher or refuge
+  --router NAME=FILE             the access file of "onelease router", perhaps on another machine
+  --router own                   an Onelease router that connects directly, for experiments
+  --replaces DIR                 move the sites of a running process to other routers
 
 Exit codes: 0 stopped; 1 failure, or streams reset at --drain-limit or by a second signal;
 2 invalid usage.`
+
+// upFlagGroups orders the flags by how soon an operator needs them.
+var upFlagGroups = []flagGroup{
+	{"Basic flags", "dir router proxy site plugin keys config admin"},
+	{"Flags for services", "run plugins builtin echo settings set drain-limit follow-revisions"},
+	{"Flags for a cluster", "cluster join name listen one-at-a-time failover-delay weight standby preset passphrase-file"},
+	{"Flags for visitors and privacy", "private clients max-streams max-sessions max-handshakes no-load-shedding no-path-selection"},
+	{"Flags for tunnels", "hops tunnels leases inbound-length inbound-quantity inbound-variance outbound-length outbound-quantity outbound-variance select-hops gateways edge-address"},
+	{"Further flags", ""},
+	{"Flags for other modes", "replaces allow-direct network"},
+}
 
 func upCommand() *cobra.Command {
 	f := upFlags{values: upprocess.Default()}
@@ -89,17 +89,15 @@ func upCommand() *cobra.Command {
 		Short: "Serve sites on routers of this machine, alone or in a cluster",
 		Long:  upLong,
 		Example: `  onelease up --dir site-1 --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080
+  onelease up --dir site-1 --router a=/var/lib/i2pd --site ./public
   onelease up --dir site-1 --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080 --cluster 10.0.0.2:7660 --join token
-  onelease up --keys site.dat --dir site-1 --router a=127.0.0.1:7654,member --router b=127.0.0.1:7664,member --router c=127.0.0.1:7674,publisher --proxy http://127.0.0.1:8080
-  onelease up --dir site-1 --router a=127.0.0.1:7654 --site ./public
-  onelease up --dir site-1 --router own --site ./public
-  onelease up --dir site-1 --router a=/var/lib/onelease/router/router.access --proxy http://127.0.0.1:8080
-  onelease up --dir site-2 --router own --proxy http://127.0.0.1:8080 --replaces site-1
-  onelease up --config /etc/onelease/up.toml --admin 127.0.0.1:7680`,
+  onelease up --config /etc/onelease/up.toml --admin 127.0.0.1:7680
+  onelease up --dir site-1 --router a=127.0.0.1:7654 --site ./public    # another mode: I2CP`,
 		Args: noArgs,
 		RunE: f.run,
 	}
 	f.add(cmd)
+	groupFlags(cmd, upFlagGroups)
 	return cmd
 }
 
