@@ -1,0 +1,39 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 4 * * 1" # vulnerabilities become known without a commit
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    if: github.event_name != 'schedule'
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    container:
+      image: golang:1.26-bookworm # .ci/install needs Debian
+      options: --privileged --init # the tests create namespaces and mounts
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the tests compare with earlier releases
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/run
+
+  vulnerabilities:
+    runs-on: ubuntu-latest
+    container: golang:1.26-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: go install golang.org/x/vuln/cmd/govulncheck@latest
+      - run: govulncheck ./...
+        env:
+          GOFLAGS: -buildvcs=false
