@@ -60,22 +60,43 @@ stall_replication() {
 	nft "add table ip stall; add chain ip stall out { type filter hook output priority 0; }; add rule ip stall out tcp sport 5440 tcp dport { $ports } drop"
 }
 
+# write_much writes 300 MB, and lets PostgreSQL recycle the log that it does not have to keep.
+write_much() {
+	query 'CREATE TABLE ballast (v text); ALTER TABLE ballast ALTER v SET STORAGE EXTERNAL'
+	for _ in 1 2 3; do
+		query "INSERT INTO ballast SELECT repeat('x', 1000000) FROM generate_series(1, 100)"
+		query CHECKPOINT
+	done
+	query 'DROP TABLE ballast'
+}
+
+# wipe_database removes all that the page has created.
+wipe_database() {
+	systemctl disable --quiet etcd patroni
+	rm -rf /var/lib/etcd/* /var/lib/postgresql/board /etc/patroni/* /etc/systemd/system/{etcd,patroni}.service.d/retry.conf
+	: >/etc/default/etcd
+}
+
 # The functions below run in the world.
 
 # block N prints the page's Nth block of commands.
 block() { awk -v want="$1" '/^    / { if (!inside) n++; inside = 1; if (n == want) print substr($0, 5); next } { inside = 0 }' "$here/../$recipe"; }
 
-# follow_block MACHINE N runs a block after the first, which gets the machine's name and address.
+# follow_block MACHINE N... runs blocks after the first, which gets the machine's name and address.
 follow_block() {
-	local variables
+	local variables n
 	variables=$(block 1 | sed "s/^name=east address=10.0.0.1\$/name=$1 address=10.0.0.${wiring[$1]%% *}/")
-	on "$1" run_block "$variables"$'\n'"$(block "$2")"
+	on "$1" run_block "$variables"$'\n'"$(for n in "${@:2}"; do block "$n"; done)"
 }
 
 # member ROLE prints the machine that had the role when the database was last complete.
 member() { sed -n "s/^| \([a-z]*\) .*| $1 *| \(running\|streaming\) .*/\1/p" "$tmp/members" | grep .; }
 
-database_is_complete() { follow_block east 4 >"$tmp/members" && member Leader && member 'Sync Standby' && member Replica; }
+# Patroni also calls a replica "running" that cannot catch up.
+database_is_complete() {
+	follow_block east 4 >"$tmp/members" && member Leader && member 'Sync Standby' && member Replica || return
+	[ "$(on "$(member Leader)" query "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'")" = 2 ]
+}
 
 await_database() {
 	local end=$((SECONDS + 180))
@@ -93,9 +114,11 @@ power_off() {
 	await "the end of the processes of $1" find "$group/$1" -depth -type d -exec rmdir {} +
 }
 
+# power_on MACHINE [FUNCTION] calls the function on the machine before its units start.
 power_on() {
 	boot_machine "$1"
 	if [ "$1" = west ]; then ip route add 45.200.0.2 via 192.168.1.2; fi
+	if [ $# -gt 1 ]; then on "$1" "$2"; fi
 	on "$1" start_enabled
 }
 
@@ -156,6 +179,36 @@ longest_pause() {
 	awk -v since="$1" 'FNR > 1 && $1 > since && $1 - last > max { max = $1 - last } { last = $1 } END { print max + 0 }' "$tmp"/acknowledged-*
 }
 
+# write_without MACHINE writes much once Patroni has dropped the slot that kept the log for that replica.
+write_without() {
+	local primary end=$((SECONDS + 120))
+	primary=$(member Leader)
+	until [ "$(on "$primary" query "SELECT count(*) FROM pg_replication_slots WHERE slot_name = '$1'")" = 0 ]; do
+		[ "$SECONDS" -lt "$end" ] || fail "the primary keeps the slot of $1"
+		sleep 2
+	done
+	on "$primary" write_much >/dev/null
+	task "300 MB are written without $1"
+}
+
+# replace_north gives north an empty database, and then copies it once more.
+replace_north() {
+	power_off north
+	await_posts $((2 * max_pause))
+	follow_block east 7 || fail "the commands for etcd's members failed"
+	power_on north wipe_database
+	follow_block north 8 2 3 || fail "the database's commands failed on the new machine"
+	await_database
+	[ "$(on north etcdctl member list | grep -c ', started,')" = 3 ] || fail "etcd lacks a member"
+	task "north is replaced"
+
+	follow_block east 6 || fail "reinit failed"
+	await_database
+	tolerates_a_failure north
+	await_posts $((2 * max_pause))
+	task "north has copied the database again"
+}
+
 # lose ROLE takes the power from the machine with that role, until all posters are served without it.
 lose() {
 	local name since=$SECONDS
@@ -167,6 +220,7 @@ lose() {
 	power_off "$name"
 	await_posts $((2 * max_pause))
 	task "$name, the database's $1, has lost power: the longest pause was $(longest_pause "$since") s"
+	if [ "$1" = Replica ]; then write_without "$name"; fi
 	since=$SECONDS
 	power_on "$name"
 	await_database
@@ -200,7 +254,7 @@ check_posts() {
 
 board() {
 	local name n board posting=()
-	[ -z "$(block 6)" ] || fail "$recipe has commands that this test does not run"
+	[ -z "$(block 9)" ] || fail "$recipe has commands that this test does not run"
 	dpkg-query --show --showformat '${Package}\n' >"$tmp/result/installed"
 	start_world
 	on east add_tunnel
@@ -238,6 +292,7 @@ board() {
 	done
 	await_posts 240
 
+	replace_north
 	lose_each
 	touch "$tmp/quiet"
 	wait "${posting[@]}"
