@@ -5,7 +5,7 @@
 # build them (test/programs). It omits the debugger's data, which no program keeps.
 # The race detector leaves out the arithmetic of cryptography, which shares nothing and would take
 # up to twenty times as long.
-RACE := CGO_ENABLED=1 GOFLAGS="$$GOFLAGS -race -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
+RACE := CGO_ENABLED=1 GOFLAGS="$$GOFLAGS -trimpath -race -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
 PROGRAM := CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -gcflags=all=-dwarf=false'
 # By default a process with the race detector waits for a second before it ends.
 export GORACE ?= atexit_sleep_ms=0
@@ -15,21 +15,29 @@ PROTOS := backend/pluginpb/plugin.proto balancer/controlpb/control.proto balance
 TESTLOG := $(PROGRAM) go -C tools run ./testlog
 
 # Stage NAME is the target test-NAME. tools/testlog/stages.go assigns each test to one.
-CI_STAGES := quick promises concurrent long edges changes
+CI_STAGES := quick privileged promises concurrent edges changes
+# This one runs on a virtual clock, so it can take the processor time that the others leave.
+CI_BACKGROUND_STAGE := long
 I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
-RELEASE_STAGES := race roles page samclients $(I2PD_STAGES) units edge-units month board scale upgrade cross longrun
+RELEASE_STAGES := race simulations released-pages roles page samclients $(I2PD_STAGES) units edge-units month board scale upgrade cross longrun
 STAGES := $(RELEASE_STAGES)
 
 .PHONY: help
 help: ## List the targets
-	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 16
+	@echo 'To begin with:'
+	@for target in $(FIRST_TARGETS); do $(TARGETS) | grep "^  $$target "; done
+	@printf '\nSingle stages, benchmarks and tools:\n'
+	@$(TARGETS) | grep -v $(FIRST_TARGETS:%=-e '^  % ')
+
+FIRST_TARGETS := demo build test package lint test-ci test-release
+TARGETS := grep -hE '^[a-z0-9-]+:.*\#\#' $(MAKEFILE_LIST) | sed -E 's/^/  /; s/:.*\#\# /\t/' | expand -t 24
 
 .PHONY: build
 build: ## Build bin/onelease
 	@tools/build.sh
 
 .PHONY: demo
-demo: build ## Show the job: a site on three routers, and one killed during a download
+demo: build ## Run the failover demo: one of three routers is killed during a download
 	@bin/onelease demo
 
 # Many tests wait for clocks, so more run at a time than there are cores, the longest first. Vet is
@@ -62,14 +70,27 @@ LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftst
 SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
 
 .PHONY: test-ci test-release test-upgrade test-cross
-test-ci: # the tests of .ci/run
-	$(TESTLOG) covers $(CI_STAGES) $(RELEASE_STAGES)
-	.ci/stages $(CI_STAGES)
+test-ci: ## The tests of .ci/run, which every change must pass; needs root
+	$(TESTLOG) covers $(CI_STAGES) $(CI_BACKGROUND_STAGE) $(RELEASE_STAGES)
+	nice -n 19 .ci/stages $(CI_BACKGROUND_STAGE) & status=0; .ci/stages $(CI_STAGES) || status=1; wait $$! && exit $$status
 test-release: ## All tests that .ci/run leaves out, one stage at a time; STAGES=race repeats one; needs root
 	.ci/install release
 	.ci/stages $(STAGES)
 test-upgrade: soak-upgrade
 test-cross: cross
+
+# The user cannot add to root's build cache, which the later stages need, so root compiles first.
+.PHONY: test-quick-as-user
+test-quick-as-user: ## test-quick as a user without root, whose umask is 002; needs root
+	$(COMPILER_GC) $(PROGRAM) go list -export -test ./... >/dev/null
+	$(COMPILER_GC) $(PROGRAM) go -C tools list -export -test ./... >/dev/null
+	ONELEASE_TEST=tools test/asuser.sh make test-quick TESTFLAGS='$(TESTFLAGS)'
+
+.PHONY: test-privileged test-released-pages
+test-privileged: ## The quick tests that need root, and the tutorial as an ordinary user
+test-released-pages: ## The plugins, tutorials and deployment pages of 0.6 and 0.7 with today's program; needs root and the git history
+test-privileged test-released-pages: test-%:
+	$(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
 .PHONY: test-promises
 test-promises: ## Programs and stored data of the releases; see also apidiff
@@ -80,9 +101,13 @@ CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate mac
 	internal/ownrouter/... internal/app/process/backendprocess internal/app/process/clustermember internal/app/process/upprocess \
 	i2p/endpoint i2p/i2cp i2p/ratchet i2p/router/... i2p/sam i2p/streaming)
 
+# With the race detector these take too long for .ci/run, as do those in SLOW. test-race runs them.
+SLOW_WITH_RACE := TestSlowPeersSlowNobodyElse TestLongerPathsEndTheLimit TestCrowdLeavesDownloadsRunning TestCrowdKeepsTheLineBusy
+SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefusesNobody
+
 .PHONY: test-concurrent
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
-	$(RACE) go test -vet=off -count=1 -short -p 3 $(TESTFLAGS) $(CONCURRENT)
+	$(RACE) go test -vet=off -count=1 -short -p 3 -skip '^($(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
 
 # The SAM suite runs alone. Its routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-race tests
@@ -92,9 +117,11 @@ test-race: ## Quick and long tests with the race detector; needs a C compiler, a
 	$(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
 tests: test-race
 
-.PHONY: test-long
-test-long: ## Hours of a simulated network, and overload, on a virtual clock
-	$(PROGRAM) go test -vet=off -count=1 -timeout 25m $(TESTFLAGS) $(filter-out ./test/roles,$(SIMULATIONS))
+.PHONY: test-long test-simulations
+test-long: ## Faults, overload and hours of a simulated network, on a virtual clock
+test-simulations: ## The simulations that take too long for test-long
+test-long test-simulations: test-%:
+	$(PROGRAM) go test -vet=off -count=1 -timeout 80m $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
 .PHONY: test-scale
 test-scale: ## A hundred machines, and the traffic of thirty machines and of ten sites, on a virtual clock; needs 5 GB

@@ -27,15 +27,7 @@ func pageTimeout() time.Duration {
 // TestDocs runs the pages in parallel. If namespaces are unavailable it is skipped, or fails with
 // ONELEASE_TEST=netns.
 func TestDocs(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
-	if err := checkNamespaces(t.Context(), t.TempDir()); err != nil {
-		if switches.On(switches.Netns) {
-			t.Fatal(err)
-		}
-		t.Skip(err)
-	}
+	needNamespaces(t)
 	edge, err := i2pd.Program(i2pd.Newest)
 	if err != nil {
 		if switches.On(switches.Tools) {
@@ -49,6 +41,9 @@ func TestDocs(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, page := range pages {
+		if page.Path == tutorial {
+			continue // TestTutorial runs it
+		}
 		t.Run(page.Path, func(t *testing.T) {
 			t.Parallel()
 			runPage(t, page, program)
@@ -61,15 +56,32 @@ func TestDocs(t *testing.T) {
 	}
 }
 
+func needNamespaces(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("long test")
+	}
+	if err := checkNamespaces(t.Context(), t.TempDir()); err != nil {
+		if switches.On(switches.Netns) {
+			t.Fatal(err)
+		}
+		t.Skip(err)
+	}
+}
+
 // runPage runs a page in new namespaces, unless all of its steps are skipped.
 func runPage(t *testing.T, page Page, program string) {
 	if allSkipped(t, page.Path, Steps(page.Text)) {
 		return
 	}
+	runAndLog(t, page.Path, program)
+}
+
+func runAndLog(t *testing.T, page, program string, env ...string) {
 	ctx, cancel := context.WithTimeout(t.Context(), pageTimeout()+10*time.Second)
 	defer cancel()
 	began := time.Now()
-	output, err := runInside(ctx, page.Path, program, t.TempDir())
+	output, err := runInside(ctx, page, program, t.TempDir(), env...)
 	t.Logf("%.1f s\n%s", time.Since(began).Seconds(), strings.TrimSpace(string(output)))
 	if err != nil {
 		t.Error(err)

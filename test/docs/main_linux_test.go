@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -25,6 +26,10 @@ const envPage = "ONELEASE_CHILD_PAGE"
 // envProgram is the environment variable that lists the directories of onelease and i2pd, in the
 // same format as PATH.
 const envProgram = "ONELEASE_CHILD_PROGRAM"
+
+// envUser is the environment variable that makes the test binary run its page as an ordinary user. Its value is the
+// directory of which that user gets a copy, and in which the page is.
+const envUser = "ONELEASE_CHILD_USER"
 
 func TestMain(m *testing.M) {
 	page := os.Getenv(envPage)
@@ -43,7 +48,7 @@ func TestMain(m *testing.M) {
 
 // runInside re-executes this binary as PID 1 of new namespaces, so that every process it starts
 // exits with it. Its temporary files are created in dir.
-func runInside(ctx context.Context, page, program, dir string) (output []byte, err error) {
+func runInside(ctx context.Context, page, program, dir string, env ...string) (output []byte, err error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -53,6 +58,7 @@ func runInside(ctx context.Context, page, program, dir string) (output []byte, e
 	defer runtime.UnlockOSThread()
 	child := exec.CommandContext(ctx, self, "-test.run", "^$")
 	child.Env = append(os.Environ(), envPage+"="+page, envProgram+"="+program, "TMPDIR="+dir)
+	child.Env = append(child.Env, env...)
 	child.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
 		Unshareflags: syscall.CLONE_NEWNS, // Go then also makes the mounts private
@@ -77,6 +83,9 @@ func checkNamespaces(ctx context.Context, dir string) error {
 
 // runInSandbox sets up the sandbox and runs the page in it.
 func runInSandbox(page string) error {
+	if os.Geteuid() != 0 { // becomeUser has started this process
+		return runSteps(".", page)
+	}
 	if err := setUpSandbox(); err != nil || page == noPage {
 		return err
 	}
@@ -84,19 +93,38 @@ func runInSandbox(page string) error {
 	if err != nil {
 		return err
 	}
-	text, err := os.ReadFile(filepath.Join(root, page))
-	if err != nil {
-		return err
+	if dir := os.Getenv(envUser); dir != "" {
+		return becomeUser(filepath.Join(root, "test/asuser.sh"), dir)
 	}
 	if err := overlay(root); err != nil {
+		return err
+	}
+	return runSteps(root, page)
+}
+
+// becomeUser replaces this process by one of an ordinary user, who has a copy of dir and of the program.
+func becomeUser(script, dir string) error {
+	self, err := os.Executable()
+	if err = errors.Join(err, os.Chdir(dir)); err != nil {
+		return err
+	}
+	args := []string{script, "--with", self, "--with", os.Getenv(envProgram), filepath.Base(self), "-test.run", "^$"}
+	os.Unsetenv(envProgram) // the copy is in the user's PATH
+	return syscall.Exec(script, args, os.Environ())
+}
+
+// runSteps runs a page of the repository at root.
+func runSteps(root, page string) error {
+	text, err := os.ReadFile(filepath.Join(root, page))
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), pageTimeout())
 	defer cancel()
 	runner := Runner{
 		Dir:  root,
-		Env:  append([]string{"PATH=" + os.Getenv(envProgram) + ":" + os.Getenv("PATH")}, programs.Env...),
-		Plan: plans[page],
+		Env:  append([]string{"PATH=" + strings.TrimPrefix(os.Getenv(envProgram)+":"+os.Getenv("PATH"), ":")}, programs.Env...),
+		Plan: planOf(page),
 		Long: long, Limit: commandTimeout(),
 		Log: func(format string, args ...any) { fmt.Printf(format+"\n", args...) },
 	}

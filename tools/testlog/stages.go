@@ -34,6 +34,10 @@ var owners = []struct {
 	{"i2pd-clients", regexp.MustCompile(`^test/clients/`)},
 	{"i2pd-protocols", regexp.MustCompile(`i2pd_test.go`)},
 
+	{"released-pages", regexp.MustCompile(` TestReleasedPages$`)},
+	// The stage quick runs without root.
+	{"privileged", regexp.MustCompile(`/statedir_linux_test.go | Test(Tutorial|RootActsAsTheOwner|KeyFileOnReadOnlyMount)$`)},
+
 	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage$| TestLoginInABrowser$`)},
 	{"samclients", regexp.MustCompile(`^test/samclients/`)},
 	{"scale", regexp.MustCompile(`^test/faults/.* TestScale`)},

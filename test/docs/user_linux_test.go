@@ -1,0 +1,100 @@
+package docs
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/programs"
+)
+
+// These tests run as an ordinary user, whose keys, configuration and programs share a directory: see test/asuser.sh.
+
+var programFlag = flag.String("program", "", "a `file` named onelease to test instead of this checkout's, such as a release as a control")
+
+const tutorial = "docs/tutorial.md"
+
+func program(t *testing.T) string {
+	if *programFlag != "" {
+		return *programFlag
+	}
+	return programs.Build(t, "cmd/onelease")
+}
+
+func TestTutorial(t *testing.T) {
+	needNamespaces(t)
+	runAndLog(t, tutorial, program(t), envUser+"=../..")
+}
+
+// releasedPlans are the plans of the pages that TestReleasedPages adds to the source of a release.
+var releasedPlans = map[string]Plan{
+	"tutorial-0.6.md": {Notes: []Note{
+		{Of: "onelease apply", Prints: "(3 of 3)", Before: []string{"until onelease status --dir greeter/west | grep -q '3 of 3 up'; do sleep 0.5; done"}},
+		{Of: "curl -x", Again: true},
+		{Of: "onelease status", Prints: "1 more failure"},
+		{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
+		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
+	}},
+	"tutorial-0.7.md": plans[tutorial],
+	"upgrade.md": {Web: "127.0.0.1:8080", Notes: []Note{
+		{Of: "install today", Stop: []string{"onelease up"}},
+		{Of: "onelease up --config", Stop: []string{"onelease up"}},
+		{Of: "curl", Each: true, Again: true},
+	}},
+}
+
+func planOf(page string) Plan {
+	if plan, ok := releasedPlans[page]; ok {
+		return plan
+	}
+	return plans[page]
+}
+
+// TestReleasedPages follows the tutorials and deployment pages of earlier releases with today's program, and with
+// plugins that are built from those releases. It needs the git history.
+func TestReleasedPages(t *testing.T) {
+	needNamespaces(t)
+	today := program(t)
+	for release, commit := range map[string]string{"0.6": "366286d2", "0.7": "21e8bbc0"} {
+		source := t.TempDir()
+		// The user's builds cannot add to the cache, so they are prepared here.
+		prepare := exec.Command("sh", "-ec", `git -C ../.. archive "$0" | tar -x -C "$1"
+			go -C "$1" list -export ./cmd/onelease ./examples/plugin-counter ./plugins/... ./backend/servicetest`, commit, source)
+		prepare.Env = append(os.Environ(), programs.Env...)
+		if out, err := prepare.CombinedOutput(); err != nil {
+			t.Fatalf("compile release %s: %v\n%s", release, err, out)
+		}
+
+		read := func(path ...string) string { return string(testkit.Must(os.ReadFile(filepath.Join(path...)))) }
+		for page, text := range map[string]string{
+			"tutorial-" + release + ".md": read(source, tutorial),
+			"upgrade.md":                  strings.ReplaceAll(read("testdata/upgrade.md"), "DEPLOY", deployCommands(t, read(source, "docs/deploying.md"))),
+		} {
+			testkit.WriteFile(t, filepath.Join(source, page), text, 0o644)
+			t.Run(release+" "+page, func(t *testing.T) {
+				t.Parallel()
+				runAndLog(t, page, today, envUser+"="+source)
+			})
+		}
+	}
+}
+
+// deployCommands returns the commands of a deployment page as a block, with the flags that the page gives to a
+// script on a machine without setup.
+func deployCommands(t *testing.T, page string) (block string) {
+	for _, step := range Steps(page) {
+		command, ok := strings.CutPrefix(step.Command, "sudo onelease apply ")
+		if !ok {
+			t.Fatalf("line %d of the deployment page is no command that this test knows", step.Line)
+		}
+		if !strings.HasPrefix(command, "--show") {
+			command += " --yes"
+		}
+		block += "    onelease apply --dir site " + command + "\n"
+	}
+	return block
+}
