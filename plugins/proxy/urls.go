@@ -14,7 +14,7 @@ import (
 // replaces every host that is not known to be harmless, and the set of harmless hosts is the same
 // on every machine.
 //
-// The Host header rarely tells the name in the browser: see visit.hidesName. So a URL that the browser
+// The Host header rarely has the name in the browser: see visit.hidesName. So a URL that the browser
 // follows is reduced to its path, and a policy lists all of the site's names.
 
 // routerConsoles are the addresses of the router consoles of Java I2P and i2pd. They are not rewritten,

@@ -53,6 +53,20 @@ func TestOtherModesStayApart(t *testing.T) {
 	}
 }
 
+func TestIndexListsEveryPage(t *testing.T) {
+	pages, err := Pages("../..")
+	if err != nil {
+		t.Fatal(err)
+	}
+	index := pages[slices.IndexFunc(pages, func(page Page) bool { return page.Path == "docs/README.md" })]
+	for _, page := range pages {
+		name, isInManual := strings.CutPrefix(page.Path, "docs/")
+		if isInManual && page != index && !isOtherMode(page) && !strings.Contains(index.Text, "]("+name+")") {
+			t.Errorf("%s does not link to %s", index.Path, name)
+		}
+	}
+}
+
 // TestPlansMatchPages checks without running them that the plans still fit their pages.
 func TestPlansMatchPages(t *testing.T) {
 	pages, err := Pages("../..")

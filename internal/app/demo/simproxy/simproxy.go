@@ -47,7 +47,7 @@ func reportUnreachable(w http.ResponseWriter, _ *http.Request, err error) {
 	http.Error(w, fmt.Sprintf("cannot reach the site: %v", err), http.StatusBadGateway)
 }
 
-// A transport dials before it writes a request, since only the stream tells the site's address.
+// A transport dials before it writes a request, since only the stream has the site's address.
 type transport func(ctx context.Context, network, address string) (net.Conn, error)
 
 func (dial transport) RoundTrip(r *http.Request) (*http.Response, error) {
