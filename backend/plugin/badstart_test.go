@@ -26,7 +26,7 @@ func TestProgramsThatAreNoPlugins(t *testing.T) {
 		"netrpc":   {ErrNotPlugin, "netrpc"},
 		"tcp":      {errViolation, "192.0.2.1"},
 		"nobody":   {nil, "onelease-there-is-none"},
-		"dies":     {ErrNotPlugin, "first line"},
+		"dies":     {ErrNotPlugin, "exited before it was ready"},
 		"future":   {ErrVersion, "7"},
 		"hang":     {ErrStartLimit, "3s"},
 		"unready":  {ErrStartLimit, "3s"},

@@ -52,8 +52,8 @@ type Config struct {
 	// for Rollback, and for a start at which the registered version is refused.
 	Dir string
 	// UnmanagedData means that the files in "data" need no care: they are a cache, or the plugin replicates them.
-	// Otherwise two processes never use them concurrently, and they are restored if a version is refused before its first
-	// visitor.
+	// Otherwise two processes never use them concurrently, and they are copied before a release and restored if it is
+	// refused. The last two copies stay beside "data".
 	UnmanagedData bool
 	// Hidden, if set, confines the plugin: it returns the files and directories that the plugin must not use, besides
 	// Dir and the secret files that Onelease has read. If it is nil, the plugin can use all files of this user,

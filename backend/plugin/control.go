@@ -204,8 +204,8 @@ func (s *Supervisor) Health() error {
 		}
 		return err
 	}
-	if s.pauses.Load() > 0 {
-		return healthcheck.MarkBusy(errReleasing)
+	if reason := s.pause.Load(); reason != nil {
+		return *reason
 	}
 	return errNoProcess
 }

@@ -114,14 +114,14 @@ func TestMigrationOfTwoMinutes(t *testing.T) {
 func TestRefusedReleaseLeavesTheData(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, n *notebook) {
 		for _, version := range []string{"v2.broken", "v2.exits"} {
-			if err := n.beginRelease(version)(); err == nil {
-				t.Errorf("release of %s succeeded", version)
+			if err := n.beginRelease(version)(); err == nil || !strings.Contains(err.Error(), "data.displaced-") {
+				t.Errorf("release of %s = %v, want an error that names the displaced files", version, err)
 			}
 			n.node.await(t, webPort).Close()
 			n.expectPage("after the refusal of "+version, "v1:a")
 		}
-		if copies, _ := filepath.Glob(n.config.Dir + "/data.*"); len(copies) > 0 {
-			t.Errorf("copies after the refusals = %q, want none", copies)
+		if copies, _ := filepath.Glob(n.config.Dir + "/data.*"); len(copies) != 2 || strings.Count(n.logs.String(), "data restored") != 2 {
+			t.Errorf("directories after two refusals = %q, want two displaced ones, and the log to name them", copies)
 		}
 	})
 }
@@ -130,42 +130,44 @@ func TestCrashDuringReleaseLeavesTheData(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, n *notebook) {
 		finish := n.beginRelease("v2.broken")
 		crashed := t.TempDir()
-		testkit.Check(t, dircopy.Copy(crashed, n.config.Dir))
+		testkit.Check(t, dircopy.New(t.Context(), nil).Copy(crashed, n.config.Dir))
 		testkit.Check(t, os.Remove(filepath.Join(crashed, "gate")))
 		_ = finish()
 
 		for version, want := range map[string]string{"v1": "v1:a", "v2.broken": "v1:a", "v2": "v2:a"} {
 			c := n.config
 			c.Dir = t.TempDir()
-			testkit.Check(t, dircopy.Copy(c.Dir, crashed))
+			testkit.Check(t, dircopy.New(t.Context(), nil).Copy(c.Dir, crashed))
 			n.program.put("notes-" + n.database + "." + version)
 			startWeb(t, c).expectPage("after a crash and a start with "+version, want)
 		}
 	})
 }
 
-func TestNoRestoreDiscardsAVisitorsWrite(t *testing.T) {
+// TestFirstVisitorComesLast has a visitor wait for a release that exits on probation.
+func TestFirstVisitorComesLast(t *testing.T) {
 	t.Parallel()
 	n := startNotebook(t, "bbolt")
 	n.stop()
-	n.config.Probation = time.Minute
+	n.config.Probation = time.Hour
 	n.rig = start(t, n.config)
 	n.node.await(t, webPort).Close()
 
-	finish := n.beginRelease("v2.crashes")
-	go n.get("/add/b")
-	err := finish()
-	kept := plugindata.Dir(n.config.Dir).Kept()
-	if len(kept) != 1 || err == nil || !strings.Contains(err.Error(), kept[0]) {
-		t.Fatalf("Reload = %v with the copies %q, want an error that names one", err, kept)
-	}
-	n.stop()
+	finish := n.beginRelease("v2")
+	page, result := make(chan string), make(chan error)
+	go func() { page <- n.get("/add/b") }()
+	go func() { result <- finish() }()
+	n.untilLogged("the new version is on trial")
+	testkit.Until(t, "the visitor waits", func() bool { return n.sup.Stats().Waiting > 0 })
+	n.sup.killAll()
 
-	for dir, version := range map[string]string{filepath.Join(n.config.Dir, "data"): "v2:ab", kept[0]: "v1:a"} {
-		c := Config{Path: program(t, "notes-bbolt."+version[:2]), Dir: t.TempDir()}
-		testkit.Check(t, dircopy.Copy(filepath.Join(c.Dir, "data"), dir))
-		startWeb(t, c).expectPage("from "+dir, version)
+	if err := <-result; err == nil {
+		t.Error("Reload succeeded despite the exit")
 	}
+	if got := <-page; got != "v1:a" {
+		t.Errorf("page of the waiting visitor = %q, want the old version's", got)
+	}
+	n.expectPage("after the refusal", "v1:ab")
 }
 
 // TestStopDuringRelease checks that a shutdown does not start the old version again, and leaves its data.
@@ -185,20 +187,39 @@ func TestStopDuringRelease(t *testing.T) {
 	startWeb(t, n.config).expectPage("after the next start", "v1:a")
 }
 
-func TestCopyEndsWithTheTrial(t *testing.T) {
+// TestCommittedReleaseStays checks that neither crashes nor a restart bring the old version back, or remove the copy.
+func TestCommittedReleaseStays(t *testing.T) {
 	t.Parallel()
 	n := startNotebook(t, "bbolt")
 	testkit.Check(t, n.beginRelease("v2")())
 	n.get("/add/b")
+	for range 2 {
+		n.restart()
+		n.expectPage("after a crash", "v2:ab")
+	}
 	n.stop()
 
-	r := start(t, n.config, func(s *Supervisor) { s.cfg.Probation, s.timing.backoff.stable = time.Millisecond, time.Second })
-	r.node.await(t, webPort).Close()
-	r.expectPage("after a restart on trial", "v2:ab")
-	testkit.Until(t, "the copy is removed", func() bool {
-		copies, _ := filepath.Glob(n.config.Dir + "/data.*")
-		return len(copies) == 0
-	})
+	n.program.put("garbage")
+	startWeb(t, n.config).expectPage("after a start with a broken program", "v2:ab")
+	kept := plugindata.Dir(n.config.Dir).Kept()
+	if len(kept) != 1 {
+		t.Fatalf("copies = %q, want one", kept)
+	}
+	c := Config{Path: program(t, "notes-bbolt.v1"), Dir: t.TempDir()}
+	testkit.Check(t, os.Rename(kept[0], filepath.Join(c.Dir, "data")))
+	startWeb(t, c).expectPage("from the copy", "v1:a")
+}
+
+// TestReleaseWithoutACopyRunsAlone follows the advice for a disk that has no room for a copy.
+func TestReleaseWithoutACopyRunsAlone(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	r := startWeb(t, Config{Path: program(t, "web-1"), Dir: dir})
+	testkit.WriteFile(t, filepath.Join(dir, "data", "file"), "", 0o600)
+	testkit.Check(t, r.sup.ReloadFrom(t.Context(), Config{Name: "site", Path: program(t, "web-2"), UnmanagedData: true}))
+	if kept := plugindata.Dir(dir).Kept(); len(kept) > 0 || !strings.Contains(r.logs.String(), "stopping it before") {
+		t.Errorf("copies = %q; want none, and the old process to stop first", kept)
+	}
 }
 
 func TestOnlyPluginsWithDataPause(t *testing.T) {
@@ -214,28 +235,4 @@ func TestOnlyPluginsWithDataPause(t *testing.T) {
 			t.Errorf("%+v: the old process stopped first = %v", c, paused)
 		}
 	}
-}
-
-// BenchmarkReleaseWithData reports the longest wait of a visitor during the release of a plugin with 100 MB.
-func BenchmarkReleaseWithData(b *testing.B) {
-	dir := b.TempDir()
-	r := start(b, Config{Path: program(b, "web-1"), Dir: dir})
-	r.node.await(b, webPort).Close()
-	for i := range 100 {
-		testkit.WriteFile(b, filepath.Join(dir, "data", fmt.Sprint(i)), strings.Repeat("x", 1e6), 0o600)
-	}
-
-	var longest time.Duration
-	for b.Loop() {
-		result := make(chan error, 1)
-		go func() { result <- r.sup.Reload(b.Context()) }()
-		for len(result) == 0 {
-			began := time.Now()
-			r.expectPage("during the release", "1")
-			longest = max(longest, time.Since(began))
-			time.Sleep(10 * time.Millisecond)
-		}
-		testkit.Check(b, <-result)
-	}
-	b.ReportMetric(longest.Seconds(), "pause-s")
 }

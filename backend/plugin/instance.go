@@ -55,9 +55,6 @@ type instance struct {
 	outdated    chan struct{}               // see watchView
 	tempDir     string                      // the process's $TMPDIR, if it needs one
 
-	exposeMu sync.Mutex
-	exposed  atomic.Bool // see expose
-
 	// ctx is canceled when the process is to be killed or has exited; its cause gives the reason.
 	ctx       context.Context
 	cancel    context.CancelCauseFunc

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"strings"
 	"syscall"
 	"time"
 
@@ -17,8 +18,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // maxSocketPath is the longest path of a unix socket (unix(7)). maxSocketName is the length that
@@ -44,17 +45,7 @@ func makeSocketDir(parent string) (string, error) {
 	return "", fmt.Errorf("%w: TempDir %s is too long a path for sockets: use one of at most %d bytes", ErrConfig, parent, maxSocketPath-maxSocketName-20)
 }
 
-// launch starts an instance and returns it once it is ready, which must be within the StartLimit.
-// The instance is not assigned any ports yet; see Supervisor.activate. launch cleans up after a
-// failed start.
-func (s *Supervisor) launch(ctx context.Context, spec *spec) (*instance, error) {
-	if err := plugindata.Dir(s.cfg.Dir).Restore(); err != nil { // an earlier try may have failed
-		return nil, err
-	}
-	return s.launchOnData(ctx, spec)
-}
-
-// launchOnData is like launch, but leaves the copy of a release that has just begun.
+// launchOnData is like launch, but does not first restore the data.
 func (s *Supervisor) launchOnData(ctx context.Context, spec *spec) (*instance, error) {
 	i, err := s.newInstance(spec)
 	if err != nil {
@@ -107,6 +98,10 @@ func (i *instance) earlyExitError(cause, err error) error {
 	case known:
 		return err
 	}
+	return i.exitedEarly()
+}
+
+func (i *instance) exitedEarly() error {
 	return fmt.Errorf("%s exited before it was ready: %s; last log lines: %q", i.spec.path, i.status(), i.logs.last())
 }
 
@@ -151,19 +146,17 @@ func (i *instance) startError(err error) error {
 		return fmt.Errorf("%s: %w", path, err)
 	case errors.Is(err, ErrChecksum), i.pid() == 0:
 		return err
-	case hasPrefix(err, "incompatible"):
+	case strings.HasPrefix(err.Error(), "incompatible"):
 		return fmt.Errorf("%s: %s: build it with a compatible version of Onelease: %w", path, shorten(err.Error(), 200), ErrVersion)
 	}
 	i.awaitExitBriefly()
+	if strings.HasPrefix(i.status(), "exit status") && i.status() != "exit status 0" { // it may well be a plugin
+		return userfile.Mark(i.exitedEarly(), ErrNotPlugin)
+	}
 	if last := i.logs.last(); len(last) > 0 {
 		path += fmt.Sprintf(" logged %q", last[len(last)-1])
 	}
 	return fmt.Errorf("%s: %s: the program must print a plugin handshake as its first line, as backend.Serve does: %w", path, shorten(err.Error(), 300), ErrNotPlugin)
-}
-
-func hasPrefix(err error, prefix string) bool {
-	text := err.Error()
-	return len(text) >= len(prefix) && text[:len(prefix)] == prefix
 }
 
 // describe requests the plugin's description.

@@ -112,9 +112,6 @@ func notesApp(version string) backend.Service {
 			notes, err := db.read(format)
 			if note, ok := strings.CutPrefix(r.URL.Path, "/add/"); ok {
 				err = db.add(format, note)
-				if trait == "crashes" {
-					time.AfterFunc(100*time.Millisecond, func() { os.Exit(3) })
-				}
 			}
 			if err != nil || trait == "broken" {
 				w.WriteHeader(http.StatusInternalServerError)

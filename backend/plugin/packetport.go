@@ -35,7 +35,6 @@ type packetPort struct {
 type packetSink struct {
 	conn    *pluginwire.PacketConn
 	traffic *traffic
-	expose  func() error // see instance.expose
 	lost    atomic.Uint64
 	pending chan struct{}
 }
@@ -106,7 +105,7 @@ func (p *packetPort) run(s *Supervisor) {
 		if sink == nil {
 			return
 		}
-		if sink.expose() == nil && sink.conn.WritePacket(buffer[:n], addrOf(from)) == nil {
+		if sink.conn.WritePacket(buffer[:n], addrOf(from)) == nil {
 			sink.traffic.packetsIn.Add(1)
 		} else {
 			sink.traffic.droppedIn.Add(1)
@@ -139,8 +138,7 @@ func (i *instance) servePackets(raw net.Conn, id uint64) {
 	}
 	p := b.port.packets
 	sink := &packetSink{
-		expose: i.expose,
-		conn:   pluginwire.NewPacketConn(raw, addrOf(p.conn.LocalAddr())), traffic: &i.traffic,
+		conn: pluginwire.NewPacketConn(raw, addrOf(p.conn.LocalAddr())), traffic: &i.traffic,
 		pending: make(chan struct{}, maxPending),
 	}
 	defer sink.conn.Close()

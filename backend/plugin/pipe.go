@@ -22,11 +22,6 @@ func (i *instance) acceptStream(conn *pluginwire.Conn, id uint64) {
 		i.join(conn, w.stream, new(traffic), nil)
 		return
 	}
-	if err := i.expose(); err != nil {
-		conn.Refuse(err)
-		reset(w.stream)
-		return
-	}
 	responded, end := i.monitor.WatchStream(&w.port.streams.spokeHTTP)
 	defer end()
 	i.join(conn, w.stream, &i.traffic, responded)

@@ -4,14 +4,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/onelease/onelease/internal/lib/dircopy"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// Two processes never use a plugin's data concurrently, and a refused release leaves it as it was.
+// Two processes never use a plugin's data concurrently, and a refused release leaves it as it was. So a release gets
+// its first visitor only after its verdict:
+//
+//	stop --> copy --> start --> trial, while visitors wait --> commit --> visitors
+//	           \________\_________\___refusal--> restore --> start the old version
 
 // aloneDrainLimit replaces the drain limit while nobody can serve.
 const aloneDrainLimit = 2 * time.Second
@@ -25,14 +33,9 @@ func (s *Supervisor) data() plugindata.Dir {
 }
 
 // tryAlone is like try, but first stops the old instance. New streams wait meanwhile. If the new version is
-// refused, it returns the error together with a new instance of current, or nil if that fails too, or
+// refused, it returns the error together with a new instance of the old one, or nil if that fails too, or
 // the Supervisor is shutting down.
-func (s *Supervisor) tryAlone(ctx context.Context, next, current *spec, a attempt) (*instance, error) {
-	if a.copiesData {
-		if err := plugindata.Dir(s.cfg.Dir).CheckRoom(); err != nil {
-			return a.old, err
-		}
-	}
+func (s *Supervisor) tryAlone(ctx context.Context, next *spec, a attempt) (*instance, error) {
 	defer s.ports.hold()()
 	defer s.beginPause()()
 	s.log.Info("plugin has data; stopping it before the new process starts")
@@ -44,8 +47,9 @@ func (s *Supervisor) tryAlone(ctx context.Context, next, current *spec, a attemp
 		return i, err
 	}
 
-	s.keep(current, err)
-	i, restartErr := s.launch(s.serveCtx, current) // ctx ends if the reload is canceled
+	s.keep(err)
+	s.setPhase("the old version is starting again")
+	i, restartErr := s.launch(s.serveCtx, s.current) // ctx ends if the reload is canceled
 	if restartErr != nil {
 		return nil, fmt.Errorf("%w; the old version does not start again: %w", err, restartErr)
 	}
@@ -53,29 +57,115 @@ func (s *Supervisor) tryAlone(ctx context.Context, next, current *spec, a attemp
 	return i, err
 }
 
-// launchRelease is like launch, but may copy the data first.
-func (s *Supervisor) launchRelease(ctx context.Context, next *spec, copiesData bool) (*instance, error) {
-	if !copiesData {
-		return s.launch(ctx, next)
+// planCopy prepares the copy of the data for a release of next, while the old version still serves.
+func (s *Supervisor) planCopy(next *spec) (*plugindata.Plan, error) {
+	var hidden []string
+	if next.hidden != nil {
+		hidden = slices.AppendSeq(next.hidden(), maps.Keys(userfile.ProtectedPaths()))
 	}
-	dir := plugindata.Dir(s.cfg.Dir)
-	if err := dir.Restore(); err != nil {
+	plan, err := plugindata.Dir(s.cfg.Dir).Plan(hidden)
+	if err != nil {
 		return nil, err
 	}
-	if err := dir.Begin(); err != nil {
+	for _, note := range plan.Notes() {
+		s.log.Warn("preparing the copy of the data", "note", note)
+	}
+	return plan, s.logRemoved(plan.MakeRoom())
+}
+
+func (s *Supervisor) logRemoved(paths []string, err error) error {
+	if err == nil && len(paths) > 0 {
+		s.log.Info("old copies of the data removed", "dirs", paths)
+	}
+	return err
+}
+
+// launch starts an instance and returns it once it is ready, which must be within the StartLimit.
+// The instance is not assigned any ports yet; see Supervisor.activate. launch cleans up after a
+// failed start.
+func (s *Supervisor) launch(ctx context.Context, spec *spec) (*instance, error) {
+	return s.launchRelease(ctx, spec, nil)
+}
+
+// progressInterval is the interval at which a copy reports its progress.
+const progressInterval = 2 * time.Second
+
+// launchRelease is like launch, but first copies the data if there is a plan.
+func (s *Supervisor) launchRelease(ctx context.Context, next *spec, plan *plugindata.Plan) (*instance, error) {
+	if _, err := s.restore(); err != nil { // a crash may have interrupted a release
 		return nil, err
 	}
+	if plan == nil {
+		return s.launchOnData(ctx, next)
+	}
+
+	s.setPhase("copying the data")
+	reported := time.Now()
+	err := plan.Begin(ctx, func(done dircopy.Size) {
+		if time.Since(reported) >= progressInterval {
+			reported = time.Now()
+			s.setPhase(fmt.Sprintf("copying the data: %d of %d files, %d of %d MiB", done.Files, plan.Files, done.Bytes>>20, plan.Bytes>>20))
+		}
+	})
+	if err != nil {
+		return nil, s.undoRelease(err)
+	}
+
+	s.setPhase("the new version is starting")
 	i, err := s.launchOnData(ctx, next)
 	if err != nil {
-		return nil, s.undoRelease(false, err)
+		return nil, s.undoRelease(err)
 	}
 	return i, nil
 }
 
+// restore returns to the data from before a release that has had no visitor, if there is one.
+func (s *Supervisor) restore() (displaced string, err error) {
+	displaced, err = plugindata.Dir(s.cfg.Dir).Restore()
+	if displaced != "" {
+		s.log.Warn("data restored", "displaced", displaced)
+	}
+	return displaced, err
+}
+
+// undoRelease restores the data after a refusal, and adds the result to the reason.
+func (s *Supervisor) undoRelease(reason error) error {
+	s.setPhase("restoring the data")
+	displaced, err := s.restore()
+	switch {
+	case err != nil:
+		return fmt.Errorf("%w; %w", reason, err)
+	case displaced != "":
+		return fmt.Errorf("%w; the data was restored, and the displaced files are in %s", reason, displaced)
+	}
+	return reason
+}
+
+// commit gives the data to a release for good, or else kills it and restores the data.
+func (s *Supervisor) commit(i *instance) error {
+	err := i.Exited()
+	if err == nil {
+		err = plugindata.Dir(s.cfg.Dir).Commit(i.spec.sum)
+	}
+	if err != nil {
+		i.killAndWait()
+		return s.undoRelease(err)
+	}
+	s.activate(i)
+	s.log.Info("release committed", "pid", i.pid())
+	return nil
+}
+
 // beginPause makes the lack of a process count as busy, so that a long migration moves no live copy.
 func (s *Supervisor) beginPause() (end func()) {
-	s.pauses.Add(1)
-	return func() { s.pauses.Add(-1) }
+	s.pause.Store(new(healthcheck.MarkBusy(errReleasing)))
+	return func() { s.pause.Store(nil) }
+}
+
+// setPhase says what a pause is waiting for.
+func (s *Supervisor) setPhase(phase string) {
+	s.pause.Store(new(healthcheck.MarkBusy(fmt.Errorf("%w: %s", errReleasing, phase))))
+	s.log.Info("plugin paused", "phase", phase)
 }
 
 // stop drains an instance briefly, and waits until it has exited.
@@ -94,54 +184,9 @@ func (s *Supervisor) stopInstances() {
 	}
 }
 
-// expose is called before a visitor's stream or datagram reaches an instance, which is killed after an error.
-func (i *instance) expose() error {
-	if i.exposed.Load() {
-		return nil
-	}
-	i.exposeMu.Lock()
-	defer i.exposeMu.Unlock()
-	if err := context.Cause(i.ctx); err != nil {
-		return err
-	}
-	if err := plugindata.Dir(i.s.cfg.Dir).Expose(i.spec.sum); err != nil {
-		i.kill(fmt.Errorf("record the release: %w", err))
-		return err
-	}
-	i.exposed.Store(true)
-	return nil
-}
-
-// killUnexposed kills an instance that has had no visitor, waits until it has exited, and reports whether it did.
-func (i *instance) killUnexposed() bool {
-	i.exposeMu.Lock()
-	exposed := i.exposed.Load()
-	if !exposed {
-		i.kill(errStopped)
-	}
-	i.exposeMu.Unlock()
-	if !exposed {
-		<-i.done
-	}
-	return !exposed
-}
-
-// undoRelease restores the data after a refusal, or else adds the place of its copy to the reason.
-func (s *Supervisor) undoRelease(exposed bool, reason error) error {
-	if exposed {
-		return s.keepCopy(reason)
-	}
-	return errors.Join(reason, plugindata.Dir(s.cfg.Dir).Restore())
-}
-
-// keepCopy is called when an older version is to run on data that a release has changed for visitors.
-func (s *Supervisor) keepCopy(reason error) error {
-	path, err := plugindata.Dir(s.cfg.Dir).Keep()
-	if path == "" || err != nil {
-		return errors.Join(reason, err)
-	}
-	s.log.Warn("visitors have used the refused release, so its data stays; keeping the earlier data", "dir", path)
-	return fmt.Errorf("%w; visitors have used that release, so its data stays, and the earlier data is in %s", reason, path)
+func (i *instance) killAndWait() {
+	i.kill(errStopped)
+	<-i.done
 }
 
 // dirUsers maps each Config.Dir to the dirUser that has it. A service that was removed may still drain when another

@@ -216,7 +216,7 @@ func TestRollback(t *testing.T) {
 	t.Parallel()
 	p := install(t, "web-1")
 	c := Config{Name: "site", Path: p.path, Dir: t.TempDir(), Probation: 100 * time.Millisecond}
-	r := start(t, c, func(s *Supervisor) { s.timing.backoff.stable = time.Millisecond })
+	r := start(t, c)
 	r.node.await(t, webPort).Close()
 	if err := r.sup.Rollback(t.Context()); err == nil || !strings.Contains(err.Error(), "no other version") {
 		t.Errorf("Rollback of the first version = %v, want a refusal", err)
@@ -224,11 +224,6 @@ func TestRollback(t *testing.T) {
 
 	p.put("web-2")
 	testkit.Check(t, r.sup.Reload(t.Context()))
-	testkit.Until(t, "version 2 is confirmed", func() bool {
-		earlier := c.archive().open(earlierEntry)
-		earlier.release()
-		return earlier != nil
-	})
 	for range 2 {
 		testkit.Check(t, r.sup.Rollback(t.Context()))
 		r.expectPage("after a rollback", "1")

@@ -12,8 +12,7 @@ import (
 //
 //	start beside the old one --> open its ports --> pass the trial of package trial
 //
-// The old program and settings are kept for a while longer, in case the new ones fail only once
-// they are alone; see versions. release.go has the exception for plugins that cannot overlap.
+// release.go has the exception for plugins that cannot overlap.
 
 type reload struct {
 	ctx     context.Context
@@ -31,6 +30,7 @@ type reload struct {
 // instance drains. Otherwise the old instance takes its ports back, restarts keep using the old
 // program and settings, and the error gives the reason. If no instance is running, Reload starts one
 // immediately. An old instance that has data, or keeps a file locked, is stopped first, while new streams wait.
+// With data they wait for the end of the probation, which they shorten to a fifth.
 //
 // Reload returns once the probation is over; the old instance may still be draining. It fails with
 // ErrNotServing unless Serve is running.
@@ -64,16 +64,16 @@ func (s *Supervisor) request(r reload) error {
 }
 
 // handle carries out a reload, and replies to it. It returns the instance that serves afterwards, or nil.
-func (s *Supervisor) handle(ctx context.Context, r reload, old *instance, v *versions) (i *instance) {
+func (s *Supervisor) handle(ctx context.Context, r reload, old *instance) (i *instance) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(r.ctx, func() { cancel(context.Cause(r.ctx)) })()
 
 	var err error
 	if r.back {
-		i, err = s.rollBack(ctx, old, v)
+		i, err = s.rollBack(ctx, old)
 	} else {
-		i, err = s.applySource(ctx, r, old, v)
+		i, err = s.applySource(ctx, r, old)
 	}
 	switch {
 	case err == nil:
@@ -90,7 +90,7 @@ func (s *Supervisor) handle(ctx context.Context, r reload, old *instance, v *ver
 }
 
 // applySource applies the program and settings that a reload names.
-func (s *Supervisor) applySource(ctx context.Context, r reload, old *instance, v *versions) (*instance, error) {
+func (s *Supervisor) applySource(ctx context.Context, r reload, old *instance) (*instance, error) {
 	if err := s.claimDir(); err != nil {
 		return old, err
 	}
@@ -100,25 +100,27 @@ func (s *Supervisor) applySource(ctx context.Context, r reload, old *instance, v
 	}
 	next, err := resolve(source)
 	if err != nil {
-		s.refuse(v.current, err)
+		s.refuse(err)
 		return old, err
 	}
 
 	a := s.newAttempt(ctx, old) // a page may make it open its database, so this comes first
 	if r.inPlace && old != nil && next.sameProgram(old.spec) {
-		if applied, err := s.tryInPlace(ctx, next, a, v); applied {
+		if applied, err := s.tryInPlace(ctx, next, a); applied {
 			if err == nil {
 				s.source.Store(source)
+				s.confirm()
 			}
 			return old, err
 		}
 	}
 
-	i, err := s.replace(ctx, next, a, v)
+	i, err := s.replace(ctx, next, a)
 	if err != nil {
 		return i, err
 	}
 	s.source.Store(source)
+	s.confirm()
 	if next.sum == s.archive().withdrawn() {
 		if err := s.archive().setWithdrawn(""); err != nil {
 			s.log.Warn("cannot end the rollback; a restart will repeat it", "err", err)
@@ -129,11 +131,16 @@ func (s *Supervisor) applySource(ctx context.Context, r reload, old *instance, v
 
 // replace carries out an attempt, and takes over the reference to next. It returns the instance that serves
 // afterwards, also with an error.
-func (s *Supervisor) replace(ctx context.Context, next *spec, a attempt, v *versions) (i *instance, err error) {
-	a.copiesData = !next.unmanagedData && plugindata.Dir(s.cfg.Dir).HasData()
-	if a.copiesData || (a.old != nil && a.old.keepsLock(ctx)) {
-		i, err = s.tryAlone(ctx, next, v.current, a)
-	} else {
+func (s *Supervisor) replace(ctx context.Context, next *spec, a attempt) (i *instance, err error) {
+	if !next.unmanagedData && plugindata.Dir(s.cfg.Dir).HasData() {
+		a.copy, err = s.planCopy(next)
+	}
+	switch {
+	case err != nil:
+		i = a.old
+	case a.copy != nil, s.data().HasData(), a.old != nil && a.old.keepsLock(ctx): // the old version's terms count too
+		i, err = s.tryAlone(ctx, next, a)
+	default:
 		i, err = s.tryBeside(ctx, next, a)
 	}
 	if i != nil {
@@ -141,16 +148,22 @@ func (s *Supervisor) replace(ctx context.Context, next *spec, a attempt, v *vers
 	}
 	if err != nil {
 		next.release()
-		s.refuse(v.current, err)
+		s.refuse(err)
 		return i, err
 	}
-	v.advance(next, a.old != nil)
+	s.setCurrent(next)
 	return i, nil
 }
 
-func (s *Supervisor) refuse(current *spec, reason error) {
+// setCurrent takes over the reference to next, which may be nil.
+func (s *Supervisor) setCurrent(next *spec) {
+	s.current.release()
+	s.current = next
+}
+
+func (s *Supervisor) refuse(reason error) {
 	s.log.Error("cannot replace plugin; keeping the old version", "err", reason)
-	s.keep(current, reason)
+	s.keep(reason)
 }
 
 func (s *Supervisor) noteReloaded() {
@@ -160,9 +173,9 @@ func (s *Supervisor) noteReloaded() {
 	s.rolledBack = ""
 }
 
-// keep makes sure that restarts can use a version that was to be replaced, and records why.
-func (s *Supervisor) keep(old *spec, reason error) {
-	if err := old.preserve(s.cfg.TempDir); err != nil {
+// keep makes sure that restarts can use the version that was to be replaced, and records why.
+func (s *Supervisor) keep(reason error) {
+	if err := s.current.preserve(s.cfg.TempDir); err != nil {
 		s.log.Error("cannot keep a copy of the old program, so it cannot be restarted", "err", err)
 	}
 	s.mu.Lock()

@@ -201,7 +201,7 @@ func TestReloadFromTheCatalog(t *testing.T) {
 		return e
 	}
 	first := add("good-1")
-	r := start(t, Config{Catalog: c}, fast, func(s *Supervisor) { s.timing.backoff.stable = time.Second })
+	r := start(t, Config{Catalog: c}, fast)
 	r.untilRunning()
 	add("good-2")
 	r.sup.killAll()
@@ -276,43 +276,21 @@ func (r *rig) restart() {
 	testkit.Until(r.t, "the plugin to be restarted", func() bool { pid := r.pid(); return pid != 0 && pid != old })
 }
 
-// TestLateFailureRollsBack checks that a version that fails twice soon after its probation is replaced
-// by the previous one.
-func TestLateFailureRollsBack(t *testing.T) {
+// TestCrashesReplaceNoVersion checks that an accepted version is only restarted, since a visitor may cause its crashes.
+func TestCrashesReplaceNoVersion(t *testing.T) {
 	p := install(t, "good-1")
 	r := start(t, Config{Path: p.path}, fast)
 	r.untilRunning()
+	p.put("garbage")
+	if err := r.sup.Reload(t.Context()); err == nil || r.sup.Stats().RolledBack == "" {
+		t.Errorf("Reload = %v with RolledBack = %q, want a reason in both", err, r.sup.Stats().RolledBack)
+	}
 	p.put("good-2")
 	testkit.Check(t, r.sup.Reload(t.Context()))
-	for _, want := range []string{"2", "1"} {
+	for range 3 {
 		r.restart()
-		if v := r.version(); v != want {
-			t.Errorf("version after a restart = %q, want %s", v, want)
-		}
-	}
-	if r.sup.Stats().RolledBack == "" {
-		t.Error("RolledBack is empty, want a reason")
-	}
-	testkit.Check(t, r.sup.Reload(t.Context()))
-	if got := r.sup.Stats().RolledBack; got != "" {
-		t.Errorf("RolledBack after a successful reload = %q, want none", got)
-	}
-}
-
-// TestRollbackSkipsUnconfirmedVersions checks that the last confirmed version returns, however many
-// reloads have followed it.
-func TestRollbackSkipsUnconfirmedVersions(t *testing.T) {
-	p := install(t, "good-1")
-	r := start(t, Config{Path: p.path}, fast)
-	r.untilRunning()
-	for _, name := range []string{"good-2", "good-3", "good-3"} {
-		p.put(name)
-		testkit.Check(t, r.sup.Reload(t.Context()))
-	}
-	for _, want := range []string{"3", "1"} {
-		r.restart()
-		if v := r.version(); v != want {
-			t.Errorf("version after a restart = %q, want %s", v, want)
+		if v, reason := r.version(), r.sup.Stats().RolledBack; v != "2" || reason != "" {
+			t.Errorf("after a restart, version = %q and RolledBack = %q; want 2, and none", v, reason)
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (s *Supervisor) resolveRollback() (registered, target *spec, err error) {
 }
 
 // rollBack carries out a Rollback, and returns the instance that serves afterwards.
-func (s *Supervisor) rollBack(ctx context.Context, i *instance, v *versions) (*instance, error) {
+func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, error) {
 	registered, target, err := s.resolveRollback()
 	if err != nil {
 		return i, err
@@ -60,7 +60,7 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance, v *versions) (*i
 
 	if i == nil || i.spec.sum != target.sum {
 		err = s.withSettings(target, registered.settings, func() (err error) {
-			i, err = s.replace(ctx, target.use(), s.newAttempt(ctx, i), v)
+			i, err = s.replace(ctx, target.use(), s.newAttempt(ctx, i))
 			return err
 		})
 		if err != nil {
@@ -70,7 +70,7 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance, v *versions) (*i
 	if err := s.archive().setWithdrawn(registered.sum); err != nil {
 		return i, fmt.Errorf("the earlier version runs, but a restart would undo that: %w", err)
 	}
-	s.confirm(v)
+	s.confirm()
 	return i, nil
 }
 
@@ -125,7 +125,7 @@ func (s *Supervisor) resolveAllowed(source *Config) (*spec, error) {
 
 // startFirst starts the first instance of a call of Serve: the registered version or, if that is refused, the
 // confirmed one.
-func (s *Supervisor) startFirst(ctx context.Context, v *versions) (*instance, error) {
+func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 	if err := s.claimDir(); err != nil {
 		return nil, err
 	}
@@ -138,40 +138,24 @@ func (s *Supervisor) startFirst(ctx context.Context, v *versions) (*instance, er
 	defer confirmed.release()
 	defer s.ports.hold()()
 
-	isResumed := plugindata.Dir(s.cfg.Dir).OnTrial() == next.sum // the copy from before it still exists
-	if !isResumed {
-		_ = s.keepCopy(errStopped) // the status shows the copy
-	}
-
+	// A crash may have come between the commit of a release and its confirmation.
+	committed := plugindata.Dir(s.cfg.Dir).Committed()
 	var i *instance
-	onTrial := confirmed != nil && confirmed.sum != next.sum
-	copiesData := onTrial && s.data().HasData() && !isResumed
-	if onTrial {
-		defer s.beginPause()()
-		i, err = s.try(ctx, next, s.startAttempt(copiesData))
-	}
-	isNoWorse := errors.Is(err, trial.ErrPages) && (isResumed || s.pagesFail(ctx, confirmed)) // their database may still be starting
-	if !onTrial || isNoWorse {
-		i, err = s.launchRelease(ctx, next, copiesData)
+	if confirmed == nil || confirmed.sum == next.sum || committed == next.sum {
+		i, err = s.launch(ctx, next)
+	} else {
+		i, err = s.tryAtStart(ctx, next, confirmed)
 	}
 	switch {
-	case err == nil && onTrial:
-		_ = i.expose() // after an error, the instance exits
-		if !sameAccessLists(confirmed.settings, next.settings) {
-			confirmed.settings = next.settings
-		}
-		*v = versions{current: next.use(), previous: confirmed.use(), onTrial: true}
-		return i, nil
 	case err == nil:
-		v.current = next.use()
+		s.setCurrent(next.use())
 		s.activate(i)
-		s.confirm(v)
+		s.confirm()
 		return i, nil
-	case confirmed == nil, ctx.Err() != nil:
+	case confirmed == nil, ctx.Err() != nil, committed != "" && committed != confirmed.sum:
 		return nil, err
 	}
 
-	err = s.keepCopy(err)
 	s.log.Error("cannot start plugin; returning to the confirmed version", "err", err)
 	fallbackErr := s.withSettings(confirmed, next.settings, func() (err error) {
 		i, err = s.launch(ctx, confirmed)
@@ -180,25 +164,54 @@ func (s *Supervisor) startFirst(ctx context.Context, v *versions) (*instance, er
 	if fallbackErr != nil {
 		return nil, err
 	}
-	v.current = confirmed.use()
-	s.keep(confirmed, err)
+	s.setCurrent(confirmed.use())
+	s.keep(err)
 	return i, nil
 }
 
-// confirm ends the trial of the current version, and stores it.
-func (s *Supervisor) confirm(v *versions) {
-	v.confirm()
+// tryAtStart runs the trial of a version that was registered while no process ran.
+func (s *Supervisor) tryAtStart(ctx context.Context, next, confirmed *spec) (i *instance, err error) {
+	defer s.beginPause()()
+	var plan *plugindata.Plan
+	if s.data().HasData() {
+		plan, err = s.planCopy(next)
+		if err != nil {
+			return nil, err
+		}
+	}
+	i, err = s.try(ctx, next, s.startAttempt(plan))
+	isNoWorse := errors.Is(err, trial.ErrPages) && s.pagesFail(ctx, confirmed) // their database may still be starting
+	if !isNoWorse {
+		return i, err
+	}
+	if plan == nil {
+		return s.launch(ctx, next)
+	}
+
+	plan, err = s.planCopy(next) // the displaced files have taken room
+	if err == nil {
+		i, err = s.launchRelease(ctx, next, plan)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return i, s.commit(i)
+}
+
+// confirm stores the current version.
+func (s *Supervisor) confirm() {
 	if s.cfg.Dir == "" {
 		return
 	}
-	err := v.current.preserve(s.cfg.TempDir)
+	err := s.current.preserve(s.cfg.TempDir)
 	if err == nil {
-		err = s.archive().confirm(v.current)
+		err = s.archive().confirm(s.current)
 	}
 	if err != nil {
 		s.log.Warn("cannot store the confirmed version", "err", err)
+		return
 	}
-	if err := plugindata.Dir(s.cfg.Dir).Confirm(); err != nil {
-		s.log.Warn("cannot remove the copy of the data", "err", err)
+	if err := s.logRemoved(plugindata.Dir(s.cfg.Dir).Keep()); err != nil {
+		s.log.Warn("cannot keep the copy of the data", "err", err)
 	}
 }

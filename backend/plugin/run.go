@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/trial"
 )
 
 // A backoff computes the delay before the next start.
@@ -35,16 +37,13 @@ func (b *backoff) next(ran time.Duration) time.Duration {
 
 // run starts one instance after another, until ctx is canceled or the service finishes.
 func (s *Supervisor) run(ctx context.Context) error {
-	var v versions
-	defer func() {
-		v.confirm()
-		v.current.release()
-	}()
+	defer s.setCurrent(nil)
 	pause := s.timing.backoff
-	var reloaded *instance // started by a reload while no instance was running
-	for first := true; ; first = false {
+	// reloaded was started by a reload while no instance was running.
+	reloaded, first := s.awaitRelease(ctx)
+	for ; ctx.Err() == nil || reloaded != nil; first = false {
 		began := time.Now()
-		err := s.runOnce(ctx, &v, reloaded)
+		err := s.runOnce(ctx, reloaded)
 		switch {
 		case errors.Is(err, errServiceDone):
 			s.log.Info("plugin service finished")
@@ -57,12 +56,7 @@ func (s *Supervisor) run(ctx context.Context) error {
 		case first && s.cfg.MustStart && errors.Is(err, errStart):
 			return err
 		}
-		if v.fail() {
-			s.log.Error("new plugin version keeps failing; returning to the old one", "err", err)
-			s.keep(v.current, s.keepCopy(fmt.Errorf("new version failed repeatedly: %w", err)))
-			pause.failures = 0
-		}
-		if reloaded, err = s.wait(ctx, pause.next(time.Since(began)), &v); err != nil {
+		if reloaded, err = s.wait(ctx, pause.next(time.Since(began))); err != nil {
 			return nil
 		}
 		if reloaded != nil {
@@ -72,6 +66,19 @@ func (s *Supervisor) run(ctx context.Context) error {
 		s.restarts++
 		s.mu.Unlock()
 	}
+	return nil
+}
+
+// awaitRelease leaves the first start to a reload, for as long as the site's judge asks for that. It returns the
+// reload's instance or nil, and whether the first start is still to come.
+func (s *Supervisor) awaitRelease(ctx context.Context) (i *instance, isFirst bool) {
+	const pollInterval = 100 * time.Millisecond
+	site, ok := s.node.(trial.Judge)
+	isFirst = !ok || !site.DefersStart()
+	for !isFirst && i == nil && ctx.Err() == nil && site.DefersStart() {
+		i, _ = s.wait(ctx, pollInterval) // it fails only if ctx is canceled
+	}
+	return i, isFirst
 }
 
 // errStart wraps the errors of a failed start.
@@ -79,14 +86,14 @@ var errStart = errors.New("the plugin was not started")
 
 // runOnce runs one instance and any instances that replace it by a reload. It starts the instance if
 // i is nil.
-func (s *Supervisor) runOnce(ctx context.Context, v *versions, i *instance) (err error) {
+func (s *Supervisor) runOnce(ctx context.Context, i *instance) (err error) {
 	if i != nil {
-		return s.supervise(ctx, i, v)
+		return s.supervise(ctx, i)
 	}
-	if v.current == nil {
-		i, err = s.startFirst(ctx, v)
+	if s.current == nil {
+		i, err = s.startFirst(ctx)
 	} else {
-		i, err = s.launch(ctx, v.current)
+		i, err = s.launch(ctx, s.current)
 	}
 	if err != nil {
 		if ctx.Err() == nil {
@@ -96,7 +103,7 @@ func (s *Supervisor) runOnce(ctx context.Context, v *versions, i *instance) (err
 		return fmt.Errorf("%w: %w", errStart, err)
 	}
 	s.activate(i)
-	return s.supervise(ctx, i, v)
+	return s.supervise(ctx, i)
 }
 
 func (s *Supervisor) noteFailure(err error) {
@@ -108,15 +115,9 @@ func (s *Supervisor) noteFailure(err error) {
 }
 
 // supervise waits until an instance and its replacements have exited.
-func (s *Supervisor) supervise(ctx context.Context, i *instance, v *versions) error {
+func (s *Supervisor) supervise(ctx context.Context, i *instance) error {
 	for {
-		var stable <-chan time.Time
-		if v.onTrial {
-			stable = time.After(s.timing.backoff.stable - time.Since(i.startTime))
-		}
 		select {
-		case <-stable:
-			s.confirm(v)
 		case <-i.done:
 			if i.err == nil {
 				return errServiceDone
@@ -125,7 +126,7 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance, v *versions) er
 		case <-i.outdated:
 			return s.stopForNewView(i)
 		case r := <-s.reloads:
-			i = s.handle(ctx, r, i, v)
+			i = s.handle(ctx, r, i)
 			if i == nil {
 				return errDied
 			}
@@ -140,7 +141,7 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance, v *versions) er
 
 // wait waits before a restart. A Reload interrupts the wait, and wait returns its instance if it
 // succeeds.
-func (s *Supervisor) wait(ctx context.Context, pause time.Duration, v *versions) (*instance, error) {
+func (s *Supervisor) wait(ctx context.Context, pause time.Duration) (*instance, error) {
 	s.mu.Lock()
 	s.nextStart = time.Now().Add(pause)
 	s.mu.Unlock()
@@ -150,7 +151,7 @@ func (s *Supervisor) wait(ctx context.Context, pause time.Duration, v *versions)
 	case <-timer.C:
 		return nil, nil
 	case r := <-s.reloads:
-		return s.handle(ctx, r, nil, v), nil
+		return s.handle(ctx, r, nil), nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -50,12 +50,13 @@ type Supervisor struct {
 	source  atomic.Pointer[Config] // where the next Reload finds the program
 	history admission.History
 
-	pauses    atomic.Int32              // see beginPause
+	pause     atomic.Pointer[error]     // see beginPause
 	hungAt    atomic.Pointer[time.Time] // when a hung process was last ended
 	renewedAt atomic.Pointer[time.Time] // when a process was last stopped for a new view
 	claim     *dirUser                  // see claimDir
 
 	// These fields are valid while Serve runs.
+	current  *spec // what restarts run; nil until there is something. Only run's goroutine uses it.
 	log      *slog.Logger
 	node     backend.Node
 	ports    *portTable

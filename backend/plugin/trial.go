@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/trial"
 )
@@ -18,8 +19,9 @@ type attempt struct {
 	ports []portKey
 	// alone means that no other instance runs, or can start until the new one has exited.
 	alone bool
-	// copiesData means that the data is restored if the new version is refused. It implies alone.
-	copiesData bool
+	// copy, if set, means that the data is restored if the new version is refused, and that this gets no visitor before
+	// its verdict. It implies alone.
+	copy *plugindata.Plan
 	// atStart means that the version has changed while no process ran.
 	atStart bool
 	// judge is trial.Judge.Judge, or its equivalent.
@@ -60,8 +62,8 @@ func (s *Supervisor) judgeFor(ctx context.Context, old *instance) func(context.C
 }
 
 // startAttempt prepares the first start of a version. It must respond to requests, whatever the last one did.
-func (s *Supervisor) startAttempt(copiesData bool) attempt {
-	return attempt{alone: true, atStart: true, copiesData: copiesData, judge: func(ctx context.Context, c trial.Candidate) error {
+func (s *Supervisor) startAttempt(copy *plugindata.Plan) attempt {
+	return attempt{alone: true, atStart: true, copy: copy, judge: func(ctx context.Context, c trial.Candidate) error {
 		c.MayBeUnhealthy = func() bool { return true }
 		return runTrial(ctx, s.newTrial(), c)
 	}}
@@ -91,7 +93,7 @@ func (s *Supervisor) tryBeside(ctx context.Context, next *spec, a attempt) (*ins
 
 // try starts an instance, and returns it once it has passed its trial.
 func (s *Supervisor) try(ctx context.Context, next *spec, a attempt) (*instance, error) {
-	i, err := s.launchRelease(ctx, next, a.copiesData)
+	i, err := s.launchRelease(ctx, next, a.copy)
 	if err != nil {
 		return nil, err
 	}
@@ -99,31 +101,40 @@ func (s *Supervisor) try(ctx context.Context, next *spec, a attempt) (*instance,
 	i.setState(Candidate)
 	err = s.awaitPorts(ctx, i, a)
 	if err == nil {
-		err = a.judge(ctx, trial.Candidate{Service: i, IsNewProcess: true, Promote: func() {
-			s.activate(i)
-			s.log.Info("plugin on probation", "pid", i.pid(), "duration", s.cfg.Probation)
-		}})
-	}
-	if err == nil {
-		err = i.expose() // a crash must not undo an accepted release
+		err = a.judge(ctx, s.offer(i, a))
 	}
 	err = i.mentionConfinement(err)
 
 	switch {
+	case err == nil && a.copy != nil:
+		err = s.commit(i)
 	case err == nil:
-		return i, nil
-	case a.alone:
-		exposed := !i.killUnexposed()
-		if exposed {
-			i.stop()
-		}
-		return nil, s.undoRelease(exposed, err)
+	case a.copy != nil:
+		i.killAndWait()
+		err = s.undoRelease(err)
 	case i.getState() == Candidate:
-		i.killUnexposed()
+		i.killAndWait()
+	case a.alone:
+		i.stop()
 	default:
 		i.drain(s.cfg.DrainLimit)
 	}
-	return nil, err
+	if err != nil {
+		return nil, err
+	}
+	return i, nil
+}
+
+// offer returns an instance as its judge sees it.
+func (s *Supervisor) offer(i *instance, a attempt) trial.Candidate {
+	if a.copy != nil {
+		s.setPhase("the new version is on trial")
+		return trial.Candidate{Service: i, IsNewProcess: true, KeepsWaiting: s.ports.hasWaiting}
+	}
+	return trial.Candidate{Service: i, IsNewProcess: true, Promote: func() {
+		s.activate(i)
+		s.log.Info("plugin on probation", "pid", i.pid(), "duration", s.cfg.Probation)
+	}}
 }
 
 // awaitPorts waits until a new instance has opened the wanted ports. It may migrate its data before the first one, and
@@ -164,7 +175,7 @@ func (s *Supervisor) awaitPorts(ctx context.Context, i *instance, a attempt) err
 // isMetBy reports whether the opened ports suffice. After a restart the old ones are unknown, but a page
 // needs one.
 func (a attempt) isMetBy(opened []portKey) bool {
-	if a.atStart || (a.old == nil && a.copiesData) {
+	if a.atStart || (a.old == nil && a.copy != nil) {
 		return len(opened) > 0
 	}
 	return !slices.ContainsFunc(a.ports, func(key portKey) bool { return !slices.Contains(opened, key) })

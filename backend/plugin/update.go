@@ -31,8 +31,8 @@ func (s *spec) sameProgram(other *spec) bool {
 
 // tryInPlace gives the old instance the settings of next, and reports whether it has taken them. If so, it
 // takes over the reference to next, and the error is the reason why they were withdrawn again.
-func (s *Supervisor) tryInPlace(ctx context.Context, next *spec, a attempt, v *versions) (applied bool, err error) {
-	if next.settings != v.current.settings {
+func (s *Supervisor) tryInPlace(ctx context.Context, next *spec, a attempt) (applied bool, err error) {
+	if next.settings != s.current.settings {
 		if !a.old.canUse(next) || !a.old.update(ctx, next.settings) {
 			return false, nil
 		}
@@ -40,15 +40,13 @@ func (s *Supervisor) tryInPlace(ctx context.Context, next *spec, a attempt, v *v
 		err = a.judge(ctx, trial.Candidate{Service: a.old})
 	}
 	if err == nil {
-		v.current.release()
-		v.current = next
-		v.onTrial = true // so that they are stored
+		s.setCurrent(next)
 		return true, nil
 	}
 
 	next.release()
-	s.refuse(v.current, err)
-	if !a.old.update(context.WithoutCancel(ctx), v.current.settings) {
+	s.refuse(err)
+	if !a.old.update(context.WithoutCancel(ctx), s.current.settings) {
 		a.old.kill(errors.New("plugin did not take its previous settings back")) // a new process gets them
 	}
 	return true, err

@@ -64,7 +64,7 @@ known; 2 invalid usage, or no consent. With --dry-run: 0 nothing would change; 3
 	flags := cmd.Flags()
 	flags.Lookup("dir").Usage = "`directory` of onelease up"
 	flags.BoolVar(&f.show, "show", false, "print the definition in force, and change nothing")
-	flags.BoolVar(&f.rollback, "rollback", false, "return to the revision before the one in force")
+	flags.BoolVar(&f.rollback, "rollback", false, "return to the revision before the one in force, or end a trial that is in progress")
 	flags.BoolVar(&f.list, "list", false, "list the stored revisions, and change nothing")
 	flags.Uint64Var(&f.revision, "revision", 0, "return to the stored revision with this `number`; 0 is each machine's own file")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the plan, and change nothing")
@@ -128,6 +128,9 @@ func (f *applyFlags) run(ctx context.Context, cmd *cobra.Command, client rollout
 	if f.show {
 		return showDefinition(cmd, machine)
 	}
+	if f.rollback && machine.Record.Trial.ID != 0 {
+		return f.endTrial(ctx, cmd, client, machine.Record)
+	}
 
 	plan, err := f.plan(ctx, cmd, client, machine, args)
 	if errors.Is(err, userfile.ErrMistake) {
@@ -158,6 +161,23 @@ func (f *applyFlags) run(ctx context.Context, cmd *cobra.Command, client rollout
 	}
 	fmt.Fprintf(out, "Done: %v is in force.\n", plan.Trial.Revision)
 	printAddresses(ctx, out, client.Control)
+	return nil
+}
+
+// endTrial reverts the deployment that is in progress.
+func (f *applyFlags) endTrial(ctx context.Context, cmd *cobra.Command, client rollout.Client, r rollout.Record) error {
+	out := cmd.OutOrStdout()
+	fmt.Fprintf(out, "End the trial of %v, and stay with %v.\n", r.Trial.Revision, r.Confirmed)
+	if f.dryRun {
+		return errChanges
+	}
+	if err := confirmPlan(cmd, f.yes); err != nil {
+		return usageError{err}
+	}
+	if err := client.EndTrial(ctx, r); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "Done: %v is in force.\n", r.Confirmed)
 	return nil
 }
 

@@ -50,7 +50,7 @@ func pluginRollbackCommand() *cobra.Command {
 		Long: `Rollback runs the last confirmed version before the registered one, from the copy in --dir.
 It replaces the process as "onelease plugin reload" does, and takes the same arguments. That
 version stays, also across restarts, until you reload or register another. The plugin's data
-is not rolled back.
+is not rolled back, unless you choose a copy as docs/plugin-data.md describes.
 
 Exit codes: 0 the earlier version runs, with --cluster everywhere; 1 it does not; 2 invalid
 usage.`,
@@ -75,6 +75,9 @@ func replaceCommand(verb reload.Verb, request func(ctx context.Context, control,
 			return reloadCluster(cmd, &accessFlags{dir: access.dir, timeout: access.timeout}, asJSON, verb, args[0])
 		}
 		return access.withControl(cmd, func(ctx context.Context, control string) error {
+			if !asJSON.on {
+				defer nameNewCopies(ctx, cmd.OutOrStdout(), control)()
+			}
 			status, err := request(ctx, control, args[0])
 			if err != nil {
 				return err

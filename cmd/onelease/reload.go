@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
+	"path"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -30,6 +34,7 @@ Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			reload := func(ctx context.Context, control string) error {
+				defer nameNewCopies(ctx, cmd.OutOrStdout(), control)()
 				if err := backendprocess.Command(ctx, control, http.MethodPost, admin.ReloadPath, new(struct{})); err != nil {
 					return err
 				}
@@ -52,4 +57,21 @@ Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
 	access.setTimeout(cmd, releaseTimeout)
 	cmd.Flags().Lookup("dir").Usage = "`directory` of the running process"
 	return cmd
+}
+
+// nameNewCopies returns a function that prints the checks of plugins' data that have changed in the meantime.
+func nameNewCopies(ctx context.Context, out io.Writer, control string) (print func()) {
+	dataChecks := func() []admin.Check {
+		var report struct{ Checks []admin.Check }
+		_ = backendprocess.Command(ctx, control, http.MethodGet, "/status.json", &report) // the command's own request reports errors
+		return slices.DeleteFunc(report.Checks, func(c admin.Check) bool { return !strings.HasPrefix(path.Base(c.Name), "data ") })
+	}
+	before := dataChecks()
+	return func() {
+		for _, c := range dataChecks() {
+			if !slices.ContainsFunc(before, func(old admin.Check) bool { return old.Text == c.Text }) {
+				fmt.Fprintf(out, "%s: %s\n", c.Name, c.Text)
+			}
+		}
+	}
 }

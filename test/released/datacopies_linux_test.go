@@ -1,6 +1,7 @@
 package released_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -25,8 +26,8 @@ func TestCopiesOfPluginData(t *testing.T) {
 		wantCopy           string // "" for none
 	}{
 		{"a release without visitors is undone", "plugin-undo", "2", "data.undo", copied + "2\n", ""},
-		{"a release without visitors begins again", "plugin-undo", "3", "data.undo", copied + "3\n", "data.trial"},
-		{"a trial continues", "plugin-trial", "3", "data.trial", copied + "3\n3\n", "data.trial"},
+		{"a release without visitors begins again", "plugin-undo", "3", "data.undo", copied + "3\n", "data.before-"},
+		{"a release that had visitors stays", "plugin-trial", "3", "data.trial", copied + "3\n3\n", "data.before-"},
 		{"an abandoned trial keeps both", "plugin-trial", "2", "data.trial", copied + "3\n2\n", "data.before-"},
 		{"a kept copy stays", "plugin-kept", "2", "data.before-", copied + "3\n2\n2\n", "data.before-"},
 	} {
@@ -47,20 +48,23 @@ func TestCopiesOfPluginData(t *testing.T) {
 
 			data, process := runNotes(t, dir, program)
 			testkit.Within(t, 2*time.Minute, "the plugin runs on its data", func() bool {
-				return process.Watch().Ready() && copyIn("data.undo") == ""
+				return process.Watch().Ready() && copyIn("data.undo")+copyIn("data.trial") == ""
 			})
 			if got := data.starts(); got != c.wantStarts {
 				t.Errorf("starts of the plugin = %q, want %q", got, c.wantStarts)
 			}
 			if c.wantCopy == "" {
-				if left := copyIn("data."); left != "" {
+				if left := copyIn("data.before-"); left != "" {
 					t.Errorf("copies = %s, want none", left)
 				}
 			} else if got := copyIn(c.wantCopy).starts(); got != copied {
 				t.Errorf("starts in %s = %q, want %q", c.wantCopy, got, copied)
 			}
+			if got := copyIn("data.displaced-"); c.recordedCopy == "data.undo" && got.starts() != copied+"3\n" {
+				t.Errorf("starts in the displaced data = %q, want those of version 3 too", got.starts())
+			}
 			for _, kept := range plugindata.Of(dir, "notes").Kept() {
-				if status := process.Watch().Line(); !strings.Contains(status, kept) {
+				if status := fmt.Sprint(process.Watch().Checks); !strings.Contains(status, kept) {
 					t.Errorf("status = %q, want it to name %s", status, kept)
 				}
 			}

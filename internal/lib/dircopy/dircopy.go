@@ -1,77 +1,196 @@
-// Package dircopy copies a directory that no program is writing, durably, and with modes, times and links.
+// Package dircopy copies a directory that no program is writing, and returns a directory to such a copy.
+//
+//	c := dircopy.New(ctx, nil)
+//	err := c.Copy(copy, dir)
+//	err = dircopy.Sync(copy)
+//	...
+//	err = dircopy.Revert(dir, copy, aside)
 package dircopy
 
 import (
+	"context"
 	"errors"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
-// Size returns the bytes of the regular files in a directory. Unreadable parts count as empty.
-func Size(dir string) (size int64) {
-	_ = fs.WalkDir(os.DirFS(dir), ".", func(_ string, entry fs.DirEntry, err error) error {
-		if err != nil || !entry.Type().IsRegular() {
+// Reserved begins the names of the entries that this package neither copies nor reverts.
+const Reserved = ".onelease-"
+
+// A Size is an amount of files. Bytes is what they take on the disk.
+type Size struct{ Bytes, Files int64 }
+
+// A Tree describes the content of a directory.
+type Tree struct {
+	Size
+	// Links are the paths of its symbolic links.
+	Links []string
+	// IsPinned means that a copy cannot take its place: it has a mount point, or an entry that is reserved or belongs
+	// to another user.
+	IsPinned bool
+}
+
+// An inode has the attributes that fs.FileInfo lacks.
+type inode struct {
+	id       [2]uint64 // device and number
+	isShared bool      // it has several names
+	uid, gid int
+	bytes    int64 // on the disk
+}
+
+// blockSize is the usual unit in which a file system allocates.
+const blockSize = 4096
+
+// Scan describes a directory. Unreadable parts count as empty.
+func Scan(dir string) (t Tree) {
+	t.IsPinned = hasMount(dir)
+	seen, devices := map[[2]uint64]bool{}, map[uint64]bool{}
+	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil {
 			return nil
 		}
-		if info, err := entry.Info(); err == nil {
-			size += info.Size()
+		info, err := entry.Info()
+		if err != nil {
+			return nil
+		}
+		node := inodeOf(info)
+		t.IsPinned = t.IsPinned || !IsOwn(info) || strings.HasPrefix(entry.Name(), Reserved)
+		if entry.IsDir() {
+			devices[node.id[0]] = true
+		} else {
+			t.Files++
+		}
+		if entry.Type() == fs.ModeSymlink {
+			t.Links = append(t.Links, path)
+		}
+		if !seen[node.id] {
+			t.Bytes += min(node.bytes, info.Size()+blockSize) // a copy omits what is only preallocated
+		}
+		if node.isShared {
+			seen[node.id] = true
 		}
 		return nil
 	})
-	return size
+	t.IsPinned = t.IsPinned || len(devices) > 1 // as with a subvolume
+	return t
 }
 
-// Copy copies the content of a directory into an empty one, which it creates if necessary. It omits sockets, pipes
-// and devices. File systems that can share blocks between files do so.
-func Copy(to, from string) error {
-	entries, err := os.ReadDir(from)
+// IsOwn reports whether a file belongs to the user of this process.
+func IsOwn(info fs.FileInfo) bool { return inodeOf(info).uid == os.Geteuid() }
+
+// isOmitted reports whether an entry is no part of a copy. Programs of this user cannot read another's private
+// files either, such as lost+found.
+func isOmitted(path string, info fs.FileInfo) bool {
+	isPrivate := !IsOwn(info) && info.Mode().Type() != fs.ModeSymlink && !isReadable(path)
+	return isPrivate || strings.HasPrefix(info.Name(), Reserved)
+}
+
+// A Copier copies files with their modes, times, holes and links. It omits sockets and devices. File systems that can
+// share blocks between files do so.
+type Copier struct {
+	ctx      context.Context
+	progress func(Size)
+	done     Size
+	copies   map[[2]uint64]string // of the files that have several names
+}
+
+// New returns a Copier that works until ctx is canceled. It calls progress, unless that is nil, with the total so far.
+func New(ctx context.Context, progress func(Size)) *Copier {
+	return &Copier{ctx: ctx, progress: progress, copies: map[[2]uint64]string{}}
+}
+
+func (c *Copier) advance(bytes, files int64) error {
+	c.done.Bytes += bytes
+	c.done.Files += files
+	if c.progress != nil {
+		c.progress(c.done)
+	}
+	return context.Cause(c.ctx)
+}
+
+// modeBits are those that a copy keeps.
+const modeBits = fs.ModePerm | fs.ModeSetuid | fs.ModeSetgid | fs.ModeSticky
+
+// Copy copies a file, a link or a directory. The copy is durable only after Sync.
+func (c *Copier) Copy(to, from string) error {
+	info, err := os.Lstat(from)
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	for _, entry := range entries {
-		if err := copyEntry(filepath.Join(to, entry.Name()), filepath.Join(from, entry.Name())); err != nil {
-			return err
-		}
-	}
-	return atomicfile.Sync(to)
+	return c.copyEntry(to, from, info)
 }
 
-func copyEntry(to, from string) error {
-	info, err := os.Lstat(from)
-	switch {
-	case err != nil:
-		return err
-	case info.Mode()&fs.ModeSymlink != 0:
-		return copyLink(to, from)
-	case info.IsDir():
-		err = Copy(to, from)
-	case info.Mode().IsRegular():
-		err = copyFile(to, from)
+func (c *Copier) copyEntry(to, from string, info fs.FileInfo) (err error) {
+	switch info.Mode().Type() {
+	case fs.ModeSymlink:
+		target, err := os.Readlink(from)
+		if err != nil {
+			return err
+		}
+		return os.Symlink(target, to)
+	case fs.ModeDir:
+		err = c.copyDir(to, from)
+	case fs.ModeNamedPipe:
+		err = makePipe(to)
+	case 0:
+		err = c.copyFile(to, from, info)
 	default:
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.Chmod(to, info.Mode().Perm()), os.Chtimes(to, info.ModTime(), info.ModTime()))
+
+	mode := info.Mode() & modeBits
+	if node := inodeOf(info); !IsOwn(info) || node.gid != ownGroup {
+		if os.Lchown(to, node.uid, node.gid) != nil { // only root can give a file away
+			mode &^= fs.ModeSetuid | fs.ModeSetgid
+		}
+	}
+	return errors.Join(os.Chmod(to, mode), os.Chtimes(to, info.ModTime(), info.ModTime()))
 }
 
-func copyLink(to, from string) error {
-	target, err := os.Readlink(from)
+var ownGroup = os.Getegid()
+
+func (c *Copier) copyDir(to, from string) error {
+	entries, err := os.ReadDir(from)
+	if err == nil {
+		err = os.MkdirAll(to, 0o700)
+	}
 	if err != nil {
 		return err
 	}
-	return os.Symlink(target, to)
+	for _, entry := range entries {
+		path := filepath.Join(from, entry.Name())
+		info, err := entry.Info()
+		if errors.Is(err, fs.ErrNotExist) { // a child of the plugin has outlived it
+			continue
+		}
+		if err == nil && !isOmitted(path, info) {
+			err = c.copyEntry(filepath.Join(to, entry.Name()), path, info)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-func copyFile(to, from string) error {
+// chunkSize is how much of a file is copied in one step.
+const chunkSize = 16 << 20
+
+func (c *Copier) copyFile(to, from string, info fs.FileInfo) (err error) {
+	if node := inodeOf(info); node.isShared {
+		if first := c.copies[node.id]; first != "" && os.Link(first, to) == nil {
+			return c.advance(0, 1)
+		}
+		c.copies[node.id] = to
+	}
 	in, err := os.Open(from)
 	if err != nil {
 		return err
@@ -81,26 +200,84 @@ func copyFile(to, from string) error {
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(out, in)
-	return errors.Join(err, out.Sync(), out.Close())
+	defer func() { err = errors.Join(err, out.Close()) }()
+
+	size := info.Size()
+	isSparse := inodeOf(info).bytes < size
+	for offset := int64(0); offset < size; {
+		length := size - offset
+		if isSparse {
+			offset, length = seekData(out, in, offset, size)
+		}
+		n, err := io.Copy(out, io.LimitReader(in, min(length, chunkSize)))
+		if err == nil {
+			err = c.advance(n, 0)
+		}
+		if err != nil {
+			return err
+		}
+		if n == 0 {
+			break
+		}
+		offset += n
+		if size > chunkSize {
+			beginWriteback(out)
+		}
+	}
+	if isSparse {
+		err = out.Truncate(size)
+	}
+	return errors.Join(err, c.advance(0, 1))
 }
 
-// Empty removes the content of a directory, including read-only subdirectories. The directory itself may be a link
-// or a mount point.
-func Empty(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	for _, entry := range entries {
-		path := filepath.Join(dir, entry.Name())
-		if entry.IsDir() {
-			err = errors.Join(err, os.Chmod(path, 0o700), Empty(path))
+// maxSingleSyncs is the number of files up to which Sync flushes each. Flushing the file system is much faster for many,
+// but also waits for the writes of other programs.
+const maxSingleSyncs = 64
+
+// Sync makes the content of a directory durable.
+func Sync(dir string) (err error) {
+	var paths []string
+	fileSystems := map[uint64]string{}
+	_ = filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil { // then nothing was written there
+			return nil
 		}
-		err = errors.Join(err, os.Remove(path))
+		if entry.IsDir() || entry.Type().IsRegular() {
+			paths = append(paths, path)
+		}
+		if !entry.IsDir() {
+			return nil
+		}
+		if info, err := entry.Info(); err == nil && isReadable(path) {
+			fileSystems[inodeOf(info).id[0]] = path
+		}
+		return nil
+	})
+
+	if len(paths) > maxSingleSyncs && canSyncFileSystem {
+		for _, path := range fileSystems {
+			err = errors.Join(err, syncFileSystem(path))
+		}
+		return err
+	}
+	for _, path := range paths {
+		if isReadable(path) {
+			err = errors.Join(err, atomicfile.Sync(path))
+		}
 	}
 	return err
 }
 
-// Remove removes a directory with its content, if it exists.
-func Remove(dir string) error { return errors.Join(Empty(dir), os.RemoveAll(dir)) }
+// Remove removes a file, or a directory with its content, including read-only subdirectories.
+func Remove(path string) error {
+	if os.RemoveAll(path) == nil {
+		return nil
+	}
+	_ = filepath.WalkDir(path, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() {
+			_ = os.Chmod(path, 0o700) // RemoveAll reports what remains
+		}
+		return nil
+	})
+	return os.RemoveAll(path)
+}

@@ -1,12 +1,12 @@
-// Package plugindata keeps a copy of a plugin's data while a release is on trial. Each step is a rename, so a crash
-// leaves one of these states:
+// Package plugindata copies a plugin's data for a release, and keeps the copies. Each step ends with a rename, so a
+// crash leaves one of these states:
 //
-//	        Begin            Expose             Confirm
-//	none ---------> undo -------------> trial ----------> none
-//	  ^              |                    |
-//	  `---Restore----'                    `----Keep-----> data.before-TIME
+//	        Begin                Commit                 Keep
+//	none ---------> data.undo ------------> data.trial ------> data.before-release-TIME
+//	  ^                 |
+//	  `-----Restore-----'   which moves what the release has left to data.displaced-TIME
 //
-// Only "undo" is ever restored: no visitor has reached the release, so nobody's write is lost.
+// Only data.undo is ever restored: no visitor has reached the release, so no visitor's write is undone.
 package plugindata
 
 import (
@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/atomicfile"
@@ -26,14 +28,21 @@ type Dir string
 
 const (
 	dataName    = "data"
-	partialName = "data.partial" // being written or removed
 	undoName    = "data.undo"
 	trialName   = "data.trial"
-	keptPrefix  = "data.before-"
 	releaseName = "data.release" // has the checksum of the program that trialName is for
+	nextName    = "data.next"    // the operator's link to the copy that the next release starts from
 
-	// reserve is the space that a copy must leave for the release, and for Onelease's own state.
-	reserve = 64 << 20
+	// A time follows these.
+	partialPrefix   = "data.partial" // being written or removed
+	keptPrefix      = "data.before-release-"
+	displacedPrefix = "data.displaced-"
+	// anyKeptPrefix also matches the copies that release 0.7 has left to the operator, which are never removed.
+	anyKeptPrefix = "data.before-"
+	timeLayout    = "20060102T150405.000Z"
+
+	// keptCopies is how many copies stay, and how many displaced directories.
+	keptCopies = 2
 )
 
 func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
@@ -50,10 +59,10 @@ func (d Dir) Data() string {
 	return d.path(dataName)
 }
 
-// HasData reports whether there is anything in the state directory, or will be after Restore.
+// HasData reports whether there is anything in the state directory, or will be after Restore or Begin.
 func (d Dir) HasData() bool {
-	if !d.has(dataName) {
-		return d.has(undoName)
+	if isPending := d.has(undoName) || d.has(nextName); isPending || !d.has(dataName) {
+		return isPending
 	}
 	dir, err := os.Open(d.Data())
 	if err != nil {
@@ -61,7 +70,7 @@ func (d Dir) HasData() bool {
 	}
 	defer dir.Close()
 	names, _ := dir.Readdirnames(1)
-	return len(names) > 0 || d.has(undoName)
+	return len(names) > 0
 }
 
 // InSite returns the state directories in a site's directory that have data.
@@ -75,108 +84,163 @@ func InSite(siteDir string) (paths []string) {
 	return paths
 }
 
-// CheckRoom returns an error if a copy would not fit.
-func (d Dir) CheckRoom() error {
-	size := dircopy.Size(d.Data())
-	if free, known := dircopy.Free(string(d)); known && free < size+reserve {
-		return fmt.Errorf("a release needs %d MiB for a copy of %s, but %d MiB are free: make room, or set unmanaged-data", (size+reserve)>>20, d.Data(), free>>20)
-	}
-	return nil
-}
-
-// Begin copies the data. No process may be using it.
-func (d Dir) Begin() error {
-	partial := d.path(partialName)
-	err := errors.Join(dircopy.Remove(partial), d.CheckRoom())
-	if err == nil {
-		err = dircopy.Copy(partial, d.Data())
-	}
-	if err == nil {
-		err = d.rename(partialName, undoName)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("copy the data: %w", err), dircopy.Remove(partial))
-	}
-	return nil
-}
-
-func (d Dir) rename(from, to string) error {
-	return atomicfile.Move(d.path(from), d.path(to))
-}
-
-// discard removes a copy, so that a crash cannot leave a part of it under its name.
-func (d Dir) discard(name string) error {
-	if err := dircopy.Remove(d.path(partialName)); err != nil || !d.has(name) {
-		return err
-	}
-	if err := d.rename(name, partialName); err != nil {
-		return err
-	}
-	return dircopy.Remove(d.path(partialName))
-}
-
-// Restore returns to the copy of Begin, unless Expose was called. No process may be using the data.
-func (d Dir) Restore() error {
-	if !d.has(undoName) {
-		return nil
-	}
-	err := dircopy.Empty(d.Data())
-	if err == nil {
-		err = dircopy.Copy(d.Data(), d.path(undoName))
-	}
-	if err != nil {
-		return fmt.Errorf("restore the data from %s: %w", d.path(undoName), err)
-	}
-	return d.discard(undoName)
-}
-
-// Expose must succeed before the first visitor reaches the release with the given checksum.
-func (d Dir) Expose(program string) error {
-	if !d.has(undoName) {
-		return nil
-	}
-	if err := d.discard(trialName); err != nil {
-		return err
-	}
-	if err := atomicfile.Replace(d.path(releaseName), []byte(program), 0o600); err != nil {
-		return err
-	}
-	return d.rename(undoName, trialName)
-}
-
-// OnTrial returns the checksum that was passed to Expose, while that copy exists.
-func (d Dir) OnTrial() (program string) {
-	if !d.has(trialName) {
-		return ""
-	}
-	sum, _ := os.ReadFile(d.path(releaseName)) // without it, the copy is kept
-	return string(sum)
-}
-
-// Confirm removes the copy of an exposed release.
-func (d Dir) Confirm() error {
-	if d == "" {
-		return nil
-	}
-	return errors.Join(d.discard(trialName), os.RemoveAll(d.path(releaseName)))
-}
-
-// Keep leaves the copy of an exposed release to the operator, and returns its path, or "" if there is none.
-func (d Dir) Keep() (string, error) {
-	if !d.has(trialName) {
-		return "", nil
-	}
-	name := keptPrefix + time.Now().UTC().Format("20060102T150405.000Z")
-	return d.path(name), d.rename(trialName, name)
-}
-
-// Kept returns the copies of Keep that the operator has not removed, oldest first.
-func (d Dir) Kept() (paths []string) {
+// list returns the paths of the entries with a prefix, in the order of their names.
+func (d Dir) list(prefix string) (paths []string) {
 	entries, _ := os.ReadDir(string(d))
 	for _, entry := range entries {
-		if isKept, _ := filepath.Match(keptPrefix+"*", entry.Name()); isKept {
+		if strings.HasPrefix(entry.Name(), prefix) {
 			paths = append(paths, d.path(entry.Name()))
 		}
 	}
 	return paths
+}
+
+// dated returns the paths that newPath has made, the oldest first. It omits those that the operator has renamed.
+func (d Dir) dated(prefix string) []string {
+	return slices.DeleteFunc(d.list(prefix), func(path string) bool { return timeOf(path, prefix).IsZero() })
+}
+
+func timeOf(path, prefix string) time.Time {
+	t, _ := time.Parse(timeLayout, strings.TrimPrefix(filepath.Base(path), prefix))
+	return t
+}
+
+// newPath returns an unused path that sorts last, even if the clock has been set back.
+func (d Dir) newPath(prefix string) string {
+	t := time.Now().UTC()
+	for _, path := range d.dated(prefix) {
+		if next := timeOf(path, prefix).Add(time.Millisecond); next.After(t) {
+			t = next
+		}
+	}
+	return d.path(prefix + t.Format(timeLayout))
+}
+
+// Kept returns the copies from before releases, the oldest first.
+func (d Dir) Kept() []string { return slices.Concat(d.list(anyKeptPrefix), d.list(trialName)) }
+
+// Displaced returns the directories that restores have displaced, the oldest first.
+func (d Dir) Displaced() []string { return d.list(displacedPrefix) }
+
+// discard removes copies, so that a crash cannot leave a part of one under its name. What cannot be removed, such as
+// the files of another user, stays without blocking anything.
+func (d Dir) discard(paths ...string) (err error) {
+	for _, path := range paths {
+		err = errors.Join(err, atomicfile.Move(path, d.newPath(partialPrefix)))
+	}
+	for _, path := range d.list(partialPrefix) {
+		_ = dircopy.Remove(path)
+	}
+	return err
+}
+
+// surplus returns the oldest paths with a prefix, so that n remain.
+func (d Dir) surplus(prefix string, n int) []string {
+	paths := d.dated(prefix)
+	return paths[:max(0, len(paths)-n)]
+}
+
+// Restore returns to the copy of Begin, unless Commit was called. It returns the directory that has the displaced
+// files, or "" if there was nothing to restore. No process may be using the data.
+func (d Dir) Restore() (displaced string, err error) {
+	if !d.has(undoName) {
+		return "", nil
+	}
+	undo, displaced := d.path(undoName), d.newPath(displacedPrefix)
+	switch {
+	case !d.has(dataName): // a crash has separated the two renames
+		err = atomicfile.Move(undo, d.Data())
+		displaced = ""
+		if all := d.dated(displacedPrefix); len(all) > 0 {
+			displaced = all[len(all)-1]
+		}
+	case d.canRename():
+		if err = atomicfile.Move(d.Data(), displaced); err == nil {
+			err = atomicfile.Move(undo, d.Data())
+		}
+	default:
+		if err = d.revert(undo, displaced); err == nil {
+			err = d.discard(undo) // it equals the data
+		}
+	}
+	if err != nil {
+		return "", fmt.Errorf("restore the data from %s: %w", undo, err)
+	}
+	return displaced, nil
+}
+
+// canRename reports whether the copy can simply take the place of the state directory.
+func (d Dir) canRename() bool {
+	data, err := filepath.EvalSymlinks(d.Data())
+	_, notLink := os.Readlink(d.Data())
+	return err == nil && notLink != nil && len(linkedIn(d.path(undoName))) == 0 && !dircopy.Scan(data).IsPinned
+}
+
+// revert returns the state directory and its linked folders to a copy, where they are.
+func (d Dir) revert(copy, displaced string) error {
+	data, err := filepath.EvalSymlinks(d.Data())
+	if err == nil {
+		err = dircopy.Revert(data, copy, displaced)
+	}
+	for i, folder := range linkedIn(copy) {
+		if err == nil {
+			err = revertFolder(folder, linkedPath(copy, i), linkedPath(displaced, i))
+		}
+	}
+	return err
+}
+
+func revertFolder(folder, copy, displaced string) error {
+	if err := os.MkdirAll(folder, 0o700); err != nil {
+		return err
+	}
+	if now, _ := filepath.EvalSymlinks(folder); now != folder { // the plugin must not direct the restore to a secret
+		return fmt.Errorf("%s now leads to %s: remove that link", folder, now)
+	}
+	return dircopy.Revert(folder, copy, displaced)
+}
+
+// Commit must succeed before the first visitor reaches the release with the given checksum.
+func (d Dir) Commit(program string) error {
+	err := d.keepTrial()
+	if err == nil {
+		err = atomicfile.Replace(d.path(releaseName), []byte(program), 0o600)
+	}
+	if _, notLink := os.Readlink(d.path(nextName)); err == nil && notLink == nil {
+		err = os.Remove(d.path(nextName))
+	}
+	if err != nil {
+		return err
+	}
+	return atomicfile.Move(d.path(undoName), d.path(trialName))
+}
+
+// Committed returns the checksum that was passed to Commit, until Keep is called.
+func (d Dir) Committed() (program string) {
+	if !d.has(trialName) {
+		return ""
+	}
+	sum, _ := os.ReadFile(d.path(releaseName)) // without it, no program counts as committed
+	return string(sum)
+}
+
+func (d Dir) keepTrial() error {
+	if !d.has(trialName) {
+		return nil
+	}
+	return errors.Join(atomicfile.Move(d.path(trialName), d.newPath(keptPrefix)), os.RemoveAll(d.path(releaseName)))
+}
+
+// Keep makes the copy of Commit one of the last two, and returns those that it has removed for it.
+func (d Dir) Keep() (removed []string, err error) {
+	if err := d.keepTrial(); err != nil {
+		return nil, err
+	}
+	removed = d.withoutNext(d.surplus(keptPrefix, keptCopies))
+	return removed, d.discard(removed...)
+}
+
+// withoutNext omits the copy that the operator wants to return to.
+func (d Dir) withoutNext(paths []string) []string {
+	return slices.DeleteFunc(paths, func(path string) bool { return userfile.Same(path, d.path(nextName)) })
 }

@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/retry"
@@ -49,6 +50,8 @@ type Candidate struct {
 	Name string
 	// Promote, if set, gives it its visitors.
 	Promote func()
+	// KeepsWaiting is set instead if it gets no visitor before the verdict. It reports whether one is waiting.
+	KeepsWaiting func() bool
 	// MayBeUnhealthy, if set, reports whether a failure of Health has another cause than the change.
 	MayBeUnhealthy func() bool
 	// IsNewProcess means that it may fail on any of its ports, so all of its pages are requested.
@@ -59,6 +62,8 @@ type Candidate struct {
 type Judge interface {
 	// Enter receives the Service that stands for whichever process has the plugin's visitors.
 	Enter(serving Service)
+	// DefersStart reports whether the plugin must start only by a reload, so that it is judged.
+	DefersStart() bool
 	// Judge returns nil once the candidate has replaced that for good, and otherwise the reason for its refusal.
 	Judge(ctx context.Context, c Candidate) error
 }
@@ -120,7 +125,7 @@ func (t *Trial) awaitProbation(ctx context.Context) error {
 	for began := time.Now(); retry.Sleep(ctx, min(pollInterval, t.Probation/10)); {
 		err := t.Check()
 		switch elapsed := time.Since(began); {
-		case err == nil && elapsed >= t.Probation:
+		case err == nil && elapsed >= t.probation():
 			return nil
 		case errors.Is(err, ErrUnhealthy) && elapsed < 2*t.Probation:
 		case err != nil:
@@ -128,6 +133,19 @@ func (t *Trial) awaitProbation(ctx context.Context) error {
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// shortProbationDivisor shortens a probation for which visitors wait. What remains catches a process that exits
+// right after its start.
+const shortProbationDivisor = 5
+
+func (t *Trial) probation() time.Duration {
+	getsVisitors := func(c Candidate) bool { return c.KeepsWaiting == nil }
+	keepsWaiting := func(c Candidate) bool { return c.KeepsWaiting() }
+	if !slices.ContainsFunc(t.Candidates, getsVisitors) && slices.ContainsFunc(t.Candidates, keepsWaiting) {
+		return t.Probation / shortProbationDivisor
+	}
+	return t.Probation
 }
 
 // Check returns the failure of a candidate, or nil. After Run it shows whether they still pass.

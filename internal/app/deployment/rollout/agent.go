@@ -39,6 +39,16 @@ type Host interface {
 	Withhold(reason error)
 	// Settings returns what must be equal on all machines.
 	Settings() Settings
+	// Data describes the plugins' data.
+	Data() Data
+}
+
+// Data describes the plugins' data on a machine, in lines for the operator.
+type Data struct {
+	// Pauses says what each plugin that is being released is waiting for.
+	Pauses []string `json:"pauses"`
+	// Copies names the copies of each service's data, and the data that no service uses.
+	Copies []string `json:"copies"`
 }
 
 // Terms say how a Host adopts a revision. Unless that is on trial, no failure of a service refuses it.
@@ -48,7 +58,7 @@ type Terms struct {
 	MayLosePages bool
 	// Confirms means that the Host serves the revision already, on trial.
 	Confirms bool
-	// First means that the machine is, or with Confirms was, the first of the trial.
+	// First means that the machine is, or with Confirms was, the one that adds new sites.
 	First bool
 }
 
@@ -60,6 +70,8 @@ type Effects struct {
 	Gains   []Gain           `json:"gains"`
 	// Omitted has, for each site of the revision that the machine would not serve, the reason.
 	Omitted []string `json:"omitted"`
+	// PausesLiveCopy means that the trial stops a plugin which only this machine serves.
+	PausesLiveCopy bool `json:"pauses_live_copy,omitempty"`
 }
 
 // A Gain is a new protection that only the machines with the revision apply.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -28,6 +29,7 @@ func (h *countingHost) Adopt(context.Context, *revision.Installed, Terms) error 
 
 func (*countingHost) KeepAssets([]Replaced) {}
 func (*countingHost) Health() error         { return nil }
+func (*countingHost) Data() Data            { return Data{} }
 func (*countingHost) Withhold(error)        {}
 func (*countingHost) Settings() Settings    { return nil }
 
@@ -70,5 +72,20 @@ func TestPlanHasOnlyFollowers(t *testing.T) {
 	testkit.Check(t, p.chooseMachines([]Report{{Name: "a", Follows: true}, {Name: "b"}}))
 	if !slices.Equal(p.Trial.Machines, []string{"a"}) || len(p.Notes) != 1 {
 		t.Errorf("machines = %q, notes = %q; want a, and a note about b", p.Trial.Machines, p.Notes)
+	}
+}
+
+func TestLiveCopyComesLast(t *testing.T) {
+	p := Plan{Trial: Trial{Machines: []string{"a", "b", "c"}}, Effects: []Effects{{PausesLiveCopy: true}, {}, {}}}
+	p.putLiveCopiesLast()
+	if !slices.Equal(p.Trial.Machines, []string{"b", "c", "a"}) || !p.Effects[2].PausesLiveCopy || p.Trial.First != "a" {
+		t.Errorf("plan = %+v, want a to come last, and still to add new sites", p)
+	}
+}
+
+func TestLongFailureKeepsItsEnd(t *testing.T) {
+	got := Record{}.revert("m1: %s; the restore failed", strings.Repeat("é", maxFailureLength)).Outcomes[0].Failure
+	if len(got) > maxFailureLength || !strings.HasPrefix(got, "m1: ") || !strings.HasSuffix(got, "the restore failed") {
+		t.Errorf("failure = %q, want its beginning and its end within %d bytes", got, maxFailureLength)
 	}
 }

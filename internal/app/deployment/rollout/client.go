@@ -75,11 +75,48 @@ const leaderlessTimeout = 2 * time.Minute
 
 // Deploy starts a plan, and returns its outcome. The deployment continues if ctx is canceled.
 func (c Client) Deploy(ctx context.Context, p *Plan) error {
+	defer c.printNew(ctx, p, c.data(ctx, p).Copies)
 	if err := c.call(ctx, startPath, p.Trial, nil); err != nil {
 		return markUnknown(err)
 	}
+	return c.await(ctx, p, 0)
+}
 
-	announced := 0
+// EndTrial reverts the trial in a Record, and returns once its machines serve the confirmed revision.
+func (c Client) EndTrial(ctx context.Context, r Record) error {
+	p := &Plan{From: r.Confirmed, Trial: r.Trial, isCanceled: true}
+	defer c.printNew(ctx, p, c.data(ctx, p).Copies)
+	if err := c.call(ctx, cancelPath, r.Trial.ID, nil); err != nil {
+		return markUnknown(err)
+	}
+	return c.await(ctx, p, len(p.Trial.Machines))
+}
+
+func (c Client) data(ctx context.Context, p *Plan) (d Data) {
+	_ = c.call(ctx, allDataPath, p.Trial.Machines, &d) // the status has the same
+	return d
+}
+
+// printNew names the copies of plugins' data, if they differ from those before.
+func (c Client) printNew(ctx context.Context, p *Plan, before []string) {
+	c.printExcept(c.data(ctx, p).Copies, before)
+}
+
+func (c Client) printExcept(lines, known []string) {
+	for _, line := range lines {
+		if !slices.Contains(known, line) {
+			fmt.Fprintln(c.Progress, line)
+		}
+	}
+}
+
+// pauseInterval is the interval at which a command shows what paused plugins are waiting for.
+const pauseInterval = 2 * time.Second
+
+// await follows a deployment, and returns its outcome. It announces the machines from the given number on.
+func (c Client) await(ctx context.Context, p *Plan, announced int) error {
+	var pauses []string
+	shown := time.Now()
 	for led := time.Now(); time.Since(led) < leaderlessTimeout; retry.Sleep(ctx, tick) {
 		var reports []Report
 		if err := c.call(ctx, surveyPath, nil, &reports); err != nil {
@@ -96,6 +133,11 @@ func (c Client) Deploy(ctx context.Context, p *Plan) error {
 		if done, err := p.result(r, reports); done {
 			return err
 		}
+		if time.Since(shown) >= pauseInterval {
+			now := c.data(ctx, p).Pauses
+			c.printExcept(now, pauses)
+			pauses, shown = now, time.Now()
+		}
 	}
 	return markUnknown(fmt.Errorf("no leader has responded for %v", leaderlessTimeout))
 }
@@ -109,7 +151,7 @@ func (p *Plan) result(r Record, reports []Report) (done bool, err error) {
 	if !known {
 		return true, fmt.Errorf("other deployments have followed, and %v is in force", r.Confirmed)
 	}
-	if outcome.Failure != "" {
+	if outcome.Failure != "" && !p.isCanceled {
 		err = fmt.Errorf("the deployment failed, and was reverted to %v: %s", p.From, outcome.Failure)
 	}
 

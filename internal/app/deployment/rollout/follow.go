@@ -26,7 +26,7 @@ func (a *Agent) goalLocked(r Record) goal {
 	if !slices.Contains(t.admitted(), a.name) || a.failed.ID == t.ID || isInOtherTrial {
 		return goal{Revision: r.Confirmed}
 	}
-	return goal{t.Revision, t.ID, Terms{OnTrial: true, MayLosePages: t.MayLosePages, First: t.Machines[0] == a.name}}
+	return goal{t.Revision, t.ID, Terms{OnTrial: true, MayLosePages: t.MayLosePages, First: cmp.Or(t.First, t.Machines[0]) == a.name}}
 }
 
 // follow makes the Host serve the machine's goal, until ctx is canceled.
@@ -67,7 +67,24 @@ func (a *Agent) follow(ctx context.Context) {
 	}
 }
 
+var errTrialEnded = errors.New("the trial has ended")
+
+// cancelWithTrial cancels ctx once a trial has ended, so that a long copy or migration does not delay the revert.
+func (a *Agent) cancelWithTrial(ctx context.Context, cancel context.CancelCauseFunc, id uint64) {
+	for beat.Sleep(ctx, tick) {
+		if a.record().Trial.ID != id {
+			cancel(errTrialEnded)
+		}
+	}
+}
+
 func (a *Agent) adopt(ctx context.Context, g goal) error {
+	if g.trial != 0 {
+		var cancel context.CancelCauseFunc
+		ctx, cancel = context.WithCancelCause(ctx)
+		defer cancel(nil)
+		go a.cancelWithTrial(ctx, cancel, g.trial)
+	}
 	installed, err := a.obtain(ctx, g.Digest, "")
 	if err != nil {
 		return err
@@ -86,6 +103,10 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 		}
 		former = a.state.replacedBy(g, r, terms.OnTrial || terms.Confirms)
 	})
+	if terms.Confirms && a.Cluster != nil {
+		// With the Record stored, a restart does not return to the old version of a plugin that has had visitors.
+		_ = a.save(func(*state) {}) // the last step reports a failure
+	}
 	a.keepAssets(former)
 	if err := a.Host.Adopt(ctx, installed, terms); err != nil {
 		return err

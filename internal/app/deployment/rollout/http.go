@@ -28,6 +28,8 @@ const (
 	summaryPath  = Prefix + "summary"
 	checkPath    = Prefix + "check"
 	beginPath    = Prefix + "begin"
+	endPath      = Prefix + "end"
+	dataPath     = Prefix + "data"
 	objectsPath  = Prefix + "objects"
 
 	// For commands.
@@ -37,6 +39,8 @@ const (
 	uploadPath  = Prefix + "upload"
 	planPath    = Prefix + "plan"
 	startPath   = Prefix + "start"
+	cancelPath  = Prefix + "cancel"
+	allDataPath = Prefix + "all-data"
 	surveyPath  = Prefix + "survey"
 	exportPath  = Prefix + "export"
 
@@ -54,6 +58,8 @@ func (a *Agent) serveMachines(ctx context.Context) {
 	})
 	handle(mux, checkPath, a.check)
 	handle(mux, beginPath, a.begin)
+	handle(mux, endPath, a.end)
+	handle(mux, dataPath, func(context.Context, struct{}) (Data, error) { return a.Host.Data(), nil })
 	handle(mux, objectsPath, func(_ context.Context, objects []revision.Digest) (stream, error) { return a.streamOf(objects), nil })
 
 	server := &http.Server{Handler: mux, IdleTimeout: 2 * a.transport.IdleConnTimeout, ErrorLog: slog.NewLogLogger(a.Log.Handler(), slog.LevelWarn)}
@@ -68,6 +74,8 @@ func (a *Agent) Handler() http.Handler {
 	handle(mux, historyPath, a.history)
 	handle(mux, planPath, a.plan)
 	handle(mux, startPath, a.start)
+	handle(mux, cancelPath, a.cancel)
+	handle(mux, allDataPath, a.collectData)
 	handle(mux, surveyPath, func(ctx context.Context, _ struct{}) ([]Report, error) { return a.progress(ctx), nil })
 	handle(mux, missingPath, func(_ context.Context, d revision.Digest) ([]revision.Digest, error) {
 		a.stage(d)

@@ -44,6 +44,23 @@ func (a *Agent) begin(ctx context.Context, t Trial) (struct{}, error) {
 	return struct{}{}, err
 }
 
+// canceledFailure is the outcome of a trial that the operator has ended.
+const canceledFailure = "ended by apply --rollback"
+
+// end reverts the trial with an ID.
+func (a *Agent) end(ctx context.Context, id uint64) (struct{}, error) {
+	a.leadMu.Lock()
+	defer a.leadMu.Unlock()
+	r := a.record()
+	if r.Trial.ID != id || id == 0 {
+		return struct{}{}, fmt.Errorf("the trial has ended meanwhile, and %v is in force", r.Confirmed)
+	}
+	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+	defer cancel()
+	a.Log.Warn("deployment reverted", "revision", r.Trial.Revision.Number, "err", canceledFailure)
+	return struct{}{}, a.commit(ctx, r.revert(canceledFailure))
+}
+
 // A turn is what a leader has observed since the Record last changed. A new leader begins with none.
 type turn struct {
 	seq   uint64

@@ -79,6 +79,8 @@ type Plan struct {
 	Notes []string `json:"notes"`
 	// Losses are those of no single machine.
 	Losses []safeguard.Loss `json:"losses"`
+
+	isCanceled bool // a revert is the wanted outcome
 }
 
 type planRequest struct {
@@ -108,6 +110,7 @@ func (a *Agent) plan(ctx context.Context, request planRequest) (*Plan, error) {
 		return nil, err
 	}
 	p.checkGains(reports)
+	p.putLiveCopiesLast()
 
 	p.Files, err = a.store.Changes(r.Confirmed.Digest, next.Digest)
 	if err != nil {
@@ -191,6 +194,20 @@ func (a *Agent) checkEverywhere(ctx context.Context, p *Plan, r Record) error {
 	return nil
 }
 
+// putLiveCopiesLast reorders the machines, so that visitors do not wait for the trials of the others.
+func (p *Plan) putLiveCopiesLast() {
+	p.Trial.First = p.Trial.Machines[0]
+	machines, effects := p.Trial.Machines, p.Effects
+	p.Trial.Machines, p.Effects = nil, nil
+	for _, pauses := range []bool{false, true} {
+		for i, e := range effects {
+			if e.PausesLiveCopy == pauses {
+				p.Trial.Machines, p.Effects = append(p.Trial.Machines, machines[i]), append(p.Effects, e)
+			}
+		}
+	}
+}
+
 // partialLoss is the name with which an operator accepts a protection that some machines lack.
 const partialLoss = "partial"
 
@@ -225,6 +242,44 @@ func (a *Agent) start(ctx context.Context, t Trial) (struct{}, error) {
 		return a.begin(ctx, t)
 	}
 	return struct{}{}, markUnknown(a.callPatiently(ctx, leader, beginPath, t, nil))
+}
+
+// cancel has the leader revert the trial with an ID.
+func (a *Agent) cancel(ctx context.Context, id uint64) (struct{}, error) {
+	_, leader, err := a.awaitLeader(ctx)
+	switch {
+	case err != nil:
+		return struct{}{}, err
+	case leader == a.name:
+		return a.end(ctx, id)
+	}
+	return struct{}{}, a.call(ctx, leader, endPath, id, nil)
+}
+
+// collectData returns the Data of those machines that respond, with their names.
+func (a *Agent) collectData(ctx context.Context, machines []string) (all Data, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	each := make([]Data, len(machines))
+	var requests sync.WaitGroup
+	for i, name := range machines {
+		if name == a.name {
+			each[i] = a.Host.Data()
+		} else {
+			requests.Go(func() { _ = a.call(ctx, name, dataPath, nil, &each[i]) }) // it may be away, or from release 0.7
+		}
+	}
+	requests.Wait()
+
+	for i, name := range machines {
+		for _, line := range each[i].Pauses {
+			all.Pauses = append(all.Pauses, "On "+name+": "+line)
+		}
+		for _, line := range each[i].Copies {
+			all.Copies = append(all.Copies, "On "+name+": "+line)
+		}
+	}
+	return all, nil
 }
 
 // markUnknown explains an error after which a trial may have begun.

@@ -14,7 +14,7 @@ const (
 	// keptOutcomes lets a slow command find its result after others have followed.
 	keptOutcomes = 3
 	// maxFailureLength limits Outcome.Failure, in bytes.
-	maxFailureLength = 600
+	maxFailureLength = 1200
 )
 
 // A Revision is a numbered manifest. The zero value stands for each machine's own file.
@@ -36,7 +36,7 @@ func (r Revision) String() string {
 //	no Trial -----> Trial <--.
 //	    ^            | | `---'
 //	    |--confirm---' |       all machines have passed
-//	    `--revert------'       one has failed, or does not respond
+//	    `--revert------'       one has failed or does not respond, or the operator has canceled
 type Record struct {
 	// Seq increases with every change.
 	Seq       uint64   `json:"seq"`
@@ -60,6 +60,8 @@ type Trial struct {
 	// Machines have stored and checked the revision. The first Admitted of them serve it.
 	Machines []string `json:"machines"`
 	Admitted int      `json:"admitted"`
+	// First adds the new sites to the cluster. It defaults to the first of Machines.
+	First string `json:"first,omitempty"`
 	// MayLosePages means that the operator has named PageLoss.
 	MayLosePages bool `json:"may_lose_pages,omitempty"`
 	// Withdraws means that the files of earlier revisions are no longer served.
@@ -109,7 +111,12 @@ func (r Record) confirm() Record {
 
 func (r Record) revert(format string, args ...any) Record {
 	failure := fmt.Sprintf(format, args...)
-	return r.end(strings.ToValidUTF8(failure[:min(len(failure), maxFailureLength)], ""))
+	if len(failure) > maxFailureLength { // its end says what has become of a plugin's data
+		const gap = " [...] "
+		half := (maxFailureLength - len(gap)) / 2
+		failure = failure[:half] + gap + failure[len(failure)-half:]
+	}
+	return r.end(strings.ToValidUTF8(failure, ""))
 }
 
 func (r Record) end(failure string) Record {
@@ -136,7 +143,7 @@ func (r Record) outcome(id uint64) (Outcome, bool) {
 func (r Record) checkIdle(seq uint64) error {
 	switch {
 	case r.Trial.ID != 0:
-		return fmt.Errorf("another deployment, of %v, is in progress: try again when onelease status shows that it has ended", r.Trial.Revision)
+		return fmt.Errorf("another deployment, of %v, is in progress: try again when onelease status shows that it has ended, or end it with onelease apply --rollback", r.Trial.Revision)
 	case r.Seq != seq:
 		return fmt.Errorf("another deployment has run meanwhile, and %v is in force: try again", r.Confirmed)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/trial"
 )
@@ -55,10 +56,48 @@ func (h *host) try(ctx context.Context, next *Config, terms serviceset.Terms) er
 	h.awaitChangingSites(ctx, next)
 	added := h.newSites(next)
 	wanted := h.reversible(next, added)
+
+	// The release of a plugin with data pauses it until the confirmation, so its site changes after everything else.
+	for _, cfg := range wanted.sites() {
+		if h.releasesData(cfg) {
+			h.postponed = append(h.postponed, cfg.Name)
+		}
+	}
 	var trials errgroup.Group
 	trials.Go(func() error { return h.rehearse(ctx, next, added, terms) })
-	trials.Go(func() error { return h.reach(ctx, next, wanted, terms) })
-	return trials.Wait()
+	trials.Go(func() error { return h.reach(ctx, next, wanted.mapSites(h.withoutPostponed), terms) })
+	err := trials.Wait()
+	postponed := h.postponed
+	h.postponed = nil
+	if err != nil || len(postponed) == 0 {
+		return err
+	}
+
+	for _, name := range postponed {
+		delete(h.checks, name) // the Change watches the site from now on
+	}
+	return h.reload(ctx, h.attainable(wanted), terms)
+}
+
+// releasesData reports whether a running site would release a plugin that has data.
+func (h *host) releasesData(next SiteConfig) bool {
+	s := h.runningSite(next.Name)
+	return s != nil && len(s.set.Releases(next.Services)) > 0
+}
+
+// withoutPostponed returns a postponed site with its running services. Only a service sam that needs a restart is new.
+func (h *host) withoutPostponed(next SiteConfig) SiteConfig {
+	s := h.runningSite(next.Name)
+	if s == nil || !slices.Contains(h.postponed, next.Name) {
+		return next
+	}
+	services := slices.Clone(s.Services())
+	isSAM := func(service serviceset.Service) bool { return service.Builtin == "sam" }
+	if at := slices.IndexFunc(services, isSAM); at >= 0 && s.set.NeedsRestart(next.Services) {
+		services[at] = next.Services[slices.IndexFunc(next.Services, isSAM)]
+	}
+	next.Services = services
+	return next
 }
 
 // awaitChangingSites lets the sites whose services change finish their start, which the previous revision may
@@ -119,7 +158,9 @@ func (h *host) endTrial(isConfirmed bool) (err error) {
 		case isConfirmed:
 			err = errors.Join(err, change.Commit())
 		default:
-			_ = change.Abort(errReverted) // the result only adds to the reason
+			if result := change.Abort(errReverted); errors.Is(result, serviceset.ErrDown) {
+				err = errors.Join(err, s.wrap(result))
+			}
 		}
 	}
 	return err
@@ -218,6 +259,25 @@ func (h *host) Withhold(reason error) {
 	for _, s := range h.Sites() {
 		s.set.Withhold(reason)
 	}
+}
+
+// Data implements rollout.Host.
+func (h *host) Data() (d rollout.Data) {
+	for _, s := range h.Sites() {
+		pauses, copies := s.set.DescribeData()
+		for _, line := range pauses {
+			d.Pauses = append(d.Pauses, "site "+s.Name()+": "+line)
+		}
+		for _, line := range copies {
+			d.Copies = append(d.Copies, "site "+s.Name()+": "+line)
+		}
+	}
+	var unused admin.Snapshot
+	h.checkUnusedData(&unused, h.Sites())
+	for _, c := range unused.Checks {
+		d.Copies = append(d.Copies, c.Name+": "+c.Text)
+	}
+	return d
 }
 
 // mapSites returns c with each site replaced by the result of change.

@@ -39,7 +39,13 @@ func (h *host) Check(ctx context.Context, r *revision.Installed, first bool) (ro
 	if r != nil && now.revision() != nil && r.Definition == now.revision().Definition {
 		h.recordOwnFile() // the operator has followed the advice of checkOwnEdits, and no deployment may follow
 	}
-	return h.effects(ctx, now, &next), nil
+	e := h.effects(ctx, now, &next)
+	for _, cfg := range next.sites() {
+		if err := h.planReleases(&e, cfg); err != nil {
+			return rollout.Effects{}, err
+		}
+	}
+	return e, nil
 }
 
 // checkCandidates prepares all sites as a start would, and discards them.
@@ -56,7 +62,7 @@ func (h *host) checkCandidates(ctx context.Context, next *Config, first bool) er
 		s.set.Close()
 
 		candidates = append(candidates, s)
-		if err := cmp.Or(h.checkIdentity(ctx, next, s, first), h.checkTargets(ctx, cfg), h.checkRelease(cfg)); err != nil {
+		if err := cmp.Or(h.checkIdentity(ctx, next, s, first), h.checkTargets(ctx, cfg), checkRelease(cfg), h.checkDataOwner(s)); err != nil {
 			return fmt.Errorf("site %s: %w", s.Name(), err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/deployment/safeguard"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/app/status/admin"
@@ -81,16 +82,30 @@ func (p *Process) checkUnusedData(snap *admin.Snapshot, sites []*Site) {
 }
 
 // checkRelease refuses a site of a revision whose plugins could not be released.
-func (h *host) checkRelease(cfg SiteConfig) error {
+func checkRelease(cfg SiteConfig) error {
 	for _, service := range cfg.Services {
 		if time.Duration(service.StartLimit) > maxDeployedStartLimit {
 			return fmt.Errorf("service %s: a deployment allows a start-limit of at most %v", service.Name, maxDeployedStartLimit)
 		}
 	}
-	if s := h.runningSite(cfg.Name); s != nil {
-		return s.set.CheckRoom(cfg.Services)
-	}
 	return nil
+}
+
+// planReleases adds the pauses of a site's plugins to the effects of a revision. It fails if a copy would not fit.
+func (h *host) planReleases(e *rollout.Effects, cfg SiteConfig) error {
+	s := h.runningSite(cfg.Name)
+	if s == nil {
+		return nil
+	}
+	notes, err := s.set.PlanReleases(cfg.Services)
+	for _, note := range notes {
+		e.Notes = append(e.Notes, "site "+s.Name()+": "+note)
+	}
+	hasLiveCopy := h.machine != nil && h.chosenFor(s.Name()) == h.Machine()
+	if hasLiveCopy && h.releasesData(cfg) {
+		e.PausesLiveCopy = true
+	}
+	return s.wrap(err)
 }
 
 // splitDataWarning returns why the data of some services is at risk on several machines, or "".

@@ -13,6 +13,8 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/lib/dircopy"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/trial"
@@ -30,14 +32,19 @@ type rehearsal struct {
 	check func() error
 }
 
-// rehearsalDir holds the data of the plugins in rehearsals, unless their site has some already.
+// rehearsalDir holds the data of the plugins in rehearsals. A site that has some already lends a copy.
 func (p *Process) rehearsalDir() string { return filepath.Join(p.cfg.Dir, "trial") }
 
-// newSites returns the sites of next that the machine neither serves nor is configured to serve.
+// newSites returns the sites of next that the machine does not serve, and either is not configured to serve or has
+// plugins' data for.
 func (h *host) newSites(next *Config) []SiteConfig {
 	now := h.config.Load().sites()
 	return slices.DeleteFunc(slices.Clone(next.sites()), func(cfg SiteConfig) bool {
-		return indexOfSite(now, cfg.Called()) >= 0 || h.runningSite(cfg.Name) != nil
+		if h.runningSite(cfg.Name) != nil {
+			return true
+		}
+		hasData := len(plugindata.InSite(SiteDir(h.cfg.Dir, cfg.Name))) > 0 && !h.wasTakenOver(cfg.Name)
+		return indexOfSite(now, cfg.Called()) >= 0 && !hasData
 	})
 }
 
@@ -52,7 +59,7 @@ func (h *host) rehearse(ctx context.Context, next *Config, sites []SiteConfig, t
 					return err
 				}
 			}
-			r, err := h.startRehearsal(next, cfg)
+			r, err := h.startRehearsal(ctx, next, cfg)
 			if err != nil {
 				return err
 			}
@@ -66,13 +73,13 @@ func (h *host) rehearse(ctx context.Context, next *Config, sites []SiteConfig, t
 	return err
 }
 
-func (h *host) startRehearsal(next *Config, cfg SiteConfig) (*rehearsal, error) {
+func (h *host) startRehearsal(ctx context.Context, next *Config, cfg SiteConfig) (*rehearsal, error) {
 	policy := min(next.failurePolicy(), serviceset.RetryStarts)
 	s, err := newSite(next, cfg, policy)
 	if err != nil {
 		return nil, err
 	}
-	s.set.Close() // another directory may have the data
+	s.set.Close() // it would use the real data
 
 	node, err := h.offlineHost(s)
 	if err != nil {
@@ -80,15 +87,16 @@ func (h *host) startRehearsal(next *Config, cfg SiteConfig) (*rehearsal, error) 
 	}
 	s.b32 = node.Destination().Base32()
 	s.view.Destination = s.b32
-	dir, err := s.findServiceData(h.cfg.Dir, cfg.Services)
+	dir := filepath.Join(h.rehearsalDir(), s.Name())
+	err = cmp.Or(makeDir(dir), h.lendData(ctx, s, dir))
 	if err == nil {
-		dir = cmp.Or(dir, filepath.Join(h.rehearsalDir(), s.Name()))
-		err = cmp.Or(makeDir(dir), s.prepareServices(next, dir, policy))
+		err = s.prepareServices(next, dir, policy)
 	}
 	if err != nil {
 		return nil, s.wrap(err)
 	}
 	s.set.SetSurroundings(h.surroundings(s))
+	s.set.SetSecrets(h.secrets)
 
 	ctx, cancel := context.WithCancelCause(sockets.NewContext(h.ctx, h.cfg.Environment.TCP))
 	r := &rehearsal{site: s, cancel: cancel, done: make(chan struct{})}
@@ -96,20 +104,59 @@ func (h *host) startRehearsal(next *Config, cfg SiteConfig) (*rehearsal, error) 
 	return r, nil
 }
 
-// offlineHost returns a Host with the Destination and the duty that the site will have. Keys that are yet to be
-// generated, or that only another machine has, are replaced by temporary ones.
-func (h *host) offlineHost(s *Site) (_ *backend.Host, err error) {
+// lendData copies the data of a site's plugins into the directory of its rehearsal.
+func (h *host) lendData(ctx context.Context, s *Site, dir string) error {
+	siteDir, err := s.findServiceData(h.cfg.Dir, s.Services())
+	for _, service := range s.Services() {
+		from, to := plugindata.Of(siteDir, service.Name), plugindata.Of(dir, service.Name)
+		if err != nil || service.Builtin != "" || !from.HasData() {
+			continue
+		}
+		if err := makeDir(string(to)); err != nil {
+			return err
+		}
+		if service.UnmanagedData { // a copy of a replica would be a second node with its identity
+			err = os.Symlink(absolute(from.Data()), to.Data())
+		} else {
+			err = from.Lend(ctx, to)
+		}
+	}
+	return err
+}
+
+// rehearsalKeys returns the keys of a site that does not run. Keys that are yet to be generated, or that only another
+// machine has, are replaced by temporary ones.
+func (h *host) rehearsalKeys(s *Site) (*i2p.Keys, error) {
 	keys := s.keys
 	if keys == nil && h.machine != nil {
 		keys = h.machine.KeysOf(s.Name())
 	}
 	switch {
 	case keys != nil:
+		return keys, nil
 	case s.b32 != "":
-		keys, err = i2p.ReadKeyFile(s.keysFile())
-	default:
-		keys, err = i2p.GenerateKeys()
+		return i2p.ReadKeyFile(s.keysFile())
 	}
+	return i2p.GenerateKeys()
+}
+
+// checkDataOwner refuses a site whose directory has the data of another Destination.
+func (h *host) checkDataOwner(candidate *Site) error {
+	s := &Site{dir: candidate.dir}
+	if running := h.runningSite(candidate.name); running != nil {
+		s.b32 = running.b32
+	} else if keys, err := h.rehearsalKeys(candidate); err == nil {
+		s.b32 = keys.Destination.Base32()
+	} else {
+		return err
+	}
+	_, err := s.findServiceData(h.cfg.Dir, candidate.Services())
+	return err
+}
+
+// offlineHost returns a Host with the Destination and the duty that the site will have.
+func (h *host) offlineHost(s *Site) (*backend.Host, error) {
+	keys, err := h.rehearsalKeys(s)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +200,7 @@ func (h *host) endRehearsals() {
 		<-r.done
 	}
 	h.rehearsals = nil
-	if err := os.RemoveAll(h.rehearsalDir()); err != nil {
+	if err := dircopy.Remove(h.rehearsalDir()); err != nil {
 		h.log.Warn("cannot remove the data of a trial", "err", err)
 	}
 }

@@ -25,11 +25,12 @@ var errStopping = errors.New("the process is stopping")
 // A reload holds the state of a Reload. Everything that can fail is prepared before any running
 // part is changed.
 type reload struct {
-	terms   serviceset.Terms
-	routers *routerChange
-	next    []*Site
-	added   []*Site
-	kept    []keptSite
+	terms     serviceset.Terms
+	postponed []string // as in host
+	routers   *routerChange
+	next      []*Site
+	added     []*Site
+	kept      []keptSite
 }
 
 type keptSite struct {
@@ -91,7 +92,7 @@ func (p *Process) Reload(ctx context.Context, next Config) error {
 // reload makes the process match a valid Config. With Terms.Strict, changes of services stay in Site.open. The
 // caller must hold p.changeMu.
 func (p *Process) reload(ctx context.Context, next *Config, terms serviceset.Terms) (err error) {
-	r := &reload{terms: terms}
+	r := &reload{terms: terms, postponed: p.revisions.postponed}
 	if err = p.plan(r, next); err == nil {
 		err = p.prepare(ctx, r)
 	}
@@ -153,7 +154,7 @@ func (r *reload) keep(s *Site, cfg SiteConfig) error {
 		return s.wrap(fmt.Errorf("%s: %w, or remove the site and add it again", strings.Join(keys, ", "), ErrRestart))
 	}
 	r.next = append(r.next, s)
-	if s.stopped() || s.restarts.Load() || s.open != nil {
+	if s.stopped() || s.restarts.Load() || s.open != nil || slices.Contains(r.postponed, s.name) {
 		return nil
 	}
 	change, err := s.set.Plan(cfg.Services, r.terms)

@@ -130,7 +130,10 @@ func (h *host) runStarts(ctx context.Context, starts []start, wanted *Config, te
 	}
 	err := group.Wait()
 	if err == nil && !terms.Force {
-		h.checks = checks
+		h.checks = map[string]func() error{}
+		for i, st := range starts {
+			h.checks[st.name] = checks[i]
+		}
 	}
 	return err
 }

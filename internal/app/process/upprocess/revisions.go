@@ -32,10 +32,12 @@ type host struct {
 	// overridden is the result of checkOwnEdits at the start, or nil.
 	overridden  atomic.Pointer[error]
 	formerRoots atomic.Pointer[[]formerRoot] // see KeepAssets
-	// checks return the failures of the sites that were started for the revision on trial; the others have a Site.open.
+	// checks return the failures of the sites that were started for the revision on trial, by name; the others have a Site.open.
 	// Only the Agent's follower uses them, and the rehearsals.
-	checks     []func() error
+	checks     map[string]func() error
 	rehearsals []*rehearsal
+	// postponed names the sites whose services a reload leaves alone; see try. Process.changeMu guards it.
+	postponed []string
 }
 
 // joinTimeout is how long a machine that has just joined waits to learn whether its cluster has a revision.

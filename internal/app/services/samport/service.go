@@ -40,6 +40,9 @@ type running struct {
 	bridge *sambridge.Bridge
 	others *sharedHosting
 	log    *slog.Logger
+	// drains is canceled by endDrain.
+	drains   context.Context
+	endDrain context.CancelFunc
 }
 
 // A Node is the backend.Node of a Service.
@@ -114,7 +117,9 @@ func (s *Service) Serve(ctx context.Context, n backend.Node) error {
 		return err
 	}
 
-	r := &running{port, bridge, others, log}
+	r := &running{port: port, bridge: bridge, others: others, log: log}
+	r.drains, r.endDrain = context.WithCancel(context.Background())
+	defer r.endDrain()
 	s.running.Store(r)
 	defer s.running.Store(nil)
 	log.Info("SAM port listening", "address", port.Addrs()[0], "udp", port.UDPAddr())
@@ -130,7 +135,7 @@ func (r *running) run(ctx context.Context) error {
 
 	helpers.Go(func() { r.others.followRouters(bridgeCtx) })
 	defer context.AfterFunc(ctx, func() {
-		drainCtx, cancel := context.WithTimeout(bridgeCtx, backend.TimeToEnd(ctx))
+		drainCtx, cancel := context.WithTimeout(r.drains, backend.TimeToEnd(ctx))
 		defer cancel()
 		r.bridge.DrainSite(drainCtx)
 		stop()
@@ -172,6 +177,13 @@ func (s *Service) openPort(ctx context.Context) (*Port, error) {
 
 // IsOpen reports whether the service's port is open.
 func (s *Service) IsOpen() bool { return s.running.Load() != nil }
+
+// EndDrain makes Serve close the port as soon as its context is canceled, even if streams are open.
+func (s *Service) EndDrain() {
+	if r := s.running.Load(); r != nil {
+		r.endDrain()
+	}
+}
 
 // PrepareUpdate implements backend.Updater, for the users and the certificate.
 func (s *Service) PrepareUpdate(service backend.Service) (apply func()) {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/trial"
 )
 
@@ -29,7 +31,8 @@ type Terms struct {
 //	planned --> started, without visitors --> promoted, on trial --Commit--> the old services drain
 //	   \________________\________________________\___Abort--> the old services have the visitors again
 //
-// The old services run until Commit, so Abort cannot fail. The Set accepts no other Change until either is called.
+// The old services run until Commit, so Abort cannot fail. A plugin with data is the exception: its old process has
+// stopped, and its visitors wait for Commit. The Set accepts no other Change until either is called.
 type Change struct {
 	set     *Set
 	terms   Terms
@@ -142,18 +145,42 @@ func (c *Change) start(ctx context.Context) error {
 		}
 	}
 
+	var releases []*pluginChange
+	started := slices.Clone(c.added)
 	for _, u := range c.added {
 		u.onTrial.Store(true)
+		if !c.terms.Force && u.hasData() {
+			releases, started = append(releases, c.startOnData(u)), without(started, []*unit{u})
+			continue
+		}
 		u.inheritsPorts = c.trial.KeepsHome && c.trial.Standard.HasHome() && len(c.added) == 1 && c.takesHomeAway()
 		c.set.start(u)
 	}
 	c.startPreviews()
-	for _, u := range slices.Concat(c.added, c.previews()) {
+	for _, r := range releases {
+		if err := r.await(ctx); err != nil {
+			return fmt.Errorf("service %s: %w", r.unit.Name, err)
+		}
+	}
+	for _, u := range slices.Concat(started, c.previews()) {
 		if err := u.awaitStart(ctx, c.awaitsPortOf(u)); err != nil && !c.terms.Force {
 			return fmt.Errorf("service %s: %w", u.Name, err)
 		}
 	}
 	return ctx.Err()
+}
+
+// startOnData starts an added plugin whose data exists already. That is a release, so it must await the verdict too.
+func (c *Change) startOnData(u *unit) *pluginChange {
+	r := newPluginChange(u, u.snapshot(), (*plugin.Supervisor).UpdateFrom)
+	c.reloads = append(c.reloads, r)
+	u.change.Store(r)
+	c.set.start(u)
+	for u.process.Load() == nil && !syncutil.IsClosed(u.done) { // until the supervisor takes requests
+		time.Sleep(startPollInterval)
+	}
+	r.launch()
+	return r
 }
 
 // takesHomeAway reports whether a service that leaves has the port of browsers.
@@ -231,7 +258,9 @@ func (c *Change) abort(reason error) error {
 			}
 		}
 		for _, r := range c.reloads {
-			if err := r.refuse(reason); result == reason && errors.Is(err, reason) {
+			err := r.refuse(reason)
+			addsToReason := result == reason && errors.Is(err, reason)
+			if addsToReason || errors.Is(err, ErrDown) {
 				result = err
 			}
 		}

@@ -1,12 +1,14 @@
 package serviceset
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
 
 	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -49,38 +51,138 @@ func DataLossError(loss string) error {
 	return userfile.Mark(fmt.Errorf("%s: to give it up, first reload with unmanaged-data = true", loss), ErrConfig)
 }
 
-// CheckRoom returns an error if the copy of a plugin's data would not fit, for a change to the next services.
-func (set *Set) CheckRoom(next []Service) error {
+// Releases returns the next services that would start a new process on data which needs care. A plugin may still avoid
+// that, by taking new settings in place.
+func (set *Set) Releases(next []Service) []Service {
+	return slices.DeleteFunc(slices.Clone(next), func(s Service) bool {
+		return s.UnmanagedData || !set.startsOnFiles(s)
+	})
+}
+
+// startsOnFiles reports whether s is a plugin that has files, and would get a new process.
+func (set *Set) startsOnFiles(s Service) bool {
+	if s.Builtin != "" || !set.dirOf(s.Name).HasData() {
+		return false
+	}
+	u := set.pluginNamed(s.Name)
+	if u == nil {
+		return true
+	}
+	running := u.snapshot()
+	s.StartLimit, s.UnmanagedData = running.StartLimit, running.UnmanagedData // these need no new process
+	next, _ := u.fingerprint(&s)                                              // a Change reports the error
+	u.mu.Lock()
+	active := u.activeFingerprint
+	u.mu.Unlock()
+	return strings.TrimPrefix(next, s.Path) != strings.TrimPrefix(active, running.Path) || u.rolledBack() != ""
+}
+
+func (set *Set) pluginNamed(name string) *unit {
 	for _, u := range set.current() {
-		at := slices.IndexFunc(next, func(s Service) bool { return s.Builtin == "" && s.Name == u.Name && !s.UnmanagedData })
-		if at < 0 || u.plugin == nil || !set.dirOf(u.Name).HasData() {
-			continue
-		}
-		if changed, _ := u.changed(&next[at]); !changed {
-			continue
-		}
-		if err := set.dirOf(u.Name).CheckRoom(); err != nil {
-			return fmt.Errorf("service %s: %w", u.Name, err)
+		if u.Name == name && u.plugin != nil {
+			return u
 		}
 	}
 	return nil
 }
 
-// checkData warns of data that no service uses, as after a restart with another name, and of kept copies.
-func (set *Set) checkData(s *admin.Snapshot) {
+// PlanReleases describes what a change to the next services does to plugins' data. It fails if a copy would not fit.
+func (set *Set) PlanReleases(next []Service) (notes []string, err error) {
+	for _, s := range next {
+		old := set.pluginNamed(s.Name)
+		var lines []string
+		switch {
+		case !set.startsOnFiles(s):
+		case !s.UnmanagedData:
+			plan, err := set.dirOf(s.Name).Plan(set.hidden())
+			if err != nil {
+				return nil, fmt.Errorf("service %s: %w", s.Name, err)
+			}
+			const pause = "its visitors wait while its data is copied (%d files, %d MiB), and until the new version has passed on all machines"
+			lines = append([]string{fmt.Sprintf(pause, plan.Files, (plan.Bytes+1<<20-1)>>20)}, plan.Notes()...)
+		case old != nil && old.hasData():
+			lines = []string{"its visitors wait while it restarts, and with unmanaged-data a refusal does not restore its data"}
+		case old != nil:
+			lines = []string{"with unmanaged-data, both versions use its files concurrently unless it keeps one locked"}
+		}
+		for _, line := range lines {
+			notes = append(notes, "service "+s.Name+": "+line)
+		}
+	}
+	return notes, nil
+}
+
+// restoreUnused undoes the release of an added plugin that a crash has interrupted. A supervisor does that for its own.
+func (set *Set) restoreUnused() {
+	for _, name := range set.storedNames() {
+		if set.usesDir(name) {
+			continue
+		}
+		if displaced, err := set.dirOf(name).Restore(); err != nil {
+			set.log.Error("cannot restore the data", "service", name, "err", err)
+		} else if displaced != "" {
+			set.log.Warn("data restored", "service", name, "displaced", displaced)
+		}
+	}
+}
+
+// storedNames returns the names of the services that have a directory.
+func (set *Set) storedNames() (names []string) {
 	if set.config.Dir == "" {
-		return
+		return nil
 	}
 	entries, _ := os.ReadDir(plugindata.ServicesDir(set.config.Dir)) // only plugins create it
 	for _, entry := range entries {
-		name, dir := entry.Name(), set.dirOf(entry.Name())
-		isUsed := slices.ContainsFunc(set.current(), func(u *unit) bool { return u.Name == name && u.Builtin == "" })
-		switch kept := dir.Kept(); {
-		case !isUsed && dir.HasData():
-			s.Advise("data "+name, false, "", fmt.Sprintf("no service uses the data in %s: give its plugin name = %q, or move that directory away", dir.Data(), name))
-		case len(kept) > 0:
-			s.Advise("data "+name, false, "", "visitors have used a release that was then refused, so its data stays; the earlier data is in "+
-				strings.Join(kept, ", ")+": restore or remove that, as docs/plugin-data.md describes")
+		names = append(names, entry.Name())
+	}
+	return names
+}
+
+func (set *Set) usesDir(name string) bool {
+	return slices.ContainsFunc(set.current(), func(u *unit) bool { return u.Name == name && u.Builtin == "" })
+}
+
+// pause returns what a plugin's release is waiting for, or "".
+func (u *unit) pause() string {
+	if err := u.plugin.Health(); errors.Is(err, healthcheck.ErrBusy) && !u.hasProcess() {
+		return err.Error()
+	}
+	return ""
+}
+
+// DescribeData returns a line for each plugin that is paused, and the texts of checkData.
+func (set *Set) DescribeData() (pauses, copies []string) {
+	for _, u := range set.current() {
+		if u.plugin != nil && u.pause() != "" {
+			pauses = append(pauses, "service "+u.Name+": "+u.pause())
+		}
+	}
+	var s admin.Snapshot
+	set.checkData(&s)
+	for _, c := range s.Checks {
+		copies = append(copies, c.Name+": "+c.Text)
+	}
+	return pauses, copies
+}
+
+// checkData names the copies of each service's data. It warns of data that no service uses, as after a restart with
+// another name.
+func (set *Set) checkData(s *admin.Snapshot) {
+	for _, name := range set.storedNames() {
+		dir := set.dirOf(name)
+		isUnused := !set.usesDir(name) && dir.HasData()
+		var parts []string
+		if isUnused {
+			parts = append(parts, fmt.Sprintf("no service uses the data in %s: give its plugin name = %q, or move that directory away", dir.Data(), name))
+		}
+		if kept := dir.Kept(); len(kept) > 0 {
+			parts = append(parts, "copies from before releases: "+strings.Join(kept, ", "))
+		}
+		if displaced := dir.Displaced(); len(displaced) > 0 {
+			parts = append(parts, "files that restores have displaced: "+strings.Join(displaced, ", "))
+		}
+		if text := strings.Join(parts, "; "); text != "" {
+			s.Advise("data "+name, !isUnused, text, text)
 		}
 	}
 }

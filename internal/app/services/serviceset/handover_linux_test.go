@@ -365,3 +365,20 @@ func TestStopAbortsATrial(t *testing.T) {
 	s.set.group.cancel(&backend.Ending{Limit: time.Second})
 	testkit.Until(t, "all services to return", func() bool { return s.set.group.running.Load() == 0 && s.set.stopIfIdle() })
 }
+
+func TestBridgeReturnsWhileItsPredecessorDrains(t *testing.T) {
+	s := newTestSite(t)
+	bridge := s.service("sam", "sam", 0, "page")
+	s.start(bridge)
+	s.await(80, "page")
+	s.set.config.DrainLimit = backend.Duration(time.Hour)
+	dial := s.browser.Transport.(*http.Transport).DialContext
+	open := testkit.Must(dial(t.Context(), "i2p", s.keys.Destination.Base32()+":80"))
+	defer open.Close()
+	io.WriteString(open, "GET / HTTP/1.1\r\nHost: site\r\n\r\n")
+	testkit.Must(open.Read(make([]byte, 1)))
+
+	testkit.Check(t, s.mustPrepare(s.service("site", "web", 0, "files")).Commit())
+	testkit.Check(t, s.set.Reload(t.Context(), []Service{bridge}, func() error { return nil }))
+	s.await(80, "page")
+}

@@ -65,6 +65,9 @@ func (n unitNode) Logger() *slog.Logger {
 // Enter implements trial.Judge.
 func (n unitNode) Enter(serving trial.Service) { n.unit.process.Store(&serving) }
 
+// DefersStart implements trial.Judge.
+func (n unitNode) DefersStart() bool { return n.unit.onTrial.Load() && n.unit.change.Load() != nil }
+
 // Judge implements trial.Judge. Only a pluginChange asks a supervisor for a new version.
 func (n unitNode) Judge(ctx context.Context, c trial.Candidate) error {
 	return n.unit.change.Load().judge(ctx, c)

@@ -74,6 +74,8 @@ func (c *Change) planInPlace(s Service) (*unit, error) {
 		return u, nil
 	case !isRunning:
 		return nil, nil
+	case c.terms.Force && u.hasData() && u.unlessDifferent(&s) != nil: // a revert must not release a replaced file untried
+		return u, nil
 	case u.plugin != nil:
 		c.reloads = append(c.reloads, newPluginChange(u, s, (*plugin.Supervisor).UpdateFrom))
 		return u, nil

@@ -2,9 +2,12 @@ package serviceset
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/lib/trial"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A pluginChange gives a running plugin a new program or new settings. The plugin's supervisor starts the process,
@@ -13,6 +16,8 @@ type pluginChange struct {
 	unit     *unit
 	from, to Service
 	method   reloadMethod
+	// These describe the unit before launch.
+	hadProcess, wasRolledBack bool
 
 	cancel    context.CancelCauseFunc // nil before launch
 	offers    chan trial.Candidate
@@ -36,6 +41,8 @@ func newPluginChange(u *unit, to Service, method reloadMethod) *pluginChange {
 func (r *pluginChange) launch() {
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancelCause(context.Background())
+	r.hadProcess, r.wasRolledBack = r.unit.hasProcess(), r.unit.rolledBack() != ""
+	r.unit.obsoleteRefusal.Store(nil)
 	r.unit.change.Store(r)
 	r.unit.setSettings(&r.to)
 	go func() {
@@ -93,5 +100,35 @@ func (r *pluginChange) refuse(reason error) error {
 	r.cancel(reason)
 	<-r.done
 	r.unit.setSettings(&r.from)
+	if r.unit.isAsConfigured() && !r.wasRolledBack {
+		r.unit.obsoleteRefusal.Store(new(r.unit.plugin.Stats().RolledBack))
+	}
+	if r.hadProcess && r.err != nil && !r.unit.hasProcess() {
+		return userfile.Mark(fmt.Errorf("service %s: %w", r.unit.Name, r.err), ErrDown)
+	}
 	return r.err
+}
+
+// ErrDown matches the result of an Abort after which a plugin's old version does not run again.
+var ErrDown = errors.New("the old version is not running")
+
+// isAsConfigured reports whether the program and the settings that u names are those that it runs with.
+func (u *unit) isAsConfigured() bool {
+	configured, err := u.fingerprint(new(u.snapshot()))
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return err == nil && configured == u.activeFingerprint
+}
+
+// rolledBack returns why a plugin does not run the version that it names, or "". A refusal is obsolete if the
+// configuration has returned with it, as when another service was the cause.
+func (u *unit) rolledBack() string {
+	if u.plugin == nil {
+		return ""
+	}
+	reason := u.plugin.Stats().RolledBack
+	if obsolete := u.obsoleteRefusal.Load(); obsolete != nil && *obsolete == reason {
+		return ""
+	}
+	return reason
 }

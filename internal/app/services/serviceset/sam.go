@@ -85,6 +85,17 @@ func (set *Set) NeedsRestart(next []Service) bool {
 	})
 }
 
+// endEarlierBridge cuts the drain of a removed service sam short if u is another, which may need its TCP port.
+func (set *Set) endEarlierBridge(u *unit) {
+	if u.bridge() == nil {
+		return
+	}
+	if earlier := set.lastSAM; earlier != nil && !slices.Contains(set.current(), earlier) {
+		earlier.bridge().EndDrain()
+	}
+	set.lastSAM = u
+}
+
 // requestOfProgram is like RequestPage for the program of a service sam, which takes only real streams. A refusal is
 // no failure: its access list may lack the site, and a machine that is not chosen cannot dial.
 func (u *unit) requestOfProgram(ctx context.Context, h *hold) (int, error) {

@@ -58,6 +58,7 @@ type Set struct {
 	// changeMu is held while services are started, replaced or removed. It is acquired before mu.
 	changeMu syncutil.Mutex
 	group    *group // nil before Serve
+	lastSAM  *unit  // see endEarlierBridge
 	stopped  bool   // Serve has returned, or is about to
 
 	mu      sync.Mutex
@@ -150,6 +151,7 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	set.changeMu.Lock()
 	set.group = g
 	set.ports.init(node)
+	set.restoreUnused()
 	for _, u := range set.current() {
 		set.start(u)
 	}
@@ -180,6 +182,7 @@ func (set *Set) start(u *unit) {
 	g := set.group
 	ctx, stop := context.WithCancelCause(plugindata.With(g.ctx, set.dirOf(u.Name).Data()))
 	u.stop, u.done = stop, make(chan struct{})
+	set.endEarlierBridge(u)
 	node := set.nodeFor(u)
 	log := set.log
 	if u.isPreview {

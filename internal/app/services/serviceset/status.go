@@ -82,6 +82,7 @@ func (u *unit) status() ServiceStatus {
 	if last := stats.LastExit; !last.At.IsZero() {
 		s.LastExit = &ExitStatus{At: last.At.UTC(), Reason: last.Reason, Lines: last.Lines}
 	}
+	s.Error = u.pause()
 	for _, i := range stats.Instances {
 		s.Instances = append(s.Instances, statusOfInstance(i))
 		if i.State == plugin.Running {

@@ -84,10 +84,20 @@ func (c *Change) enterCandidates() {
 // candidateFor returns what will serve as u, and whether that differs from what does now.
 func (c *Change) candidateFor(u *unit) (_ trial.Candidate, isNew bool) {
 	excused := func() bool { return u.wasUnhealthy || u.mayLackApplication() }
+	isFailing := func(old *unit) bool { return old.wasUnhealthy || old.Health() != nil }
+	predecessors := c.leaving()
+	excusedIfAdded := func() bool {
+		hasNoStandard := len(predecessors) == 0 && !c.terms.Strict
+		return hasNoStandard || u.mayLackApplication() || slices.ContainsFunc(predecessors, isFailing)
+	}
+
 	for _, r := range c.reloads {
 		if r.unit == u && r.candidate != nil {
 			candidate := *r.candidate
 			candidate.MayBeUnhealthy = func() bool { return excused() || r.candidate.MayBeUnhealthy() }
+			if slices.Contains(c.added, u) {
+				candidate.MayBeUnhealthy = excusedIfAdded
+			}
 			return candidate, true
 		}
 	}
@@ -99,13 +109,7 @@ func (c *Change) candidateFor(u *unit) (_ trial.Candidate, isNew bool) {
 			return trial.Candidate{Service: u, MayBeUnhealthy: excused}, true
 		}
 	}
-
-	isFailing := func(old *unit) bool { return old.wasUnhealthy || old.Health() != nil }
-	predecessors := c.leaving()
-	return trial.Candidate{Service: u, MayBeUnhealthy: func() bool {
-		hasNoStandard := len(predecessors) == 0 && !c.terms.Strict
-		return hasNoStandard || u.mayLackApplication() || slices.ContainsFunc(predecessors, isFailing)
-	}}, slices.Contains(c.added, u)
+	return trial.Candidate{Service: u, MayBeUnhealthy: excusedIfAdded}, slices.Contains(c.added, u)
 }
 
 func (c *Change) promoteWithoutTrial() {
@@ -238,10 +242,10 @@ func (u *unit) Exited() error {
 	if u.plugin == nil {
 		return nil
 	}
-	switch stats := u.plugin.Stats(); {
-	case stats.RolledBack != "":
-		return errors.New(stats.RolledBack)
-	case stats.Restarts > 0:
+	if reason := u.rolledBack(); reason != "" {
+		return errors.New(reason)
+	}
+	if stats := u.plugin.Stats(); stats.Restarts > 0 {
 		return fmt.Errorf("new process exited: %s", stats.LastExit.Reason)
 	}
 	return nil

@@ -34,11 +34,12 @@ type unit struct {
 	lastPorts    []uint16           // see portNumbers; only Set.reportHealth uses it
 
 	// A Change sets these.
-	onTrial       atomic.Bool // a failure concerns only the Change
-	wasUnhealthy  bool
-	inheritsPorts bool // a service that leaves has a working home page
-	isPreview     bool // see Change.startPreviews
-	change        atomic.Pointer[pluginChange]
+	onTrial         atomic.Bool // a failure concerns only the Change
+	wasUnhealthy    bool
+	inheritsPorts   bool // a service that leaves has a working home page
+	isPreview       bool // see Change.startPreviews
+	change          atomic.Pointer[pluginChange]
+	obsoleteRefusal atomic.Pointer[string] // see rolledBack
 
 	placeholder    bool                  // see Set.newPlaceholder
 	startErr       atomic.Pointer[error] // set while a start is to be retried
@@ -189,7 +190,7 @@ func (u *unit) reloadBy(ctx context.Context, method reloadMethod) error {
 // with. A plugin that was rolled back counts as changed.
 func (u *unit) changed(s *Service) (bool, error) {
 	next, err := u.fingerprint(s)
-	if u.plugin != nil && u.plugin.Stats().RolledBack != "" {
+	if u.rolledBack() != "" {
 		return true, err
 	}
 	u.mu.Lock()

@@ -110,8 +110,8 @@ func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result
 // checkVersion adds a failed check if a plugin does not run the version that is registered.
 func (u *unit) checkVersion(s *admin.Snapshot, stats plugin.Stats) {
 	name := "version " + u.Name
-	if stats.RolledBack != "" {
-		s.Advise(name, false, "", "the last reload was rolled back: fix or revert the new version, and reload: "+stats.RolledBack)
+	if reason := u.rolledBack(); reason != "" {
+		s.Advise(name, false, "", "the last reload was rolled back: fix or revert the new version, and reload: "+reason)
 		return
 	}
 

@@ -1,0 +1,188 @@
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// converting returns a version of the plugin "notes" that appends its number to the page, and exits at a newer format.
+func converting(t *testing.T, version int, then string) string {
+	const commands = `[ "$(cat format || echo 0)" -le %d ] || exit 1
+[ "$(cat format)" = %[1]d ] || { echo %[1]d >format; printf %[1]d >>index.html; }
+%s`
+	return scriptPlugin(t, "notes", fmt.Sprintf(commands, version, then))
+}
+
+// startNotes deploys version 1 of converting, and returns the service's directory.
+func startNotes(t *testing.T) (w *sitesWorld, dir string) {
+	w = sitesOnStockRouters(t)
+	w.follow("")
+	awaitStatus(t, w.dir, "no site to serve yet")
+	do(t, w.applying(w.notesSite(converting(t, 1, ""), ""))...)
+	w.awaitPage("app", "", "1")
+	return w, filepath.Join(w.dir, "sites/app/services/notes")
+}
+
+func wantInOutput(t *testing.T, output string, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if !strings.Contains(output, text) {
+			t.Errorf("output lacks %q:\n%s", text, output)
+		}
+	}
+}
+
+// TestReturnToACopy follows the recipe of docs/plugin-data.md.
+func TestReturnToACopy(t *testing.T) {
+	skipDeployments(t)
+	w, dir := startNotes(t)
+	out := try(t, "", w.applying(w.notesSite(converting(t, 2, ""), ""))...).stdout
+	kept := testkit.Must(filepath.Glob(dir + "/data.before-*"))[0]
+	wantInOutput(t, out, "its visitors wait while its data is copied (2 files, 1 MiB)", kept)
+	w.awaitPage("app", "", "12")
+	refused := try(t, "", "apply", "--rollback", "--yes", "--dir", w.dir)
+	wantInOutput(t, refused.stderr, "exited before it was ready", "the displaced files are in "+dir)
+	awaitStatus(t, w.dir, "up is ready", kept)
+
+	manual := string(testkit.Must(os.ReadFile("../../docs/plugin-data.md")))
+	recipe := regexp.MustCompile(`(?m)^    cd .*\n    (ln .*)\n    onelease (.*)$`).FindStringSubmatch(manual)
+	link := exec.Command("sh", "-c", regexp.MustCompile(`data\.before\S*`).ReplaceAllString(recipe[1], filepath.Base(kept)))
+	link.Dir = dir
+	testkit.Check(t, link.Run())
+	out = try(t, "", append(strings.Fields(recipe[2]), "--yes", "--dir", w.dir)...).stdout
+	wantInOutput(t, out, "the data returns to the copy "+kept, "Done: revision 1")
+	w.awaitPage("app", "", "1")
+	if left := testkit.Must(filepath.Glob(dir + "/data.before-*/index.html")); len(left) != 2 || string(testkit.Must(os.ReadFile(left[1]))) != "12" {
+		t.Errorf("copies = %q, want the converted data in the second of two", left)
+	}
+}
+
+func TestRollbackEndsATrial(t *testing.T) {
+	skipDeployments(t)
+	w, dir := startNotes(t)
+	stuck, args := make(chan string), w.applying(w.notesSite(converting(t, 2, "exec sleep 600"), ""))
+	go func() {
+		got := try(t, "", args...)
+		stuck <- got.stdout + got.stderr
+	}()
+	awaitStatus(t, w.dir, "paused for a release: the new version is starting")
+	time.Sleep(3 * time.Second) // the command shows a pause every 2 s
+
+	out := try(t, "", "apply", "--rollback", "--yes", "--dir", w.dir)
+	wantInOutput(t, out.stdout, "End the trial of revision 2", "Done: revision 1 is in force", dir+"/data.displaced-")
+	wantInOutput(t, <-stuck, "paused for a release", "reverted to revision 1: ended by apply --rollback")
+	w.awaitPage("app", "", "1")
+}
+
+// TestOtherFailuresLeaveTheData reverts revisions that would start version 2 in each way that there is.
+func TestOtherFailuresLeaveTheData(t *testing.T) {
+	skipDeployments(t)
+	w, dir := startNotes(t)
+	next := w.notesSite(converting(t, 2, ""), "")
+	wantUnchanged := func(when string) {
+		t.Helper()
+		if got := string(testkit.Must(os.ReadFile(dir + "/data/index.html"))); got != "1" {
+			t.Fatalf("data after %s = %q, want 1", when, got)
+		}
+	}
+	// This one fails only after the site has restarted, and version 2 has converted the data.
+	sibling := fmt.Sprintf("[[site.service]]\nname = 'sibling'\npath = %q\nsettings = { root = '/proc/self/cwd', port = 81 }\n",
+		scriptPlugin(t, "sibling", "(sleep 3; kill -KILL $$) &"))
+	failsAfterPlan(t, exitFailed, "exited", w.applying(strings.Replace(next, "name = 'app'", "name = 'app'\nmax-streams = 99", 1)+sibling))
+	wantUnchanged("a revision with a restart")
+	awaitStatus(t, w.dir, "up is ready")
+	if status := try(t, "", "status", "--dir", w.dir).stdout; strings.Contains(status, "rolled back") {
+		t.Errorf("status blames the innocent plugin:\n%s", status)
+	}
+
+	blog := siteTable("blog", page(t, "blog"))
+	do(t, append(w.applying(strings.Replace(blog, `"blog"`, `"app"`, 1)), "--drop", "data")...)
+	failsAfterPlan(t, exitFailed, "exited", w.applying(next+sibling))
+	wantUnchanged("the return of the service")
+
+	do(t, w.applying(blog)...)
+	failsAfterPlan(t, exitFailed, "exited", w.applying(blog+next+sibling))
+	wantUnchanged("the return of the site")
+
+	keys := filepath.Join(t.TempDir(), "other.dat")
+	do(t, "key", "generate", keys)
+	testkit.Check(t, os.Rename(filepath.Join(w.dir, "sites/app/destination.dat"), filepath.Join(w.dir, "moved.dat")))
+	dryRun := try(t, "", append(w.applying(blog + strings.Replace(next, "name = 'app'", fmt.Sprintf("name = 'app'\nkeys = %q", keys), 1))[:4], "--dry-run")...)
+	wantInOutput(t, dryRun.stderr, "holds the data of another Destination")
+
+	testkit.Check(t, os.Rename(filepath.Join(w.dir, "moved.dat"), filepath.Join(w.dir, "sites/app/destination.dat")))
+	do(t, w.applying(blog+next)...)
+	awaitStatus(t, w.dir, "up is ready")
+	wantInOutput(t, try(t, "", "status", "--site", "app", "--dir", w.dir).stdout, "copies from before releases")
+	if got := string(testkit.Must(os.ReadFile(dir + "/data/index.html"))); got != "12" {
+		t.Errorf("data after the site has returned = %q, want 12", got)
+	}
+}
+
+// TestSoakPause compares the pause of a release with a plain copy: make bench-pause.
+func TestSoakPause(t *testing.T) {
+	if os.Getenv("ONELEASE_SOAK") == "" {
+		t.Skip("set ONELEASE_SOAK, or run make bench-pause")
+	}
+	for _, c := range []struct{ files, size int }{{1, 1e9}, {100_000, 200}} {
+		t.Run(fmt.Sprint(c.files, " files"), func(t *testing.T) {
+			w, dir := startNotes(t)
+			content := make([]byte, min(c.size, 1e6))
+			new(rand.ChaCha8).Read(content)
+			for i := range c.files {
+				f := testkit.Must(os.OpenFile(testkit.WriteFile(t, fmt.Sprintf("%s/data/%d/%d", dir, i/100, i), "", 0o600), os.O_WRONLY, 0))
+				for range c.size / len(content) {
+					testkit.Must(f.Write(content))
+				}
+				testkit.Check(t, f.Close())
+			}
+			run := func(script string) time.Duration {
+				began := time.Now()
+				testkit.Check(t, exec.Command("sh", "-c", script, dir).Run())
+				return time.Since(began)
+			}
+			run(`sync -f "$0"`)
+
+			var plain, paused time.Duration
+			for version := 2; version <= 4; version++ {
+				copied := run(fmt.Sprintf(`cp -a "$0/data" "$0/plain-%d" && sync -f "$0"`, version))
+				pause := longestWait(w, w.applying(w.notesSite(converting(t, version, ""), "")))
+				load, _, _ := strings.Cut(string(testkit.Must(os.ReadFile("/proc/loadavg"))), " ")
+				t.Logf("cp -a and sync: %.1f s; pause: %.1f s; load average %s", copied.Seconds(), pause.Seconds(), load)
+				plain, paused = plain+copied, paused+pause
+				run(`sync -f "$0"`)
+			}
+			if ratio := paused.Seconds() / plain.Seconds(); ratio > 1.5 {
+				t.Errorf("the pauses took %.2f times as long as the plain copies, want at most 1.5", ratio)
+			}
+		})
+	}
+}
+
+// longestWait runs a command, and returns the longest time between two pages of a visitor that keeps asking.
+func longestWait(w *sitesWorld, args []string) (longest time.Duration) {
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: w.dial, DisableKeepAlives: true}}
+	url, done := "http://"+w.site("app").Destination, make(chan error, 1)
+	go func() { done <- program(w.t, args...).Run() }()
+	for last := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		hasExited := len(done) > 0
+		if response, err := client.Get(url); err == nil {
+			response.Body.Close()
+			longest, last = max(longest, time.Since(last)), time.Now()
+			if hasExited {
+				testkit.Check(w.t, <-done)
+				return longest
+			}
+		}
+	}
+}

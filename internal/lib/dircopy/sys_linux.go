@@ -1,0 +1,76 @@
+package dircopy
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Free returns the bytes that this user can still store in a directory, if that is known.
+func Free(dir string) (bytes int64, known bool) {
+	var stat unix.Statfs_t
+	err := unix.Statfs(dir, &stat)
+	reportsSize := stat.Blocks > 0 // some FUSE file systems do not
+	return int64(stat.Bavail) * int64(stat.Bsize), err == nil && reportsSize
+}
+
+func inodeOf(info fs.FileInfo) inode {
+	stat := info.Sys().(*syscall.Stat_t)
+	return inode{
+		id: [2]uint64{uint64(stat.Dev), stat.Ino}, isShared: stat.Nlink > 1 && !info.IsDir(),
+		uid: int(stat.Uid), gid: int(stat.Gid), bytes: stat.Blocks * 512,
+	}
+}
+
+// mountEscapes are those of proc_pid_mountinfo(5).
+var mountEscapes = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
+
+// hasMount reports whether anything is mounted on or below a path without links.
+func hasMount(dir string) bool {
+	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	field := " " + mountEscapes.Replace(dir)
+	return err != nil || strings.Contains(string(mounts), field+" ") || strings.Contains(string(mounts), field+"/")
+}
+
+func isReadable(path string) bool { return unix.Access(path, unix.R_OK) == nil }
+
+func makePipe(path string) error { return os.NewSyscallError("mkfifo", unix.Mkfifo(path, 0o600)) }
+
+// seekData moves both files to the first data of in from offset on, and returns its position and length.
+func seekData(out, in *os.File, offset, size int64) (start, length int64) {
+	start, err := in.Seek(offset, unix.SEEK_DATA)
+	if errors.Is(err, unix.ENXIO) {
+		return size, 0
+	}
+	if err != nil { // the file system does not report holes
+		return offset, size - offset
+	}
+	end, err := in.Seek(start, unix.SEEK_HOLE)
+	if err != nil {
+		end = size
+	}
+	_, _ = in.Seek(start, io.SeekStart) // cannot fail for a regular file
+	_, _ = out.Seek(start, io.SeekStart)
+	return start, end - start
+}
+
+// beginWriteback lets the disk work while the copy continues.
+func beginWriteback(f *os.File) {
+	_ = unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE) // Sync reports errors
+}
+
+const canSyncFileSystem = true
+
+func syncFileSystem(dir string) error {
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return os.NewSyscallError("syncfs", unix.Syncfs(int(f.Fd())))
+}

@@ -1,0 +1,26 @@
+//go:build !linux
+
+package dircopy
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+)
+
+// Free returns the bytes that this user can still store in a directory, if that is known.
+func Free(string) (bytes int64, known bool) { return 0, false }
+
+const canSyncFileSystem = false
+
+func inodeOf(info fs.FileInfo) inode {
+	return inode{uid: os.Geteuid(), gid: ownGroup, bytes: info.Size()}
+}
+
+func seekData(_, _ *os.File, offset, size int64) (start, length int64) { return offset, size - offset }
+
+func hasMount(string) bool        { return true }
+func isReadable(string) bool      { return true }
+func makePipe(string) error       { return errors.ErrUnsupported }
+func beginWriteback(*os.File)     {}
+func syncFileSystem(string) error { return errors.ErrUnsupported }

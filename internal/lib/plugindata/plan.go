@@ -1,0 +1,222 @@
+package plugindata
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/dircopy"
+)
+
+// reserve is the space that a copy must leave for the release, and for Onelease's own state.
+const reserve = 64 << 20
+
+// A Plan says how the data is copied for a release.
+type Plan struct {
+	dir Dir
+	dircopy.Size
+	// Linked are the folders elsewhere that are copied too, because the data links to them. Omitted are such folders
+	// for which there is no room.
+	Linked, Omitted []string
+	// GiveWay are the copies that MakeRoom removes for lack of room.
+	GiveWay []string
+	// From, if set, is the copy that replaces the data before the release starts.
+	From string
+}
+
+// Plan changes nothing, and fails if a copy would not fit. It follows no link to a hidden path.
+func (d Dir) Plan(hidden []string) (*Plan, error) {
+	data, _ := filepath.EvalSymlinks(d.Data()) // if it is missing, Restore comes first
+	tree := dircopy.Scan(data)
+	p := &Plan{dir: d, Size: tree.Size, Linked: d.linkedFolders(tree.Links, append(slices.Clone(hidden), data))}
+	extra := int64(reserve)
+	if d.has(nextName) {
+		target, _ := os.Readlink(d.path(nextName))
+		p.From = d.path(filepath.Base(target))
+		if !slices.Contains(slices.Concat(d.Kept(), d.Displaced()), p.From) {
+			return nil, fmt.Errorf("%s is no link to one of the copies beside it: correct or remove it", d.path(nextName))
+		}
+		extra += dircopy.Scan(p.From).Bytes
+	}
+
+	for _, folder := range p.Linked {
+		linked := dircopy.Scan(folder)
+		p.Bytes += linked.Bytes
+		p.Files += linked.Files
+	}
+	err := p.findRoom(p.Bytes + extra)
+	if err != nil && len(p.Linked) > 0 {
+		p.Size, p.Linked, p.Omitted = tree.Size, nil, p.Linked
+		err = p.findRoom(p.Bytes + extra)
+	}
+	return p, err
+}
+
+// findRoom sets p.GiveWay. The newest copy goes last.
+func (p *Plan) findRoom(needed int64) error {
+	d := p.dir
+	free, known := dircopy.Free(string(d))
+	if !known {
+		return nil
+	}
+	for _, path := range d.list(partialPrefix) {
+		free += dircopy.Scan(path).Bytes
+	}
+
+	p.GiveWay = nil
+	older := d.surplus(keptPrefix, 1)
+	for _, path := range d.withoutNext(slices.Concat(older, d.dated(displacedPrefix), d.dated(keptPrefix)[len(older):])) {
+		if free < needed {
+			free += dircopy.Scan(path).Bytes
+			p.GiveWay = append(p.GiveWay, path)
+		}
+	}
+	if free < needed {
+		return fmt.Errorf("a release needs %d MiB for a copy of %s, but at most %d MiB are free: make room, or do without the copy by setting unmanaged-data for this release only",
+			needed>>20, d.Data(), free>>20)
+	}
+	return nil
+}
+
+// linkedFolders returns the targets of the links that lead to a folder of the plugin's own.
+func (d Dir) linkedFolders(links, foreign []string) (folders []string) {
+	foreign = append(foreign, string(d))
+	if parent := filepath.Dir(string(d)); parent == ServicesDir(filepath.Dir(parent)) {
+		foreign = append(foreign, filepath.Dir(parent))
+	}
+	var taken []string
+	for _, path := range slices.DeleteFunc(foreign, func(path string) bool { return path == "" }) {
+		path, _ = filepath.Abs(path)
+		if resolved, err := filepath.EvalSymlinks(path); err == nil {
+			taken = append(taken, resolved)
+		}
+	}
+
+	for _, link := range links {
+		target, _ := filepath.EvalSymlinks(link)
+		info, err := os.Stat(target)
+		isPrivateDir := err == nil && info.IsDir() && dircopy.IsOwn(info) && info.Mode()&fs.ModeSticky == 0
+		overlaps := func(other string) bool { return isWithin(target, other) || isWithin(other, target) }
+		if isPrivateDir && !slices.ContainsFunc(taken, overlaps) {
+			folders, taken = append(folders, target), append(taken, target)
+		}
+	}
+	return folders
+}
+
+func isWithin(path, dir string) bool {
+	relative, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(relative)
+}
+
+// linkedPath returns where a copy has a linked folder. A link beside that, with originSuffix, says where it belongs.
+func linkedPath(copy string, i int) string {
+	return filepath.Join(copy, dircopy.Reserved+"linked-"+strconv.Itoa(i))
+}
+
+const originSuffix = ".origin"
+
+// linkedIn returns the Plan.Linked of a copy.
+func linkedIn(copy string) (folders []string) {
+	for {
+		folder, err := os.Readlink(linkedPath(copy, len(folders)) + originSuffix)
+		if err != nil {
+			return folders
+		}
+		folders = append(folders, folder)
+	}
+}
+
+// Notes describes what the operator may not expect.
+func (p *Plan) Notes() (notes []string) {
+	add := func(format string, paths ...string) {
+		if list := strings.Join(paths, ", "); list != "" {
+			notes = append(notes, fmt.Sprintf(format, list))
+		}
+	}
+	add("the data returns to the copy %s", p.From)
+	add("the copy includes the linked %s", p.Linked...)
+	add("there is no room to copy the linked %s, so a refusal does not restore that", p.Omitted...)
+	add("to make room for the copy, the release removes %s", p.GiveWay...)
+	return notes
+}
+
+// MakeRoom removes p.GiveWay, and the displaced directories but the last, so that a refusal leaves two. It returns
+// what it has removed.
+func (p *Plan) MakeRoom() (removed []string, err error) {
+	removed = slices.Concat(p.GiveWay, p.dir.withoutNext(p.dir.surplus(displacedPrefix, keptCopies-1)))
+	slices.Sort(removed)
+	removed = slices.Compact(removed)
+	return removed, p.dir.discard(removed...)
+}
+
+// Begin copies the data, which no process may be using. After an error the caller must call Restore.
+func (p *Plan) Begin(ctx context.Context, progress func(dircopy.Size)) error {
+	d, c := p.dir, dircopy.New(ctx, progress)
+	partial := d.newPath(partialPrefix)
+	err := errors.Join(os.MkdirAll(d.Data(), 0o700), os.Mkdir(partial, 0o700))
+	for i, folder := range p.Linked {
+		if err == nil {
+			err = errors.Join(c.Copy(linkedPath(partial, i), folder), os.Symlink(folder, linkedPath(partial, i)+originSuffix))
+		}
+	}
+	if err == nil {
+		err = c.Copy(partial, d.Data()+"/.") // it may be a link
+	}
+	if err == nil {
+		err = dircopy.Sync(partial)
+	}
+	if err == nil {
+		err = atomicfile.Move(partial, d.path(undoName))
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("copy the data: %w", err), d.discard())
+	}
+
+	if p.From == "" {
+		return nil
+	}
+	if err := d.revert(p.From, d.newPath(displacedPrefix)); err != nil {
+		return fmt.Errorf("return to %s: %w", p.From, err)
+	}
+	return nil
+}
+
+// Lend gives another Dir a copy of the data, if that fits, without the links by which a plugin could change the original.
+func (d Dir) Lend(ctx context.Context, to Dir) error {
+	from := d.Data()
+	if d.has(undoName) {
+		from = d.path(undoName)
+	}
+	from, _ = filepath.EvalSymlinks(from)
+	free, known := dircopy.Free(string(to))
+	lacksRoom := known && free < dircopy.Scan(from).Bytes+reserve
+	if from == "" || lacksRoom {
+		return nil
+	}
+	if err := dircopy.New(ctx, nil).Copy(to.Data(), from); err != nil {
+		return fmt.Errorf("copy the data: %w", err)
+	}
+
+	data, err := filepath.EvalSymlinks(to.Data())
+	for _, link := range dircopy.Scan(data).Links {
+		target, _ := filepath.EvalSymlinks(link)
+		info, statErr := os.Stat(target)
+		if statErr != nil || isWithin(target, data) || !dircopy.IsOwn(info) {
+			continue
+		}
+		if info.IsDir() {
+			err = errors.Join(err, os.Remove(link), os.Mkdir(link, 0o700))
+		} else {
+			err = errors.Join(err, os.Remove(link), dircopy.New(ctx, nil).Copy(link, target))
+		}
+	}
+	return err
+}
