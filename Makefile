@@ -19,7 +19,7 @@ CI_STAGES := quick privileged promises concurrent edges changes
 # This one runs on a virtual clock, so it can take the processor time that the others leave.
 CI_BACKGROUND_STAGE := long
 I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
-RELEASE_STAGES := race simulations released-pages roles page samclients $(I2PD_STAGES) units edge-units month board scale upgrade cross longrun
+RELEASE_STAGES := race simulations released-pages roles page samclients $(I2PD_STAGES) units edge-units month board scale upgrade all-changes cross longrun
 STAGES := $(RELEASE_STAGES)
 
 .PHONY: help
@@ -69,7 +69,7 @@ LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftst
 # Simulations are limited by the processor, so they run without the race detector.
 SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
 
-.PHONY: test-ci test-release test-upgrade test-cross
+.PHONY: test-ci test-release test-upgrade test-all-changes test-cross
 test-ci: ## The tests of .ci/run, which every change must pass; needs root
 	$(TESTLOG) covers $(CI_STAGES) $(CI_BACKGROUND_STAGE) $(RELEASE_STAGES)
 	nice -n 19 .ci/stages $(CI_BACKGROUND_STAGE) & status=0; .ci/stages $(CI_STAGES) || status=1; wait $$! && exit $$status
@@ -77,6 +77,7 @@ test-release: ## All tests that .ci/run leaves out, one stage at a time; STAGES=
 	.ci/install release
 	.ci/stages $(STAGES)
 test-upgrade: soak-upgrade
+test-all-changes: soak-changes
 test-cross: cross
 
 # The user cannot add to root's build cache, which the later stages need, so root compiles first.
@@ -251,6 +252,10 @@ bench: ## Merge and sign, packets per second against a bare loop, raft commits, 
 .PHONY: bench-apply
 bench-apply: ## Time and memory of onelease apply on three machines, up to 100,000 files and 1 GB
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 1h -v -run '^TestSoakApplyAtScale$$' ./cmd/onelease
+
+.PHONY: bench-pause
+bench-pause: ## The pause of a plugin's release with 1 GB and with 100,000 files, beside cp -a
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 1h -v -run '^TestSoakPause$$' ./cmd/onelease
 
 .PHONY: bench-i2pd
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers

@@ -1,6 +1,7 @@
 package changes
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -38,10 +39,15 @@ const (
 
 var kinds = []kind{proxy, static, plugin, sam}
 
-const homePort = 80
+const (
+	homePort = 80
+	// bookPort is that of the plugin bookName, which keeps its name, and so its data, from one definition to the other.
+	bookPort = 83
+	bookName = "book"
+)
 
 // ports are those that services may have, and that visitors try.
-var ports = []int{homePort, 81, 82}
+var ports = []int{homePort, 81, 82, bookPort}
 
 type service struct {
 	kind kind
@@ -54,6 +60,8 @@ type service struct {
 	path string
 	// friendsOnly gives a proxy an access list.
 	friendsOnly bool
+	// unmanaged gives up a plugin's data.
+	unmanaged bool
 	// defect is a fault of the service, on the machine defectOn or else on all.
 	defect   fault
 	defectOn string
@@ -110,6 +118,33 @@ func (s *site) serviceAt(port int) *service {
 	return nil
 }
 
+func (v service) called() string { return cmp.Or(v.name, v.path) }
+
+func (s *site) plugins() []service {
+	return slices.DeleteFunc(slices.Clone(s.services), func(v service) bool { return v.kind != plugin })
+}
+
+// hasPluginAt reports whether a site, which may be nil, has a plugin on a port.
+func (s *site) hasPluginAt(port int) bool {
+	return s != nil && slices.ContainsFunc(s.plugins(), func(v service) bool { return v.port == port })
+}
+
+// givingUpData returns a definition in which the plugins that next lacks are unmanaged, or nil if there are none.
+func (d definition) givingUpData(next definition) (result definition) {
+	d = d.clone()
+	for _, s := range d {
+		for i, v := range s.services {
+			successor := next.site(s.name)
+			isKept := successor != nil && slices.ContainsFunc(successor.plugins(), func(w service) bool { return w.called() == v.called() })
+			if v.kind == plugin && !isKept {
+				s.services[i].unmanaged = true
+				result = d
+			}
+		}
+	}
+	return result
+}
+
 // mayLosePage reports whether a change needs "--drop page": it closes a port, or a SAM program must connect first.
 func mayLosePage(from, to definition) bool {
 	for _, next := range to {
@@ -131,6 +166,8 @@ type generator struct {
 	machines int
 	command  command
 	texts    int
+	// book is the site that gets the plugin bookName if both definitions have it, and otherwise the first does.
+	book string
 }
 
 func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }
@@ -151,7 +188,22 @@ func (g *generator) pair() (a, b definition) {
 			b = append(b, second)
 		}
 	}
+	if g.book == "" {
+		return a, b
+	}
+
+	if a.site(g.book) == nil || b.site(g.book) == nil {
+		g.book = mainSite
+	}
+	for _, s := range []*site{a.site(g.book), b.site(g.book)} {
+		s.services = append(slices.Clone(s.services), g.newBook())
+	}
 	return a, b
+}
+
+func (g *generator) newBook() service {
+	g.texts++
+	return service{kind: plugin, name: bookName, port: bookPort, text: fmt.Sprint("book-", g.texts), path: "book"}
 }
 
 func (g *generator) site(name string) site {
@@ -186,7 +238,7 @@ func (g *generator) edit(s site) site {
 func (g *generator) services(site string, previous []service) []service {
 	all := []service{g.service(site, pick(g, kinds...), homePort)}
 	if g.oneIn(2) {
-		all = append(all, g.service(site, pick(g, proxy, static, plugin), pick(g, ports[1:]...)))
+		all = append(all, g.service(site, pick(g, proxy, static, plugin), pick(g, 81, 82)))
 	}
 
 	for i := range min(len(all), len(previous)) {
@@ -220,8 +272,9 @@ func (g *generator) service(site string, k kind, port int) service {
 // samText is the page of a site's SAM program, which is no part of a definition.
 func samText(site string) string { return site + "-sam" }
 
-// withFault returns next with a fault, or nil if that does not apply to a change from now.
-func (g *generator) withFault(f fault, now, next definition) definition {
+// withFault returns next with a step's fault, or nil if that does not apply to a change from now.
+func (g *generator) withFault(st step, now, next definition) definition {
+	f, inBook := st.fault, st.inBook
 	next = next.clone()
 	last := machineName(g.machines - 1)
 	breakHome := func(s *site, k kind, defect fault, machine string) {
@@ -231,6 +284,16 @@ func (g *generator) withFault(f fault, now, next definition) definition {
 			home.name = "broken"
 		}
 		s.services[0] = home
+	}
+	breakPlugin := func(machine string) {
+		if !inBook {
+			breakHome(&next[0], plugin, f, machine)
+			return
+		}
+		services := next.site(g.book).services
+		book := g.newBook()
+		book.defect, book.defectOn = f, machine
+		services[len(services)-1] = book
 	}
 	kept := func(is func(s site) bool) *site {
 		for _, s := range now {
@@ -243,9 +306,9 @@ func (g *generator) withFault(f fault, now, next definition) definition {
 
 	switch f {
 	case noStart, answers500, exitsLate:
-		breakHome(&next[0], plugin, f, pick(g, "", last))
+		breakPlugin(pick(g, "", last))
 	case killsHost:
-		breakHome(&next[0], plugin, f, last)
+		breakPlugin(last)
 	case brokenTarget:
 		breakHome(&next[0], proxy, f, last)
 	case otherSiteFails:

@@ -117,6 +117,9 @@ func (d *deployment) invite() {
 	})
 }
 
+// exitMark separates the processes in a machine's log.
+const exitMark = "--- the process has exited:"
+
 func (d *deployment) launch(m *machine) {
 	args := []string{"up", "--config", filepath.Join(m.home, "up.toml"), "--dir", m.state()}
 	if len(d.machines) > 1 {
@@ -127,13 +130,13 @@ func (d *deployment) launch(m *machine) {
 	}
 	cmd, exited := exec.Command(d.program, args...), make(chan struct{})
 	cmd.Dir, cmd.Stdout, cmd.Stderr = m.home, &m.log, &m.log
-	cmd.Env = append(os.Environ(), "TMPDIR="+m.home)
+	cmd.Env = append(os.Environ(), "TMPDIR="+m.home, "GOMAXPROCS=1", "GOGC=400") // many processes share the processor
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	testkit.Check(d.t, cmd.Start())
 	m.cmd, m.exited = cmd, exited
 	go func() {
 		err := cmd.Wait()
-		fmt.Fprintln(&m.log, "process exited:", err)
+		fmt.Fprintln(&m.log, exitMark, err)
 		close(exited)
 	}()
 	testkit.WriteFile(d.t, filepath.Join(m.home, "pid"), strconv.Itoa(cmd.Process.Pid), 0o600)
@@ -191,6 +194,7 @@ func (d *deployment) query(m *machine, args ...string) (string, error) {
 // configure writes a machine's own file.
 func (d *deployment) configure(m *machine, def definition) {
 	own := fmt.Sprintf("follow-revisions = true\nown-router = [{ name = \"a\", network = %q, bandwidth = 8192 }]\n", d.networkFile)
+	own += fmt.Sprintf("hops = 1\ntunnels = 2\ndrain-limit = %q\n", d.drainLimit) // longer tunnels would only cost time
 	testkit.WriteFile(d.t, filepath.Join(m.home, "up.toml"), own+d.render(def), 0o600)
 }
 
@@ -240,7 +244,7 @@ func (d *deployment) renderService(site string, v service) (text string) {
 	}
 	switch v.kind {
 	case plugin:
-		return text + fmt.Sprintf("path = %q", d.pluginFile(v))
+		return text + fmt.Sprintf("path = %q, unmanaged-data = %t", d.pluginFile(v), v.unmanaged)
 	case static:
 		index := testkit.WriteFile(d.t, filepath.Join(d.dir, v.text, v.path, "index.html"), v.text, 0o644)
 		return text + fmt.Sprintf(`builtin = "site", settings = { port = %d, root = %q }`, v.port, filepath.Dir(index))
@@ -285,8 +289,8 @@ func (d *deployment) pluginFile(v service) string {
 	if _, err := os.Stat(path); err == nil {
 		return path
 	}
-	trailer := fmt.Sprintf("%d %q %q %q", v.port, v.text, v.defect, v.defectOn)
-	return testkit.WriteFile(d.t, path, fmt.Appendf(bytes.Clone(d.plugin), "%-128s", trailer), 0o755)
+	script := fmt.Sprintf("#!/bin/sh\nexec %q %d %q %q %q\n", d.plugin, v.port, v.text, v.defect, v.defectOn)
+	return testkit.WriteFile(d.t, path, script, 0o755)
 }
 
 // provideTargets starts a proxy's target on each machine, and returns the name of its socket.

@@ -6,6 +6,10 @@
 // After each step it compares what visitors get, the status and the replicated state with those of a fresh start of the
 // definition that the command has reported as in force. A failure prints the seed, the definitions and the logs.
 //
+// The plugins convert their data, and a visitor keeps posting notes to them. Each acknowledged note must afterwards be
+// served, or lie in a directory that a command has named. A refused definition must leave no data converted, and no
+// process or service running.
+//
 // TestChanges is the quick form, and "make soak-changes" runs TestSoakChanges. To repeat one seed of that:
 //
 //	ONELEASE_SOAK=1 go test ./test/changes -run TestSoakChanges -first 17 -seeds 1

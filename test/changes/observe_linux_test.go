@@ -98,10 +98,10 @@ func (m *machine) status() (s status, err error) {
 }
 
 // isIncidental reports whether a check's result says nothing about the definition in force: it depends on the network
-// or on the time since the start, or reports the last reload.
+// or on the time since the start, or reports the last reload or data from earlier definitions.
 func isIncidental(check string) bool {
 	name, _, _ := strings.Cut(check[strings.LastIndex(check, "/")+1:], " ")
-	return slices.Contains([]string{"reload", "netdb", "builds", "reachability", "tolerance"}, name)
+	return slices.Contains([]string{"reload", "data", "netdb", "builds", "reachability", "tolerance"}, name)
 }
 
 const (
@@ -129,12 +129,15 @@ func (d *deployment) report() (f facts, addresses map[string]string) {
 			}
 			// The machines' SAM ports differ.
 			isExpected := c.Name == "settings" && strings.Contains(c.Text, "sam")
+			isExpected = isExpected || strings.HasSuffix(c.Name, "replication") // each machine has its own notes
 			if !c.OK && !isIncidental(c.Name) && !isExpected {
 				f[m.name+failing+c.Name] = c.Text
 			}
 		}
 		for _, dest := range s.Status.Overview.Destinations {
-			f[m.name+": destination "+dest.Name] = dest.State
+			if dest.State != "retired" { // the cluster keeps the keys of a removed site
+				f[m.name+": destination "+dest.Name] = dest.State
+			}
 		}
 		for _, site := range s.sites() {
 			addresses[site.Name] = site.Destination
@@ -250,7 +253,7 @@ func visit(ctx context.Context, visitor *onelease.Hosted, address string, port i
 	if _, err := visitor.Host().Lookup(ctx, address); err != nil {
 		return unreachable
 	}
-	page, err := get(ctx, visitor, address, port)
+	page, err := request(ctx, visitor, http.MethodGet, address, port, "/")
 	switch {
 	case err == nil:
 		return page
@@ -260,7 +263,7 @@ func visit(ctx context.Context, visitor *onelease.Hosted, address string, port i
 	return refused
 }
 
-func get(ctx context.Context, visitor *onelease.Hosted, address string, port int) (string, error) {
+func request(ctx context.Context, visitor *onelease.Hosted, method, address string, port int, path string) (string, error) {
 	conn, err := visitor.Host().DialContext(ctx, "i2p", fmt.Sprint(address, ":", port))
 	if err != nil {
 		return "", err
@@ -268,8 +271,9 @@ func get(ctx context.Context, visitor *onelease.Hosted, address string, port int
 	defer conn.Close()
 	deadline, _ := ctx.Deadline()
 	conn.SetDeadline(deadline)
+	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Now()) })()
 
-	fmt.Fprintf(conn, "GET / HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", address)
+	fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", method, path, address)
 	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return "", err

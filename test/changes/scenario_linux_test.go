@@ -26,7 +26,9 @@ type scenario struct {
 	seed     uint64
 	machines int
 	command  command
-	steps    []step
+	// book is as in generator. If it is empty, data is released only where plugins happen to keep their name.
+	book  string
+	steps []step
 }
 
 func (s scenario) String() string {
@@ -34,13 +36,15 @@ func (s scenario) String() string {
 }
 
 func (s scenario) generator() *generator {
-	return &generator{Rand: rand.New(rand.NewPCG(s.seed, 0)), machines: s.machines, command: s.command}
+	return &generator{Rand: rand.New(rand.NewPCG(s.seed, 0)), machines: s.machines, command: s.command, book: s.book}
 }
 
 // A step tries to leave the definition in force for the other one.
 type step struct {
 	// fault, if any, is added to the other definition.
 	fault fault
+	// inBook puts the fault of a plugin into the one named bookName.
+	inBook bool
 	// rollback uses "apply --rollback". It must follow a change.
 	rollback bool
 	// choose, before a rollback, moves a live copy to a machine that the earlier list lacks.
@@ -85,6 +89,11 @@ type run struct {
 	liveCopies map[string]string
 	// restarts counts those of the current step.
 	restarts int
+	ledger   ledger
+	// named receives the checks that the operator reads after a crash.
+	named transcript
+	// refusing are the machines that have refused the current step.
+	refusing []*machine
 }
 
 // run calls started once both definitions have had their fresh start.
@@ -101,6 +110,12 @@ func (s scenario) run(t *testing.T, w *world, started func()) {
 	r.starts[r.other.String()]()
 	started()
 
+	// A site of the machine's own file stays until a revision has named it.
+	if s.command == apply && slices.ContainsFunc(r.now, func(s site) bool { return r.other.site(s.name) == nil }) {
+		if r.apply("the first revision", step{}, r.now) != accepted {
+			t.Fatal("a revision that changes nothing was rejected")
+		}
+	}
 	for i, st := range s.steps {
 		began := time.Now()
 		r.take(fmt.Sprintf("step %d (%v)", i+1, st), st)
@@ -135,7 +150,7 @@ const (
 func (r *run) take(name string, st step) {
 	next := r.other
 	if st.fault != "" {
-		next = r.gen.withFault(st.fault, r.now, r.other)
+		next = r.gen.withFault(st, r.now, r.other)
 		if next == nil {
 			r.t.Fatalf("%s: the fault does not apply to these definitions", name)
 		}
@@ -148,14 +163,16 @@ func (r *run) take(name string, st step) {
 		r.holdStreams(st.hold)
 	}
 
-	r.restarts = 0
+	r.restarts, r.refusing = 0, r.deployment.machines
+	before, stopWriting := conversions(r.deployment.machines...), r.keepWriting(next)
 	var result outcome
 	if r.scenario.command == apply {
 		result = r.apply(name, st, next)
 	} else {
 		result = r.reload(st, next)
 	}
-	r.t.Logf("%s was %s", name, result)
+	stopWriting()
+	r.t.Logf("%s was %s; %d notes are acknowledged", name, result, len(r.ledger.notes))
 
 	isBroken := st.fault != "" && !st.fault.mayBeAccepted()
 	if result == accepted && isBroken {
@@ -167,10 +184,17 @@ func (r *run) take(name string, st step) {
 	}
 	r.render(r.now) // the operator undoes a refused edit of a file of clients
 	r.compare(fmt.Sprintf("%s was %s, but the result differs from a fresh start", name, result))
+	r.checkNotes(name)
+	if result == rejected {
+		r.checkNotConverted(name, before, r.refusing)
+	}
 
 	isGood := st.fault == "" || (st.fault == otherLimit && r.scenario.command == apply)
 	if result == rejected && isGood && st.kill == "" && !st.choose {
 		r.t.Fatalf("%s: a good definition was rejected", name)
+	}
+	if result == rejected && isGood && st.at < 0 {
+		r.t.Fatalf("%s: a kill has undone a confirmation", name)
 	}
 	if r.restarts > 0 && st.kill == "" && st.fault != killsHost {
 		r.t.Fatalf("%s: a process exited", name)
@@ -187,19 +211,35 @@ func (r *run) supervise() {
 	}
 }
 
+// These stages are at the end of a step.
+const (
+	// atVerdict is when the leader has confirmed or reverted a revision. For a reload it is the command's exit.
+	atVerdict = -1 - iota
+	// atData is when the victim has committed a release, or begins to restore its data.
+	atData
+)
+
 // killStages is the number of stages that hasReached knows.
 func killStages(machines int) int { return machines + 3 }
 
+var (
+	dataEvent = regexp.MustCompile(`release committed|restoring the data`)
+	verdict   = regexp.MustCompile(`deployment (confirmed|reverted)`)
+)
+
 // hasReached reports whether a command has reached a stage. For apply these are the copying, the plan's end and the turn of
 // each machine. A reload prints no progress, so each line of the machine's log is one. The command's exit reaches all.
-func (r *run) hasReached(stage int, output, log string) bool {
-	if r.scenario.command == reload {
-		return strings.Count(log, "\n") >= stage
-	}
-	switch stage {
-	case 0:
+func (r *run) hasReached(stage int, output string, victim *machine, logs map[*machine]string) bool {
+	switch {
+	case stage == atData:
+		return dataEvent.MatchString(logs[victim])
+	case stage == atVerdict:
+		return slices.ContainsFunc(slices.Collect(maps.Values(logs)), verdict.MatchString)
+	case r.scenario.command == reload:
+		return strings.Count(logs[victim], "\n") >= stage
+	case stage == 0:
 		return strings.Contains(output, "Copying")
-	case 1:
+	case stage == 1:
 		return strings.Count(output, "\n") > 1
 	}
 	return strings.Count(output, "Deploying to") >= stage-1
@@ -212,7 +252,17 @@ func (r *run) execute(m, victim *machine, stage int, args ...string) (output str
 	cmd := r.deployment.command(m, args...)
 	cmd.Stdout = io.MultiWriter(&out, &r.commands)
 	cmd.Stderr = cmd.Stdout
-	logged := len(m.log.String())
+	logged := map[*machine]int{}
+	for _, m := range r.deployment.machines {
+		logged[m] = len(m.log.String())
+	}
+	newLogs := func() map[*machine]string {
+		logs := map[*machine]string{}
+		for m, n := range logged {
+			logs[m] = m.log.String()[n:]
+		}
+		return logs
+	}
 	testkit.Check(r.t, cmd.Start())
 	exited := make(chan error, 1)
 	go func() { exited <- cmd.Wait() }()
@@ -224,7 +274,7 @@ func (r *run) execute(m, victim *machine, stage int, args ...string) (output str
 			running = false
 		case <-time.After(pollInterval / 10):
 		}
-		if victim != nil && (!running || r.hasReached(stage, out.String(), m.log.String()[logged:])) {
+		if victim != nil && (!running || r.hasReached(stage, out.String(), victim, newLogs())) {
 			fmt.Fprintf(&r.commands, "(%s is killed)\n", victim.name)
 			victim.kill()
 			victim = nil
@@ -253,7 +303,7 @@ var rejection = regexp.MustCompile(`nothing was changed|was reverted`)
 
 // apply deploys a definition. If the command cannot know the outcome, the status tells it.
 func (r *run) apply(name string, st step, next definition) outcome {
-	args := []string{"apply", "--yes", "--drop", "accesslist", "--drop", "one-at-a-time"}
+	args := []string{"apply", "--yes", "--drop", "accesslist", "--drop", "one-at-a-time", "--drop", "data"}
 	if st.rollback {
 		args = append(args, "--rollback")
 	} else {
@@ -325,30 +375,59 @@ func (r *run) awaitRevision() (number int) {
 
 // reload edits and reloads one machine after another. After a refusal, it restores the files of all that it has edited.
 func (r *run) reload(st step, next definition) outcome {
+	mustReload := func(m *machine, def definition) {
+		r.configure(m, def)
+		if output, code := r.execute(m, nil, 0, "reload"); code != 0 {
+			r.t.Fatalf("%s refuses a good file: %s", m.name, output)
+		}
+	}
+	// A reload does not hide data, so the operator follows the advice of its error.
+	giveUpData := func(m *machine, from, to definition) bool {
+		def := from.givingUpData(to)
+		if def != nil {
+			mustReload(m, def)
+		}
+		return def != nil
+	}
+
 	for i, m := range r.deployment.machines {
 		var victim *machine
 		if m.name == st.kill {
 			victim = m
 		}
+		gaveUp := giveUpData(m, r.now, next)
 		r.configure(m, next)
 		_, code := r.execute(m, victim, st.at, "reload")
-		if victim != nil { // it starts with the edited file
-			r.supervise()
-		}
-		if code == 0 || victim != nil {
+		if code == 0 || (victim != nil && st.fault == "") {
+			r.supervise() // a victim starts with the edited file
 			continue
 		}
 
 		r.configure(m, r.now)
+		r.refusing = []*machine{m}
+		if victim != nil && len(r.deployment.machines) > 1 { // the fault may be another machine's
+			r.refusing = nil
+		}
+		r.supervise()
+		if gaveUp && victim == nil {
+			mustReload(m, r.now)
+		}
 		for _, earlier := range r.deployment.machines[:i] {
-			r.configure(earlier, r.now)
-			if output, code := r.execute(earlier, nil, 0, "reload"); code != 0 {
-				r.t.Fatalf("%s refuses its previous file: %s", earlier.name, output)
-			}
+			r.await(earlier.name+" is not ready", earlier.problems)
+			giveUpData(earlier, next, r.now)
+			mustReload(earlier, r.now)
 		}
 		return rejected
 	}
 	return accepted
+}
+
+// problems returns why a machine is not ready, or nil.
+func (m *machine) problems() []string {
+	if s, err := m.status(); !s.Ready {
+		return []string{fmt.Sprint(s.Checks, err)}
+	}
+	return nil
 }
 
 // siteFlag returns the arguments with which a cluster command selects a site.
@@ -426,6 +505,9 @@ func (r *run) compare(what string) {
 		r.supervise()
 		report, addresses := r.report()
 		if problems := report.differences(want.report); len(problems) > 0 {
+			return problems
+		}
+		if problems := r.survivors(); len(problems) > 0 {
 			return problems
 		}
 		if problems := r.pages(addresses).differences(want.pages); len(problems) > 0 {

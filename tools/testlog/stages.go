@@ -19,6 +19,7 @@ var owners = []struct {
 	pattern *regexp.Regexp
 }{
 	{"upgrade", regexp.MustCompile(` TestSoakUpgrade$`)},
+	{"all-changes", regexp.MustCompile(` TestSoakChanges$`)},
 	{soak, regexp.MustCompile(` TestSoak`)},
 
 	{"longrun", regexp.MustCompile(`^test/wan/.* TestLongRun$`)},

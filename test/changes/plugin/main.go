@@ -1,5 +1,8 @@
-// Command plugin serves one page for the tests of package changes. They append a line to its program, so that each
-// version is another file: the port, the page's text, a defect, and the machine that has the defect.
+// Command plugin serves one page for the tests of package changes, and stores what visitors post. Each version is a
+// script that runs it with a port, the page's text, a defect, and the machine that has the defect.
+//
+// The text is also the format of its data, which it converts at its start: each note begins with it. The file "formats"
+// has a line for each conversion.
 package main
 
 import (
@@ -17,23 +20,20 @@ import (
 	"github.com/onelease/onelease/backend"
 )
 
-const (
-	// trailerSize is the length of the appended line.
-	trailerSize = 128
-	// defectDelay puts a late defect into the probation.
-	defectDelay = time.Second
-)
+// defectDelay puts a late defect into the probation, even if waiting visitors shorten that.
+const defectDelay = 400 * time.Millisecond
+
+var dir = os.Getenv("STATE_DIRECTORY")
 
 func main() {
-	var port uint16
-	var text, defect, machine string
-	if _, err := fmt.Fscanf(trailer(), "%d %q %q %q", &port, &text, &defect, &machine); err != nil {
-		log.Fatal(err)
-	}
-	home, _, found := strings.Cut(os.Getenv("STATE_DIRECTORY"), "/state/")
+	port, err := strconv.ParseUint(os.Args[1], 10, 16)
+	check(err)
+	text, defect, machine := os.Args[2], os.Args[3], os.Args[4]
+	home, _, found := strings.Cut(dir, "/state/")
 	if !found || !strings.HasSuffix(home, machine) {
 		defect = ""
 	}
+	convert(text)
 
 	switch defect {
 	case "plugin does not start":
@@ -43,23 +43,59 @@ func main() {
 	case "plugin kills its host":
 		time.AfterFunc(defectDelay, func() { killHost(home) })
 	}
-	backend.Serve(backend.HTTP(port, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if defect == "plugin answers 500" {
-			w.WriteHeader(http.StatusInternalServerError)
+	backend.Serve(backend.HTTP(uint16(port), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case format() != text:
+			http.Error(w, "the data has the format "+format(), http.StatusInternalServerError)
+		case r.Method == http.MethodPost:
+			appendLine("notes", text+" "+r.URL.RawQuery)
+			io.WriteString(w, "stored")
+		case defect == "plugin answers 500":
+			http.Error(w, text, http.StatusInternalServerError)
+		default:
+			io.WriteString(w, text)
 		}
-		io.WriteString(w, text)
 	})))
 }
 
-func trailer() io.Reader {
-	program, err := os.Open("/proc/self/exe")
+func check(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	if _, err := program.Seek(-trailerSize, io.SeekEnd); err != nil {
-		log.Fatal(err)
+}
+
+func lines(name string) []string {
+	content, _ := os.ReadFile(filepath.Join(dir, name))
+	return strings.FieldsFunc(string(content), func(r rune) bool { return r == '\n' })
+}
+
+func appendLine(name, line string) {
+	f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
+	check(err)
+	defer f.Close()
+	_, err = fmt.Fprintln(f, line)
+	check(err)
+}
+
+func format() string {
+	all := append([]string{""}, lines("formats")...)
+	return all[len(all)-1]
+}
+
+// convert drops the notes of any other format than the stored one, as a real conversion would not find them.
+func convert(to string) {
+	from := format()
+	if from == to {
+		return
 	}
-	return program
+	var notes []byte
+	for _, line := range lines("notes") {
+		if note, ok := strings.CutPrefix(line, from+" "); ok {
+			notes = fmt.Appendln(notes, to, note)
+		}
+	}
+	check(os.WriteFile(filepath.Join(dir, "notes"), notes, 0o600))
+	appendLine("formats", to)
 }
 
 // killHost kills the parent process, provided that it is the one that the test has started in home.

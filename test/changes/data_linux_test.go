@@ -1,0 +1,195 @@
+package changes
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// writeInterval is the delay between a writer's posts to one port.
+const writeInterval = 400 * time.Millisecond
+
+// A ledger holds the notes that plugins have acknowledged.
+type ledger struct {
+	mu    sync.Mutex
+	sent  int
+	notes []string
+}
+
+func (l *ledger) next() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sent++
+	return fmt.Sprint("note-", l.sent)
+}
+
+func (l *ledger) add(note string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.notes = append(l.notes, note)
+}
+
+// keepWriting has a visitor post to each port on which either definition has a plugin, until stop is called. It returns
+// once those in force have stored a note.
+func (r *run) keepWriting(next definition) (stop func()) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	_, addresses := r.report()
+	visitor := r.openVisitor("writer")
+	var writers sync.WaitGroup
+	var awaited []chan struct{}
+	for _, s := range r.now {
+		for _, port := range ports {
+			isInForce := s.hasPluginAt(port)
+			if !isInForce && !next.site(s.name).hasPluginAt(port) {
+				continue
+			}
+			stored := make(chan struct{})
+			if isInForce {
+				awaited = append(awaited, stored)
+			}
+			noteStored := sync.OnceFunc(func() { close(stored) })
+			writers.Go(func() {
+				for ; ctx.Err() == nil; time.Sleep(writeInterval) {
+					note := r.ledger.next()
+					ctx, cancel := context.WithTimeout(ctx, visitTimeout)
+					if page, _ := request(ctx, visitor, http.MethodPost, addresses[s.name], port, "/?"+note); page == "200 stored" {
+						r.ledger.add(note)
+						noteStored()
+					}
+					cancel()
+				}
+			})
+		}
+	}
+	stop = sync.OnceFunc(func() {
+		cancel()
+		writers.Wait()
+		visitor.Close()
+	})
+	r.t.Cleanup(stop)
+
+	for _, stored := range awaited {
+		select {
+		case <-stored:
+		case <-time.After(settleTimeout):
+			r.t.Fatal("a plugin stores no note")
+		}
+	}
+	return stop
+}
+
+// serviceDirs returns the directories of the services that a machine has or had.
+func (m *machine) serviceDirs() []string {
+	main, _ := filepath.Glob(filepath.Join(m.state(), "services", "[a-z]*"))
+	others, _ := filepath.Glob(filepath.Join(m.state(), "sites", "*", "services", "[a-z]*"))
+	return append(main, others...)
+}
+
+func (m *machine) dataDir(site string, v service) string {
+	if site == mainSite {
+		return filepath.Join(m.state(), "services", v.called(), "data")
+	}
+	return filepath.Join(m.state(), "sites", site, "services", v.called(), "data")
+}
+
+// conversions returns the formats that the data of each service has had, by the file that lists them.
+func conversions(machines ...*machine) facts {
+	f := facts{}
+	for _, m := range machines {
+		for _, dir := range m.serviceDirs() {
+			path := filepath.Join(dir, "data", "formats")
+			if formats, err := os.ReadFile(path); err == nil {
+				f[path] = string(formats)
+			}
+		}
+	}
+	return f
+}
+
+// checkNotConverted fails if a refused definition has changed data that existed before.
+func (r *run) checkNotConverted(name string, before facts, machines []*machine) {
+	for path, formats := range conversions(machines...) {
+		if was, existed := before[path]; existed && formats != was {
+			r.t.Fatalf("%s was rejected, but %s = %q, want %q", name, path, formats, was)
+		}
+	}
+}
+
+// checkNotes fails unless each acknowledged note is served, or lies in a directory that a command has named. It also
+// fails if copies pile up.
+func (r *run) checkNotes(name string) {
+	found := map[string]bool{}
+	collect := func(dir, format string) {
+		content, _ := os.ReadFile(filepath.Join(dir, "notes"))
+		for line := range strings.Lines(string(content)) {
+			if own, note, _ := strings.Cut(strings.TrimSpace(line), " "); own == format || format == "" {
+				found[note] = true
+			}
+		}
+	}
+
+	for _, m := range r.deployment.machines {
+		s, _ := m.status()
+		if r.restarts > 0 { // the command may have died, or missed a machine
+			fmt.Fprintln(&r.named, s.Checks)
+		}
+		named := r.commands.String() + r.named.String()
+		for _, site := range r.now {
+			for _, v := range site.plugins() {
+				collect(m.dataDir(site.name, v), v.text)
+			}
+		}
+		for _, dir := range m.serviceDirs() {
+			all, _ := filepath.Glob(filepath.Join(dir, "data*"))
+			for _, path := range all {
+				if slices.ContainsFunc([]string{":", ",", ";", "\n", "}", " "}, func(end string) bool { return strings.Contains(named, path+end) }) {
+					collect(path, "")
+				}
+			}
+			for _, kind := range []string{"data.before-*", "data.displaced-*"} {
+				if copies, _ := fs.Glob(os.DirFS(dir), kind); len(copies) > 2 {
+					r.t.Fatalf("after %s, %s has the copies %q, want at most two", name, dir, copies)
+				}
+			}
+		}
+	}
+	for _, note := range r.ledger.notes {
+		if !found[note] {
+			r.t.Fatalf("after %s, %s is neither served nor in a directory that a command has named", name, note)
+		}
+	}
+}
+
+// survivors describes the processes and services that run although the definition in force lacks them.
+func (r *run) survivors() (problems []string) {
+	var plugins, services int
+	for _, s := range r.now {
+		plugins, services = plugins+len(s.plugins()), services+len(s.services)
+	}
+	var environments []byte
+	files, _ := filepath.Glob("/proc/[0-9]*/environ")
+	for _, file := range files {
+		content, _ := os.ReadFile(file)
+		environments = append(environments, content...)
+	}
+
+	for _, m := range r.deployment.machines {
+		if n := bytes.Count(environments, []byte("STATE_DIRECTORY="+m.state()+"/")); n != plugins {
+			problems = append(problems, fmt.Sprintf("%s has %d processes of plugins, want %d", m.name, n, plugins))
+		}
+		log := m.log.String()
+		log = log[max(0, strings.LastIndex(log, exitMark)):]
+		if n := strings.Count(log, "service started") - strings.Count(log, "service stopped"); n != services {
+			problems = append(problems, fmt.Sprintf("%s runs %d services, want %d", m.name, n, services))
+		}
+	}
+	return problems
+}
