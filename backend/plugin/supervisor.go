@@ -56,7 +56,7 @@ type Supervisor struct {
 	claim     *dirUser                  // see claimDir
 
 	// These fields are valid while Serve runs.
-	current  *spec // what restarts run; nil until there is something. Only run's goroutine uses it.
+	current  *spec // the version that restarts run, or nil. Only run's goroutine uses it.
 	log      *slog.Logger
 	node     backend.Node
 	ports    *portTable

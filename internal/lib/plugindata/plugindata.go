@@ -122,8 +122,8 @@ func (d Dir) Kept() []string { return slices.Concat(d.list(anyKeptPrefix), d.lis
 // Displaced returns the directories that restores have displaced, the oldest first.
 func (d Dir) Displaced() []string { return d.list(displacedPrefix) }
 
-// discard removes copies, so that a crash cannot leave a part of one under its name. What cannot be removed, such as
-// the files of another user, stays without blocking anything.
+// discard removes copies, so that a crash cannot leave a part of one under its name. Entries that cannot be removed, such as
+// the files of another user, stay without blocking anything.
 func (d Dir) discard(paths ...string) (err error) {
 	for _, path := range paths {
 		err = errors.Join(err, atomicfile.Move(path, d.newPath(partialPrefix)))

@@ -135,7 +135,7 @@ func (t *Trial) awaitProbation(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// shortProbationDivisor shortens a probation for which visitors wait. What remains catches a process that exits
+// shortProbationDivisor shortens a probation for which visitors wait. The rest catches a process that exits
 // right after its start.
 const shortProbationDivisor = 5
 
