@@ -35,14 +35,12 @@ type process struct {
 // start starts a long-running command. Readiness is awaited only before the next short-lived
 // command, so consecutive long-running commands start concurrently.
 func (r *Runner) start(ctx context.Context, command string, note Note) error {
-	r.started++
-	name := fmt.Sprintf("log-%d", r.started)
-	log, err := os.Create(filepath.Join(os.TempDir(), name))
+	log, err := os.CreateTemp("", "log-") // pages may share that directory
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	watched, ready := readinessCheck(command, r.Dir, filepath.Join(os.TempDir(), name+".sock"))
+	watched, ready := readinessCheck(command, r.Dir, log.Name()+".sock")
 	p := &process{command: command, log: log.Name(), ready: ready, exited: make(chan struct{})}
 	if ready == nil {
 		p.ready = p.hasPrinted

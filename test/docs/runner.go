@@ -36,7 +36,6 @@ type Runner struct {
 	Log func(format string, args ...any)
 
 	running []*process
-	started int    // number of processes started, including those that have exited
 	printed string // output of the last completed command
 }
 
