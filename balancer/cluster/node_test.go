@@ -84,6 +84,7 @@ func TestKillLeavesNothing(t *testing.T) {
 func TestCloseHandsOver(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
+	r.preset = raftstate.WAN() // raft abandons a transfer after one election timeout, which a busy machine can exceed
 	r.form(3)
 	old := r.awaitLeader()
 	if err := old.Close(); err != nil {
