@@ -112,7 +112,7 @@ func (t *Trial) awaitPages(ctx context.Context) error {
 		if err == nil || time.Since(began) >= t.Patience {
 			return err
 		}
-		if !retry.Sleep(ctx, t.Patience/attempts) {
+		if !retry.Sleep(ctx, min(t.Patience/attempts, time.Second)) {
 			return context.Cause(ctx)
 		}
 	}
