@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
@@ -46,6 +47,9 @@ type inode struct {
 // blockSize is the usual unit in which a file system allocates.
 const blockSize = 4096
 
+// roomFor returns the bytes that the copy of a file takes. It omits what is only preallocated.
+func roomFor(info fs.FileInfo) int64 { return min(inodeOf(info).bytes, info.Size()+blockSize) }
+
 // Scan describes a directory. Unreadable parts count as empty.
 func Scan(dir string) (t Tree) {
 	t.IsPinned = hasMount(dir)
@@ -69,7 +73,7 @@ func Scan(dir string) (t Tree) {
 			t.Links = append(t.Links, path)
 		}
 		if !seen[node.id] {
-			t.Bytes += min(node.bytes, info.Size()+blockSize) // a copy omits what is only preallocated
+			t.Bytes += roomFor(info)
 		}
 		if node.isShared {
 			seen[node.id] = true
@@ -191,18 +195,19 @@ func (c *Copier) copyFile(to, from string, info fs.FileInfo) (err error) {
 		}
 		c.copies[node.id] = to
 	}
-	in, err := os.Open(from)
+	const quick = syscall.O_NONBLOCK // saves package os the calls that set and clear it
+	in, err := os.OpenFile(from, os.O_RDONLY|quick, 0)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL|quick, 0o600)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, out.Close()) }()
 
-	size := info.Size()
+	size, total := info.Size(), c.done.Bytes+roomFor(info)
 	isSparse := inodeOf(info).bytes < size
 	for offset := int64(0); offset < size; {
 		length := size - offset
@@ -227,7 +232,7 @@ func (c *Copier) copyFile(to, from string, info fs.FileInfo) (err error) {
 	if isSparse {
 		err = out.Truncate(size)
 	}
-	return errors.Join(err, c.advance(0, 1))
+	return errors.Join(err, c.advance(total-c.done.Bytes, 1))
 }
 
 // maxSingleSyncs is the number of files up to which Sync flushes each. Flushing the file system is much faster for many,

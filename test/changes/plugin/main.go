@@ -15,13 +15,18 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/onelease/onelease/backend"
 )
 
-// defectDelay puts a late defect into the probation, even if waiting visitors shorten that.
-const defectDelay = 400 * time.Millisecond
+// A late defect follows the first request by defectDelay. That is within the probation, even if waiting visitors shorten
+// it. A trial that requests no page gets it after defectTimeout.
+const (
+	defectDelay   = 400 * time.Millisecond
+	defectTimeout = 4 * time.Second
+)
 
 var dir = os.Getenv("STATE_DIRECTORY")
 
@@ -35,15 +40,20 @@ func main() {
 	}
 	convert(text)
 
-	switch defect {
-	case "plugin does not start":
+	late := time.AfterFunc(defectTimeout, func() {
+		switch defect {
+		case "plugin exits on probation":
+			log.Fatal(defect)
+		case "plugin kills its host":
+			killHost(home)
+		}
+	})
+	noteRequest := sync.OnceFunc(func() { late.Reset(defectDelay) })
+	if defect == "plugin does not start" {
 		log.Fatal(defect)
-	case "plugin exits on probation":
-		time.AfterFunc(defectDelay, func() { log.Fatal(defect) })
-	case "plugin kills its host":
-		time.AfterFunc(defectDelay, func() { killHost(home) })
 	}
 	backend.Serve(backend.HTTP(uint16(port), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		noteRequest()
 		switch {
 		case format() != text:
 			http.Error(w, "the data has the format "+format(), http.StatusInternalServerError)
