@@ -81,6 +81,7 @@ func (m *upMachine) memory(field string) int64 {
 // randomFiles returns a directory of distinct files, a hundred in each subdirectory.
 func randomFiles(t *testing.T, count int, size int64) string {
 	root := t.TempDir()
+	testkit.WriteFile(t, filepath.Join(root, "index.html"), "home", 0o644) // a revision must not lose the home page
 	for i := range count {
 		dir := filepath.Join(root, strconv.Itoa(i/100))
 		testkit.Check(t, os.MkdirAll(dir, 0o755))
