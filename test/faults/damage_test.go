@@ -55,10 +55,10 @@ func (r *trial) startDamaged(m *mt.Machine, file string) (mustRejoin bool) {
 func TestEachDamagedFileHasARemedy(t *testing.T) {
 	for i, name := range []string{"first machine", "voter"} {
 		for _, damage := range testkit.Damages {
+			if isSample := i == 0 && damage.Name == "emptied"; !isSample && !isSoak() {
+				continue
+			}
 			t.Run(name+"/"+damage.Name, func(t *testing.T) {
-				if i > 0 || damage.Name != "emptied" {
-					soakOnly(t)
-				}
 				runWorld(t, func(t *testing.T, w *mt.World) {
 					r := startTrial(t, w, privateSeed)
 					r.damageEachFile(w.Machines[i], damage)
@@ -111,7 +111,6 @@ func (r *trial) restoration(m *mt.Machine) *clustermember.Restoration {
 
 // TestRestoreWaitsForTheLastMachine loses one machine after another, the backup's author first.
 func TestRestoreWaitsForTheLastMachine(t *testing.T) {
-	soakOnly(t)
 	runWorld(t, func(t *testing.T, w *mt.World) {
 		r := startTrial(t, w, 1)
 		m1 := w.Machines[0]

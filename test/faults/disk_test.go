@@ -15,13 +15,6 @@ const forGood = 24 * time.Hour
 
 func isSoak() bool { return os.Getenv("ONELEASE_SOAK") != "" }
 
-// soakOnly skips a test that adds little to the one which always runs.
-func soakOnly(t *testing.T) {
-	if !isSoak() {
-		t.Skip("set ONELEASE_SOAK, or run make soak-faults")
-	}
-}
-
 // A diskCase gives roles to m1, whose disk fails. It always owns the site.
 type diskCase struct {
 	leads      bool
@@ -35,13 +28,10 @@ var diskCases = map[string]diskCase{
 	"follower and owner":          {false, nil},
 }
 
-// forDiskCases runs test on three machines in each of the diskCases. Only the first runs outside a soak.
+// forDiskCases runs test on three machines in each of the diskCases.
 func forDiskCases(t *testing.T, test func(*testing.T, *mt.World, *mt.Site)) {
 	for name, c := range diskCases {
 		t.Run(name, func(t *testing.T) {
-			if !c.leads || c.oneAtATime == nil {
-				soakOnly(t)
-			}
 			runWorld(t, func(t *testing.T, w *mt.World) {
 				site := w.NewSite("notes", c.oneAtATime...)
 				w.StartCluster(3, site)
@@ -155,7 +145,6 @@ func TestSlowDisksCostNothing(t *testing.T) {
 
 // TestHungDiskReturns repairs the disk of a process that has left its work to the others.
 func TestHungDiskReturns(t *testing.T) {
-	soakOnly(t)
 	runNotes(t, "http", func(c *notesCluster) {
 		c.m1.StallDisk(2 * time.Minute)
 		c.expectMove(c.m2, mt.DiskHung, time.Minute)
@@ -167,7 +156,6 @@ func TestHungDiskReturns(t *testing.T) {
 
 // TestHungDiskWithoutSubstitute checks that a machine goes on serving a site that no other may serve.
 func TestHungDiskWithoutSubstitute(t *testing.T) {
-	soakOnly(t)
 	runWorld(t, func(t *testing.T, w *mt.World) {
 		site := w.NewSite("notes", "m1")
 		w.StartCluster(3, site)

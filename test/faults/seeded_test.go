@@ -20,7 +20,9 @@ func TestFaults(t *testing.T) {
 }
 
 func TestSoakFaults(t *testing.T) {
-	soakOnly(t)
+	if !isSoak() {
+		t.Skip("set ONELEASE_SOAK, or run make soak-faults")
+	}
 	runSeeds(t, 200)
 }
 

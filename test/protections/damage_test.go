@@ -20,9 +20,6 @@ import (
 func TestDamageCostsNoProtection(t *testing.T) {
 	for _, damage := range testkit.Damages {
 		t.Run(damage.Name, func(t *testing.T) {
-			if damage.Name != "emptied" && os.Getenv("ONELEASE_SOAK") == "" {
-				t.Skip("set ONELEASE_SOAK, or run make soak-faults")
-			}
 			run(t, func(w *world) {
 				p := w.startSite("").protect().renamed("wiki")
 				backup := p.backup()
