@@ -132,6 +132,9 @@ func (s *Supervisor) restore() (displaced string, err error) {
 func (s *Supervisor) undoRelease(reason error) error {
 	s.setPhase("restoring the data")
 	displaced, err := s.restore()
+	if len(plugindata.Dir(s.cfg.Dir).Kept()) > 0 {
+		reason = fmt.Errorf("%w; if this version needs older data, link data.next to a copy, as docs/plugin-data.md shows", reason)
+	}
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w; %w", reason, err)

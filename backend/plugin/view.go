@@ -48,7 +48,7 @@ func (s *Supervisor) confinementOf(spec *spec, socketDir string) *confinement {
 		return new(confinement)
 	}
 	settings, _ := tomlconf.ParseTable(spec.settings) // the plugin reports invalid ones
-	values := []any{settings}
+	var values []any
 	for _, variable := range spec.env {
 		_, value, _ := strings.Cut(variable, "=")
 		values = append(values, value)
@@ -58,10 +58,11 @@ func (s *Supervisor) confinementOf(spec *spec, socketDir string) *confinement {
 		shown = append(shown, plugindata.Dir(s.cfg.Dir).Data())
 	}
 
-	c := &confinement{named: confine.PathsIn(values...)}
+	c := &confinement{named: confine.PathsIn(settings, values)}
 	c.view = confine.NewView(s.hiddenPaths(spec), shown, c.named)
-	c.conflict = c.view.Conflict(!spec.mayRunUnconfined)
-	if c.conflict != "" && spec.mayRunUnconfined {
+	runsUnconfined := spec.mayRunUnconfined && c.view.LosesWrites(confine.PathsIn(values))
+	c.conflict = c.view.Conflict(!runsUnconfined)
+	if runsUnconfined {
 		c.view = nil
 	}
 	return c
@@ -105,7 +106,7 @@ func (i *instance) mentionConfinement(err error) error {
 // confinementProblem returns the value for InstanceStats.ConfinementProblem.
 func (i *instance) confinementProblem() string {
 	if path := i.lackedPath.Load(); path != nil && *path != "" {
-		return fmt.Sprintf("%s is newer than the confined plugin, which cannot open it: reload the plugin, and keep that file in a directory of its own", *path)
+		return fmt.Sprintf("%s is newer than the confined plugin, which cannot open it: restart Onelease, and keep that file in a directory of its own", *path)
 	}
 	return i.confinement.Load().conflict
 }

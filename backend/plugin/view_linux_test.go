@@ -115,6 +115,21 @@ func TestSavingComesBeforeConfinement(t *testing.T) {
 	}
 }
 
+func TestSearchedDirectoryKeepsTheConfinement(t *testing.T) {
+	t.Parallel()
+	c, key := besideKey(t, "serial")
+	c.Env, c.MayRunUnconfined = []string{"PYTHONPATH=" + filepath.Dir(key)}, true
+	r := start(t, c)
+	r.node.await(t, webPort).Close()
+	r.untilRunning()
+	if got := r.get("/file?"+key) == "content ok"; got == confine.Supported() {
+		t.Errorf("the key is readable = %v, with Landlock = %[1]v", got)
+	}
+	if got := r.confinementProblem(); confine.Supported() && !strings.Contains(got, "is confined, and cannot save") {
+		t.Errorf("problem = %q, want a warning about the directory", got)
+	}
+}
+
 func TestReplacedFileIsReported(t *testing.T) {
 	t.Parallel()
 	c, key := besideKey(t, "serial")

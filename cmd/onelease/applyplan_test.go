@@ -76,6 +76,11 @@ func TestPrintedDefinitionChangesOnlyTheEdit(t *testing.T) {
 		p.apply(p.definition)
 		p.awaitPage("blog", "", text)
 	}
+	link := filepath.Join(home, "link")
+	testkit.Check(t, os.Symlink(p.root, link))
+	p.write("index.html", "fourth")
+	p.apply(filepath.Join(link, "sites.toml"))
+	p.awaitPage("blog", "", "fourth")
 	p.expect(exitUsage, "damaged line", elsewhere("damaged.toml", strings.Replace(printed, "revision 1", "revision one", 1)))
 }
 

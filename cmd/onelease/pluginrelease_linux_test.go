@@ -51,7 +51,7 @@ func TestReturnToACopy(t *testing.T) {
 	wantInOutput(t, out, "its visitors wait while its data is copied (2 files, 1 MiB)", kept)
 	w.awaitPage("app", "", "12")
 	refused := try(t, "", "apply", "--rollback", "--yes", "--dir", w.dir)
-	wantInOutput(t, refused.stderr, "exited before it was ready", "the displaced files are in "+dir)
+	wantInOutput(t, refused.stderr, "exited before it was ready", "link data.next", "the displaced files are in "+dir)
 	awaitStatus(t, w.dir, "up is ready", kept)
 
 	manual := string(testkit.Must(os.ReadFile("../../docs/plugin-data.md")))
@@ -59,6 +59,7 @@ func TestReturnToACopy(t *testing.T) {
 	link := exec.Command("sh", "-c", regexp.MustCompile(`data\.before\S*`).ReplaceAllString(recipe[1], filepath.Base(kept)))
 	link.Dir = dir
 	testkit.Check(t, link.Run())
+	awaitStatus(t, w.dir, "remove the link "+dir+"/data.next")
 	out = try(t, "", append(strings.Fields(recipe[2]), "--yes", "--dir", w.dir)...).stdout
 	wantInOutput(t, out, "the data returns to the copy "+kept, "Done: revision 1")
 	w.awaitPage("app", "", "1")

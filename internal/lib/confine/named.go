@@ -144,6 +144,16 @@ func (v *View) follow(name string) (path string, exists bool) {
 	return path, true
 }
 
+// LosesWrites reports whether a conflict is reason enough to run the plugin unconfined. A directory among the paths
+// of its variables is not, since most of those are only searched, as for HOME and PYTHONPATH.
+func (v *View) LosesWrites(variables []string) bool {
+	return slices.ContainsFunc(v.unsavable, func(path string) bool {
+		info, err := os.Stat(path)
+		isDir := err == nil && info.IsDir()
+		return !isDir || !slices.Contains(variables, path)
+	})
+}
+
 // Conflict returns "" unless the View would keep a plugin from saving a named path. Otherwise it returns a warning
 // with the remedies, which says whether the plugin stays confined all the same.
 func (v *View) Conflict(staysConfined bool) string {
@@ -151,7 +161,8 @@ func (v *View) Conflict(staysConfined bool) string {
 		return ""
 	}
 	paths := strings.Join(v.unsavable, ", ")
-	const move = "move that to a directory of its own, outside Onelease's; or make it read-only with chmod a-w, and reload the plugin"
+	const move = "move that to an existing directory of its own, outside Onelease's; " +
+		"or, for a file that the plugin only reads, run chmod a-w on it and restart Onelease"
 	if staysConfined {
 		return fmt.Sprintf("the plugin is confined, and cannot save %s beside Onelease's secrets: %s; or set unconfined = true", paths, move)
 	}

@@ -119,6 +119,14 @@ func (d Dir) newPath(prefix string) string {
 // Kept returns the copies from before releases, the oldest first.
 func (d Dir) Kept() []string { return slices.Concat(d.list(anyKeptPrefix), d.list(trialName)) }
 
+// Next returns the operator's link to the copy that the next release starts from, or "".
+func (d Dir) Next() string {
+	if _, err := os.Readlink(d.path(nextName)); err != nil {
+		return ""
+	}
+	return d.path(nextName)
+}
+
 // Displaced returns the directories that restores have displaced, the oldest first.
 func (d Dir) Displaced() []string { return d.list(displacedPrefix) }
 
@@ -206,8 +214,8 @@ func (d Dir) Commit(program string) error {
 	if err == nil {
 		err = atomicfile.Replace(d.path(releaseName), []byte(program), 0o600)
 	}
-	if _, notLink := os.Readlink(d.path(nextName)); err == nil && notLink == nil {
-		err = os.Remove(d.path(nextName))
+	if link := d.Next(); err == nil && link != "" {
+		err = os.Remove(link)
 	}
 	if err != nil {
 		return err

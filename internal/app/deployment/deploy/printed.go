@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/app/deployment/safeguard"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A printed definition changes only what the operator has edited. It begins with a stamp, in comments that are no
@@ -113,7 +114,8 @@ func (m Machine) manifestInForce() (*revision.Manifest, error) {
 
 // isHere reports whether a place is the given path on this machine. A machine without a cluster has no name.
 func (m Machine) isHere(place revision.Place, path string) bool {
-	return place.Path == path && (place.Machine == "" || place.Machine == m.Name)
+	isSamePath := place.Path == path || userfile.Same(place.Path, path)
+	return isSamePath && (place.Machine == "" || place.Machine == m.Name)
 }
 
 // OutdatedLoss is the name with which an operator applies a printed definition although newer revisions exist.

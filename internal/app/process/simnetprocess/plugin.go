@@ -164,6 +164,7 @@ func (f *Config) printUsage(out io.Writer, services, address string) {
 	fmt.Fprintf(out, "The plugin runs on a private network, and is reloaded when %s changes.\n", userfile.Quote(f.Plugin.Service.Path))
 	fmt.Fprintf(out, "  URL         http://%s/\n  Address     %s\n", PluginHost, address)
 	fmt.Fprintf(out, "  HTTP proxy  %s\n  Data        %s\n", strings.Join(f.Proxy, ", "), data)
+	fmt.Fprintf(out, "Like real routers, the proxy sends the address as Host. A check of Origin needs %s in proxy.Filter's Names.\n", PluginHost)
 }
 
 // reloadChanges calls reload after each change of the files, until ctx is canceled.

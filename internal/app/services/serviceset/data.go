@@ -175,6 +175,9 @@ func (set *Set) checkData(s *admin.Snapshot) {
 		if isUnused {
 			parts = append(parts, fmt.Sprintf("no service uses the data in %s: give its plugin name = %q, or move that directory away", dir.Data(), name))
 		}
+		if dir.Next() != "" {
+			parts = append(parts, "any reload or release of the plugin will return to older data: unless you mean that, remove the link "+dir.Next())
+		}
 		if kept := dir.Kept(); len(kept) > 0 {
 			parts = append(parts, "copies from before releases: "+strings.Join(kept, ", "))
 		}
@@ -182,7 +185,7 @@ func (set *Set) checkData(s *admin.Snapshot) {
 			parts = append(parts, "files that restores have displaced: "+strings.Join(displaced, ", "))
 		}
 		if text := strings.Join(parts, "; "); text != "" {
-			s.Advise("data "+name, !isUnused, text, text)
+			s.Advise("data "+name, !isUnused && dir.Next() == "", text, text)
 		}
 	}
 }

@@ -77,7 +77,8 @@ func (c *Config) ConfinementNotes(secrets []string) (notes []string) {
 		named := confine.PathsIn(s.effectiveSettings(c.Plugins), s.Env)
 		hidden := slices.AppendSeq(c.hiddenWith(secrets), maps.Keys(userfile.ProtectedPaths()))
 		view := confine.NewView(hidden, []string{plugindata.Of(c.Dir, s.Name).Data()}, named)
-		if conflict := view.Conflict(s.Unconfined != nil); conflict != "" {
+		staysConfined := s.Unconfined != nil || !view.LosesWrites(confine.PathsIn(s.Env))
+		if conflict := view.Conflict(staysConfined); conflict != "" {
 			notes = append(notes, "service "+s.Name+": "+conflict)
 		}
 	}
