@@ -37,15 +37,15 @@ var owners = []struct {
 
 	{"released-pages", regexp.MustCompile(` TestReleasedPages$`)},
 	// The stage quick runs without root.
-	{"privileged", regexp.MustCompile(`/(statedir|plugindata)_linux_test.go | Test(Tutorial|RootActsAsTheOwner|KeyFileOnReadOnlyMount)$`)},
+	{"privileged", regexp.MustCompile(`/(statedir|plugindata)_linux_test\.go | Test(Tutorial|RootActsAsTheOwner|KeyFileOnReadOnlyMount)$`)},
 
 	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage$| TestLoginInABrowser$`)},
 	{"samclients", regexp.MustCompile(`^test/samclients/`)},
 	{"scale", regexp.MustCompile(`^test/faults/.* TestScale`)},
 	// .ci/run has time for the seeded faults, and for some simulations of each other kind.
-	{"long", regexp.MustCompile(`^test/faults/(seeded|distance)_test.go `)},
+	{"long", regexp.MustCompile(`^test/faults/(seeded|distance)_test\.go `)},
 	{"long", regexp.MustCompile(`^test/faults/.* Test(IdleClusterRefusesNobody|MostDistantVisitor|LiveCopyLeaves(DeadMachine|Minority))$`)},
-	{"long", regexp.MustCompile(`^test/protections/protections_test.go `)},
+	{"long", regexp.MustCompile(`^test/protections/protections_test\.go `)},
 	{"simulations", regexp.MustCompile(`^test/(faults|simulated|observer|overload|protections)/`)},
 	{"changes", regexp.MustCompile(`^test/changes/`)},
 	{"roles", regexp.MustCompile(`^test/roles/`)},
