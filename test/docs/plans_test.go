@@ -106,7 +106,7 @@ var plans = map[string]Plan{
 		{Of: "curl --fail", Again: true},
 		{Of: "onelease status", Prints: "1 more failure"},
 		{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
-		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
+		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on north, west"},
 	}},
 	"docs/abuse.md": {
 		Given: concat(edge, []string{

@@ -150,6 +150,7 @@ func TestHungDiskReturns(t *testing.T) {
 		c.expectMove(c.m2, mt.DiskHung, time.Minute)
 		c.m1.AwaitStatus("up is ready", "3 of 3 up")
 		insist(c.World, "the choice of m1", func() error { return c.m1.Choose(c.site) })
+		c.expectMove(c.m1, mt.Ordered, 5*time.Second)
 		c.expectHolders("m1", "m2", "m1")
 	})
 }
