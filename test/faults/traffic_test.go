@@ -122,7 +122,7 @@ func busiestLine(t *testing.T, machines int) float64 {
 	runWorld(t, func(t *testing.T, w *mt.World) {
 		site := w.NewSite("web")
 		w.StartCluster(machines, site)
-		c := newCrowd(w, site, 24, netprofile.Profile{})
+		c := newCrowd(w, site, 60, netprofile.Profile{}) // fewer could by chance meet mostly one machine
 		time.Sleep(10 * time.Second)
 
 		// sent returns what each machine sends while pages are requested at that rate, and until they have ended.
