@@ -173,8 +173,13 @@ func (p *process) quit() {
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
-// status describes how the process exited.
+// status describes how the process exited, or returns "still running".
 func (p *process) status() string {
+	select {
+	case <-p.exited:
+	default:
+		return "still running"
+	}
 	if p.err == nil {
 		return "exit status 0"
 	}
