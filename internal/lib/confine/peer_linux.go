@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Linux does not tell whether another process is confined, and the packaged units see no other process in /proc. So
+// Linux does not report whether another process is confined, and the packaged units see no other process in /proc. So
 // each confined program is marked with a hard limit, which its descendants inherit and cannot raise. RLIMIT_LOCKS
 // has had no other effect since Linux 2.4.25: see getrlimit(2).
 const (

@@ -53,7 +53,7 @@ func keys(t reflect.Type) (all []Key) {
 			Name: name, Flag: tag.Get("flag"), Value: tag.Get("value"), Comment: tag.Get("comment"),
 			Shown: tag.Get("shown") != "", Reload: tag.Get("reload") != "", Empty: tag.Get("empty"), Type: field.Type,
 		}
-		if field.Type.Kind() == reflect.Pointer { // it tells an omitted key from a zero value
+		if field.Type.Kind() == reflect.Pointer { // it distinguishes an omitted key from a zero value
 			key.Type = field.Type.Elem()
 		}
 		key.Default, key.Example = tomlValue(field.Type, tag.Get("default")), tomlValue(field.Type, tag.Get("example"))
