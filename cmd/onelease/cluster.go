@@ -402,7 +402,8 @@ func (i invitation) text(w io.Writer) { fmt.Fprintln(w, i.Token) }
 
 func (i invitation) explain(cmd *cobra.Command) {
 	if i.Role == string(pki.Machine) {
-		fmt.Fprintf(cmd.ErrOrStderr(), `This token admits %s until %s. It is worth the keys of all sites: keep it secret.
+		fmt.Fprintf(cmd.ErrOrStderr(), `This token admits %s until %s. Keep it secret:
+anyone with the token can obtain the private keys of all sites.
 On each new machine, add these flags to the same "onelease up" command:
   --cluster HOST:PORT --join FILE
 `, counted(i.Uses, "machine"), i.Expires.Format("2006-01-02 15:04 MST"))

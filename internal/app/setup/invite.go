@@ -69,7 +69,8 @@ func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintln(log, "The invitation is valid for an hour, and is worth the keys of all sites. Copy it to each machine, and run there:\n"+
+	fmt.Fprintln(log, "The invitation is valid for an hour. Anyone with it can obtain the private keys of all sites.\n"+
+		"Copy it to each machine, and run there:\n"+
 		"  onelease setup --cluster HOST:PORT --join FILE")
 	content, err := json.MarshalIndent(invitation{Token: strings.TrimSpace(string(token)), Addresses: addressesOf(status), Config: text, Revision: manifest}, "", "\t")
 	return append(content, '\n'), err

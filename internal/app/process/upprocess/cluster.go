@@ -150,7 +150,7 @@ func (c *Config) warnOfOpenToken() {
 		return
 	}
 	if info, err := os.Stat(c.Join); err == nil && !userfile.IsPrivate(c.Join, info) {
-		c.Logger.Warn("other users can read the token, which is worth the keys of all sites", "hint", "chmod 600 "+userfile.Quote(c.Join))
+		c.Logger.Warn("other users can read the token, and can obtain the private keys of all sites with it", "hint", "chmod 600 "+userfile.Quote(c.Join))
 	}
 }
 
