@@ -74,8 +74,24 @@ func TestPlansMatchPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, page := range pages {
-		if _, err := plans[page.Path].notes(Steps(page.Text)); err != nil {
+		steps := Steps(page.Text)
+		notes, err := plans[page.Path].notes(steps)
+		if err != nil {
 			t.Errorf("%s: %v", page.Path, err)
+			continue
+		}
+
+		hasOutput := false // whether the latest command is run
+		for i, step := range steps {
+			isSkipped := notes[i].Not != ""
+			switch {
+			case step.Command != "":
+				hasOutput = !isSkipped
+			case len(notes[i].Before) > 0:
+				hasOutput = true
+			case !isSkipped && !hasOutput:
+				t.Errorf("%s:%d: no command that is run prints %q; add a note to the plan", page.Path, step.Line, step.Start())
+			}
 		}
 	}
 }

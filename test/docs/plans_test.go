@@ -192,7 +192,13 @@ var plans = map[string]Plan{
 			}},
 		},
 	},
-	"docs/routers.md": {Notes: []Note{{Of: "onelease up", Not: "it needs a live site to replace, as in TestUpReplaces"}}},
+	"docs/routers.md": {Notes: []Note{
+		{Of: "onelease drain", Not: drainWaits},
+		{Of: "onelease undrain", Not: "it follows the drain; docs/quickstart.md runs it"},
+		{Of: "onelease up", Not: "it needs a live site to replace, as in TestUpReplaces"},
+	}},
+	"docs/upgrading.md":  {Notes: []Note{{Of: "sudo", Each: true, Not: "it needs the package and a cluster under systemd, as in packaging/testedge.sh"}}},
+	"docs/web-server.md": {Web: "127.0.0.1:8080"},
 	"docs/other-modes/direct.md": {Notes: []Note{
 		{Of: "onelease up", Each: true, Not: joinsPublic},
 		{Of: "onelease router", Each: true, Not: joinsPublic},
@@ -254,7 +260,11 @@ var plans = map[string]Plan{
 				`openssl s_client -connect 10.0.0.5:7656 -CAfile sam.pem -quiet -ign_eof -verify_return_error 2>/dev/null | grep RESULT=OK`,
 		}},
 	}},
-	"docs/troubleshooting.md": {Notes: []Note{{Of: "sudo onelease doctor", Each: true, Not: "packaging/testedge.sh runs the doctor after setup"}}},
+	"docs/troubleshooting.md": {Notes: []Note{
+		{Of: "sudo onelease doctor", Each: true, Not: "packaging/testedge.sh runs the doctor after setup"},
+		{Of: "ok    visit main", Not: "output of a skipped command"},
+		{Of: `"round_trip_seconds"`, Not: "a part of the report, which needs 50 visitors"},
+	}},
 	"docs/other-modes/doctor.md": {
 		Given: concat(cluster, joinCommands("frontend", "router-1", "/var/lib/onelease/router-1"), joinCommands("frontend", "router-2", "given/router-2"),
 			joinCommands("frontend", "router-3", "given/router-3"), joinCommands("backend", "web", "given/web"), []string{
