@@ -103,7 +103,9 @@ func (s *Supervisor) try(ctx context.Context, next *spec, a attempt) (*instance,
 	if err == nil {
 		err = a.judge(ctx, s.offer(i, a))
 	}
-	err = i.mentionConfinement(err)
+	if !trial.ConcernsAnother(err, i) {
+		err = i.mentionConfinement(err)
+	}
 
 	switch {
 	case err == nil && a.copy != nil:

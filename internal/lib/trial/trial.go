@@ -171,9 +171,24 @@ func (t *Trial) exited() error {
 	return nil
 }
 
+// A refusal is the failure of one candidate, which has a name because there may be others.
+type refusal struct {
+	candidate Candidate
+	reason    error
+}
+
+func (r *refusal) Error() string { return fmt.Sprintf("service %s: %v", r.candidate.Name, r.reason) }
+func (r *refusal) Unwrap() error { return r.reason }
+
 func (c Candidate) wrap(err error) error {
 	if c.Name == "" {
 		return err
 	}
-	return fmt.Errorf("service %s: %w", c.Name, err)
+	return &refusal{c, err}
+}
+
+// ConcernsAnother reports whether a verdict is the failure of another candidate than s.
+func ConcernsAnother(verdict error, s Service) bool {
+	r, ok := errors.AsType[*refusal](verdict)
+	return ok && r.candidate.Service != s
 }
