@@ -67,8 +67,8 @@ func (p *Process) dataLosses(next []SiteConfig) (losses []safeguard.Loss) {
 	return losses
 }
 
-// checkUnusedData warns of plugins' data in the directories of other sites than the given ones, as after a
-// restart without their tables. Each site warns of its own unused data.
+// checkUnusedData warns of plugins' data in the directories of other sites than the given ones, as after the
+// removal of their tables. Each site warns of its own unused data.
 func (p *Process) checkUnusedData(snap *admin.Snapshot, sites []*Site) {
 	for _, name := range storedSites(p.cfg.Dir) {
 		if slices.ContainsFunc(sites, func(s *Site) bool { return s.name == name }) {
