@@ -270,6 +270,32 @@ func TestAccessListHidesNoBrokenTarget(t *testing.T) {
 	}
 }
 
+// TestStartingPluginKeepsItsVisitors has a service on port 0, which is there before the plugin has opened its port.
+func TestStartingPluginKeepsItsVisitors(t *testing.T) {
+	s := newTestSite(t)
+	slow := s.service("plugin", "slow", 81, "plugin")
+	script := fmt.Sprintf("#!/bin/sh\nsleep 2\nexec %q\n", slow.Path)
+	slow.Path = testkit.WriteFile(t, filepath.Join(t.TempDir(), "slow"), script, 0o755)
+	s.start(s.service("site", "rest", 0, "rest"), slow)
+	testkit.Until(t, "the plugin's page", func() bool {
+		page := s.page(81)
+		if page == "rest" {
+			t.Fatal("the service on port 0 has served the plugin's port")
+		}
+		return page == "plugin"
+	})
+	s.expect("after the start", 82, "rest")
+}
+
+// TestFailedPluginHoldsUpNobody is its counterpart.
+func TestFailedPluginHoldsUpNobody(t *testing.T) {
+	s := newTestSite(t)
+	hung := Service{Name: "hung", Path: testkit.WriteFile(t, filepath.Join(t.TempDir(), "hung"), "#!/bin/sh\nexec sleep 3600\n", 0o755)}
+	hung.StartLimit = backend.Duration(time.Hour)
+	s.start(s.service("site", "rest", 0, "rest"), hung)
+	s.await(80, "rest")
+}
+
 // TestPluginsSwapPorts changes two plugins that stay, and whose versions share their holds.
 func TestPluginsSwapPorts(t *testing.T) {
 	s := newTestSite(t)

@@ -38,6 +38,10 @@ func (t *portTable) listenLocked(port uint16) error {
 
 // deliver passes a stream to the service that has its port, which may change while the stream waits.
 func (t *portTable) deliver(conn net.Conn, port uint16) {
+	if local, ok := conn.LocalAddr().(*i2p.Addr); ok && port == 0 {
+		<-t.started // it may be meant for a plugin
+		port = local.Port
+	}
 	for {
 		t.mu.Lock()
 		h, changed := cmp.Or(t.activeLocked(port), t.activeLocked(0)), t.changed

@@ -21,6 +21,7 @@ type portTable struct {
 	listeners map[uint16]net.Listener // the Node's ports for streams
 	changed   chan struct{}           // closed and replaced whenever holds may have become active or inactive
 	hostGone  chan struct{}           // closed when the Node has closed its ports
+	started   chan struct{}           // closed once the site's first plugins have opened their ports
 	handover  handover
 }
 
@@ -62,7 +63,7 @@ func (t *portTable) init(node backend.Node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.node, t.listeners = node, map[uint16]net.Listener{}
-	t.changed, t.hostGone = make(chan struct{}), make(chan struct{})
+	t.changed, t.hostGone, t.started = make(chan struct{}), make(chan struct{}), make(chan struct{})
 }
 
 // add adds a hold, unless another service has the port and keeps it.

@@ -155,6 +155,7 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	for _, u := range set.current() {
 		set.start(u)
 	}
+	go set.awaitFirstPorts(g.ctx, set.current())
 	set.changeMu.Unlock()
 	close(set.serving)
 	if !set.linked {
@@ -166,6 +167,19 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	set.mu.Lock()
 	defer set.mu.Unlock()
 	return g.err
+}
+
+// awaitFirstPorts keeps the service on port 0 from getting streams until the plugins have opened their ports, for up
+// to serveTimeout.
+func (set *Set) awaitFirstPorts(ctx context.Context, units []*unit) {
+	defer close(set.ports.started)
+	ctx, cancel := context.WithTimeout(ctx, serveTimeout)
+	defer cancel()
+	for _, u := range units {
+		if u.plugin != nil {
+			_ = u.awaitStart(ctx, true) // the status reports a failure
+		}
+	}
 }
 
 // stopIfIdle reports whether all services have returned. If they have, it marks the Set as stopped, so
