@@ -19,7 +19,7 @@ var (
 	program    = flag.String("program", "", "absolute `path` of the onelease to test, instead of this tree's")
 	firstSeed  = flag.Uint64("first", 1, "first seed of TestSoakChanges")
 	seeds      = flag.Uint64("seeds", 100, "number of seeds of TestSoakChanges")
-	maxRunning = flag.Int("scenarios", 8, "number of scenarios that run concurrently")
+	maxRunning = flag.Int("scenarios", 6, "number of scenarios that run concurrently")
 )
 
 // The timeouts only end a test that has failed.

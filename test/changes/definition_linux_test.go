@@ -310,6 +310,9 @@ func (g *generator) withFault(st step, now, next definition) definition {
 	case killsHost:
 		breakPlugin(last)
 	case brokenTarget:
+		if now[0].oneAtATime != nil && g.machines > 1 {
+			return nil // the last machine lacks the live copy, so its target may be off
+		}
 		breakHome(&next[0], proxy, f, last)
 	case otherSiteFails:
 		s := kept(func(s site) bool { return s.name != mainSite })

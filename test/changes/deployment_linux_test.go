@@ -128,7 +128,8 @@ func (d *deployment) launch(m *machine) {
 	if m != d.machines[0] {
 		args = append(args, "--join", filepath.Join(d.dir, "token"))
 	}
-	cmd, exited := exec.Command(d.program, args...), make(chan struct{})
+	// The network's routers run in this process. They stand for other computers, so busy machines must not delay them.
+	cmd, exited := exec.Command("nice", append([]string{"-n", "5", d.program}, args...)...), make(chan struct{})
 	cmd.Dir, cmd.Stdout, cmd.Stderr = m.home, &m.log, &m.log
 	cmd.Env = append(os.Environ(), "TMPDIR="+m.home, "GOMAXPROCS=1", "GOGC=400") // many processes share the processor
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

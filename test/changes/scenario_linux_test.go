@@ -1,6 +1,7 @@
 package changes
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -87,6 +88,9 @@ type run struct {
 	starts map[string]func() observation
 	// liveCopies holds the chosen machines, by site. Only "cluster choose" may change one.
 	liveCopies map[string]string
+	// isDisturbed means that a machine has been killed or has undone a reload. A new live copy may then be on another
+	// machine than after a fresh start.
+	isDisturbed bool
 	// restarts counts those of the current step.
 	restarts int
 	ledger   ledger
@@ -182,6 +186,8 @@ func (r *run) take(name string, st step) {
 		r.endLists(next)
 		r.now, r.other = next, r.now
 	}
+	undidReload := result == rejected && r.scenario.command == reload
+	r.isDisturbed = r.isDisturbed || r.restarts > 0 || undidReload
 	r.render(r.now) // the operator undoes a refused edit of a file of clients
 	r.compare(fmt.Sprintf("%s was %s, but the result differs from a fresh start", name, result))
 	r.checkNotes(name)
@@ -397,7 +403,8 @@ func (r *run) reload(st step, next definition) outcome {
 		}
 		gaveUp := giveUpData(m, r.now, next)
 		r.configure(m, next)
-		_, code := r.execute(m, victim, st.at, "reload")
+		output, code := r.execute(m, victim, st.at, "reload")
+		r.checkBlame(st, output)
 		if code == 0 || (victim != nil && st.fault == "") {
 			r.supervise() // a victim starts with the edited file
 			continue
@@ -410,6 +417,7 @@ func (r *run) reload(st step, next definition) outcome {
 		}
 		r.supervise()
 		if gaveUp && victim == nil {
+			r.awaitProcess(m)
 			mustReload(m, r.now)
 		}
 		for _, earlier := range r.deployment.machines[:i] {
@@ -420,6 +428,28 @@ func (r *run) reload(st step, next definition) outcome {
 		return rejected
 	}
 	return accepted
+}
+
+// checkBlame fails if a reload has mentioned the confinement of a plugin that has not failed.
+func (r *run) checkBlame(st step, output string) {
+	allowed := 1
+	if st.fault == brokenTarget {
+		allowed = 0
+	}
+	if got := strings.Count(output, "the plugin is confined"); got > allowed {
+		r.t.Fatalf("reload mentions the confinement %d times, want at most %d: %s", got, allowed, output)
+	}
+}
+
+// awaitProcess waits for a machine that a plugin may have killed.
+func (r *run) awaitProcess(m *machine) {
+	r.await(m.name+" does not respond", func() []string {
+		r.supervise()
+		if _, err := m.status(); err != nil {
+			return []string{err.Error()}
+		}
+		return nil
+	})
 }
 
 // problems returns why a machine is not ready, or nil.
@@ -493,17 +523,20 @@ func (r *run) compare(what string) {
 	r.t.Helper()
 	r.startFresh(r.now)
 	want := r.starts[r.now.String()]()
-	r.noteLiveCopies(want.report)
-	want.report = maps.Clone(want.report)
-	for subject := range want.report {
-		if _, site, ok := strings.Cut(subject, liveCopyOf); ok {
-			want.report[subject] = r.liveCopies[site]
-		}
+	if !r.isDisturbed {
+		r.noteLiveCopies(want.report)
 	}
+	want.report = maps.Clone(want.report)
+	defer r.noteLiveCopies(want.report)
 
 	r.await(what, func() []string {
 		r.supervise()
 		report, addresses := r.report()
+		for subject := range want.report {
+			if _, site, ok := strings.Cut(subject, liveCopyOf); ok {
+				want.report[subject] = cmp.Or(r.liveCopies[site], report["m1: "+liveCopyOf+site], "any machine")
+			}
+		}
 		if problems := report.differences(want.report); len(problems) > 0 {
 			return problems
 		}
