@@ -19,7 +19,20 @@ CI_STAGES := quick privileged promises concurrent edges changes
 # This one runs on a virtual clock, so it can take the processor time that the others leave.
 CI_BACKGROUND_STAGE := long
 I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
-RELEASE_STAGES := race simulations released-pages roles page samclients $(I2PD_STAGES) units edge-units month board scale upgrade all-changes cross longrun
+
+# The release check has three phases. The first one's stages need the processor, and run one at a time.
+BUSY_STAGES := whole race all-changes page samclients
+# The second one's mostly wait for clocks, and run in three lanes.
+LANE_1 := longrun
+LANE_2 := edge-units units released-pages upgrade
+LANE_3 := i2pd-own i2pd-machines i2pd-protocols i2pd-clients
+# The third one measures time.
+LAST_STAGE := i2pd-restarts
+# These do not depend on real time, and take the processor time that the first two phases leave.
+BACKGROUND_STAGES := simulations scale cross
+RELEASE_STAGES := $(BUSY_STAGES) $(LANE_1) $(LANE_2) $(LANE_3) $(LAST_STAGE) $(BACKGROUND_STAGES)
+# These test I2CP routers and separate processes.
+OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
 STAGES := $(RELEASE_STAGES)
 
 .PHONY: help
@@ -54,7 +67,7 @@ test-quick: ## All quick tests, as .ci/run has them; needs only Go
 
 # The compiler and the linker collect garbage only near this limit. The tests run with Go's defaults, as programs do.
 COMPILER_GC := GOGC=off GOMEMLIMIT=400MiB
-QUICK := -vet=off -count=1 -short -p 4 -exec 'env -u GOGC -u GOMEMLIMIT'
+QUICK := -vet=off -count=1 -short -p 4 -timeout 60m -exec 'env -u GOGC -u GOMEMLIMIT'
 WITH_TESTS := go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
 
 # The quick tests that take the most CPU time, with a line for each package. Only test-quick runs them.
@@ -69,13 +82,20 @@ LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftst
 # Simulations are limited by the processor, so they run without the race detector.
 SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
 
-.PHONY: test-ci test-release test-upgrade test-all-changes test-cross
+.PHONY: test-ci test-release test-other-modes test-upgrade test-all-changes test-cross
 test-ci: ## The tests of .ci/run, which every change must pass; needs root
-	$(TESTLOG) covers $(CI_STAGES) $(CI_BACKGROUND_STAGE) $(RELEASE_STAGES)
+	$(TESTLOG) covers $(CI_STAGES) $(CI_BACKGROUND_STAGE) $(RELEASE_STAGES) $(OTHER_MODE_STAGES)
 	nice -n 19 .ci/stages $(CI_BACKGROUND_STAGE) & status=0; .ci/stages $(CI_STAGES) || status=1; wait $$! && exit $$status
-test-release: ## All tests that .ci/run leaves out, one stage at a time; STAGES=race repeats one; needs root
+test-release: ## The slower tests that a release must pass; STAGES=race selects one stage; needs root
 	.ci/install release
-	.ci/stages $(STAGES)
+	nice -n 19 .ci/lanes '$(call selected,$(BACKGROUND_STAGES))' & status=0; \
+	.ci/lanes '$(filter-out $(LANE_1) $(LANE_2) $(LANE_3) $(LAST_STAGE) $(BACKGROUND_STAGES),$(STAGES))' || status=1; \
+	.ci/lanes '$(call selected,$(LANE_1))' '$(call selected,$(LANE_2))' '$(call selected,$(LANE_3))' || status=1; \
+	wait $$! || status=1; \
+	.ci/lanes '$(call selected,$(LAST_STAGE))' && exit $$status
+selected = $(filter $(STAGES),$(1))
+test-other-modes: ## The stages of I2CP routers and separate processes, for a release that changes their code; needs root
+	$(MAKE) test-release STAGES='$(OTHER_MODE_STAGES)'
 test-upgrade: soak-upgrade
 test-all-changes: soak-changes
 test-cross: cross
@@ -110,13 +130,19 @@ SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefuses
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
 	$(RACE) go test -vet=off -count=1 -short -p 3 -skip '^($(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
 
+.PHONY: test-whole
+test-whole: ## The tests that -short skips or shortens, without the race detector; needs root for some
+	$(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole .)
+
 # The SAM suite runs alone. Its routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-race tests
-test-race: ## Quick and long tests with the race detector; needs a C compiler, and root for some
-	$(RACE) go test -vet=off -count=1 -p 3 -timeout 30m $(TESTFLAGS) $(filter-out ./test/samconform,$(LONG)) \
-		$$(go list ./... | grep -v $(SIMULATIONS:.%=-e %) -e /test/changes -e /test/samconform)
+test-race: ## The tests with the race detector that test-concurrent leaves out; needs a C compiler, and root for some
+	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
+		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$" $(CONCURRENT)
+	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
+		$$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes ./test/samconform)")
 	$(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
-tests: test-race
+tests: test-concurrent test-race
 
 .PHONY: test-long test-simulations
 test-long: ## Faults, overload and hours of a simulated network, on a virtual clock
@@ -223,9 +249,14 @@ test-units: ## The package's units under a systemd of their own; a cluster upgra
 	packaging/testunits.sh
 	packaging/testupgrade.sh
 
-.PHONY: test-edge-units
-test-edge-units: routers ## The commands of docs/setup.md, and upgrades from 0.6 and 0.7 behind a NAT, with systemd and Debian's i2pd; needs root
+.PHONY: test-edge-units test-setup test-changeover
+test-edge-units: ## test-setup, test-changeover, test-month and test-board, on machines with systemd and Debian's i2pd; needs root
+	$(MAKE) -k -j2 -O test-board test-setup test-month test-changeover
+
+test-setup: routers ## The commands of docs/setup.md on three machines; needs root
 	packaging/testedge.sh
+
+test-changeover: routers ## Upgrades from 0.6 and 0.7 behind a NAT; needs root
 	SCENARIO=changeover packaging/testedge.sh
 
 .PHONY: test-month

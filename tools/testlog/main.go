@@ -7,6 +7,7 @@
 //	testlog retries STAGE    fail unless crashes of stock routers explain all failures; print the
 //	                         stage's tests that failed or did not finish, separated by "|"
 //	testlog select STAGE RE  print the arguments with which "go test" runs the stage's tests that match RE
+//	testlog names STAGE...   print the names of these stages' tests, separated by "|"
 //	testlog covers STAGE...  fail if a test belongs to none of these stages
 package main
 
@@ -29,7 +30,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: testlog brief|failures, or testlog check|retries|select|covers STAGE")
+var errUsage = errors.New("usage: testlog brief|failures, or testlog check|retries|select|names|covers STAGE")
 
 func run(args []string) error {
 	switch {
@@ -53,6 +54,14 @@ func run(args []string) error {
 		return printRetries(os.Stdin, os.Stdout, names)
 	case "select":
 		return printSelection(os.Stdout, tests, stage, strings.Join(args[2:], "|"))
+	case "names":
+		var all []string
+		for _, stage := range args[1:] {
+			names, _ := selection(tests, stage)
+			all = append(all, names...)
+		}
+		_, err := fmt.Println(strings.Join(all, "|"))
+		return err
 	case "covers":
 		return checkCoverage(tests, args[1:])
 	}

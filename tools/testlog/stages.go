@@ -3,6 +3,8 @@ package main
 import (
 	"errors"
 	"fmt"
+	"go/parser"
+	"go/token"
 	"io"
 	"io/fs"
 	"maps"
@@ -13,7 +15,8 @@ import (
 )
 
 // owners assigns each test to the stage in which it must pass. The first pattern that matches "FILE TEST"
-// applies. Other stages may run the test too, or skip it.
+// applies. Without a match, a test that can be skipped or shortened belongs to the stage whole, and any other to
+// quick. Other stages may run the test too, or skip it.
 var owners = []struct {
 	stage   string
 	pattern *regexp.Regexp
@@ -51,12 +54,13 @@ var owners = []struct {
 	{"roles", regexp.MustCompile(`^test/roles/`)},
 	{"promises", regexp.MustCompile(`^test/released/`)},
 	{quick, regexp.MustCompile(`^tools/`)},
-	{"race", regexp.MustCompile(``)},
 }
 
 const (
 	// quick is the stage that runs every package with -short. "make test" runs a part of it.
 	quick = "quick"
+	// whole is the stage that runs the long tests, without -short and without the race detector.
+	whole = "whole"
 	// soak stands for the measurements that take hours. They have their own targets.
 	soak = "soak"
 
@@ -79,6 +83,7 @@ func (t test) String() string { return path.Join(module, t.dir) + " " + t.name }
 
 // findTests returns the tests of all modules in the tree, whatever their build constraints.
 func findTests(tree fs.FS) (tests []test, err error) {
+	uses := map[string]useGraph{} // by directory
 	err = fs.WalkDir(tree, ".", func(file string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -90,11 +95,37 @@ func findTests(tree fs.FS) (tests []test, err error) {
 		}
 
 		source, err := fs.ReadFile(tree, file)
-		for _, m := range testFunc.FindAllStringSubmatch(string(source), -1) {
-			tests = append(tests, test{path.Dir(file), m[1], ownerOf(file, m[1])})
+		if err != nil {
+			return err
 		}
-		return err
+		syntax, err := parser.ParseFile(token.NewFileSet(), file, source, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		dir := path.Dir(file)
+		if uses[dir] == nil {
+			uses[dir] = useGraph{}
+		}
+		uses[dir].add(syntax)
+		for _, m := range testFunc.FindAllStringSubmatch(string(source), -1) {
+			tests = append(tests, test{dir, m[1], ownerOf(file, m[1])})
+		}
+		return nil
 	})
+
+	maySkip := map[string]map[string]bool{}
+	for dir, graph := range uses {
+		maySkip[dir] = graph.maySkip()
+	}
+	for i, t := range tests {
+		switch {
+		case t.stage != "":
+		case maySkip[t.dir][t.name]:
+			tests[i].stage = whole
+		default:
+			tests[i].stage = quick
+		}
+	}
 	return tests, err
 }
 

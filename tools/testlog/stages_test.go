@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -8,9 +9,9 @@ import (
 
 func sampleTests(t *testing.T) []test {
 	file := func(names ...string) *fstest.MapFile {
-		var source string
+		source := "package p\n"
 		for _, name := range names {
-			source += "func " + name + "(t *testing.T) {}\n"
+			source += "func " + name + "(t *testing.T) { t.Skip() }\n"
 		}
 		return &fstest.MapFile{Data: []byte(source)}
 	}
@@ -25,6 +26,27 @@ func sampleTests(t *testing.T) []test {
 	return tests
 }
 
+func TestLongTestsAreFound(t *testing.T) {
+	tests, err := findTests(fstest.MapFS{
+		"a/a_test.go": {Data: []byte(`package a
+func TestPlain(t *testing.T) { check(t) }
+func TestShortened(t *testing.T) { for range rounds {} }
+func TestSkippedByHelper(t *testing.T) { newWorld().start(t) }
+`)},
+		"a/world_test.go": {Data: []byte(`package a
+var rounds = count(testing.Short)
+func (w *world) start(t *testing.T) { w.needRoot(t) }
+func (w *world) needRoot(t *testing.T) { t.Skipf("needs root") }
+func check(t *testing.T) { t.Log() }
+`)},
+		"b/b_test.go": {Data: []byte("package b\nfunc TestOtherPackage(t *testing.T) { start(t) }\n")},
+	})
+	want := []test{{"a", "TestPlain", quick}, {"a", "TestShortened", whole}, {"a", "TestSkippedByHelper", whole}, {"b", "TestOtherPackage", quick}}
+	if err != nil || !slices.Equal(tests, want) {
+		t.Errorf("findTests = %q, %v; want %q", tests, err, want)
+	}
+}
+
 func TestCheckStage(t *testing.T) {
 	run := func(pkg, result string) string {
 		return "--- " + result + " (0.00s)\nPASS\nok  \t" + module + "/" + pkg + "\t0.1s\n"
@@ -35,13 +57,13 @@ func TestCheckStage(t *testing.T) {
 		stage, log string
 		ok         bool
 	}{
-		"empty":               {"race", "", false},
-		"skipped":             {"race", skipped, false},
-		"passed later":        {"race", skipped + passed, true},
-		"passed earlier":      {"race", passed + skipped, true},
-		"another package":     {"race", run("b", "PASS: TestX"), false},
-		"subtest":             {"race", passed + "    " + run("a", "SKIP: TestX/y"), false},
-		"other stages' tests": {"race", passed + others, true},
+		"empty":               {whole, "", false},
+		"skipped":             {whole, skipped, false},
+		"passed later":        {whole, skipped + passed, true},
+		"passed earlier":      {whole, passed + skipped, true},
+		"another package":     {whole, run("b", "PASS: TestX"), false},
+		"subtest":             {whole, passed + "    " + run("a", "SKIP: TestX/y"), false},
+		"other stages' tests": {whole, passed + others, true},
 		"all compiled":        {quick, skipped + others, true},
 		"one not compiled":    {quick, others, false},
 	} {
@@ -52,10 +74,10 @@ func TestCheckStage(t *testing.T) {
 }
 
 func TestCheckCoverage(t *testing.T) {
-	if err := checkCoverage(sampleTests(t), []string{"race", "i2pd-protocols"}); err != nil {
+	if err := checkCoverage(sampleTests(t), []string{whole, "i2pd-protocols"}); err != nil {
 		t.Errorf("checkCoverage with all stages = %v, want nil", err)
 	}
-	if err := checkCoverage(sampleTests(t), []string{"race"}); err == nil || !strings.Contains(err.Error(), "TestY") {
+	if err := checkCoverage(sampleTests(t), []string{whole}); err == nil || !strings.Contains(err.Error(), "TestY") {
 		t.Errorf("checkCoverage without TestY's stage = %v, want an error that names it", err)
 	}
 }
