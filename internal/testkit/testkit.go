@@ -50,10 +50,41 @@ func TempFile(tb testing.TB, name, content string, mode os.FileMode) string {
 	return WriteFile(tb, filepath.Join(tb.TempDir(), name), content, mode)
 }
 
-// Until polls ok until it returns true, and stops the test after a minute.
+// HangLimit is how long a test waits in real time for something that must happen. It detects a hang,
+// and says nothing about speed: a busy machine stalls for seconds. It is shorter than the default drain
+// limit, so that a stop which waits for that still fails.
+const HangLimit = 3 * time.Minute
+
+// WaitLimit returns HangLimit, or a minute in a synctest bubble, where other programs delay nothing. It
+// is for helpers that tests of both kinds use.
+func WaitLimit() time.Duration {
+	if isVirtual := time.Now().Year() < 2020; isVirtual { // a bubble's clock starts in 2000
+		return time.Minute
+	}
+	return HangLimit
+}
+
+// Until polls ok until it returns true, and stops the test after WaitLimit.
 func Until(tb testing.TB, what string, ok func() bool) {
 	tb.Helper()
-	Within(tb, time.Minute, what, ok)
+	Within(tb, WaitLimit(), what, ok)
+}
+
+// GrowLimit is for a limit that must expire in one step of a test, but not in the steps before it. It
+// calls try with first, and then with twice the limit each time, until try returns nil. It stops the
+// test before the limit exceeds a minute.
+func GrowLimit(tb testing.TB, first time.Duration, try func(limit time.Duration) error) {
+	tb.Helper()
+	for limit := first; ; limit *= 2 {
+		err := try(limit)
+		if err == nil {
+			return
+		}
+		if 2*limit > time.Minute {
+			tb.Fatalf("with a limit of %v: %v", limit, err)
+		}
+		tb.Logf("with a limit of %v: %v", limit, err)
+	}
 }
 
 // Within polls ok until it returns true, and returns how long that took. It stops the test after
