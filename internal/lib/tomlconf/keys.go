@@ -89,6 +89,15 @@ func Field(v reflect.Value, key string) reflect.Value {
 	panic("no key " + key)
 }
 
+// Inherit gives each key that is zero in the struct *to the value that it has in from.
+func Inherit[T any](to *T, from T) {
+	for _, key := range Keys(to) {
+		if field := Field(reflect.ValueOf(to).Elem(), key.Name); field.IsZero() {
+			field.Set(Field(reflect.ValueOf(from), key.Name))
+		}
+	}
+}
+
 // Changed lists the keys that differ between two structs and that a reload does not apply. If an
 // array of tables differs in length, Changed lists the name of the array.
 func Changed(keys []Key, prev, next reflect.Value) (names []string) {

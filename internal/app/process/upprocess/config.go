@@ -216,11 +216,7 @@ func (c *Config) tables() (all []SiteConfig) {
 	}
 	for _, s := range c.Sites {
 		s.TunnelSettings = s.inherit(c.TunnelSettings)
-		s.Visitors = onelease.Visitors{
-			MaxStreams: cmp.Or(s.MaxStreams, c.MaxStreams), MaxSessions: cmp.Or(s.MaxSessions, c.MaxSessions),
-			MaxHandshakes: cmp.Or(s.MaxHandshakes, c.MaxHandshakes), NoPathSelection: s.NoPathSelection || c.NoPathSelection,
-			NoLoadShedding: s.NoLoadShedding || c.NoLoadShedding,
-		}
+		tomlconf.Inherit(&s.Visitors, c.Visitors)
 		all = append(all, s)
 	}
 	return all
