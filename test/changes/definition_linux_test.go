@@ -75,7 +75,7 @@ const (
 	answers500     fault = "plugin answers 500"
 	exitsLate      fault = "plugin exits on probation"
 	killsHost      fault = "plugin kills its host"
-	brokenTarget   fault = "target is broken on the last machine"
+	brokenTarget   fault = "target is broken"
 	otherSiteFails fault = "another site fails"
 	// The last three may be accepted, if they then take effect without moving a live copy.
 	deletedClient fault = "a client is deleted"
@@ -310,10 +310,11 @@ func (g *generator) withFault(st step, now, next definition) definition {
 	case killsHost:
 		breakPlugin(last)
 	case brokenTarget:
-		if now[0].oneAtATime != nil && g.machines > 1 {
-			return nil // the last machine lacks the live copy, so its target may be off
+		machine := last
+		if now[0].oneAtATime != nil {
+			machine = "" // on all, since only the live copy's target must work
 		}
-		breakHome(&next[0], proxy, f, last)
+		breakHome(&next[0], proxy, f, machine)
 	case otherSiteFails:
 		s := kept(func(s site) bool { return s.name != mainSite })
 		if s == nil {

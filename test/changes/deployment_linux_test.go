@@ -303,7 +303,8 @@ func (d *deployment) provideTargets(v service) string {
 	d.provided[socket] = true
 	for _, m := range d.machines {
 		status := http.StatusOK
-		if v.defectOn == m.name {
+		hasDefect := v.defectOn == "" || v.defectOn == m.name
+		if v.defect != "" && hasDefect {
 			status = http.StatusInternalServerError
 		}
 		testkit.Check(d.t, os.MkdirAll(m.home, 0o700))

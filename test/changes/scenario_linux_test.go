@@ -421,7 +421,7 @@ func (r *run) reload(st step, next definition) outcome {
 			mustReload(m, r.now)
 		}
 		for _, earlier := range r.deployment.machines[:i] {
-			r.await(earlier.name+" is not ready", earlier.problems)
+			r.awaitProcess(earlier) // it need not be ready: a site's only listed machine may have dropped that site
 			giveUpData(earlier, next, r.now)
 			mustReload(earlier, r.now)
 		}
@@ -450,14 +450,6 @@ func (r *run) awaitProcess(m *machine) {
 		}
 		return nil
 	})
-}
-
-// problems returns why a machine is not ready, or nil.
-func (m *machine) problems() []string {
-	if s, err := m.status(); !s.Ready {
-		return []string{fmt.Sprint(s.Checks, err)}
-	}
-	return nil
 }
 
 // siteFlag returns the arguments with which a cluster command selects a site.
