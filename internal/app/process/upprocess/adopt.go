@@ -273,7 +273,7 @@ func (h *host) Data() (d rollout.Data) {
 		}
 	}
 	var unused admin.Snapshot
-	h.checkUnusedData(&unused, h.Sites())
+	h.checkUnusedData(&unused, h.Sites(), h.removedSites())
 	for _, c := range unused.Checks {
 		d.Copies = append(d.Copies, c.Name+": "+c.Text)
 	}

@@ -67,16 +67,21 @@ func (p *Process) dataLosses(next []SiteConfig) (losses []safeguard.Loss) {
 	return losses
 }
 
-// checkUnusedData warns of plugins' data in the directories of other sites than the given ones, as after the
+// checkUnusedData names plugins' data in the directories of other sites than the running ones, as after the
 // removal of their tables. Each site warns of its own unused data.
-func (p *Process) checkUnusedData(snap *admin.Snapshot, sites []*Site) {
+func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Site) {
 	for _, name := range storedSites(p.cfg.Dir) {
-		if slices.ContainsFunc(sites, func(s *Site) bool { return s.name == name }) {
+		hasName := func(s *Site) bool { return s.name == name }
+		if slices.ContainsFunc(running, hasName) {
 			continue
 		}
-		if dirs := plugindata.InSite(SiteDir(p.cfg.Dir, name)); len(dirs) > 0 {
-			snap.Advise("data site "+cmp.Or(name, MainSite), false, "",
-				"no site uses the data in "+strings.Join(dirs, ", ")+": configure its site again, or move the data away")
+		check := "data site " + cmp.Or(name, MainSite)
+		switch dirs := strings.Join(plugindata.InSite(SiteDir(p.cfg.Dir, name)), ", "); {
+		case dirs == "":
+		case slices.ContainsFunc(draining, hasName): // its plugins may still write
+			snap.Advise(check, true, "the site is stopping, and its data stays in "+dirs, "")
+		default:
+			snap.Advise(check, false, "", "no site uses the data in "+dirs+": configure its site again, or move the data away")
 		}
 	}
 }

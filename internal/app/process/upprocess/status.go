@@ -261,7 +261,7 @@ func (p *Process) Watch() *admin.Snapshot {
 	for _, s := range removed {
 		snap.Advise(s.Name()+"/removed", false, "", "the site was removed, and its open streams are draining")
 	}
-	p.checkUnusedData(shared, sites)
+	p.checkUnusedData(shared, sites, removed)
 	snap.JoinSite("", shared)
 	status.Overview = overview
 	status.Revision = revision
