@@ -287,8 +287,8 @@ func TestStartingPluginKeepsItsVisitors(t *testing.T) {
 	s.expect("after the start", 82, "rest")
 }
 
-// TestFailedPluginHoldsUpNobody is its counterpart.
-func TestFailedPluginHoldsUpNobody(t *testing.T) {
+// TestWaitForPluginsIsLimited has a plugin that never opens a port.
+func TestWaitForPluginsIsLimited(t *testing.T) {
 	s := newTestSite(t)
 	hung := Service{Name: "hung", Path: testkit.WriteFile(t, filepath.Join(t.TempDir(), "hung"), "#!/bin/sh\nexec sleep 3600\n", 0o755)}
 	hung.StartLimit = backend.Duration(time.Hour)
