@@ -50,7 +50,7 @@ var doctorFlagGroups = []flagGroup{
 	{"Flags for the setup", "dir router edge-address config keys proxy site"},
 	{"Flags for a visit", "visit sam client-key"},
 	{"Further flags", ""},
-	{"Flags for other modes", "running stopped quick console balancer"},
+	{"Flags for other modes", "stopped console balancer"},
 }
 
 func doctorCommand() *cobra.Command {
