@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"go/ast"
 	"go/parser"
 	"go/token"
 	"io"
@@ -73,7 +74,14 @@ var exempt = regexp.MustCompile(strings.Join([]string{
 	`/test/samclients TestClients/libtorrent$`, // Debian 12's version works with no SAM bridge
 }, "|"))
 
-var testFunc = regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w*)\(\w* ?\*testing\.[TF]\)`)
+// isTest reports whether "go test" runs f as a test or a fuzz target.
+func isTest(f *ast.FuncDecl) bool {
+	name := f.Name.Name
+	if f.Recv != nil || name == "TestMain" {
+		return false
+	}
+	return strings.HasPrefix(name, "Test") || strings.HasPrefix(name, "Fuzz")
+}
 
 // A test is a test function of the source tree.
 type test struct{ dir, name, stage string }
@@ -107,8 +115,10 @@ func findTests(tree fs.FS) (tests []test, err error) {
 			uses[dir] = useGraph{}
 		}
 		uses[dir].add(syntax)
-		for _, m := range testFunc.FindAllStringSubmatch(string(source), -1) {
-			tests = append(tests, test{dir, m[1], ownerOf(file, m[1])})
+		for _, decl := range syntax.Decls {
+			if f, ok := decl.(*ast.FuncDecl); ok && isTest(f) {
+				tests = append(tests, test{dir, f.Name.Name, ownerOf(file, f.Name.Name)})
+			}
 		}
 		return nil
 	})

@@ -47,6 +47,19 @@ func check(t *testing.T) { t.Log() }
 	}
 }
 
+func TestOnlyTestFunctionsAreFound(t *testing.T) {
+	source := "package a\n" +
+		"const sample = `\nfunc TestInAString(t *testing.T) {}\n`\n" +
+		"func TestMain(m *testing.M) {}\n" +
+		"func (s suite) TestMethod(t *testing.T) {}\n" +
+		"func FuzzX(f *testing.F) {}\n"
+	tests, err := findTests(fstest.MapFS{"a/a_test.go": {Data: []byte(source)}})
+	want := []test{{"a", "FuzzX", quick}}
+	if err != nil || !slices.Equal(tests, want) {
+		t.Errorf("findTests = %q, %v; want %q", tests, err, want)
+	}
+}
+
 func TestCheckStage(t *testing.T) {
 	run := func(pkg, result string) string {
 		return "--- " + result + " (0.00s)\nPASS\nok  \t" + module + "/" + pkg + "\t0.1s\n"
