@@ -192,7 +192,7 @@ func (h *fakeHost) drain(limit time.Duration) {
 // exit waits for the process and returns its exit code.
 func (h *fakeHost) exit() int {
 	h.t.Helper()
-	for deadline := time.Now().Add(testTimeout); !h.client.Exited(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(testkit.WaitLimit()); !h.client.Exited(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			h.t.Fatalf("plugin process did not exit; log: %s", h.log)
 		}
@@ -200,15 +200,12 @@ func (h *fakeHost) exit() int {
 	return h.cmd.ProcessState.ExitCode()
 }
 
-// testTimeout is how long a test waits for events that should happen immediately.
-const testTimeout = time.Minute
-
 func receiveWithin[T any](t *testing.T, what string, c <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-c:
 		return v
-	case <-time.After(testTimeout):
+	case <-time.After(testkit.WaitLimit()):
 		t.Fatalf("timed out waiting until %s", what)
 		panic("unreachable")
 	}
@@ -347,7 +344,7 @@ func (p *probe) handleCommand(c net.Conn, exit chan<- error) {
 	case "addrs":
 		fmt.Fprint(c, c.LocalAddr(), " ", c.RemoteAddr(), " ", p.node.Destination().Base32())
 	case "dial":
-		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), testkit.WaitLimit())
 		defer cancel()
 		to, err := p.node.DialContext(ctx, "tcp", arg)
 		if err != nil {

@@ -147,7 +147,7 @@ func TestPluginStreams(t *testing.T) {
 
 func (h *fakeHost) awaitLog(text string) {
 	h.t.Helper()
-	for deadline := time.Now().Add(testTimeout); !strings.Contains(h.log.String(), text); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(testkit.HangLimit); !strings.Contains(h.log.String(), text); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			h.t.Fatalf("timed out waiting for %q in the log: %s", text, h.log)
 		}
@@ -161,7 +161,7 @@ func TestPluginDials(t *testing.T) {
 	io.WriteString(c, "dial example.i2p:25\nhello there")
 	c.CloseWrite()
 	d := receiveWithin(t, "the plugin dials", h.dials)
-	if d.address != "example.i2p:25" || d.limit <= 0 || d.limit > testTimeout {
+	if d.address != "example.i2p:25" || d.limit <= 0 || d.limit > testkit.HangLimit {
 		t.Errorf("dial address = %q, limit = %v; want example.i2p:25 and the probe's timeout", d.address, d.limit)
 	}
 	d.unwatch()
@@ -239,12 +239,12 @@ func TestPluginDrains(t *testing.T) {
 	h, port := startProbe(t, "")
 	c := h.stream(port)
 	io.WriteString(c, "echo\nhello")
-	c.SetReadDeadline(time.Now().Add(testTimeout))
+	c.SetReadDeadline(time.Now().Add(testkit.HangLimit))
 	buffer := make([]byte, 5)
 	if _, err := io.ReadFull(c, buffer); err != nil {
 		t.Fatal(err)
 	}
-	h.drain(testTimeout)
+	h.drain(testkit.HangLimit)
 	if id := receiveWithin(t, "the port is closed", h.closed); id != port.Id {
 		t.Errorf("closed port ID = %d, want %d", id, port.Id)
 	}
@@ -267,17 +267,20 @@ func TestPluginDrains(t *testing.T) {
 func TestPluginIsCutOffAtDrainsLimit(t *testing.T) {
 	t.Parallel()
 	for settings, code := range map[string]codes.Code{"": codes.OK, "greeting = 'stubborn'": codes.DeadlineExceeded} {
-		h, port := startProbe(t, settings)
-		c := h.stream(port)
-		io.WriteString(c, "echo\n")
-		h.drain(500 * time.Millisecond) // long enough for a prompt service to stop, even on a busy machine
-		if _, err := io.Copy(io.Discard, c); !errors.Is(err, streaming.ErrReset) {
-			t.Errorf("settings %q: read on the open stream = %v, want ErrReset", settings, err)
-		}
-		if err := receiveWithin(t, "Run returns", h.runErr); status.Code(err) != code {
-			t.Errorf("settings %q: Run = %v, want code %v", settings, err, code)
-		}
-		h.exit()
+		testkit.GrowLimit(t, 500*time.Millisecond, func(limit time.Duration) error {
+			h, port := startProbe(t, settings)
+			defer h.exit()
+			c := h.stream(port)
+			io.WriteString(c, "echo\n")
+			h.drain(limit)
+			if _, err := io.Copy(io.Discard, c); !errors.Is(err, streaming.ErrReset) {
+				t.Errorf("settings %q: read on the open stream = %v, want ErrReset", settings, err)
+			}
+			if err := receiveWithin(t, "Run returns", h.runErr); status.Code(err) != code {
+				return fmt.Errorf("settings %q: Run = %v, want code %v", settings, err, code)
+			}
+			return nil
+		})
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
@@ -167,7 +168,7 @@ func (l *logBuffer) count(text string) int { return strings.Count(l.String(), te
 // await waits until the log contains text n times. It is meant for tests that run in real time.
 func (l *logBuffer) await(t *testing.T, text string, n int) {
 	t.Helper()
-	limit := time.After(time.Minute)
+	limit := time.After(testkit.HangLimit)
 	for {
 		l.mu.Lock()
 		if strings.Count(l.String(), text) >= n {

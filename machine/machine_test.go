@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -28,13 +27,6 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 )
 
-// freeAddr returns an unused address. Its host is random, so that no other test takes the port.
-func freeAddr(t *testing.T) string {
-	ln := testkit.Must(net.Listen("tcp", fmt.Sprintf("127.77.%d.%d:0", rand.N(256), 1+rand.N(254))))
-	testkit.Check(t, ln.Close())
-	return ln.Addr().String()
-}
-
 // A program is a linked program, which can be started again.
 type program struct {
 	*machine.Machine
@@ -52,7 +44,7 @@ func newProgram(t *testing.T, name string, routers ...onelease.Router) *program 
 		}
 	})
 	return &program{
-		t: t, options: machine.Options{Address: freeAddr(t), Name: name},
+		t: t, options: machine.Options{Address: testkit.ReserveAddr(t), Name: name},
 		site: onelease.Config{Dir: t.TempDir(), Routers: routers, Service: ct.Page(name), Patience: 20 * time.Second, Logger: slog.New(slog.NewTextHandler(log, nil))},
 	}
 }
@@ -67,7 +59,7 @@ func (p *program) start() {
 
 func (p *program) awaitReady() {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(p.t.Context(), testkit.HangLimit)
 	defer cancel()
 	testkit.Check(p.t, p.Ready(ctx))
 }
@@ -334,7 +326,7 @@ func TestRunStopsWhileJoining(t *testing.T) {
 	select {
 	case err := <-result:
 		testkit.Check(t, err)
-	case <-time.After(30 * time.Second):
+	case <-time.After(testkit.HangLimit):
 		t.Fatal("Run is still joining 30 s after its cancellation")
 	}
 

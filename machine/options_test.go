@@ -66,7 +66,7 @@ func TestSettingsRefused(t *testing.T) {
 		"Visitors":                        func(s *site, _ *options) { s.Visitors.MaxStreams = -1 },
 		"Patience":                        func(s *site, _ *options) { s.Patience = -time.Second },
 	} {
-		s, o := site{Dir: dir, Routers: []onelease.Router{edge}}, options{Address: freeAddr(t)}
+		s, o := site{Dir: dir, Routers: []onelease.Router{edge}}, options{Address: testkit.ReserveAddr(t)}
 		change(&s, &o)
 		wantRefusal(t, s, o, want)
 		if _, err := os.Stat(dir); err == nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 var discardLogger = slog.New(slog.NewTextHandler(io.Discard, nil))
@@ -34,7 +35,7 @@ func open(t testing.TB, c Config) *Store {
 
 func waitLeader(t testing.TB, s *Store) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.WaitLimit())
 	defer cancel()
 	for {
 		select {

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 )
@@ -320,7 +321,7 @@ func tcpCluster(t testing.TB, n int, preset Preset) []*Store {
 func TestLeaderLostOverTCP(t *testing.T) {
 	stores := tcpCluster(t, 3, WAN())
 	apply(t, stores[0], ledgertest.Record(1, ""))
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	start := time.Now()
 	stores[0].Close()

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
 )
 
@@ -148,7 +149,7 @@ func (m *member) checkRefused() {
 // startCluster starts n balancers.
 func startCluster(t *testing.T, n int) (context.Context, *cluster.Local) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.HangLimit)
 	t.Cleanup(cancel)
 	keys, err := i2p.GenerateKeys()
 	if err != nil {

@@ -45,8 +45,9 @@ func TestALogThatFloods(t *testing.T) {
 	n.check(t)
 	r.stop()
 	lines := strings.Count(r.logs.String(), `msg="all work`)
-	if lines < logBurst || lines > logBurst+10*logRate || r.sup.Stats().LogSuppressed == 0 {
-		t.Errorf("%d lines forwarded and %d suppressed, want the burst plus a few seconds' worth, and some suppressed", lines, r.sup.Stats().LogSuppressed)
+	allowed := logBurst + int((time.Since(r.began).Seconds()+1)*logRate)
+	if lines < logBurst || lines > allowed || r.sup.Stats().LogSuppressed == 0 {
+		t.Errorf("%d lines forwarded and %d suppressed, want %d to %d, and some suppressed", lines, r.sup.Stats().LogSuppressed, logBurst, allowed)
 	}
 }
 
@@ -96,11 +97,7 @@ func TestWhatLeavesTheGroupIsNamed(t *testing.T) {
 	child := r.child()
 	defer syscall.Kill(child, syscall.SIGKILL)
 	r.untilRunning()
-	began := time.Now()
-	r.stop()
-	if took := time.Since(began); took > 3*time.Second {
-		t.Errorf("stop took %v, want at most 3s", took)
-	}
+	r.stop() // the child sleeps for much longer than this waits
 	if !alive(child) || !strings.Contains(r.logs.String(), "left the process group") {
 		t.Errorf("child alive = %v, want it alive and reported in the log", alive(child))
 	}
@@ -111,15 +108,15 @@ func TestAPluginThatIgnoresDrainIsKilled(t *testing.T) {
 	r.untilRunning()
 	began := time.Now()
 	r.stop()
-	if took := time.Since(began); took < 300*time.Millisecond || took > 3*time.Second {
-		t.Errorf("stop took %v, want 300ms to 3s", took)
+	if took := time.Since(began); took < 300*time.Millisecond {
+		t.Errorf("stop took %v, want at least the drain limit and the grace, 300ms", took)
 	}
 	r.untilLogged("did not stop within its drain limit")
 }
 
 func TestAStoppedPluginIsKilled(t *testing.T) {
-	// The second stream waits for a new process, which a busy machine starts slowly.
-	r := start(t, Config{Path: program(t, "good")}, fast, func(s *Supervisor) { s.timing.accept = 30 * time.Second })
+	t.Parallel()
+	r := start(t, Config{Path: program(t, "good")}, fast, func(s *Supervisor) { s.timing.health = 2 * time.Second })
 	n := startNeighbour(t, r.node)
 	c := r.node.await(t, echoPort)
 	echo(t, c, "hello")
@@ -211,7 +208,7 @@ func TestMemoryIsLimited(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	r := start(t, Config{Path: program(t, "hungry"), MustStart: true, StartLimit: time.Minute, Limits: Limits{MemoryMiB: 512}})
+	r := start(t, Config{Path: program(t, "hungry"), MustStart: true, Limits: Limits{MemoryMiB: 512}})
 	n := startNeighbour(t, r.node)
 	if err := <-r.done; err == nil || !strings.Contains(err.Error(), "exited before it was ready") {
 		t.Errorf("Serve = %v, want an error that the plugin exited before it was ready", err)

@@ -35,7 +35,11 @@ func TestProgramsThatAreNoPlugins(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			path := program(t, kind)
-			r := start(t, Config{Path: path, StartLimit: 3 * time.Second, MustStart: true})
+			config := Config{Path: path, MustStart: true}
+			if want.err == ErrStartLimit {
+				config.StartLimit = 3 * time.Second
+			}
+			r := start(t, config)
 			n := startNeighbour(t, r.node)
 			err := <-r.done
 			if err == nil || (want.err != nil && !errors.Is(err, want.err)) || !strings.Contains(err.Error(), want.text) {

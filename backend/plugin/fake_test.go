@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"os"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A fake is a plugin that implements the protocol directly.
@@ -26,6 +28,7 @@ type fake struct {
 	run                        func(*fake) error
 	handle                     func(*pluginwire.Conn)
 	stubborn, ignore, portless bool
+	stumbles                   bool // exits soon after it has opened its ports
 
 	mu      sync.Mutex
 	out     pluginpb.Plugin_RunServer
@@ -119,6 +122,9 @@ func (f *fake) work() error {
 			if m.Opened.Id == 100+echoPort && m.Opened.Error == "" {
 				go f.echoPackets(m.Opened.Id)
 			}
+			if f.stumbles {
+				time.AfterFunc(100*time.Millisecond, func() { os.Exit(3) })
+			}
 		case *pluginpb.ToPlugin_Incoming:
 			if !f.ignore {
 				f.streams.Go(func() { f.serveStream(m.Incoming) })
@@ -167,7 +173,11 @@ func (f *fake) proxy(c *pluginwire.Conn) {
 		fmt.Fprintf(c, "%d %s", len(found.Destination), found.Code)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	timeout := testkit.HangLimit
+	if strings.HasPrefix(line, "nobody.i2p:") { // it never answers
+		timeout = time.Second
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	to, err := pluginwire.DialStream(ctx, f.start.DataSocket, f.token(), line)
 	if err != nil {

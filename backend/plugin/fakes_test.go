@@ -129,16 +129,13 @@ var fakes = map[string]func(*fake) error{
 		syscall.Write(2, fmt.Appendf(nil, "child %d\n", child.Process.Pid))
 		return f.work()
 	},
-	"stubborn": func(f *fake) error { f.stubborn = true; return f.work() },
-	"refuses":  func(f *fake) error { f.handle = func(c *pluginwire.Conn) { c.Reset() }; return f.work() },
-	"sleeps":   func(f *fake) error { f.ignore = true; return f.work() },
-	"late":     func(f *fake) error { time.Sleep(300 * time.Millisecond); return f.work() },
-	"portless": func(f *fake) error { f.portless = true; return f.work() },
-	"moves":    func(f *fake) error { f.portless, f.otherPort = true, 81; return f.work() },
-	"stumbles": func(f *fake) error { // fails after it has opened all ports
-		time.AfterFunc(100*time.Millisecond, func() { os.Exit(3) })
-		return f.work()
-	},
+	"stubborn":  func(f *fake) error { f.stubborn = true; return f.work() },
+	"refuses":   func(f *fake) error { f.handle = func(c *pluginwire.Conn) { c.Reset() }; return f.work() },
+	"sleeps":    func(f *fake) error { f.ignore = true; return f.work() },
+	"late":      func(f *fake) error { time.Sleep(300 * time.Millisecond); return f.work() },
+	"portless":  func(f *fake) error { f.portless = true; return f.work() },
+	"moves":     func(f *fake) error { f.portless, f.otherPort = true, 81; return f.work() },
+	"stumbles":  func(f *fake) error { f.stumbles = true; return f.work() },
 	"unhealthy": func(f *fake) error { f.problem = "the database is unreachable"; return f.work() },
 	"deaf": func(f *fake) error {
 		f.ready()

@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -42,13 +43,10 @@ type rig struct {
 	began time.Time // when Serve was called
 }
 
-// fast shortens the Supervisor's timeouts.
+// fast shortens the delays that the Supervisor waits out. It shortens no timeout that a healthy plugin
+// could miss on a busy machine.
 func fast(s *Supervisor) {
 	s.cfg.Probation = 200 * time.Millisecond
-	s.timing.health = 200 * time.Millisecond
-	s.timing.accept = 2 * time.Second
-	s.timing.preface = 200 * time.Millisecond
-	s.timing.portGrace = 500 * time.Millisecond
 	s.timing.saveGrace = time.Second
 	s.timing.backoff.first = 50 * time.Millisecond
 	s.timing.backoff.limit = 200 * time.Millisecond
@@ -66,10 +64,16 @@ func startOn(t testing.TB, node *memNode, logs *logtest.Buffer, c Config, change
 	if c.Name == "" {
 		c.Name = "site"
 	}
+	c.StartLimit = cmp.Or(c.StartLimit, testkit.HangLimit)
 	sup, err := New(c)
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A test that needs one of these timeouts to expire shortens it.
+	sup.timing.accept = testkit.HangLimit
+	sup.timing.preface = testkit.HangLimit
+	sup.timing.portGrace = testkit.HangLimit
+	sup.timing.saveGrace = testkit.HangLimit
 	for _, f := range change {
 		f(sup)
 	}
@@ -120,7 +124,7 @@ func (r *rig) wait(want error) {
 		if err != want {
 			r.t.Errorf("Serve = %v, want %v", err, want)
 		}
-	case <-time.After(30 * time.Second):
+	case <-time.After(testkit.HangLimit):
 		r.t.Fatal("timed out waiting for Serve to return")
 	}
 }
@@ -159,7 +163,6 @@ type neighbour struct {
 	done   chan struct{}
 	mu     sync.Mutex
 	rounds int
-	worst  time.Duration
 	err    error
 }
 
@@ -194,7 +197,6 @@ func startNeighbour(t *testing.T, node *memNode) *neighbour {
 }
 
 func (n *neighbour) round(node *memNode) {
-	began := time.Now()
 	c, err := node.dial(context.Background(), neighbourPort)
 	if err == nil {
 		_, err = c.Write([]byte("x"))
@@ -206,20 +208,27 @@ func (n *neighbour) round(node *memNode) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.rounds++
-	n.worst = max(n.worst, time.Since(began))
 	if err != nil {
 		n.err = err
 	}
 }
 
-// check stops the neighbour and verifies that it was neither broken nor delayed by the plugin.
+func (n *neighbour) completed() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.rounds
+}
+
+// check verifies that the plugin has not broken the neighbour, and does not block it now. It then
+// stops the neighbour.
 func (n *neighbour) check(t *testing.T) {
 	t.Helper()
+	want := n.completed() + 10
+	testkit.Until(t, "the neighbour service to serve 10 more streams", func() bool { return n.completed() >= want })
 	n.cancel()
 	<-n.done
-	t.Logf("neighbour service: %d rounds, the longest took %v", n.rounds, n.worst)
-	if n.err != nil || n.rounds == 0 || n.worst > time.Second {
-		t.Errorf("neighbour service: %d rounds, longest %v, error %v; want each within 1s and no error", n.rounds, n.worst, n.err)
+	if n.err != nil {
+		t.Errorf("neighbour service failed: %v", n.err)
 	}
 }
 

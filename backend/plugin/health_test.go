@@ -28,7 +28,7 @@ func TestHealth(t *testing.T) {
 	await(start(t, Config{Path: program(t, "sick")}), "no database")
 
 	r := start(t, Config{Path: program(t, "good")}, func(s *Supervisor) {
-		s.timing.health, s.timing.backoff.first, s.timing.backoff.limit = time.Second, time.Hour, time.Hour
+		s.timing.backoff.first, s.timing.backoff.limit = time.Hour, time.Hour
 	})
 	pid := r.untilRunning()
 	await(r, "<nil>")

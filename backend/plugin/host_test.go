@@ -57,7 +57,7 @@ func realHost(t *testing.T) (*backend.Host, *streaming.Stack) {
 // it is killed.
 func TestOnAHost(t *testing.T) {
 	host, remote := realHost(t)
-	sup, err := New(Config{Name: "site", Path: program(t, "good"), DrainLimit: time.Second})
+	sup, err := New(Config{Name: "site", Path: program(t, "good"), DrainLimit: time.Second, StartLimit: testkit.HangLimit})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A load opens streams continuously and records those that are refused or broken.
@@ -47,7 +48,7 @@ func oneStream(node *memNode) error {
 		return err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(20 * time.Second))
+	c.SetDeadline(time.Now().Add(testkit.HangLimit))
 	want := strings.Repeat("x", 10_000)
 	go func() { io.WriteString(c, want); c.(memStream).CloseWrite() }()
 	got, err := io.ReadAll(c)

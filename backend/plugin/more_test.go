@@ -43,7 +43,7 @@ func (r *rig) proxyRequest(line string) string {
 	r.t.Helper()
 	c := r.node.await(r.t, proxyPort)
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(20 * time.Second))
+	c.SetDeadline(time.Now().Add(testkit.HangLimit))
 	fmt.Fprintln(c, line)
 	c.(memStream).CloseWrite()
 	b, err := io.ReadAll(c)
@@ -85,7 +85,7 @@ func testDatagrams(t *testing.T, kind string) {
 				if string(got) != fmt.Sprint(round, " ", i) {
 					t.Fatalf("round %d: echo = %q, want datagram %d", round, got, i)
 				}
-			case <-time.After(20 * time.Second):
+			case <-time.After(testkit.HangLimit):
 				t.Fatalf("round %d: timed out waiting for the echo of datagram %d", round, i)
 			}
 		}
@@ -175,7 +175,7 @@ func TestDrainFinishesStreams(t *testing.T) {
 }
 
 func TestDescribe(t *testing.T) {
-	d, err := Describe(t.Context(), Config{Name: "site", Path: program(t, "good-3"), Logger: slog.New(slog.DiscardHandler)})
+	d, err := Describe(t.Context(), Config{Name: "site", Path: program(t, "good-3"), StartLimit: testkit.HangLimit, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil || d.GetVersion() != "3" || d.GetName() != "fake" {
 		t.Errorf("Describe = %v, %v; want fake, version 3", d, err)
 	}

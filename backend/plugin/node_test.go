@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A memNode is a backend.Node whose streams are in-memory connections.
@@ -178,7 +179,7 @@ func (p *memPackets) Close() error {
 // await dials port repeatedly until it is open.
 func (n *memNode) await(t testing.TB, port uint16) net.Conn {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	for {
 		if c, err := n.dial(ctx, port); err == nil {
@@ -195,7 +196,7 @@ func (n *memNode) await(t testing.TB, port uint16) net.Conn {
 // echo writes text to c and checks that it is echoed.
 func echo(t testing.TB, c net.Conn, text string) {
 	t.Helper()
-	c.SetDeadline(time.Now().Add(20 * time.Second))
+	c.SetDeadline(time.Now().Add(testkit.HangLimit))
 	if _, err := io.WriteString(c, text); err != nil {
 		t.Fatal(err)
 	}

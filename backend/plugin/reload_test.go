@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -41,7 +42,7 @@ func (r *rig) version() string {
 	r.t.Helper()
 	c := r.node.await(r.t, versionPort)
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(20 * time.Second))
+	c.SetDeadline(time.Now().Add(testkit.HangLimit))
 	b, err := io.ReadAll(c)
 	if err != nil {
 		r.t.Fatal(err)
@@ -104,10 +105,10 @@ func TestReloadOfWhatDoesNotStart(t *testing.T) {
 		t.Skip("long test")
 	}
 	p := install(t, "good-1")
-	r := start(t, Config{Path: p.path, StartLimit: 3 * time.Second}, fast)
+	r := start(t, Config{Path: p.path}, fast)
 	pid := r.untilRunning()
 	load := r.load(2)
-	for kind, want := range map[string]error{"garbage": ErrNotPlugin, "settings": ErrSettings, "hang": ErrStartLimit, "future": ErrVersion} {
+	for kind, want := range map[string]error{"garbage": ErrNotPlugin, "settings": ErrSettings, "future": ErrVersion} {
 		p.put(kind)
 		if err := r.sup.Reload(t.Context()); !errors.Is(err, want) {
 			t.Errorf("Reload with %s = %v, want %v", kind, err, want)
@@ -121,6 +122,10 @@ func TestReloadOfWhatDoesNotStart(t *testing.T) {
 	if err := r.sup.Reload(t.Context()); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("Reload with a missing program = %v, want ErrNotExist", err)
 	}
+	hanging := Config{Name: "site", Path: program(t, "hang"), StartLimit: time.Second}
+	if err := r.sup.ReloadFrom(t.Context(), hanging); !errors.Is(err, ErrStartLimit) {
+		t.Errorf("ReloadFrom with a plugin that hangs = %v, want ErrStartLimit", err)
+	}
 	load.stop(t)
 	if s := r.sup.Stats(); r.pid() != pid || s.Reloads != 0 || s.Restarts != 0 || s.Broken != 0 {
 		t.Errorf("PID = %d, want %d unchanged; stats = %+v", r.pid(), pid, s)
@@ -131,7 +136,7 @@ func TestReloadOfWhatDoesNotStart(t *testing.T) {
 // to the new one.
 func TestReloadTakesStreamsAlong(t *testing.T) {
 	p := install(t, "sleeps-1")
-	r := start(t, Config{Path: p.path}, fast, func(s *Supervisor) { s.timing.accept = time.Minute })
+	r := start(t, Config{Path: p.path}, fast)
 	c := r.node.await(t, echoPort)
 	testkit.Until(t, "the stream to be announced to the old instance", func() bool { return r.sup.Stats().Waiting == 1 })
 	p.put("good-2")
@@ -146,8 +151,9 @@ func TestReloadTakesStreamsAlong(t *testing.T) {
 // closed, and that its existing streams can finish.
 func TestReloadMayDropPorts(t *testing.T) {
 	p := install(t, "good-1")
-	r := start(t, Config{Path: p.path}, fast)
+	r := start(t, Config{Path: p.path}, fast, func(s *Supervisor) { s.timing.portGrace = 500 * time.Millisecond })
 	c := r.node.await(t, echoPort)
+	echo(t, c, "accepted by the old one")
 	p.put("moves-2")
 	if err := r.sup.Reload(t.Context()); err != nil {
 		t.Fatal(err)
@@ -160,17 +166,16 @@ func TestReloadMayDropPorts(t *testing.T) {
 func TestReloadWhenTheOldOneDies(t *testing.T) {
 	p := install(t, "good-1")
 	r := start(t, Config{Path: p.path}, fast)
-	r.untilRunning()
+	old := r.untilRunning()
+	c := r.node.await(t, echoPort)
+	defer c.Close()
+	echo(t, c, "keeps the old one alive until it is killed")
 	p.put("late-2")
-	go func() {
-		testkit.Until(t, "the old and the new instance to exist together", func() bool { return len(r.sup.Stats().Instances) == 2 })
-		r.sup.mu.Lock()
-		r.sup.instances[0].killProcess()
-		r.sup.mu.Unlock()
-	}()
-	if err := r.sup.Reload(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	reloaded := make(chan error, 1)
+	go func() { reloaded <- r.sup.Reload(t.Context()) }()
+	testkit.Until(t, "the old and the new instance to exist together", func() bool { return len(r.sup.Stats().Instances) == 2 })
+	testkit.Check(t, syscall.Kill(old, syscall.SIGKILL))
+	testkit.Check(t, <-reloaded)
 	if v := r.version(); v != "2" {
 		t.Errorf("version after the old instance died during Reload = %q, want 2", v)
 	}
@@ -238,10 +243,11 @@ func TestReloadRollsBack(t *testing.T) {
 	for _, test := range []struct {
 		kind, want string
 		probation  time.Duration
+		startLimit time.Duration
 	}{
-		{"stumbles-2", "new process exited", time.Minute},
-		{"portless-2", "opened no port", time.Minute},
-		{"unhealthy-2", "the database is unreachable", 200 * time.Millisecond},
+		{"stumbles-2", "new process exited", time.Hour, time.Hour},
+		{"portless-2", "opened no port", time.Hour, 2 * time.Second},
+		{"unhealthy-2", "the database is unreachable", 200 * time.Millisecond, time.Hour},
 	} {
 		t.Run(test.kind, func(t *testing.T) {
 			p := install(t, "good-1")
@@ -250,8 +256,16 @@ func TestReloadRollsBack(t *testing.T) {
 			defer stream.Close()
 			echo(t, stream, "before the reload")
 			p.put(test.kind)
-			if err := r.sup.Reload(t.Context()); err == nil || !strings.Contains(err.Error(), test.want) {
-				t.Fatalf("Reload = %v, want an error with %q", err, test.want)
+			var err error
+			testkit.GrowLimit(t, test.startLimit, func(limit time.Duration) error {
+				err = r.sup.ReloadFrom(t.Context(), Config{Name: "site", Path: p.path, StartLimit: limit})
+				if errors.Is(err, ErrStartLimit) {
+					return err // it was not even ready
+				}
+				return nil
+			})
+			if err == nil || !strings.Contains(err.Error(), test.want) {
+				t.Fatalf("ReloadFrom = %v, want an error with %q", err, test.want)
 			}
 			echo(t, stream, "after the reload")
 			if v := r.version(); v != "1" {
@@ -304,7 +318,7 @@ func TestReloadBetweenRestarts(t *testing.T) {
 	if err := r.sup.Reload(t.Context()); !errors.Is(err, ErrNotPlugin) {
 		t.Errorf("Reload = %v, want ErrNotPlugin", err)
 	}
-	testkit.Check(t, r.sup.ReloadFrom(t.Context(), Config{Name: "site", Path: program(t, "good-3")}))
+	testkit.Check(t, r.sup.ReloadFrom(t.Context(), Config{Name: "site", Path: program(t, "good-3"), StartLimit: testkit.HangLimit}))
 	if v := r.version(); v != "3" {
 		t.Errorf("version = %q, want 3", v)
 	}

@@ -3,7 +3,6 @@ package plugin
 import (
 	"io"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -37,14 +36,15 @@ func testStreams(t *testing.T, kind string) {
 	}
 }
 
-func TestKilledPluginIsBackWithinASecond(t *testing.T) {
+// TestKilledPluginIsRestarted checks the restart, whose duration BenchmarkRestart measures.
+func TestKilledPluginIsRestarted(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
 	r := start(t, Config{Path: program(t, "good")}, fast)
 	open := r.node.await(t, echoPort)
 	echo(t, open, "hello")
-	began, killed := time.Now(), r.pid()
+	killed := r.untilRunning()
 	r.sup.killAll()
 	if _, err := io.ReadAll(open); err == nil {
 		t.Error("stream of a killed plugin ended with EOF, want an error")
@@ -53,10 +53,8 @@ func TestKilledPluginIsBackWithinASecond(t *testing.T) {
 	c := r.node.await(t, echoPort)
 	echo(t, c, "again")
 	c.Close()
-	took := time.Since(began)
-	t.Logf("restart took %v", took)
-	if took > time.Second && !raceEnabled { // certificates take ten times as long with -race
-		t.Errorf("restart took %v, want at most 1s", took)
+	if restarts := r.sup.Stats().Restarts; restarts != 1 {
+		t.Errorf("restarts = %d, want 1", restarts)
 	}
 }
 

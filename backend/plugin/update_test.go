@@ -52,13 +52,13 @@ func (s *store) PrepareUpdate(next backend.Service) func() {
 }
 
 func storeConfig(path, file, word string) Config {
-	return Config{Name: "site", Path: path, Settings: fmt.Sprintf("file = %q\nword = %q", file, word), DrainLimit: 300 * time.Millisecond}
+	return Config{Name: "site", Path: path, Settings: fmt.Sprintf("file = %q\nword = %q", file, word), DrainLimit: 300 * time.Millisecond, StartLimit: testkit.HangLimit}
 }
 
 // openFeed requests a store's feed.
 func openFeed(conn net.Conn) *bufio.Scanner {
 	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-	conn.SetDeadline(time.Now().Add(time.Minute))
+	conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	return bufio.NewScanner(conn)
 }
 
@@ -92,7 +92,7 @@ func TestStreamsEndAtTheDrainLimit(t *testing.T) {
 	echo(t, c, "hello")
 	defer r.sup.killAll()
 	r.cancel()
-	c.SetDeadline(time.Now().Add(time.Minute))
+	c.SetDeadline(time.Now().Add(testkit.HangLimit))
 	if _, err := io.ReadAll(c); err == nil || os.IsTimeout(err) || !alive(pid) {
 		t.Errorf("the stream ended with %v, and the process is alive: %v; want a reset and true", err, alive(pid))
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // stepTimeout is a generous timeout for each step.
-const stepTimeout = 30 * time.Second
+const stepTimeout = 2 * time.Minute
 
 // Conform checks in subtests that a plugin program meets Onelease's requirements: it describes
 // itself, rejects unknown settings, opens its ports, serves again after a kill, hands over to a new

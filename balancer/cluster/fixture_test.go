@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
@@ -295,7 +296,7 @@ func (r *rig) makeFollower(n *Node) {
 // until polls until ok returns true.
 func (r *rig) until(what string, ok func() bool) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(r.t.Context(), testkit.HangLimit)
 	defer cancel()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()

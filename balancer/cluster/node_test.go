@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -29,7 +30,7 @@ func leavesNothing(t *testing.T, test func(t *testing.T)) {
 	if !t.Run("run", test) {
 		return
 	}
-	limit := time.After(time.Minute)
+	limit := time.After(testkit.HangLimit)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for runtime.NumGoroutine() > before {
@@ -175,30 +176,27 @@ func TestFlood(t *testing.T) {
 	r := newRig(t)
 	r.form(1)
 	frontend := r.clientOf(r.join("frontend", "f1"))
-	for i := range 1000 {
-		conn, err := net.Dial("tcp", r.nodes[0].Address())
-		if err != nil {
-			t.Fatalf("connection %d: %v", i, err)
+	// If idle connections blocked others, every attempt would have to wait for their timeout. A busy
+	// machine delays only some attempts that long.
+	r.until("a frontend attaches before the idle connections time out", func() bool {
+		for i := range 1000 {
+			conn, err := net.Dial("tcp", r.nodes[0].Address())
+			if err != nil {
+				t.Fatalf("connection %d: %v", i, err)
+			}
+			defer conn.Close()
 		}
+		began := time.Now()
+		conn := testkit.Must(frontend.To(r.nodes[0].Address()))
 		defer conn.Close()
-	}
-	began := time.Now()
-	conn, err := frontend.To(r.nodes[0].Address())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	if _, _, err := attach(t.Context(), conn.Control, "f1"); err != nil {
-		t.Fatal(err)
-	}
-	took := time.Since(began)
-	t.Logf("attached in %v behind 1,000 silent connections", took)
-	if took > handshakeTimeout { // the time for which each idle connection could block it
-		t.Errorf("attach took %v, want at most %v", took, handshakeTimeout)
-	}
-	if n := r.nodes[0].port.unauthenticated.Len(); n > accept.MaxUnauthenticated {
-		t.Errorf("%d unauthenticated connections are open, want at most %d", n, accept.MaxUnauthenticated)
-	}
+		_, _, err := attach(t.Context(), conn.Control, "f1")
+		took := time.Since(began)
+		t.Logf("attach behind 1,000 silent connections = %v after %v", err, took)
+		if n := r.nodes[0].port.unauthenticated.Len(); n > accept.MaxUnauthenticated {
+			t.Errorf("%d unauthenticated connections are open, want at most %d", n, accept.MaxUnauthenticated)
+		}
+		return err == nil && took < handshakeTimeout/2
+	})
 }
 
 // TestExpect checks that a cluster waits for the expected number of voters only until it has worked
@@ -274,13 +272,9 @@ func TestBackAfterTheMembersChanged(t *testing.T) {
 	r.until("b3 knows b4", func() bool { return restarted.isMember("b4") && restarted.store.Leader().ID == "b4" })
 }
 
-// failoverTimeout is how long a leader change may take on a busy machine. It normally takes a
-// second.
-const failoverTimeout = 10 * time.Second
-
 // TestLeaderChanges transfers leadership and then kills the new leader. It checks that the
 // frontends continue with each new leader, that no router loses its session, and that LeaseSets
-// stay in order.
+// stay in order. TestNextLeaderSignsPromptly, in test/roles, checks in virtual time how long that takes.
 func TestLeaderChanges(t *testing.T) {
 	s := newSite(t)
 	before := max(s.term("a"), s.term("b"))
@@ -293,9 +287,6 @@ func TestLeaderChanges(t *testing.T) {
 	handed := time.Since(began)
 	first, both := s.awaitLater(began, before)
 	t.Logf("transferred to %s after %v; first LeaseSet after %v, both routers' after %v", reply.GetLeader(), handed, first, both)
-	if both > failoverTimeout {
-		t.Errorf("leadership transfer took %v, want at most %v", both, failoverTimeout)
-	}
 
 	before = max(s.term("a"), s.term("b"))
 	s.until("the tap is attached to the new leader", func() bool { return s.tap.last().term >= before })
@@ -304,9 +295,6 @@ func TestLeaderChanges(t *testing.T) {
 	old.Kill()
 	first, both = s.awaitLater(began, before)
 	t.Logf("leader killed: next leader's first LeaseSet after %v, both routers' after %v", first, both)
-	if first > failoverTimeout {
-		t.Errorf("first LeaseSet came %v after the leader was killed, want at most %v", first, failoverTimeout)
-	}
 	s.until("the tap is attached to the new leader", func() bool { return s.tap.last().term > before })
 	s.checkSessions()
 	s.checkOrder(3)

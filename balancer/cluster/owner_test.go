@@ -44,7 +44,7 @@ func TestSessionsAreConfirmed(t *testing.T) {
 		if m.GetPassed() == nil {
 			t.Errorf("message to the owner = %v, want Passed", m)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(testkit.HangLimit):
 		t.Error("timed out waiting for the Passed message that confirms the sessions to the owner")
 	}
 }

@@ -133,7 +133,7 @@ func TestOneFileRestoresEverything(t *testing.T) {
 		t.Fatalf("going private printed %q, and the address is %s; want a b33 address", out, private)
 	}
 
-	cluster := []string{"--cluster", freeAddr(t)}
+	cluster := []string{"--cluster", testkit.ReserveAddr(t)}
 	w.process.stop()
 	w.follow("", cluster...)
 	if out := do(t, "apply", "--rollback", "--dir", w.dir, "--yes"); !strings.Contains(out, "club stays private") {

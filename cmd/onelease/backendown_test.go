@@ -21,7 +21,7 @@ import (
 // down.
 func TestBackendsAboveOwnRouters(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.HangLimit)
 	t.Cleanup(cancel)
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir()})
 	if err != nil {

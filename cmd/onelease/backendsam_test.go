@@ -114,7 +114,7 @@ func TestPythonBackend(t *testing.T) {
 	if _, err := exec.LookPath(python); err != nil && !switches.On(switches.Tools) {
 		t.Skip("python3 is not installed")
 	}
-	s, first, second := newSharedSite(t), freeAddr(t), freeAddr(t)
+	s, first, second := newSharedSite(t), testkit.ReserveAddr(t), testkit.ReserveAddr(t)
 	one := s.backend("one", "--sam", first, "--builtin", "site", "--set", `site.root="`+page(t, "one")+`"`)
 	s.backend("two", "--sam", second, "--builtin", "site", "--set", `site.root="`+page(t, "two")+`"`)
 	s.join("backend", "shout")

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
@@ -75,7 +76,7 @@ func (s *site) wantRefused(command, id, wantText string) {
 func TestFollowerIsMissed(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.addrs["b2"] = freeAddr(t)
+	s.addrs["b2"] = testkit.ReserveAddr(t)
 	token := s.cluster("invite", "--role", "balancer", "--name", "b2", "--non-voter")
 	r := try(t, token, "cluster", "join", "--dir", s.nodeDir("b2"), "--address", s.addrs["b2"])
 	if r.code != 0 {
@@ -139,7 +140,7 @@ func TestOperator(t *testing.T) {
 // TestUnlock checks that a balancer without stored keys does not lead until it is unlocked.
 func TestUnlock(t *testing.T) {
 	t.Parallel()
-	dir, addr, keys := filepath.Join(t.TempDir(), "b1"), freeAddr(t), keyFile(t)
+	dir, addr, keys := filepath.Join(t.TempDir(), "b1"), testkit.ReserveAddr(t), keyFile(t)
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keys, "--no-stored-keys")
 	b := start(t, "balancer", "--dir", dir)
 	b.awaitLog("onelease cluster unlock")
@@ -183,7 +184,7 @@ func TestPassphrase(t *testing.T) {
 		t.Skip("long test")
 	}
 	t.Parallel()
-	dir, addr := filepath.Join(t.TempDir(), "b1"), freeAddr(t)
+	dir, addr := filepath.Join(t.TempDir(), "b1"), testkit.ReserveAddr(t)
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keyFile(t), "--passphrase-file", secretFile(t, "correct horse\n"))
 	fails(t, exitUsage, []string{"wrong secret", "does not open", "cluster init"}, "", "balancer", "--dir", dir, "--passphrase-file", secretFile(t, "battery staple\n"))
 	b := start(t, "balancer", "--dir", dir, "--passphrase-file", secretFile(t, "correct horse\n"))
@@ -209,7 +210,7 @@ func TestRecover(t *testing.T) {
 	s.kill("b1")
 	fails(t, exitFailed, []string{`"b1" is not among the members`}, "", "cluster", "recover", "--dir", s.nodeDir("b1"), "--member", "b2="+s.addrs["b2"])
 	old := s.addrs["b1"]
-	s.addrs["b1"] = freeAddr(t)
+	s.addrs["b1"] = testkit.ReserveAddr(t)
 	out := do(t, "cluster", "recover", "--dir", s.nodeDir("b1"), "--member", "b1="+s.addrs["b1"])
 	if !strings.Contains(out, "b1 was at "+old) || !strings.Contains(out, "--balancer "+s.addrs["b1"]) {
 		t.Errorf("recover printed %q, want instructions for the new address", out)
@@ -280,54 +281,58 @@ func fourRouters(t *testing.T, now time.Time) *controlpb.Status {
 
 // TestClusterStatusText checks that the status text is complete and fits a terminal.
 func TestClusterStatusText(t *testing.T) {
-	now := time.Now().Truncate(time.Second) // LeaseSet dates have a resolution of one second
-	var text strings.Builder
-	statusOf(fourRouters(t, now), now).text(&text)
-	for _, line := range strings.Split(text.String(), "\n") {
-		if len(line) > maxColumns && !strings.HasPrefix(line, "[!]") {
-			t.Errorf("line has %d columns, want at most %d: %s", len(line), maxColumns, line)
+	synctest.Test(t, func(t *testing.T) {
+		now := time.Now().Truncate(time.Second) // LeaseSet dates have a resolution of one second
+		var text strings.Builder
+		statusOf(fourRouters(t, now), now).text(&text)
+		for _, line := range strings.Split(text.String(), "\n") {
+			if len(line) > maxColumns && !strings.HasPrefix(line, "[!]") {
+				t.Errorf("line has %d columns, want at most %d: %s", len(line), maxColumns, line)
+			}
 		}
-	}
-	for _, want := range []string{
-		"Leader       balancer-1 10.0.0.1:7660\n", "LeaseSet     9 leases of 3 routers, 5 s old, seq 123456 of term 12\n",
-		"Published    5s ago, installed in the routers of router-falkenstein-4\n", "netDB        found by router-falkenstein-2, 20s ago\n",
-		"draining, 9m", "router-falkenstein-3: the last LeaseSet was refused\n", "+0.0 s", "  no\n",
-		"\n[!] frontends: 3 of 4 are connected with a working router; router-falkenstein-3 is disconnected\n",
-	} {
-		if !strings.Contains(text.String(), want) {
-			t.Errorf("status does not contain %q", want)
+		for _, want := range []string{
+			"Leader       balancer-1 10.0.0.1:7660\n", "LeaseSet     9 leases of 3 routers, 5 s old, seq 123456 of term 12\n",
+			"Published    5s ago, installed in the routers of router-falkenstein-4\n", "netDB        found by router-falkenstein-2, 20s ago\n",
+			"draining, 9m", "router-falkenstein-3: the last LeaseSet was refused\n", "+0.0 s", "  no\n",
+			"\n[!] frontends: 3 of 4 are connected with a working router; router-falkenstein-3 is disconnected\n",
+		} {
+			if !strings.Contains(text.String(), want) {
+				t.Errorf("status does not contain %q", want)
+			}
 		}
-	}
-	if t.Failed() {
-		t.Log("\n" + text.String())
-	}
+		if t.Failed() {
+			t.Log("\n" + text.String())
+		}
+	})
 }
 
 // TestClusterStatusJSON checks that the JSON status reports the cluster's health and, for each
 // tunnel, whether it is listed.
 func TestClusterStatusJSON(t *testing.T) {
-	now := time.Now().Truncate(time.Second) // LeaseSet dates have a resolution of one second
-	text, err := json.Marshal(statusOf(fourRouters(t, now), now))
-	if err != nil {
-		t.Fatal(err)
-	}
-	v := decode[statusView](t, string(text))
-	if v.healthy() || v.NetDB == nil || !v.NetDB.Found || v.Publication == nil || len(v.Publication.GivenTo) != 1 || v.Leader != "balancer-1" {
-		t.Errorf("status = %s, want an unhealthy cluster led by balancer-1, published through one router and found in the netDB", text)
-	}
-	for i, f := range v.Frontends {
-		for _, tunnel := range f.Tunnels {
-			if tunnel.Listed != (i < 3) || tunnel.Gateway == "" || time.Until(tunnel.Ends) < 50*time.Second {
-				t.Errorf("tunnel of %s = %+v, want Listed %v, a gateway and at least 50s left", f.Name, tunnel, i < 3)
+	synctest.Test(t, func(t *testing.T) {
+		now := time.Now().Truncate(time.Second) // LeaseSet dates have a resolution of one second
+		text, err := json.Marshal(statusOf(fourRouters(t, now), now))
+		if err != nil {
+			t.Fatal(err)
+		}
+		v := decode[statusView](t, string(text))
+		if v.healthy() || v.NetDB == nil || !v.NetDB.Found || v.Publication == nil || len(v.Publication.GivenTo) != 1 || v.Leader != "balancer-1" {
+			t.Errorf("status = %s, want an unhealthy cluster led by balancer-1, published through one router and found in the netDB", text)
+		}
+		for i, f := range v.Frontends {
+			for _, tunnel := range f.Tunnels {
+				if tunnel.Listed != (i < 3) || tunnel.Gateway == "" || tunnel.Ends.Sub(now) < 50*time.Second {
+					t.Errorf("tunnel of %s = %+v, want Listed %v, a gateway and at least 50s left", f.Name, tunnel, i < 3)
+				}
+			}
+			if len(f.Tunnels) != 3 || f.Own == nil || (f.ClockOffMS == nil) != (i == 2) {
+				t.Errorf("frontend = %+v, want 3 tunnels, a LeaseSet, and a clock offset only if attached", f)
 			}
 		}
-		if len(f.Tunnels) != 3 || f.Own == nil || (f.ClockOffMS == nil) != (i == 2) {
-			t.Errorf("frontend = %+v, want 3 tunnels, a LeaseSet, and a clock offset only if attached", f)
+		if !statusOf(&controlpb.Status{Leader: true, Frontends: []*controlpb.FrontendStatus{{Attached: true, Up: true}}, Merged: &controlpb.LeaseSetStatus{Expires: now.Unix() + 9}}, now).healthy() {
+			t.Error("status of an older leader, which has fewer fields, is unhealthy; want healthy")
 		}
-	}
-	if !statusOf(&controlpb.Status{Leader: true, Frontends: []*controlpb.FrontendStatus{{Attached: true, Up: true}}, Merged: &controlpb.LeaseSetStatus{Expires: now.Unix() + 9}}, now).healthy() {
-		t.Error("status of an older leader, which has fewer fields, is unhealthy; want healthy")
-	}
+	})
 }
 
 // checkWatch checks that cluster status --watch prints the status repeatedly until SIGTERM.

@@ -17,7 +17,7 @@ func TestFrontendFindsNewBalancers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.join("frontend", "east")
-	start(t, "frontend", "--dir", s.nodeDir("east"), "--router", quickRouter(t), "--member", "--publisher", "--sam", freeAddr(t))
+	start(t, "frontend", "--dir", s.nodeDir("east"), "--router", quickRouter(t), "--member", "--publisher", "--sam", testkit.ReserveAddr(t))
 	attachedAt := func(balancer string) func() bool {
 		return func() bool {
 			r := try(t, "", "cluster", "status", "--json", "--dir", s.nodeDir(balancer))
@@ -31,7 +31,7 @@ func TestFrontendFindsNewBalancers(t *testing.T) {
 	testkit.Until(t, "the frontend attaches", attachedAt("b1"))
 	s.add("b2")
 	s.add("b3")
-	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(time.Second) {
+	for deadline := time.Now().Add(testkit.HangLimit); ; time.Sleep(time.Second) {
 		if info, _ := nodedir.Read(s.nodeDir("east")); len(info.Balancers) == 3 {
 			break
 		} else if time.Now().After(deadline) {

@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestLockedFollowers checks that status, doctor and members report balancers that could not sign
@@ -11,7 +13,7 @@ func TestLockedFollowers(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	for _, name := range []string{"b2", "b3"} {
-		s.addrs[name] = freeAddr(t)
+		s.addrs[name] = testkit.ReserveAddr(t)
 		s.join("balancer", name, "--address", s.addrs[name])
 		s.running[name] = start(t, "balancer", "--dir", s.nodeDir(name))
 		s.await(name+" has a vote", func(m membersView) bool { return m.member(name).Voter })
@@ -30,7 +32,7 @@ func TestJoinHints(t *testing.T) {
 	for role, want := range map[string]string{"balancer": "--passphrase-file", "frontend": "own", "backend": "--sam"} {
 		args := []string{"cluster", "join", "--dir", s.nodeDir(role)}
 		if role == "balancer" {
-			args = append(args, "--address", freeAddr(t))
+			args = append(args, "--address", testkit.ReserveAddr(t))
 		}
 		r := try(t, s.cluster("invite", "--role", role, "--name", "x"), args...)
 		if _, hint, _ := strings.Cut(r.stdout, "Next:"); !strings.Contains(strings.ReplaceAll(hint, s.dir, ""), want) {

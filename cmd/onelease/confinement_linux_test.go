@@ -68,7 +68,7 @@ func TestPluginGetsNoKeysFromASocket(t *testing.T) {
 		want += r[2] + " "
 	}
 	testkit.Check(t, os.Mkdir(w.dir, 0o700))
-	w.follow(siteTable("blog", page(t, "blog")), "--cluster", freeAddr(t), "--name", "east", "--admin", "unix:"+w.dir+"/admin.sock")
+	w.follow(siteTable("blog", page(t, "blog")), "--cluster", testkit.ReserveAddr(t), "--name", "east", "--admin", "unix:"+w.dir+"/admin.sock")
 	awaitStatus(t, w.dir, "up is ready")
 	testkit.Check(t, filepath.WalkDir(w.dir, func(path string, entry os.DirEntry, err error) error {
 		if err == nil && entry.Type() == os.ModeSocket {

@@ -21,7 +21,7 @@ func TestDamagedWitness(t *testing.T) {
 	s.add("b2")
 	dir := s.nodeDir("witness")
 	joinWitness := func() {
-		s.addrs["witness"] = freeAddr(t)
+		s.addrs["witness"] = testkit.ReserveAddr(t)
 		s.join("balancer", "witness", "--address", s.addrs["witness"])
 		s.running["witness"] = start(t, "balancer", "--dir", dir)
 		s.await("the witness has a vote", func(m membersView) bool { return m.member("witness").Voter })
@@ -42,7 +42,7 @@ func TestDamagedWitness(t *testing.T) {
 			}
 			isUnread := file == "ca.key.sealed" && damage.Name != "lost" // a witness cannot open it
 			if !isUnread {
-				ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 				if r := runInProcess(ctx, "", "balancer", "--dir", dir); r.code == 0 || !strings.Contains(r.stderr, remedy) {
 					t.Errorf("start with %s %s: exit code %d, want a refusal with the remedy:\n%s", file, damage.Name, r.code, r.stderr)
 				}

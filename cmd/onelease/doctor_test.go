@@ -57,7 +57,7 @@ func checkMistakes(t *testing.T, network *embedded.Network, keys, member string)
 		t.Fatal(err)
 	}
 	bad := try(t, "", "doctor", "--quick", "--keys", keys, member,
-		"--router=b="+closedPort(t)+",member", "--router=c="+samPort(t, network)+",member")
+		"--router=b="+testkit.ReserveAddr(t)+",member", "--router=c="+samPort(t, network)+",member")
 	for _, want := range []string{
 		"fail  files " + keys + ": mode is 0644\n      -> chmod 600",
 		"fail  roles: no router is a publisher\n      -> Give one the role publisher",
@@ -73,17 +73,6 @@ func checkMistakes(t *testing.T, network *embedded.Network, keys, member string)
 	if bad.code != exitFailed || !strings.Contains(bad.stderr, "checks failed") {
 		t.Errorf("doctor: exit code %d, stderr %q; want failed checks", bad.code, bad.stderr)
 	}
-}
-
-// closedPort returns a loopback address on which nothing listens.
-func closedPort(t *testing.T) string {
-	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	return ln.Addr().String()
 }
 
 // samPort starts a SAM bridge and returns its address.
@@ -105,10 +94,10 @@ func TestDoctorConfig(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range map[string]string{
-		"frontend-1.toml": "dir = \"r1\"\nrouter = \"" + closedPort(t) + "\"\nrouter-user = \"u\"\nrouter-password-file = \"users\"\n",
+		"frontend-1.toml": "dir = \"r1\"\nrouter = \"" + testkit.ReserveAddr(t) + "\"\nrouter-user = \"u\"\nrouter-password-file = \"users\"\n",
 		"backend.toml":    "keys = \"users\"\n",
 		"balancer.toml":   "dir = \"b1\"\npassphrase-file = \"users\"\n",
-		"sam.toml":        "listen = [\"0.0.0.0:7656\"]\nallow-plain = true\nusers = \"users\"\n[[router]]\nname = \"a\"\naddress = \"" + closedPort(t) + "\"\n",
+		"sam.toml":        "listen = [\"0.0.0.0:7656\"]\nallow-plain = true\nusers = \"users\"\n[[router]]\nname = \"a\"\naddress = \"" + testkit.ReserveAddr(t) + "\"\n",
 		"wrong.toml":      "lisen = []\n",
 		"users":           "",
 	} {
@@ -149,7 +138,7 @@ func TestDoctorControl(t *testing.T) {
 	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, `{"balancer": {"frontends": [{"name": "a", "attached": true}]}, "frontends": [{"name": "a", "router_error": "connection refused"}]}`)
 	}), slog.New(slog.DiscardHandler))()
-	testkit.WriteFile(t, filepath.Join(dir, "up.toml"), "dir = \".\"\ncontrol = \"c\"\n[[router]]\nname = \"a\"\naddress = \""+closedPort(t)+"\"\n", 0o644)
+	testkit.WriteFile(t, filepath.Join(dir, "up.toml"), "dir = \".\"\ncontrol = \"c\"\n[[router]]\nname = \"a\"\naddress = \""+testkit.ReserveAddr(t)+"\"\n", 0o644)
 	r := runInProcess(t.Context(), "", "doctor", "--quick", "--running", "--config", filepath.Join(dir, "up.toml"))
 	if want := "warn  cluster a: connection refused"; !strings.Contains(r.stdout, want) {
 		t.Errorf("doctor output does not contain %q:\n%s%s", want, r.stdout, r.stderr)
@@ -209,7 +198,7 @@ func wantDoctor(t *testing.T, network *embedded.Network, hash i2p.Hash, checks [
 func TestDoctorMissesBalancer(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.addrs["b2"] = freeAddr(t)
+	s.addrs["b2"] = testkit.ReserveAddr(t)
 	token := s.cluster("invite", "--role", "balancer", "--name", "b2", "--non-voter")
 	if r := try(t, token, "cluster", "join", "--dir", s.nodeDir("b2"), "--address", s.addrs["b2"]); r.code != 0 {
 		t.Fatal(r.stderr)

@@ -24,7 +24,7 @@ func TestDoctorExaminesServices(t *testing.T) {
 		io.WriteString(w, "uptime")
 	}))
 	defer target.Close()
-	root, router := t.TempDir(), freeAddr(t)
+	root, router := t.TempDir(), testkit.ReserveAddr(t)
 	state := filepath.Join(root, "s")
 	config := testkit.WriteFile(t, filepath.Join(root, "up.toml"), `dir = "s"
 [[router]]

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
@@ -18,21 +20,23 @@ import (
 )
 
 func TestDrainedOver(t *testing.T) {
-	soon := time.Now().Add(90 * time.Second)
-	for _, c := range []struct {
-		drainProgress
-		why, text string
-	}{
-		{drainProgress{draining: true, visitors: 2, until: &soon}, "", "2 visitors left, closing in 90 s"},
-		{drainProgress{draining: true, visitors: -1, until: &soon}, "", "its session is still open, closing in 90 s"},
-		{drainProgress{draining: true}, "it has no visitors", ""},
-		{drainProgress{draining: true, sessionClosed: true, visitors: 2}, "its session is closed", ""},
-	} {
-		over, why := c.done()
-		if over != (c.why != "") || why != c.why || (c.text != "" && c.String() != c.text) {
-			t.Errorf("%+v: done() = %v, %q and String() = %q; want %q and %q", c.drainProgress, over, why, c.String(), c.why, c.text)
+	synctest.Test(t, func(t *testing.T) {
+		soon := time.Now().Add(90 * time.Second)
+		for _, c := range []struct {
+			drainProgress
+			why, text string
+		}{
+			{drainProgress{draining: true, visitors: 2, until: &soon}, "", "2 visitors left, closing in 90 s"},
+			{drainProgress{draining: true, visitors: -1, until: &soon}, "", "its session is still open, closing in 90 s"},
+			{drainProgress{draining: true}, "it has no visitors", ""},
+			{drainProgress{draining: true, sessionClosed: true, visitors: 2}, "its session is closed", ""},
+		} {
+			over, why := c.done()
+			if over != (c.why != "") || why != c.why || (c.text != "" && c.String() != c.text) {
+				t.Errorf("%+v: done() = %v, %q and String() = %q; want %q and %q", c.drainProgress, over, why, c.String(), c.why, c.text)
+			}
 		}
-	}
+	})
 }
 
 // TestDrainedOfSites checks that the drain progress counts the router's visitors across all sites.
@@ -69,10 +73,13 @@ func TestDrainWaitsForNoHungProcess(t *testing.T) {
 	server := &http.Server{Handler: mux}
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
-	r := try(t, "", "drain", "a", "--control", socket, "--wait", "--timeout", "3s")
-	if r.code != exitFailed || r.stdout != "Router a is draining.\n" || !strings.Contains(r.stderr, "deadline exceeded") {
-		t.Errorf("drain: exit code %d, stdout %q, stderr %q; want a timeout after the drain started", r.code, r.stdout, r.stderr)
-	}
+	testkit.GrowLimit(t, 3*time.Second, func(limit time.Duration) error {
+		r := try(t, "", "drain", "a", "--control", socket, "--wait", "--timeout", limit.String())
+		if r.code != exitFailed || r.stdout != "Router a is draining.\n" || !strings.Contains(r.stderr, "deadline exceeded") {
+			return fmt.Errorf("drain: exit code %d, stdout %q, stderr %q; want a timeout after the drain started", r.code, r.stdout, r.stderr)
+		}
+		return nil
+	})
 }
 
 // TestDrainCluster checks that drain, undrain and status contact the leader when given the
@@ -94,7 +101,7 @@ func TestDrainCluster(t *testing.T) {
 	t.Cleanup(func() { ln.Close() })
 	go func() { _ = d.network.Router("publisher").ServeI2CP(ln) }() // returns when the listener closes
 	d.join("frontend", "other")
-	start(t, "frontend", "--dir", d.nodeDir("other"), "--router", ln.Addr().String(), "--member", "--sam", freeAddr(t))
+	start(t, "frontend", "--dir", d.nodeDir("other"), "--router", ln.Addr().String(), "--member", "--sam", testkit.ReserveAddr(t))
 	testkit.Until(t, "another member has tunnels", func() bool {
 		return slices.ContainsFunc(decode[statusView](t, d.cluster("status", "--json")).Frontends, func(f rolestatus.ClusterFrontend) bool {
 			return f.Name == "other" && f.Leases > 0

@@ -264,7 +264,7 @@ func TestClusterBehindEdges(t *testing.T) {
 func TestSAMAndNodeBehindEdges(t *testing.T) {
 	w := newEdgeWorld(t)
 	socket := "unix:" + filepath.Join(t.TempDir(), "sam.sock")
-	args := []string{"sam", "--listen", freeAddr(t), "--udp", "none", "--admin", socket, "--router", "a=" + w.a.Dir, "--router", "b=" + w.b.Dir}
+	args := []string{"sam", "--listen", testkit.ReserveAddr(t), "--udp", "none", "--admin", socket, "--router", "a=" + w.a.Dir, "--router", "b=" + w.b.Dir}
 	bridge := start(t, args...)
 	ct.Await(t, "the bridge to be ready behind both edges", func() bool {
 		r := try(t, "", "status", "--admin", socket)

@@ -15,7 +15,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
@@ -151,17 +150,6 @@ func (d *process) awaitLog(text string) {
 	testkit.Until(d.t, "the process logs "+text, func() bool { return strings.Contains(d.log(), text) })
 }
 
-// freeAddr returns a loopback address that was free at the time of the call.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	return ln.Addr().String()
-}
-
 // keyFile generates a Destination and returns the path of its key file.
 func keyFile(t *testing.T) string {
 	t.Helper()
@@ -241,7 +229,7 @@ func newDeployment(t *testing.T) *deployment {
 	t.Cleanup(d.network.Close)
 	d.visitor = d.network.Remote()
 	d.running["b1"].checkNotLogged(d.visitor)
-	sam := freeAddr(t)
+	sam := testkit.ReserveAddr(t)
 	for i, name := range []string{"member-1", "member-2"} {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -271,7 +259,7 @@ func (d *deployment) backend(args ...string) *process {
 
 // get fetches a page over a new stream.
 func (d *deployment) get(path string) (string, error) {
-	client := http.Client{Timeout: 40 * time.Second, Transport: &http.Transport{DialContext: d.visitor.DialContext, DisableKeepAlives: true}}
+	client := http.Client{Timeout: testkit.HangLimit, Transport: &http.Transport{DialContext: d.visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + d.b32 + path)
 	if err != nil {
 		return "", err
@@ -347,7 +335,7 @@ func newSite(t *testing.T) *site {
 	t.Helper()
 	s := &site{
 		t: t, dir: t.TempDir(), keys: keyFile(t), identity: identityFile(t),
-		addrs: map[string]string{"b1": freeAddr(t)}, running: map[string]*process{},
+		addrs: map[string]string{"b1": testkit.ReserveAddr(t)}, running: map[string]*process{},
 	}
 	do(t, "cluster", "init", "--dir", s.nodeDir("b1"), "--name", "b1", "--address", s.addrs["b1"], "--keys", s.keys, "--identity-file", s.identity)
 	s.start("b1")
@@ -403,7 +391,7 @@ func (s *site) join(role, name string, more ...string) {
 // add joins and starts another balancer, and waits until it is a voter.
 func (s *site) add(name string) {
 	s.t.Helper()
-	s.addrs[name] = freeAddr(s.t)
+	s.addrs[name] = testkit.ReserveAddr(s.t)
 	s.join("balancer", name, "--address", s.addrs[name])
 	s.start(name)
 	s.await(name+" has a vote", func(m membersView) bool { return m.member(name).Voter })

@@ -23,8 +23,8 @@ func TestFrontendServes(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.join("frontend", "router-1")
-	sam := freeAddr(t)
-	admin := freeAddr(t)
+	sam := testkit.ReserveAddr(t)
+	admin := testkit.ReserveAddr(t)
 	f := start(t, "frontend", "--dir", s.nodeDir("router-1"), "--router", quickRouter(t), "--member", "--publisher", "--sam", sam, "--admin", admin)
 	var status statusView
 	testkit.Until(t, "the router has a LeaseSet", func() bool {
@@ -85,7 +85,7 @@ func attach(t *testing.T, addr string) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(time.Minute))
+	conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	fmt.Fprintln(conn, "HELLO VERSION MIN=3.3 MAX=3.3")
 	if line, err := bufio.NewReader(conn).ReadString('\n'); err != nil || !strings.Contains(line, "RESULT=OK") {
 		t.Errorf("HELLO reply = %q, %v; want RESULT=OK", line, err)
@@ -97,8 +97,8 @@ func TestFrontendWithoutRouter(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.join("frontend", "router-1")
-	admin := freeAddr(t)
-	f := start(t, "frontend", "--dir", s.nodeDir("router-1"), "--router", freeAddr(t), "--sam", "127.0.0.1:0", "--admin", admin)
+	admin := testkit.ReserveAddr(t)
+	f := start(t, "frontend", "--dir", s.nodeDir("router-1"), "--router", testkit.ReserveAddr(t), "--sam", "127.0.0.1:0", "--admin", admin)
 	f.awaitLog("attached to the leading balancer")
 	r := try(t, "", "status", "--admin", admin, "--json")
 	if report := decode[nodeView](t, r.stdout); r.code != exitFailed || report.Ready || report.Role != "frontend" || len(report.Checks) < 3 {
@@ -115,7 +115,7 @@ func TestFrontendWithoutRouter(t *testing.T) {
 	if r := try(t, "", append([]string{"cluster", "status", "--check"}, s.access("b1")...)...); r.code != exitFailed || !strings.Contains(r.stdout, "router down") || !strings.Contains(r.stdout, "\n[!] frontends: 0 of 1 ") {
 		t.Errorf("cluster status --check: exit code %d, output:\n%s\nwant a failure that reports the router as down", r.code, r.stdout)
 	}
-	fails(t, exitFailed, []string{"in use by another process"}, "", "frontend", "--dir", s.nodeDir("router-1"), "--router", freeAddr(t))
+	fails(t, exitFailed, []string{"in use by another process"}, "", "frontend", "--dir", s.nodeDir("router-1"), "--router", testkit.ReserveAddr(t))
 	s.checkWatch()
 	s.wantRefused("drain", "router-1", "no other member")
 	s.wantRefused("drain", "router-9", "router-1")

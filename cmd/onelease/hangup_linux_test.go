@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestEarlyHangup checks that a SIGHUP during startup causes a reload instead of terminating the
@@ -15,7 +17,7 @@ func TestEarlyHangup(t *testing.T) {
 	if err := syscall.Mkfifo(file, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	text := "listen = [\"127.0.0.1:0\"]\nudp = \"none\"\n[[router]]\nname = \"a\"\naddress = \"" + freeAddr(t) + "\"\n"
+	text := "listen = [\"127.0.0.1:0\"]\nudp = \"none\"\n[[router]]\nname = \"a\"\naddress = \"" + testkit.ReserveAddr(t) + "\"\n"
 	p := start(t, "sam", "--config", file)
 	write := func(before func()) {
 		f, err := os.OpenFile(file, os.O_WRONLY, 0) // blocks until the process opens the FIFO

@@ -38,7 +38,7 @@ func routerOn(t *testing.T, profile simnet.Profile) (addr string, network *embed
 func lookUp(t *testing.T, args ...string) (v lookupView) {
 	t.Helper()
 	testkit.Until(t, "lookup succeeds with "+strings.Join(args, " "), func() bool {
-		r := runInProcess(t.Context(), "", append([]string{"lookup", "--json", "--timeout", "10s"}, args...)...)
+		r := runInProcess(t.Context(), "", append([]string{"lookup", "--json", "--timeout", testkit.HangLimit.String()}, args...)...)
 		v = decode[lookupView](t, r.stdout)
 		return r.code == 0
 	})
@@ -52,7 +52,7 @@ func TestLookup(t *testing.T) {
 	i2pd, network := routerOn(t, simnet.I2PD258)
 	java, _ := routerOn(t, simnet.JavaI2P)
 	hash, _ := network.Resolve("zzz.i2p")
-	unreachable := freeAddr(t)
+	unreachable := testkit.ReserveAddr(t)
 	v := lookUp(t, "zzz.i2p", "--router", i2pd, "--router", unreachable)
 	if v.Address != hash.Base32() || v.Routers[0].Result != lookup.Found || v.Routers[0].Options != nil || v.Routers[1].Result != lookup.Failed {
 		t.Errorf("lookup = %+v, want it found without options by i2pd, and a failure for the unreachable router", v)
@@ -81,12 +81,12 @@ func TestLookupNothing(t *testing.T) {
 	t.Parallel()
 	i2pd, _ := routerOn(t, simnet.I2PD258)
 	for _, name := range []string{"nobody.i2p", goldenB32} {
-		r := runInProcess(t.Context(), "", "lookup", name, "--router", i2pd, "--router", freeAddr(t), "--timeout", "10s", "--json")
+		r := runInProcess(t.Context(), "", "lookup", name, "--router", i2pd, "--router", testkit.ReserveAddr(t), "--timeout", testkit.HangLimit.String(), "--json")
 		if v := decode[lookupView](t, r.stdout); r.code != exitFailed || v.Routers[0].Result != lookup.NotFound || !strings.Contains(r.stderr, "not published") {
 			t.Errorf("lookup of %s = %+v, want not found", name, r)
 		}
 	}
-	if r := runInProcess(t.Context(), "", "lookup", goldenB32, "--router", freeAddr(t)); r.code != exitFailed || !strings.Contains(r.stderr, "[i2cp]") {
+	if r := runInProcess(t.Context(), "", "lookup", goldenB32, "--router", testkit.ReserveAddr(t)); r.code != exitFailed || !strings.Contains(r.stderr, "[i2cp]") {
 		t.Errorf("lookup without a router = %+v, want a failure with a hint about I2CP", r)
 	}
 }
@@ -112,7 +112,7 @@ func TestLookupInConsole(t *testing.T) {
 	consoles := []string{
 		console(t, 200, string(page)), console(t, 200, "<b>LeaseSets:</b> 0<br>"), console(t, 200, "<b>LeaseSets:</b> not floodfill.<br>"), console(t, 401, ""),
 	}
-	args := []string{"lookup", b32, "--router", freeAddr(t)}
+	args := []string{"lookup", b32, "--router", testkit.ReserveAddr(t)}
 	for _, addr := range consoles {
 		args = append(args, "--console", addr)
 	}

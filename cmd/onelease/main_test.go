@@ -19,6 +19,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/onelease/onelease/internal/lib/release"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // envMain is the environment variable that makes the test binary run main.
@@ -46,7 +47,7 @@ func program(t *testing.T, args ...string) *exec.Cmd {
 	// Without this, a process built with -race sleeps for a second on exit.
 	race := "GORACE=atexit_sleep_ms=0 " + os.Getenv("GORACE")
 	cmd.Env = append(os.Environ(), envMain+"=1", race, "TMPDIR="+t.TempDir())
-	cmd.WaitDelay = 10 * time.Second
+	cmd.WaitDelay = time.Minute
 	return cmd
 }
 
@@ -302,7 +303,7 @@ func TestBadInput(t *testing.T) {
 		{"balancer --dir B1 --passphrase-file OPEN", "", exitUsage, []string{"chmod 600"}},
 	} {
 		args := strings.NewReplacer(
-			"NOWHERE", filepath.Join(t.TempDir(), "nowhere"), "NEW", filepath.Join(t.TempDir(), "new"), "NOBODY", freeAddr(t),
+			"NOWHERE", filepath.Join(t.TempDir(), "nowhere"), "NEW", filepath.Join(t.TempDir(), "new"), "NOBODY", testkit.ReserveAddr(t),
 			"B1", s.nodeDir("b1"), "OTHER", other.addrs["b1"], "KEYS", s.keys, "ID", s.identity, "OPEN", readableCopy(t, s.keys),
 		).Replace(strings.Replace(test.args, "--name B1", "--name Balancer", 1))
 		fails(t, test.code, test.want, test.stdin, strings.Fields(args)...)

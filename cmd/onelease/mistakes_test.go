@@ -3,6 +3,8 @@ package main
 import (
 	"path/filepath"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestMistakes checks that the errors for common beginner mistakes suggest the next step.
@@ -26,7 +28,7 @@ func TestMistakes(t *testing.T) {
 		{exitFailed, []string{"no node responds in " + empty, "start it"}, []string{"status", "--dir", empty}},
 		{exitFailed, []string{"onelease up is not running with --dir " + empty, "start it"}, []string{"drain", "a", "--dir", empty}},
 		{exitUsage, []string{"give its --i2cp"}, []string{"simnet", "kill", "a"}},
-		{exitFailed, []string{"onelease simnet is not running"}, []string{"simnet", "kill", freeAddr(t)}},
+		{exitFailed, []string{"onelease simnet is not running"}, []string{"simnet", "kill", testkit.ReserveAddr(t)}},
 	} {
 		fails(t, c.code, c.want, "", c.args...)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -18,7 +19,7 @@ import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 // awaitCommand repeats a command until it has the exit code and prints all the words.
 func awaitCommand(t *testing.T, code int, words []string, args ...string) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(500 * time.Millisecond) {
+	for deadline := time.Now().Add(testkit.HangLimit); ; time.Sleep(500 * time.Millisecond) {
 		r := try(t, "", args...)
 		if r.code == code && !slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(r.stdout, w) }) {
 			return
@@ -37,7 +38,7 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	}
 	t.Parallel()
 	network, _ := ct.NewLoopbackNetwork(t)
-	s, address := newSite(t), freeAddr(t)
+	s, address := newSite(t), testkit.ReserveAddr(t)
 	s.kill("b1")
 	s.running["b1"] = start(t, "balancer", "--dir", s.nodeDir("b1"), "--identity-file", s.identity, "--admin", address)
 	s.running["b1"].awaitLog("this balancer leads")

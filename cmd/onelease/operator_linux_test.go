@@ -109,7 +109,7 @@ func TestRootActsAsTheOwner(t *testing.T) {
 	}
 	testkit.Check(t, errors.Join(os.Chmod(parent, 0o755), os.Chmod(filepath.Dir(parent), 0o755)))
 
-	address := freeAddr(t)
+	address := testkit.ReserveAddr(t)
 	for _, args := range [][]string{
 		{"cluster", "init", "--name", "b1", "--address", address, "--keys", keyFile(t), "--passphrase-file", secretFile(t, "correct horse battery")},
 		{"balancer"},

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
 )
@@ -166,7 +167,7 @@ func (w *pageWorld) visit(role string) {
 // startWatched starts a node and records the expectations for its page: a figure at the top while
 // it is healthy, and the summary line after the router is lost.
 func (w *pageWorld) startWatched(role, figure, lost string, charts []string, args ...string) *process {
-	addr := freeAddr(w.t)
+	addr := testkit.ReserveAddr(w.t)
 	p := start(w.t, append([]string{role, "--admin", addr}, args...)...)
 	kind := "warn"
 	if role == "frontend" {
@@ -192,16 +193,16 @@ func (w *pageWorld) startFrontend(name string, links, routers []string) (_, _ []
 	routers = append(routers, "--router", name+"="+ln.Addr().String()+","+role+",normal")
 	switch name {
 	case "member-1":
-		sam := freeAddr(w.t)
+		sam := testkit.ReserveAddr(w.t)
 		w.startWatched("frontend", "tunnel", "Not serving: its router is down", []string{"Tunnels", "Packets"}, append(args, "--sam", sam)...)
 		return append(links, "--frontend", name+"="+sam), routers
 	case "member-2":
-		sam := freeAddr(w.t)
+		sam := testkit.ReserveAddr(w.t)
 		start(w.t, append([]string{"frontend", "--sam", sam}, args...)...)
 		return append(links, "--frontend", name+"="+sam), routers
 	}
 	token := strings.Repeat("0123456789abcdef", 2)
-	addr := freeAddr(w.t)
+	addr := testkit.ReserveAddr(w.t)
 	start(w.t, append([]string{"frontend", "--admin", addr, "--admin-token-file", secretFile(w.t, token+"\n")}, args...)...)
 	b32, _, _ := strings.Cut(w.members().Destination, ".")
 	w.locked = watchedPage{URL: "http://" + addr + "/", Shows: "All is well", Token: token, Secrets: []string{b32, `"name":`, "onelease_", "session held", filepath.Base(w.dir)}}

@@ -97,7 +97,7 @@ func TestPlanWarnsOfUnreplicatedData(t *testing.T) {
 	listing := func(machines, keys string) string {
 		return strings.Replace(w.notesSite(program, keys), "name = 'app'", "name = 'app'\none-at-a-time = "+machines, 1)
 	}
-	w.follow(listing("['east', 'west']", ""), "--cluster", freeAddr(t), "--name", "east")
+	w.follow(listing("['east', 'west']", ""), "--cluster", testkit.ReserveAddr(t), "--name", "east")
 	awaitStatus(t, w.dir, "a machine that takes over serves its own")
 
 	for definition, want := range map[string]bool{

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // converting returns a version of the plugin "notes" that appends its number to the page, and exits at a newer format.
@@ -71,17 +72,17 @@ func TestReturnToACopy(t *testing.T) {
 func TestRollbackEndsATrial(t *testing.T) {
 	skipDeployments(t)
 	w, dir := startNotes(t)
-	stuck, args := make(chan string), w.applying(w.notesSite(converting(t, 2, "exec sleep 600"), ""))
-	go func() {
-		got := try(t, "", args...)
-		stuck <- got.stdout + got.stderr
-	}()
+	stuck, shown := program(t, w.applying(w.notesSite(converting(t, 2, "exec sleep 600"), ""))...), new(logtest.Buffer)
+	stuck.Stdout, stuck.Stderr = shown, shown
+	testkit.Check(t, stuck.Start())
+	defer stuck.Process.Kill()
 	awaitStatus(t, w.dir, "paused for a release: the new version is starting")
-	time.Sleep(3 * time.Second) // the command shows a pause every 2 s
+	testkit.Until(t, "the command to show the pause", func() bool { return strings.Contains(shown.String(), "paused for a release") })
 
 	out := try(t, "", "apply", "--rollback", "--yes", "--dir", w.dir)
 	wantInOutput(t, out.stdout, "End the trial of revision 2", "Done: revision 1 is in force", dir+"/data.displaced-")
-	wantInOutput(t, <-stuck, "paused for a release", "reverted to revision 1: ended by apply --rollback")
+	code(t, stuck.Wait())
+	wantInOutput(t, shown.String(), "reverted to revision 1: ended by apply --rollback")
 	w.awaitPage("app", "", "1")
 }
 

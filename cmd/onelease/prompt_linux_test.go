@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/docs"
 )
 
@@ -28,17 +29,12 @@ func openTerminal(t *testing.T) (user, program *os.File) {
 // types a line.
 func typeLine(t *testing.T, user, terminal *os.File, line string) {
 	t.Helper()
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(time.Millisecond) {
+	testkit.Until(t, "terminal echo to be disabled", func() bool {
 		state, err := unix.IoctlGetTermios(int(terminal.Fd()), unix.TCGETS)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if state.Lflag&unix.ECHO == 0 {
-			fmt.Fprintln(user, line)
-			return
-		}
-	}
-	t.Fatal("terminal echo was not disabled")
+		testkit.Check(t, err)
+		return state.Lflag&unix.ECHO == 0
+	})
+	fmt.Fprintln(user, line)
 }
 
 // startOnTerminal starts onelease with the terminal as its stdin.
@@ -81,7 +77,7 @@ func TestPrompt(t *testing.T) {
 	d.wantFailure("not a join token")
 
 	shown := make([]byte, 4096)
-	user.SetReadDeadline(time.Now().Add(time.Second))
+	user.SetReadDeadline(time.Now().Add(testkit.HangLimit))
 	terminal.WriteString("end") // so that there is something to read
 	n, _ := user.Read(shown)
 	if s := string(shown[:n]); strings.Contains(s, "horse") || strings.Contains(s, "staple") {

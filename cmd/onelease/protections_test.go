@@ -23,7 +23,7 @@ func TestKeyFileBringsProtections(t *testing.T) {
 	}
 
 	identity := identityFile(t)
-	create := []string{"cluster", "init", "--dir", dir, "--name", "b1", "--address", freeAddr(t), "--identity-file", identity, "--keys"}
+	create := []string{"cluster", "init", "--dir", dir, "--name", "b1", "--address", testkit.ReserveAddr(t), "--identity-file", identity, "--keys"}
 	fails(t, exitUsage, []string{"would serve it to everybody"}, "", append(create, keysIn("sites/shop"))...)
 	do(t, append(create, keysIn(""))...)
 	balancer := start(t, "balancer", "--dir", dir, "--identity-file", identity)
@@ -55,7 +55,7 @@ func TestAllMachinesChangeTheirAddresses(t *testing.T) {
 	var members []string
 	for _, m := range both {
 		m.process.stop()
-		m.address = freeAddr(t)
+		m.address = testkit.ReserveAddr(t)
 		members = append(members, "--member", m.view.Machine+"="+m.address)
 	}
 	east.runInCluster()

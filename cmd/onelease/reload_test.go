@@ -15,10 +15,10 @@ import (
 // succeeds. The status page renders the same checks as "status --admin".
 func TestRefusedReloadIsVisible(t *testing.T) {
 	t.Parallel()
-	s, router := newSite(t), freeAddr(t)
+	s, router := newSite(t), testkit.ReserveAddr(t)
 	s.join("frontend", "frontend")
 	s.join("backend", "backend")
-	do(t, "cluster", "init", "--dir", s.nodeDir("balancer"), "--name", "b2", "--address", freeAddr(t), "--keys", s.keys, "--identity-file", s.identity)
+	do(t, "cluster", "init", "--dir", s.nodeDir("balancer"), "--name", "b2", "--address", testkit.ReserveAddr(t), "--keys", s.keys, "--identity-file", s.identity)
 	_, network := clustertest.NewLoopbackNetwork(t)
 	routers := fmt.Sprintf("router = [{name = 'a', address = %q}]\n", router)
 	const echo = "service = [{builtin = 'echo'}]"

@@ -19,7 +19,7 @@ func TestReportNamesCrashAndService(t *testing.T) {
 	w := newEdgeWorld(t)
 	config := filepath.Join(t.TempDir(), "up.toml")
 	dir := filepath.Join(t.TempDir(), "site")
-	service := "[[service]]\nname = \"diary\"\nbuiltin = \"proxy\"\nsettings = { target = \"http://" + freeAddr(t) + "\" }\n"
+	service := "[[service]]\nname = \"diary\"\nbuiltin = \"proxy\"\nsettings = { target = \"http://" + testkit.ReserveAddr(t) + "\" }\n"
 	testkit.WriteFile(t, config, edgeTable("edge", w.a)+service, 0o644)
 	run := func() *process {
 		p := start(t, "up", "--config", config, "--dir", dir)
@@ -66,7 +66,7 @@ func TestReportSaysWhyNothingStarts(t *testing.T) {
 		fmt.Sprintf("admin = %q", busy.Addr()): "an address is in use",
 	} {
 		config := testkit.TempFile(t, "up.toml", fmt.Sprintf("dir = %q\n%s\n", dir, settings), 0o644)
-		try(t, "", "up", "--config", config, "--echo", "--router", "a="+freeAddr(t)+",member,publisher")
+		try(t, "", "up", "--config", config, "--echo", "--router", "a="+testkit.ReserveAddr(t)+",member,publisher")
 		text := do(t, "report", "--dir", dir)
 		if f := decode[admin.BugReport](t, text).Failure; f == nil || f.Event != "cannot start" || f.Reason != want {
 			t.Errorf("report with %s = %s, want that it cannot start since %s", settings, text, want)

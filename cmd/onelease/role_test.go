@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestServiceManager checks that a node notifies the service manager when it starts, reloads and
@@ -23,7 +25,7 @@ func TestServiceManager(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", filepath.Join(dir, "s"))
 	t.Setenv("WATCHDOG_USEC", "60000000")
 	file := filepath.Join(dir, "sam.toml")
-	text := "listen = [\"127.0.0.1:0\"]\nudp = \"none\"\n[[router]]\nname = \"a\"\naddress = \"" + freeAddr(t) + "\"\n"
+	text := "listen = [\"127.0.0.1:0\"]\nudp = \"none\"\n[[router]]\nname = \"a\"\naddress = \"" + testkit.ReserveAddr(t) + "\"\n"
 	write := func(text string) {
 		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
@@ -34,7 +36,7 @@ func TestServiceManager(t *testing.T) {
 	awaitNotification := func(first string, more ...string) {
 		t.Helper()
 		buf := make([]byte, 4<<10)
-		_ = socket.SetReadDeadline(time.Now().Add(time.Minute))
+		_ = socket.SetReadDeadline(time.Now().Add(testkit.HangLimit))
 		var message string
 		for !strings.Contains(message, first) {
 			n, err := socket.Read(buf)

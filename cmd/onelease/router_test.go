@@ -121,7 +121,7 @@ func TestOwnRouterStatus(t *testing.T) {
 	await("router", "/metrics", `\nonelease_ready 1`, `builds_total{result="succeeded"} [1-9]`, `dropped_total{reason="client_slow"}`)
 	access := "a=" + inDir("r/router.access")
 	run("up", "--dir", inDir("site"), "--config", inDir("up.toml"), "--router", access, "--hops", "2", "--echo")
-	run("sam", "--listen", freeAddr(t), "--udp", "none", "--router", access)
+	run("sam", "--listen", testkit.ReserveAddr(t), "--udp", "none", "--router", access)
 	await("up", "/metrics", `\nonelease_ready 1`, `builds_total{result="succeeded",router="b"} [1-9]`,
 		`onelease_backend_router_suspicions_total{router="a"}`, `onelease_backend_messages_dropped_total{`)
 	await("sam", "/metrics", `\nonelease_ready 1`, `onelease_sam_messages_dropped_total{`)

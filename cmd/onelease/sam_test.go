@@ -31,7 +31,7 @@ func dialSAM(t *testing.T, addr string) *samClient {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(time.Minute))
+	conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	return &samClient{t, conn, bufio.NewReader(conn)}
 }
 
@@ -116,7 +116,7 @@ func TestSAM(t *testing.T) {
 	if got := do(t, "sam", "user", "list", "--users", users); got != "alice\n" {
 		t.Errorf("sam user list = %q, want alice", got)
 	}
-	admin := freeAddr(t)
+	admin := testkit.ReserveAddr(t)
 	p, view := startSAM(t, "sam", "--config", file, "--json", "--admin", admin)
 	stranger, control := dialSAM(t, view.SAM[0]), dialSAM(t, view.SAM[0])
 	stranger.wantReply("HELLO VERSION USER=alice PASSWORD=wrong", "HELLO REPLY RESULT=I2P_ERROR")
@@ -176,7 +176,7 @@ func TestSAMOnFrontends(t *testing.T) {
 		defer ln.Close()
 		go network.Router(name).ServeI2CP(ln)
 		role, _, _ := strings.Cut(name, "-")
-		guests := freeAddr(t)
+		guests := testkit.ReserveAddr(t)
 		s.join("frontend", name)
 		processes[name] = start(t, "frontend", "--dir", s.nodeDir(name), "--router", ln.Addr().String(), "--"+role,
 			"--dont-publish", "inverted", "--guests", guests, "--guests-of", "sam-1,other")

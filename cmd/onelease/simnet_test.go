@@ -14,7 +14,7 @@ import (
 // affecting the other.
 func TestSimnetFates(t *testing.T) {
 	t.Parallel()
-	a, b := freeAddr(t), freeAddr(t)
+	a, b := testkit.ReserveAddr(t), testkit.ReserveAddr(t)
 	start(t, "simnet", "--i2cp", a, "--i2cp", b)
 	responds := func(addr string) bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -24,9 +24,10 @@ func TestSimnetFates(t *testing.T) {
 	}
 	testkit.Until(t, "both routers answer", func() bool { return responds(a) && responds(b) })
 	for _, command := range []string{"kill", "hang"} {
-		if got := do(t, "simnet", command, a); got == "" || responds(a) || !responds(b) {
-			t.Errorf("%s %s printed %q, a responds = %v, b responds = %v; want only b to respond", command, a, got, responds(a), responds(b))
+		if got := do(t, "simnet", command, a); got == "" || responds(a) {
+			t.Errorf("%s %s printed %q, and a responds = %v; want a message and no response", command, a, got, responds(a))
 		}
+		testkit.Until(t, "router b still responds", func() bool { return responds(b) })
 		do(t, "simnet", "start", a)
 		testkit.Until(t, "router a responds again", func() bool { return responds(a) })
 	}

@@ -18,7 +18,7 @@ import (
 // TestSimnetReloadsAPlugin follows a developer through a broken build, a good one, and a second run.
 func TestSimnetReloadsAPlugin(t *testing.T) {
 	skipDeployments(t)
-	dir, proxy := filepath.Join(t.TempDir(), "site"), freeAddr(t)
+	dir, proxy := filepath.Join(t.TempDir(), "site"), testkit.ReserveAddr(t)
 	data := filepath.Join(dir, "simnet-services/app/data")
 	settings := testkit.TempFile(t, "settings.toml", "root = "+strconv.Quote(data), 0o644)
 	app := scriptPlugin(t, "app", writesNote)
@@ -61,7 +61,7 @@ func TestSimnetReloadsAPlugin(t *testing.T) {
 func TestSimnetPluginBadInput(t *testing.T) {
 	t.Parallel()
 	missing := filepath.Join(t.TempDir(), "app")
-	fails(t, exitUsage, []string{missing}, "", "simnet", "--plugin", missing, "--http-proxy", freeAddr(t))
+	fails(t, exitUsage, []string{missing}, "", "simnet", "--plugin", missing, "--http-proxy", testkit.ReserveAddr(t))
 	fails(t, exitUsage, []string{"--plugin", "--network"}, "", "simnet", "--plugin", missing, "--network", missing)
 	fails(t, exitUsage, []string{"--dir requires --plugin"}, "", "simnet", "--network", missing, "--dir", missing)
 	fails(t, exitUsage, []string{"KEY=VALUE onelease simnet --env KEY"}, "", "simnet", "--plugin", missing, "--env", "KEY=1")
@@ -79,7 +79,7 @@ func TestSimnetRunsAnyPlugin(t *testing.T) {
 		rm "$(mktemp -p /tmp)" "$(mktemp -p /dev/shm)" || GREETING='no temporary files'
 		{ printf %s "$GREETING"; cat ../../../destination.dat >/dev/null 2>&1 && printf y || printf n; } >index.html`)
 	for flag, readsKey := range map[string]bool{"--unconfined": true, "--unconfined=false": !confine.Supported()} {
-		proxy := freeAddr(t)
+		proxy := testkit.ReserveAddr(t)
 		cmd := program(t, "simnet", "--plugin", app, "--settings", settings, "--http-proxy", proxy, "--no-tls", "--env", "GREETING", flag)
 		simnet := &process{t: t}
 		cmd.Env, cmd.Stdout = append(cmd.Env, "GREETING=hello", "TMPDIR=", "XDG_CACHE_HOME="+home), simnet

@@ -67,7 +67,7 @@ func TestRolesGiveUpRoot(t *testing.T) {
 	t.Parallel()
 	f := newForeignTree(t)
 	dir := f.mkdir("b1")
-	f.initBalancer(dir, freeAddr(t))
+	f.initBalancer(dir, testkit.ReserveAddr(t))
 
 	cmd := program(t, "balancer", "--config", "/dev/stdin")
 	cmd.Stdin = strings.NewReader(fmt.Sprintf("dir = %q", dir))
@@ -91,7 +91,7 @@ func TestRootBacksUpAndRestores(t *testing.T) {
 	t.Parallel()
 	f := newForeignTree(t)
 	dir, backup := f.mkdir("b1"), filepath.Join(t.TempDir(), "backup")
-	keys, passphrase := f.initBalancer(dir, freeAddr(t))
+	keys, passphrase := f.initBalancer(dir, testkit.ReserveAddr(t))
 	running := start(t, "balancer", "--dir", dir)
 	running.awaitLog("balancer started")
 	f.mustAsRoot("cluster", "unlock", "--dir", dir, "--keys", keys)
@@ -112,7 +112,7 @@ func TestRootBacksUpAndRestores(t *testing.T) {
 func TestRootFollowsNoLink(t *testing.T) {
 	t.Parallel()
 	f := newForeignTree(t)
-	dir, address := f.mkdir("b1"), freeAddr(t)
+	dir, address := f.mkdir("b1"), testkit.ReserveAddr(t)
 	f.initBalancer(dir, address)
 	running := start(t, "balancer", "--dir", dir)
 	running.awaitLog("balancer started")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestAdminRefused checks the errors for admin addresses that are invalid, unreachable or exposed
@@ -24,8 +25,8 @@ func TestAdminRefused(t *testing.T) {
 		{exitUsage, []string{"no node specified"}, []string{"status", "--dir", "d", "--admin", "127.0.0.1:1"}},
 		{exitUsage, []string{"--every 0s"}, []string{"status", "--admin", "127.0.0.1:1", "--every", "0s"}},
 		{exitUsage, []string{"want host:port"}, []string{"status", "--admin", "7680"}},
-		{exitFailed, []string{"no node responds"}, []string{"status", "--admin", freeAddr(t)}},
-		{exitFailed, []string{"openssl rand"}, []string{"status", "--admin", freeAddr(t), "--token-file", short}},
+		{exitFailed, []string{"no node responds"}, []string{"status", "--admin", testkit.ReserveAddr(t)}},
+		{exitFailed, []string{"openssl rand"}, []string{"status", "--admin", testkit.ReserveAddr(t), "--token-file", short}},
 		{exitFailed, []string{"no node responds"}, []string{"status", "--dir", t.TempDir()}},
 		{exitUsage, []string{"not a loopback address", "--admin-token-file"}, []string{"sam", "--router", "a=127.0.0.1:1", "--listen", "127.0.0.1:0", "--udp", "none", "--admin", "0.0.0.0:0"}},
 		{exitUsage, []string{"not a loopback address", "--admin-token-file"}, []string{"backend", "--keys", keyFile(t), "--frontend", "a=127.0.0.1:1", "--builtin", "echo", "--admin", ":7680"}},

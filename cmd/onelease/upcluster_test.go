@@ -30,7 +30,7 @@ type upMachine struct {
 // newUpMachine prepares a machine with the given router tables, whose main site serves text.
 func newUpMachine(t *testing.T, routers, text string) *upMachine {
 	dir := t.TempDir()
-	m := &upMachine{address: freeAddr(t), content: page(t, text), sitesWorld: &sitesWorld{
+	m := &upMachine{address: testkit.ReserveAddr(t), content: page(t, text), sitesWorld: &sitesWorld{
 		upWorld: &upWorld{t: t, dir: filepath.Join(dir, "site")}, file: filepath.Join(dir, "up.toml"), tables: routers,
 	}}
 	testkit.WriteFile(t, m.file, routers, 0o644)
@@ -137,7 +137,7 @@ func TestUpGrowsIntoCluster(t *testing.T) {
 	token := first.invite(2)
 	machines[1].runInCluster("--hops", "2", "--join", token, "--name", "two")
 	machines[2].runInCluster("--hops", "2", "--join", token, "--passphrase-file", secretFile(t, "a long passphrase of the third machine"))
-	fails(t, exitUsage, []string{"was used"}, "", "up", "--dir", t.TempDir(), "--config", first.file, "--cluster", freeAddr(t), "--join", token)
+	fails(t, exitUsage, []string{"was used"}, "", "up", "--dir", t.TempDir(), "--config", first.file, "--cluster", testkit.ReserveAddr(t), "--join", token)
 	if got := machines[1].view.Sites[1].Destination; got != before.Sites[1].Destination {
 		t.Errorf("address of blog on the second machine = %s, want %s", got, before.Sites[1].Destination)
 	}
@@ -207,7 +207,7 @@ func TestSeparateNodesJoinMachines(t *testing.T) {
 		do(t, append([]string{"cluster", "join", "--dir", dir, "--token-file", secretFile(t, token)}, args...)...)
 		return dir
 	}
-	start(t, "balancer", "--dir", join("balancer", "--address", freeAddr(t)), "--passphrase-file", passphrase)
+	start(t, "balancer", "--dir", join("balancer", "--address", testkit.ReserveAddr(t)), "--passphrase-file", passphrase)
 	start(t, "frontend", "--dir", join("frontend"), "--router", w.b.Dir, "--sam", "127.0.0.1:0")
 	start(t, "backend", "--dir", join("backend"), "--sam", "127.0.0.1:0", "--builtin", "site", "--set", `site.root="`+page(t, "separate")+`"`)
 	dest := ct.Must(i2p.ReadKeyFile(keys)).Destination
@@ -249,7 +249,7 @@ func TestUpClusterRefused(t *testing.T) {
 	existing := t.TempDir()
 	testkit.Check(t, i2p.WriteKeyFile(filepath.Join(existing, onelease.KeysFile), testkit.Keys(t), i2p.KeyBinary))
 	converted := filepath.Join(t.TempDir(), "site")
-	address := freeAddr(t)
+	address := testkit.ReserveAddr(t)
 	p := start(t, "up", "--dir", converted, "--echo", "--router", "a=127.0.0.1:1", "--cluster", address, "--name", "east")
 	p.awaitLog("machine started")
 	frontendToken := secretFile(t, do(t, "cluster", "invite", "--dir", converted, "--role", "frontend", "--name", "f"))

@@ -48,7 +48,7 @@ type rollingUpgrade struct {
 }
 
 func newRollingUpgrade(t *testing.T, old string) *rollingUpgrade {
-	r := &rollingUpgrade{t: t, old: old, dir: t.TempDir(), proxy: freeAddr(t), running: map[string]*process{}}
+	r := &rollingUpgrade{t: t, old: old, dir: t.TempDir(), proxy: testkit.ReserveAddr(t), running: map[string]*process{}}
 	proxy := http.ProxyURL(&url.URL{Scheme: "http", Host: r.proxy})
 	r.client = &http.Client{Timeout: time.Minute, Transport: &http.Transport{Proxy: proxy}}
 	return r
@@ -172,14 +172,14 @@ func (r *rollingUpgrade) startRouters(own bool) (flags []string) {
 		start(r.t, append(simnet, "--network", r.path("network.toml"))...)
 		ct.Await(r.t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
 		for _, name := range []string{"r1", "r2"} {
-			r.start("router", name, "--network", r.path("network.toml"), "--address", freeAddr(r.t), "--share", "-1")
+			r.start("router", name, "--network", r.path("network.toml"), "--address", testkit.ReserveAddr(r.t), "--share", "-1")
 			r.awaitReady(name)
 			flags = append(flags, "--router", name+"="+r.path(name+"/router.access"))
 		}
 		return flags
 	}
 	for _, name := range []string{"member-1", "member-2", "publisher"} {
-		i2cp, sam := freeAddr(r.t), freeAddr(r.t)
+		i2cp, sam := testkit.ReserveAddr(r.t), testkit.ReserveAddr(r.t)
 		role, _, member := strings.Cut(name, "-")
 		r.join("frontend", name)
 		args := []string{"--router", i2cp, "--" + role}
@@ -198,7 +198,7 @@ func (r *rollingUpgrade) startFrontends(names ...string) {
 	ct.Await(r.t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
 	for _, name := range names {
 		r.join("frontend", name)
-		r.start("frontend", name, "--router", "own", "--network", r.path("network.toml"), "--sam", freeAddr(r.t))
+		r.start("frontend", name, "--router", "own", "--network", r.path("network.toml"), "--sam", testkit.ReserveAddr(r.t))
 	}
 }
 
@@ -254,7 +254,7 @@ func newMachineUpgrade(t *testing.T, old string) *rollingUpgrade {
 func (r *rollingUpgrade) startMachines(names []string, flags ...string) {
 	flags = append(flags, "--router", "own", "--network", r.path("network.toml"), "--drain-limit", "5s")
 	for i, name := range names {
-		args := append([]string{"--name", name, "--cluster", freeAddr(r.t)}, flags...)
+		args := append([]string{"--name", name, "--cluster", testkit.ReserveAddr(r.t)}, flags...)
 		if i > 0 {
 			token := r.command("", "cluster", "invite", "--dir", r.path(names[0]), "--role", "node")
 			args = append(args, "--join", secretFile(r.t, token))
@@ -328,10 +328,10 @@ func testUpgrade(t *testing.T, release, old, kind string, order []string) {
 	}()
 	r.address = r.command("", "key", "generate", r.path("site.dat"))
 	identity := identityFile(t)
-	r.command("", "cluster", "init", "--dir", r.path("b1"), "--name", "b1", "--address", freeAddr(t), "--keys", r.path("site.dat"), "--identity-file", identity)
+	r.command("", "cluster", "init", "--dir", r.path("b1"), "--name", "b1", "--address", testkit.ReserveAddr(t), "--keys", r.path("site.dat"), "--identity-file", identity)
 	for _, name := range []string{"b1", "b2", "b3"} {
 		if name != "b1" {
-			r.join("balancer", name, "--address", freeAddr(t))
+			r.join("balancer", name, "--address", testkit.ReserveAddr(t))
 		}
 		r.start("balancer", name, "--identity-file", identity)
 		r.awaitReady(name)
@@ -348,7 +348,7 @@ func testUpgrade(t *testing.T, release, old, kind string, order []string) {
 	for _, name := range []string{"w1", "w2"} {
 		r.join("backend", name)
 		if withFrontends {
-			r.start("backend", name, append([]string{"--sam", freeAddr(t)}, flags...)...)
+			r.start("backend", name, append([]string{"--sam", testkit.ReserveAddr(t)}, flags...)...)
 		} else {
 			r.start("backend", name, flags...)
 		}

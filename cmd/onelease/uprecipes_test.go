@@ -116,15 +116,19 @@ func TestWitness(t *testing.T) {
 
 	dir := filepath.Join(t.TempDir(), "witness")
 	token := testkit.TempFile(t, "token", do(t, "cluster", "invite", "--dir", east.dir, "--role", "balancer", "--name", "witness"), 0o600)
-	do(t, "cluster", "join", "--dir", dir, "--token-file", token, "--address", freeAddr(t))
+	do(t, "cluster", "join", "--dir", dir, "--token-file", token, "--address", testkit.ReserveAddr(t))
 	start(t, "balancer", "--dir", dir)
 	for _, dir := range []string{east.dir, west.dir, dir} {
 		awaitCommand(t, 0, []string{"1 more failure"}, "status", "--dir", dir, "--check")
 	}
 	awaitCommand(t, 0, []string{"only votes"}, "status", "--admin", "unix:"+backendprocess.ControlPath(dir), "--check")
-	if r := try(t, "", "status", "--dir", west.dir, "--wait-reboot", "--timeout", "5s"); r.code != exitFailed || !strings.Contains(r.stderr, "no reboot until") {
-		t.Errorf("--wait-reboot in a new cluster = %+v, want a failure that gives the time", r)
-	}
+	testkit.GrowLimit(t, 5*time.Second, func(limit time.Duration) error {
+		r := try(t, "", "status", "--dir", west.dir, "--wait-reboot", "--timeout", limit.String())
+		if r.code != exitFailed || !strings.Contains(r.stderr, "no reboot until") {
+			return fmt.Errorf("--wait-reboot in a new cluster = %+v, want a failure that gives the time", r)
+		}
+		return nil
+	})
 
 	dest := destinationIn(east.dir)
 	east.process.kill()

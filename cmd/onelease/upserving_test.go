@@ -32,7 +32,7 @@ func TestUpServesApplications(t *testing.T) {
 			io.WriteString(rw, name)
 		}))
 		t.Cleanup(target.Close)
-		admins[name] = freeAddr(t)
+		admins[name] = testkit.ReserveAddr(t)
 		return newUpMachine(t, fmt.Sprintf(`admin = %q
 %s
 [[site]]
@@ -68,7 +68,7 @@ service = [{ builtin = "site", settings = { root = %q } }]
 
 	visitor := ct.Must(w.hosting.Open(t.Context(), onelease.Opening{}))
 	defer visitor.Close()
-	browser := &http.Client{Transport: &http.Transport{DialContext: visitor.Host().DialContext}, Timeout: time.Minute}
+	browser := &http.Client{Transport: &http.Transport{DialContext: visitor.Host().DialContext}, Timeout: testkit.HangLimit}
 	defer browser.CloseIdleConnections()
 	awaitBrowser := func(want string) {
 		t.Helper()

@@ -164,7 +164,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	defer stream.Close()
 	wantEcho := func(after string) {
 		t.Helper()
-		stream.SetDeadline(time.Now().Add(time.Minute))
+		stream.SetDeadline(time.Now().Add(testkit.HangLimit))
 		io.WriteString(stream, after)
 		if _, err := io.ReadFull(stream, make([]byte, len(after))); err != nil {
 			t.Fatalf("read from the open stream after %s: %v\n%s", after, err, w.process.log())

@@ -104,7 +104,7 @@ func TestConfigCheckNamesFile(t *testing.T) {
 func TestPrintedCommands(t *testing.T) {
 	t.Parallel()
 	dir, s := filepath.Join(t.TempDir(), "my balancer"), newSite(t)
-	initOutput := do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", freeAddr(t), "--keys", keyFile(t), "--no-stored-keys")
+	initOutput := do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", testkit.ReserveAddr(t), "--keys", keyFile(t), "--no-stored-keys")
 	_, command, _ := strings.Cut(initOutput, "  onelease balancer ")
 	command, _, _ = strings.Cut(command, "\n")
 	if out, err := exec.CommandContext(t.Context(), "sh", "-c", `set -- `+command+`; printf %s "$2"`).Output(); string(out) != dir || err != nil {

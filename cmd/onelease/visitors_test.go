@@ -40,7 +40,7 @@ func chatTable(t *testing.T) func(settings string) string {
 // chats reports whether a session with the server of chatTable works.
 func chats(t *testing.T, session net.Conn) bool {
 	t.Helper()
-	session.SetDeadline(time.Now().Add(2 * time.Minute))
+	session.SetDeadline(time.Now().Add(testkit.HangLimit))
 	io.WriteString(session, "x")
 	_, err := session.Read(make([]byte, 1))
 	if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -62,7 +62,7 @@ func TestListAndBlockVisitors(t *testing.T) {
 	site := one.view.Destination
 	join := func(v *embedded.Remote) (session net.Conn) {
 		t.Helper()
-		testkit.Within(t, 3*time.Minute, "a session to open", func() bool {
+		testkit.Until(t, "a session to open", func() bool {
 			var err error
 			session, err = v.DialContext(t.Context(), "", site+":7")
 			return err == nil && chats(t, session)

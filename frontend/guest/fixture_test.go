@@ -167,7 +167,7 @@ func (v *testGuest) hello() error {
 		return err
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(time.Minute))
+	conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	fmt.Fprintln(conn, "HELLO VERSION MIN=3.3 MAX=3.3")
 	reply, err := bufio.NewReader(conn).ReadString('\n')
 	if err == nil && !strings.Contains(reply, "RESULT=OK") {

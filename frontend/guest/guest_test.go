@@ -479,7 +479,7 @@ func TestSilence(t *testing.T) {
 			first = conn
 		}
 	}
-	first.SetReadDeadline(time.Now().Add(time.Minute))
+	first.SetReadDeadline(time.Now().Add(testkit.HangLimit))
 	if _, err := first.Read(make([]byte, 1)); err == nil || strings.Contains(err.Error(), "timeout") {
 		t.Errorf("Read on the first of 600 idle connections = %v, want it closed by the server", err)
 	}

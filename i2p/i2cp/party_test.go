@@ -18,6 +18,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A party is a Client with its own keys that immediately answers each request for a LeaseSet.
@@ -149,7 +150,7 @@ func (p *party) waitUp() {
 	p.t.Helper()
 	select {
 	case <-p.ups:
-	case <-time.After(time.Minute):
+	case <-time.After(testkit.HangLimit):
 		p.t.Fatal("timed out after 1m waiting for a session with a LeaseSet")
 	}
 }
@@ -192,7 +193,7 @@ func (p *party) deliver(t *testing.T, to *party, data []byte) i2cp.Payload {
 // status waits for the status of a message.
 func (p *party) status(t *testing.T, nonce uint32) i2cp.Status {
 	t.Helper()
-	timeout := time.After(30 * time.Second)
+	timeout := time.After(testkit.WaitLimit())
 	for {
 		select {
 		case m := <-p.statuses:
@@ -200,7 +201,7 @@ func (p *party) status(t *testing.T, nonce uint32) i2cp.Status {
 				return m.Status
 			}
 		case <-timeout:
-			t.Fatalf("no status for message %d within 30s", nonce)
+			t.Fatalf("timed out waiting for the status of message %d", nonce)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestWrongAddress checks, over real NTCP2 sessions, that a router reports a problem if it
@@ -18,7 +19,7 @@ func TestWrongAddress(t *testing.T) {
 		Addresses: []netip.AddrPort{netip.MustParseAddrPort("127.254.0.1:23456")},
 		Listen:    []netip.AddrPort{netip.MustParseAddrPort("127.254.0.2:0")},
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	for !slices.ContainsFunc(r.Status().Problems, func(p router.Problem) bool { return p.Kind == router.ProblemAddress }) {
 		if !retry.Sleep(ctx, 50*time.Millisecond) {

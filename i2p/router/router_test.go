@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/netdb"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func startNetwork(t testing.TB) *privatenet.Network {
@@ -41,7 +42,7 @@ func join(t testing.TB, n *privatenet.Network, name string, c router.Config) *ro
 // LeaseSet published through them can be found in the netDB.
 func TestNetwork(t *testing.T) {
 	network := startNetwork(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	for _, length := range []int{2, 3} {
 		r := join(t, network, string(rune('a'+length)), router.Config{})
@@ -97,7 +98,7 @@ func checkNetDB(ctx context.Context, t *testing.T, pool *router.Pool) {
 func TestLookupAtStart(t *testing.T) {
 	network := startNetwork(t)
 	r := join(t, network, "visitor", router.Config{})
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	pool := r.NewPool(router.PoolConfig{InboundLength: 2, OutboundLength: 2})
 	if _, err := pool.FindLeaseSet(ctx, i2p.Hash{1}); !errors.Is(err, netdb.ErrNotFound) {
@@ -117,7 +118,7 @@ func TestRestart(t *testing.T) {
 	if again.Hash() != first.Hash() {
 		t.Error("router identity changed after a restart")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	if err := again.NewPool(router.PoolConfig{InboundLength: 2, OutboundLength: 2}).Ready(ctx); err != nil {
 		t.Error(err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A fakeHost records sent packets, and resolves one name.
@@ -116,7 +117,7 @@ func attachLineClient(t testing.TB, nc net.Conn, id, options string) *lineClient
 
 func (k *lineClient) send(text string) {
 	k.t.Helper()
-	k.nc.SetWriteDeadline(time.Now().Add(time.Minute))
+	k.nc.SetWriteDeadline(time.Now().Add(testkit.WaitLimit()))
 	if _, err := io.WriteString(k.nc, text); err != nil {
 		k.t.Fatalf("write %.60q: %v", text, err)
 	}
@@ -125,7 +126,7 @@ func (k *lineClient) send(text string) {
 // expect reads a line and compares it with want, in which a star at the end matches any text.
 func (k *lineClient) expect(want string) string {
 	k.t.Helper()
-	k.nc.SetReadDeadline(time.Now().Add(time.Minute))
+	k.nc.SetReadDeadline(time.Now().Add(testkit.WaitLimit()))
 	line, err := k.r.Line()
 	if err != nil {
 		k.t.Fatalf("read error while expecting %q: %v", want, err)
@@ -148,7 +149,7 @@ func (k *lineClient) expectPacket(header, data string) {
 
 func (k *lineClient) expectClosed() {
 	k.t.Helper()
-	k.nc.SetReadDeadline(time.Now().Add(time.Minute))
+	k.nc.SetReadDeadline(time.Now().Add(testkit.WaitLimit()))
 	if line, err := k.r.Line(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		k.t.Fatalf("read %q, %v; want the connection closed", line, err)
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/eyedeekay/sam3"
 	"github.com/eyedeekay/sam3/i2pkeys"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // listen serves s on loopback TCP and UDP ports until the test ends.
@@ -61,7 +63,7 @@ func TestUDP(t *testing.T) {
 		t.Errorf("Deliver reached %d sessions, want 1", n)
 	}
 	b := make([]byte, 1000)
-	clientUDP.SetReadDeadline(time.Now().Add(time.Minute))
+	clientUDP.SetReadDeadline(time.Now().Add(testkit.HangLimit))
 	n, _, err := clientUDP.ReadFromUDP(b)
 	if want := "FROM_PORT=1 TO_PORT=2 PROTOCOL=6\nin"; err != nil || string(b[:n]) != want {
 		t.Errorf("received datagram %q, %v; want %q", b[:n], err, want)
@@ -171,7 +173,7 @@ func TestSam3(t *testing.T) {
 		t.Fatalf("Deliver reached %d sessions, want 1", n)
 	}
 	b := make([]byte, 100)
-	session.SetReadDeadline(time.Now().Add(time.Minute))
+	session.SetReadDeadline(time.Now().Add(testkit.HangLimit))
 	if n, err := session.Read(b); err != nil || string(b[:n]) != "in" {
 		t.Errorf("Read = %q, %v; want \"in\"", b[:n], err)
 	}

@@ -109,7 +109,7 @@ func TestCompressionDelaysNothing(t *testing.T) {
 		})
 		conn := newWorld(t, &Service{Target: target.URL}).dial()
 		defer close(parts)
-		conn.SetDeadline(time.Now().Add(30 * time.Second))
+		conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 		io.WriteString(conn, requestHead("GET", "/", 0, acceptGzip))
 		first := map[string]string{"text/plain": "\n"}[contentType] // the header of events arrives by itself
 		parts <- first

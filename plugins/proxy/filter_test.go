@@ -163,7 +163,7 @@ func TestFilteredStreams(t *testing.T) {
 			bothWays(t, Filter{}, handler, func(t *testing.T, w *world) {
 				conn := w.dial()
 				defer conn.Close()
-				conn.SetDeadline(time.Now().Add(time.Minute))
+				conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 				io.WriteString(conn, requestHead("GET", "/", 0, acceptGzip, "Connection: Upgrade", "Upgrade: websocket"))
 				for lines := bufio.NewScanner(conn); lines.Text() != "first"; {
 					if !lines.Scan() {

@@ -53,7 +53,7 @@ func TestSlowVisitorsBeforeGunicorn(t *testing.T) {
 	for range 12 {
 		regulars = append(regulars, sim.newPeer())
 	}
-	testkit.Within(t, 2*time.Minute, "gunicorn to serve", func() bool {
+	testkit.Until(t, "gunicorn to serve", func() bool {
 		status, _ := regulars[0].do("GET", "/", "")
 		return status == http.StatusOK
 	})

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/servicetest"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
@@ -200,7 +201,7 @@ func (w *tunnelWorld) exchange(r *servicetest.Remote, kind backend.Kind, from, t
 		w.t.Fatal(err)
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(time.Minute))
+	conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	if _, err := conn.WriteTo([]byte("ping"), i2p.NewAddr(w.Destination(), to)); err != nil {
 		w.t.Fatal(err)
 	}

@@ -71,7 +71,7 @@ func TestHungTCPTarget(t *testing.T) {
 	w := newReportingWorld(t, &Service{Target: target}, reports)
 	await := func(want error) {
 		t.Helper()
-		for timeout := time.After(time.Minute); ; {
+		for timeout := time.After(testkit.HangLimit); ; {
 			select {
 			case err := <-reports:
 				if errors.Is(err, want) {
@@ -107,7 +107,7 @@ func TestProbe(t *testing.T) {
 		c := &checker{proxy: p, dialTimeout: dialTimeout}
 		testkit.Check(t, c.check(t.Context(), backend.Duty{}))
 		if reacting {
-			testkit.Within(t, time.Minute, "the first check has seen a reaction", c.hasReacted.Load)
+			testkit.Until(t, "the first check has seen a reaction", c.hasReacted.Load)
 		}
 		c.health.Suspect()
 		return c

@@ -38,7 +38,7 @@ func lineTarget(t *testing.T, serve func(net.Conn)) string {
 }
 
 func echoes(conn net.Conn) bool {
-	conn.SetDeadline(time.Now().Add(time.Minute))
+	conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	io.WriteString(conn, "x")
 	_, err := io.ReadFull(conn, make([]byte, 1))
 	return err == nil
@@ -124,7 +124,7 @@ func TestBlockEndsRequests(t *testing.T) {
 	update(t, s, func(s *Service) { s.Block = []string{w.visitor.Hash.Base32()} })
 	select {
 	case <-ended:
-	case <-time.After(30 * time.Second):
+	case <-time.After(testkit.HangLimit):
 		t.Error("the blocked visitor's request still occupies the target")
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // FuzzConversation sends arbitrary input to a bridge that has no router. The bridge must close the
@@ -52,7 +53,7 @@ func FuzzConversation(f *testing.F) {
 		clientConn.CloseWrite()
 		select {
 		case <-done:
-		case <-time.After(time.Minute):
+		case <-time.After(testkit.HangLimit):
 			t.Fatal("serve did not return after the client closed the connection")
 		}
 		clientConn.Close()

@@ -61,8 +61,18 @@ func fetch(remote *embedded.Remote, b32 string) error {
 	return err
 }
 
-// TestFetch checks, in real time, that the first request is answered promptly.
+// TestFetch checks that the first request is answered in real time too, and how soon in virtual time.
 func TestFetch(t *testing.T) {
+	fetchFirst(t)
+	synctest.Test(t, func(t *testing.T) {
+		if took := fetchFirst(t); took > 10*time.Second {
+			t.Errorf("first request took %v, want at most 10s", took)
+		}
+	})
+}
+
+// fetchFirst starts a site, and returns how long its first request takes.
+func fetchFirst(t *testing.T) time.Duration {
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()
 	b32, stop := serve(t, network)
@@ -71,11 +81,7 @@ func TestFetch(t *testing.T) {
 	if err := fetch(network.Remote(), b32); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(start); took > 10*time.Second {
-		t.Errorf("first request took %v, want at most 10s", took)
-	} else {
-		t.Logf("the first request took %v", took)
-	}
+	return time.Since(start)
 }
 
 // TestNames checks that a configured host name reaches a site on any port, and that an unknown name

@@ -113,7 +113,7 @@ func (m *Module) startNetwork() *privatenet.Network {
 // awaitFound waits until the URL's Destination can be looked up in the network.
 func awaitFound(t *testing.T, network *privatenet.Network, url string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	hash, err := i2p.ParseBase32(strings.TrimPrefix(url, "http://"))
 	if err != nil {

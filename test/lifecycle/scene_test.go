@@ -47,7 +47,7 @@ const (
 
 const (
 	// timeout limits what must happen. A passing test never waits for it.
-	timeout = 2 * time.Minute
+	timeout = testkit.HangLimit
 	// longLimit is a drain limit that no row reaches, and shortLimit one that a row waits for.
 	longLimit  = 5 * time.Minute
 	shortLimit = 3 * time.Second
@@ -172,7 +172,7 @@ func await(t *testing.T, what string, try func() error) {
 func (s *scene) command(t *testing.T, what string, send func(context.Context, *cluster.Conn) error) {
 	t.Helper()
 	await(t, what, func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		operator, err := testkit.Must(cluster.NewClient(s.otherDir)).Commander(ctx)
 		if err != nil {

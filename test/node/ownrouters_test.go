@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -51,7 +52,7 @@ func visit(t *testing.T, site, visitor onelease.Config) i2p.Destination {
 		}
 	}(slog.Default(), log.Writer(), log.Flags())
 	slog.SetDefault(slog.New(slog.NewTextHandler(&logged, nil)))
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.WaitLimit())
 	defer cancel()
 
 	host, stop := startProgram(t, site)

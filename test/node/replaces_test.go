@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 )
 
@@ -162,7 +163,7 @@ func TestOwnRoutersReplaced(t *testing.T) {
 	if testing.Short() {
 		t.Skip("long test")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir()})
 	if err != nil {

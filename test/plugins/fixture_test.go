@@ -17,11 +17,9 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
-
-// waitTimeout limits the wait for events that should happen immediately.
-const waitTimeout = time.Minute
 
 // A fixture is a Host with a plugin as its service, and one visitor.
 type fixture struct {
@@ -77,7 +75,7 @@ func startFixture(t *testing.T, cfg plugin.Config) *fixture {
 
 func (w *fixture) awaitRunning() {
 	w.t.Helper()
-	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(testkit.HangLimit); ; time.Sleep(5 * time.Millisecond) {
 		for _, i := range w.supervisor.Stats().Instances {
 			if i.State == plugin.Running {
 				return
@@ -102,7 +100,7 @@ func (w *fixture) dial(ctx context.Context, port uint16) (net.Conn, error) {
 // get returns the body of the page at path.
 func (w *fixture) get(path string) string {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.HangLimit)
 	defer cancel()
 	browser := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return w.dial(ctx, 80)
@@ -124,14 +122,14 @@ func (w *fixture) get(path string) string {
 // exchange sends text on a new stream and returns the whole reply.
 func (w *fixture) exchange(port uint16, text string) string {
 	w.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), testkit.HangLimit)
 	defer cancel()
 	c, err := w.dial(ctx, port)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(waitTimeout))
+	c.SetDeadline(time.Now().Add(testkit.HangLimit))
 	go func() {
 		io.WriteString(c, text)
 		c.(*streaming.Stream).CloseWrite()

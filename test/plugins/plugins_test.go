@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 )
 
@@ -40,7 +41,7 @@ func TestEcho(t *testing.T) {
 				t.Errorf("datagram echo = %q, want hello", text)
 			}
 			return
-		case <-time.After(waitTimeout):
+		case <-time.After(testkit.HangLimit):
 			t.Fatal("timed out waiting for the datagram echo")
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
@@ -47,7 +46,7 @@ func TestCopiesOfPluginData(t *testing.T) {
 			}
 
 			data, process := runNotes(t, dir, program)
-			testkit.Within(t, 2*time.Minute, "the plugin runs on its data", func() bool {
+			testkit.Until(t, "the plugin runs on its data", func() bool {
 				return process.Watch().Ready() && copyIn("data.undo")+copyIn("data.trial") == ""
 			})
 			if got := data.starts(); got != c.wantStarts {

@@ -56,7 +56,7 @@ func TestSeveralSites(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	result := make(chan error, 1)
 	go func() { result <- process.Run(ctx, t.Context()) }()
-	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
+	testkit.Until(t, "all sites are ready", func() bool { return process.Watch().Ready() })
 	stop()
 	testkit.Check(t, <-result)
 	for i, after := range issued() {

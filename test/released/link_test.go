@@ -114,7 +114,7 @@ func testLinkFromReleasedClient(t *testing.T, release string) {
 	conn, err := access.Dial(t.Context())
 	testkit.Check(t, err)
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(2 * time.Minute))
+	conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	frames := releasedPeer(conn, 0)
 	var lease []byte // set once there are tunnels in both directions
 	next := func() linkscript.Frame {

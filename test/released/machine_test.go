@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
@@ -29,14 +28,13 @@ const machineAddress = "127.0.0.1:7660"
 // a machine of a cluster listens.
 func runSites(t *testing.T, dir string, inCluster bool, changes ...func(*upprocess.Config)) (*upprocess.Process, string) {
 	t.Helper()
-	free := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
-	testkit.Check(t, free.Close())
+	listen := testkit.ReserveAddr(t)
 	access, _ := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
 	echo := func() []serviceset.Service { return []serviceset.Service{{Builtin: "echo"}} }
 	cfg := upprocess.Default()
 	cfg.Dir, cfg.Hops, cfg.Services, cfg.Logger = dir, 2, echo(), quiet(t)
 	if inCluster {
-		cfg.Cluster, cfg.Listen = machineAddress, free.Addr().String()
+		cfg.Cluster, cfg.Listen = machineAddress, listen
 	}
 	cfg.OwnRouters = []upprocess.OwnRouter{{Name: "a", Access: access}}
 	cfg.Sites = []upprocess.SiteConfig{{Name: "blog", Services: echo()}, {Name: "shop", Services: echo()}}
@@ -66,7 +64,7 @@ func runMachine(t *testing.T, dir string) cluster.DialFunc {
 	if process.Machine() != "one" {
 		t.Errorf("name of the machine = %q, want one", process.Machine())
 	}
-	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
+	testkit.Until(t, "all sites are ready", func() bool { return process.Watch().Ready() })
 	return func(ctx context.Context, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", listen)
 	}

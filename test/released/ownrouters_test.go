@@ -101,7 +101,7 @@ func testRouterDirectory(t *testing.T, release string) {
 // fetch its page.
 func checkServesOnOwnRouter(t *testing.T, cfg onelease.Config, dest i2p.Destination) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	_, access := linktest.Serve(t.Context(), t, privateNetwork(t), "a")
 	cfg.Service, cfg.Logger = hello, quiet(t)
@@ -117,7 +117,7 @@ func checkServesOnOwnRouter(t *testing.T, cfg onelease.Config, dest i2p.Destinat
 	visitor, err := onelease.Start(onelease.Config{Dir: t.TempDir(), Logger: cfg.Logger, Routers: cfg.Routers})
 	testkit.Check(t, err)
 	defer visitor.Close()
-	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
+	client := http.Client{Timeout: testkit.HangLimit, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + dest.Base32() + "/")
 	testkit.Check(t, err)
 	response.Body.Close()

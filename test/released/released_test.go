@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/sambridge"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/embedded"
@@ -105,7 +106,7 @@ func checkServes(t *testing.T, network *embedded.Network, cfg onelease.Config, d
 	}()
 	client := network.Remote().Client()
 	defer client.CloseIdleConnections()
-	client.Timeout = time.Minute
+	client.Timeout = testkit.HangLimit
 	response, err := client.Get("http://" + dest.Base32() + "/")
 	if err != nil {
 		t.Fatal(err)
@@ -243,7 +244,7 @@ func checkLeads(t *testing.T, dir string, secret *keystore.Secret) {
 		t.Fatal(err)
 	}
 	defer node.Kill()
-	timeout := time.After(2 * time.Minute)
+	timeout := time.After(testkit.HangLimit)
 	for node.Balancer() == nil || !node.Balancer().Status().GetLeader() {
 		select {
 		case <-timeout:

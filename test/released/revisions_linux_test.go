@@ -69,7 +69,7 @@ func (d notesData) starts() string {
 // wantStart waits until the data has one more start than before, which must be of that version.
 func (d notesData) wantStart(t *testing.T, before, version string) {
 	t.Helper()
-	testkit.Within(t, time.Minute, "the plugin has started", func() bool { return len(d.starts()) > len(before) })
+	testkit.Until(t, "the plugin has started", func() bool { return len(d.starts()) > len(before) })
 	if got, want := d.starts(), before+version+"\n"; got != want {
 		t.Errorf("starts of the plugin = %q, want %q", got, want)
 	}
@@ -97,7 +97,7 @@ func testPluginVersions(t *testing.T, release, program string) {
 	t.Run("rollback to the earlier version", func(t *testing.T) {
 		t.Parallel()
 		data, process := run(t, copyOf(t, release+"plugin"))
-		testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
+		testkit.Until(t, "all sites are ready", func() bool { return process.Watch().Ready() })
 		data.wantStart(t, "1\n2\n", "2")
 		testkit.Must(backendprocess.Rollback(t.Context(), process.Control(), "notes"))
 		data.wantStart(t, "1\n2\n2\n", "1")
@@ -167,7 +167,7 @@ func testRevisions(t *testing.T, release, name, program string) {
 		cfg.FollowRevisions, cfg.Services, cfg.Sites = true, nil, nil
 		access = cfg.OwnRouters[0].Access
 	})
-	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return len(process.Sites()) == 3 && process.Watch().Ready() })
+	testkit.Until(t, "all sites are ready", func() bool { return len(process.Sites()) == 3 && process.Watch().Ready() })
 	for i, want := range []string{main.Base32(), blog.Base32(), privacy.Address(shop.Destination, blind.PSK)} {
 		if s := process.Sites()[i]; s.Address() != want {
 			t.Errorf("site %s is at %s, want %s", s.Name(), s.Address(), want)
@@ -240,7 +240,7 @@ func testMachineAfterSetup(t *testing.T, release string) {
 	process, _ := runSites(t, stored.Dir, true, func(cfg *upprocess.Config) {
 		cfg.FollowRevisions, cfg.Services, cfg.Sites = stored.FollowRevisions, nil, stored.Sites
 	})
-	testkit.Within(t, 2*time.Minute, "all sites are ready", func() bool { return process.Watch().Ready() })
+	testkit.Until(t, "all sites are ready", func() bool { return process.Watch().Ready() })
 	blog := testkit.Must(i2p.ReadKeyFile(filepath.Join(root, "var/lib/i2pd/blog.dat")))
 	wiki := testkit.Must(i2p.ReadKeyFile(filepath.Join(root, "var/lib/i2pd/wiki.dat")))
 	for i, want := range []string{blog.Destination.Base32(), privacy.Address(wiki.Destination, blind.PSK)} {

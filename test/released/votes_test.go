@@ -8,7 +8,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
@@ -67,7 +66,7 @@ func testWaitingMembers(t *testing.T, dir string) {
 		return process
 	}
 	one, two := run("one", "127.0.0.1:7660", ""), run("two", "127.0.0.1:7661", "")
-	testkit.Within(t, 2*time.Minute, "both machines are ready", func() bool { return one.Watch().Ready() && two.Watch().Ready() })
+	testkit.Until(t, "both machines are ready", func() bool { return one.Watch().Ready() && two.Watch().Ready() })
 	if got := two.Sites()[0].Address(); got != site.Base32() {
 		t.Errorf("the second machine serves %s, want %s", got, site.Base32())
 	}
@@ -90,5 +89,5 @@ func testWaitingMembers(t *testing.T, dir string) {
 	defer leader.Close()
 	invitation := testkit.Must(leader.Invite(t.Context(), &clusterpb.InviteRequest{Role: string(pki.Machine)}))
 	run("four", "127.0.0.1:7663", testkit.TempFile(t, "token", invitation.GetToken(), 0o600))
-	testkit.Within(t, time.Minute, "all three machines vote", func() bool { return len(voters()) == 3 })
+	testkit.Until(t, "all three machines vote", func() bool { return len(voters()) == 3 })
 }

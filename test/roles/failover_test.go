@@ -4,9 +4,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/site"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/embedded"
 )
 
 // withFrontendsAndAccessFiles runs a test twice with two routers: once with the backends reaching
@@ -166,5 +170,35 @@ func TestBackendFindsNewBalancers(t *testing.T) {
 			t.Errorf("owner = %q, want w1", owner)
 		}
 		w.expectPage(w.newVisitor(), "w1", time.Minute)
+	})
+}
+
+// TestNextLeaderSignsPromptly checks that stock routers get a LeaseSet from each new leader without
+// waiting for the next refresh.
+func TestNextLeaderSignsPromptly(t *testing.T) {
+	runStockCluster(t, 3, func(t *testing.T, c *stockCluster) {
+		network := embedded.Start(embedded.Config{Members: 2})
+		t.Cleanup(network.Close)
+		for _, r := range network.Routers() {
+			c.AddFrontend(r.Name, func(config *frontend.Config) { config.Router.Dial, config.Publisher = r.Dial, r.Publisher })
+		}
+		c.AddBackend("w1", nil)
+		term := func() uint64 {
+			return min(c.Frontends["member-1"].Status().Term, c.Frontends["member-2"].Status().Term)
+		}
+		ct.Await(t, "the first LeaseSets", func() bool { return term() > 0 })
+
+		expectLeaseSets := func(event string, cause func()) {
+			before, began := term(), time.Now()
+			cause()
+			ct.Await(t, "LeaseSets from the next leader", func() bool { return term() > before })
+			if took := time.Since(began); took > 10*time.Second {
+				t.Errorf("LeaseSets came %v after %s, want at most 10s", took, event)
+			}
+		}
+		expectLeaseSets("a transfer", func() {
+			ct.Check(ct.Command(c.Cluster, (*cluster.Conn).Change, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}))
+		})
+		expectLeaseSets("the leader's death", func() { c.Kill(c.Leader().Name()) })
 	})
 }

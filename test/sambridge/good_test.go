@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // The only user of the bridge in TestAbuse. Authentication is optional on the loopback interface.
@@ -45,7 +46,7 @@ func (w *bridgeFixture) dialogueAs(ctx context.Context, credentials string) (*co
 	if err != nil {
 		return nil, err
 	}
-	_ = conn.SetDeadline(time.Now().Add(time.Minute))
+	_ = conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	c := &controlConn{conn, bufio.NewReader(conn)}
 	answer, err := c.roundTrip("HELLO VERSION MIN=3.1 MAX=3.3 " + credentials)
 	if err == nil && !strings.Contains(answer, "RESULT=OK") {

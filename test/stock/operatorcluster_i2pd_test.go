@@ -18,14 +18,14 @@ func (o *operatorFixture) startCluster() {
 		o.t.Fatal(err)
 	}
 	sealed := []string{"--dir", o.path("b1"), "--identity-file", o.path("identity")}
-	o.mustRun("", append([]string{"cluster", "init", "--name", "b1", "--address", freeAddr(o.t), "--keys", o.path("site.dat")}, sealed...)...)
+	o.mustRun("", append([]string{"cluster", "init", "--name", "b1", "--address", testkit.ReserveAddr(o.t), "--keys", o.path("site.dat")}, sealed...)...)
 	o.start(append([]string{"balancer"}, sealed...)...)
 	o.until(20*time.Second, "a leader to be elected", func() bool { return o.run("cluster", "status", "--dir", o.path("b1")).code == 0 })
 	for _, name := range []string{"a", "b", "c"} {
 		token := o.mustRun("", "cluster", "invite", "--dir", o.path("b1"), "--role", "frontend", "--name", name)
 		o.mustRun(token, "cluster", "join", "--dir", o.path(name))
 	}
-	o.sam = map[string]string{"a": freeAddr(o.t), "b": freeAddr(o.t)}
+	o.sam = map[string]string{"a": testkit.ReserveAddr(o.t), "b": testkit.ReserveAddr(o.t)}
 	o.startFrontends(o.actualQuirk(), "a", "b")
 	o.mustRun(o.mustRun("", "cluster", "invite", "--dir", o.path("b1"), "--role", "backend", "--name", "web"), "cluster", "join", "--dir", o.path("web"))
 	o.start("backend", "--dir", o.path("web"), "--frontend", "a="+o.sam["a"], "--frontend", "b="+o.sam["b"], "--builtin", "echo")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
 
@@ -142,17 +143,6 @@ func killPluginAndFetch(t *testing.T, s *plugin.Supervisor, site string, usual t
 	}
 }
 
-// freeAddr returns a loopback address whose port was free at the time of the call.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	return ln.Addr().String()
-}
-
 const nginxPage = "served by nginx"
 
 // An nginxServer is a stock nginx with its own configuration and files.
@@ -191,7 +181,7 @@ func startNginx(t *testing.T) *nginxServer {
 	t.Helper()
 	i2pd.RequireTool(t, "curl")
 	binary := i2pd.RequireTool(t, "nginx")
-	s := &nginxServer{addr: freeAddr(t), dir: t.TempDir()}
+	s := &nginxServer{addr: testkit.ReserveAddr(t), dir: t.TempDir()}
 	s.write(t, "nginx.conf", []byte(fmt.Sprintf(nginxConf, s.dir, s.addr)))
 	s.write(t, "www/index.html", []byte(nginxPage))
 	file := make([]byte, fileSize)

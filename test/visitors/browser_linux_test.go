@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -33,7 +32,7 @@ func TestLoginInABrowser(t *testing.T) {
 	app := httptest.NewServer(httpsApplication())
 	defer app.Close()
 	onelease, dir := programs.Build(t, "cmd/onelease"), t.TempDir()
-	router, httpProxy := freeAddr(), freeAddr()
+	router, httpProxy := testkit.ReserveAddr(t), testkit.ReserveAddr(t)
 	startProgram(t, onelease, "simnet", "--i2cp", router, "--http-proxy", httpProxy)
 	log := startProgram(t, onelease, "up", "--dir", filepath.Join(dir, "site"), "--router", "a="+router, "--builtin", "proxy",
 		"--set", fmt.Sprintf("proxy.target=%q", app.URL), "--set", `proxy.spoof-host="app.example"`,
@@ -55,7 +54,7 @@ func TestLoginInABrowser(t *testing.T) {
 }
 
 func checkLogin(t *testing.T, httpProxy, site string) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	browser := exec.CommandContext(ctx, "chromium", "--headless", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--disable-quic",
 		"--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync",
@@ -125,10 +124,4 @@ func startProgram(t *testing.T, program string, args ...string) *logtest.Buffer 
 		}
 	})
 	return output
-}
-
-func freeAddr() string {
-	ln := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
-	defer ln.Close()
-	return ln.Addr().String()
 }

@@ -125,7 +125,7 @@ func exchange(t *testing.T, world *servicetest.World, ports map[string]uint16, r
 }
 
 func send(ctx context.Context, visitor *servicetest.Remote, address, request string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, testkit.HangLimit)
 	defer cancel()
 	conn, err := visitor.DialContext(ctx, "tcp", address)
 	// So many visitors can overload a busy computer, and the site then refuses some streams.
@@ -136,7 +136,7 @@ func send(ctx context.Context, visitor *servicetest.Remote, address, request str
 		return nil, err
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(time.Minute))
+	conn.SetDeadline(time.Now().Add(testkit.HangLimit))
 	io.WriteString(conn, request)
 	return io.ReadAll(conn)
 }

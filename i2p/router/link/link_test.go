@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A client is a Destination that uses a router through a link.
@@ -110,7 +111,7 @@ func serveRouter(ctx context.Context, t *testing.T) (socket string) {
 // TestTakenOver checks that a client with a later fencing token disconnects its predecessor, which
 // can neither reconnect nor send any more.
 func TestTakenOver(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	socket := serveRouter(ctx, t)
 	first := openWith(ctx, t, socket, link.Config{Key: [32]byte{1}, Fence: []byte{1, 9}})
@@ -159,7 +160,7 @@ func TestTakenOver(t *testing.T) {
 // TestLink checks that all messages of proposal 140 work, and that tunnels outlive the client, so
 // that the same lease reaches it after a restart.
 func TestLink(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	socket := serveRouter(ctx, t)
 	c := open(ctx, t, socket, 1) // Create Session
@@ -232,7 +233,7 @@ func TestLink(t *testing.T) {
 
 // TestPushBack checks that the client learns the router's capacity, and that a packet was refused.
 func TestPushBack(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	c := open(ctx, t, serveRouter(ctx, t), 1)
 	lease := c.lease(ctx, t)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 var loopback = netip.MustParseAddrPort("127.0.0.1:0")
@@ -91,7 +92,7 @@ func next[T any](t testing.TB, c chan T) (v T) {
 	t.Helper()
 	select {
 	case v = <-c:
-	case <-time.After(time.Minute):
+	case <-time.After(testkit.WaitLimit()):
 		t.Fatal("timed out after 1m waiting for a value on the channel")
 	}
 	return v

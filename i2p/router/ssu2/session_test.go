@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/transport"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 )
 
@@ -63,7 +64,7 @@ func TestRealSockets(t *testing.T) {
 	for range count {
 		select {
 		case <-arrived:
-		case <-time.After(time.Minute):
+		case <-time.After(testkit.HangLimit):
 			t.Fatalf("timed out waiting for messages; receiver's stats: %+v", b.Stats())
 		}
 	}

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/plugins/site"
 )
@@ -81,16 +83,17 @@ func TestPluginKilled(t *testing.T) {
 func TestPluginIsNoSite(t *testing.T) {
 	cfg, out := pluginDemo(t, "", killNone)
 	self := cfg.Plugin
-	cfg.Plugin, cfg.For = filepath.Join(t.TempDir(), "echo"), time.Minute
+	cfg.Plugin, cfg.For = filepath.Join(t.TempDir(), "echo"), time.Hour
 	if err := os.Symlink(self, cfg.Plugin); err != nil {
 		t.Fatal(err)
 	}
-	start := time.Now()
-	if err := Run(t.Context(), cfg); !errors.Is(err, errNotHTTP) || out.Len() > 0 {
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
+	defer cancel()
+	if err := Run(ctx, cfg); !errors.Is(err, errNotHTTP) || out.Len() > 0 {
 		t.Errorf("Run with an echo plugin: error = %v, want errNotHTTP and no output:\n%s", err, out)
 	}
-	if took := time.Since(start); took > 40*time.Second {
-		t.Errorf("Run took %v, want at most 40s", took)
+	if ctx.Err() != nil {
+		t.Error("Run continued after the first response")
 	}
 }
 
@@ -98,15 +101,12 @@ func TestPluginIsNoSite(t *testing.T) {
 // tunnels.
 func TestPluginNotStarted(t *testing.T) {
 	cfg, _ := pluginDemo(t, `rooot = "/"`, killNone)
-	start := time.Now()
+	cfg.firstTunnelDelay = time.Hour // waiting for them would end with errNotReady
 	if err := Run(t.Context(), cfg); !errors.Is(err, plugin.ErrSettings) || !strings.Contains(err.Error(), "rooot") {
 		t.Errorf("Run with invalid settings: error = %v, want ErrSettings", err)
 	}
 	cfg.Plugin = "/bin/true"
 	if err := Run(t.Context(), cfg); !errors.Is(err, plugin.ErrNotPlugin) {
 		t.Errorf("Run with a program that is not a plugin: error = %v, want ErrNotPlugin", err)
-	}
-	if took := time.Since(start); took > 20*time.Second {
-		t.Errorf("both runs took %v, want at most 20s", took)
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // A manager is a fake service manager that receives notifications.
@@ -37,7 +39,7 @@ func listen(t *testing.T, usec string) manager {
 func (m manager) next() []string {
 	m.t.Helper()
 	buf := make([]byte, 8<<10)
-	_ = m.conn.SetReadDeadline(time.Now().Add(time.Minute))
+	_ = m.conn.SetReadDeadline(time.Now().Add(testkit.HangLimit))
 	n, err := m.conn.Read(buf)
 	if err != nil {
 		m.t.Fatal(err)

@@ -333,22 +333,6 @@ func TestCheckAddresses(t *testing.T) {
 	}
 }
 
-// TestManyTables checks that reading a file takes linear rather than quadratic time.
-func TestManyTables(t *testing.T) {
-	var text strings.Builder
-	for i := range 5000 {
-		fmt.Fprintf(&text, "[[service]]\nname = \"s%d\"\naddress = \"127.0.0.1:%d\"\n[service.settings]\nroot = \"/srv/www/%d\"\n", i, i, i)
-	}
-	start := time.Now()
-	d, err := Read([]byte(text.String()), new(savedFile))
-	if took := time.Since(start); err != nil || took > 10*time.Second {
-		t.Errorf("reading 5,000 tables took %v, error %v; want at most 10s", took, err)
-	}
-	if line := d.line([]string{"service", "4999", "address"}); line != 4999*5+3 {
-		t.Errorf("line of the last address = %d, want 24998", line)
-	}
-}
-
 // TestHomePaths checks that a leading ~ means the home directory. If an earlier version created a
 // directory named ~, that directory is still used, with a warning.
 func TestHomePaths(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -45,7 +46,9 @@ func openEdges(t *testing.T, c Names, dirs ...string) (*Book, *logtest.Buffer) {
 	return book, log
 }
 
-func TestEdgeNames(t *testing.T) {
+func TestEdgeNames(t *testing.T) { synctest.Test(t, testEdgeNames) }
+
+func testEdgeNames(t *testing.T) {
 	a, b, unknown := testkit.Keys(t).Destination, testkit.Keys(t).Destination, i2p.Destination{}
 	first, second := t.TempDir(), t.TempDir()
 	book, log := openEdges(t, Names{Hosts: []string{testkit.TempFile(t, "hosts.txt", line("mine.i2p", b), 0o644)}}, first, second)
@@ -59,8 +62,8 @@ func TestEdgeNames(t *testing.T) {
 		checkLookup(t, book, name, want)
 	}
 
-	// i2pd truncates the index, and writes it line by line. A date ahead of the clock allows for a slow test.
-	writeIndex(t, first, "one.i2p,"+a.Base32()[:20], time.Second-rewriteTime)
+	// i2pd truncates the index, and writes it line by line.
+	writeIndex(t, first, "one.i2p,"+a.Base32()[:20], 0)
 	checkLookup(t, book, "one.i2p", a)
 	writeIndex(t, first, indexLine("three.i2p", a.Base32()), time.Minute)
 	checkLookup(t, book, "one.i2p", b)

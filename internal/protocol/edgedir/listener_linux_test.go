@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit"
@@ -40,7 +39,7 @@ func TestStallNamesNoUnknownCause(t *testing.T) {
 	}
 
 	defer testkit.Must(net.Dial("tcp4", ln.Addr().String())).Close()
-	testkit.Within(t, time.Minute, "the waiting connection is seen", func() bool { return e.Stall(port) != "" })
+	testkit.Until(t, "the waiting connection is seen", func() bool { return e.Stall(port) != "" })
 	if stall := e.Stall(port); !strings.Contains(stall, "accepts no connections") || strings.Contains(stall, "files") {
 		t.Errorf("Stall = %q, want the symptom without a cause", stall)
 	}

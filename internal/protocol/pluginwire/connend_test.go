@@ -137,8 +137,8 @@ func TestBroken(t *testing.T) {
 // fill writes frames until the socket buffer is full, and returns the number of bytes written.
 func fill(t *testing.T, c *Conn, frame []byte) (sent int) {
 	t.Helper()
-	c.SetWriteDeadline(time.Now().Add(100 * time.Millisecond))
 	for {
+		c.SetWriteDeadline(time.Now().Add(100 * time.Millisecond)) // for each frame, since a busy machine stalls
 		n, err := c.Write(frame)
 		sent += n
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // sockets returns the two ends of a Unix socket connection.
@@ -58,14 +59,11 @@ func checkError(t *testing.T, op string, err, target error) {
 	}
 }
 
-// awaitTimeout is how long a test waits for an event that should happen immediately.
-const awaitTimeout = time.Minute
-
 func await(t *testing.T, what string, c <-chan struct{}) {
 	t.Helper()
 	select {
 	case <-c:
-	case <-time.After(awaitTimeout):
+	case <-time.After(testkit.HangLimit):
 		t.Fatalf("timed out waiting for %s", what)
 	}
 }

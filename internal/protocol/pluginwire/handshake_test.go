@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 var secret = Token{1, 2, 3}
@@ -38,7 +39,7 @@ func serveOne(t *testing.T, serve func(Preface, net.Conn)) (socket string) {
 
 func TestDialStream(t *testing.T) {
 	local, remote := newAddr(t, 0), newAddr(t, 80)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	conn, err := DialStream(ctx, serveOne(t, func(p Preface, raw net.Conn) {
 		c := NewConn(raw)

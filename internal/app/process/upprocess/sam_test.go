@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -64,7 +63,7 @@ func TestSAMService(t *testing.T) {
 	}
 	t.Parallel()
 	_, network := clustertest.NewLoopbackNetwork(t)
-	addr := fmt.Sprintf("127.80.%d.%d:17656", rand.N(256), 1+rand.N(254))
+	addr := testkit.ReserveAddr(t)
 	occupant := testkit.Must(net.Listen("tcp", addr))
 	keys, neighbor := testkit.Keys(t), testkit.Keys(t)
 	c := Default()
@@ -83,7 +82,7 @@ func TestSAMService(t *testing.T) {
 	t.Cleanup(func() { <-stopped })
 	awaitStatus := func(ready bool, text string) {
 		t.Helper()
-		testkit.Within(t, 2*time.Minute, "the status has "+text, func() bool {
+		testkit.Until(t, "the status has "+text, func() bool {
 			time.Sleep(100 * time.Millisecond)
 			status := p.Watch()
 			return status.Ready() == ready && strings.Contains(fmt.Sprint(status.Checks), text)

@@ -149,7 +149,7 @@ func TestNoRouter(t *testing.T) {
 // await polls until ok returns true, because the routers and their clients run in real time.
 func await(t *testing.T, s *Process, what string, ok func() bool) {
 	t.Helper()
-	deadline := time.After(time.Minute)
+	deadline := time.After(testkit.HangLimit)
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
 	for !ok() {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -58,7 +57,7 @@ func (s *testSite) start(services ...Service) {
 	})
 	node := testkit.Must(onelease.Start(onelease.Config{Keys: s.keys, Routers: network.Routers(), Service: s.set, Logger: log}))
 	s.t.Cleanup(func() { node.Close() })
-	s.browser = http.Client{Transport: &http.Transport{DialContext: network.Remote().DialContext, DisableKeepAlives: true}, Timeout: time.Minute}
+	s.browser = http.Client{Transport: &http.Transport{DialContext: network.Remote().DialContext, DisableKeepAlives: true}, Timeout: testkit.HangLimit}
 }
 
 // page returns the body that a visitor gets from a port, or its status or error.
@@ -154,9 +153,7 @@ func (s *testSite) service(kind, name string, port int64, text string) Service {
 
 // runProgram runs a SAM program that keeps connecting to the address that it returns. It listens on port 0.
 func (s *testSite) runProgram(handler http.Handler) (address string) {
-	ln := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
-	address = ln.Addr().String()
-	ln.Close()
+	address = testkit.ReserveAddr(s.t)
 
 	var program sync.WaitGroup
 	s.t.Cleanup(program.Wait)
