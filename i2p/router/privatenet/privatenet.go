@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -47,6 +48,7 @@ type Config struct {
 type Network struct {
 	config    Config
 	port      uint16
+	lastOctet byte
 	addrIndex int // counter from which addresses are derived
 
 	mu      sync.Mutex
@@ -71,8 +73,25 @@ func Start(ctx context.Context, config Config) (*Network, error) {
 	if config.Latency > 0 {
 		config.Sockets = slowSockets{config.Latency}
 	}
+	return retryAddresses(func() (*Network, error) { return startNetwork(ctx, config) })
+}
+
+// retryAddresses repeats start, which chooses new addresses each time, while one of them is in use.
+// The kernel cannot choose them: a router signs its address before it listens.
+func retryAddresses[T any](start func() (T, error)) (started T, err error) {
+	const attempts = 10
+	for range attempts {
+		started, err = start()
+		if !errors.Is(err, syscall.EADDRINUSE) {
+			break
+		}
+	}
+	return started, err
+}
+
+func startNetwork(ctx context.Context, config Config) (*Network, error) {
 	// The port and addresses are random because the networks of several tests run concurrently.
-	n := &Network{config: config, port: uint16(20_000 + rand.IntN(10_000)), addrIndex: rand.IntN(200)}
+	n := &Network{config: config, port: uint16(20_000 + rand.IntN(10_000)), addrIndex: rand.IntN(200), lastOctet: byte(1 + rand.IntN(254))}
 	configs := make([]router.Config, config.Routers)
 	for i := range configs {
 		configs[i] = n.complete(router.Config{}, fmt.Sprint("router-", i+1))
@@ -87,7 +106,7 @@ func Start(ctx context.Context, config Config) (*Network, error) {
 	defer close(started)
 	for _, c := range configs {
 		c.Network.Infos, c.Network.Started = n.infos, started
-		if err := n.start(ctx, c); err != nil {
+		if _, err := n.start(ctx, c); err != nil {
 			return nil, errors.Join(err, n.Close())
 		}
 	}
@@ -118,22 +137,22 @@ func (n *Network) complete(c router.Config, name string) router.Config {
 // is in a different /16, since no two hops of a tunnel may share one.
 func (n *Network) addressLocked() netip.AddrPort {
 	n.addrIndex++
-	host := netip.AddrFrom4([4]byte{127, byte(1 + n.addrIndex%250), byte(n.addrIndex / 250), 1})
+	host := netip.AddrFrom4([4]byte{127, byte(1 + n.addrIndex%250), byte(n.addrIndex / 250), n.lastOctet})
 	if runtime.GOOS != "linux" {
 		host = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	}
 	return netip.AddrPortFrom(host, n.port+uint16(n.addrIndex%1000))
 }
 
-func (n *Network) start(ctx context.Context, c router.Config) error {
+func (n *Network) start(ctx context.Context, c router.Config) (*router.Router, error) {
 	r, err := router.Start(ctx, c)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.routers = append(n.routers, r)
-	return nil
+	return r, nil
 }
 
 // Routers returns the routers that Start started.
@@ -146,12 +165,7 @@ func (n *Network) Routers() []*router.Router {
 // Join starts one more router. Unset fields of config get defaults; Dir defaults to a subdirectory
 // with the given name in the network's directory.
 func (n *Network) Join(ctx context.Context, name string, config router.Config) (*router.Router, error) {
-	if err := n.start(ctx, n.complete(config, name)); err != nil {
-		return nil, err
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.routers[len(n.routers)-1], nil
+	return retryAddresses(func() (*router.Router, error) { return n.start(ctx, n.complete(config, name)) })
 }
 
 // Config completes a router's Config as Join does, for a router that the caller starts.

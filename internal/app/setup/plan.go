@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -177,7 +176,7 @@ func (p *Plan) planEdge() (target netip.AddrPort, err error) {
 	if err != nil {
 		return target, err
 	}
-	text, prepared, err := p.edge.Prepare(old, freePort())
+	text, prepared, err := p.edge.Prepare(old, edgedir.FreePort(""))
 	if err != nil {
 		return target, err
 	}
@@ -222,31 +221,6 @@ func (p *Plan) addEdit(path, old, text string) error {
 	e, err := newEdit(path, old, text)
 	p.add(e)
 	return err
-}
-
-// freePort returns a random port in i2pd's range, which no program uses if one can be found.
-func freePort() (port uint16) {
-	for range 100 {
-		port = edgedir.RandomPort()
-		if isFree(":" + strconv.Itoa(int(port))) {
-			break
-		}
-	}
-	return port
-}
-
-func isFree(addr string) bool {
-	tcp, err := net.Listen("tcp", addr)
-	if err != nil {
-		return false
-	}
-	defer tcp.Close()
-	udp, err := net.ListenPacket("udp", addr)
-	if err != nil {
-		return false
-	}
-	defer udp.Close()
-	return true
 }
 
 // planAccess lets i2pd's group read the files that the router needs, now and after i2pd rewrites them.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/transport"
@@ -19,6 +20,32 @@ var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 func RandomPort() uint16 {
 	const lowest, highest = 9151, 30777
 	return lowest + rand.N[uint16](highest-lowest+1)
+}
+
+// FreePort returns a RandomPort that no program uses at host, if one can be found. An empty host
+// means all addresses.
+func FreePort(host string) (port uint16) {
+	for range 100 {
+		port = RandomPort()
+		if isFree(net.JoinHostPort(host, strconv.Itoa(int(port)))) {
+			break
+		}
+	}
+	return port
+}
+
+func isFree(addr string) bool {
+	tcp, err := net.Listen("tcp", addr)
+	if err != nil {
+		return false
+	}
+	defer tcp.Close()
+	udp, err := net.ListenPacket("udp", addr)
+	if err != nil {
+		return false
+	}
+	defer udp.Close()
+	return true
 }
 
 // choosePort is the advice for an i2pd that needs a fixed port. It names no number, because an edge

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -73,7 +72,7 @@ func writeEdgeDir(dir string, number int, routers []*router.Router) error {
 		}
 	}
 	host := fmt.Sprintf("127.254.%d.1", number%256) // in a /16 that the network's routers do not use
-	config := fmt.Sprintf(privateEdgeConfig, routers[0].Info().Options["netId"], host, 10_000+rand.IntN(10_000))
+	config := fmt.Sprintf(privateEdgeConfig, routers[0].Info().Options["netId"], host, edgedir.FreePort(host))
 	// Without a tunnels.conf of its own, Debian's i2pd would start the tunnels in /etc/i2pd.
 	return errors.Join(os.WriteFile(filepath.Join(dir, "tunnels.conf"), nil, 0o600), os.WriteFile(filepath.Join(dir, "i2pd.conf"), []byte(config), 0o600))
 }
