@@ -217,7 +217,8 @@ func TestMemoryIsLimited(t *testing.T) {
 }
 
 func TestStreamsAreLimited(t *testing.T) {
-	r := start(t, Config{Path: program(t, "good"), Limits: Limits{Streams: 5}}, fast)
+	t.Parallel() // the fifth stream waits out the accept timeout
+	r := start(t, Config{Path: program(t, "good"), Limits: Limits{Streams: 5}}, fast, func(s *Supervisor) { s.timing.accept = defaultTiming.accept })
 	var open []io.Closer
 	for range 4 { // the datagram port takes the fifth slot
 		c := r.node.await(t, echoPort)
