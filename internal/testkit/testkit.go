@@ -70,6 +70,23 @@ func Until(tb testing.TB, what string, ok func() bool) {
 	Within(tb, WaitLimit(), what, ok)
 }
 
+// GrowLimit is for a limit that must expire in one step of a test, but not in the steps before it. It
+// calls try with first, and then with twice the limit each time, until try returns nil. It stops the
+// test before the limit exceeds a minute.
+func GrowLimit(tb testing.TB, first time.Duration, try func(limit time.Duration) error) {
+	tb.Helper()
+	for limit := first; ; limit *= 2 {
+		err := try(limit)
+		if err == nil {
+			return
+		}
+		if 2*limit > time.Minute {
+			tb.Fatalf("with a limit of %v: %v", limit, err)
+		}
+		tb.Logf("with a limit of %v: %v", limit, err)
+	}
+}
+
 // Within polls ok until it returns true, and returns how long that took. It stops the test after
 // timeout. The polling interval grows with the time waited, from 1 ms to 100 ms.
 func Within(tb testing.TB, timeout time.Duration, what string, ok func() bool) time.Duration {
