@@ -21,6 +21,10 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
+// describeLimit is how long a plugin may take to start when it is asked for its description. No flag
+// raises it, so it allows for a busy machine.
+const describeLimit = time.Minute
+
 func pluginCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "plugin",
@@ -208,7 +212,7 @@ func describe(ctx context.Context, e *catalog.Entry, path string) (example strin
 			return "", err
 		}
 	}
-	config := plugin.Config{Name: cmp.Or(e.Name, "new"), Path: path, SHA256: e.SHA256, NoTLS: e.NoTLS, Limits: e.Limits}
+	config := plugin.Config{Name: cmp.Or(e.Name, "new"), Path: path, SHA256: e.SHA256, NoTLS: e.NoTLS, Limits: e.Limits, StartLimit: describeLimit}
 	d, err := plugin.Describe(ctx, config)
 	if err != nil {
 		return "", err
@@ -235,7 +239,7 @@ func tryCopy(ctx context.Context, c *catalog.Catalog, e catalog.Entry, path stri
 		return err
 	}
 
-	if _, err := plugin.Describe(ctx, plugin.Config{Name: e.Name, Catalog: trial}); err != nil {
+	if _, err := plugin.Describe(ctx, plugin.Config{Name: e.Name, Catalog: trial, StartLimit: describeLimit}); err != nil {
 		return fmt.Errorf("a copy of %s does not run: a registered plugin must be one file; use --plugin NAME=PATH for this one: %w", path, err)
 	}
 	return nil
@@ -390,7 +394,7 @@ commented TOML that you can use as a --settings file.`,
 			if err != nil {
 				return err
 			}
-			d, err := plugin.Describe(cmd.Context(), plugin.Config{Name: entry.Name, Catalog: c})
+			d, err := plugin.Describe(cmd.Context(), plugin.Config{Name: entry.Name, Catalog: c, StartLimit: describeLimit})
 			if err != nil {
 				return err
 			}

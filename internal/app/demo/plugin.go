@@ -16,10 +16,14 @@ import (
 // pluginDrainLimit is how long a plugin may finish its streams when the demo ends.
 const pluginDrainLimit = 2 * time.Second
 
+// pluginStartLimit is how long a plugin may take to start. No flag raises it, so it allows for a busy machine.
+const pluginStartLimit = time.Minute
+
 // newPlugin creates the plugin service configured by --plugin and --settings.
 func (c Config) newPlugin() (*plugin.Supervisor, error) {
 	return plugin.New(plugin.Config{
-		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, DrainLimit: pluginDrainLimit, MustStart: true,
+		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, MustStart: true,
+		StartLimit: pluginStartLimit, DrainLimit: pluginDrainLimit,
 	})
 }
 
@@ -34,7 +38,7 @@ func (c Config) pluginName() string {
 // describePlugin asks the plugin for its description, so that errors surface before tunnels are
 // built.
 func (c Config) describePlugin(ctx context.Context) (*PluginReport, error) {
-	d, err := plugin.Describe(ctx, plugin.Config{Name: c.pluginName(), Path: c.Plugin})
+	d, err := plugin.Describe(ctx, plugin.Config{Name: c.pluginName(), Path: c.Plugin, StartLimit: pluginStartLimit})
 	if err != nil {
 		return nil, err
 	}
