@@ -326,7 +326,7 @@ func TestRunStopsWhileJoining(t *testing.T) {
 	select {
 	case err := <-result:
 		testkit.Check(t, err)
-	case <-time.After(testkit.HangLimit):
+	case <-time.After(30 * time.Second): // by then the request would time out by itself
 		t.Fatal("Run is still joining 30 s after its cancellation")
 	}
 

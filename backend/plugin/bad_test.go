@@ -217,14 +217,16 @@ func TestMemoryIsLimited(t *testing.T) {
 }
 
 func TestStreamsAreLimited(t *testing.T) {
-	t.Parallel() // the fifth stream waits out the accept timeout
-	r := start(t, Config{Path: program(t, "good"), Limits: Limits{Streams: 5}}, fast, func(s *Supervisor) { s.timing.accept = defaultTiming.accept })
+	r := start(t, Config{Path: program(t, "good"), Limits: Limits{Streams: 5}}, fast)
 	var open []io.Closer
 	for range 4 { // the datagram port takes the fifth slot
 		c := r.node.await(t, echoPort)
 		echo(t, c, "one of four")
 		open = append(open, c)
 	}
+	r.sup.ports.mu.Lock()
+	r.sup.timing.accept = 500 * time.Millisecond // only the fifth stream must time out
+	r.sup.ports.mu.Unlock()
 	if b, err := io.ReadAll(r.node.await(t, echoPort)); err == nil {
 		t.Errorf("fifth stream read %q, want an error", b)
 	}

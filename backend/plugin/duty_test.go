@@ -48,7 +48,7 @@ func TestPluginLearnsItsDuty(t *testing.T) {
 	t.Parallel()
 	node := &dutyNode{Node: newMemNode(t, slog.New(slog.DiscardHandler))}
 	node.duty.Store(&backend.Duty{})
-	sup := testkit.Must(New(Config{Name: "site", Path: program(t, "dutiful")}))
+	sup := testkit.Must(New(Config{Name: "site", Path: program(t, "dutiful"), StartLimit: testkit.HangLimit}))
 	done := make(chan error)
 	go func() { done <- sup.Serve(t.Context(), node) }()
 	t.Cleanup(func() { <-done })

@@ -46,7 +46,7 @@ func Example() {
 	program := filepath.Join(dir, "greeter")
 	check(os.Symlink(self, program))
 
-	service, err := plugin.New(plugin.Config{Name: "greeter", Path: program, Settings: `greeting = "Hello from a plugin"`})
+	service, err := plugin.New(plugin.Config{Name: "greeter", Path: program, StartLimit: time.Minute, Settings: `greeting = "Hello from a plugin"`})
 	check(err)
 
 	network := embedded.Start(embedded.Config{})

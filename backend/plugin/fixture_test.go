@@ -65,6 +65,7 @@ func startOn(t testing.TB, node *memNode, logs *logtest.Buffer, c Config, change
 		c.Name = "site"
 	}
 	c.StartLimit = cmp.Or(c.StartLimit, testkit.HangLimit)
+	c.DrainLimit = cmp.Or(c.DrainLimit, time.Hour) // a stop that waits for it fails the test
 	sup, err := New(c)
 	if err != nil {
 		t.Fatal(err)

@@ -105,7 +105,9 @@ func TestDatagramsThatAreNotRead(t *testing.T) {
 	p := r.packets()
 	p.in <- []byte("one")
 	testkit.Until(t, "the plugin to echo the first datagram", func() bool { return len(p.out) == 1 })
-	syscall.Kill(r.untilRunning(), syscall.SIGSTOP)
+	pid := r.untilRunning()
+	syscall.Kill(pid, syscall.SIGSTOP)
+	defer syscall.Kill(pid, syscall.SIGKILL) // or else the stop would wait for the health checks to fail
 	packet := make([]byte, 10_000)
 	testkit.Until(t, "datagrams for the suspended plugin to be dropped", func() bool {
 		for range 100 {
@@ -197,7 +199,7 @@ func logsByDefault(ctx context.Context, _ backend.Node) error {
 
 func TestDescribeGivesATemporaryStateDirectory(t *testing.T) {
 	t.Parallel()
-	d := testkit.Must(Describe(t.Context(), Config{Name: "site", Path: program(t, "eager"), Logger: slog.New(slog.DiscardHandler)}))
+	d := testkit.Must(Describe(t.Context(), Config{Name: "site", Path: program(t, "eager"), StartLimit: testkit.HangLimit, Logger: slog.New(slog.DiscardHandler)}))
 	if _, err := os.Stat(d.GetVersion()); !filepath.IsAbs(d.GetVersion()) || err == nil {
 		t.Errorf("$STATE_DIRECTORY = %q with error %v, want a directory that has been removed", d.GetVersion(), err)
 	}

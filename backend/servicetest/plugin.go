@@ -17,6 +17,9 @@ import (
 // stepTimeout is a generous timeout for each step.
 const stepTimeout = 2 * time.Minute
 
+// stopTimeout is the default drain limit, which only a plugin that ignores the request to stop reaches.
+const stopTimeout = 30 * time.Second
+
 // Conform checks in subtests that a plugin program meets Onelease's requirements: it describes
 // itself, rejects unknown settings, opens its ports, serves again after a kill, hands over to a new
 // process, and stops on request. The Config is as for plugin.New, with working settings. To test
@@ -81,8 +84,8 @@ func checkLifecycle(t *testing.T, cfg plugin.Config) {
 	if err := w.Stop(); err != nil {
 		t.Errorf("Stop: %v", err)
 	}
-	if took := time.Since(start); took > stepTimeout {
-		t.Errorf("Stop with no open streams took %v, want at most %v", took, stepTimeout)
+	if took := time.Since(start); took > stopTimeout {
+		t.Errorf("Stop with no open streams took %v, want at most %v", took, stopTimeout)
 	}
 }
 

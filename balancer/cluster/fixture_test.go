@@ -304,7 +304,7 @@ func (r *rig) until(what string, ok func() bool) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			r.t.Fatalf("timed out after a minute waiting until %s", what)
+			r.t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
@@ -259,7 +260,7 @@ func (d *deployment) backend(args ...string) *process {
 
 // get fetches a page over a new stream.
 func (d *deployment) get(path string) (string, error) {
-	client := http.Client{Timeout: testkit.HangLimit, Transport: &http.Transport{DialContext: d.visitor.DialContext, DisableKeepAlives: true}}
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: d.visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + d.b32 + path)
 	if err != nil {
 		return "", err

@@ -38,7 +38,7 @@ func routerOn(t *testing.T, profile simnet.Profile) (addr string, network *embed
 func lookUp(t *testing.T, args ...string) (v lookupView) {
 	t.Helper()
 	testkit.Until(t, "lookup succeeds with "+strings.Join(args, " "), func() bool {
-		r := runInProcess(t.Context(), "", append([]string{"lookup", "--json", "--timeout", testkit.HangLimit.String()}, args...)...)
+		r := runInProcess(t.Context(), "", append([]string{"lookup", "--json", "--timeout", "10s"}, args...)...)
 		v = decode[lookupView](t, r.stdout)
 		return r.code == 0
 	})

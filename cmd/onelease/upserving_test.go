@@ -68,7 +68,7 @@ service = [{ builtin = "site", settings = { root = %q } }]
 
 	visitor := ct.Must(w.hosting.Open(t.Context(), onelease.Opening{}))
 	defer visitor.Close()
-	browser := &http.Client{Transport: &http.Transport{DialContext: visitor.Host().DialContext}, Timeout: testkit.HangLimit}
+	browser := &http.Client{Transport: &http.Transport{DialContext: visitor.Host().DialContext}, Timeout: time.Minute}
 	defer browser.CloseIdleConnections()
 	awaitBrowser := func(want string) {
 		t.Helper()

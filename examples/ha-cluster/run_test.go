@@ -4,6 +4,7 @@ package hacluster
 import (
 	"bytes"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -35,6 +36,18 @@ func TestRun(t *testing.T) {
 		}
 	}
 	onelease := programs.Build(t, "cmd/onelease")
+	out, err := runScript(t, onelease)
+	if err != nil && bytes.Contains(out, []byte(syscall.EADDRINUSE.Error())) {
+		t.Log("another program has taken a port; trying others")
+		_, err = runScript(t, onelease)
+	}
+	if err != nil {
+		t.Errorf("run.sh failed: %v", err)
+	}
+}
+
+// runScript runs the script on free ports, logs and returns its output, and checks that it leaves nothing behind.
+func runScript(t *testing.T, onelease string) ([]byte, error) {
 	tmp := t.TempDir()
 	script := exec.Command("bash", "run.sh")
 	script.Env = append(os.Environ(), "ONELEASE="+onelease, "TMPDIR="+tmp, "PORT="+strconv.Itoa(freePorts(t)))
@@ -47,9 +60,7 @@ func TestRun(t *testing.T) {
 	}
 	timeout := time.AfterFunc(8*time.Minute, func() { script.Process.Signal(syscall.SIGTERM) })
 	defer timeout.Stop()
-	if err := script.Wait(); err != nil {
-		t.Errorf("run.sh failed: %v\n%s", err, out.Bytes())
-	}
+	result := script.Wait()
 	t.Logf("%v\n%s", time.Since(began).Round(time.Millisecond), out.Bytes())
 	if err := syscall.Kill(-script.Process.Pid, 0); !errors.Is(err, syscall.ESRCH) {
 		t.Errorf("signalling the script's process group = %v, want ESRCH (no processes left)", err)
@@ -58,13 +69,14 @@ func TestRun(t *testing.T) {
 	if left, err := os.ReadDir(tmp); len(left) > 0 || err != nil {
 		t.Errorf("files left in TMPDIR = %v, %v; want none", left, err)
 	}
+	return out.Bytes(), result
 }
 
 // freePorts returns the first port of a range that is currently free and lies below the kernel's
 // ephemeral ports.
 func freePorts(t *testing.T) int {
 	t.Helper()
-	for first := 12000 + os.Getpid()%5000; first < 30000; first += ports {
+	for first := 12000 + rand.IntN(5000); first < 30000; first += ports {
 		if allFree(first) {
 			return first
 		}

@@ -151,7 +151,7 @@ func (p *party) waitUp() {
 	select {
 	case <-p.ups:
 	case <-time.After(testkit.HangLimit):
-		p.t.Fatal("timed out after 1m waiting for a session with a LeaseSet")
+		p.t.Fatal("timed out waiting for a session with a LeaseSet")
 	}
 }
 

@@ -172,7 +172,7 @@ func await(t *testing.T, what string, try func() error) {
 func (s *scene) command(t *testing.T, what string, send func(context.Context, *cluster.Conn) error) {
 	t.Helper()
 	await(t, what, func() error {
-		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		operator, err := testkit.Must(cluster.NewClient(s.otherDir)).Commander(ctx)
 		if err != nil {

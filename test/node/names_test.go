@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
@@ -40,7 +40,7 @@ func TestDialHostNames(t *testing.T) {
 	config.Dir, config.Names = t.TempDir(), onelease.Names{Hosts: []string{hosts}, Subscriptions: []string{"http://feed.i2p/hosts.txt"}}
 	visitor := ct.Must(onelease.Start(config))
 	defer visitor.Close()
-	client := http.Client{Timeout: testkit.HangLimit, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
+	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
 	for _, name := range []string{"feed.i2p", "listed.i2p"} {
 		ct.Await(t, name, func() bool {
 			response, err := client.Get("http://" + name)

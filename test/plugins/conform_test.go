@@ -7,6 +7,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/servicetest"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
 )
@@ -23,12 +24,12 @@ func TestConform(t *testing.T) {
 		"plugins/proxy/cmd/proxy": `target = "tcp://127.0.0.1:1"`,
 	} {
 		t.Run(pkg, func(t *testing.T) {
-			servicetest.Conform(t, plugin.Config{Name: "it", Path: programs.Build(t, pkg), Settings: settings})
+			servicetest.Conform(t, plugin.Config{Name: "it", Path: programs.Build(t, pkg), Settings: settings, StartLimit: testkit.HangLimit})
 		})
 	}
 	t.Run("python", func(t *testing.T) {
 		needsPython(t)
-		servicetest.Conform(t, plugin.Config{Name: "shout", Path: "../../examples/plugin-python/shout.py", NoTLS: true})
+		servicetest.Conform(t, plugin.Config{Name: "shout", Path: "../../examples/plugin-python/shout.py", NoTLS: true, StartLimit: testkit.HangLimit})
 	})
 }
 

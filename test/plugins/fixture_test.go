@@ -47,7 +47,7 @@ func startFixture(t *testing.T, cfg plugin.Config) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.MustStart = true
+	cfg.MustStart, cfg.StartLimit = true, testkit.HangLimit
 	w.supervisor, err = plugin.New(cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -106,7 +106,7 @@ func TestPython(t *testing.T) {
 	}
 	t.Parallel()
 	needsPython(t)
-	cfg := plugin.Config{Name: "shout", Path: "../../examples/plugin-python/shout.py", Settings: "port = 70", NoTLS: true}
+	cfg := plugin.Config{Name: "shout", Path: "../../examples/plugin-python/shout.py", Settings: "port = 70", NoTLS: true, StartLimit: testkit.HangLimit}
 	w := startFixture(t, cfg)
 	text := strings.Repeat("it is not in Go. ", 20_000)
 	if got := w.exchange(70, text); got != strings.ToUpper(text) {

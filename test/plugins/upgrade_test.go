@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/servicetest"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 )
 
@@ -29,7 +30,7 @@ func TestHotUpgrade(t *testing.T) {
 	const visitors, size = 100, 200_000
 	root, want := writeRandomSite(t, size)
 	s, err := plugin.New(plugin.Config{
-		Name: "site", Path: programs.Build(t, "plugins/site/cmd/site"), Settings: fmt.Sprintf("root = %q", root),
+		Name: "site", Path: programs.Build(t, "plugins/site/cmd/site"), Settings: fmt.Sprintf("root = %q", root), StartLimit: testkit.HangLimit,
 		Probation: 100 * time.Millisecond, // the old process must drain while its downloads run
 	})
 	if err != nil {

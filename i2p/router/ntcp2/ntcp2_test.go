@@ -93,7 +93,7 @@ func next[T any](t testing.TB, c chan T) (v T) {
 	select {
 	case v = <-c:
 	case <-time.After(testkit.WaitLimit()):
-		t.Fatal("timed out after 1m waiting for a value on the channel")
+		t.Fatal("timed out waiting for a value on the channel")
 	}
 	return v
 }

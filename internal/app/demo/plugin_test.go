@@ -97,11 +97,10 @@ func TestPluginIsNoSite(t *testing.T) {
 	}
 }
 
-// TestPluginNotStarted checks that a plugin's startup error is returned without first waiting for
-// tunnels.
+// TestPluginNotStarted checks that a plugin's startup error ends the demo. One that went on waiting for
+// the plugin would return errNotReady.
 func TestPluginNotStarted(t *testing.T) {
 	cfg, _ := pluginDemo(t, `rooot = "/"`, killNone)
-	cfg.firstTunnelDelay = time.Hour // waiting for them would end with errNotReady
 	if err := Run(t.Context(), cfg); !errors.Is(err, plugin.ErrSettings) || !strings.Contains(err.Error(), "rooot") {
 		t.Errorf("Run with invalid settings: error = %v, want ErrSettings", err)
 	}

@@ -8,7 +8,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/streaming"
@@ -44,8 +43,8 @@ func TestDialStream(t *testing.T) {
 	conn, err := DialStream(ctx, serveOne(t, func(p Preface, raw net.Conn) {
 		c := NewConn(raw)
 		address, timeout, err := c.ReadDial()
-		if p.Role != Dials || address != "a.i2p:80" || timeout <= 0 || timeout > time.Minute || err != nil {
-			t.Errorf("preface = %+v, ReadDial = %q, %v, %v; want role Dials, a.i2p:80 and a timeout of at most 1m", p, address, timeout, err)
+		if p.Role != Dials || address != "a.i2p:80" || timeout <= 0 || timeout > testkit.HangLimit || err != nil {
+			t.Errorf("preface = %+v, ReadDial = %q, %v, %v; want role Dials, a.i2p:80 and the context's timeout", p, address, timeout, err)
 		}
 		ctx, stop := c.Watch(context.WithoutCancel(t.Context()))
 		if ctx.Err() != nil {

@@ -57,7 +57,7 @@ func (s *testSite) start(services ...Service) {
 	})
 	node := testkit.Must(onelease.Start(onelease.Config{Keys: s.keys, Routers: network.Routers(), Service: s.set, Logger: log}))
 	s.t.Cleanup(func() { node.Close() })
-	s.browser = http.Client{Transport: &http.Transport{DialContext: network.Remote().DialContext, DisableKeepAlives: true}, Timeout: testkit.HangLimit}
+	s.browser = http.Client{Transport: &http.Transport{DialContext: network.Remote().DialContext, DisableKeepAlives: true}, Timeout: time.Minute}
 }
 
 // page returns the body that a visitor gets from a port, or its status or error.
