@@ -41,7 +41,8 @@ LeaseSets that the router stores as a floodfill.
 
 With the --dir of a running "onelease up" behind an edge, its router makes the lookup. With
 that of a cluster's machine, operator or balancer, each lease is matched to its router.
-An unmatched lease has just expired, or another machine publishes with the same keys.`
+The netDB lags behind the cluster, so leases can be unmatched after a start or a change. If
+that lasts for ten minutes, look for another program that publishes with the same keys.`
 
 // lookupFlags holds the flags of the lookup command.
 type lookupFlags struct {
@@ -256,7 +257,7 @@ func describeCluster(c *lookup.ClusterResult) string {
 	case !c.Ours:
 		return "serves a different Destination, " + c.Destination
 	case c.Strange > 0:
-		return fmt.Sprintf("serves this Destination, but the netDB has %s matching none of its frontends: just expired, or another machine publishes with the same keys", counted(uint32(c.Strange), "lease"))
+		return fmt.Sprintf("serves this Destination, but the netDB has %s matching none of its frontends: it can lag behind, so look again in a minute", counted(uint32(c.Strange), "lease"))
 	}
 	return "serves this Destination"
 }

@@ -139,7 +139,7 @@ func TestLookupInConsole(t *testing.T) {
 		}
 	}
 	check(ours, "router-1", "serves this Destination")
-	check(&lookup.ClusterTunnels{Address: b32}, "", "the netDB has 1 lease matching none of its frontends")
+	check(&lookup.ClusterTunnels{Address: b32}, "", "the netDB has 1 lease matching none of its frontends: it can lag behind")
 	check(&lookup.ClusterTunnels{Address: goldenB32}, "", "a different Destination, "+goldenB32)
 }
 

@@ -14,6 +14,10 @@ import (
 // published.
 const publishGrace = 45 * time.Second
 
+// ErrPending is returned by Check while the first publications are in progress. Visitors may reach the
+// Destination already: the first LeaseSet can list spare tunnels, which work but are no longer reported.
+var ErrPending = errors.New("the netDB has not confirmed the current LeaseSet yet")
+
 var (
 	errNoLease     = errors.New("no router has an inbound tunnel")
 	errLeaseDates  = errors.New("the routers' leases are expired or too far in the future: check the clocks of this machine and the routers")
@@ -94,10 +98,16 @@ func (p *Plan) Check() error {
 		return errUnsigned
 	case p.config.Unpublished || p.retired || time.Since(p.findableAt) <= publishGrace:
 		return nil
-	case p.netDB.Err != nil:
-		return fmt.Errorf("%w: %w", errUnconfirmed, p.netDB.Err)
 	}
-	return errUnconfirmed
+
+	err := errUnconfirmed
+	if p.findableAt.IsZero() && p.netDB.Misses == 0 && time.Since(p.firstSignedAt) < publishTimeout {
+		err = ErrPending
+	}
+	if p.netDB.Err != nil {
+		return fmt.Errorf("%w: %w", err, p.netDB.Err)
+	}
+	return err
 }
 
 // trackFindableLocked updates p.findableAt. It must be called before the routers' leases or the

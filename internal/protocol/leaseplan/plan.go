@@ -108,6 +108,7 @@ type Plan struct {
 	// signedAt and signedDate are when the last LeaseSet or detour was signed, by the machine's
 	// clock and by Config.Now respectively. lastPublished is that LeaseSet's Published field.
 	signedAt, signedDate, lastPublished time.Time
+	firstSignedAt                       time.Time // by the machine's clock
 	signErr                             error
 	publication                         publication
 	// confirmed holds the leases last seen in the netDB. findableAt is the last time that one of them

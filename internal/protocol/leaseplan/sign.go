@@ -187,5 +187,8 @@ func (p *Plan) signDraft(draft *i2p.LeaseSet2) (*Signed, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.signedAt, p.signedDate, p.lastPublished = time.Now(), now.Round(0), ls.Published
+	if p.firstSignedAt.IsZero() {
+		p.firstSignedAt = p.signedAt
+	}
 	return ls, nil
 }

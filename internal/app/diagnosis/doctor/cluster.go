@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/app/webconsole"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
 // A Tunnel identifies an inbound tunnel, as a lease does.
@@ -30,8 +31,9 @@ var ErrNotTold = errors.New("a guest cannot read the cluster's status: use an op
 // serves its remaining visitors, and the leases in the netDB belong to the other process.
 var ErrRetired = errors.New("another process publishes this site now, and this one serves its remaining visitors: check the other process's --dir")
 
-// cluster queries the leader, and looks for the Destination's leases in floodfills.
-func (r *run) cluster() {
+// cluster queries the leader, and looks for the Destination's leases in floodfills. It waits for the
+// visits, since a site that is starting may become reachable meanwhile.
+func (r *run) cluster(visited <-chan struct{}) {
 	var frontends []rolestatus.ClusterFrontend
 	queried := make(chan struct{})
 	if r.cfg.Cluster == nil {
@@ -46,7 +48,7 @@ func (r *run) cluster() {
 			}
 			frontends = status.Frontends
 			return evaluateSite(target, status)
-		})
+		}, visited)
 	}
 	for hash := range r.destinations() {
 		for _, console := range r.cfg.Consoles {
@@ -88,23 +90,19 @@ var clusterFaults = map[string]string{
 
 // evaluateSite checks the leader's status.
 func evaluateSite(target string, s rolestatus.ClusterStatus) (results []Result) {
-	// Visitors may find a first LeaseSet some seconds before a lookup has confirmed it.
-	confirming := s.Publication == nil && s.LeaseSet != nil && s.LeaseSet.Routers > 0 && s.LeaseSet.AgeMS < 30_000
-	if confirming && strings.HasPrefix(s.Unreachable, "the netDB") {
-		results = unknown(checkCluster, target, "the first LeaseSet is being published: check again in half a minute")
-	} else if s.Unreachable != "" {
-		results = faultResult("unreachable", target, s.Unreachable)
+	if s.Unreachable != "" {
+		results = evaluateUnreachable(target, s.Unreachable)
 	}
 	for _, b := range s.Backends {
 		if !b.Works() {
-			results = append(results, faultResult("backend-down", b.Name, "the backend is "+b.State)...)
+			results = append(results, faultResult("backend-down", b.Name, strings.TrimSuffix("the backend is "+b.State+": "+b.Error, ": "))...)
 		}
 	}
 	for _, c := range s.Checks {
 		switch name, added := strings.CutPrefix(c.Name, "destination "); {
 		case c.OK:
 		case added && slices.ContainsFunc(s.Destinations, func(d rolestatus.DestinationSummary) bool { return d.Name == name && d.Unreachable != "" }):
-			results = append(results, faultResult("unreachable", name, c.Text)...)
+			results = append(results, evaluateUnreachable(name, c.Text)...)
 		case added:
 			results = append(results, faultResult("destination-problem", name, c.Text)...)
 		case clusterFaults[c.Name] != "":
@@ -115,6 +113,14 @@ func evaluateSite(target string, s rolestatus.ClusterStatus) (results []Result) 
 		return append(results, unknown(checkCluster, target, "backend "+s.Owner+" reports no routers to the leader: see its status")...)
 	}
 	return append(results, evaluateCluster(target, s.Frontends)...)
+}
+
+// evaluateUnreachable judges the reason why a Destination does not count as reachable.
+func evaluateUnreachable(target, reason string) []Result {
+	if strings.Contains(reason, leaseplan.ErrPending.Error()) {
+		return unknown(checkCluster, target, reason+": check again in a minute")
+	}
+	return faultResult("unreachable", target, reason)
 }
 
 // evaluateCluster checks the frontends that the leader knows, and their roles.

@@ -185,9 +185,8 @@ func Run(ctx context.Context, cfg Config) Report {
 	r.roles()
 	r.routers()
 	r.ownRouters()
-	r.cluster()
+	r.cluster(r.visits())
 	r.ports()
 	r.services()
-	r.visits()
 	return r.report()
 }

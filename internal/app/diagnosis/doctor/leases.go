@@ -11,13 +11,14 @@ import (
 )
 
 // visits fetches the running sites through the network: first with their own routers, which name the sites, and
-// then through each SAM port.
-func (r *run) visits() {
+// then through each SAM port. The returned channel is closed after the first of these steps.
+func (r *run) visits() <-chan struct{} {
+	named := make(chan struct{})
 	if r.cfg.Visit == nil {
-		return
+		close(named)
+		return named
 	}
 	var sites []visit.Result
-	named := make(chan struct{})
 	r.start(checkVisit, "", func(ctx context.Context) (results []Result) {
 		defer close(named)
 		var err error
@@ -33,6 +34,7 @@ func (r *run) visits() {
 	for _, addr := range r.cfg.SAM {
 		r.start(checkVisit, "through "+addr, func(ctx context.Context) []Result { return r.visitThroughSAM(ctx, addr, sites) }, named)
 	}
+	return named
 }
 
 // judgeVisit returns a Result for each lease.

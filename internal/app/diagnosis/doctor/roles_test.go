@@ -49,12 +49,3 @@ func TestMemberStartedLater(t *testing.T) {
 		}
 	}
 }
-
-func TestFirstPublicationIsNoFault(t *testing.T) {
-	for age, want := range map[int64]State{2000: Unknown, 60_000: Fail} {
-		s := rolestatus.ClusterStatus{Unreachable: "the netDB has no LeaseSet with a live tunnel", LeaseSet: &rolestatus.LeaseSet{Routers: 1, AgeMS: age}}
-		if got := evaluateSite("b1", s)[0]; got.State != want {
-			t.Errorf("result for a LeaseSet %d ms old = %+v, want %s", age, got, want)
-		}
-	}
-}

@@ -121,7 +121,7 @@ var Table = []Check{
 		{"frontend-away", Warn, "A frontend is disconnected or has no router session",
 			"Check its router with onelease doctor --router, and check that the frontend is running"},
 		{"backend-down", Warn, "A backend, its service or its routers are down",
-			"Start it and check onelease status there, or run onelease cluster remove --role backend"},
+			"Fix the reported reason, on the backend's machine. onelease status there has the details"},
 		{"balancer-down", Warn, "The leader gets no response from a balancer",
 			"Start it, or replace it with onelease cluster remove and invite"},
 		{"balancer-locked", Warn, "A balancer is locked, so it cannot sign if the leader fails",

@@ -162,11 +162,19 @@ func addSite(ctx context.Context, cfg *doctor.Config, control string) {
 			cfg.Destinations = append(cfg.Destinations, hash)
 		}
 	}
+	cfg.Cluster = func(ctx context.Context) (rolestatus.ClusterStatus, error) { return querySiteStatus(ctx, control) }
+}
+
+// querySiteStatus is like queryLeaderStatus, for onelease up without a cluster.
+func querySiteStatus(ctx context.Context, control string) (rolestatus.ClusterStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	site, err := upprocess.Ask(ctx, control)
 	if err == nil && site.Retired != nil {
 		err = doctor.ErrRetired
 	}
 	site.Balancer.Frontends = frontendsOf(site)
-	cfg.Cluster = func(context.Context) (rolestatus.ClusterStatus, error) { return site.Balancer, err }
+	return site.Balancer, err
 }
 
 // checksAt returns a function that asks the process at a control socket for its checks.
