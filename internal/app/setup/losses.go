@@ -53,15 +53,11 @@ func (o offer) losses(next offer) []loss {
 		all = append(all, loss{"blocks", fmt.Sprintf("its blocked visitors (%d) would be admitted", o.blocks)})
 	}
 
-	var successors []safeguard.Service
-	for _, s := range next.services {
-		successors = append(successors, s.guarded())
-	}
 	for _, s := range o.services {
 		if !slices.ContainsFunc(next.services, s.hasTargetOf) {
 			all = append(all, loss{"services", "service " + s.name + " would stop, or get another target"})
 		}
-		for _, l := range s.guarded().Losses(successors) {
+		for _, l := range s.guarded().Losses(o.guarded(), next.guarded()) {
 			all = append(all, loss{l.Name, l.Text})
 		}
 	}
@@ -69,6 +65,13 @@ func (o offer) losses(next offer) []loss {
 		if !slices.ContainsFunc(o.services, s.hasTargetOf) {
 			all = append(all, loss{"services", "service " + s.name + " would publish something that is not served now"})
 		}
+	}
+	return all
+}
+
+func (o offer) guarded() (all []safeguard.Service) {
+	for _, s := range o.services {
+		all = append(all, s.guarded())
 	}
 	return all
 }

@@ -1,7 +1,7 @@
 // Package safeguard finds the protections that a service would lose with other settings, so that setup and
 // apply can ask for the operator's consent.
 //
-//	for _, loss := range now.Losses(next) {
+//	for _, loss := range service.Losses(now, next) {
 //		fmt.Println(loss.Text, "unless you add --drop", loss.Name)
 //	}
 package safeguard
@@ -29,18 +29,22 @@ type Service struct {
 	Settings tomlconf.Table
 }
 
-// Losses returns what the visitors of s are no longer subject to, once the site has the services in next.
-func (s Service) Losses(next []Service) (all []Loss) {
-	for _, successor := range s.successors(next) {
+// Losses returns what the visitors of s are no longer subject to, once the site has the services in next
+// instead of those in now, which include s.
+func (s Service) Losses(now, next []Service) (all []Loss) {
+	for _, successor := range s.successors(now, next) {
 		all = append(all, s.lossesTo(successor)...)
 	}
 	return all
 }
 
-func (s Service) isUDP() bool {
+// target returns a proxy's target, or "".
+func (s Service) target() string {
 	target, _ := s.Settings["target"].(string)
-	return strings.HasPrefix(target, "udp:")
+	return target
 }
+
+func (s Service) isUDP() bool { return strings.HasPrefix(s.target(), "udp:") }
 
 func (s Service) number(setting string) int64 {
 	n, _ := s.Settings[setting].(int64)
@@ -62,12 +66,17 @@ func (s Service) hasPortOf(other Service) bool {
 	return sameProtocol && s.number("port") == other.number("port")
 }
 
-// successors returns the services among all that get the visitors of s.
-func (s Service) successors(all []Service) []Service {
-	if i := slices.IndexFunc(all, s.hasPortOf); i >= 0 {
-		return all[i : i+1]
+// successors returns the services in next that get the visitors of s.
+func (s Service) successors(now, next []Service) []Service {
+	if i := slices.IndexFunc(next, s.hasPortOf); i >= 0 {
+		return next[i : i+1]
 	}
-	return all // its port has changed, so any of them may
+
+	// s is removed, or has another port. Any service may be s, except those that stay what they were.
+	return slices.DeleteFunc(slices.Clone(next), func(other Service) bool {
+		stays := slices.ContainsFunc(now, func(old Service) bool { return old.hasPortOf(other) && old.target() == other.target() })
+		return stays && other.Name != s.Name
+	})
 }
 
 // The proxy's settings that protect its target: limits, for which 0 means none, and switches.
@@ -96,6 +105,9 @@ func (s Service) lossesTo(next Service) (all []Loss) {
 		}
 	}
 	for _, name := range switches {
+		if name == "unique-local" && next.target() == "" {
+			continue // no server sees the visitors' source address any more
+		}
 		if s.Settings[name] == true && next.Settings[name] != true {
 			all = append(all, Loss{Name: name, Text: "service " + s.Name + " would lose its setting " + name})
 		}

@@ -42,9 +42,9 @@ func (h *host) gains(prev, next SiteConfig) (all []rollout.Gain) {
 		servers = append(servers, n.GetName())
 	}
 
-	before := guarded(prev.Services)
-	for _, service := range guarded(next.Services) {
-		for _, undone := range service.Losses(before) { // the protections that a rollback would lose
+	before, after := guarded(prev.Services), guarded(next.Services)
+	for _, service := range after {
+		for _, undone := range service.Losses(after, before) { // the protections that a rollback would lose
 			all = append(all, rollout.Gain{Text: "site " + next.Called() + ": service " + service.Name + ": " + undone.Name, Servers: servers})
 		}
 	}
@@ -52,9 +52,9 @@ func (h *host) gains(prev, next SiteConfig) (all []rollout.Gain) {
 }
 
 func losses(prev, next SiteConfig) (all []safeguard.Loss) {
-	successors := guarded(next.Services)
-	for _, service := range guarded(prev.Services) {
-		all = append(all, service.Losses(successors)...)
+	before, after := guarded(prev.Services), guarded(next.Services)
+	for _, service := range before {
+		all = append(all, service.Losses(before, after)...)
 	}
 	if len(prev.OneAtATime) > 0 && len(next.OneAtATime) == 0 {
 		all = append(all, safeguard.Loss{Name: "one-at-a-time", Text: "all machines would serve it at once"})
