@@ -92,6 +92,7 @@ func TestVisitPrivateSite(t *testing.T) {
 	visit := []string{"doctor", "--dir", m.dir, "--quick", "--visit"}
 	awaitCommand(t, exitFailed, []string{"give --client-key", "private sites are not visited"}, append(visit, "--sam", samtest.Bridge{}.Start(t))...)
 	awaitCommand(t, 0, []string{"with status 200"}, append(visit, "--client-key", secretFile(t, key))...)
+	awaitCommand(t, exitFailed, []string{"does not admit the key"}, append(visit, "--client-key", secretFile(t, blind.NewKey().Base64()))...)
 }
 
 // TestRootActsAsTheOwner runs the commands that write to a state directory of another user.

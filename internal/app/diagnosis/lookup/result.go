@@ -81,7 +81,11 @@ func (v *Result) setDestination(dest i2p.Destination) {
 func (v *Result) Err(ctx context.Context) error {
 	answered := false
 	for _, r := range v.Routers {
-		if r.Error == blind.ErrNotAuthorized.Error() {
+		isLockedOut := r.Error == blind.ErrNotAuthorized.Error()
+		if isLockedOut && len(v.ClientKeys) > 0 {
+			return fmt.Errorf("%s is published, but does not admit the key in --client-key", v.Name)
+		}
+		if isLockedOut {
 			return fmt.Errorf("%s is published, but needs --client-key with a key that it has authorised", v.Name)
 		}
 		if r.Result == Found {

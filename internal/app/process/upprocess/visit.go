@@ -71,10 +71,12 @@ func (p *Process) visitSite(ctx context.Context, s *Site, clientKeys []blind.Key
 	}
 	defer tunnels.Close()
 	leaseSet, err := tunnels.Find(ctx, s.Address(), clientKeys)
-	if errors.Is(err, blind.ErrNotAuthorized) {
+	switch isLockedOut := errors.Is(err, blind.ErrNotAuthorized); {
+	case isLockedOut && len(clientKeys) > 0:
+		return errors.New("the site is published, but does not admit the key in --client-key: onelease client list shows its clients")
+	case isLockedOut:
 		return errors.New("the site is published, and private: give --client-key with the key of one of its clients")
-	}
-	if err != nil {
+	case err != nil:
 		return err
 	}
 
