@@ -327,7 +327,7 @@ func (l nodeList) tolerance(voters int) (tolerates int, limit string) {
 		limit += " and can write"
 	}
 	if voters == 1 && len(l.balancers) > 1 {
-		limit = fmt.Sprintf("only %s votes, so any machine but that one may fail", l.GetLeader())
+		limit = fmt.Sprintf("only %s votes, so the cluster depends on that machine", l.GetLeader())
 		if waiting := l.machinesWith((*nodepb.Node).GetAwaitsVote); len(waiting) == 1 {
 			limit += "; " + waiting[0] + " will vote once a third machine has joined"
 		}
