@@ -1,6 +1,7 @@
 package tomlconf
 
 import (
+	"bytes"
 	"encoding"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/pelletier/go-toml/v2"
 	"github.com/pelletier/go-toml/v2/unstable"
 
 	"github.com/onelease/onelease/internal/lib/hostport"
@@ -43,8 +45,10 @@ func (d *Document) warnEmpty(at []any, meaning string) {
 type position struct {
 	path []string
 	line int
-	kind unstable.Kind // of the value, or Table or ArrayTable
-	raw  string        // the value as written, unless it is a table, list or string
+	// inline is the key's byte offset if it is in an inline table, and otherwise 0.
+	inline int
+	kind   unstable.Kind // of the value, or Table or ArrayTable
+	raw    string        // the value as written, unless it is a table, list or string
 }
 
 func join(path []string) string { return strings.Join(path, "\x00") }
@@ -82,6 +86,28 @@ func (d *Document) line(path []string) int {
 		}
 	}
 	return 0
+}
+
+// keyOf returns the key of a decoder's error. For a key in an inline table, the decoder reports only a part of the path.
+func (d *Document) keyOf(err *toml.DecodeError, text []byte) []string {
+	line, column := err.Position()
+	offset := column - 1
+	for _, before := range bytes.SplitAfter(text, []byte("\n"))[:line-1] {
+		offset += len(before)
+	}
+
+	for _, key := range slices.Backward(d.order) {
+		p := d.positions[key]
+		if p.inline == 0 || p.inline > offset {
+			continue
+		}
+		if bytes.ContainsAny(text[p.inline:offset], ",}\n") {
+			break // the error is after that key's value
+		}
+		last := len(p.path) - 1
+		return append(strings.Split(dotted(p.path[:last]), "."), p.path[last])
+	}
+	return err.Key()
 }
 
 // An indexer finds the positions of keys.
@@ -163,6 +189,9 @@ func (x *indexer) put(path []string, e, value *unstable.Node) {
 	switch value.Kind {
 	case unstable.Integer, unstable.Float, unstable.Bool:
 		p.raw = string(value.Data)
+	}
+	if e.Kind == unstable.KeyValue && len(path) > len(x.table)+len(namesOf(e)) {
+		p.inline = int(names.Node().Raw.Offset)
 	}
 	if _, seen := x.positions[join(path)]; !seen {
 		x.positions[join(path)] = p

@@ -130,15 +130,16 @@ func dotted(path []string) string {
 }
 
 // problemOf rewrites a decoder error for the people who write configurations.
-func problemOf(err error, text []byte, t reflect.Type) *Problem {
+func (d *Document) problemOf(err error, text []byte, t reflect.Type) *Problem {
 	var decodeErr *toml.DecodeError
 	if !errors.As(err, &decodeErr) {
 		return &Problem{Err: err}
 	}
 	msg := strings.TrimPrefix(decodeErr.Error(), "toml: ")
-	p := &Problem{Key: strings.Join(decodeErr.Key(), "."), Err: errors.New(msg)}
+	key := d.keyOf(decodeErr, text)
+	p := &Problem{Key: strings.Join(key, "."), Err: errors.New(msg)}
 	p.Line, _ = decodeErr.Position()
-	typ := typeAt(t, decodeErr.Key())
+	typ := typeAt(t, key)
 	switch pasted := userfile.Pasted(lineOf(text, p.Line)); {
 	case pasted != "":
 		p.Err = errors.New(pasted)
@@ -171,6 +172,8 @@ func syntaxOf(key string, t reflect.Type) string {
 		return fmt.Sprintf("tables that begin with [[%s]]", key)
 	case kind == reflect.Slice:
 		return `a list of strings: ["a", "b"]`
+	case kind == reflect.Map:
+		return `a table: { name = "value" }`
 	}
 	return fmt.Sprintf("a table that begins with [%s]", key)
 }

@@ -35,12 +35,12 @@ func Read(text []byte, into any) (*Document, error) {
 	err = toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields().Decode(into)
 	var unknown *toml.StrictMissingError
 	if err != nil && !errors.As(err, &unknown) {
-		return d, Problems{problemOf(err, text, t)}
+		return d, Problems{d.problemOf(err, text, t)}
 	}
 	var found Problems
 	if unknown != nil {
 		for i := range unknown.Errors {
-			found = append(found, unknownKey(&unknown.Errors[i], t))
+			found = append(found, d.unknownKey(&unknown.Errors[i], text, t))
 		}
 	}
 	if found = append(found, d.checkAmbiguous(t)...); len(found) > 0 {
@@ -61,9 +61,9 @@ func textOf(text []byte) ([]byte, error) {
 	return text, nil
 }
 
-func unknownKey(at *toml.DecodeError, t reflect.Type) *Problem {
+func (d *Document) unknownKey(at *toml.DecodeError, text []byte, t reflect.Type) *Problem {
 	line, _ := at.Position()
-	key := at.Key()
+	key := d.keyOf(at, text)
 	last := key[len(key)-1]
 	known := keysOf(t, key[:len(key)-1])
 	err := fmt.Errorf("unknown key %q", strings.Join(key, "."))
@@ -200,7 +200,7 @@ func syntaxError(err error, text string) error {
 	if err == nil {
 		return nil
 	}
-	return Problems{problemOf(err, []byte(text), reflect.TypeFor[Table]())}
+	return Problems{new(Document).problemOf(err, []byte(text), reflect.TypeFor[Table]())}
 }
 
 // errValue explains the syntax of an assignment.
