@@ -69,6 +69,8 @@ func demoCommand() *cobra.Command {
 		Example: demoExample,
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			stop := cancelOnHangup(cmd)
+			defer stop()
 			if !wantsStockRouters(cmd) {
 				return demo.RunOwn(cmd.Context(), demo.OwnConfig{JSON: cfg.JSON, Out: cmd.OutOrStdout(), Progress: cmd.ErrOrStderr()})
 			}

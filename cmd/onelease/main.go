@@ -58,6 +58,17 @@ func main() {
 	os.Exit(exitCode(err))
 }
 
+// cancelOnHangup makes a closed terminal cancel the command, so that it removes its temporary files. It is for
+// commands that have nothing to reload, and does nothing under nohup.
+func cancelOnHangup(cmd *cobra.Command) (stop func()) {
+	if signal.Ignored(syscall.SIGHUP) {
+		return func() {}
+	}
+	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP)
+	cmd.SetContext(ctx)
+	return stop
+}
+
 func exitCode(err error) int {
 	switch {
 	case errors.Is(err, errChanges):

@@ -34,7 +34,7 @@ func simnetCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "simnet --plugin PATH | --edge DIR | --network FILE | --i2cp HOST:PORT",
 		Short: "Run a private I2P network, to try Onelease safely",
-		Long: `Simnet runs a private I2P network until SIGINT or SIGTERM. It listens on loopback only,
+		Long: `Simnet runs a private I2P network until SIGINT, SIGTERM or SIGHUP. It listens on loopback only,
 needs no root, and keeps nothing. Your sites and clusters run on it as they would be deployed.
 
 With --plugin PATH it serves that plugin, prints its URL and a proxy for your browser, and
@@ -71,6 +71,8 @@ losses and pauses. Use that to try your application's timeouts.
 			if err := f.check(cmd); err != nil {
 				return err
 			}
+			stop := cancelOnHangup(cmd)
+			defer stop()
 			return asUsageError(cmd, f.Run(cmd.Context(), cmd.OutOrStdout()), operatorErrors...)
 		},
 	}

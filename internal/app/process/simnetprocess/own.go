@@ -68,6 +68,7 @@ func (f *Config) runOwn(ctx context.Context, out io.Writer) error {
 	for _, dir := range f.Edges {
 		fmt.Fprintf(out, "A private network runs. Start an edge in it with: i2pd --datadir %s\n", userfile.Quote(dir))
 	}
+	f.printProxies(out)
 	<-ctx.Done()
 	return group.Wait()
 }

@@ -75,7 +75,14 @@ func (f *Config) runStock(ctx context.Context, out io.Writer) error {
 		noun = "router"
 	}
 	fmt.Fprintf(out, "An embedded network runs, with %d %s for your sites.\n", len(f.I2CP), noun)
+	f.printProxies(out)
 	return group.Wait()
+}
+
+func (f *Config) printProxies(out io.Writer) {
+	for _, addr := range f.Proxy {
+		fmt.Fprintf(out, "Visit its sites through the HTTP proxy at %s\n", addr)
+	}
 }
 
 // serveProxy serves an HTTP proxy until ctx is canceled.
