@@ -318,7 +318,8 @@ i2cp.leaseSetPrivKey = %[3]s
 For a web site, write "type = httpproxy" instead, omit the destination, and use that port as the
 browser's proxy. The site's absolute links then work too.
 
-For Java I2P, add to the keyring at /configkeyring in the console:
+For Java I2P, add to the keyring at /configkeyring in the console. Choose PSK for an x25519 site
+too, since the type DH would generate another key:
 
 Destination:  %[2]s
 Type:         Encrypted (PSK)

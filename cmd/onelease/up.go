@@ -47,9 +47,10 @@ Destination on the same routers, with its state in DIR/sites/NAME:
   settings = { target = "http://127.0.0.1:8080" }
 
 "onelease config example up" prints all keys, and "onelease config import" converts the server
-tunnels of i2pd or Java I2P. "onelease reload" applies a changed file, or says that it needs a
-restart and changes nothing. That command, "status", "drain" and "backup" find this process by
-the same --dir.
+tunnels of i2pd or Java I2P. "onelease reload" or SIGHUP adds and removes sites, routers and
+services, and applies changed service settings and plugins. If a change needs a restart, the log
+names it, and nothing changes. The commands "reload", "status", "drain" and "backup" find this
+process by the same --dir.
 
 Cluster. --cluster makes this process the first machine of a cluster. Create a token with
 "onelease cluster invite --dir DIR --role node --uses 2", and run the same command on two more
@@ -67,6 +68,10 @@ Other modes. docs/other-modes describes these, and their risks:
   --router NAME=FILE             the access file of "onelease router", perhaps on another machine
   --router own                   an Onelease router that connects directly, for experiments
   --replaces DIR                 move the sites of a running process to other routers
+
+Over I2CP, a member serves visitors (the default), a publisher publishes the LeaseSet, and a
+refuge takes over visitors that no member can serve after a loss. A single router is member and
+publisher. For failover use at least two members and a publisher.
 
 Exit codes: 0 stopped; 1 failure, or streams reset at --drain-limit or by a second signal;
 2 invalid usage.`
