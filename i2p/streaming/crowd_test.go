@@ -197,6 +197,37 @@ func TestCrowdKeepsTheLineBusy(t *testing.T) {
 	}
 }
 
+// TestMachinesShareALine has a crowd that lasts. Each machine sees only a small and uneven part of the traffic, and
+// must not take the queue that the others cause for longer paths.
+func TestMachinesShareALine(t *testing.T) {
+	if testing.Short() {
+		t.Skip("thousands of pages")
+	}
+	lasts := 6 * time.Minute
+	if os.Getenv("ONELEASE_SOAK") != "" {
+		lasts = 30 * time.Minute
+	}
+	for _, config := range []townConfig{
+		{machines: 3, rate: 40_000, queue: messageLifetime},
+		{machines: 3, rate: 110_000, queue: time.Minute},
+		{machines: 5, rate: 110_000, queue: time.Minute, seed: 7},
+	} {
+		t.Run(fmt.Sprintf("%d machines on %d, queue %v", config.machines, config.rate, config.queue), func(t *testing.T) {
+			runTown(t, config, func(t *testing.T, tn *town) {
+				regulars := tn.regulars(60)
+				tn.offer(0.3*tn.capacity(), time.Minute, regulars, 1)
+				start := time.Now()
+				tn.offer(2*tn.capacity(), lasts, regulars, 3)
+				o := tn.summarize(start.Add(lasts/2), time.Now())
+				t.Log(o)
+				if o.use < 0.7 || o.failed > o.served/20 {
+					t.Errorf("got %v; want 70 %%, and hardly any failures", o)
+				}
+			})
+		})
+	}
+}
+
 // TestNoLoadShedding also checks that the overload is still reported.
 func TestNoLoadShedding(t *testing.T) {
 	runTown(t, townConfig{rate: 40_000, limits: Limits{NoLoadShedding: true}}, func(t *testing.T, tn *town) {
@@ -213,7 +244,7 @@ func TestNoLoadShedding(t *testing.T) {
 func TestLongerPathsEndTheLimit(t *testing.T) {
 	for _, extra := range []time.Duration{3 * time.Second, 5 * time.Second} {
 		t.Run(extra.String(), func(t *testing.T) {
-			forSeeds(t, []uint64{2}, func(t *testing.T, seed uint64) {
+			forSeeds(t, []uint64{2, 19, 29}, func(t *testing.T, seed uint64) {
 				runTown(t, townConfig{seed: seed}, func(t *testing.T, tn *town) {
 					tn.offer(2, 30*time.Second, nil, 0)
 					tn.wire.set(func() { tn.site.distance = extra })

@@ -1,6 +1,7 @@
 package streaming
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -22,8 +23,16 @@ const (
 	// waited for releaseDelay, or once it has been futile for that long.
 	limitDelay   = 2 * time.Second
 	releaseDelay = 10 * time.Second
-	// A limit is futile while it has cut the peak rate below futileShare, and the delay stays.
-	futileShare = 0.85
+	// A limit is futile while the delay stays, although the mean rate is below futileShare of its earlier
+	// value. After a quiet time, the peak rate divided by quietDivisor stands for that value.
+	futileShare  = 0.85
+	quietDivisor = 3
+	// The lowest delay under a limit is remembered for lowestMemory. By chance, it is below the usual one by about
+	// the factor lowestBias.
+	lowestMemory = 5 * time.Minute
+	lowestBias   = 1.25
+	// meanTime is the time constant of the mean rate.
+	meanTime = time.Minute
 
 	// The guard applies while more than guardPeers peers have pages in flight. Once it has made pages wait for
 	// plateauDelay without a growing rate, and the acks are late, there is a bottleneck.
@@ -36,8 +45,9 @@ const (
 	memoryPeriods = 600
 	priorPeriods  = 60
 
-	// The peak rate approaches a lower rate over peakPeriods.
-	peakPeriods = 60
+	// The peak rate approaches a lower rate over peakPeriods. Behind a queue, it approaches any rate over queuedPeriods.
+	peakPeriods   = 60
+	queuedPeriods = 30
 
 	// Behind a bottleneck, the window approaches the ideal over shrinkPeriods. Otherwise it grows by
 	// probeGrowth in each period.
@@ -94,14 +104,18 @@ type sharedWindow struct {
 	current   tally // zero unless there are votingPeers votes
 	usual     tally // without a bottleneck
 	learned   int   // the weight of usual, in periods
+	lowest    tally // under a limit; see lowestMemory
+	lowestAt  time.Duration
 
 	acked       capacity.Meter // packets
 	peakRate    float64        // of acked
-	limitedRate float64        // peakRate at limitedAt
-	grownRate   float64        // peakRate at grownAt
-	grownAt     time.Duration  // when the guard last held nothing back, or the rate last grew
-	clearAt     time.Duration  // when the votes last showed no certain bottleneck
-	usefulAt    time.Duration  // when the limit was last not futile
+	meanRate    float64        // of acked, at meanAt
+	meanAt      time.Duration
+	limitedRate float64       // the rate that the limit must not cut
+	grownRate   float64       // peakRate at grownAt
+	grownAt     time.Duration // when the guard last held nothing back, or the rate last grew
+	clearAt     time.Duration // when the votes last showed no certain bottleneck
+	usefulAt    time.Duration // when the limit was last not futile
 }
 
 func newSharedWindow() sharedWindow {
@@ -116,6 +130,7 @@ func (w *sharedWindow) burst() int {
 // onAck records the ack of some packets.
 func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
 	w.acked.Add(time.Now(), float64(packets))
+	w.addToMean(packets, now)
 	if v.firstSentAt >= w.limitedAt { // earlier packets do not show the limit's effect
 		w.addVote(v)
 	}
@@ -125,7 +140,11 @@ func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
 
 	w.current = countVotes(w.votes)
 	rate := w.acked.Rate(time.Now())
-	w.peakRate = max(rate, w.peakRate+(rate-w.peakRate)/peakPeriods)
+	if w.limited && !w.hasRoom() { // behind a queue, a peak is only a burst of acks
+		w.peakRate += (rate - w.peakRate) / queuedPeriods
+	} else {
+		w.peakRate = max(rate, w.peakRate+(rate-w.peakRate)/peakPeriods)
+	}
 	streamsWait := w.waitedAt >= w.countedAt
 	if w.limited {
 		w.adjust(streamsWait, now)
@@ -133,6 +152,13 @@ func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
 		w.watch(rate, streamsWait, now)
 	}
 	w.countedAt = now
+}
+
+// addToMean updates meanRate. The first packets of a Stack are averaged over its age.
+func (w *sharedWindow) addToMean(packets int, now time.Duration) {
+	span := min(max(now, votePeriod), meanTime).Seconds()
+	w.meanRate = w.meanRate*math.Exp(-(now-w.meanAt).Seconds()/span) + float64(packets)/span
+	w.meanAt = now
 }
 
 // addVote replaces the peer's earlier vote, or the oldest one.
@@ -149,6 +175,9 @@ func (w *sharedWindow) addVote(v vote) {
 func (w *sharedWindow) isLikely() bool  { return w.exceeds(w.usual.mean) }
 func (w *sharedWindow) isCertain() bool { return w.exceeds(max(w.usual.mean, w.usual.slow)) }
 
+// hasRoom reports whether the votes show that there is no bottleneck.
+func (w *sharedWindow) hasRoom() bool { return w.current.mean > 0 && !w.isLikely() }
+
 // exceeds reports whether nearly all peers take much longer than rtt, or lose far more packets than usual.
 func (w *sharedWindow) exceeds(rtt time.Duration) bool {
 	return w.current.fast > rtt+targetDelay || w.current.resent > w.usual.resent+excessLoss
@@ -156,7 +185,7 @@ func (w *sharedWindow) exceeds(rtt time.Duration) bool {
 
 // watch sizes the guard, and limits the window once a bottleneck has lasted.
 func (w *sharedWindow) watch(rate float64, streamsWait bool, now time.Duration) {
-	if w.current.mean > 0 && !w.isLikely() && !streamsWait {
+	if w.hasRoom() && !streamsWait {
 		w.learn()
 	}
 	isEbbing := rate < w.peakRate/2 // in a pause, or when only the slowest peers of a burst are left
@@ -174,7 +203,8 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, now time.Duration) 
 		return
 	}
 	w.limited, w.limitedAt, w.waitedAt, w.usefulAt = true, now, now, now
-	w.packets, w.limitedRate, w.votes = w.ideal(), w.peakRate, w.votes[:0]
+	w.packets, w.votes = w.ideal(), w.votes[:0]
+	w.limitedRate = max(w.meanRate, w.peakRate/quietDivisor)
 }
 
 // fillsGuard reports whether the peers, however few, are as late on average as a queue that fills the guard
@@ -196,21 +226,22 @@ func (w *sharedWindow) learn() {
 
 // adjust sizes a limited window, or ends the limit.
 func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
-	// Behind a queue the window lowers the delay, and not the rate.
-	isFutile := w.isLikely() && w.peakRate < futileShare*w.limitedRate
+	w.recordLowest(now)
+	// Behind a queue the window lowers the delay, and not the rate. The peak rate cannot show that: the peaks
+	// of several machines add up to more than their common line carries.
+	isFutile := w.isLikely() && w.meanRate < futileShare*w.limitedRate
 	if !isFutile {
 		w.usefulAt = now
 	}
 
-	hasRoom := w.current.mean > 0 && !w.isLikely()
 	switch {
 	case now-w.usefulAt > releaseDelay: // the paths have become longer, or lossy
-		w.usual, w.learned = w.current, priorPeriods
-		w.usual.mean = min(w.usual.mean, messageLifetime)
+		w.acceptDelay()
+		w.peakRate = max(w.peakRate, w.limitedRate)
 		w.release(now)
 	case now-w.waitedAt > releaseDelay:
 		w.release(now)
-	case !hasRoom:
+	case !w.hasRoom():
 		w.packets += (w.ideal() - w.packets) / shrinkPeriods
 		if streamsWait && w.isLikely() {
 			w.fullAt = now
@@ -218,6 +249,22 @@ func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 	case streamsWait:
 		w.packets = min(w.packets*probeGrowth, max(w.ceiling(), w.ideal()))
 	}
+}
+
+func (w *sharedWindow) recordLowest(now time.Duration) {
+	isForgotten := w.lowest.mean == 0 || now-w.lowestAt > lowestMemory
+	if isForgotten || (w.current.mean > 0 && w.current.mean < w.lowest.mean) {
+		w.lowest, w.lowestAt = w.current, now
+	}
+}
+
+// acceptDelay makes the lowest recent delay just acceptable, and leaves the rest to learn. The delay may be the queue
+// of other machines on the same line. They would give way to a more tolerant one, and then outbid it in turn.
+func (w *sharedWindow) acceptDelay() {
+	w.usual.mean = max(w.usual.mean, min(w.lowest.fast-targetDelay, messageLifetime))
+	w.usual.slow = max(w.usual.slow, time.Duration(lowestBias*float64(w.lowest.mean)))
+	w.usual.resent = w.current.resent
+	w.learned = priorPeriods
 }
 
 func (w *sharedWindow) release(now time.Duration) {

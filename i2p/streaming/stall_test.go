@@ -13,7 +13,7 @@ func (reroutingEnd) Admit(*Remote, bool) time.Duration        { return 0 }
 func (reroutingEnd) Measured(*Remote, Round) (_, chosen bool) { return false, false }
 
 func (e reroutingEnd) PathFailed(*Remote) {
-	e.wire.set(func() { e.wire.rate, e.busyUntil = 2<<20, time.Time{} })
+	e.wire.set(func() { e.wire.rate, e.line.busyUntil = 2<<20, time.Time{} })
 }
 
 // TestTricklingPathIsLeft checks that transfers leave a path that slows to two packets a second,

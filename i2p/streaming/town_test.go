@@ -23,11 +23,12 @@ const (
 
 // A town is a site and its visitors, which are as demanding as i2pd.
 type town struct {
-	t       *testing.T
-	wire    *wire
-	site    *end
-	random  *rand.Rand // for the arrivals
-	running sync.WaitGroup
+	t        *testing.T
+	wire     *wire
+	site     *end       // the first of machines
+	machines []*end     // which share one line
+	random   *rand.Rand // for the arrivals
+	running  sync.WaitGroup
 
 	mu    sync.Mutex
 	pages []pageResult
@@ -39,7 +40,9 @@ type townConfig struct {
 	queue  time.Duration // of that line; 8 s by default
 	spread float64       // scales the spread of the round trips; 1 by default
 	limits Limits
-	seed   uint64 // of the visitors and their arrivals
+	// machines is the number of Stacks behind the line; 1 by default. Each visitor reaches one, as in a cluster.
+	machines int
+	seed     uint64 // of the visitors and their arrivals
 }
 
 type pageResult struct {
@@ -56,20 +59,30 @@ func runTown(t *testing.T, c townConfig, test func(*testing.T, *town)) {
 		w := newWire(1 + c.seed)
 		w.profile = w.profile.ScaleSpread(cmp.Or(c.spread, 1))
 		w.rate, w.queue, w.strict = c.rate, cmp.Or(c.queue, 8*time.Second), true
-		tn := &town{t: t, wire: w, site: w.add(t, Config{Limits: c.limits}), random: rand.New(rand.NewPCG(1+c.seed, 2))}
-		ln, err := tn.site.Listen(80)
-		if err != nil {
-			t.Fatal(err)
+		tn := &town{t: t, wire: w, random: rand.New(rand.NewPCG(1+c.seed, 2))}
+		for range max(c.machines, 1) {
+			tn.addMachine(c.limits)
 		}
-		go func() {
-			for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
-				go servePages(conn)
-			}
-		}()
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		test(t, tn)
 		tn.running.Wait()
 	})
+}
+
+func (tn *town) addMachine(limits Limits) {
+	m := tn.wire.add(tn.t, Config{Limits: limits})
+	tn.machines = append(tn.machines, m)
+	tn.site = tn.machines[0]
+	m.line = tn.site.line
+	ln, err := m.Listen(80)
+	if err != nil {
+		tn.t.Fatal(err)
+	}
+	go func() {
+		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
+			go servePages(conn)
+		}
+	}()
 }
 
 // servePages answers each size with that many bytes.
@@ -110,7 +123,8 @@ func (tn *town) get(v *end, size int, known bool) {
 func (tn *town) fetch(v *end, size int, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	st, err := v.Dial(WithConnectDelay(ctx, time.Millisecond), tn.site.remote, 0, 80)
+	machine := tn.machines[v.seed%uint64(len(tn.machines))]
+	st, err := v.Dial(WithConnectDelay(ctx, time.Millisecond), machine.remote, 0, 80)
 	if err != nil {
 		return err
 	}

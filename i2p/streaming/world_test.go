@@ -47,18 +47,21 @@ type wire struct {
 // An end is a Stack attached to a wire. It is also that Stack's Link.
 type end struct {
 	*Stack
-	wire      *wire
-	remote    *Remote
-	distance  time.Duration      // added to the delay of its packets
-	profile   netprofile.Profile // if set, replaces the wire's for the paths that it begins
-	seed      uint64             // of those paths
-	dropped   map[uint32]bool    // the streams that a strict end has dropped
-	sent      int                // bytes
-	count     int                // packets
-	busyUntil time.Time          // time until which the end is transmitting, at the wire's rate
+	wire     *wire
+	remote   *Remote
+	distance time.Duration      // added to the delay of its packets
+	profile  netprofile.Profile // if set, replaces the wire's for the paths that it begins
+	seed     uint64             // of those paths
+	dropped  map[uint32]bool    // the streams that a strict end has dropped
+	sent     int                // bytes
+	count    int                // packets
+	line     *line              // which it may share with other ends
 	// vias holds the via argument of each call to Heard.
 	vias []any
 }
+
+// A line transmits at the wire's rate.
+type line struct{ busyUntil time.Time }
 
 // newWire returns a wire with the public network's paths.
 func newWire(seed uint64) *wire {
@@ -96,7 +99,7 @@ func (w *wire) add(t testing.TB, cfg Config) *end {
 	if cfg.Origin.Destination.IsZero() {
 		cfg.Origin = newOrigin(t, i2p.SigEd25519)
 	}
-	e := &end{wire: w, dropped: map[uint32]bool{}, remote: NewRemote(cfg.Origin.Destination)}
+	e := &end{wire: w, line: &line{}, dropped: map[uint32]bool{}, remote: NewRemote(cfg.Origin.Destination)}
 	cfg.Link, cfg.Logger = e, slog.New(slog.DiscardHandler)
 	stack, err := New(cfg)
 	if err != nil {
@@ -146,14 +149,11 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 		in := Inbound{Data: append([]byte(nil), packet...), FromPort: fromPort, ToPort: toPort, Via: w.via}
 		delay := w.delay + e.distance
 		if w.rate > 0 {
-			if e.busyUntil.Before(time.Now()) {
-				e.busyUntil = time.Now()
-			}
-			queueDelay := time.Until(e.busyUntil)
+			queueDelay := max(time.Until(e.line.busyUntil), 0)
 			if queueDelay > w.queue {
 				continue
 			}
-			e.busyUntil = e.busyUntil.Add(time.Duration(len(packet)) * time.Second / time.Duration(w.rate))
+			e.line.busyUntil = time.Now().Add(queueDelay + time.Duration(len(packet))*time.Second/time.Duration(w.rate))
 			delay += queueDelay
 		}
 		if w.jitter > 0 {
