@@ -100,30 +100,40 @@ func (s *Store) withdrawIfDispensable() {
 	}
 }
 
-// othersCanCommit reports whether the other voters have a majority with working disks. It asks them.
+// othersCanCommit reports whether the other voters have a majority with working disks. It asks them. A voter that
+// does not respond counts if another one hears a candidate, since it may only be cut off from this node.
 func (s *Store) othersCanCommit() bool {
 	if s.transport == nil {
 		return false
 	}
 	members, _ := s.Members() // none once the store is closed
-	replies, asked := make(chan bool, len(members)), 0
+	replies, asked := make(chan *hello, len(members)), 0
 	for _, m := range members {
 		if m.Voter && !m.Self {
 			asked++
 			go func() {
 				peer, err := s.helloFrom(s.transport.stream.ctx, m.Addr)
-				replies <- err == nil && peer.ID == m.ID && !peer.BadDisk
+				if err != nil || peer.ID != m.ID {
+					replies <- nil
+					return
+				}
+				replies <- &peer
 			}()
 		}
 	}
 
 	missing := len(s.voterIDs())/2 + 1
+	var hasSilent, hasCandidate bool
 	for ; asked > 0 && missing > 0; asked-- {
-		if <-replies {
+		switch peer := <-replies; {
+		case peer == nil:
+			hasSilent = true
+		case !peer.BadDisk:
 			missing--
+			hasCandidate = hasCandidate || peer.HearsCandidate
 		}
 	}
-	return missing == 0
+	return missing == 0 || (missing == 1 && hasSilent && hasCandidate)
 }
 
 // resign ends this node's leadership, if it leads, without raft, which may be waiting for the disk. The Transport

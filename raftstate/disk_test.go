@@ -93,6 +93,28 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 	})
 }
 
+// TestHungLeaderWithoutAVoter has a voter that the leader cannot reach. Only if the third node hears that voter can the
+// two elect a successor.
+func TestHungLeaderWithoutAVoter(t *testing.T) {
+	for name, isolated := range map[string]bool{"cut off from the leader": false, "cut off from all": true} {
+		t.Run(name, func(t *testing.T) {
+			onDisks(t, func(t *testing.T, c *cluster, hung *Store) {
+				defer c.nodes[0].stallDisk()()
+				c.isolate(1, isolated)
+				c.network.setCut(true, nodeAddr(1), nodeAddr(0))
+				commitEpoch(hung, 1)
+				time.Sleep(55 * time.Second)
+				if leads := hung.Leader().Self; leads != isolated || hung.Withdrawn() == isolated {
+					t.Fatalf("hung node: leads %v, withdrawn %v; want %v and %v", leads, hung.Withdrawn(), isolated, !isolated)
+				}
+				if !isolated {
+					testkit.Check(t, <-commitEpoch(c.nodes[c.leader(0)].store, 2))
+				}
+			})
+		})
+	}
+}
+
 // TestStallsCauseNoElection also checks that the leadership is confirmed during each stall.
 func TestStallsCauseNoElection(t *testing.T) {
 	for name, stall := range map[string]struct {

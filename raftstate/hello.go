@@ -24,7 +24,7 @@ import (
 //	        4 bytes, absent up to release 0.4: the node's heartbeat timeout in milliseconds
 //	        8 bytes, absent likewise: a random number that identifies the running node
 //	        2 bytes length and text, absent likewise: the address at which the node is reached
-//	        1 byte, absent while the disk works: 1
+//	        1 byte, absent if it is 0: the sum of flagBadDisk and flagHearsCandidate, as far as they apply
 //
 // Integers are big-endian. The header is the same in every protocol version, so that a node can
 // report a version that it does not support. Trailing data in the body is ignored, so that later
@@ -35,6 +35,9 @@ const (
 	helloHeaderSize  = len(helloMagic) + 3
 	maxHelloBody     = 1024
 	maxRefusalLength = 255
+
+	flagBadDisk        = 1
+	flagHearsCandidate = 2
 )
 
 // errHello means that the other end did not send a hello.
@@ -58,6 +61,18 @@ type hello struct {
 	Addr     string
 	// BadDisk means that the node cannot write, or that its disk may be about to hang. It too needs a Heartbeat.
 	BadDisk bool
+	// HearsCandidate means that a voter has recently asked the node for its vote. It too needs a Heartbeat.
+	HearsCandidate bool
+}
+
+func (h hello) flags() (flags byte) {
+	if h.BadDisk {
+		flags |= flagBadDisk
+	}
+	if h.HearsCandidate {
+		flags |= flagHearsCandidate
+	}
+	return flags
 }
 
 // encode returns the wire encoding of h. It truncates a refusal that is too long.
@@ -75,8 +90,8 @@ func (h hello) encode() []byte {
 		body = binary.BigEndian.AppendUint32(body, uint32(h.Heartbeat.Milliseconds()))
 		body = binary.BigEndian.AppendUint64(body, h.Instance)
 		body = append(binary.BigEndian.AppendUint16(body, uint16(len(h.Addr))), h.Addr...)
-		if h.BadDisk {
-			body = append(body, 1)
+		if flags := h.flags(); flags != 0 {
+			body = append(body, flags)
 		}
 	}
 	head := append([]byte(helloMagic), helloProtocol)
@@ -144,7 +159,10 @@ func (h *hello) parseExtension(b []byte) {
 	}
 	h.Heartbeat = time.Duration(heartbeatMS) * time.Millisecond
 	h.Instance, h.Addr = binary.BigEndian.Uint64(b[4:]), string(addr[:addrLength])
-	h.BadDisk = len(addr) > addrLength && addr[addrLength] == 1
+	if len(addr) > addrLength {
+		flags := addr[addrLength]
+		h.BadDisk, h.HearsCandidate = flags&flagBadDisk != 0, flags&flagHearsCandidate != 0
+	}
 }
 
 // validate checks the fields of h. The names must be valid as defined by ledger.ValidName, since

@@ -179,6 +179,8 @@ type streamLayer struct {
 	// heartbeat is that of the Store's Preset, as a time.Duration; 0 until there is a Store.
 	heartbeat atomic.Int64
 	store     atomic.Pointer[Store] // nil until there is one
+	// candidateAt is when a voter last asked for a pre-vote; nil if none has.
+	candidateAt atomic.Pointer[time.Time]
 
 	ctx      context.Context // canceled by Close
 	cancel   context.CancelFunc
@@ -285,7 +287,7 @@ func (s *streamLayer) localHello() hello {
 	return hello{
 		ID: s.config.ID, Cluster: s.config.Cluster, MaxVersion: s.config.MaxVersion,
 		HasState: len(s.members()) > 0, Heartbeat: time.Duration(s.heartbeat.Load()), Instance: s.instance, Addr: s.config.Advertise,
-		BadDisk: store != nil && (store.disk.slow.Load() || store.DiskError() != nil),
+		BadDisk: store != nil && (store.disk.slow.Load() || store.DiskError() != nil), HearsCandidate: s.hearsCandidate(),
 	}
 }
 

@@ -67,6 +67,7 @@ func (t *Transport) forwardRequests() {
 
 		switch request := rpc.Command.(type) {
 		case *raft.RequestPreVoteRequest:
+			t.stream.recordCandidate(raft.ServerID(request.ID))
 			t.admitCandidate(&request.RPCHeader)
 		case *raft.RequestVoteRequest:
 			t.admitCandidate(&request.RPCHeader)
@@ -98,6 +99,21 @@ func (t *Transport) deliver(rpc raft.RPC) {
 		_, _ = io.Copy(io.Discard, rpc.Reader)
 	}
 	rpc.Respond(nil, disk.ErrHung)
+}
+
+// candidateMemory bridges the time between two rounds of a candidate, with any Preset.
+const candidateMemory = 20 * time.Second
+
+func (s *streamLayer) recordCandidate(id raft.ServerID) {
+	if slices.ContainsFunc(s.members(), func(m raft.Server) bool { return m.ID == id && m.Suffrage == raft.Voter }) {
+		s.candidateAt.Store(new(time.Now()))
+	}
+}
+
+// hearsCandidate implements hello.HearsCandidate.
+func (s *streamLayer) hearsCandidate() bool {
+	at := s.candidateAt.Load()
+	return at != nil && time.Since(*at) < candidateMemory
 }
 
 // admitCandidate replaces the ID of a candidate that this node knows as a non-voter.
