@@ -245,6 +245,9 @@ const month = 30 * 24 * time.Hour
 // returnAfterMonths starts a machine with certificates that are due for renewal, or have expired.
 func (r *trial) returnAfterMonths(m *mt.Machine) {
 	m.Kill()
+	if r.rejoined[m] { // older certificates would be those that its removal has revoked
+		return
+	}
 	if clustermember.Inspect(m.Dir) != nil || !hasCertificate(m) {
 		return
 	}

@@ -51,6 +51,8 @@ type trial struct {
 
 	images map[*mt.Machine]string // copies of the directories, older than the revocation and the block
 
+	rejoined map[*mt.Machine]bool // have been removed, and have joined again
+
 	// The changes that repair must undo.
 	brokenEdges      map[*mt.Machine]disturbance
 	drained, removed map[*mt.Machine]bool
@@ -64,6 +66,7 @@ func startTrial(t *testing.T, w *mt.World, seed uint64) *trial {
 		World: w, t: t, random: rand.New(rand.NewPCG(seed, 0)),
 		site: w.NewSite("notes", lists[seed%uint64(len(lists))]...), extra: w.NewSite("extra"),
 		brokenEdges: map[*mt.Machine]disturbance{}, drained: map[*mt.Machine]bool{}, removed: map[*mt.Machine]bool{},
+		rejoined: map[*mt.Machine]bool{},
 	}
 	if seed%4 == 3 {
 		r.site.Private = blind.PSK
@@ -179,6 +182,7 @@ func (r *trial) rejoin(m *mt.Machine) {
 	awaitRemoval(r.World, m)
 	insist(r.World, m.Name+" to join again", m.Join)
 	r.AwaitVoters(r.Machines...)
+	r.rejoined[m] = true
 	delete(r.removed, m)
 	delete(r.images, m)
 }
