@@ -20,7 +20,7 @@ import (
 func ReadState(dir string) (*ledger.State, error) {
 	copied, err := os.MkdirTemp("", "onelease-state-")
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", userfile.ErrTempDir, err)
 	}
 	defer os.RemoveAll(copied)
 

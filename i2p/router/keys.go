@@ -64,7 +64,9 @@ func loadKeys(path string) (*keys, error) {
 	}
 	var f keyFile
 	if err == nil {
-		err = userfile.ParseJSON(b, &f)
+		if err = userfile.ParseJSON(b, &f); err != nil {
+			err = fmt.Errorf("%w: put back a copy, or delete the file, which gives the router a new identity", err)
+		}
 	}
 	if err == nil && f.Version != keyFileVersion {
 		err = fmt.Errorf("file has format version %d, want %d", f.Version, keyFileVersion)

@@ -51,6 +51,9 @@ func Read(path string, limit int, kind string) ([]byte, error) {
 	return b, nil
 }
 
+// ErrTempDir means that the directory for temporary files cannot be used.
+var ErrTempDir = errors.New("cannot create a temporary file; set TMPDIR to a writable directory")
+
 // ErrPermissions means that users other than its owner can read a file.
 var ErrPermissions = errors.New("others may read it")
 

@@ -76,7 +76,9 @@ func storedState(dir string, err error) []Result {
 	switch {
 	case err == nil:
 		return passed(checkState, dir, "no damage found")
-	case errors.Is(err, fs.ErrPermission), errors.Is(err, userfile.ErrPermissions), errors.Is(err, syscall.ENOSPC):
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, userfile.ErrPermissions):
+		return unknown(checkState, dir, err.Error())
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, userfile.ErrTempDir): // the state is read from a copy
 		return unknown(checkState, dir, err.Error())
 	}
 	return faultResult("state-damaged", dir, err.Error())

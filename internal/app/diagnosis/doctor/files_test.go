@@ -11,7 +11,18 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/raftstate"
 )
+
+func TestMissingTempDirIsNoDamage(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", filepath.Join(dir, "missing"))
+	_, err := raftstate.ReadState(dir)
+	if got := storedState(dir, err)[0]; got.State != Unknown {
+		t.Errorf("result for %v = %+v, want the state Unknown", err, got)
+	}
+}
 
 // TestServerCertificate checks that a server's certificate is examined in the same way as a node's.
 func TestServerCertificate(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"path/filepath"
 	"slices"
@@ -69,6 +70,8 @@ func nodeCertificate(dir string, info nodedir.Info, creds *pki.Credentials, err 
 	switch {
 	case errors.Is(err, pki.ErrPermissions):
 		return unknown(checkCertificate, dir, "other users can read its key: see the check "+checkFiles)
+	case errors.Is(err, fs.ErrPermission):
+		return unknown(checkCertificate, dir, err.Error()+": run the doctor as the directory's owner, who must also own that file")
 	case err != nil:
 		return faultResult("certificate-unusable", dir, err.Error())
 	case creds.Identity() != info.Identity():

@@ -29,7 +29,7 @@ func Inspect(dir string) error {
 		_, err = sitestate.ReadCluster(dir)
 		err = cmp.Or(err, inspectAuthority(dir, info))
 	}
-	return cmp.Or(err, sitestate.Inspect(dir), accesslist.Check(dir, accesslist.Site{}), inspectFences(dir))
+	return cmp.Or(err, sitestate.Inspect(dir), accesslist.Check(dir, accesslist.Site{}), inspectFences(dir), inspectRouters(dir))
 }
 
 // inspectAuthority checks the CA and the first Destination's keys, as far as that needs no passphrase.
@@ -57,12 +57,23 @@ func inspectAuthority(dir string, info nodedir.Info) error {
 
 // inspectFences checks the files in which frontends store their fencing tokens.
 func inspectFences(dir string) error {
-	for _, pattern := range []string{"fence.json", "destinations/*/fence.json", "members/*/fence.json", "members/*/destinations/*/fence.json"} {
+	return inspectJSON(dir, "delete it once you are sure that only one cluster runs",
+		"fence.json", "destinations/*/fence.json", "members/*/fence.json", "members/*/destinations/*/fence.json")
+}
+
+// inspectRouters checks the keys of the routers without an edge.
+func inspectRouters(dir string) error {
+	return inspectJSON(dir, "put back a copy, or delete the file, which gives the router a new identity", "router-*/router.keys")
+}
+
+// inspectJSON returns an error with the remedy if a file that matches one of the patterns is not JSON.
+func inspectJSON(dir, remedy string, patterns ...string) error {
+	for _, pattern := range patterns {
 		names, _ := fs.Glob(os.DirFS(dir), pattern) // the patterns are valid
 		for _, name := range names {
 			path := filepath.Join(dir, name)
 			if content, err := os.ReadFile(path); err == nil && !json.Valid(content) {
-				return fmt.Errorf("%s is damaged: delete it once you are sure that only one cluster runs", path)
+				return fmt.Errorf("%s is damaged: %s", path, remedy)
 			}
 		}
 	}
