@@ -3,11 +3,13 @@ package ownrouters
 import (
 	"encoding/json"
 	"fmt"
+	"net"
 	"net/http/httptest"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
 	"github.com/onelease/onelease/internal/app/diagnosis/samvisit"
@@ -59,6 +61,12 @@ func TestDoctorVisitsThroughSAM(t *testing.T) {
 			if last := r.Steps[len(r.Steps)-1]; r.Err == nil || last.Name != samvisit.Lookup {
 				t.Errorf("a visit to an unpublished site = %+v, want a failed lookup", r)
 			}
+			time.Sleep(15 * time.Second) // i2pd deletes a closed session in steps of 5 s
+			conn, err := net.Dial("tcp", samAddr)
+			if err != nil {
+				t.Fatalf("the router has not survived the visits: %v", err)
+			}
+			conn.Close()
 		})
 	}
 	t.Run("Java I2P", func(t *testing.T) {

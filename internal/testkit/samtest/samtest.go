@@ -23,6 +23,8 @@ type Bridge struct {
 	// Edit, if set, gets each command with its usual reply, and returns the reply to send. With "" the
 	// connection closes instead.
 	Edit func(command, reply string) string
+	// SessionClosed, if set, is called when the connection of a session has closed.
+	SessionClosed func()
 }
 
 // Start serves until the test ends, and returns the host:port.
@@ -49,6 +51,9 @@ func (b Bridge) serve(ctx context.Context, conn net.Conn) {
 		command, err := reader.ReadString('\n')
 		if err != nil {
 			return
+		}
+		if b.SessionClosed != nil && strings.HasPrefix(command, "SESSION") {
+			defer b.SessionClosed()
 		}
 		reply := replyTo(command)
 		if b.Edit != nil {

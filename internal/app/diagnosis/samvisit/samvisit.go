@@ -16,6 +16,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/eyedeekay/sam3"
@@ -42,6 +43,9 @@ const (
 	tunnelsTimeout = 2 * time.Minute
 	// networkTimeout exceeds the minute after which Java I2P gives up a stream, so that its reason is shown.
 	networkTimeout = 70 * time.Second
+	// closeDelay is the time between closing the stream and closing the session. i2pd 2.45 to 2.59 often crashes
+	// if both close together.
+	closeDelay = 3 * time.Second
 )
 
 // sessionOptions choose the encryption that sites offer, since the default of older routers is ElGamal.
@@ -66,9 +70,17 @@ type Result struct {
 // Fetch requests "/" from a b32 address, with new keys. samAddr is the host:port of the SAM port.
 // i2pd ignores port, and connects to port 0.
 func Fetch(ctx context.Context, samAddr, address string, port uint16) (result Result) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	v := &visitor{ctx: ctx, samAddr: samAddr, address: address, port: port}
+	sessionCtx, closeSession := context.WithCancel(context.WithoutCancel(ctx))
+	defer closeSession()
+	ctx, closeStream := context.WithCancel(ctx)
+	v := &visitor{sessionCtx: sessionCtx, streamCtx: ctx, samAddr: samAddr, address: address, port: port}
+	defer func() {
+		closeStream()
+		if v.hasStream.Load() {
+			time.Sleep(closeDelay)
+		}
+	}()
+
 	for _, step := range []struct {
 		name    string
 		timeout time.Duration
@@ -128,11 +140,12 @@ func printable(err error) error {
 	return fmt.Errorf("%.200q", text)
 }
 
-// A visitor holds the results of the steps. Its connections close when ctx is canceled.
+// A visitor holds the results of the steps. Its two connections close when their contexts are canceled.
 type visitor struct {
-	ctx              context.Context
-	samAddr, address string
-	port             uint16
+	sessionCtx, streamCtx context.Context
+	samAddr, address      string
+	port                  uint16
+	hasStream             atomic.Bool // an abandoned step may still set it
 
 	bridge   *sam3.SAM
 	keys     i2pkeys.I2PKeys
@@ -148,7 +161,7 @@ func (v *visitor) hello() (err error) {
 	if err != nil {
 		return err
 	}
-	context.AfterFunc(v.ctx, func() { v.bridge.Close() })
+	context.AfterFunc(v.sessionCtx, func() { v.bridge.Close() })
 
 	// sam3 would open streams at 127.0.0.1:7656, whatever address it was given. It joins these with a colon.
 	config := &v.bridge.Config.I2PConfig
@@ -175,7 +188,8 @@ func (v *visitor) dial() error {
 	if err != nil {
 		return err
 	}
-	context.AfterFunc(v.ctx, func() { stream.Close() })
+	v.hasStream.Store(true)
+	context.AfterFunc(v.streamCtx, func() { stream.Close() })
 	v.stream, v.response = stream, bufio.NewReader(stream)
 	return nil
 }

@@ -124,7 +124,29 @@ func TestRouterFails(t *testing.T) {
 	}
 }
 
+// TestStreamClosesFirst checks the order that i2pd needs.
+func TestStreamClosesFirst(t *testing.T) {
+	t.Parallel()
+	closed := make(chan string, 2)
+	samAddr := samtest.Bridge{
+		Dial: site(func(conn net.Conn) {
+			sends(page)(conn)
+			io.Copy(io.Discard, conn)
+			closed <- "stream"
+		}),
+		SessionClosed: func() { closed <- "session" },
+	}.Start(t)
+
+	start := time.Now()
+	testkit.Check(t, Fetch(t.Context(), samAddr, address, 0).Err)
+	if first, took := <-closed, time.Since(start); first != "stream" || took < closeDelay {
+		t.Errorf("the %s closed first, and the visit took %v; want the stream, and at least %v", first, took, closeDelay)
+	}
+	<-closed
+}
+
 func TestSiteFails(t *testing.T) {
+	t.Parallel()
 	for response, step := range map[string]string{"": Reply, page[:len(page)-1]: Page, "SSH-2.0-x\r\n": Page} {
 		r := Fetch(t.Context(), samtest.Bridge{Dial: site(sends(response))}.Start(t), address, 0)
 		wantSteps(t, r, step)
@@ -136,6 +158,7 @@ func TestSiteFails(t *testing.T) {
 
 // TestSilence checks that each step can be abandoned while the router or the site does not answer.
 func TestSilence(t *testing.T) {
+	t.Parallel()
 	commands := map[string]string{Hello: "HELLO", Tunnels: "SESSION", Lookup: "NAMING", Stream: "STREAM"}
 	for _, step := range []string{Hello, Tunnels, Lookup, Stream, Reply} {
 		ctx, cancel := context.WithCancel(t.Context())
