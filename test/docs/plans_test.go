@@ -116,6 +116,7 @@ var plans = map[string]Plan{
 		Web:   "127.0.0.1:8080",
 		Notes: []Note{{Of: "VISITOR", Not: "it needs a busy visitor, as in TestListAndBlockVisitors"}},
 	},
+	"docs/security.md": {Notes: []Note{{Of: "curl -H @site", Not: "it needs a running site, as in TestPluginGetsNoKeysFromASocket"}}},
 	"docs/applications.md": {Notes: []Note{
 		{Of: "onelease", Each: true, Not: "it needs three machines, as in TestUpServesApplications"},
 		{Of: "curl", Not: "it needs three machines, as in TestUpServesApplications"},
