@@ -25,6 +25,8 @@ const (
 	// edgePerNeighbour is an edge's limit on transit tunnels per neighbour. It is too high to be
 	// reached, since i2pd has no such limit. (i2pd 2.59, TransitTunnel.cpp: HandleShortTransitTunnelBuildMsg.)
 	edgePerNeighbour = 100_000
+	// edgeBandwidth, in bytes per second, is also too high to be reached. Only Edge.Line limits the traffic.
+	edgeBandwidth = 1 << 30
 	// An edge handles maxBuildBurst build requests of a connection, and drops further ones until none has
 	// arrived for buildPause. (i2pd 2.59, I2NPProtocol.cpp: I2NPMessagesHandler::PutNextMessage.)
 	maxBuildBurst = 6

@@ -337,6 +337,7 @@ func (p *peer) decideLocked(from i2p.Hash, request i2np.Message) *tunnel.Tunnels
 		}
 		if p.edge != nil {
 			config.PerNeighbour = edgePerNeighbour
+			config.Transit.Bandwidth = edgeBandwidth
 		}
 		*tunnels = tunnel.New(config)
 	}
