@@ -64,8 +64,8 @@ func TestRemovalIsAdvisedOnlyForAbsentBackends(t *testing.T) {
 		backend.Name = "west"
 		status := rolestatus.ClusterStatusOf(&controlpb.Status{Backends: []*controlpb.BackendStatus{backend}}, time.Now())
 		got := evaluateSite("east", status)[0]
-		advisesRemoval := strings.Contains(got.Found+got.Cure, "cluster remove")
-		if got.Fault != "backend-down" || !strings.Contains(got.Found, want) || advisesRemoval == backend.Attached {
+		suggestsRemoval := strings.Contains(got.Found+got.Cure, "cluster remove")
+		if got.Fault != "backend-down" || !strings.Contains(got.Found, want) || suggestsRemoval == backend.Attached {
 			t.Errorf("result = %+v, want backend-down with %q, and removal only for an absent backend", got, want)
 		}
 	}
