@@ -57,10 +57,7 @@ func TestDoctorVisitsThroughSAM(t *testing.T) {
 			samAddr := w.net.Router(index).SAMAddr()
 			s.wantSAMVisits(t, samAddr, map[string]string{"any": "", "numbered": "sam-no-port", "remedied": ""})
 
-			r := samvisit.Fetch(t.Context(), samAddr, testkit.Keys(t).Destination.Base32(), 0)
-			if last := r.Steps[len(r.Steps)-1]; r.Err == nil || last.Name != samvisit.Lookup {
-				t.Errorf("a visit to an unpublished site = %+v, want a failed lookup", r)
-			}
+			wantFailedLookup(t, samAddr)
 			time.Sleep(15 * time.Second) // i2pd deletes a closed session in steps of 5 s
 			conn, err := net.Dial("tcp", samAddr)
 			if err != nil {
@@ -75,11 +72,28 @@ func TestDoctorVisitsThroughSAM(t *testing.T) {
 	})
 }
 
-// wantSAMVisits checks the fault that the doctor reports for each site, or "" for a page. It repeats a
-// failed visit, as the doctor advises, since a real router's tunnels may fail.
+// samAttempts is how often a visit is made, as the doctor advises, since a real router's tunnels may fail.
+const samAttempts = 3
+
+// wantFailedLookup visits a site that nobody has published.
+func wantFailedLookup(t *testing.T, samAddr string) {
+	for range samAttempts {
+		r := samvisit.Fetch(t.Context(), samAddr, testkit.Keys(t).Destination.Base32(), 0)
+		switch last := r.Steps[len(r.Steps)-1]; {
+		case r.Err != nil && last.Name == samvisit.Tunnels:
+			t.Logf("the router has built no tunnels: %v", r.Err)
+		case r.Err != nil && last.Name == samvisit.Lookup:
+			return
+		default:
+			t.Fatalf("a visit to an unpublished site = %+v, want a failed lookup", r)
+		}
+	}
+	t.Errorf("after %d attempts, the router has built no tunnels", samAttempts)
+}
+
+// wantSAMVisits checks the fault that the doctor reports for each site, or "" for a page.
 func (s *site) wantSAMVisits(t *testing.T, samAddr string, faults map[string]string) {
-	const attempts = 3
-	for range attempts {
+	for range samAttempts {
 		out, _ := exec.CommandContext(t.Context(), s.world.program, "doctor", "--dir", s.dir, "--quick", "--json", "--visit", "--sam", samAddr).Output()
 		var report doctor.Report
 		testkit.Check(t, json.Unmarshal(out, &report))
@@ -101,5 +115,5 @@ func (s *site) wantSAMVisits(t *testing.T, samAddr string, faults map[string]str
 			return
 		}
 	}
-	t.Errorf("after %d attempts, these sites lack their results: %q", attempts, faults)
+	t.Errorf("after %d attempts, these sites lack their results: %q", samAttempts, faults)
 }
