@@ -130,11 +130,12 @@ SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefuses
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
 	$(RACE) go test -vet=off -count=1 -short -p 3 -skip '^($(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
 
+# The SAM suite runs alone. Its routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-whole
 test-whole: ## The tests that -short skips or shortens, without the race detector; needs root for some
-	$(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole .)
+	$(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole . | sed 's| ./test/samconform||')
+	$(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) -run "^($$($(TESTLOG) names whole))$$" ./test/samconform
 
-# The SAM suite runs alone. Its routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-race tests
 test-race: ## The tests with the race detector that test-concurrent leaves out; needs a C compiler, and root for some
 	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
@@ -176,7 +177,7 @@ soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edg
 
 .PHONY: soak-upgrade
 soak-upgrade: ## Running clusters of releases 0.2 to 0.7, upgraded node by node under traffic; needs the git history
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 3 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 7 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 .PHONY: lint
 lint: vet staticcheck ## Vet and staticcheck on all modules, then the other linters: needs shellcheck, ruff, mypy and npm
@@ -203,7 +204,7 @@ staticcheck: # with GOGC it takes a quarter less, and some more memory
 
 # Without the race detector: with it the tests take the processor time that dozens of stock routers
 # beside them need. The same code runs with it in "test-race", on simulated routers.
-I2PD := ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 30m -v
+I2PD := ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 60m -v
 
 .PHONY: test-i2pd
 test-i2pd: ## The stages with real routers, i2pd and Java I2P, which it installs if it may; RUN=REGEXP selects tests

@@ -224,6 +224,7 @@ func TestSoakUpgrade(t *testing.T) {
 	} {
 		t.Run(release, func(t *testing.T) {
 			old := buildRelease(t, release)
+			t.Parallel() // after all builds, which need the processor
 			for kind, order := range orders {
 				t.Run(kind, func(t *testing.T) {
 					t.Parallel()
