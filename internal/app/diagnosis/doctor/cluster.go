@@ -34,7 +34,7 @@ var ErrRetired = errors.New("another process publishes this site now, and this o
 // cluster queries the leader, and looks for the Destination's leases in floodfills. It waits for the
 // visits, since a site that is starting may become reachable meanwhile.
 func (r *run) cluster(visited <-chan struct{}) {
-	var frontends []rolestatus.ClusterFrontend
+	var described rolestatus.ClusterStatus
 	queried := make(chan struct{})
 	if r.cfg.Cluster == nil {
 		close(queried)
@@ -46,7 +46,7 @@ func (r *run) cluster(visited <-chan struct{}) {
 			if err != nil {
 				return r.noLeader(target, err)
 			}
-			frontends = status.Frontends
+			described = status
 			return evaluateSite(target, status)
 		}, visited)
 	}
@@ -57,7 +57,10 @@ func (r *run) cluster(visited <-chan struct{}) {
 				if err != nil {
 					return unknown(checkLeases, console, err.Error())
 				}
-				return evaluateLeases(console, leases, frontends, time.Now())
+				if isOtherSite(described, hash) {
+					return unknown(checkLeases, console, fmt.Sprintf("leases of %s: %d; only the first site's can be compared with its tunnels", hash.Base32(), len(leases)))
+				}
+				return evaluateLeases(console, leases, described.Frontends, time.Now())
 			}, queried)
 			r.start(checkDuplicate, console, func(ctx context.Context) []Result {
 				hosted, err := r.cfg.Hosted(ctx, console, hash)
@@ -68,6 +71,12 @@ func (r *run) cluster(visited <-chan struct{}) {
 			})
 		}
 	}
+}
+
+// isOtherSite reports whether the tunnels in a status are those of another Destination.
+func isOtherSite(s rolestatus.ClusterStatus, hash i2p.Hash) bool {
+	described, err := i2p.ParseBase32(s.Destination)
+	return err == nil && described != hash
 }
 
 // noLeader returns the result of the cluster check if no leader has responded.

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"context"
+	"io/fs"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -9,8 +10,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/diagnosis/visit"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
@@ -68,5 +71,43 @@ func TestRemovalIsAdvisedOnlyForAbsentBackends(t *testing.T) {
 		if got.Fault != "backend-down" || !strings.Contains(got.Found, want) || suggestsRemoval == backend.Attached {
 			t.Errorf("result = %+v, want backend-down with %q, and removal only for an absent backend", got, want)
 		}
+	}
+}
+
+// TestLeasesOfSeveralSites checks that a later site's leases are not compared with the first site's tunnels.
+func TestLeasesOfSeveralSites(t *testing.T) {
+	first, second := i2p.Hash{1}, i2p.Hash{2}
+	for firstLease, wantFailed := range map[uint32]int{1: 0, 8: 1} {
+		r := &run{ctx: t.Context(), cfg: Config{
+			Destinations: []i2p.Hash{first, second},
+			Consoles:     []string{"127.0.0.1:7070"},
+			Hosted:       hosting(false),
+			Stored: func(_ context.Context, _ string, hash i2p.Hash) ([]Tunnel, error) {
+				return map[i2p.Hash][]Tunnel{first: {{ID: firstLease}}, second: {{ID: 9}}}[hash], nil
+			},
+			Cluster: func(context.Context) (rolestatus.ClusterStatus, error) {
+				frontend := rolestatus.ClusterFrontend{Name: "a", Member: true, Attached: true, RouterUp: true, OwnRouter: true, Tunnels: tunnel(1)}
+				return rolestatus.ClusterStatus{Destination: first.Base32(), Frontends: []rolestatus.ClusterFrontend{frontend}}, nil
+			},
+		}.withDefaults()}
+		r.cluster(r.visits())
+
+		strange := 0
+		for _, result := range r.report().Results {
+			if result.Fault == "leases-strange" {
+				strange++
+			}
+		}
+		if strange != wantFailed {
+			t.Errorf("with lease %d for the first site, %d sites have strange leases, want %d", firstLease, strange, wantFailed)
+		}
+	}
+}
+
+// TestUnreadableCertificate checks that the doctor's own lack of permission does not count as damage.
+func TestUnreadableCertificate(t *testing.T) {
+	got := nodeCertificate("site", nodedir.Info{}, nil, &fs.PathError{Op: "open", Path: "site/node.key", Err: fs.ErrPermission})[0]
+	if got.State != Unknown || !strings.Contains(got.Found, "run the doctor as the directory's owner") {
+		t.Errorf("result = %+v, want an unknown state, and the advice to run as the owner", got)
 	}
 }
