@@ -2,6 +2,8 @@ package observer
 
 import (
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,9 +12,11 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
@@ -190,48 +194,75 @@ func TestPlannedChangesInCluster(t *testing.T) {
 }
 
 // TestRefusingEdge checks that the LeaseSet keeps to its schedule while one of three edges refuses all
-// tunnels for half an hour. Peers of the simulated network leave at random, so a few leases may
-// die, and their replacements are unscheduled.
+// tunnels for half an hour. Public peers pause and leave at random, so some tunnels die. Only their
+// replacements may be unscheduled.
 func TestRefusingEdge(t *testing.T) {
 	if testing.Short() {
 		t.Skip("simulates a network")
 	}
-	synctest.Test(t, func(t *testing.T) {
-		time.Sleep(time.Until(epoch))
-		stores := make(chan netsim.Store, 1000)
-		n := netsim.New(t, netsim.Config{Seed: 1, Routers: 6000, Floodfills: 400, Stored: func(s netsim.Store) { stores <- s }})
-		refusing := n.NewMachineBehindEdge(false)
-		site := n.NewSite(refusing.Start(), n.NewMachineBehindEdge(false).Start(), n.NewMachineBehindEdge(false).Start())
-		time.Sleep(11 * time.Minute) // the renewed leases will outlive the outbound tunnels
-		refusing.SetEdgeRefusing(true)
-		start, leases, unserved := time.Now(), stats{}, 0
-		for time.Since(start) < 30*time.Minute {
-			v := site.Visit()
-			if leases.add(float64(v.Leases)); !v.Served() {
-				unserved++
+	const forcedRenewals = 2 // the schedule of this site's keys renews that many leases early
+	t.Run("reliable peers", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			if early, _ := runRefusingEdge(t, true); early > forcedRenewals {
+				t.Errorf("%d leases were removed early, want at most %d", early, forcedRenewals)
 			}
-			if s := site.Balancer.Status().GetFrontends()[0]; !s.GetUp() || (s.GetSuspected() && s.GetListed() > 0) {
-				t.Fatalf("router behind the refusing edge after %v = %v, want it up and not suspected", time.Since(start), s)
-			}
-		}
-		if n := site.Balancer.Status().GetFrontends()[0].GetListed(); n != 0 {
-			t.Errorf("the router behind the refusing edge has %d leases, want 0", n)
-		}
-		if unserved > 1 || leases.mean() < 3.5 { // the other routers' own lanes have 2.7 leases
-			t.Errorf("%d visits failed, and they saw %.2f leases on average; want at most 1, and at least 3.5", unserved, leases.mean())
-		}
-		var all []netsim.Store
-		for len(stores) > 0 {
-			all = append(all, <-stores)
-		}
-		early := 0.
-		for i, s := range all {
-			if s.Published.After(start) && s.Published.After(all[i-1].Published) {
-				early += crashFeatures(all[i-1:], s.Published)[earlyRemovalsFeature]
-			}
-		}
-		if t.Logf("%.2f leases on average, %v removed early", leases.mean(), early); early > 4 {
-			t.Errorf("%v leases were removed early, want at most 4", early)
-		}
+		})
 	})
+	t.Run("public peers", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			if early, died := runRefusingEdge(t, false); early > forcedRenewals+died {
+				t.Errorf("%d leases were removed early, want at most %d, and one for each of the %d tunnels that died", early, forcedRenewals, died)
+			}
+		})
+	})
+}
+
+// runRefusingEdge returns how many leases were removed early during the refusals, and how many inbound tunnels died.
+func runRefusingEdge(t *testing.T, reliable bool) (early, died int) {
+	time.Sleep(time.Until(epoch))
+	stores := make(chan netsim.Store, 1000)
+	n := netsim.New(t, netsim.Config{Seed: 1, Routers: 6000, Floodfills: 400, Reliable: reliable, Stored: func(s netsim.Store) { stores <- s }})
+	var log logtest.Buffer
+	startRouter := func(m *netsim.Machine) *router.Router {
+		debug := slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug})
+		m.Config.Log = slog.New(slog.NewMultiHandler(m.Config.Log.Handler(), debug))
+		return m.Start()
+	}
+	countDeaths := func() int { return strings.Count(log.String(), `"tunnel failed its tests" inbound=true`) }
+	refusing := n.NewMachineBehindEdge(false)
+	site := n.NewSite(startRouter(refusing), startRouter(n.NewMachineBehindEdge(false)), startRouter(n.NewMachineBehindEdge(false)))
+
+	time.Sleep(10 * time.Minute)
+	diedBefore := countDeaths()
+	time.Sleep(time.Minute) // the renewed leases will outlive the outbound tunnels
+	refusing.SetEdgeRefusing(true)
+	start, leases, unserved := time.Now(), stats{}, 0
+	for time.Since(start) < 30*time.Minute {
+		v := site.Visit()
+		if leases.add(float64(v.Leases)); !v.Served() {
+			unserved++
+		}
+		if s := site.Balancer.Status().GetFrontends()[0]; !s.GetUp() || (s.GetSuspected() && s.GetListed() > 0) {
+			t.Fatalf("router behind the refusing edge after %v = %v, want it up and not suspected", time.Since(start), s)
+		}
+	}
+	if n := site.Balancer.Status().GetFrontends()[0].GetListed(); n != 0 {
+		t.Errorf("the router behind the refusing edge has %d leases, want 0", n)
+	}
+	if unserved > 1 || leases.mean() < 3.5 { // the other routers' own lanes have 2.7 leases
+		t.Errorf("%d visits failed, and they saw %.2f leases on average; want at most 1, and at least 3.5", unserved, leases.mean())
+	}
+
+	var all []netsim.Store
+	for len(stores) > 0 {
+		all = append(all, <-stores)
+	}
+	for i, s := range all {
+		if s.Published.After(start) && s.Published.After(all[i-1].Published) {
+			early += int(crashFeatures(all[i-1:], s.Published)[earlyRemovalsFeature])
+		}
+	}
+	died = countDeaths() - diedBefore
+	t.Logf("%.2f leases on average, %d removed early, %d inbound tunnels died", leases.mean(), early, died)
+	return early, died
 }
