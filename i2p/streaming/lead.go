@@ -1,5 +1,7 @@
 package streaming
 
+import "time"
+
 // i2pd silently closes a stream whose first two packets are not the first to arrive (libi2pd/Streaming.cpp):
 //
 //   - Without the SYN reply, at the second packet, or 200 ms after the first (HandleNextPacket).
@@ -20,11 +22,17 @@ const leadPayload = 800
 // SendQuickAck). The SYN reply therefore requests an ack, which usually precedes the rest of the window.
 const firstAckReach = 10
 
-// mayHideGapLocked reports whether the peer may be silent for that reason. Only the whole first window is
-// certain to fill the gap. That is sent once, and late, since a lost ack or a long round trip is more likely.
+// mayHideGapLocked reports whether the peer may be silent for that reason.
 func (st *Stream) mayHideGapLocked() bool {
-	isSilent := st.una == 0 && st.timing.backoff == silentTimeouts
-	return isSilent && st.sent > firstAckReach+1 && st.bundle.peer().lead
+	return st.una == 0 && st.sent > firstAckReach+1 && st.bundle.peer().lead
+}
+
+// revealGapLocked repeats the last packet within firstAckReach, which lets i2pd report any gap before it. It waits for
+// the second timeout, since a long round trip is more likely. By the third, a new peer's handshake has expired.
+func (st *Stream) revealGapLocked(now time.Duration) {
+	if st.mayHideGapLocked() && st.timing.backoff == silentTimeouts-1 {
+		st.transmitLocked(st.queue.at(firstAckReach), now)
+	}
 }
 
 // needsLeadLocked reports whether the peer has opened the stream, and depends on the order of our first packets.

@@ -114,3 +114,35 @@ func TestGapBeforeTheFirstAck(t *testing.T) {
 		})
 	})
 }
+
+// TestEarlyGapBeforeTheFirstAck loses all of the first window but its ends. Like i2pd, the visitor sends no ack
+// until it has a packet behind the gap that its first ack can report.
+func TestEarlyGapBeforeTheFirstAck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const firstLost, lastLost, size = 2, 15, 30_000
+		w := newUniformWire(1)
+		w.delay = 700 * time.Millisecond
+		w.rate, w.queue = 10<<20, time.Second // keeps the packets in order
+		site, visitor := w.add(t, Config{}), w.add(t, Config{})
+		go respondAndClose(testkit.Must(site.Listen(80)), make([]byte, size))
+		transmissions, mayAck := map[uint32]int{}, false
+		w.set(func() {
+			w.drop = func(from *end, p *Packet) bool {
+				if from == visitor {
+					return p.Flags&FlagSync == 0 && !mayAck
+				}
+				transmissions[p.Seq]++
+				isLost := p.Seq >= firstLost && p.Seq <= lastLost && transmissions[p.Seq] == 1
+				mayAck = mayAck || (!isLost && p.Seq > firstLost && p.Seq <= firstAckReach)
+				return isLost
+			}
+		})
+
+		conn := testkit.Must(visitor.Dial(t.Context(), site.remote, 0, 80))
+		defer conn.Close()
+		conn.SetDeadline(time.Now().Add(15 * time.Second)) // a handshake gets replies for that long
+		if n, err := io.ReadFull(conn, make([]byte, size)); err != nil {
+			t.Errorf("read %d of %d bytes: %v", n, size, err)
+		}
+	})
+}

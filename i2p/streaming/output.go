@@ -587,6 +587,7 @@ func (st *Stream) retransmitLocked(now time.Duration) {
 	switch {
 	case mayBeDistant:
 		st.transmitLocked(st.queue.at(0), now)
+		st.revealGapLocked(now)
 	case st.stack.crowd.limiting.Load() && !st.choked:
 		st.loseOldestLocked()
 	default:
@@ -632,7 +633,7 @@ func (st *Stream) pathFailedLocked() {
 // if there are none.
 func (st *Stream) resendOldestLocked(now time.Duration) {
 	count, limit := 0, maxResent
-	if st.mayHideGapLocked() {
+	if st.mayHideGapLocked() && st.timing.backoff == silentTimeouts { // only the whole window fills every gap
 		limit = st.sent
 	}
 	for i := 0; i < st.sent && count < limit; i++ {
