@@ -46,6 +46,7 @@ the first. The first site's keys encrypt the other keys.
 With a passphrase or an identity, a backup of "onelease up" also has those keys, and the sites'
 definition, static files and plugins, all encrypted. "onelease setup --restore" needs nothing else.
 Without one, a machine that follows revisions adds all but the keys, and does not encrypt that.
+Services that only flags such as --site define are never backed up, and neither are their files.
 
 The command ends with a list of what the backup lacks.`,
 		Example: `  onelease backup onelease-$(date +%F).backup --dir site-1
@@ -98,10 +99,17 @@ func backupState(cmd *cobra.Command, access *accessFlags, control string) (*back
 		_, err := leader.BackupTo(ctx, &state)
 		return err
 	})
+	if errors.Is(err, cluster.ErrNotRunning) && clustermember.Is(access.dir) {
+		return nil, errStoppedForBackup(access.dir)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return backupfile.New(state.Bytes())
+}
+
+func errStoppedForBackup(dir string) error {
+	return fmt.Errorf("onelease up is not running in %s, and only a running one makes a backup: start it, or give the --dir that it uses", dir)
 }
 
 // backupSingle backs up the "onelease up" process at a control socket.
@@ -110,7 +118,7 @@ func backupSingle(cmd *cobra.Command, access *accessFlags, control string) (*bac
 	defer cancel()
 	state, err := upprocess.Backup(ctx, control)
 	if errors.Is(err, backendprocess.ErrNotRunning) {
-		return nil, fmt.Errorf("%s is not the directory of a node, and onelease up is not running there: start it, or give the --dir that it uses: %w", access.dir, err)
+		return nil, errStoppedForBackup(access.dir)
 	}
 	if err != nil {
 		return nil, err

@@ -31,8 +31,11 @@ func TestRestoreSingle(t *testing.T) {
 	home, blog := destinationIn(m.dir), destinationIn(m.dir, "sites", "blog")
 	backup, keys := filepath.Join(t.TempDir(), "site.backup"), m.keepKeys()
 	do(t, "backup", backup, "--dir", m.dir)
+	fails(t, exitFailed, []string{"single machine, so there is nothing to wait for"}, "", "status", "--dir", m.dir, "--wait-reboot")
 	m.lose()
 
+	fails(t, exitFailed, []string{"only a running one makes a backup"}, "", "backup", backup+"2", "--dir", m.dir)
+	fails(t, exitUsage, []string{"no name or address: leave those out"}, "", "restore", backup, "--dir", m.dir, "--keys", keys, "--address", "127.0.0.1:7660")
 	fails(t, exitUsage, []string{"--keys"}, "", "restore", backup, "--dir", m.dir)
 	fails(t, exitUsage, []string{"not the backup's first site"}, "", "restore", backup, "--dir", m.dir, "--keys", keyFile(t))
 	do(t, "restore", backup, "--dir", m.dir, "--keys", keys)
@@ -53,6 +56,8 @@ func TestRestoreMachines(t *testing.T) {
 	home, blog := destinationIn(old.dir), destinationIn(old.dir, "sites", "blog")
 	backup, keys := filepath.Join(t.TempDir(), "site.backup"), old.keepKeys()
 	do(t, "backup", backup, "--dir", old.dir)
+	old.process.kill()
+	fails(t, exitFailed, []string{"only a running one makes a backup"}, "", "backup", backup+"2", "--dir", old.dir)
 	old.lose()
 
 	one, two := newUpMachine(t, edgeTable("a", w.a)+blogTable, "home"), newUpMachine(t, edgeTable("a", w.b)+blogTable, "home")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/internal/app/diagnosis/doctorconfig"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
@@ -19,6 +20,9 @@ const rebootTimeout = 20 * time.Minute
 // machine that it asks.
 func (f *statusFlags) awaitReboot(cmd *cobra.Command) error {
 	client, err := f.access.client(cmd)
+	if err != nil && doctorconfig.IsSite(f.access.dir) {
+		return fmt.Errorf("%w: this is a single machine, so there is nothing to wait for", rolestatus.ErrNeverTolerates)
+	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", rolestatus.ErrNeverTolerates, err)
 	}

@@ -146,8 +146,10 @@ func (r *Restoration) check() (err error) {
 	}
 	r.Name, r.Address = cmp.Or(r.Name, r.Backup.Node), cmp.Or(r.Address, origin.GetAddress())
 	switch single := IsSingle(r.Backup); {
-	case single && (r.Secret != nil || r.Address != "" || r.Name != singleNode):
-		return errors.New("the backup is of a site without a cluster, which has no passphrase, name or address: give only --keys")
+	case single && (r.Address != "" || r.Name != singleNode):
+		return errors.New("the backup is of a site without a cluster, which has no name or address: leave those out")
+	case single && r.Secret != nil:
+		return errors.New("the backup is of a site without a cluster, which starts without a passphrase: give only --keys")
 	case !single && r.Address == "":
 		return errors.New("the backup does not record an address: give --address, at which other nodes reach the new balancer")
 	case r.Keys != nil:
