@@ -2,6 +2,7 @@ package changes
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -94,7 +95,11 @@ func (m *machine) status() (s status, err error) {
 		return s, err
 	}
 	defer response.Body.Close()
-	return s, json.NewDecoder(response.Body).Decode(&s)
+	body, err := io.ReadAll(response.Body)
+	if err == nil && json.Unmarshal(body, &s) != nil {
+		err = fmt.Errorf("%s: %s", response.Status, bytes.TrimSpace(body))
+	}
+	return s, err
 }
 
 // isIncidental reports whether a check's result says nothing about the definition in force: it depends on the network
