@@ -7,7 +7,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/i2p"
 )
 
 // settleTime lets the pages finish or fail that were accepted before the bottleneck showed.
@@ -48,6 +51,23 @@ func TestNewSiteRefusesNobody(t *testing.T) {
 			tn.expectNoOverload(2, 40*time.Second)
 		})
 	})
+}
+
+// TestRetransmissionsAtANewSite has the highest share that distant visitors cause, and that of a short queue.
+func TestRetransmissionsAtANewSite(t *testing.T) {
+	for resent, wantLimit := range map[float64]bool{0.25: false, 0.4: true} {
+		synctest.Test(t, func(t *testing.T) {
+			w, start := newSharedWindow(), time.Now()
+			for i := range 100 {
+				time.Sleep(100 * time.Millisecond)
+				now := time.Since(start)
+				w.onAck(vote{peer: i2p.Hash{byte(i)}, firstSentAt: now, rtt: 2 * time.Second, resent: resent}, 2, now)
+			}
+			if w.limited != wantLimit {
+				t.Errorf("limited with a share of %v = %v, want %v", resent, w.limited, wantLimit)
+			}
+		})
+	}
 }
 
 // forSeeds runs a subtest for each of the hardest seeds, or with ONELEASE_SOAK for the first hundred.

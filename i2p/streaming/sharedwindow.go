@@ -44,6 +44,8 @@ const (
 	// to ack are the fastest.
 	memoryPeriods = 600
 	priorPeriods  = 60
+	// priorResent is the usual share of retransmissions at first. Distant peers cause that many without any loss.
+	priorResent = 0.1
 
 	// The peak rate approaches a lower rate over peakPeriods. Behind a queue, it approaches any rate over queuedPeriods.
 	peakPeriods   = 60
@@ -119,7 +121,7 @@ type sharedWindow struct {
 }
 
 func newSharedWindow() sharedWindow {
-	return sharedWindow{usual: tally{mean: initialRTO - targetDelay, slow: initialRTO}, learned: priorPeriods}
+	return sharedWindow{usual: tally{mean: initialRTO - targetDelay, slow: initialRTO, resent: priorResent}, learned: priorPeriods}
 }
 
 // burst returns how many packets of a page are sent together, even if that exceeds the window.
