@@ -373,6 +373,11 @@ func (r *run) awaitRevision() (number int) {
 			if err != nil || !ok || s.Status.Revision != number {
 				problems = append(problems, fmt.Sprintf("%s serves revision %d: %s (%v)", m.name, s.Status.Revision, text, err))
 			}
+			// A killed leader's last entry may still be committed. Its successor has decided that once all are up again.
+			allUp := fmt.Sprintf("%d of %[1]d up", len(r.deployment.machines))
+			if text, _ := s.check("machines"); len(r.deployment.machines) > 1 && !strings.HasPrefix(text, allUp) {
+				problems = append(problems, fmt.Sprintf("%s has the machines %q, want %s", m.name, text, allUp))
+			}
 		}
 		return problems
 	})
