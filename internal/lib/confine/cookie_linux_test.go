@@ -52,20 +52,17 @@ func request(kind, socket, path string) int {
 	return response.StatusCode
 }
 
-// hasPeerPidfd reports whether the kernel can identify the peer of a socket.
-func hasPeerPidfd() bool {
-	pair := testkit.Must(unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0))
-	defer unix.Close(pair[0])
-	defer unix.Close(pair[1])
-	pidfd, err := unix.GetsockoptInt(pair[0], unix.SOL_SOCKET, unix.SO_PEERPIDFD)
-	return err == nil && unix.Close(pidfd) == nil
-}
-
 func client(kind, socket, path string) *exec.Cmd {
 	return &exec.Cmd{Path: testkit.Must(os.Executable()), Args: []string{clientName, kind, socket, path}}
 }
 
 func TestConfinedProgramLacksTheCookie(t *testing.T) {
+	t.Run("this kernel", checkCookie)
+	confine.WithoutPeerPidfd(t)
+	t.Run("before Linux 6.5", checkCookie)
+}
+
+func checkCookie(t *testing.T) {
 	dir := t.TempDir()
 	socket := filepath.Join(dir, "s")
 	ln := testkit.Must(unixsock.ListenWithCookie(socket))
@@ -92,11 +89,7 @@ func TestConfinedProgramLacksTheCookie(t *testing.T) {
 		}
 	})
 
-	earlier := http.StatusOK
-	if confine.Supported() && !hasPeerPidfd() {
-		earlier = http.StatusForbidden
-	}
-	for kind, want := range map[string]int{"current": http.StatusOK, "earlier": earlier, "script": http.StatusForbidden} {
+	for kind, want := range map[string]int{"current": http.StatusOK, "earlier": http.StatusOK, "script": http.StatusForbidden} {
 		if got := string(testkit.Must(client(kind, socket, "/keys").Output())); got != fmt.Sprint(want) {
 			t.Errorf("status for an unconfined %s client = %s, want %d", kind, got, want)
 		}
@@ -117,4 +110,28 @@ func TestExitedPeerMayBeConfined(t *testing.T) {
 	testkit.Check(t, cmd.Process.Signal(syscall.SIGKILL))
 	io.Copy(io.Discard, conn)
 	testkit.Until(t, "the peer is doubted", func() bool { return confine.MayBeConfined(conn) || !confine.Supported() })
+}
+
+func TestReusedPIDIsNotThePeer(t *testing.T) {
+	confine.WithoutPeerPidfd(t)
+	socket := filepath.Join(t.TempDir(), "s")
+	ln := testkit.Must(net.Listen("unix", socket))
+	defer ln.Close()
+	cmd := client("earlier", socket, "/")
+	testkit.Check(t, cmd.Start())
+	defer cmd.Wait()
+	conn := testkit.Must(ln.Accept()).(*net.UnixConn)
+	defer conn.Close()
+	file := testkit.Must(conn.File())
+	defer file.Close()
+
+	for pid, isPeer := range map[int]bool{cmd.Process.Pid: true, os.Getpid(): false, os.Getppid(): false} {
+		pidfd, err := confine.OpenPeer(int(file.Fd()), pid)
+		if err == nil {
+			unix.Close(pidfd)
+		}
+		if (err == nil) != isPeer {
+			t.Errorf("OpenPeer(%d) = %v, want success only for the client, %d", pid, err, cmd.Process.Pid)
+		}
+	}
 }

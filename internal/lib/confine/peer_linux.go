@@ -47,8 +47,7 @@ func hasFreePeer(socket int) bool {
 		return true
 	}
 
-	// The PID may have passed to another process, which only a pidfd rules out. That needs Linux 6.5.
-	pidfd, err := unix.GetsockoptInt(socket, unix.SOL_SOCKET, unix.SO_PEERPIDFD)
+	pidfd, err := openPeer(socket, int(peer.Pid))
 	if err != nil {
 		return confinesNobody()
 	}
