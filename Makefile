@@ -124,7 +124,7 @@ CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate mac
 
 # With the race detector these take too long for .ci/run, as do those in SLOW. test-race runs them.
 SLOW_WITH_RACE := TestSlowPeersSlowNobodyElse TestLongerPathsEndTheLimit TestCrowdLeavesDownloadsRunning TestCrowdKeepsTheLineBusy
-SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefusesNobody
+SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefusesNobody TestSuddenCrowdIsRefusedInTime TestBurstOnAFreeLineIsServed
 
 .PHONY: test-concurrent
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler

@@ -273,7 +273,7 @@ func (c *crowd) recordAck(v vote, packets int, now time.Duration) {
 	if len(c.pages) > 0 {
 		c.window.waitedAt = now
 	}
-	c.window.onAck(v, packets, now)
+	c.window.onAck(v, packets, c.backlog, now)
 	if limiting := c.window.limited; limiting != c.limiting.Swap(limiting) {
 		c.backlogSince = now
 	}

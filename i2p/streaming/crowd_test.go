@@ -61,7 +61,7 @@ func TestRetransmissionsAtANewSite(t *testing.T) {
 			for i := range 100 {
 				time.Sleep(100 * time.Millisecond)
 				now := time.Since(start)
-				w.onAck(vote{peer: i2p.Hash{byte(i)}, firstSentAt: now, rtt: 2 * time.Second, resent: resent}, 2, now)
+				w.onAck(vote{peer: i2p.Hash{byte(i)}, firstSentAt: now, rtt: 2 * time.Second, resent: resent}, 2, peerCounts{}, now)
 			}
 			if w.limited != wantLimit {
 				t.Errorf("limited with a share of %v = %v, want %v", resent, w.limited, wantLimit)
@@ -245,6 +245,76 @@ func TestMachinesShareALine(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// TestSuddenCrowdIsRefusedInTime checks that machines accept no more pages than they can send before the visitors
+// give up. Sending those would lower the rate of acks, and make the limit seem futile.
+func TestSuddenCrowdIsRefusedInTime(t *testing.T) {
+	for seed := range uint64(3) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			if testing.Short() && seed > 0 {
+				t.Skip("hundreds of pages")
+			}
+			config := townConfig{machines: 3, rate: 60_000, queue: time.Minute, patience: 30 * time.Second, seed: seed}
+			runTown(t, config, func(t *testing.T, tn *town) {
+				regulars := tn.regulars(60)
+				start := time.Now()
+				tn.offer(3*tn.capacity(), 2*time.Minute, regulars, 4)
+				o := tn.summarize(start, time.Now())
+				t.Log(o)
+				if o.failed > o.served/4 {
+					t.Errorf("got %v; want at most one failure for four served pages", o)
+				}
+			})
+		})
+	}
+}
+
+// TestBurstOnAFreeLineIsServed has a backlog as long as that of TestSuddenCrowdIsRefusedInTime.
+func TestBurstOnAFreeLineIsServed(t *testing.T) {
+	forSeeds(t, []uint64{4, 29}, func(t *testing.T, seed uint64) {
+		runTown(t, townConfig{spread: 2, seed: seed}, func(t *testing.T, tn *town) {
+			start := time.Now()
+			tn.offer(60, time.Second, nil, 0)
+			tn.offer(2, 25*time.Second, nil, 0)
+			if o := tn.summarize(start, time.Now()); o.refused > 0 {
+				t.Errorf("got %v; want no refusal", o)
+			}
+		})
+	})
+}
+
+// TestLongQueueIsNotDistance lowers the rate under a limit, while the delay stays.
+func TestLongQueueIsNotDistance(t *testing.T) {
+	for rtt, wantLimit := range map[time.Duration]bool{6 * time.Second: false, 15 * time.Second: true} {
+		synctest.Test(t, func(t *testing.T) {
+			w, start := newSharedWindow(), time.Now()
+			w.limited, w.limitedRate = true, 100
+			for i := 0; i < 300 && w.limited; i++ {
+				time.Sleep(100 * time.Millisecond)
+				now := time.Since(start)
+				w.waitedAt = now
+				w.onAck(vote{peer: i2p.Hash{byte(i)}, firstSentAt: now, rtt: rtt}, 2, peerCounts{}, now)
+			}
+			if w.limited != wantLimit {
+				t.Errorf("limited at a round trip of %v = %v, want %v", rtt, w.limited, wantLimit)
+			}
+		})
+	}
+}
+
+// TestAcceptedDelayStartsNoLimit has the backlog that a futile limit leaves behind.
+func TestAcceptedDelayStartsNoLimit(t *testing.T) {
+	w, backlog := newSharedWindow(), peerCounts{packets: 170, peers: 11}
+	w.peakRate, w.votes = 22, []vote{{rtt: 5500 * time.Millisecond}}
+	if !w.isBackedUp(backlog) {
+		t.Error("isBackedUp with an unusual delay = false, want true")
+	}
+	w.lowest = tally{fast: 3800 * time.Millisecond, mean: 5 * time.Second}
+	w.acceptDelay()
+	if w.isBackedUp(backlog) {
+		t.Error("isBackedUp with an accepted delay = true, want false")
 	}
 }
 

@@ -34,10 +34,10 @@ const (
 	// meanTime is the time constant of the mean rate.
 	meanTime = time.Minute
 
-	// The guard applies while more than guardPeers peers have pages in flight. Once it has made pages wait for
-	// plateauDelay without a growing rate, and the acks are late, there is a bottleneck.
-	guardPeers   = 8
-	plateauDelay = 10 * time.Second
+	// The guard applies while more than guardPeers peers have pages in flight. If as many wait behind it,
+	// their pages need guardDelay at the peak rate, and the acks are late, there is a bottleneck.
+	guardPeers = 8
+	guardDelay = 6 * time.Second
 
 	// The usual delays are means over memoryPeriods, so that a queue that grows slowly does not become usual.
 	// They start from what initialRTO assumes, with the weight of priorPeriods, because the first peers
@@ -89,8 +89,8 @@ func countVotes(votes []vote) (t tally) {
 
 // A sharedWindow limits the packets in flight to all peers together. DESIGN.md explains it under "Crowds".
 //
-//	guarding --the votes show a bottleneck, or pages wait and the rate stops growing--> limited
-//	    ^---------------------no stream waits, or the limit is futile--------------------'
+//	guarding --the votes show a bottleneck, or the guard is backed up--> limited
+//	    ^-------------no stream waits, or the limit is futile-------------'
 //
 // While guarding it is generous, applies only to pages, and causes no refusal.
 type sharedWindow struct {
@@ -114,9 +114,7 @@ type sharedWindow struct {
 	meanRate    float64        // of acked, at meanAt
 	meanAt      time.Duration
 	limitedRate float64       // the rate that the limit must not cut
-	grownRate   float64       // peakRate at grownAt
-	grownAt     time.Duration // when the guard last held nothing back, or the rate last grew
-	clearAt     time.Duration // when the votes last showed no certain bottleneck
+	clearAt     time.Duration // when there was last no certain bottleneck
 	usefulAt    time.Duration // when the limit was last not futile
 }
 
@@ -129,8 +127,8 @@ func (w *sharedWindow) burst() int {
 	return min(max(int(w.packets/4), minSharedWindow/2), initialWindow)
 }
 
-// onAck records the ack of some packets.
-func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
+// onAck records the ack of some packets. The backlog is that of the waiting pages.
+func (w *sharedWindow) onAck(v vote, packets int, backlog peerCounts, now time.Duration) {
 	w.acked.Add(time.Now(), float64(packets))
 	w.addToMean(packets, now)
 	if v.firstSentAt >= w.limitedAt { // earlier packets do not show the limit's effect
@@ -151,7 +149,7 @@ func (w *sharedWindow) onAck(v vote, packets int, now time.Duration) {
 	if w.limited {
 		w.adjust(streamsWait, now)
 	} else {
-		w.watch(rate, streamsWait, now)
+		w.watch(rate, streamsWait, backlog, now)
 	}
 	w.countedAt = now
 }
@@ -186,27 +184,28 @@ func (w *sharedWindow) exceeds(rtt time.Duration) bool {
 }
 
 // watch sizes the guard, and limits the window once a bottleneck has lasted.
-func (w *sharedWindow) watch(rate float64, streamsWait bool, now time.Duration) {
+func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts, now time.Duration) {
 	if w.hasRoom() && !streamsWait {
 		w.learn()
 	}
 	isEbbing := rate < w.peakRate/2 // in a pause, or when only the slowest peers of a burst are left
-	if isEbbing || !w.isCertain() {
+	isVoted := w.isCertain() && !isEbbing
+	if !isVoted && !w.isBackedUp(backlog) {
 		w.clearAt = now
 	}
-	if isEbbing || !streamsWait || w.peakRate > w.grownRate*5/4 {
-		w.grownAt, w.grownRate = now, w.peakRate
-	}
-
-	isVoted := now-w.clearAt >= limitDelay
-	isPlateau := now-w.grownAt >= plateauDelay && w.fillsGuard()
-	if !isVoted && !isPlateau {
+	if now-w.clearAt < limitDelay {
 		w.packets = w.ceiling()
 		return
 	}
 	w.limited, w.limitedAt, w.waitedAt, w.usefulAt = true, now, now, now
 	w.packets, w.votes = w.ideal(), w.votes[:0]
 	w.limitedRate = max(w.meanRate, w.peakRate/quietDivisor)
+}
+
+// isBackedUp reports whether a queue makes a crowd's pages wait for long behind the guard.
+func (w *sharedWindow) isBackedUp(backlog peerCounts) bool {
+	isLong := float64(backlog.packets) > w.peakRate*guardDelay.Seconds()
+	return backlog.peers > guardPeers && isLong && w.fillsGuard()
 }
 
 // fillsGuard reports whether the peers, however few, are as late on average as a queue that fills the guard
@@ -216,7 +215,8 @@ func (w *sharedWindow) fillsGuard() bool {
 	for _, v := range w.votes {
 		sum += v.rtt
 	}
-	return sum > time.Duration(len(w.votes))*w.usual.mean*3/2
+	late := max(w.usual.mean*3/2, w.usual.slow) // after acceptDelay, the usual mean is still too low
+	return sum > time.Duration(len(w.votes))*late
 }
 
 func (w *sharedWindow) learn() {
@@ -231,7 +231,8 @@ func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 	w.recordLowest(now)
 	// Behind a queue the window lowers the delay, and not the rate. The peak rate cannot show that: the peaks
 	// of several machines add up to more than their common line carries.
-	isFutile := w.isLikely() && w.meanRate < futileShare*w.limitedRate
+	mayBeDistance := w.isLikely() && w.current.fast < messageLifetime
+	isFutile := mayBeDistance && w.meanRate < futileShare*w.limitedRate
 	if !isFutile {
 		w.usefulAt = now
 	}
@@ -263,7 +264,7 @@ func (w *sharedWindow) recordLowest(now time.Duration) {
 // acceptDelay makes the lowest recent delay just acceptable, and leaves the rest to learn. The delay may be the queue
 // of other machines on the same line. They would give way to a more tolerant one, and then outbid it in turn.
 func (w *sharedWindow) acceptDelay() {
-	w.usual.mean = max(w.usual.mean, min(w.lowest.fast-targetDelay, messageLifetime))
+	w.usual.mean = max(w.usual.mean, w.lowest.fast-targetDelay)
 	w.usual.slow = max(w.usual.slow, time.Duration(lowestBias*float64(w.lowest.mean)))
 	w.usual.resent = w.current.resent
 	w.learned = priorPeriods
@@ -271,12 +272,13 @@ func (w *sharedWindow) acceptDelay() {
 
 func (w *sharedWindow) release(now time.Duration) {
 	w.limited, w.packets = false, w.ceiling()
-	w.clearAt, w.grownAt = now, now
+	w.clearAt = now
 }
 
-// ideal returns what the paths carry without a queue, plus the target queue.
+// ideal returns what the paths carry without a queue, plus a short queue. As in TCP Vegas, its constant part
+// evens out the shares of machines on one line.
 func (w *sharedWindow) ideal() float64 {
-	return max(w.peakRate*(w.usual.mean+targetDelay).Seconds(), minSharedWindow)
+	return w.peakRate*(w.usual.mean+targetDelay/2).Seconds() + minSharedWindow
 }
 
 // ceiling returns twice what the paths carry without a queue, which lets the rate double in each round trip.

@@ -28,6 +28,7 @@ type town struct {
 	site     *end       // the first of machines
 	machines []*end     // which share one line
 	random   *rand.Rand // for the arrivals
+	patience time.Duration
 	running  sync.WaitGroup
 
 	mu    sync.Mutex
@@ -43,6 +44,8 @@ type townConfig struct {
 	// machines is the number of Stacks behind the line; 1 by default. Each visitor reaches one, as in a cluster.
 	machines int
 	seed     uint64 // of the visitors and their arrivals
+	// patience is how long a visitor waits for a page; pagePatience by default.
+	patience time.Duration
 }
 
 type pageResult struct {
@@ -59,7 +62,7 @@ func runTown(t *testing.T, c townConfig, test func(*testing.T, *town)) {
 		w := newWire(1 + c.seed)
 		w.profile = w.profile.ScaleSpread(cmp.Or(c.spread, 1))
 		w.rate, w.queue, w.strict = c.rate, cmp.Or(c.queue, 8*time.Second), true
-		tn := &town{t: t, wire: w, random: rand.New(rand.NewPCG(1+c.seed, 2))}
+		tn := &town{t: t, wire: w, random: rand.New(rand.NewPCG(1+c.seed, 2)), patience: cmp.Or(c.patience, pagePatience)}
 		for range max(c.machines, 1) {
 			tn.addMachine(c.limits)
 		}
@@ -110,7 +113,7 @@ func (tn *town) visitorAt(roundTrip time.Duration) *end {
 func (tn *town) get(v *end, size int, known bool) {
 	tn.running.Go(func() {
 		r := pageResult{known: known, size: size, begun: time.Now()}
-		r.err = tn.fetch(v, size, pagePatience)
+		r.err = tn.fetch(v, size, tn.patience)
 		r.end = time.Now()
 		tn.wire.set(func() { r.dropped = len(v.dropped) > 0 })
 		tn.mu.Lock()
