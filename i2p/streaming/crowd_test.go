@@ -271,6 +271,29 @@ func TestSuddenCrowdIsRefusedInTime(t *testing.T) {
 	}
 }
 
+// TestSlowerLineIsNoticed has a line that loses most of its bandwidth, as to another program's upload.
+func TestSlowerLineIsNoticed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a thousand pages")
+	}
+	config := townConfig{rate: 2_000_000, queue: time.Minute, patience: 30 * time.Second}
+	runTown(t, config, func(t *testing.T, tn *town) {
+		tn.expectNoOverload(12, 20*time.Second)
+		tn.wire.set(func() { tn.wire.rate = 60_000 })
+		start := time.Now()
+		tn.offer(6, 90*time.Second, nil, 0)
+		o := tn.summarize(start, time.Now())
+		t.Log(o)
+		if o.failed > o.served {
+			t.Errorf("got %v; want most accepted pages served", o)
+		}
+
+		tn.wire.set(func() { tn.wire.rate = config.rate })
+		tn.offer(6, 45*time.Second, nil, 0)
+		tn.expectNoOverload(6, 20*time.Second)
+	})
+}
+
 // TestBurstOnAFreeLineIsServed has a backlog as long as that of TestSuddenCrowdIsRefusedInTime.
 func TestBurstOnAFreeLineIsServed(t *testing.T) {
 	forSeeds(t, []uint64{4, 29}, func(t *testing.T, seed uint64) {

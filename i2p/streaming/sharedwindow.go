@@ -109,6 +109,10 @@ type sharedWindow struct {
 	lowest    tally // under a limit; see lowestMemory
 	lowestAt  time.Duration
 
+	newestAcked time.Duration // when the newest of all acked packets was first sent
+	advancedAt  time.Duration // when it was acked
+
+	sent        capacity.Meter // packets of pages
 	acked       capacity.Meter // packets
 	peakRate    float64        // of acked
 	meanRate    float64        // of acked, at meanAt
@@ -131,6 +135,9 @@ func (w *sharedWindow) burst() int {
 func (w *sharedWindow) onAck(v vote, packets int, backlog peerCounts, now time.Duration) {
 	w.acked.Add(time.Now(), float64(packets))
 	w.addToMean(packets, now)
+	if v.firstSentAt > w.newestAcked {
+		w.newestAcked, w.advancedAt = v.firstSentAt, now
+	}
 	if v.firstSentAt >= w.limitedAt { // earlier packets do not show the limit's effect
 		w.addVote(v)
 	}
@@ -188,8 +195,9 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts,
 	if w.hasRoom() && !streamsWait {
 		w.learn()
 	}
-	isEbbing := rate < w.peakRate/2 // in a pause, or when only the slowest peers of a burst are left
-	isVoted := w.isCertain() && !isEbbing
+	hasFallen := rate < w.peakRate/2
+	isSlowerLine := hasFallen && w.isQueueGrowing(rate, now)
+	isVoted := w.isCertain() && (!hasFallen || isSlowerLine)
 	if !isVoted && !w.isBackedUp(backlog) {
 		w.clearAt = now
 	}
@@ -197,9 +205,20 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts,
 		w.packets = w.ceiling()
 		return
 	}
+	if isSlowerLine { // a window for its earlier rates would limit nothing
+		w.peakRate = rate
+		w.meanRate = min(w.meanRate, 2*rate) // if the paths are only longer, the limit must still prove futile
+	}
 	w.limited, w.limitedAt, w.waitedAt, w.usefulAt = true, now, now, now
 	w.packets, w.votes = w.ideal(), w.votes[:0]
 	w.limitedRate = max(w.meanRate, w.peakRate/quietDivisor)
+}
+
+// isQueueGrowing reports whether pages are sent much faster than the given rate, while ever newer packets are acked.
+// In a pause, and at the end of a burst, only the slowest peers' old packets are.
+func (w *sharedWindow) isQueueGrowing(rate float64, now time.Duration) bool {
+	isMoving := now-w.advancedAt < limitDelay && now-w.countedAt < limitDelay
+	return isMoving && w.sent.Rate(time.Now()) > rate*3/2
 }
 
 // isBackedUp reports whether a queue makes a crowd's pages wait for long behind the guard.
