@@ -36,12 +36,14 @@ type View struct {
 func NewView(hidden, shown, named []string) *View {
 	v := &View{hidden: secretsAmong(hidden), allowed: map[string]fs.FileInfo{}, split: map[string]fs.FileInfo{}}
 	v.allow("/")
+	named = slices.Clone(named)
 	for _, path := range shown {
 		v.Show(path)
+		if dir, err := filepath.Abs(path); err == nil && path != "" {
+			named = slices.DeleteFunc(named, func(name string) bool { return name == dir || isBelow(name, dir) })
+		}
 	}
-	v.showNamed(slices.DeleteFunc(slices.Clone(named), func(path string) bool {
-		return slices.ContainsFunc(shown, func(dir string) bool { return path == dir || isBelow(path, dir) })
-	}))
+	v.showNamed(named)
 	return v
 }
 

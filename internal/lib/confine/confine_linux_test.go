@@ -228,3 +228,17 @@ func TestNamedFilesAreSavedOrReported(t *testing.T) {
 		}
 	}
 }
+
+// TestFileInFutureDataIsNoConflict has the plan of a first deployment, on a machine with a relative directory.
+func TestFileInFutureDataIsNoConflict(t *testing.T) {
+	dir := t.TempDir()
+	t.Chdir(dir)
+	testkit.Check(t, os.Mkdir("site", 0o700))
+	testkit.Check(t, os.WriteFile("site/lock", nil, 0o600))
+	for file, wantConflict := range map[string]bool{"site/app/data/count": false, "site/count": true} {
+		v := NewView([]string{"site"}, []string{"site/app/data", ""}, []string{filepath.Join(dir, file)})
+		if conflict := v.Conflict(false); (conflict != "") != wantConflict {
+			t.Errorf("conflict for %s = %q, want one: %v", file, conflict, wantConflict)
+		}
+	}
+}
