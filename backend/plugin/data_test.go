@@ -126,6 +126,23 @@ func TestRefusedReleaseLeavesTheData(t *testing.T) {
 	})
 }
 
+// TestFailedCopyAdvisesNoOlderData uses a path that is too long, since root could copy an unreadable folder.
+func TestFailedCopyAdvisesNoOlderData(t *testing.T) {
+	t.Parallel()
+	n := startNotebook(t, "bbolt")
+	testkit.Check(t, n.beginRelease("v2")())
+	data := testkit.Must(os.OpenRoot(plugindata.Dir(n.config.Dir).Data()))
+	defer data.Close()
+	testkit.Check(t, data.MkdirAll(strings.Repeat(strings.Repeat("x", 250)+"/", 20), 0o700))
+
+	text := fmt.Sprint(n.sup.Reload(t.Context()))
+	if !strings.Contains(text, "copy the data") || strings.Contains(text, "data.next") {
+		t.Errorf("release = %s, want the copy's error without advice on data.next", text)
+	}
+	n.node.await(t, webPort).Close()
+	n.expectPage("after the refusal", "v2:a")
+}
+
 func TestCrashDuringReleaseLeavesTheData(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, n *notebook) {
 		finish := n.beginRelease("v2.broken")

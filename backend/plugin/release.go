@@ -108,7 +108,7 @@ func (s *Supervisor) launchRelease(ctx context.Context, next *spec, plan *plugin
 		}
 	})
 	if err != nil {
-		return nil, s.undoRelease(err)
+		return nil, s.restoreAfter(err)
 	}
 
 	s.setPhase("the new version is starting")
@@ -128,13 +128,18 @@ func (s *Supervisor) restore() (displaced string, err error) {
 	return displaced, err
 }
 
-// undoRelease restores the data after a refusal, and adds the result to the reason.
+// undoRelease is like restoreAfter for a version that has failed, which older data may remedy.
 func (s *Supervisor) undoRelease(reason error) error {
-	s.setPhase("restoring the data")
-	displaced, err := s.restore()
 	if len(plugindata.Dir(s.cfg.Dir).Kept()) > 0 {
 		reason = fmt.Errorf("%w; if this version needs older data, link data.next to a copy, as docs/plugin-data.md shows", reason)
 	}
+	return s.restoreAfter(reason)
+}
+
+// restoreAfter restores the data after a refusal, and adds the result to the reason.
+func (s *Supervisor) restoreAfter(reason error) error {
+	s.setPhase("restoring the data")
+	displaced, err := s.restore()
 	switch {
 	case err != nil:
 		return fmt.Errorf("%w; %w", reason, err)
