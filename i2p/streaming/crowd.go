@@ -191,7 +191,9 @@ func (c *crowd) update(st *Stream) {
 	now := st.stack.now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.window.sent.Add(time.Now(), float64(max(pageInFlight-st.share.pageInFlight, 0)))
+	if sent := pageInFlight - st.share.pageInFlight; sent > 0 && c.inFlightPages.peers > guardPeers {
+		c.window.sent.Add(time.Now(), float64(sent))
+	}
 	c.inFlightPages.add(&st.bundle.pagesInFlight, pageInFlight-st.share.pageInFlight)
 	st.share.pageInFlight = pageInFlight
 	if c.backlog.packets == 0 {

@@ -308,6 +308,26 @@ func TestBurstOnAFreeLineIsServed(t *testing.T) {
 	})
 }
 
+// TestWavesAreNoSlowerLine has visitors that arrive while the slowest ones of an earlier wave have all the votes.
+func TestWavesAreNoSlowerLine(t *testing.T) {
+	if testing.Short() {
+		t.Skip("a thousand pages")
+	}
+	forSeeds(t, []uint64{17, 25}, func(t *testing.T, seed uint64) {
+		runTown(t, townConfig{spread: 2, seed: seed}, func(t *testing.T, tn *town) {
+			start := time.Now()
+			for _, gap := range []time.Duration{10 * time.Second, 25 * time.Second} {
+				tn.offer(7, 20*time.Second, nil, 0)
+				time.Sleep(gap)
+				tn.offer(2, 15*time.Second, nil, 0)
+			}
+			if o := tn.summarize(start, time.Now()); o.refused > 0 {
+				t.Errorf("got %v; want no refusal", o)
+			}
+		})
+	})
+}
+
 // TestLongQueueIsNotDistance lowers the rate under a limit, while the delay stays.
 func TestLongQueueIsNotDistance(t *testing.T) {
 	for rtt, wantLimit := range map[time.Duration]bool{6 * time.Second: false, 15 * time.Second: true} {

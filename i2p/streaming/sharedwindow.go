@@ -112,7 +112,7 @@ type sharedWindow struct {
 	newestAcked time.Duration // when the newest of all acked packets was first sent
 	advancedAt  time.Duration // when it was acked
 
-	sent        capacity.Meter // packets of pages
+	sent        capacity.Meter // packets of pages, while the guard applies
 	acked       capacity.Meter // packets
 	peakRate    float64        // of acked
 	meanRate    float64        // of acked, at meanAt
@@ -214,11 +214,13 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts,
 	w.limitedRate = max(w.meanRate, w.peakRate/quietDivisor)
 }
 
-// isQueueGrowing reports whether pages are sent much faster than the given rate, while ever newer packets are acked.
-// In a pause, and at the end of a burst, only the slowest peers' old packets are.
+// isQueueGrowing reports whether a crowd's pages are sent much faster than the given rate, and come through late.
 func (w *sharedWindow) isQueueGrowing(rate float64, now time.Duration) bool {
+	// In a pause, and at the end of a burst, only the slowest peers' old packets are acked.
 	isMoving := now-w.advancedAt < limitDelay && now-w.countedAt < limitDelay
-	return isMoving && w.sent.Rate(time.Now()) > rate*3/2
+	// Their votes remain when the next visitors arrive.
+	isNewestLate := w.advancedAt-w.newestAcked > w.usual.slow
+	return isMoving && isNewestLate && w.sent.Rate(time.Now()) > rate*3/2
 }
 
 // isBackedUp reports whether a queue makes a crowd's pages wait for long behind the guard.
