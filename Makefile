@@ -20,17 +20,16 @@ CI_STAGES := quick privileged promises concurrent edges changes
 CI_BACKGROUND_STAGE := long
 I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
 
-# The release check has three phases. The first one's stages need the processor, and run one at a time.
-BUSY_STAGES := whole race all-changes page samclients
-# The second one's mostly wait for clocks, and run in three lanes.
-LANE_1 := longrun
-LANE_2 := edge-units units released-pages upgrade
-LANE_3 := i2pd-own i2pd-machines i2pd-protocols i2pd-clients
-# The third one measures time.
+# The release check runs three lanes concurrently. The stages of the first one need the processor.
+BUSY_LANE := race whole all-changes page samclients
+# Those of the other two mostly wait for clocks.
+MACHINES_LANE := longrun edge-units units
+ROUTERS_LANE := i2pd-clients i2pd-own i2pd-machines i2pd-protocols upgrade released-pages
+# These do not depend on real time, and take the processor time that the lanes leave.
+BACKGROUND_STAGES := scale simulations cross
+# This one measures time, so it runs alone.
 LAST_STAGE := i2pd-restarts
-# These do not depend on real time, and take the processor time that the first two phases leave.
-BACKGROUND_STAGES := simulations scale cross
-RELEASE_STAGES := $(BUSY_STAGES) $(LANE_1) $(LANE_2) $(LANE_3) $(LAST_STAGE) $(BACKGROUND_STAGES)
+RELEASE_STAGES := $(BUSY_LANE) $(MACHINES_LANE) $(ROUTERS_LANE) $(BACKGROUND_STAGES) $(LAST_STAGE)
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
 STAGES := $(RELEASE_STAGES)
@@ -89,10 +88,9 @@ test-ci: ## The tests of .ci/run, which every change must pass; needs root
 test-release: ## The slower tests that a release must pass; STAGES=race selects one stage; needs root
 	.ci/install release
 	nice -n 19 .ci/lanes '$(call selected,$(BACKGROUND_STAGES))' & status=0; \
-	.ci/lanes '$(filter-out $(LANE_1) $(LANE_2) $(LANE_3) $(LAST_STAGE) $(BACKGROUND_STAGES),$(STAGES))' || status=1; \
-	.ci/lanes '$(call selected,$(LANE_1))' '$(call selected,$(LANE_2))' '$(call selected,$(LANE_3))' || status=1; \
+	.ci/lanes '$(call selected,$(BUSY_LANE))' '$(call selected,$(MACHINES_LANE))' '$(call selected,$(ROUTERS_LANE))' || status=1; \
 	wait $$! || status=1; \
-	.ci/lanes '$(call selected,$(LAST_STAGE))' && exit $$status
+	.ci/lanes '$(call selected,$(LAST_STAGE)) $(filter-out $(RELEASE_STAGES),$(STAGES))' && exit $$status
 selected = $(filter $(STAGES),$(1))
 test-other-modes: ## The stages of I2CP routers and separate processes, for a release that changes their code; needs root
 	$(MAKE) test-release STAGES='$(OTHER_MODE_STAGES)'
