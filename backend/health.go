@@ -1,11 +1,14 @@
 package backend
 
 import (
+	"errors"
 	"maps"
 	"net"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 // ReportHealth reports the health of a Service. A nil err means healthy; otherwise err should
@@ -45,7 +48,7 @@ func HasFailover(node Node) bool {
 
 // A service that fails within relapseWindow of a recovery must then stay healthy for recoveryDelay
 // before it counts as healthy. Otherwise a service that keeps crashing would move visitors back and
-// forth.
+// forth. A pause for a release is no such failure.
 const (
 	relapseWindow = time.Minute
 	recoveryDelay = 15 * time.Second
@@ -179,7 +182,7 @@ func (h *Host) recordLocked(s *health, err error) {
 		}
 		s.err, s.recoveryTimer = err, nil
 	case s.err == nil || s.recoveryTimer != nil:
-	case !s.flapping:
+	case !s.flapping, errors.Is(s.err, healthcheck.ErrPaused):
 		h.recoverLocked(s)
 	default:
 		var timer *time.Timer

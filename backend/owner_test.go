@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
@@ -109,5 +110,11 @@ func TestHealthDoesNotFlap(t *testing.T) {
 			report(nil, 10*time.Second, i == 0)
 		}
 		report(nil, 6*time.Second, true)
+
+		// A release needs no such proof, but an application that was only busy does.
+		report(fmt.Errorf("service: %w", healthcheck.ErrPaused), time.Second, false)
+		report(nil, time.Second, true)
+		report(healthcheck.MarkBusy(errors.New("slow")), time.Second, false)
+		report(nil, time.Second, false)
 	})
 }

@@ -31,6 +31,5 @@ var (
 	errNotReading   = errors.New("plugin is not reading its control stream")
 	errViolation    = errors.New("plugin violated the protocol")
 	errNoProcess    = errors.New("plugin has no running process")
-	errReleasing    = errors.New("paused for a release")
 	errDied         = errors.New("plugin process exited")
 )

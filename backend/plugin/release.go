@@ -166,13 +166,13 @@ func (s *Supervisor) commit(i *instance) error {
 
 // beginPause makes the lack of a process count as busy, so that a long migration moves no live copy.
 func (s *Supervisor) beginPause() (end func()) {
-	s.pause.Store(new(healthcheck.MarkBusy(errReleasing)))
+	s.pause.Store(new(healthcheck.ErrPaused))
 	return func() { s.pause.Store(nil) }
 }
 
 // setPhase says what a pause is waiting for.
 func (s *Supervisor) setPhase(phase string) {
-	s.pause.Store(new(healthcheck.MarkBusy(fmt.Errorf("%w: %s", errReleasing, phase))))
+	s.pause.Store(new(fmt.Errorf("%w: %s", healthcheck.ErrPaused, phase)))
 	s.log.Info("plugin paused", "phase", phase)
 }
 
