@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -67,6 +68,28 @@ func TestReturnToACopy(t *testing.T) {
 	if left := testkit.Must(filepath.Glob(dir + "/data.before-*/index.html")); len(left) != 2 || string(testkit.Must(os.ReadFile(left[1]))) != "12" {
 		t.Errorf("copies = %q, want the converted data in the second of two", left)
 	}
+}
+
+// TestReturnToACopyAfterARollback follows docs/plugin-data.md after a release that has passed, but damaged the data.
+func TestReturnToACopyAfterARollback(t *testing.T) {
+	skipDeployments(t)
+	w, dir := startNotes(t)
+	do(t, w.applying(w.notesSite(scriptPlugin(t, "notes", "printf damaged >index.html"), ""))...)
+	good := testkit.Must(filepath.Glob(dir + "/data.before-*"))[0]
+	if out := do(t, "apply", "--rollback", "--yes", "--dir", w.dir); strings.Contains(out, "deletes") {
+		t.Errorf("the rollback deletes no copy, but printed:\n%s", out)
+	}
+	w.awaitPage("app", "", "damaged")
+
+	sameVersion := w.applying(w.notesSite(converting(t, 1, ""), `env = { RESTORED = "1" }`))
+	plan := try(t, "", append(slices.Clone(sameVersion[:4]), "--dry-run")...)
+	wantInOutput(t, plan.stdout, "the release deletes the copy "+good)
+
+	testkit.Check(t, os.Rename(good, dir+"/data.before-damage"))
+	testkit.Check(t, os.Symlink("data.before-damage", dir+"/data.next"))
+	do(t, sameVersion...)
+	w.awaitPage("app", "", "1")
+	awaitStatus(t, w.dir, "up is ready", "data.before-damage")
 }
 
 func TestRollbackEndsATrial(t *testing.T) {

@@ -148,6 +148,14 @@ func (p *Plan) Notes() (notes []string) {
 	return notes
 }
 
+// Expiring returns the further copies that Keep removes if the release is committed.
+func (p *Plan) Expiring() []string {
+	copies := slices.Concat(p.dir.dated(keptPrefix), p.dir.list(trialName))
+	copies = slices.DeleteFunc(copies, func(path string) bool { return slices.Contains(p.GiveWay, path) })
+	const staying = keptCopies - 1 // beside the release's own
+	return copies[:max(0, len(copies)-staying)]
+}
+
 // MakeRoom removes p.GiveWay, and the displaced directories but the last, so that a refusal leaves two. It returns
 // what it has removed.
 func (p *Plan) MakeRoom() (removed []string, err error) {

@@ -231,7 +231,13 @@ func TestLastTwoCopiesStay(t *testing.T) {
 	d.write(t, keptPrefix+"mine/db", "renamed")
 	d.write(t, keptPrefix+time.Now().AddDate(1, 0, 0).Format(timeLayout)+"/db", "of a wrong clock")
 	for i := range 3 {
+		before := d.Kept()
+		announced := testkit.Must(d.Plan(nil)).Expiring()
 		d.release(t, fmt.Sprint(i+1))
+		deleted := slices.DeleteFunc(before, func(path string) bool { return slices.Contains(d.Kept(), path) })
+		if !slices.Equal(deleted, announced) {
+			t.Errorf("release %d deleted %q, but its plan named %q", i+1, deleted, announced)
+		}
 	}
 	for i := range 3 {
 		d.begin(t)

@@ -100,6 +100,9 @@ func (set *Set) PlanReleases(next []Service) (notes []string, err error) {
 			}
 			const pause = "its visitors wait while its data is copied (%d files, %d MiB), and until the new version has passed on all machines"
 			lines = append([]string{fmt.Sprintf(pause, plan.Files, (plan.Bytes+1<<20-1)>>20)}, plan.Notes()...)
+			for _, path := range plan.Expiring() {
+				lines = append(lines, "the release deletes the copy "+path+"; to keep it, first rename it to data.before-NAME")
+			}
 		case old != nil && old.hasData():
 			lines = []string{"its visitors wait while it restarts, and with unmanaged-data a refusal does not restore its data"}
 		case old != nil:
@@ -176,7 +179,7 @@ func (set *Set) checkData(s *admin.Snapshot) {
 			parts = append(parts, fmt.Sprintf("no service uses the data in %s: give its plugin name = %q, or move that directory away", dir.Data(), name))
 		}
 		if dir.Next() != "" {
-			parts = append(parts, "any reload or release of the plugin will return to older data: unless you mean that, remove the link "+dir.Next())
+			parts = append(parts, "the next release of the plugin will return to older data: unless you mean that, remove the link "+dir.Next())
 		}
 		if kept := dir.Kept(); len(kept) > 0 {
 			parts = append(parts, "copies from before releases: "+strings.Join(kept, ", "))
