@@ -24,8 +24,9 @@ import (
 const doctorLong = `Doctor checks a setup, before or while it runs, and suggests a fix for each fault. It changes
 nothing. docs/troubleshooting.md lists all faults.
 
-With --dir it checks a machine: its files and their modes, certificates, disk space, edges and
-exposed ports, and the cluster. --router NAME=DIR checks whether an i2pd is suitable as an edge.
+With --dir it checks a machine: its files and their modes, certificates, disk space, exposed ports,
+the cluster, and the edges of a running onelease up. --router NAME=DIR checks whether an i2pd is
+suitable as an edge.
 
 Doctor also examines the built-in services as a visitor would: those of --config, of the process
 running in --dir, or of --proxy and --site. It looks for secrets among the files, and for status

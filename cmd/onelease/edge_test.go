@@ -125,6 +125,21 @@ func TestRouterStatusBehindEdge(t *testing.T) {
 	}
 }
 
+func TestDoctorFindsTheRunningEdges(t *testing.T) {
+	t.Parallel()
+	dir, edge := t.TempDir(), idleEdge(t, "XR")
+	start(t, "up", "--dir", dir, "--echo", "--router", "a="+edge)
+	awaitStatus(t, dir, "systemctl start i2pd")
+	out := try(t, "", "doctor", "--quick", "--dir", dir).stdout
+	if !strings.Contains(out, "edge "+edge) || !strings.Contains(out, "duplicate "+edge) {
+		t.Errorf("doctor printed:\n%s\nwant the checks edge and duplicate for %s", out, edge)
+	}
+	out = try(t, "", "doctor", "--quick", "--dir", dir, "--router", "b="+idleEdge(t, "XR")).stdout
+	if strings.Contains(out, "edge "+edge) {
+		t.Errorf("doctor printed:\n%s\nwant only the edge that --router names", out)
+	}
+}
+
 // An edgeWorld is a private network on the loopback, with two modelled edges.
 type edgeWorld struct {
 	*testing.T

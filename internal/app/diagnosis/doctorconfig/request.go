@@ -83,8 +83,26 @@ func (f *Request) Complete(ctx context.Context, cfg *doctor.Config) error {
 	if cfg.RouterDir != "" {
 		cfg.Status = checksAt(backendprocess.ControlPath(cfg.RouterDir))
 	}
+	f.addEdges(ctx, cfg)
 	f.addServices(ctx, cfg)
 	return f.addVisit(cfg)
+}
+
+// addEdges adds the edges of the process that runs in the directory, unless flags or a file have named routers.
+func (f *Request) addEdges(ctx context.Context, cfg *doctor.Config) {
+	dir := cmp.Or(cfg.Site, cfg.Dir)
+	if f.NamesRouters || len(cfg.Edges) > 0 || dir == "" {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	// Other roles and earlier releases lack this request, and other checks report a process that does not respond.
+	edges, _ := upprocess.AskEdges(ctx, cmp.Or(f.control, backendprocess.ControlPath(dir)))
+	for _, edge := range edges {
+		if userfile.Exists(edge.Dir) { // a process in a container has other paths
+			cfg.Edges = append(cfg.Edges, doctor.Edge(edge))
+		}
+	}
 }
 
 func (f *Request) addVisit(cfg *doctor.Config) error {

@@ -38,6 +38,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("GET /registered", p.revisions.serveRegistered)
 	mux.Handle(rollout.Prefix, p.revisions.agent.Handler())
 	mux.HandleFunc("GET /services", p.describeServices)
+	mux.HandleFunc("GET /edges", p.serveEdges)
 	mux.HandleFunc("POST /visitors", backendprocess.VisitorHandler(p.visitors))
 	mux.HandleFunc("POST /clients", p.forSite((*Site).serveClients))
 	mux.HandleFunc("POST /retire/{seconds}", p.forSite((*Site).retire))
