@@ -18,12 +18,12 @@ import (
 )
 
 func TestNginx(t *testing.T) {
-	compareServers(t, "/etc/nginx/conf.d", "server { listen 80; server_name %s; root /var/www/public; }", "target-exposed",
+	compareServers(t, "/etc/nginx/conf.d", "server { listen 80; server_name %s; root /var/www/public; }", "file-time target-exposed",
 		"/usr/sbin/nginx", "-g", "daemon off;")
 }
 
 func TestApache(t *testing.T) {
-	compareServers(t, "/etc/apache2/sites-enabled", "<VirtualHost *:80>\nServerName %s\nDocumentRoot /var/www/public\n</VirtualHost>", "status-page target-exposed",
+	compareServers(t, "/etc/apache2/sites-enabled", "<VirtualHost *:80>\nServerName %s\nDocumentRoot /var/www/public\n</VirtualHost>", "status-page file-time target-exposed",
 		"/usr/sbin/apache2ctl", "-D", "FOREGROUND")
 }
 

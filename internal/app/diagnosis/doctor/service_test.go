@@ -38,6 +38,7 @@ var plantedInService = map[string]func(t *testing.T, cfg *Config){
 	"machine-named": answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 		return r.URL.Path == "/../.." && respond(w, http.StatusBadRequest, "Server at alice.example Port 80")
 	}),
+	"file-time": withTag(`"65920080-6"`),
 	"virtual-host": answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 		return r.Host == "alice.example" && respond(w, http.StatusOK, "the public site")
 	}),
@@ -62,6 +63,28 @@ func respond(w http.ResponseWriter, status int, body string) bool {
 	w.WriteHeader(status)
 	io.WriteString(w, body)
 	return true
+}
+
+func withTag(tag string) func(*testing.T, *Config) {
+	return answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
+		w.Header().Set("Etag", tag)
+		return false
+	})
+}
+
+func TestFileTimeInETag(t *testing.T) {
+	for tag, want := range map[string]int{
+		`"65920080-6"`:                           1, // nginx
+		`"29cd-60dd710212000"`:                   1, // Apache
+		`W/"6-18cc251f400"`:                      1, // Express
+		`"1-29cd"`:                               0, // a store that resets all times
+		`"65920080-8f1c-4b6e-9d3a-0242ac120002"`: 0,
+		`"659200808f00b204e9800998ecf8427e-2"`:   0,
+	} {
+		if report := withService(t, withTag(tag)); report.Warned != want {
+			t.Errorf("ETag %s: results = %+v, want %d warnings", tag, report.Results, want)
+		}
+	}
 }
 
 func listeningAt(addr string) func(string, uint16) ([]netip.Addr, error) {

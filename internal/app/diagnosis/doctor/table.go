@@ -256,6 +256,8 @@ var Table = []Check{
 			"Disable it (Apache: a2dismod status info; nginx: remove stub_status), or move it to a port that is not the target"},
 		{"machine-named", Fail, "A response contains the machine's name or address",
 			"Remove it from the page or the application's base URL (Apache: ServerName localhost, ServerSignature Off; nginx: absolute_redirect off)"},
+		{"file-time", Warn, "An ETag contains a file's time, which can match a public copy of the file",
+			"Turn it off (Apache: FileETag None; nginx: etag off)"},
 		{"virtual-host", Warn, "The target also serves another site",
 			"Give the I2P site its own server or loopback port, on which it is the default host"},
 	}},

@@ -116,6 +116,7 @@ func (r *run) examineResponses(ctx context.Context, name string, s proxy.Service
 	if err != nil && results == nil {
 		return unknown(checkService, name, err.Error())
 	}
+	results = append(results, findFileTime(name, home)...)
 	if stable {
 		results = append(results, r.findVirtualHosts(ctx, name, s, home)...)
 	} else if results == nil {
