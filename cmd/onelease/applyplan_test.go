@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -169,6 +170,18 @@ func TestWithdrawnAssetsAreGone(t *testing.T) {
 	p.awaitPage("blog", "/photo.txt", "404 Not Found")
 	replace("--withdraw")
 	p.awaitPage("blog", "/photo.txt", "404 Not Found")
+}
+
+func TestWrongSettingIsNamed(t *testing.T) {
+	skipDeployments(t)
+	w := sitesOnStockRouters(t)
+	w.follow("")
+	awaitStatus(t, w.dir, "no site to serve yet")
+	definition := fmt.Sprintf("[[site]]\nname = 'blog'\nservice = [{ builtin = 'site', settings = { root = %q, max-age = 60 } }]\n", page(t, "blog"))
+	const want = "site blog: service site: settings: max-age: "
+	if r := try(t, "", w.applying(definition)...); !strings.Contains(r.stderr, want) {
+		t.Errorf("apply printed %q, want %q", r.stderr, want)
+	}
 }
 
 func TestOmittedFilesAreNamed(t *testing.T) {

@@ -24,6 +24,17 @@ func Decode(text []byte, into any) error {
 	return err
 }
 
+// DecodeMerged is like Decode, for a result of MergeText. Its Problems have no lines, since the user has not
+// written that text.
+func DecodeMerged(text string, into any) error {
+	err := Decode([]byte(text), into)
+	problems, _ := errors.AsType[Problems](err)
+	for _, p := range problems {
+		p.Line = 0
+	}
+	return err
+}
+
 // Read is like Decode, but also returns the lines of the keys.
 func Read(text []byte, into any) (*Document, error) {
 	t := reflect.TypeOf(into)

@@ -201,5 +201,8 @@ func (l *location) service(s *serviceset.Service) {
 	if source, _ := settings[setting.key].(string); source != "" {
 		path := l.path(prefix+setting.key, setting.kind, source, settings)
 		s.Settings = tomlconf.Merge(s.Settings, tomlconf.Table{setting.key: path})
+		if problems, ok := errors.AsType[tomlconf.Problems](l.err); ok { // another setting is wrong, not the path
+			l.err = fmt.Errorf("%s: %ssettings: %w", l.prefix, prefix, problems)
+		}
 	}
 }

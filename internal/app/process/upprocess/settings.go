@@ -94,7 +94,7 @@ func StaticService(settings tomlconf.Table) (*sitefiles.Service, error) {
 	s := new(sitefiles.Service)
 	text, err := tomlconf.MergeText("", settings)
 	if err == nil {
-		err = tomlconf.Decode([]byte(text), s)
+		err = tomlconf.DecodeMerged(text, s)
 	}
 	s.SetDefaults()
 	return s, err

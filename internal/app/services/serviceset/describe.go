@@ -48,7 +48,7 @@ func (d Description) Open() (backend.Settings, error) {
 		return nil, nil
 	}
 	service := create()
-	if err := tomlconf.Decode([]byte(d.Settings), service); err != nil {
+	if err := tomlconf.DecodeMerged(d.Settings, service); err != nil {
 		return nil, err
 	}
 	service.SetDefaults()

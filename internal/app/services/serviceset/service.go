@@ -215,7 +215,7 @@ func newBuiltin(name, settings string) (backend.Service, error) {
 		return nil, userfile.Mark(fmt.Errorf("no built-in service %q: want one of %s", name, strings.Join(Builtins(), ", ")), ErrConfig)
 	}
 	service := create()
-	if err := tomlconf.Decode([]byte(settings), service); err != nil {
+	if err := tomlconf.DecodeMerged(settings, service); err != nil {
 		return nil, userfile.Mark(fmt.Errorf("settings: %w", err), ErrConfig)
 	}
 	service.SetDefaults()
