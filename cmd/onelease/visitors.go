@@ -182,7 +182,7 @@ func (v visitorsView) text(w io.Writer) {
 		}
 		rows := [][]string{{"BLOCKED", "UNTIL"}}
 		for _, b := range site.Blocked {
-			until := "unblocked"
+			until := "further notice"
 			if b.Until != nil {
 				until = b.Until.Format(time.RFC3339)
 			}

@@ -135,7 +135,7 @@ func (f *File) ExposesSettings() bool {
 // Lacks lists what the operator has to keep besides the backup.
 func (f *File) Lacks() (all []string) {
 	if f.HasKeys() {
-		all = append(all, "the passphrase or identity that opens its keys")
+		all = append(all, "the passphrase, or the --identity-file, that opens its keys")
 	} else if first, _, err := i2p.ParseDestination(f.Backup.Origin.GetDestination()); err == nil {
 		all = append(all, "the key file of "+first.Base32()+", without which nothing can be restored; on a machine of onelease up, --passphrase-file includes it")
 	}

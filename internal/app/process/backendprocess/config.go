@@ -33,7 +33,7 @@ type Config struct {
 	Weight        int              `toml:"weight" default:"1" comment:"relative share of new visitors, 1 to 65535"`
 	Standby       bool             `toml:"standby" default:"false" comment:"take new visitors only while no other backend does"`
 	OneAtATime    []string         `toml:"one-at-a-time" value:"name" example:"backend-1,backend-2" comment:"on Onelease routers: name of each backend that may serve, the preferred first; only one does at a time"`
-	FailoverDelay backend.Duration `toml:"failover-delay" value:"duration" example:"5m" comment:"with one-at-a-time: how long the chosen backend's application may fail, or its restart take, before another is chosen; 0s is 1m"`
+	FailoverDelay backend.Duration `toml:"failover-delay" value:"duration" example:"5m" comment:"with one-at-a-time: how long the chosen backend's application may fail, or its restart take, before another is chosen; at least 20s, and 0s is 1m"`
 	SAM           string           `toml:"sam" value:"host:port" example:"10.0.0.8:7671" comment:"on Onelease routers: host:port for other backends, so that all serve together"`
 	Advertise     string           `toml:"advertise" value:"host:port" example:"10.0.0.8:7671" comment:"host:port at which other backends reach sam, if that differs"`
 	// Hosts are hosts.txt files that resolve host names for the services. Subscriptions are not

@@ -16,7 +16,7 @@ import (
 // inherit them, since they depend on the application.
 type ServingSettings struct {
 	OneAtATime    []string         `toml:"one-at-a-time" value:"name" example:"east,west,north" comment:"with cluster: name of each machine that may serve the site, the preferred first; only one does at a time"`
-	FailoverDelay backend.Duration `toml:"failover-delay" value:"duration" example:"5m" comment:"with one-at-a-time: how long the chosen machine's application may fail, or its restart take, before another is chosen; 0s is 1m"`
+	FailoverDelay backend.Duration `toml:"failover-delay" value:"duration" example:"5m" comment:"with one-at-a-time: how long the chosen machine's application may fail, or its restart take, before another is chosen; at least 20s, and 0s is 1m"`
 	Weight        int              `toml:"weight" default:"1" comment:"with cluster: this machine's relative share of the site's new visitors, up to 65535; 0 means 1"`
 	Standby       bool             `toml:"standby" default:"false" comment:"with cluster: take the site's new visitors only while no other machine does"`
 }
