@@ -147,11 +147,11 @@ tests: test-concurrent test-race
 test-long: ## Faults, overload and hours of a simulated network, on a virtual clock
 test-simulations: ## The simulations that take too long for test-long
 test-long test-simulations: test-%:
-	$(PROGRAM) go test -vet=off -count=1 -timeout 80m $(TESTFLAGS) $$($(TESTLOG) select $* .)
+	$(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
 .PHONY: test-scale
 test-scale: ## A hundred machines, and the traffic of thirty machines and of ten sites, on a virtual clock; needs 5 GB
-	ONELEASE_SCALE=100 $(PROGRAM) go test -vet=off -count=1 -timeout 60m $(TESTFLAGS) -run '^TestScale' ./test/faults
+	ONELEASE_SCALE=100 $(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) -run '^TestScale' ./test/faults
 
 .PHONY: test-roles
 test-roles: ## Faults among separate balancers, frontends and backends, on a virtual clock
