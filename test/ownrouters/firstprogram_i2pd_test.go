@@ -3,6 +3,7 @@ package ownrouters
 import (
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -32,6 +33,9 @@ func TestFirstProgram(t *testing.T) {
 	testkit.Must(edge.MakeIdentity(t.Context()))
 	testkit.Check(t, edge.Learn(infos))
 	testkit.Check(t, edge.Start())
+	testkit.Until(t, "the edge to listen", func() bool { // until then the program would warn
+		return len(testkit.Must(exec.Command("ss", "-Hltn", "src", edge.Addr().String()).Output())) > 0
+	})
 	testkit.Check(t, os.Symlink(edge.Dir(), filepath.Join(m.Dir, "edge")))
 
 	v := behindProxy(port, strings.TrimPrefix(m.Start("bin/hello"), "http://"))
