@@ -158,6 +158,13 @@ func (w *testNetwork) startPrivateSites(edges []*edge, floodfill *javai2p.Router
 			t.Logf("last output of %v:\n%s", s, strings.Join(s.LastWords(40), "\n"))
 		}
 	})
+
+	// The sites must publish nothing before they have their clients. A floodfill can keep such an entry
+	// until it expires, and Java I2P may ask only that one.
+	for _, e := range edges {
+		testkit.Check(t, e.own.Stop())
+		defer func() { testkit.Check(t, e.own.Continue()) }()
+	}
 	testkit.Check(t, s.Launch(exec.Command(w.program, s.args...)))
 	for _, kind := range privateKinds {
 		added := privateSite{kind: kind, hash: hashes[kind]}
