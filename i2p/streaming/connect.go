@@ -111,14 +111,26 @@ func (s *Stack) Listen(port uint16) (net.Listener, error) {
 	return l, nil
 }
 
-// listenerFor returns the listener for streams to a port, or nil.
-func (s *Stack) listenerFor(port uint16) *listener {
+// hasListener reports whether a listener gets the streams to a port.
+func (s *Stack) hasListener(port uint16) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
+	return s.listenerLocked(port) != nil
+}
+
+func (s *Stack) listenerLocked(port uint16) *listener {
 	if l := s.listeners[port]; l != nil {
 		return l
 	}
 	return s.listeners[0]
+}
+
+// enqueue queues a stream at the listener that has its port now, if there is one with room.
+func (s *Stack) enqueue(st *Stream) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	l := s.listenerLocked(st.localPort)
+	return l != nil && l.enqueue(st)
 }
 
 // enqueue queues a stream for Accept, if there is room.
@@ -158,6 +170,13 @@ func (l *listener) SetUnawaited() {
 
 // Close closes the port and resets the streams that were not accepted.
 func (l *listener) Close() error {
+	return l.close(func(*Stream) bool { return false })
+}
+
+// HandOver is like Close, but passes each such stream to the listener that now has its port, if there is one.
+func (l *listener) HandOver() error { return l.close(l.stack.enqueue) }
+
+func (l *listener) close(passOn func(*Stream) bool) error {
 	l.stack.mu.Lock()
 	if l.stack.listeners[l.port] == l {
 		delete(l.stack.listeners, l.port)
@@ -173,7 +192,9 @@ func (l *listener) Close() error {
 	l.notEmpty.Broadcast()
 	l.mu.Unlock()
 	for waiting.len() > 0 { // outside l.mu: a stream's lock is acquired before a listener's
-		waiting.pop().Reset()
+		if st := waiting.pop(); !passOn(st) {
+			st.Reset()
+		}
 	}
 	return nil
 }
@@ -192,8 +213,8 @@ func (s *Stack) receiveSync(p *Packet, in *Inbound) bool {
 		s.counters.unsigned.Add(1) // signed for another Destination
 		return false
 	}
-	l := s.listenerFor(in.ToPort)
-	if l == nil && !s.resets.Allow(time.Now(), rate.PerSecond(resetRate, time.Second)) {
+	isOpen := s.hasListener(in.ToPort)
+	if !isOpen && !s.resets.Allow(time.Now(), rate.PerSecond(resetRate, time.Second)) {
 		s.counters.refused.Add(1)
 		return false
 	}
@@ -207,12 +228,12 @@ func (s *Stack) receiveSync(p *Packet, in *Inbound) bool {
 		st.retransmitReply()
 		return true
 	}
-	if l == nil {
+	if !isOpen {
 		s.logClosedPort(in.ToPort)
 		s.refuse(remote, p, in)
 		return false
 	}
-	s.acceptSYN(l, remote, p, in)
+	s.acceptSYN(remote, p, in)
 	return true
 }
 
@@ -238,7 +259,7 @@ func (s *Stack) logClosedPort(port uint16) {
 
 // acceptSYN creates the stream for a SYN, or refuses it. While no signer is available it does
 // neither, and the peer retransmits its SYN.
-func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
+func (s *Stack) acceptSYN(remote *Remote, p *Packet, in *Inbound) {
 	origin, err := s.cfg.Current()
 	if err != nil {
 		s.cfg.Logger.Debug("cannot answer stream yet", "peer", remote.Hash, "err", err)
@@ -266,7 +287,7 @@ func (s *Stack) acceptSYN(l *listener, remote *Remote, p *Packet, in *Inbound) {
 	st.mu.Lock()
 	defer st.unlock(nil)
 	switch admitted, isNew := s.admit(st); {
-	case admitted && isNew && l.enqueue(st):
+	case admitted && isNew && s.enqueue(st):
 	case !isNew: // the same SYN arrived through two routers concurrently
 		return
 	default:

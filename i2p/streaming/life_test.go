@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // bubble runs a test with two Stacks, a and b, in virtual time. A path of the public profile joins them.
@@ -186,6 +188,28 @@ func TestListener(t *testing.T) {
 			reopened.Close()
 		}
 	})
+}
+
+func TestListenerHandsOver(t *testing.T) {
+	for _, test := range []struct {
+		from, to   uint16
+		wantPassed bool
+	}{{80, 0, true}, {0, 80, true}, {0, 81, false}} {
+		bubble(t, Config{}, func(t *testing.T, _ *wire, a, b *end) {
+			old := testkit.Must(b.Listen(test.from))
+			waiting := testkit.Must(a.Dial(t.Context(), b.remote, 7, 80))
+			next := testkit.Must(b.Listen(test.to))
+			testkit.Check(t, old.(*listener).HandOver())
+			go func() {
+				if conn, err := next.Accept(); err == nil {
+					conn.Write([]byte("x"))
+				}
+			}()
+			if _, err := waiting.Read(make([]byte, 1)); (err == nil) != test.wantPassed {
+				t.Errorf("port %d replaces %d: reading from port 80: %v, want success = %v", test.to, test.from, err, test.wantPassed)
+			}
+		})
+	}
 }
 
 // TestIdleTimeout checks that an idle stream sends keep-alives and is reset if they are not

@@ -36,6 +36,15 @@ func (t *portTable) listenLocked(port uint16) error {
 	return nil
 }
 
+// handOver closes a port of the Node. Its waiting streams go to the port that replaces it, as from 80 to 0.
+func handOver(ln net.Listener) {
+	if streams, ok := ln.(interface{ HandOver() error }); ok {
+		_ = streams.HandOver() // the Node may have closed it
+		return
+	}
+	ln.Close()
+}
+
 // deliver passes a stream to the service that has its port, which may change while the stream waits.
 func (t *portTable) deliver(conn net.Conn, port uint16) {
 	if local, ok := conn.LocalAddr().(*i2p.Addr); ok && port == 0 {

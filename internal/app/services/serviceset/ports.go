@@ -157,7 +157,7 @@ func (t *portTable) settleLocked() (err error) {
 	for port, ln := range t.listeners {
 		if t.activeLocked(port) == nil {
 			delete(t.listeners, port)
-			ln.Close()
+			handOver(ln)
 		}
 	}
 	close(t.changed)
