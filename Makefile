@@ -20,16 +20,19 @@ CI_STAGES := quick privileged promises concurrent edges changes
 CI_BACKGROUND_STAGE := long
 I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
 
-# The release check runs three lanes concurrently. The stages of the first one need the processor.
-BUSY_LANE := race whole all-changes page samclients
-# Those of the other two mostly wait for clocks.
-MACHINES_LANE := longrun edge-units units
-ROUTERS_LANE := i2pd-clients i2pd-own i2pd-machines i2pd-protocols upgrade released-pages
-# These do not depend on real time, and take the processor time that the lanes leave.
-BACKGROUND_STAGES := scale simulations cross
-# This one measures time, so it runs alone.
-LAST_STAGE := i2pd-restarts
-RELEASE_STAGES := $(BUSY_LANE) $(MACHINES_LANE) $(ROUTERS_LANE) $(BACKGROUND_STAGES) $(LAST_STAGE)
+# The release check has three phases. Each runs its lanes concurrently, and a lane its stages one at a time.
+# The tests of this lane run whole clusters in one process, which networks of real routers would starve.
+BUSY_LANE := race whole page samclients
+LONGRUN_LANE := longrun
+# The lanes of the second phase mostly wait for clocks.
+CHANGES_LANE := all-changes upgrade
+UNITS_LANE := edge-units units i2pd-protocols released-pages
+ROUTERS_LANE := i2pd-own i2pd-machines i2pd-clients
+# The third phase measures time.
+LAST_LANE := i2pd-restarts
+# These do not depend on real time, and take the processor time that the first two phases leave.
+BACKGROUND_LANE := simulations scale cross
+RELEASE_STAGES := $(BUSY_LANE) $(LONGRUN_LANE) $(CHANGES_LANE) $(UNITS_LANE) $(ROUTERS_LANE) $(LAST_LANE) $(BACKGROUND_LANE)
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
 STAGES := $(RELEASE_STAGES)
@@ -87,11 +90,13 @@ test-ci: ## The tests of .ci/run, which every change must pass; needs root
 	nice -n 19 .ci/stages $(CI_BACKGROUND_STAGE) & status=0; .ci/stages $(CI_STAGES) || status=1; wait $$! && exit $$status
 test-release: ## The slower tests that a release must pass; STAGES=race selects one stage; needs root
 	.ci/install release
-	nice -n 19 .ci/lanes '$(call selected,$(BACKGROUND_STAGES))' & status=0; \
-	.ci/lanes '$(call selected,$(BUSY_LANE))' '$(call selected,$(MACHINES_LANE))' '$(call selected,$(ROUTERS_LANE))' || status=1; \
+	nice -n 19 $(call lanes,BACKGROUND) & status=0; \
+	$(call lanes,BUSY LONGRUN) || status=1; \
+	$(call lanes,CHANGES UNITS ROUTERS) || status=1; \
 	wait $$! || status=1; \
-	.ci/lanes '$(call selected,$(LAST_STAGE)) $(filter-out $(RELEASE_STAGES),$(STAGES))' && exit $$status
-selected = $(filter $(STAGES),$(1))
+	$(call lanes,LAST) || status=1; \
+	.ci/lanes '$(filter-out $(RELEASE_STAGES),$(STAGES))' && exit $$status
+lanes = .ci/lanes $(foreach lane,$(1),'$(filter $(STAGES),$($(lane)_LANE))')
 test-other-modes: ## The stages of I2CP routers and separate processes, for a release that changes their code; needs root
 	$(MAKE) test-release STAGES='$(OTHER_MODE_STAGES)'
 test-upgrade: soak-upgrade
@@ -134,13 +139,16 @@ test-whole: ## The tests that -short skips or shortens, without the race detecto
 	$(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole . | sed 's| ./test/samconform||')
 	$(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) -run "^($$($(TESTLOG) names whole))$$" ./test/samconform
 
+# With the race detector each of these needs both cores, or its nodes take each other for lost.
+ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle samconform)
+
 .PHONY: test-race tests
 test-race: ## The tests with the race detector that test-concurrent leaves out; needs a C compiler, and root for some
 	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
 		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$" $(CONCURRENT)
 	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
-		$$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes ./test/samconform)")
-	$(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
+		$$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes $(ALONE_WITH_RACE))")
+	$(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
 tests: test-concurrent test-race
 
 .PHONY: test-long test-simulations
