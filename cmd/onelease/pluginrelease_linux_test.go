@@ -92,6 +92,22 @@ func TestReturnToACopyAfterARollback(t *testing.T) {
 	awaitStatus(t, w.dir, "up is ready", "data.before-damage")
 }
 
+func TestBackupNamesARolledBackPlugin(t *testing.T) {
+	skipDeployments(t)
+	w, path := sitesOnStockRouters(t), scriptPlugin(t, "notes", writesNote)
+	w.follow(siteTable("blog", page(t, "blog")) + w.notesSite(path, ""))
+	w.awaitPage("app", "", "first")
+	backUp := func() string { return do(t, "backup", filepath.Join(t.TempDir(), "backup"), "--dir", w.dir) }
+
+	testkit.Check(t, os.Rename(scriptPlugin(t, "notes", ""), path))
+	do(t, "plugin", "reload", "notes", "--dir", w.dir)
+	if out := backUp(); strings.Contains(out, "the running version") {
+		t.Errorf("the backup has the running version, but printed:\n%s", out)
+	}
+	do(t, "plugin", "rollback", "notes", "--dir", w.dir)
+	wantInOutput(t, backUp(), "the running version of plugin notes")
+}
+
 func TestRollbackEndsATrial(t *testing.T) {
 	skipDeployments(t)
 	w, dir := startNotes(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
+	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -102,7 +103,26 @@ func (f *File) addSites(ctx context.Context, client rollout.Client, machine depl
 	f.Revision = rollout.Revision{Number: machine.Record.LastNumber + 1, Digest: digest}
 	f.Manifest = &bundle.Manifest
 	f.objects = func(w io.Writer) error { return bundle.Send(w, bundle.Objects()) }
+	f.noteOtherVersions(ctx, client.Control)
 	return nil
+}
+
+// noteOtherVersions names each plugin that does not run its configured program, as after a rollback.
+func (f *File) noteOtherVersions(ctx context.Context, control string) {
+	status, _ := upprocess.Ask(ctx, control) // the backup is worth having without this note
+	services := status.Backend.Services
+	for _, other := range status.Sites[min(1, len(status.Sites)):] {
+		services = append(services, other.Backend.Services...)
+	}
+	for _, s := range services {
+		if len(s.Instances) == 0 || s.Instances[0].SHA256 == "" {
+			continue
+		}
+		isRunning := func(p revision.Part) bool { return strings.EqualFold(p.Digest.String(), s.Instances[0].SHA256) }
+		if !slices.ContainsFunc(f.Manifest.Parts, isRunning) {
+			f.Omitted = append(f.Omitted, "the running version of plugin "+s.Name+": a restore starts the configured program; after a rollback, put the old one back, and repeat the backup")
+		}
+	}
 }
 
 func (f *File) noteOmissions(ownSites []string) {
