@@ -137,7 +137,7 @@ func readTunnels(dir string) ([]tunnelconf.Tunnel, error) {
 
 // withoutI2CP lists the checks that doctor can make only through an I2CP port, for an Onelease router.
 func (r *run) withoutI2CP(target string, hasDestinations bool) (results []Result) {
-	const instead = "not checked for this kind of router: once the site runs, onelease status reports "
+	const instead = "not checked for this kind of router: for a running site, onelease status reports "
 	results = unknown(checkTunnels, target, instead+"whether it builds tunnels")
 	if !hasDestinations || len(r.cfg.Routers) > 0 {
 		return results

@@ -77,6 +77,7 @@ func TestFileTimeInETag(t *testing.T) {
 		`"65920080-6"`:                           1, // nginx
 		`"29cd-60dd710212000"`:                   1, // Apache
 		`W/"6-18cc251f400"`:                      1, // Express
+		`"1704067200.25-44-123456789"`:           1, // Flask
 		`"1-29cd"`:                               0, // a store that resets all times
 		`"65920080-8f1c-4b6e-9d3a-0242ac120002"`: 0,
 		`"659200808f00b204e9800998ecf8427e-2"`:   0,

@@ -106,17 +106,17 @@ func (r *run) examineResponses(ctx context.Context, name string, s proxy.Service
 	err := r.visit(ctx, s, func(v *visitor) {
 		home = v.fetch(ctx, "/")
 		if home.status == 0 || (home.status >= http.StatusBadGateway && home.status <= http.StatusGatewayTimeout) {
-			results = faultResult("target-down", name, fmt.Sprintf("%s gives no valid response (status %d)", s.Target, home.status))
+			results = faultResult("target-down", name, fmt.Sprintf("%s gives no valid response (visitors get status %d)", s.Target, home.status))
 			return
 		}
 		stable = home.sameAs(v.fetch(ctx, "/"), "")
 		missing := v.fetch(ctx, missingPath)
 		results = append(v.findStatusPages(ctx, name, missing), r.findNames(ctx, v, name, home, missing)...)
+		results = append(results, findFileTime(name, home, v.fetch(ctx, "/index.html"))...)
 	})
 	if err != nil && results == nil {
 		return unknown(checkService, name, err.Error())
 	}
-	results = append(results, findFileTime(name, home)...)
 	if stable {
 		results = append(results, r.findVirtualHosts(ctx, name, s, home)...)
 	} else if results == nil {
