@@ -81,7 +81,7 @@ func (w *upWorld) up(args ...string) (*process, upView) {
 func (w *upWorld) get(b32, path string) (string, error) { return getAs(w.visitor, b32, path) }
 
 func getAs(visitor *embedded.Remote, b32, path string) (string, error) {
-	client := http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
+	client := http.Client{Timeout: testkit.HangLimit, Transport: &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}}
 	response, err := client.Get("http://" + b32 + path)
 	if err != nil {
 		return "", err

@@ -173,25 +173,33 @@ func TestCluster(t *testing.T) {
 		t.Errorf("LeaseSet sequence number = %d, want more than the stored %d", after, before)
 	}
 
-	clientOf := func(name string) clusterpb.ClusterClient {
-		creds, err := pki.NewReloader(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
+	// askAs repeats a request until it succeeds, since a busy computer can cause an election.
+	askAs := func(name string, request func(clusterpb.ClusterClient) error) {
+		creds := testkit.Must(pki.NewReloader(filepath.Join(dir, name)))
+		testkit.Until(t, "the leader to respond to "+name, func() bool {
+			leader := local.Leader()
+			if leader == nil {
+				return false
+			}
+			conn := testkit.Must(dialer.Dialer{Dial: local.Dial, TLS: pki.ClientTLS(creds, pki.Balancer, "")}.Connect(leader.Address()))
+			defer conn.Close()
+			return request(clusterpb.NewClusterClient(conn)) == nil
+		})
+	}
+	askAs("guest-sam-1", func(c clusterpb.ClusterClient) error {
+		reply, err := c.Members(t.Context(), &clusterpb.MembersRequest{})
+		if err == nil && len(reply.GetMembers()) != 3 {
+			t.Errorf("Members as a guest = %v, want 3 members", reply)
 		}
-		conn, err := dialer.Dialer{Dial: local.Dial, TLS: pki.ClientTLS(creds, pki.Balancer, "")}.Connect(local.Leader().Address())
-		if err != nil {
-			t.Fatal(err)
+		return err
+	})
+	askAs("operator-alice", func(c clusterpb.ClusterClient) error {
+		reply, err := c.GetPolicy(t.Context(), &clusterpb.GetPolicyRequest{})
+		if got := reply.GetPolicy().GetOwnLifeMs(); err == nil && got != 80_000 {
+			t.Errorf("GetPolicy as an operator: OwnLifeMs = %d, want 80000", got)
 		}
-		t.Cleanup(func() { conn.Close() })
-		return clusterpb.NewClusterClient(conn)
-	}
-	if reply, err := clientOf("guest-sam-1").Members(t.Context(), &clusterpb.MembersRequest{}); err != nil || len(reply.GetMembers()) != 3 {
-		t.Errorf("Members as a guest = %v, %v; want 3 members", reply, err)
-	}
-	reply, err := clientOf("operator-alice").GetPolicy(t.Context(), &clusterpb.GetPolicyRequest{})
-	if got := reply.GetPolicy().GetOwnLifeMs(); err != nil || got != 80_000 {
-		t.Errorf("GetPolicy as an operator: OwnLifeMs = %d, %v; want 80000", got, err)
-	}
+		return err
+	})
 }
 
 // TestBackup checks that a released backup restores its cluster.
