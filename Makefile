@@ -142,12 +142,13 @@ test-whole: ## The tests that -short skips or shortens, without the race detecto
 # With the race detector each of these needs both cores, or its nodes take each other for lost.
 ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle samconform)
 
+# test/node takes long, so it starts first.
 .PHONY: test-race tests
 test-race: ## The tests with the race detector that test-concurrent leaves out; needs a C compiler, and root for some
 	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
 		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$" $(CONCURRENT)
 	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
-		$$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes $(ALONE_WITH_RACE))")
+		./test/node $$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes $(ALONE_WITH_RACE))")
 	$(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
 tests: test-concurrent test-race
 
