@@ -137,7 +137,7 @@ func (x *interopFixture) checkGone(t *testing.T) {
 	fmt.Fprintln(theirs, "request")
 	ours := <-x.conns
 	defer ours.Close()
-	_ = ours.SetDeadline(time.Now().Add(time.Minute))
+	_ = ours.SetDeadline(time.Now().Add(90 * time.Second)) // a peer that has closed its side may be silent for a minute
 	wrote := make(chan error, 1)
 	go func() {
 		for {
