@@ -13,7 +13,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
