@@ -190,6 +190,7 @@ func TestSharedOwnership(t *testing.T) {
 		{"it resigns, but nobody can serve", []event{resigned, failing("m2", "m3")}, Result{DeclineResignation, ""}},
 		{"it has restarted", []event{restarted}, Result{ReplaceRestarted, "m2"}},
 		{"a backup was restored", []event{restored}, Result{Reappoint, "m1"}},
+		{"the restore has detached its frontends", []event{restored, noRouter}, Result{Reappoint, "m1"}},
 		{"it is drained, and passes visitors on", []event{drained}, Result{Keep, ""}},
 		{"it is drained, and serves alone", []event{drained, func(s *scene) { s.m1.SharesVisitors = false }}, Result{ReplaceDrained, "m2"}},
 		{"one-at-a-time was disabled", []event{func(s *scene) { s.Exclusive = true }}, Result{Reappoint, "m1"}},

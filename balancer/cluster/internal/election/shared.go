@@ -31,10 +31,11 @@ func (e *Election) decideShared() Result {
 }
 
 // renewShared decides on an owner that does not hold its ownership. After a restore it has the newest
-// sessions; after a restart the others have them.
+// sessions; after a restart the others have them. A restore also detaches all frontends briefly, so the
+// owner's health is left to UnfitTimeout.
 func (e *Election) renewShared(owner *Candidate) Result {
 	inService := !owner.Stopping && e.Objection(owner) == ""
-	if inService && owner.HasSessions && owner.CanServe() {
+	if inService && owner.HasSessions {
 		return appoint(owner, Reappoint)
 	}
 	return appoint(e.Best(), ReplaceRestarted)
