@@ -218,8 +218,13 @@ func TestMemoryIsLimited(t *testing.T) {
 
 func TestStreamsAreLimited(t *testing.T) {
 	r := start(t, Config{Path: program(t, "good"), Limits: Limits{Streams: 5}}, fast)
+	datagrams := r.packets()
+	testkit.Until(t, "the datagram port to take one slot", func() bool {
+		datagrams.in <- []byte("echo")
+		return len(datagrams.out) > 0
+	})
 	var open []io.Closer
-	for range 4 { // the datagram port takes the fifth slot
+	for range 4 {
 		c := r.node.await(t, echoPort)
 		echo(t, c, "one of four")
 		open = append(open, c)
