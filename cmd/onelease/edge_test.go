@@ -140,6 +140,22 @@ func TestDoctorFindsTheRunningEdges(t *testing.T) {
 	}
 }
 
+func TestDoctorNamesAnEdgeThatItCannotFind(t *testing.T) {
+	t.Parallel()
+	dir, edge, moved := t.TempDir(), idleEdge(t, "XR"), filepath.Join(t.TempDir(), "moved")
+	start(t, "up", "--dir", dir, "--echo", "--router", "a="+edge)
+	awaitStatus(t, dir, "systemctl start i2pd")
+	testkit.Check(t, os.Rename(edge, moved))
+	out := try(t, "", "doctor", "--quick", "--dir", dir).stdout
+	if want := "?     edge " + edge; !strings.Contains(out, want) || !strings.Contains(out, "--router NAME=DIR") {
+		t.Errorf("doctor printed:\n%s\nwant %q, and the advice --router", out, want)
+	}
+	out = try(t, "", "doctor", "--quick", "--dir", dir, "--router", "a="+moved).stdout
+	if !strings.Contains(out, "edge "+moved) || strings.Contains(out, "cannot find it") {
+		t.Errorf("doctor printed:\n%s\nwant the checks of %s", out, moved)
+	}
+}
+
 // An edgeWorld is a private network on the loopback, with two modelled edges.
 type edgeWorld struct {
 	*testing.T

@@ -42,6 +42,8 @@ type Config struct {
 	Access []string
 	// Edges are the i2pd routers behind which Onelease routers run.
 	Edges []Edge
+	// UnreachableEdges are the directories of further edges, which a running process uses but doctor cannot open.
+	UnreachableEdges []string
 	// Services are the services to examine.
 	Services []Service
 	// Listeners are ports that the setup opens.

@@ -32,6 +32,11 @@ func (r *run) edges() {
 		}
 		r.start(checkTunnels, e.Dir, func(context.Context) []Result { return r.withoutI2CP(e.Dir, len(destinations) > 0) })
 	}
+	for _, dir := range r.cfg.UnreachableEdges {
+		r.start(checkEdge, dir, func(context.Context) []Result {
+			return unknown(checkEdge, dir, "the running process uses this directory, but doctor cannot find it: run doctor as the same user, or give the edge's path with --router NAME=DIR")
+		})
+	}
 }
 
 func (r *run) edge(ctx context.Context, e Edge) (results []Result) {

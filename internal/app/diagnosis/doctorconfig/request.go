@@ -99,8 +99,10 @@ func (f *Request) addEdges(ctx context.Context, cfg *doctor.Config) {
 	// Other roles and earlier releases lack this request, and other checks report a process that does not respond.
 	edges, _ := upprocess.AskEdges(ctx, cmp.Or(f.control, backendprocess.ControlPath(dir)))
 	for _, edge := range edges {
-		if userfile.Exists(edge.Dir) { // a process in a container has other paths
+		if userfile.Exists(edge.Dir) {
 			cfg.Edges = append(cfg.Edges, doctor.Edge(edge))
+		} else { // no fault, since a process in a container has other paths
+			cfg.UnreachableEdges = append(cfg.UnreachableEdges, edge.Dir)
 		}
 	}
 }
