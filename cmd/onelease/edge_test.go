@@ -31,6 +31,7 @@ func TestEdgeSettingsRefused(t *testing.T) {
 	const up, frontend = "up --dir NEW --echo ", "frontend --dir NEW --sam 127.0.0.1:1 "
 	for command, want := range map[string]string{
 		up + "--router a=FLOODFILL":                                        "floodfill = false",
+		up + "--router a=NEW/mistyped":                                     "name i2pd's data directory",
 		up + "--router a=NEW/":                                             "name i2pd's data directory",
 		up + "--router a=NEW/ --router b=NEW/b/":                           "name i2pd's data directory",
 		up + "--router a=GOOD --router b=NEW/ --router c=NEW/":             "routers b and c have the same edge",

@@ -26,6 +26,16 @@ func ParseEdge(text string) (name, dir string, ok bool) {
 	return name, dir, dir != Inside && ((err == nil && info.IsDir()) || strings.HasSuffix(dir, "/"))
 }
 
+// OpenInsteadOfEdge is like Open, for a command that also accepts an edge. Its --router takes any missing path
+// for an access file, although the operator has more likely mistyped i2pd's directory.
+func (r *Own) OpenInsteadOfEdge() (onelease.Router, error) {
+	opened, err := r.Open()
+	if errors.Is(err, os.ErrNotExist) {
+		err = fmt.Errorf("%w; for an edge, name i2pd's data directory, such as /var/lib/i2pd", err)
+	}
+	return opened, err
+}
+
 // SetEdge stores the values of the keys edge and edge-address in c, which must already contain the
 // router's other settings. It reads the edge's directory, and refuses conflicting settings and an
 // unsuitable edge. On error, it also returns the name of the invalid key.
