@@ -88,6 +88,24 @@ func TestFileTimeInETag(t *testing.T) {
 	}
 }
 
+// TestFileTimeBehindARedirect covers a server that redirects / to its index file.
+func TestFileTimeBehindARedirect(t *testing.T) {
+	report := withService(t, answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+		switch r.URL.Path {
+		case "/":
+			w.Header().Set("Location", "/index.html")
+			return respond(w, http.StatusFound, "")
+		case "/index.html":
+			w.Header().Set("Etag", `"65920080-6"`)
+			return respond(w, http.StatusOK, "home")
+		}
+		return false
+	}))
+	if report.Warned != 1 {
+		t.Errorf("results = %+v, want a warning of the ETag of /index.html", report.Results)
+	}
+}
+
 func listeningAt(addr string) func(string, uint16) ([]netip.Addr, error) {
 	return func(string, uint16) ([]netip.Addr, error) { return []netip.Addr{netip.MustParseAddr(addr)}, nil }
 }
