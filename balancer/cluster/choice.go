@@ -114,6 +114,10 @@ func (o *owners) mayServe(name string) bool {
 	return !e.Choice.Exclusive() || (c != nil && e.Objection(c) == "")
 }
 
+// listTimeout is how long Choose waits for one-at-a-time to list a backend. A new list reaches the leader with
+// the backends' next heartbeats, which may be after onelease apply or reload has returned.
+const listTimeout = 5 * time.Second
+
 // Choose implements nodepb.NodesServer. It returns once the backend has been appointed.
 func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*nodepb.ChooseReply, error) {
 	d, err := s.node.lookupAsLeader(ctx, r.GetDestination())
@@ -126,8 +130,9 @@ func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*node
 
 	name := r.GetBackend()
 	defer d.owners.withdrawRequest(name)
+	listDeadline := time.Now().Add(listTimeout)
 	for {
-		reply, err := d.owners.request(name)
+		reply, err := d.owners.request(name, listDeadline)
 		if err != nil || reply != nil {
 			return reply, err
 		}
@@ -138,8 +143,8 @@ func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*node
 }
 
 // request makes the election prefer a backend to all others, if it can be chosen. The reply is nil until
-// the backend has been appointed.
-func (o *owners) request(name string) (*nodepb.ChooseReply, error) {
+// the backend has been appointed. A backend that one-at-a-time does not list is refused only after listDeadline.
+func (o *owners) request(name string, listDeadline time.Time) (*nodepb.ChooseReply, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	e := o.factsLocked(o.dest.ownership(), time.Now())
@@ -157,6 +162,10 @@ func (o *owners) request(name string) (*nodepb.ChooseReply, error) {
 		objection = "the backend is stopping"
 	case name == e.Choice.Chosen && name == e.Owner && e.Exclusive:
 		return &nodepb.ChooseReply{ServiceError: l.health.GetServiceError()}, nil
+	case !e.IsListed(name) && e.Now.Before(listDeadline):
+		return nil, nil
+	case !e.IsListed(name) && slices.Contains(l.health.GetPreference(), name):
+		objection = "the cluster's one-at-a-time does not list it yet, although its own does: see docs/applications.md#change-the-list"
 	default:
 		objection = cmp.Or(e.Objection(e.Find(name)), l.health.GetRoutersError())
 	}

@@ -134,6 +134,24 @@ func TestOneAtATimeInPartition(t *testing.T) {
 	})
 }
 
+// TestChoiceFollowsANewList chooses a backend before the leader has received the list that adds it.
+func TestChoiceFollowsANewList(t *testing.T) {
+	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {
+		r := w.newReferee()
+		w.addExclusiveBackend(r, "w1", true, "w1")
+		w.addExclusiveBackend(r, "w2", true, "w1")
+		longer := []string{"w1", "w2"}
+
+		w.Backends["w2"].SetOneAtATime(longer, 0)
+		w.expectRefusal(w.choose("w2"), "does not list it yet")
+		w.awaitChosen("w1", 0)
+
+		w.Backends["w1"].SetOneAtATime(longer, 0)
+		ct.Check(w.choose("w2"))
+		w.awaitChosen("w2", time.Second)
+	})
+}
+
 // TestChoiceMoves checks what moves the choice, and what does not.
 func TestChoiceMoves(t *testing.T) {
 	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {

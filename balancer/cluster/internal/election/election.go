@@ -174,7 +174,7 @@ func (e *Election) Objection(c *Candidate) string {
 		return ""
 	case !c.TakesPermits:
 		return "the backend runs an earlier release"
-	case !e.isListed(c.Name):
+	case !e.IsListed(c.Name):
 		return "one-at-a-time does not list it"
 	}
 	return ""

@@ -31,7 +31,7 @@ func (e *Election) decideExclusive() Result {
 		return e.chooseFirst()
 	case slices.Contains(e.Drained, name):
 		return appoint(e.Best(), ReplaceDrained)
-	case !e.isListed(name):
+	case !e.IsListed(name):
 		return appoint(e.Best(), ReplaceUnlisted)
 	case chosen == nil || chosen.Stopping:
 		return e.decideAbsence(chosen != nil)

@@ -6,7 +6,8 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-func (e *Election) isListed(name string) bool {
+// IsListed reports whether the stored one-at-a-time names a backend.
+func (e *Election) IsListed(name string) bool {
 	if len(e.Choice.Machines) == 0 {
 		return name == e.Choice.Chosen
 	}
