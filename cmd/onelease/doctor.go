@@ -73,7 +73,7 @@ func doctorCommand() *cobra.Command {
 	flags.StringVar(&f.dir, "dir", "", "the `directory` of a node, of onelease up, or of onelease router")
 	flags.StringArrayVar(&f.balancers, "balancer", nil, "`host:port` of a balancer, instead of those in --dir; repeatable")
 	flags.StringArrayVar(&f.keys, "keys", nil, "a Destination's private key `file`; repeatable")
-	flags.StringArrayVar(&f.routers, "router", nil, "`name=dir` of an i2pd edge; or NAME=HOST:PORT,ROLE, a router's I2CP with member, publisher or refuge, also inverted or auto; or NAME=FILE, an access file; repeatable")
+	flags.StringArrayVar(&f.routers, "router", nil, "name=dir of an i2pd edge; or `name=host:port,role`, a router's I2CP with member, publisher or refuge, also inverted or auto; or name=file, an access file; repeatable")
 	f.edgeAddress.add(cmd)
 	flags.StringArrayVar(&f.consoles, "console", nil, "`host:port` of an i2pd's webconsole on this machine; repeatable")
 	flags.StringVar(&f.file, "config", "", "TOML `file` whose name starts with its role, such as frontend.toml; otherwise one for onelease sam")

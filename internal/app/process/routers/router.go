@@ -39,6 +39,9 @@ type Router struct {
 	PasswordFile string `toml:"password-file" value:"file" example:"/etc/onelease/i2cp-password" comment:"file with that user's password, mode 0600"`
 }
 
+// edgeHint ends an error for a flag value that may have been meant as an edge.
+const edgeHint = "or for an edge, NAME=DIR with the existing data directory of an i2pd"
+
 // Parse parses a flag value: "NAME=HOST:PORT", optionally followed by comma-separated roles and the
 // router's handling of i2cp.dontPublishLeaseSet.
 func Parse(text string) (Router, error) {
@@ -47,7 +50,10 @@ func Parse(text string) (Router, error) {
 	var ok bool
 	r.Name, r.Address, ok = strings.Cut(words[0], "=")
 	if !ok {
-		return r, fmt.Errorf("router %q: want NAME=HOST:PORT, such as a=127.0.0.1:7654, and after commas %s, %s or %s", text, Member, Publisher, Refuge)
+		return r, fmt.Errorf("router %q: want NAME=HOST:PORT, such as a=127.0.0.1:7654, and after commas %s, %s or %s; %s", text, Member, Publisher, Refuge, edgeHint)
+	}
+	if !strings.Contains(r.Address, ":") {
+		return r, fmt.Errorf("router %q: address %q: want host:port of its I2CP, such as 127.0.0.1:7654; %s", r.Name, r.Address, edgeHint)
 	}
 	for _, word := range words[1:] {
 		switch word {
