@@ -259,6 +259,7 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (er
 		return err
 	}
 	fmt.Fprintf(out, restoredFormat, backup.Node, created)
+	fmt.Fprintf(out, "The restored machine is named %s.\n", r.Name)
 	if r.NewCA {
 		fmt.Fprintln(out, "The backup lacks the cluster's CA, so there is a new one: all other nodes must join again.")
 	}

@@ -98,7 +98,8 @@ func TestRestoreLiveCopies(t *testing.T) {
 	west.lose()
 
 	restored := newUpMachine(t, edgeTable("edge", w.a), "")
-	do(t, "restore", backup, "--dir", restored.dir, "--passphrase-file", passphrase, "--address", restored.address, "--name", "west")
+	out := do(t, "restore", backup, "--dir", restored.dir, "--passphrase-file", passphrase, "--address", restored.address, "--name", "west")
+	wantInOutput(t, out, "The restored machine is named west.")
 	for _, name := range []string{"shop", "wiki"} {
 		data := filepath.Join(restored.dir, "sites", name, "services/notes/data")
 		testkit.Check(t, os.MkdirAll(data, 0o755))
