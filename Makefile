@@ -21,10 +21,11 @@ CI_BACKGROUND_STAGE := long
 I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
 
 # The release check has three phases. Each runs its lanes concurrently, and a lane its stages one at a time.
-# The tests of this lane run whole clusters in one process, which networks of real routers would starve.
-BUSY_LANE := race whole page samclients
+# The race detector slows the tests of whole clusters so much that further networks of real routers would starve them.
+RACE_LANE := race
 LONGRUN_LANE := longrun
 # The lanes of the second phase mostly wait for clocks.
+WHOLE_LANE := whole page samclients
 CHANGES_LANE := all-changes upgrade
 UNITS_LANE := edge-units units i2pd-protocols released-pages
 ROUTERS_LANE := i2pd-own i2pd-machines i2pd-clients
@@ -32,7 +33,7 @@ ROUTERS_LANE := i2pd-own i2pd-machines i2pd-clients
 LAST_LANE := i2pd-restarts
 # These do not depend on real time, and take the processor time that the first two phases leave.
 BACKGROUND_LANE := simulations scale cross
-RELEASE_STAGES := $(BUSY_LANE) $(LONGRUN_LANE) $(CHANGES_LANE) $(UNITS_LANE) $(ROUTERS_LANE) $(LAST_LANE) $(BACKGROUND_LANE)
+RELEASE_STAGES := $(RACE_LANE) $(LONGRUN_LANE) $(WHOLE_LANE) $(CHANGES_LANE) $(UNITS_LANE) $(ROUTERS_LANE) $(LAST_LANE) $(BACKGROUND_LANE)
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
 STAGES := $(RELEASE_STAGES)
@@ -91,8 +92,8 @@ test-ci: ## The tests of .ci/run, which every change must pass; needs root
 test-release: ## The slower tests that a release must pass; STAGES=race selects one stage; needs root
 	.ci/install release
 	nice -n 19 $(call lanes,BACKGROUND) & status=0; \
-	$(call lanes,BUSY LONGRUN) || status=1; \
-	$(call lanes,CHANGES UNITS ROUTERS) || status=1; \
+	$(call lanes,RACE LONGRUN) || status=1; \
+	$(call lanes,WHOLE CHANGES UNITS ROUTERS) || status=1; \
 	wait $$! || status=1; \
 	$(call lanes,LAST) || status=1; \
 	.ci/lanes '$(filter-out $(RELEASE_STAGES),$(STAGES))' && exit $$status
