@@ -77,10 +77,22 @@ tidy() {
 	rm -rf "$tmp"
 }
 
-# outside LIMIT VERSION...: makes a package of each version, and boots. LIMIT is in seconds.
+# build_package VERSION[@COMMIT] builds the work tree, or that commit.
+build_package() {
+	local version=${1%@*} commit=test tree=$here/.. deb
+	if [[ $1 = *@* ]]; then
+		commit=${1#*@} tree=$tmp/release-$version
+		mkdir "$tree"
+		git -C "$here/.." archive "$commit" | tar -x -C "$tree" || fail "commit $commit is missing: fetch the whole history"
+	fi
+	deb=$(VERSION=$version COMMIT=$commit SOURCE_DATE_EPOCH=1767225600 COMPRESSION=none DIST=$tmp/dist nice "$tree/packaging/build.sh")
+	mv "$deb" "$tmp/packages/$version.deb"
+}
+
+# outside LIMIT VERSION...: makes a package of each version, and boots. LIMIT is in seconds, and excludes the builds.
 # A script with several machines sets "first" to the step that boots them.
 outside() {
-	local limit=$1 version deb
+	local limit=$1 version
 	shift
 	[ "$(id -u)" = 0 ] || fail "it needs root, for namespaces"
 	tmp=$(mktemp -d)
@@ -93,10 +105,7 @@ outside() {
 	mkdir "$group"
 	chmod 755 "$tmp"
 	mkdir "$tmp/root" "$tmp/result" "$tmp/packages"
-	for version in "$@"; do
-		deb=$(VERSION=$version COMMIT=test SOURCE_DATE_EPOCH=1767225600 COMPRESSION=none DIST=$tmp/dist nice "$here/build.sh")
-		mv "$deb" "$tmp/packages/$version.deb"
-	done
+	for version in "$@"; do build_package "$version"; done
 	(cd "$here/.." && CGO_ENABLED=0 nice go build -trimpath -gcflags=all=-dwarf=false -o "$tmp/site" ./plugins/site/cmd/site)
 	chmod 755 "$tmp/packages" "$tmp/site"
 	(

@@ -148,13 +148,6 @@ removal_leaves_nothing() {
 
 # The functions below run in the world.
 
-# build_release VERSION COMMIT
-build_release() {
-	mkdir "$tmp/release-$1"
-	git -C "$here/.." archive "$2" | tar -x -C "$tmp/release-$1" || fail "commit $2 is missing: fetch the whole history"
-	mv "$(VERSION=$1 COMMIT=$2 SOURCE_DATE_EPOCH=1767225600 COMPRESSION=none DIST=$tmp/dist nice "$tmp/release-$1/packaging/build.sh")" "$tmp/packages/$1.deb"
-}
-
 # by_hand follows the steps of docs/edges.md on Debian's own files.
 by_hand() {
 	local pattern
@@ -182,8 +175,6 @@ first_trial() {
 
 changeover() {
 	local original release
-	build_release 0.6 366286d2
-	build_release 0.7 21e8bbc0
 	start_world
 	on west add_tunnel
 	on west start_i2pd

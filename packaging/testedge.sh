@@ -467,6 +467,8 @@ world | month | changeover | board) "$1" >>"$tmp/result/log" 2>&1 ;;
 	[ -x "$i2pd/i2pd" ] || fail "no i2pd: run make routers"
 	export i2pd unified=yes first=${SCENARIO:-world}
 	if [ "$first" = board ]; then build_board; fi
-	outside 1200 1.0
+	versions=(1.0)
+	if [ "$first" = changeover ]; then versions+=(0.6@366286d2 0.7@21e8bbc0); fi
+	outside 1200 "${versions[@]}"
 	;;
 esac
