@@ -185,6 +185,7 @@ func (n *node) chooseAny(r Request) ([]Hop, error) {
 	peers := slices.Clone(n.net.order)
 	rand.Shuffle(len(peers), func(i, j int) { peers[i], peers[j] = peers[j], peers[i] })
 	peers = slices.DeleteFunc(peers, func(peer *node) bool { return peer == n })
+	peers = overusedLast(peers, r)
 	neighbourIndex := slices.IndexFunc(peers, func(peer *node) bool { return !r.Busy[peer.hop.Router] })
 	if neighbourIndex < 0 || len(peers) < r.Length {
 		return nil, ErrNoTunnel
@@ -198,6 +199,22 @@ func (n *node) chooseAny(r Request) ([]Hop, error) {
 		slices.Reverse(hops)
 	}
 	return hops, nil
+}
+
+// overusedLast moves the peers to the end that would be part of more than a third of the pool's tunnels.
+// Package peers avoids them too. Without that, all outbound tunnels may end at the gateway of an
+// inbound tunnel, which then has no partner for its tests.
+func overusedLast(peers []*node, r Request) []*node {
+	var preferred, overused []*node
+	for _, peer := range peers {
+		used := r.Used[peer.hop.Router]
+		if used > 0 && 3*(used+1) > r.Tunnels+1 {
+			overused = append(overused, peer)
+		} else {
+			preferred = append(preferred, peer)
+		}
+	}
+	return append(preferred, overused...)
 }
 
 // chooseFromTable chooses by the peers' history, and by the anonymity rules.
