@@ -26,9 +26,9 @@ func ParseEdge(text string) (name, dir string, ok bool) {
 	return name, dir, dir != Inside && ((err == nil && info.IsDir()) || strings.HasSuffix(dir, "/"))
 }
 
-// OpenInsteadOfEdge is like Open, for a command that also accepts an edge. Its --router takes any missing path
+// OpenWithEdgeHint is like Open, for a command that also accepts an edge. Its --router takes any missing path
 // for an access file, although the operator has more likely mistyped i2pd's directory.
-func (r *Own) OpenInsteadOfEdge() (onelease.Router, error) {
+func (r *Own) OpenWithEdgeHint() (onelease.Router, error) {
 	opened, err := r.Open()
 	if errors.Is(err, os.ErrNotExist) {
 		err = fmt.Errorf("%w; for an edge, name i2pd's data directory, such as /var/lib/i2pd", err)

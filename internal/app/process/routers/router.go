@@ -42,6 +42,11 @@ type Router struct {
 // edgeHint ends an error for a flag value that may have been meant as an edge.
 const edgeHint = "or for an edge, NAME=DIR with the existing data directory of an i2pd"
 
+// addressError returns the error for a malformed I2CP address.
+func addressError(address string) error {
+	return fmt.Errorf("address %q: want host:port of its I2CP, such as 127.0.0.1:7654", address)
+}
+
 // Parse parses a flag value: "NAME=HOST:PORT", optionally followed by comma-separated roles and the
 // router's handling of i2cp.dontPublishLeaseSet.
 func Parse(text string) (Router, error) {
@@ -53,7 +58,7 @@ func Parse(text string) (Router, error) {
 		return r, fmt.Errorf("router %q: want NAME=HOST:PORT, such as a=127.0.0.1:7654, and after commas %s, %s or %s; %s", text, Member, Publisher, Refuge, edgeHint)
 	}
 	if !strings.Contains(r.Address, ":") {
-		return r, fmt.Errorf("router %q: address %q: want host:port of its I2CP, such as 127.0.0.1:7654; %s", r.Name, r.Address, edgeHint)
+		return r, fmt.Errorf("router %q: %w; %s", r.Name, addressError(r.Address), edgeHint)
 	}
 	for _, word := range words[1:] {
 		switch word {
@@ -141,7 +146,7 @@ func (r *Router) check() (key string, err error) {
 	case !frontend.ValidName(r.Name):
 		return "name", ErrName
 	case err != nil:
-		return "address", fmt.Errorf("address %q: want host:port of its I2CP, such as 127.0.0.1:7654", r.Address)
+		return "address", addressError(r.Address)
 	case !slices.Contains(quirks, r.DontPublish):
 		return "dont-publish", fmt.Errorf("dont-publish %q: want normal, inverted or auto", r.DontPublish)
 	case r.User == "" && r.PasswordFile != "":

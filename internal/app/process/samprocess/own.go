@@ -69,7 +69,7 @@ func (c *Config) edges() (dirs []string) {
 
 func (r *OwnRouter) open(edges []string) (onelease.Router, error) {
 	if r.Access != "" {
-		return (&routers.Own{Name: r.Name, Access: r.Access}).OpenInsteadOfEdge()
+		return (&routers.Own{Name: r.Name, Access: r.Access}).OpenWithEdgeHint()
 	}
 	own := new(onelease.OwnRouter)
 	_, err := routers.SetEdge(&own.Config, r.Edge, r.EdgeAddress, edges...)

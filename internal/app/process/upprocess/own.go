@@ -119,7 +119,7 @@ func (r *OwnRouter) Check() error {
 // Open converts r to a router for onelease.Config. edges are as for routers.SetEdge.
 func (r *OwnRouter) Open(edges ...string) (onelease.Router, error) {
 	if r.Access != "" {
-		return (&routers.Own{Name: r.Name, Access: r.Access}).OpenInsteadOfEdge()
+		return (&routers.Own{Name: r.Name, Access: r.Access}).OpenWithEdgeHint()
 	}
 	config, _, err := r.config(edges)
 	if err != nil {
