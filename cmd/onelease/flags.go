@@ -142,11 +142,17 @@ func startError(cmd *cobra.Command, err error) error {
 	return asUsageError(cmd, err, append(operatorErrors, samprocess.ErrConfig, upprocess.ErrConfig, routerprocess.ErrConfig)...)
 }
 
+// isAddressValue reports whether the placeholder in a flag's usage text marks the value as containing a
+// host:port.
+func isAddressValue(placeholder string) bool {
+	return placeholder == "member" || strings.Contains(placeholder, "host:port")
+}
+
 // checkAddresses returns a usage error if a flag has an invalid host:port.
 func checkAddresses(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		value, _ := pflag.UnquoteUsage(f)
-		if err != nil || (value != "member" && !strings.Contains(value, "host:port")) {
+		if err != nil || !isAddressValue(value) {
 			return
 		}
 		all := []string{f.Value.String()}

@@ -227,6 +227,22 @@ func TestGroupedHelpHasEveryFlagOnce(t *testing.T) {
 	}
 }
 
+// TestAddressFlagsAreChecked checks the placeholders of flags that take an address, since checkAddresses
+// skips a flag with any other placeholder.
+func TestAddressFlagsAreChecked(t *testing.T) {
+	for commands := []*cobra.Command{root()}; len(commands) > 0; commands = commands[1:] {
+		cmd := commands[0]
+		commands = append(commands, cmd.Commands()...)
+		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			placeholder, usage := pflag.UnquoteUsage(f)
+			parsedByCommand := placeholder == "router" || placeholder == "URL"
+			if strings.Contains(strings.ToLower(usage), "host:port") && !isAddressValue(placeholder) && !parsedByCommand {
+				t.Errorf("%s --%s takes a host:port, but has the placeholder %q", cmd.CommandPath(), f.Name, placeholder)
+			}
+		})
+	}
+}
+
 // TestEveryCommandTeaches checks that each command has a long help text and an example that uses
 // it.
 func TestEveryCommandTeaches(t *testing.T) {
