@@ -68,6 +68,24 @@ func TestListsMoveNoLiveCopy(t *testing.T) {
 	})
 }
 
+// TestFirstListBindsWhenApplyReturns checks that no other machine accepts a write after apply has
+// reported success, since the live copy would lack it.
+func TestFirstListBindsWhenApplyReturns(t *testing.T) {
+	for _, listed := range []string{"m1", "m2", "m3"} {
+		t.Run(listed, func(t *testing.T) {
+			runDeployer(t, func(t *testing.T, d *deployer) {
+				d.apply(0, d.write(siteWith("notes", "http://notes", notesOn(listed), ""), ""))
+				for _, m := range d.Machines {
+					if m.Name != listed && m.Chosen(d.site) {
+						t.Errorf("%s still serves after apply has returned, want only %s", m.Name, listed)
+					}
+				}
+				awaitNewVisitor(d.World, d.site, listed)
+			})
+		})
+	}
+}
+
 func TestRevertedListFencesNobody(t *testing.T) {
 	runDeployer(t, func(t *testing.T, d *deployer) {
 		other := d.NewSite("other")

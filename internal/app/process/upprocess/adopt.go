@@ -129,6 +129,9 @@ func (h *host) settle(ctx context.Context, next *Config, how rollout.Terms) erro
 		return err
 	}
 	h.recordOwnFile()
+	if how.Confirms {
+		awaitNone(ctx, next.sites(), h.isListPending)
+	}
 	return nil
 }
 
@@ -205,6 +208,16 @@ func (h *host) applyLists(next *Config) {
 		s.cfg.OneAtATime, s.cfg.FailoverDelay = cfg.OneAtATime, cfg.FailoverDelay
 		s.mu.Unlock()
 	}
+}
+
+// isListPending reports whether a site has one-at-a-time, but this machine still serves it without a permit. The
+// setting binds only once the leader has stored it. Until then the machine accepts writes that the live copy lacks.
+func (h *host) isListPending(cfg SiteConfig) bool {
+	s := h.runningSite(cfg.Name)
+	if s == nil || s.member == nil || len(cfg.OneAtATime) == 0 {
+		return false
+	}
+	return !s.member.Host().Duty().OneAtATime
 }
 
 // withRemedy names the --drop with which an operator accepts a refusal.
