@@ -184,13 +184,22 @@ func (o Options) findKeys(s *section, name *option) (found keyFile, err error) {
 		case found.keys == nil:
 			found = keyFile{path, keys, i2p.CheckKeyFile(path) == nil}
 		case found.keys.Destination.Hash() != keys.Destination.Hash():
-			return found, fmt.Errorf("%s and %s are different Destinations: name the router's directory with --data-dir", found.path, path)
+			return found, fmt.Errorf("%s and %s are different Destinations%s", found.path, path, o.dataDirAdvice())
 		}
 	}
 	if found.keys == nil {
-		return found, fmt.Errorf("no key file at %s: name the router's directory with --data-dir", strings.Join(paths, " or "))
+		return found, fmt.Errorf("no key file at %s%s", strings.Join(paths, " or "), o.dataDirAdvice())
 	}
 	return found, nil
+}
+
+// dataDirAdvice ends an error about a key file. It is empty if the router's directory is known, as it is to
+// the doctor and to setup, which lack the flag.
+func (o Options) dataDirAdvice() string {
+	if o.DataDir != "" {
+		return ""
+	}
+	return ": name the router's directory with --data-dir"
 }
 
 func (o Options) keyPaths(s *section, name *option) (paths []string) {

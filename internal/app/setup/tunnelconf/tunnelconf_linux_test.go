@@ -180,6 +180,22 @@ func TestMessages(t *testing.T) {
 	}
 }
 
+// TestMissingKeyAdvice checks that only the import, which has that flag, advises --data-dir.
+func TestMissingKeyAdvice(t *testing.T) {
+	d := newDataDir(t)
+	file := d.write("tunnels.conf", strings.Replace(i2pdSite, "blog", "gone", 1))
+	if got, _ := d.run(Options{}, file); !strings.Contains(got, "--data-dir") {
+		t.Errorf("import printed:\n%s\nwant the advice --data-dir", got)
+	}
+	tunnels, err := Tunnels(filepath.Dir(file), []string{file})
+	if err != nil || len(tunnels) != 1 {
+		t.Fatalf("Tunnels = %v, %v; want one tunnel", tunnels, err)
+	}
+	if err := tunnels[0].Err; err == nil || strings.Contains(err.Error(), "--data-dir") {
+		t.Errorf("the tunnel's error = %v, want one without --data-dir", err)
+	}
+}
+
 func TestDirectories(t *testing.T) {
 	d := newDataDir(t)
 	file := d.write("tunnels.conf", i2pdSite)
