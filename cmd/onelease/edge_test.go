@@ -135,9 +135,16 @@ func TestDoctorFindsTheRunningEdges(t *testing.T) {
 	if !strings.Contains(out, "edge "+edge) || !strings.Contains(out, "duplicate "+edge) {
 		t.Errorf("doctor printed:\n%s\nwant the checks edge and duplicate for %s", out, edge)
 	}
+	// The edge is stopped, as for maintenance. The process warns of that, and the doctor adds no failure.
+	if strings.Contains(out, "fail  edge ") || strings.Contains(out, "not checked for this kind of router") {
+		t.Errorf("doctor printed:\n%s\nwant only the checks of the edge's files", out)
+	}
 	out = try(t, "", "doctor", "--quick", "--dir", dir, "--router", "b="+idleEdge(t, "XR")).stdout
 	if strings.Contains(out, "edge "+edge) {
 		t.Errorf("doctor printed:\n%s\nwant only the edge that --router names", out)
+	}
+	if !strings.Contains(out, "fail  edge ") {
+		t.Errorf("doctor printed:\n%s\nwant a failure for the stopped edge that --router names", out)
 	}
 }
 

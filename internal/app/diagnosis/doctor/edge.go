@@ -20,6 +20,9 @@ type Edge struct {
 	// Dir is its data directory. Address overrides where to connect, if it is valid.
 	Dir     string
 	Address netip.AddrPort
+	// InUse means that the running process has named the edge. That process reports on the connection and
+	// the tunnels itself, so only the edge's files are checked.
+	InUse bool
 }
 
 // edges checks each edge's directory, connects to it, and looks for its tunnels that have our keys.
@@ -30,7 +33,9 @@ func (r *run) edges() {
 		if len(destinations) > 0 {
 			r.start(checkDuplicate, e.Dir, func(context.Context) []Result { return edgeTunnels(e.Dir, destinations) })
 		}
-		r.start(checkTunnels, e.Dir, func(context.Context) []Result { return r.withoutI2CP(e.Dir, len(destinations) > 0) })
+		if !e.InUse {
+			r.start(checkTunnels, e.Dir, func(context.Context) []Result { return r.withoutI2CP(e.Dir, len(destinations) > 0) })
+		}
 	}
 	for _, dir := range r.cfg.UnreachableEdges {
 		r.start(checkEdge, dir, func(context.Context) []Result {
@@ -55,8 +60,12 @@ func (r *run) edge(ctx context.Context, e Edge) (results []Result) {
 		}
 	}
 	results = append(results, exposedInfos(edge)...)
-	if edgedir.Refusal(findings) == nil { // a refused edge could pass on that an Onelease router has connected
+	isRefused := edgedir.Refusal(findings) != nil // such an edge could pass on that an Onelease router has connected
+	if !e.InUse && !isRefused {
 		results = append(results, r.connectEdge(ctx, edge, e.Address, local, len(results) == 0)...)
+	}
+	if e.InUse && len(results) == 0 {
+		results = passed(checkEdge, e.Dir, "i2pd's settings are suitable")
 	}
 	return append(results, edgeNotes(edge)...)
 }

@@ -100,7 +100,7 @@ func (f *Request) addEdges(ctx context.Context, cfg *doctor.Config) {
 	edges, _ := upprocess.AskEdges(ctx, cmp.Or(f.control, backendprocess.ControlPath(dir)))
 	for _, edge := range edges {
 		if userfile.Exists(edge.Dir) {
-			cfg.Edges = append(cfg.Edges, doctor.Edge(edge))
+			cfg.Edges = append(cfg.Edges, doctor.Edge{Dir: edge.Dir, InUse: true})
 		} else { // no fault, since a process in a container has other paths
 			cfg.UnreachableEdges = append(cfg.UnreachableEdges, edge.Dir)
 		}

@@ -3,7 +3,6 @@ package upprocess
 import (
 	"context"
 	"net/http"
-	"net/netip"
 	"path/filepath"
 
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
@@ -13,8 +12,6 @@ import (
 type Edge struct {
 	// Dir is the absolute path of its data directory.
 	Dir string `json:"dir"`
-	// Address is valid only if the operator has set it.
-	Address netip.AddrPort `json:"address,omitzero"`
 }
 
 // AskEdges returns the edges of the process at a control socket.
@@ -34,7 +31,7 @@ func (p *Process) serveEdges(w http.ResponseWriter, _ *http.Request) {
 			backendprocess.Answer(w, nil, err)
 			return
 		}
-		all = append(all, Edge{Dir: dir, Address: r.Own.Config.EdgeAddress})
+		all = append(all, Edge{Dir: dir})
 	}
 	backendprocess.Answer(w, all, nil)
 }
