@@ -148,6 +148,18 @@ func TestDoctorFindsTheRunningEdges(t *testing.T) {
 	}
 }
 
+// TestEdgeInHomeDirectory gives --router a ~, which some shells do not expand after "a=".
+func TestEdgeInHomeDirectory(t *testing.T) {
+	t.Parallel()
+	edge := idleEdge(t, "XR")
+	cmd := program(t, "doctor", "--quick", "--router", "a=~/"+filepath.Base(edge))
+	cmd.Env = append(cmd.Env, "HOME="+filepath.Dir(edge))
+	out, _ := cmd.CombinedOutput() // the edge is stopped, so a check fails
+	if !strings.Contains(string(out), "edge "+edge) {
+		t.Errorf("doctor printed:\n%s\nwant the checks of %s", out, edge)
+	}
+}
+
 func TestDoctorNamesAnEdgeThatItCannotFind(t *testing.T) {
 	t.Parallel()
 	dir, edge, moved := t.TempDir(), idleEdge(t, "XR"), filepath.Join(t.TempDir(), "moved")

@@ -188,7 +188,8 @@ var pathValues = []string{"file", "directory", "path", "name=file", "name=path"}
 func expandPaths(cmd *cobra.Command) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		value, _ := pflag.UnquoteUsage(f)
-		if err != nil || (!slices.Contains(pathValues, value) && !strings.HasPrefix(f.Value.String(), admin.Unix+"~")) {
+		mayBePath := slices.Contains(pathValues, value) || f.Name == "router" // --router also takes an edge or an access file
+		if err != nil || (!mayBePath && !strings.HasPrefix(f.Value.String(), admin.Unix+"~")) {
 			return
 		}
 		if list, ok := f.Value.(pflag.SliceValue); ok {

@@ -137,7 +137,7 @@ var Table = []Check{
 	}},
 	{checkAccess, "An Onelease router accepts its access file", 10 * time.Second, []Fault{
 		{"access-fails", Fail, "The access file is unreadable or outdated, or its router is down",
-			"Start onelease router, and copy its router.access again"},
+			"Start onelease router, and copy its router.access again. For an edge, name the data directory of i2pd instead"},
 	}},
 	{checkEdge, "An i2pd has the settings of an edge, and completes the router's handshake", time.Minute, []Fault{
 		{"edge-refused", Fail, "The edge's directory is unreadable, or the edge is Java I2P, is too old, is a floodfill, uses Yggdrasil, or accepts no NTCP2 connection from Onelease",
