@@ -29,8 +29,8 @@ WHOLE_LANE := whole page samclients
 CHANGES_LANE := all-changes upgrade
 UNITS_LANE := edge-units units i2pd-protocols released-pages
 ROUTERS_LANE := i2pd-own i2pd-machines i2pd-clients
-# The third phase measures time.
-LAST_LANE := i2pd-restarts
+# The third phase needs an idle machine.
+LAST_LANE := samconform i2pd-restarts
 # These do not depend on real time, and take the processor time that the first two phases leave.
 BACKGROUND_LANE := simulations scale cross
 RELEASE_STAGES := $(RACE_LANE) $(LONGRUN_LANE) $(WHOLE_LANE) $(CHANGES_LANE) $(UNITS_LANE) $(ROUTERS_LANE) $(LAST_LANE) $(BACKGROUND_LANE)
@@ -134,11 +134,14 @@ SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefuses
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
 	$(RACE) go test -vet=off -count=1 -short -p 3 -skip '^($(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
 
-# The SAM suite runs alone. Its routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-whole
 test-whole: ## The tests that -short skips or shortens, without the race detector; needs root for some
-	$(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole . | sed 's| ./test/samconform||')
-	$(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) -run "^($$($(TESTLOG) names whole))$$" ./test/samconform
+	$(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole .)
+
+# The suite's routers are in its own process, and count as lost if that lags by 2 s.
+.PHONY: test-samconform
+test-samconform: ## The SAM suite against the bridge and the service sam; needs an idle machine
+	$(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select samconform .)
 
 # With the race detector each of these needs both cores, or its nodes take each other for lost.
 ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle samconform)

@@ -45,6 +45,7 @@ var owners = []struct {
 
 	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage$| TestLoginInABrowser$`)},
 	{"samclients", regexp.MustCompile(`^test/samclients/`)},
+	{"samconform", regexp.MustCompile(`^test/samconform/.* Test(Onelease|Service)$`)},
 	{"scale", regexp.MustCompile(`^test/faults/.* TestScale`)},
 	// .ci/run has time for the seeded faults, and for some simulations of each other kind.
 	{"long", regexp.MustCompile(`^test/faults/(seeded|distance)_test\.go `)},
