@@ -13,7 +13,8 @@ import (
 // All machines learn of a confirmation together. This file orders their starts of its new sites: one machine adds a
 // site to the cluster, and the preferred machine of one-at-a-time connects first, which gives it the live copy.
 
-// additionTimeout is how long a machine waits for another, which may be away, before it goes ahead.
+// additionTimeout is how long a machine waits for another, which may be away, before it goes ahead. It applies to
+// both things that a revision can add: a site, and a site's one-at-a-time.
 const additionTimeout = 15 * time.Second
 
 // orderAdditions returns when the machine may start all sites of a revision that has just been confirmed.
