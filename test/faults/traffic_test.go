@@ -113,6 +113,32 @@ func TestSitesShareHeartbeats(t *testing.T) {
 	}
 }
 
+// newEvenCrowd returns a crowd of which each machine serves an equal share. A page costs the owner more if another
+// machine serves it, and the shares of a few dozen random visitors often differ by a third.
+func newEvenCrowd(t *testing.T, w *mt.World, site *mt.Site, size int) *crowd {
+	c := newStrangers(w, site, 2*size, netprofile.Profile{})
+	servedBy := make([]string, len(c.visitors))
+	for i, v := range c.visitors {
+		c.pages.Go(func() { servedBy[i], _ = v.Get(site, crowdPatience) }) // a visitor that fails is left out
+		time.Sleep(100 * time.Millisecond)
+	}
+	c.pages.Wait()
+
+	// The machines alternate, so that each gets pages of all sizes.
+	var even []*mt.Visitor
+	for i := range size {
+		machine := w.Machines[i%len(w.Machines)].Name
+		next := slices.Index(servedBy, machine)
+		if next < 0 {
+			t.Fatalf("%s serves fewer than %d of %d visitors", machine, size/len(w.Machines), len(c.visitors))
+		}
+		even = append(even, c.visitors[next])
+		servedBy[next] = ""
+	}
+	c.visitors = even
+	return c
+}
+
 // busiestLine returns the most bytes that a machine sends, to other routers and machines, for each byte of a page.
 // It subtracts the traffic of the idle site. The result is the median of several periods, because tunnels are built
 // and lose packets in some.
@@ -122,7 +148,7 @@ func busiestLine(t *testing.T, machines int) float64 {
 	runWorld(t, func(t *testing.T, w *mt.World) {
 		site := w.NewSite("web")
 		w.StartCluster(machines, site)
-		c := newCrowd(w, site, 60, netprofile.Profile{}) // fewer could by chance meet mostly one machine
+		c := newEvenCrowd(t, w, site, 60)
 		time.Sleep(10 * time.Second)
 
 		// sent returns what each machine sends while pages are requested at that rate, and until they have ended.
@@ -156,8 +182,21 @@ func busiestLine(t *testing.T, machines int) float64 {
 	return busiest[len(busiest)/2]
 }
 
+// meanBusiestLine returns the mean of busiestLine over several sites. The result for one cluster varies by 0.4 %,
+// since its visitors choose their routers at random, and the mean is only 0.7 % below the limit.
+func meanBusiestLine(t *testing.T, machines int) float64 {
+	const sites = 5
+	var sum float64
+	for range sites {
+		sum += busiestLine(t, machines)
+	}
+	return sum / sites
+}
+
 func TestClusterCarriesAsMuchAsOneMachine(t *testing.T) {
-	if one, three := busiestLine(t, 1), busiestLine(t, 3); three > 1.1*one {
-		t.Errorf("for each byte served, the busiest of three sends %.2f, want at most 1.1 times one machine's %.2f", three, one)
+	one, three := meanBusiestLine(t, 1), meanBusiestLine(t, 3)
+	t.Logf("for each byte served, one machine sends %.3f, and the busiest of three %.3f", one, three)
+	if three > 1.1*one {
+		t.Errorf("the busiest of three sends %.3f times as much as one machine, want at most 1.1", three/one)
 	}
 }
