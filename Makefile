@@ -140,21 +140,22 @@ test-whole: ## The tests that -short skips or shortens, without the race detecto
 
 # The suite's routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-samconform
-test-samconform: ## The SAM suite against the bridge and the service sam; needs an idle machine
+test-samconform: ## The SAM suite against the bridge and the service sam, with and without the race detector; needs an idle machine
 	$(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select samconform .)
+	$(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
 
 # With the race detector each of these needs both cores, or its nodes take each other for lost.
-ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle samconform)
+ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle)
 
 # test/node takes long, so it starts first.
 .PHONY: test-race tests
-test-race: ## The tests with the race detector that test-concurrent leaves out; needs a C compiler, and root for some
+test-race: ## The tests with the race detector that test-concurrent and test-samconform leave out; needs a C compiler, and root for some
 	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
 		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$" $(CONCURRENT)
 	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
-		./test/node $$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes $(ALONE_WITH_RACE))")
+		./test/node $$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes ./test/samconform $(ALONE_WITH_RACE))")
 	$(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
-tests: test-concurrent test-race
+tests: test-concurrent test-race test-samconform
 
 .PHONY: test-long test-simulations
 test-long: ## Faults, overload and hours of a simulated network, on a virtual clock
