@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
@@ -63,6 +64,12 @@ func (r *slowRouter) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+func (r *slowRouter) hasSent() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.sizes) > 0
 }
 
 // stop loses all further messages, and returns the sizes of the earlier ones.
@@ -166,6 +173,11 @@ func (w *testNetwork) fetchFirstPage(t *testing.T, client *http.Client, loses fu
 	defer cancel()
 	v, began := visitor{client: client, site: site.Base32()}, time.Now()
 	_, err := v.download(ctx, firstPageSize, nil)
+	// A proxy without tunnels fails at once, without a message to the site. Those of a young i2pd 2.45.1 may have none.
+	for err != nil && !router.hasSent() && retry.Sleep(ctx, time.Second) {
+		t.Logf("the visitor has not reached the site: %v", err)
+		_, err = v.download(ctx, firstPageSize, nil)
+	}
 	sizes := router.stop()
 	t.Logf("the site sent messages of %v bytes in %v", sizes, time.Since(began).Round(time.Second/10))
 	if err == nil && slices.Max(sizes) < fullBatch {
