@@ -173,7 +173,7 @@ func (w *testNetwork) fetchFirstPage(t *testing.T, client *http.Client, loses fu
 	defer cancel()
 	v, began := visitor{client: client, site: site.Base32()}, time.Now()
 	_, err := v.download(ctx, firstPageSize, nil)
-	// A proxy without tunnels fails at once, without a message to the site. Those of a young i2pd 2.45.1 may have none.
+	// A proxy of a young i2pd may have no tunnels yet. It then fails immediately, and sends nothing to the site.
 	for err != nil && !router.hasSent() && retry.Sleep(ctx, time.Second) {
 		t.Logf("the visitor has not reached the site: %v", err)
 		_, err = v.download(ctx, firstPageSize, nil)
