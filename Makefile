@@ -10,6 +10,9 @@ PROGRAM := CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -gcflags=all=-dwarf=
 # By default a process with the race detector waits for a second before it ends.
 export GORACE ?= atexit_sleep_ms=0
 
+# This adds the long tests to those that the caller has enabled: see test/switches.
+LONG := ONELEASE_TEST="long,$$ONELEASE_TEST"
+
 TOOL := go tool -modfile=tools/go.mod
 PROTOS := backend/pluginpb/plugin.proto balancer/controlpb/control.proto balancer/cluster/clusterpb/cluster.proto internal/cluster/nodepb/nodes.proto internal/cluster/reloadpb/reload.proto internal/cluster/visitorpb/visitors.proto raftstate/statepb/state.proto
 TESTLOG := $(PROGRAM) go -C tools run ./testlog
@@ -62,15 +65,15 @@ demo: build ## Run the failover demo: one of three routers is killed during a do
 .PHONY: test test-quick
 test: ## The quick tests, without those that take longest to build or run; needs only Go
 	$(COMPILER_GC) $(PROGRAM) go test $(QUICK) -skip '^($(subst $() ,|,$(SLOW)))$$' $(TESTFLAGS) \
-		$(filter-out ./test/%,$(LONG)) $(addprefix ./test/,docs embedded packaging programs) $$($(WITH_TESTS) | grep -v -e /test/ -e /internal/app/process/)
+		$(filter-out ./test/%,$(EARLY)) $(addprefix ./test/,docs embedded packaging programs) $$($(WITH_TESTS) | grep -v -e /test/ -e /internal/app/process/)
 	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
 test-quick: ## All quick tests, as .ci/run has them; needs only Go
-	$(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $(LONG) ./...
+	$(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $(EARLY) ./...
 	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
 
 # The compiler and the linker collect garbage only near this limit. The tests run with Go's defaults, as programs do.
 COMPILER_GC := GOGC=off GOMEMLIMIT=400MiB
-QUICK := -vet=off -count=1 -short -p 4 -timeout 60m -exec 'env -u GOGC -u GOMEMLIMIT'
+QUICK := -vet=off -count=1 -p 4 -timeout 60m -exec 'env -u GOGC -u GOMEMLIMIT'
 WITH_TESTS := go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
 
 # The quick tests that take the most CPU time, with a line for each package. Only test-quick runs them.
@@ -80,7 +83,7 @@ SLOW += TestColdStarts TestEdgeFailures TestChangedPoolKeepsLeases TestTunnelsAv
 SLOW += TestLeasesStaySpread TestPlannedChanges TestScheduleIgnoresRouters TestFloodfillsKeepTheLeaseSet
 SLOW += TestSameAsDirect
 
-LONG := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet \
+EARLY := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet \
 	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
 # Simulations are limited by the processor, so they run without the race detector.
 SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
@@ -115,11 +118,11 @@ test-quick-as-user: ## test-quick as a user without root, whose umask is 002; ne
 test-privileged: ## The quick tests that need root, and the tutorial as an ordinary user
 test-released-pages: ## The plugins, tutorials and deployment pages of 0.6 and 0.7 with today's program; needs root and the git history
 test-privileged test-released-pages: test-%:
-	$(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select $* .)
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
 .PHONY: test-promises
 test-promises: ## Programs and stored data of the releases; see also apidiff
-	$(PROGRAM) go test -vet=off -count=1 $(TESTFLAGS) ./test/released/...
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 $(TESTFLAGS) ./test/released/...
 
 # The packages whose goroutines share state, and those that run them as whole machines.
 CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... internal/site internal/lib/... \
@@ -132,17 +135,17 @@ SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefuses
 
 .PHONY: test-concurrent
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
-	$(RACE) go test -vet=off -count=1 -short -p 3 -skip '^($(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
+	$(RACE) go test -vet=off -count=1 -p 3 -skip '^($(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
 
 .PHONY: test-whole
-test-whole: ## The tests that -short skips or shortens, without the race detector; needs root for some
-	$(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole .)
+test-whole: ## The long tests that have no other stage, without the race detector; needs root for some
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole .)
 
 # The suite's routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-samconform
 test-samconform: ## The SAM suite against the bridge and the service sam, with and without the race detector; needs an idle machine
-	$(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select samconform .)
-	$(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select samconform .)
+	$(LONG) $(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
 
 # With the race detector each of these needs both cores, or its nodes take each other for lost.
 ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle)
@@ -150,30 +153,30 @@ ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle)
 # test/node takes long, so it starts first.
 .PHONY: test-race tests
 test-race: ## The tests with the race detector that test-concurrent and test-samconform leave out; needs a C compiler, and root for some
-	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
 		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$" $(CONCURRENT)
-	$(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
 		./test/node $$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes ./test/samconform $(ALONE_WITH_RACE))")
-	$(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
 tests: test-concurrent test-race test-samconform
 
 .PHONY: test-long test-simulations
 test-long: ## Faults, overload and hours of a simulated network, on a virtual clock
 test-simulations: ## The simulations that take too long for test-long
 test-long test-simulations: test-%:
-	$(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) $$($(TESTLOG) select $* .)
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
 .PHONY: test-scale
 test-scale: ## A hundred machines, and the traffic of thirty machines and of ten sites, on a virtual clock; needs 5 GB
-	ONELEASE_SCALE=100 $(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) -run '^TestScale' ./test/faults
+	$(LONG) ONELEASE_SCALE=100 $(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) -run '^TestScale' ./test/faults
 
 .PHONY: test-roles
 test-roles: ## Faults among separate balancers, frontends and backends, on a virtual clock
-	$(PROGRAM) go test -vet=off -count=1 -timeout 25m $(TESTFLAGS) ./test/roles
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 25m $(TESTFLAGS) ./test/roles
 
 .PHONY: test-changes
 test-changes: ## Reloads and revisions with faults and crashes, compared with fresh starts
-	$(PROGRAM) go test -vet=off -count=1 -timeout 15m $(TESTFLAGS) ./test/changes
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 15m $(TESTFLAGS) ./test/changes
 
 .PHONY: soak-changes
 soak-changes: ## The same with 100 seeds
@@ -216,7 +219,7 @@ staticcheck: # with GOGC it takes a quarter less, and some more memory
 
 # Without the race detector: with it the tests take the processor time that dozens of stock routers
 # beside them need. The same code runs with it in "test-race", on simulated routers.
-I2PD := ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 60m -v
+I2PD := ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 60m -v
 
 .PHONY: test-i2pd
 test-i2pd: ## The stages with real routers, i2pd and Java I2P, which it installs if it may; RUN=REGEXP selects tests
@@ -242,16 +245,16 @@ routers: # for tests: the machine's i2pd, those of other Debian releases, Java I
 
 .PHONY: test-routers
 test-routers: routers ## Sites on i2pd and on Java I2P, visited from both: losses, drains, restarts; a table of seconds after half an hour
-	ONELEASE_TEST=i2pd go test -count=1 -timeout 10m -v ./test/javai2p
+	ONELEASE_TEST=long,i2pd go test -count=1 -timeout 10m -v ./test/javai2p
 	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 go test -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock
 
 .PHONY: test-samclients
 test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node, Python
-	ONELEASE_TEST=clients,tools $(PROGRAM) go test -vet=off -count=1 -timeout 10m -v ./test/samclients
+	ONELEASE_TEST=long,clients,tools $(PROGRAM) go test -vet=off -count=1 -timeout 10m -v ./test/samclients
 
 .PHONY: test-page
 test-page: ## The admin pages, and a login through the proxy, in a headless Chromium: needs chromium, node and npm
-	ONELEASE_TEST=page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -run '^(TestPage|TestLoginInABrowser)$$' -v ./cmd/onelease ./test/visitors
+	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -run '^(TestPage|TestLoginInABrowser)$$' -v ./cmd/onelease ./test/visitors
 
 .PHONY: package
 package: ## dist/onelease_*.deb for this machine's architecture and its SHA256SUMS; the same input makes the same bytes
@@ -291,7 +294,7 @@ test-image: ## The image of the Containerfile, built and run by podman, which mu
 
 .PHONY: bench
 bench: ## Merge and sign, packets per second against a bare loop, raft commits, plugins
-	go test -run '^$$' -bench . -benchmem ./balancer ./raftstate ./backend/plugin ./frontend/guest ./i2p/... ./internal/protocol/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
+	$(LONG) go test -run '^$$' -bench . -benchmem ./balancer ./raftstate ./backend/plugin ./frontend/guest ./i2p/... ./internal/protocol/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
 
 .PHONY: bench-apply
 bench-apply: ## Time and memory of onelease apply on three machines, up to 100,000 files and 1 GB
@@ -303,15 +306,15 @@ bench-pause: ## The pause of a plugin's release with 1 GB and with 100,000 files
 
 .PHONY: bench-i2pd
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers
-	ONELEASE_TEST=i2pd go test -run "^$$$$" -bench . -timeout 30m ./test/...
+	ONELEASE_TEST=long,i2pd go test -run "^$$$$" -bench . -timeout 30m ./test/...
 
 .PHONY: bench-ssu2
 bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about three minutes; needs nftables
-	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -run '^$$' -bench '^BenchmarkSSU2$$' -benchtime 1x ./test/transports
+	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -run '^$$' -bench '^BenchmarkSSU2$$' -benchtime 1x ./test/transports
 
 .PHONY: bench-wan
 bench-wan: routers ## Pages for the public network's visitors, beside server tunnels: an hour; flags in ARGS, see docs/performance.md
-	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles public $(ARGS)
+	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles public $(ARGS)
 
 .PHONY: bench-wan-short
 bench-wan-short: ## The sites behind edges beside i2pd, in two networks of profile 1: 15 minutes
@@ -324,7 +327,7 @@ bench-crowd: build routers ## Crowds on limited lines at a server tunnel, one ma
 
 .PHONY: bench-disturbances
 bench-disturbances: routers ## Pauses, cuts, restarts and wrong clocks, beside a server tunnel on the same i2pd; flags in ARGS, see go doc ./test/wan
-	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkDisturbances$$' -benchtime 1x ./test/wan -args -layouts all $(ARGS)
+	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkDisturbances$$' -benchtime 1x ./test/wan -args -layouts all $(ARGS)
 
 .PHONY: soak
 soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds
@@ -338,7 +341,7 @@ soak-simulated: ## Seven days of the simulated network
 .PHONY: bench-observer
 bench-observer: ## Can an observer count a site's routers? ARGS='-sites 12 -routers 3 -dump FILE' is shorter, and keeps the LeaseSets
 	$(PROGRAM) go test -vet=off -c -o bin/observer.test ./test/observer
-	GOGC=400 bin/observer.test -test.run '^TestSoakInvisibility$$' -sites 48 $(ARGS)
+	$(LONG) GOGC=400 bin/observer.test -test.run '^TestSoakInvisibility$$' -sites 48 $(ARGS)
 
 .PHONY: fuzz
 fuzz: ## Every fuzz target for 20 s each, and property tests with new seeds

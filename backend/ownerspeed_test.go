@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
 	"github.com/onelease/onelease/internal/testkit/tcptest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A slowRouter carries messages to one other Destination in 700 ms. Its nth outbound tunnel has a
@@ -116,9 +117,7 @@ func downloadRate(t *testing.T, remote bool, streams int, rate func(n int) int) 
 // TestRemoteBackendIsAsFast checks that a backend on another machine than the owner also uses
 // several paths, and leaves a slow one.
 func TestRemoteBackendIsAsFast(t *testing.T) {
-	if testing.Short() {
-		t.Skip("minutes of downloads")
-	}
+	switches.SkipUnlessLong(t) // minutes of downloads
 	for name, test := range map[string]struct {
 		streams int
 		rate    func(n int) int

@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/machine"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A program is a linked program, which can be started again.
@@ -93,9 +94,7 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	if testing.Short() {
-		t.Skip("runs a network")
-	}
+	switches.SkipUnlessLong(t) // runs a network
 	t.Parallel()
 	network, _ := ct.NewLoopbackNetwork(t)
 	return &world{t, network, network.NewHosting()}
@@ -200,9 +199,7 @@ func TestThreeMachines(t *testing.T) {
 
 // TestStockRouters checks that a machine serves and dials on routers that it reaches over I2CP.
 func TestStockRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for an election")
-	}
+	switches.SkipUnlessLong(t) // waits for an election
 	t.Parallel()
 	network := embedded.Start(embedded.Config{})
 	t.Cleanup(func() { network.Close() })
@@ -307,9 +304,7 @@ func TestPrivateSite(t *testing.T) {
 
 // TestRunStopsWhileJoining cancels a machine that waits for a cluster that does not respond.
 func TestRunStopsWhileJoining(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for an election")
-	}
+	switches.SkipUnlessLong(t) // waits for an election
 	t.Parallel()
 	east, west := newProgram(t, "east", idleEdge(t)), newProgram(t, "west", idleEdge(t))
 	east.start()

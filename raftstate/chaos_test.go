@@ -15,6 +15,7 @@ import (
 
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A chaosCluster is a cluster with random faults. Every node that considers itself the leader
@@ -137,9 +138,7 @@ func (n *node) checkHasRecord(r ledger.Result) error {
 // TestNothingIsIssuedTwiceOrLost checks that the package's guarantees hold under random node and
 // link failures. Set ONELEASE_SOAK=1 to run more seeds.
 func TestNothingIsIssuedTwiceOrLost(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	seeds := 5
 	if os.Getenv("ONELEASE_SOAK") != "" {
 		seeds = 50

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 	"github.com/onelease/onelease/raftstate/statepb"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // An issuer issues records on the current leader until its context is done.
@@ -91,9 +92,7 @@ func (c *cluster) versionInLogs() uint32 {
 // nothing is lost, that no node fails, and that the new version is written only once all nodes can
 // read it.
 func TestRollingUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := &cluster{t: t, network: newNetwork(), useDirs: true}
 		defer c.close()

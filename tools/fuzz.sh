@@ -4,6 +4,7 @@
 # usage: tools/fuzz.sh [TIME]     (default 20s)
 set -eu
 cd "$(dirname "$0")/.."
+export ONELEASE_TEST=long
 grep -rl --include='*_test.go' '^func Fuzz' . | xargs -n1 dirname | sort -u | while read -r package; do
 	grep -ho '^func Fuzz[A-Za-z0-9_]*' "$package"/*_test.go | sed 's/^func //' | while read -r target; do
 		echo "$package $target"

@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestConfigIsChecked(t *testing.T) {
@@ -161,9 +162,7 @@ func TestRedirectsInACircle(t *testing.T) {
 // TestBalancersAway checks an outage that outlasts the delegation. The expired delegation is kept,
 // so that the backend can see that it has expired, and is renewed as soon as a balancer returns.
 func TestBalancersAway(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	inBubble(t, nil, func(t *testing.T, r *fixture) {
 		r.run(func() {
 			r.within(time.Second, "the first delegation", func() bool { return r.Origin() != nil })

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A member is a backend that only competes for ownership of the Destination.
@@ -170,9 +171,7 @@ func startCluster(t *testing.T, n int) (context.Context, *cluster.Local) {
 // TestIsolatedLeader checks that a leader that no backend can reach transfers leadership, after
 // which LeaseSets are signed again.
 func TestIsolatedLeader(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	ctx, balancers := startCluster(t, 3)
 	m := join(ctx, t, balancers, "a")

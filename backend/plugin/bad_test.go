@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestServicesThatFail checks that a failing service is restarted with backoff, and that other
@@ -205,9 +206,7 @@ func TestTheLogTellsWhatBreaksTheProtocol(t *testing.T) {
 // Its last message is not checked, because it depends on whether a thread or the heap hit the
 // limit.
 func TestMemoryIsLimited(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	r := start(t, Config{Path: program(t, "hungry"), MustStart: true, Limits: Limits{MemoryMiB: 512}})
 	n := startNeighbour(t, r.node)
 	if err := <-r.done; err == nil || !strings.Contains(err.Error(), "exited before it was ready") {

@@ -8,14 +8,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestProgramsThatAreNoPlugins checks that the error explains why a program did not become a ready
 // plugin.
 func TestProgramsThatAreNoPlugins(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for kind, want := range map[string]struct {
 		err  error
 		text string

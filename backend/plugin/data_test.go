@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // get returns the body of a page, or else the error.
@@ -55,7 +56,7 @@ func startNotebook(t *testing.T, database string) *notebook {
 func forEachDatabase(t *testing.T, test func(*testing.T, *notebook)) {
 	t.Parallel()
 	databases := []string{"bbolt", "sqlite"}
-	if testing.Short() {
+	if !switches.On(switches.Long) {
 		databases = databases[:1]
 	}
 	for _, database := range databases {
@@ -100,9 +101,7 @@ func TestMigrationRunsAlone(t *testing.T) {
 }
 
 func TestMigrationOfTwoMinutes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes two minutes")
-	}
+	switches.SkipUnlessLong(t) // takes two minutes
 	forEachDatabase(t, func(t *testing.T, n *notebook) {
 		finish := n.beginRelease("v2")
 		time.Sleep(2 * time.Minute)

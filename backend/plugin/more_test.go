@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestDialAndLookup(t *testing.T) {
@@ -121,9 +122,7 @@ func TestDatagramsThatAreNotRead(t *testing.T) {
 // TestKillUnderLoad checks that when a plugin is killed under load, its streams fail with an error
 // and later ones are served.
 func TestKillUnderLoad(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, kind := range []string{"good", "served"} {
 		t.Run(kind, func(t *testing.T) { testKills(t, kind) })
 	}

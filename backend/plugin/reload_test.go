@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // An installed is a path at which different fake plugins are installed in turn.
@@ -101,9 +102,7 @@ func TestReloads(t *testing.T) {
 }
 
 func TestReloadOfWhatDoesNotStart(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	p := install(t, "good-1")
 	r := start(t, Config{Path: p.path}, fast)
 	pid := r.untilRunning()

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestStreamsGoThroughAPlugin(t *testing.T) {
@@ -38,9 +39,7 @@ func testStreams(t *testing.T, kind string) {
 
 // TestKilledPluginIsRestarted checks the restart, whose duration BenchmarkRestart measures.
 func TestKilledPluginIsRestarted(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	r := start(t, Config{Path: program(t, "good")}, fast)
 	open := r.node.await(t, echoPort)
 	echo(t, open, "hello")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // follow starts a process that follows revisions.
@@ -38,9 +39,7 @@ func failsAfterPlan(t *testing.T, code int, text string, args []string) {
 }
 
 func skipDeployments(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for probations")
-	}
+	switches.SkipUnlessLong(t) // waits for probations
 	t.Parallel()
 }
 

@@ -12,14 +12,13 @@ import (
 
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestBackend checks that the site stays reachable while its plugin is upgraded, fails to reload
 // and is killed, and that the backend then shuts down cleanly.
 func TestBackend(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
@@ -81,9 +80,7 @@ func TestBackend(t *testing.T) {
 // TestBackendDrains checks that open streams continue after SIGTERM, until the drain limit or a
 // second signal.
 func TestBackendDrains(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
@@ -122,9 +119,7 @@ func TestBackendDrains(t *testing.T) {
 // TestBackendAlone checks a backend that holds the Destination's keys itself and runs only built-in
 // services.
 func TestBackendAlone(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	control := filepath.Join(d.dir, "c")
@@ -199,9 +194,7 @@ func TestBackendBadInput(t *testing.T) {
 // TestBackendsShare checks that when one of two backends shuts down, its open streams continue and
 // the other backend serves its visitor's next request.
 func TestBackendsShare(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	other := map[string]string{"one": "two", "two": "one"}
@@ -237,9 +230,7 @@ func TestBackendsShare(t *testing.T) {
 // TestBackendReloadsItsFile checks that SIGHUP applies the configuration file atomically: an
 // invalid setting, or one that cannot be reloaded, leaves the site unchanged.
 func TestBackendReloadsItsFile(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	file := filepath.Join(d.dir, "backend.toml")

@@ -30,9 +30,7 @@ type sharedSite struct {
 }
 
 func newSharedSite(t *testing.T) *sharedSite {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	network := ct.NewNetwork(t)
 	s := &sharedSite{site: newSite(t), access: network.NewRouter().AccessFile(t)}
@@ -146,9 +144,7 @@ func TestPythonBackend(t *testing.T) {
 // TestProxyTargetFailsOver checks that on stock routers the standby takes over when the proxy's
 // target goes down, even without visitor traffic.
 func TestProxyTargetFailsOver(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d, targets := newDeployment(t), map[string]*httptest.Server{}
 	for name, flag := range map[string]string{"main": "--weight=1", "spare": "--standby"} {

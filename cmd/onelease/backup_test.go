@@ -9,6 +9,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // lose kills the machine and empties its disk.
@@ -76,9 +77,7 @@ func TestRestoreMachines(t *testing.T) {
 // TestRestoreBalancer restores a cluster of separate processes from a backup and the identity alone.
 // A surviving operator keeps its access, and a removed one does not regain it.
 func TestRestoreBalancer(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	s.join("operator", "kept")

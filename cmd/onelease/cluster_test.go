@@ -17,14 +17,13 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestSession runs an operator's session: it creates a cluster, adds balancers, kills the leader
 // and repairs the cluster. Each balancer is a separate process.
 func TestSession(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	s.add("b2")
@@ -94,9 +93,7 @@ func TestFollowerIsMissed(t *testing.T) {
 
 // TestOperator checks the cluster commands with an operator's certificate.
 func TestOperator(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	s.join("operator", "alice")
@@ -180,9 +177,7 @@ func TestCopiedDirectory(t *testing.T) {
 
 // TestPassphrase checks sealing the keys with a passphrase from a file.
 func TestPassphrase(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	dir, addr := filepath.Join(t.TempDir(), "b1"), testkit.ReserveAddr(t)
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keyFile(t), "--passphrase-file", secretFile(t, "correct horse\n"))
@@ -195,9 +190,7 @@ func TestPassphrase(t *testing.T) {
 // TestRecover checks recovery from a single surviving balancer, and then from a backup after that
 // balancer has lost its state.
 func TestRecover(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	s.add("b2")

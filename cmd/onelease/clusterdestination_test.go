@@ -15,21 +15,18 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestDestinationsOnStockRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a network and a cluster")
-	}
+	switches.SkipUnlessLong(t) // runs a network and a cluster
 	t.Parallel()
 	d := newDeployment(t)
 	testDestinations(t, d.site, d.visitor.DialContext, d.frontends)
 }
 
 func TestDestinationsOnOneleaseRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a network and a cluster")
-	}
+	switches.SkipUnlessLong(t) // runs a network and a cluster
 	t.Parallel()
 	network, s := ct.NewNetwork(t), newSite(t)
 	s.join("frontend", "a")

@@ -6,14 +6,13 @@ import (
 
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestFrontendFindsNewBalancers checks that a frontend survives the loss of its initial balancer
 // after others have joined.
 func TestFrontendFindsNewBalancers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for the frontend to update its addresses")
-	}
+	switches.SkipUnlessLong(t) // waits for the frontend to update its addresses
 	t.Parallel()
 	s := newSite(t)
 	s.join("frontend", "east")

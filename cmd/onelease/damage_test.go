@@ -9,13 +9,12 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestDamagedWitness damages each file of a witness, and follows the message.
 func TestDamagedWitness(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	s.add("b2")
@@ -64,9 +63,7 @@ func TestDamagedWitness(t *testing.T) {
 
 // TestStalledLogStopsNothing gives a balancer a log that nobody reads.
 func TestStalledLogStopsNothing(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	s.kill("b1")

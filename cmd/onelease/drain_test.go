@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/backendstatus"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestDrainedOver(t *testing.T) {
@@ -85,9 +86,7 @@ func TestDrainWaitsForNoHungProcess(t *testing.T) {
 // TestDrainCluster checks that drain, undrain and status contact the leader when given the
 // directory of a cluster node.
 func TestDrainCluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	testkit.Until(t, "the leader knows both frontends", func() bool {

@@ -16,15 +16,14 @@ import (
 	"github.com/onelease/onelease/internal/app/status/backendstatus"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestDrainWaitsForIdleVisitors checks that drain --wait returns soon after, but not before, the
 // expiry of the router's last lease in any LeaseSet that an idle visitor may have cached. It also
 // checks this with a leader that has restarted, and so has no record of what it published.
 func TestDrainWaitsForIdleVisitors(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a network for minutes")
-	}
+	switches.SkipUnlessLong(t) // simulates a network for minutes
 	for name, restart := range map[string]bool{"same leader": false, "new leader": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // idleEdge returns the data directory of an edge that belongs to a private network and is not
@@ -186,9 +187,7 @@ type edgeWorld struct {
 }
 
 func newEdgeWorld(t *testing.T) *edgeWorld {
-	if testing.Short() {
-		t.Skip("runs a network")
-	}
+	switches.SkipUnlessLong(t) // runs a network
 	t.Parallel()
 	w := &edgeWorld{T: t}
 	w.network, w.file = ct.NewLoopbackNetwork(t)

@@ -12,14 +12,13 @@ import (
 
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestFrontendServes checks that the leader signs a LeaseSet with the tunnels of a frontend on the
 // embedded network, and that backends can attach.
 func TestFrontendServes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	s.join("frontend", "router-1")

@@ -8,14 +8,13 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestProposal140 checks that a cluster started from the command line sends every message of
 // proposal 140. It uses one router through an access file and one embedded router.
 func TestProposal140(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a network and a cluster")
-	}
+	switches.SkipUnlessLong(t) // runs a network and a cluster
 	t.Parallel()
 	network, file := ct.NewLoopbackNetwork(t)
 	r, s := network.NewRouter(), newSite(t)

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 import ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -33,9 +34,7 @@ func awaitCommand(t *testing.T, code int, words []string, args ...string) {
 // TestMonitoringOnOwnRouters checks that status, doctor, lookup and the metrics distinguish a
 // healthy cluster from a degraded and an unreachable one.
 func TestMonitoringOnOwnRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a network and a cluster")
-	}
+	switches.SkipUnlessLong(t) // runs a network and a cluster
 	t.Parallel()
 	network, _ := ct.NewLoopbackNetwork(t)
 	s, address := newSite(t), testkit.ReserveAddr(t)
@@ -87,9 +86,7 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 // TestMonitoringOnStockRouters checks that the frontends report their backends to the leader, and
 // that status gives the site's expiry without a majority.
 func TestMonitoringOnStockRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for a publication in real time")
-	}
+	switches.SkipUnlessLong(t) // waits for a publication in real time
 	t.Parallel()
 	w := &pageWorld{site: newSite(t), network: embedded.Start(embedded.Config{Profile: simnet.I2PD245}), pages: map[string]watchedPage{}}
 	t.Cleanup(w.network.Close)

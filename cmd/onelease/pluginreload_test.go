@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // failingPlugin returns a version of the site plugin that starts, and dies two seconds later once the
@@ -26,9 +27,7 @@ func failingPlugin(t *testing.T, version string) (path string, arm func()) {
 // TestReloadRollsBack checks that a version that fails after it has opened its port is refused, by
 // the command and by SIGHUP, and is not used when the plugin restarts.
 func TestReloadRollsBack(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
@@ -68,9 +67,7 @@ func TestReloadRollsBack(t *testing.T) {
 // TestReloadCluster checks that a reload across a cluster stops at the backend whose version fails, and
 // reaches all once that is fixed.
 func TestReloadCluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	settings := testkit.WriteFile(t, filepath.Join(d.dir, "site.toml"), `root = "`+page(t, "one")+`"`, 0o644)
@@ -149,9 +146,7 @@ func TestRolloutReportsBackendsThatAreDown(t *testing.T) {
 // TestHangupRefusesFailingPrograms checks that SIGHUP refuses a program that fails, whether it replaces a
 // service's path or is a new service.
 func TestHangupRefusesFailingPrograms(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")

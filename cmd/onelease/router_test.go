@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestRouterSettings(t *testing.T) {
@@ -78,9 +79,7 @@ func TestZeroedFiles(t *testing.T) {
 // TestOwnRouterStatus checks the status and metrics of a router, a SAM bridge and a site with an
 // additional embedded router, while first the network and then the router is lost.
 func TestOwnRouterStatus(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	dir := t.TempDir()
 	inDir := func(name string) string { return filepath.Join(dir, name) }

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A samClient is a connection to a SAM bridge.
@@ -160,9 +161,7 @@ func TestSAM(t *testing.T) {
 // TestSAMOnFrontends checks a bridge that reaches its routers through a cluster's frontend
 // processes, and that it keeps working after one of them is killed.
 func TestSAMOnFrontends(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	network := embedded.Start(embedded.Config{Names: []string{"zzz.i2p"}})

@@ -30,6 +30,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/plugins/sambridge"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A textFile is a file that users may edit, send by mail or save again.
@@ -45,9 +46,7 @@ type textFile struct {
 // endings. Text altered by a mail program, word processor or spreadsheet must be read correctly or
 // cause an error that names the file.
 func TestSavedFiles(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	for kind, file := range textFiles(t) {
 		original, err := os.ReadFile(file.path)

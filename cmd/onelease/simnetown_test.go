@@ -13,14 +13,13 @@ import (
 
 	"github.com/onelease/onelease/internal/protocol/netprofile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestSimnetLatency checks that a site is reachable through simnet's HTTP proxy, and that --latency
 // delays the request.
 func TestSimnetLatency(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds tunnels with latency in real time")
-	}
+	switches.SkipUnlessLong(t) // builds tunnels with latency in real time
 	t.Parallel()
 	t.Run("latency", func(t *testing.T) { testSimnetDelay(t, 350*time.Millisecond, "--latency", "350ms") })
 	t.Run("public profile", func(t *testing.T) { testSimnetDelay(t, netprofile.MinRoundTrip, "--public-profile") })

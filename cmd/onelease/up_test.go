@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // An upWorld is an embedded network with a visitor, and with routers that are reached over I2CP.
@@ -218,9 +219,7 @@ func (w *upWorld) wantDrained(names ...string) {
 // TestUpProxy checks a proxy and a plugin that are configured by a file, and which changes to the
 // file SIGHUP applies.
 func TestUpProxy(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	w := newUpWorld(t)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -294,9 +293,7 @@ func (w *upWorld) startDownload(b32 string) func() (int64, error) {
 // TestUpDrains checks that the only machine exits cleanly although a stream stays open, and fails at a
 // shorter drain limit or a second signal.
 func TestUpDrains(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	const large = 8 << 20 // bytes; more than the buffers of a stream hold
 	w := newUpWorld(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // An upMachine is an "onelease up" process with its own directory and configuration file.
@@ -219,9 +220,7 @@ func TestSeparateNodesJoinMachines(t *testing.T) {
 // TestUpClusterOnStockRouters converts a site with a drained router, and adds a machine whose
 // backend learns the frontends from the leader.
 func TestUpClusterOnStockRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	w := sitesOnStockRouters(t)
 	one := newUpMachine(t, w.tables+w.extra, "one")

@@ -9,14 +9,13 @@ import (
 
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestUpReplaces checks that a second process takes over a site on other routers. Existing visitors
 // stay with the first process, new visitors reach the second, and both report their state.
 func TestUpReplaces(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	w := newUpWorld(t)
 	old, v := w.up(append(w.routers, "--site", page(t, "old"))...)

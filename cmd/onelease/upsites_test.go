@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A sitesWorld runs "onelease up" with a configuration file, on either kind of router.
@@ -131,9 +132,7 @@ func (w *sitesWorld) metrics() string {
 }
 
 func TestUpSites(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	t.Run("stock", func(t *testing.T) { testUpSites(t, sitesOnStockRouters(t)) })
 	t.Run("Onelease", func(t *testing.T) { testUpSites(t, sitesOnOneleaseRouters(t)) })
@@ -271,9 +270,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 // TestUpSiteFails checks that a failing service stops only its own site, that the status reports
 // it, and that SIGHUP restarts the site.
 func TestUpSiteFails(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	w := sitesOnStockRouters(t)
 	text := func(key string) string {
@@ -300,9 +297,7 @@ func TestUpSiteFails(t *testing.T) {
 // TestUpSitesReplace checks that --replaces takes over the sites with matching names and starts the
 // others as new sites.
 func TestUpSitesReplace(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	w := sitesOnStockRouters(t)
 	site := func(name string) string {

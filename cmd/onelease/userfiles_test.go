@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestSettingsExitCode checks that invalid or missing service settings and missing plugins exit
@@ -44,9 +45,7 @@ func TestSettingsExitCode(t *testing.T) {
 // TestBadFiles checks that a role that cannot use a file names it and exits with the usage code,
 // which keeps a service manager from restarting the process.
 func TestBadFiles(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	dir, work := filepath.Join(t.TempDir(), "b1"), t.TempDir()
 	secret := secretFile(t, "battery staple")

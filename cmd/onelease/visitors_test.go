@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // chatTable is a proxy on port 7 for a TCP server that echoes.
@@ -52,9 +53,7 @@ func chats(t *testing.T, session net.Conn) bool {
 // TestListAndBlockVisitors finds and blocks a visitor of a single machine, and then of the cluster that
 // it becomes.
 func TestListAndBlockVisitors(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	w, chat := sitesOnStockRouters(t), chatTable(t)
 	one := newUpMachine(t, w.tables+chat(""), "home")

@@ -22,9 +22,7 @@ const ports = 4
 
 // TestRun checks that the unmodified script succeeds and leaves no files or processes behind.
 func TestRun(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, tool := range []string{"bash", "curl"} {
 		_, err := exec.LookPath(tool)
 		switch {

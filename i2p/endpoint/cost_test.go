@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A cost is what a site spends on new visitors. Allocations are a proxy for CPU time, which a test
@@ -59,9 +60,7 @@ func newcomerCost(t *testing.T, perSecond int64) (c cost) {
 // TestStrangersCostIsConstant checks that the cost per new visitor stays the same at ten times the
 // rate, and that MaxSessions bounds the memory.
 func TestStrangersCostIsConstant(t *testing.T) {
-	if testing.Short() {
-		t.Skip("2,200 handshakes")
-	}
+	switches.SkipUnlessLong(t) // 2,200 handshakes
 	baseline, tenfold := newcomerCost(t, 100), newcomerCost(t, 1000)
 	t.Logf("100 a second: %+v; 1,000 a second: %+v", baseline, tenfold)
 	if tenfold.diskPerVisitor > baseline.diskPerVisitor*5/4 || tenfold.allocationsPerVisitor > baseline.allocationsPerVisitor*5/4 || tenfold.heap > 150*30_000 {

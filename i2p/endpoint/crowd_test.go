@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/capacity"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const defaultBandwidth = 256 << 10
@@ -126,9 +127,7 @@ func (s *crowdSite) admit(t *testing.T, visitors, streams int) (hashes []i2p.Has
 
 // crowdSize returns n if ONELEASE_SOAK is set, and few otherwise.
 func crowdSize(t *testing.T, few, n int) int {
-	if testing.Short() {
-		t.Skip("hundreds of handshakes")
-	}
+	switches.SkipUnlessLong(t) // hundreds of handshakes
 	if os.Getenv("ONELEASE_SOAK") == "" {
 		return few
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/protocol/capacity"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // limitRouters adds routers without a lease until the site has the given number, and limits each to
@@ -64,9 +65,7 @@ func discard(conn net.Conn) { io.Copy(io.Discard, conn) }
 // TestManyRouters checks that downloads reach three quarters of the total bandwidth, although few
 // routers have a lease and some are slow. ONELEASE_SOAK adds the large sites.
 func TestManyRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	type site struct{ routers, leases, bandwidth, slow int } // slow routers have a quarter of the bandwidth
 	sites := []site{{6, 3, defaultBandwidth / 2, 2}}
 	if os.Getenv("ONELEASE_SOAK") != "" {

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/internal/protocol/capacity"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // laterRate runs a minute of downloads while all paths but the first are slow. Twelve minutes later,
@@ -96,9 +97,7 @@ func laterRate(t *testing.T, keepOpen bool) (rate int) {
 // TestSlowPathsAreForgotten checks that slow paths no longer limit a visitor once their tunnels have
 // expired, although one of its streams has stayed open.
 func TestSlowPathsAreForgotten(t *testing.T) {
-	if testing.Short() {
-		t.Skip("minutes of downloads")
-	}
+	switches.SkipUnlessLong(t) // minutes of downloads
 	open, closed := laterRate(t, true), laterRate(t, false)
 	t.Logf("%d B/s with an idle stream open, %d B/s without", open, closed)
 	if open < closed*2/3 {

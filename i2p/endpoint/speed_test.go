@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/capacity"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // writeForever writes to conn until a write fails.
@@ -54,9 +55,7 @@ func (c *countingConn) Read(b []byte) (int, error) {
 // bandwidth rate(n) and an unbounded queue, like hops that are connected by TCP. A rate of 0 makes
 // the path dead.
 func runDownload(t *testing.T, config endpoint.Config, streams int, rate func(n int) int) (d download) {
-	if testing.Short() {
-		t.Skip("a minute of downloads")
-	}
+	switches.SkipUnlessLong(t) // a minute of downloads
 	withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 		keys, err := i2p.GenerateKeys()
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A killCase describes how a service reacts to the loss of a member, and how long its remotes may
@@ -93,9 +94,7 @@ var killCases = []killCase{
 // the member with the most remotes. With ONELEASE_SOAK=1 it also runs the cases that differ only in
 // the router profile.
 func TestKill(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	type outcome struct {
 		name                 string
 		minOutage, maxOutage time.Duration

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // readyRemotes returns count remotes with the given profile that are ready to send, and a counter
@@ -338,9 +339,7 @@ func (r *run) loss(from, to time.Time) float64 {
 // 2.58 was not measured. Its source suggests that it loses less, because it notices unacknowledged
 // messages after about 20 s and chooses another lease.
 func TestPlainMergedLoses(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, c := range []struct {
 		profile          simnet.Profile
 		minLoss, maxLoss float64
@@ -363,9 +362,7 @@ func TestPlainMergedLoses(t *testing.T) {
 // member installs a LeaseSet with only its own leases, and each packet is answered through the
 // router on which it arrived.
 func TestStickyLosesNothing(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	lifetimes := []time.Duration{90 * time.Second}
 	if os.Getenv("ONELEASE_SOAK") != "" {
 		lifetimes = append(lifetimes, 60*time.Second)

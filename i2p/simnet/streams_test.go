@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A streamCase describes a stock client's stream whose serving member is killed, and when the
@@ -60,9 +61,7 @@ var streamCases = []streamCase{
 // TestStreamSurvives checks when a stream resumes after the member that serves it is killed. The
 // simulation must not recover faster than stock routers were measured to.
 func TestStreamSurvives(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, c := range streamCases {
 		t.Run(c.name+", "+c.profile.Name, func(t *testing.T) { synctest.Test(t, c.test) })
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // settleTime lets the pages finish or fail that were accepted before the bottleneck showed.
@@ -26,14 +27,14 @@ func TestIdleSiteRefusesNobody(t *testing.T) {
 	switch {
 	case os.Getenv("ONELEASE_SOAK") != "":
 		maxVisitors = math.Inf(1)
-	case testing.Short():
+	case !switches.On(switches.Long):
 		maxVisitors = 200
 	}
 	for _, perSecond := range []float64{0.2, 1, 5, 20} {
 		for _, spread := range spreads {
 			t.Run(fmt.Sprintf("%v a second, %v times the spread", perSecond, spread), func(t *testing.T) {
-				if testing.Short() && spread != 1 {
-					t.Skip("hundreds of pages")
+				if spread != 1 {
+					switches.SkipUnlessLong(t) // hundreds of pages
 				}
 				runTown(t, townConfig{spread: spread}, func(t *testing.T, tn *town) {
 					tn.expectNoOverload(perSecond, time.Duration(min(600, maxVisitors/perSecond))*time.Second)
@@ -81,9 +82,7 @@ func forSeeds(t *testing.T, hardest []uint64, test func(*testing.T, uint64)) {
 
 // TestNoRefusalsBelowCapacity has the situations that resemble a full line.
 func TestNoRefusalsBelowCapacity(t *testing.T) {
-	if testing.Short() {
-		t.Skip("thousands of pages")
-	}
+	switches.SkipUnlessLong(t) // thousands of pages
 	pause := func(d time.Duration) func(*town) {
 		return func(tn *town) {
 			for left := d; left > 0; left -= 100 * time.Millisecond {
@@ -142,8 +141,8 @@ func TestNoRefusalsBelowCapacity(t *testing.T) {
 func TestSlowPeersSlowNobodyElse(t *testing.T) {
 	for _, spread := range spreads {
 		t.Run(fmt.Sprintf("%v times the spread", spread), func(t *testing.T) {
-			if testing.Short() && spread != 1 {
-				t.Skip("long downloads")
+			if spread != 1 {
+				switches.SkipUnlessLong(t) // long downloads
 			}
 			runTown(t, townConfig{spread: spread}, func(t *testing.T, tn *town) {
 				const slowPeers, latePeers, duration = 20, 5, 3 * time.Minute
@@ -188,8 +187,8 @@ func TestCrowdKeepsTheLineBusy(t *testing.T) {
 		{townConfig{rate: 600_000, spread: 1}, 2, 30 * time.Second, 0.8},
 	} {
 		t.Run(fmt.Sprintf("%v times %d, %v times the spread, queue %v", test.load, test.rate, test.spread, test.queue), func(t *testing.T) {
-			if testing.Short() && test.rate > 40_000 {
-				t.Skip("thousands of pages")
+			if test.rate > 40_000 {
+				switches.SkipUnlessLong(t) // thousands of pages
 			}
 			runTown(t, test.townConfig, func(t *testing.T, tn *town) {
 				regulars := tn.regulars(30)
@@ -220,9 +219,7 @@ func TestCrowdKeepsTheLineBusy(t *testing.T) {
 // TestMachinesShareALine has a crowd that lasts. Each machine sees only a small and uneven part of the traffic, and
 // must not take the queue that the others cause for longer paths.
 func TestMachinesShareALine(t *testing.T) {
-	if testing.Short() {
-		t.Skip("thousands of pages")
-	}
+	switches.SkipUnlessLong(t) // thousands of pages
 	lasts := 6 * time.Minute
 	if os.Getenv("ONELEASE_SOAK") != "" {
 		lasts = 30 * time.Minute
@@ -253,8 +250,8 @@ func TestMachinesShareALine(t *testing.T) {
 func TestSuddenCrowdIsRefusedInTime(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			if testing.Short() && seed > 0 {
-				t.Skip("hundreds of pages")
+			if seed > 0 {
+				switches.SkipUnlessLong(t) // hundreds of pages
 			}
 			config := townConfig{machines: 3, rate: 60_000, queue: time.Minute, patience: 30 * time.Second, seed: seed}
 			runTown(t, config, func(t *testing.T, tn *town) {
@@ -273,9 +270,7 @@ func TestSuddenCrowdIsRefusedInTime(t *testing.T) {
 
 // TestSlowerLineIsNoticed has a line that loses most of its bandwidth, as to another program's upload.
 func TestSlowerLineIsNoticed(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a thousand pages")
-	}
+	switches.SkipUnlessLong(t) // a thousand pages
 	config := townConfig{rate: 2_000_000, queue: time.Minute, patience: 30 * time.Second}
 	runTown(t, config, func(t *testing.T, tn *town) {
 		tn.expectNoOverload(12, 20*time.Second)
@@ -310,9 +305,7 @@ func TestBurstOnAFreeLineIsServed(t *testing.T) {
 
 // TestWavesAreNoSlowerLine has visitors that arrive while the slowest ones of an earlier wave have all the votes.
 func TestWavesAreNoSlowerLine(t *testing.T) {
-	if testing.Short() {
-		t.Skip("a thousand pages")
-	}
+	switches.SkipUnlessLong(t) // a thousand pages
 	forSeeds(t, []uint64{17, 25}, func(t *testing.T, seed uint64) {
 		runTown(t, townConfig{spread: 2, seed: seed}, func(t *testing.T, tn *town) {
 			start := time.Now()

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 var packetNow = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -155,7 +156,7 @@ func TestTamperedPacketsAreRefused(t *testing.T) {
 			sender := NewRemote(origin.Destination)
 			whole := signedSYN(t, &origin)
 			step := 1
-			if testing.Short() || origin.Destination.SigType() != i2p.SigEd25519 {
+			if !switches.On(switches.Long) || origin.Destination.SigType() != i2p.SigEd25519 {
 				step = 11 // the other types are slow
 			}
 			for at := 0; at < len(whole); at += step {

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestTransfers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, c := range []struct {
 		name            string
 		loss, duplicate float64

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A slowRequest is the beginning of a request, and what is added to it now and then.
@@ -66,9 +67,7 @@ func liveHeap() int {
 // TestFloodOfSlowVisitors has 2,000 new identities hold slow and idle requests of every kind, against
 // a target with four workers and a proxy with default settings.
 func TestFloodOfSlowVisitors(t *testing.T) {
-	if testing.Short() {
-		t.Skip("opens thousands of streams")
-	}
+	switches.SkipUnlessLong(t) // opens thousands of streams
 	synctest.Test(t, func(t *testing.T) {
 		const identities, regulars = 2000, 20
 		page := strings.Repeat("x", 5000)
@@ -195,9 +194,7 @@ func TestKnownVisitorsGoFirst(t *testing.T) {
 
 // TestBodiesShareTheirMemory fills the memory for bodies with unfinished forms.
 func TestBodiesShareTheirMemory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("sends 40 MB")
-	}
+	switches.SkipUnlessLong(t) // sends 40 MB
 	synctest.Test(t, func(t *testing.T) {
 		sim := newSimSite(t, &Service{MaxPerRemote: noLimit}, 4, countBody)
 		regular := sim.newPeer()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const wsgiApp = `
@@ -23,8 +24,9 @@ def app(environ, start_response):
 // TestSlowVisitorsBeforeGunicorn has 60 visitors hold five slow requests each, before four synchronous
 // workers. Without the proxy's defences, no worker would be free until gunicorn's own timeout.
 func TestSlowVisitorsBeforeGunicorn(t *testing.T) {
-	if _, err := exec.LookPath("gunicorn"); err != nil || testing.Short() {
-		t.Skip("needs gunicorn, and takes seconds")
+	switches.SkipUnlessLong(t)
+	if _, err := exec.LookPath("gunicorn"); err != nil {
+		t.Skip("needs gunicorn")
 	}
 	dir := t.TempDir()
 	socket := filepath.Join(dir, "s")

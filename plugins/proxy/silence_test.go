@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestSilenceCausesSuspicion checks which traffic of a TCP target triggers a probe.
@@ -47,9 +48,7 @@ func TestSilenceCausesSuspicion(t *testing.T) {
 
 // TestHungTCPTarget checks the whole way from a visitor's unanswered data to the report, and back.
 func TestHungTCPTarget(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for timeouts")
-	}
+	switches.SkipUnlessLong(t) // waits for timeouts
 	t.Parallel()
 	var hung atomic.Bool
 	resumed, checked := make(chan struct{}), make(chan struct{}, 100)
@@ -96,9 +95,7 @@ func TestHungTCPTarget(t *testing.T) {
 
 // TestProbe checks that only a server that has reacted before, and now serves nobody, counts as hung.
 func TestProbe(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for timeouts")
-	}
+	switches.SkipUnlessLong(t) // waits for timeouts
 	t.Parallel()
 	suspected := func(t *testing.T, reacting bool, serve func(net.Conn)) *checker {
 		s := Service{Target: lineTarget(t, serve)}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // withPackets gives the bridge a UDP port.
@@ -134,9 +135,7 @@ func (w *world) exchangeMessages(a, b *backend.Host) {
 // TestDatagramsOnTheControlConnection checks datagrams of each style on the control connection,
 // with both the session's ports and per-datagram ports.
 func TestDatagramsOnTheControlConnection(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	w := newWorld(t, nil)
 	all := w.sessions(
 		"STYLE=DATAGRAM ID=a1 FROM_PORT=3 TO_PORT=4", "STYLE=DATAGRAM ID=b1",

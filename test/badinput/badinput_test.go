@@ -15,6 +15,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const (
@@ -102,9 +103,7 @@ func (v *target) sam(input string) string {
 // TestManyConnections checks that idle SAM clients beyond the connection limit cause new clients to
 // be refused only until the idle ones time out.
 func TestManyConnections(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	whileServing(t, func(v *target) {
 		for range 300 {
 			conn, err := v.node.Frontend("a").DialSAM(context.Background())

@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // fakeSession is the ID of the session that a fakeRouter creates.
@@ -125,9 +126,7 @@ func gzipBomb() []byte {
 // TestBadRouter attaches an extra frontend whose router violates I2CP. It checks that the frontend
 // reports the problem and recovers as soon as the router behaves correctly.
 func TestBadRouter(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	noise := make([]byte, 1<<20)
 	rand.NewChaCha8([32]byte{}).Read(noise)
 	whileServing(t, func(v *target) {

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/switches"
 )
 
 var (
@@ -136,9 +137,7 @@ func updatesInPlace(from, to site) bool {
 }
 
 func TestChanges(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a network")
-	}
+	switches.SkipUnlessLong(t) // runs a network
 	runAll(t, build(t), quick)
 }
 

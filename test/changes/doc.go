@@ -20,5 +20,5 @@
 //
 //	git worktree add ../0.6 366286d2
 //	go -C ../0.6 build ./cmd/onelease
-//	go test ./test/changes -program "$PWD/../0.6/onelease"
+//	ONELEASE_TEST=long go test ./test/changes -program "$PWD/../0.6/onelease"
 package changes

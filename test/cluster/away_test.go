@@ -5,15 +5,14 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit/tallytest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestClusterAway kills all balancers under traffic. It checks that the frontends keep their
 // current LeaseSets, switch to the fallback LeaseSets before those expire, and resume automatically
 // when the balancers return.
 func TestClusterAway(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	outage := 70 * time.Second
 	if soak() {

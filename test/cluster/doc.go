@@ -3,7 +3,7 @@
 // balancers are killed, stopped, partitioned, and given wrong clocks and full disks. The package
 // contains only tests:
 //
-//	go test -race -count=1 -v ./test/cluster
+//	ONELEASE_TEST=long go test -race -count=1 -v ./test/cluster
 //	ONELEASE_SOAK=1 go test -race -count=1 -v -timeout 60m ./test/cluster
 //
 // # Verification

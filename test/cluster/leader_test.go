@@ -12,15 +12,14 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestLeaderKilled repeatedly kills the leader of three balancers with SIGKILL, and then repeatedly
 // transfers leadership. It measures the time until a frontend receives a LeaseSet from the next
 // leader, and checks that requests and streams are unaffected.
 func TestLeaderKilled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	rounds, maxMedian := 5, 10*time.Second
 	if soak() {
 		rounds, maxMedian = 20, 700*time.Millisecond

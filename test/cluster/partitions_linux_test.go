@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit/tallytest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A scenario is one kind of balancer failure.
@@ -25,9 +26,7 @@ type chaosWorld struct {
 // their disks and kills them during writes. It checks that the history is linearizable, that no
 // acknowledged write is lost, and that visitors are unaffected.
 func TestPartitions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	needNamespaces(t)
 	t.Parallel()
 	c := newVethNetwork(t, balancers)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const (
@@ -30,9 +31,7 @@ const (
 // newer format is written only after the last old balancer, which would exit on reading it, has
 // been upgraded. After that, an old program must refuse to start and report why.
 func TestRollingUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	newer := newerProgram(t) // before t.Parallel, because the compiler uses all cores
 	t.Parallel()
 	w := newWorld(t, newLoopback(t, balancers), 3)

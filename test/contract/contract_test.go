@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // Every site in these tests uses the following settings, which all differ from the defaults.
@@ -23,10 +24,8 @@ const (
 )
 
 func TestContract(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for publications in real time")
-	}
-	var wg sync.WaitGroup // t.Parallel would run only two subtests at a time, although they mostly wait
+	switches.SkipUnlessLong(t) // waits for publications in real time
+	var wg sync.WaitGroup      // t.Parallel would run only two subtests at a time, although they mostly wait
 	defer wg.Wait()
 	for kindName, newNetwork := range map[string]func(*testing.T) *testNetwork{"stock": newStockNetwork, "own": oneleaseNetworkFactory(t)} {
 		for name, deploy := range map[string]func(*testing.T, *testNetwork) *deployment{

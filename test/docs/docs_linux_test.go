@@ -58,9 +58,7 @@ func TestDocs(t *testing.T) {
 
 func needNamespaces(t *testing.T) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	if err := checkNamespaces(t.Context(), t.TempDir()); err != nil {
 		if switches.On(switches.Netns) {
 			t.Fatal(err)

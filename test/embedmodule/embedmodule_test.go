@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // maxMainLines is the maximum length of func main in an introductory example.
@@ -44,9 +45,7 @@ func mainLines(t *testing.T, program string) int {
 // its database, as packages or as modules. It then runs the README's example, which serves a page
 // on a private network, and a second example that prints the page.
 func TestModule(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	m := New(t)
 	hello := m.Read("hello/main.go")
 	readme, err := os.ReadFile(filepath.Join(repository, "README.md"))

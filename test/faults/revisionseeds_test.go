@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // deploymentSteps are the moments at which a fault strikes: within some time after the command has printed a text.
@@ -56,9 +57,7 @@ var deploymentFaults = []struct {
 
 // TestDeploymentFaults has each fault strike at each step.
 func TestDeploymentFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a cluster for minutes")
-	}
+	switches.SkipUnlessLong(t) // simulates a cluster for minutes
 	seeds := len(deploymentSteps)
 	if os.Getenv("ONELEASE_SOAK") != "" {
 		seeds = 60

@@ -10,12 +10,11 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a cluster for minutes")
-	}
+	switches.SkipUnlessLong(t) // simulates a cluster for minutes
 	runSeeds(t, 4)
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // recoveryLimit allows time for a minute's wait for the chosen machine, two hand-overs away from a
@@ -18,9 +19,7 @@ const recoveryLimit = 3 * time.Minute
 
 // runWorld is mt.Run for a long test.
 func runWorld(t *testing.T, test func(*testing.T, *mt.World)) {
-	if testing.Short() {
-		t.Skip("simulates a cluster for minutes")
-	}
+	switches.SkipUnlessLong(t) // simulates a cluster for minutes
 	mt.Run(t, 1, test)
 }
 

@@ -2,7 +2,7 @@
 // machine.Run, a SAM program and a proxied server. This file is the application, which the plugin in
 // testdata links too.
 //
-//	go test ./test/lifecycle -run 'TestLifecycle/shared/SAM' -v
+//	ONELEASE_TEST=long go test ./test/lifecycle -run 'TestLifecycle/shared/SAM' -v
 package lifecycle
 
 import (

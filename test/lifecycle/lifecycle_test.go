@@ -9,6 +9,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A row is one promise to applications. It starts with a running subject, and may stop it.
@@ -96,9 +97,7 @@ var rows = []row{
 // TestLifecycle checks each row for each way to which it applies. The scenes mostly wait, so all run
 // concurrently, whatever -parallel says.
 func TestLifecycle(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a network")
-	}
+	switches.SkipUnlessLong(t) // runs a network
 	w := &world{plugin: programs.Build(t, "test/lifecycle/testdata/plugin")}
 	w.network, _ = clustertest.NewLoopbackNetwork(t)
 	w.visitors = w.network.NewHosting()

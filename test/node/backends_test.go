@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const (
@@ -258,9 +259,7 @@ func TestStandbyBackend(t *testing.T) {
 // migrated them. TestStreamsSurvive covers every fault on both router versions, so without soak
 // this test runs each fault only once.
 func TestRouterLostUnderTwoBackends(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, test := range []struct {
 		name     string
 		short    string        // name suffix of the variant that runs without soak
@@ -425,9 +424,7 @@ func (s *site) stop() {
 // TestBackendWithoutKey checks that a backend serves streams with a delegation from the leader, and
 // that the streams survive the leader's failure.
 func TestBackendWithoutKey(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 		runs := &streamRuns{w: w}
 		s := w.startSite(runs)
@@ -450,9 +447,7 @@ func TestBackendWithoutKey(t *testing.T) {
 // TestTwoBackendsOfACluster checks that independent backends divide visitors according to the names
 // in their certificates, and that each signs with its own key.
 func TestTwoBackendsOfACluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		runs := &streamRuns{w: w}
 		s := w.startSite(runs.serviceFor(webOne))

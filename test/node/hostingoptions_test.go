@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestHostingDatesBroughtKeys checks that, just after startup, LeaseSets for imported keys are
@@ -66,9 +67,7 @@ func offlineKeys(t *testing.T) *i2p.Keys {
 // TestHostingOfflineKeys checks that offline-signed keys can serve and dial on routers that support
 // them.
 func TestHostingOfflineKeys(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	inHosting(t, embedded.Config{Profile: simnet.JavaI2P}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		server := w.open(onelease.Opening{Keys: offlineKeys(t), Publish: true})
 		serveEcho(t, server, 7)

@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestHostingLookup checks that names and addresses are resolved without a Destination, by
@@ -207,9 +208,7 @@ func withoutPools(test func()) {
 // routers. It kills and restarts each of two such processes in turn. Streams must survive, and
 // nothing may be left behind at the end.
 func TestHostingElsewhere(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	withoutPools(func() { synctest.Test(t, hostElsewhere) })
 }
 
@@ -362,9 +361,7 @@ func TestHostingFrontendsConfig(t *testing.T) {
 // TestHostingCrowd checks that many Destinations can dial one remote simultaneously, and lose their
 // router simultaneously, although the remote accepts only one new session every 200 ms.
 func TestHostingCrowd(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	inHosting(t, embedded.Config{}, onelease.HostingConfig{}, func(w *hostingFixture) {
 		remote := w.network.Remote()
 		defer remote.Close()

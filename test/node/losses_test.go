@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/demo/tally"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A routerLossScenario configures a run of streams over lossy, reordering links, in which one
@@ -60,9 +61,7 @@ var survivalLink = simnet.Link{Latency: 40 * time.Millisecond, Jitter: 20 * time
 //
 // ONELEASE_SOAK=1 runs a thousand streams for an hour. ONELEASE_SEED=2 selects another random seed.
 func TestSurvival(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	s := routerLossScenario{members: 6, remotes: 16, perRemote: 3, lossPhase: 3 * time.Minute, interval: time.Second}
 	if soak() {
 		s = routerLossScenario{members: 8, remotes: 200, perRemote: 5, lossPhase: time.Hour, interval: 4 * time.Second}
@@ -222,9 +221,7 @@ func (s *streamRuns) finishSurvivors(reach *reachability, limit time.Duration) {
 // second backend starts after the first has streams from every visitor, and receives all later
 // streams.
 func TestSurvivalOfTwoBackends(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	s := routerLossScenario{members: 6, remotes: 16, perRemote: 2, lossPhase: 3 * time.Minute, interval: time.Second}
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		runs := &streamRuns{w: w}
@@ -261,9 +258,7 @@ const refuge = "refuge"
 // standby router shortens the outage. Without one, the visitors wait for as long as their routers
 // keep the old session.
 func TestRefuge(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 		for _, withRefuge := range []bool{false, true} {
 			name := profile.Name + map[bool]string{false: " without", true: " with"}[withRefuge]
@@ -330,9 +325,7 @@ func (r *streamRun) startTime() time.Time {
 // uses a new term of the stored state, issues newer LeaseSets than all earlier runs, and answers
 // visitors.
 func TestNodeRestarts(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 		cfg := w.config()
 		for i := range cfg.Routers {
@@ -370,9 +363,7 @@ func TestNodeRestarts(t *testing.T) {
 // another. Their per-router LeaseSet expires in between, which must not happen before their router
 // would start a new session.
 func TestReturningVisitors(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 		for _, withRefuge := range []bool{false, true} {
 			if !soak() && withRefuge != (profile.Name == simnet.I2PD258.Name) {

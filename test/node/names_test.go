@@ -14,14 +14,13 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestDialHostNames checks that a Node with an embedded router dials names from a hosts file and
 // from a subscription.
 func TestDialHostNames(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for a publication in real time")
-	}
+	switches.SkipUnlessLong(t) // waits for a publication in real time
 	t.Parallel()
 	dir := t.TempDir()
 	network := ct.Must(privatenet.Start(t.Context(), privatenet.Config{Dir: dir}))

@@ -13,14 +13,13 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestPrivateNode hosts and visits private sites through the Go API: a Node, its successor, which does not
 // repeat the setting, and a Destination with the options of a SAM session.
 func TestPrivateNode(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a network")
-	}
+	switches.SkipUnlessLong(t) // simulates a network
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 		network, keys := ct.NewNetwork(t), testkit.Keys(t)

@@ -19,15 +19,14 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestReplaced makes a second node take over the Destination on other routers. Meanwhile some
 // unpublished visitors download, and others read a page for 30 s to 3 min before they load another.
 // It checks that no visitor waits and no download breaks.
 func TestReplaced(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	profiles := []simnet.Profile{simnet.I2PD245, simnet.JavaI2P}
 	if soak() { // TestOnlyRouterReplaced always covers this profile
 		profiles = append(profiles, simnet.I2PD258)
@@ -43,9 +42,7 @@ func TestReplaced(t *testing.T) {
 // publishing. Visitors that return just before their LeaseSet expires therefore hold one that is
 // newer than the old node's, and wait until the old node issues another.
 func TestOnlyRouterReplaced(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	profiles := []simnet.Profile{simnet.I2PD258}
 	if soak() { // TestReplaced always covers this profile
 		profiles = append(profiles, simnet.I2PD245)
@@ -160,9 +157,7 @@ func TestSuccessorLost(t *testing.T) {
 // that a download continues, that the old node's visitor stays with it, and that a new visitor
 // reaches the new node.
 func TestOwnRoutersReplaced(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir()})

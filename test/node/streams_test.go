@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/app/demo/tally"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // startStreams starts a node with a stream service, and adds the given number of visitors that can
@@ -76,9 +77,7 @@ func (s *streamRuns) finish(limit time.Duration) {
 // TestStreamsSurvive checks that downloads and uploads survive the loss of a serving router if
 // their sessions are old enough to be migrated.
 func TestStreamsSurvive(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	const remotes = 4
 	for _, test := range []struct {
 		name     string
@@ -275,9 +274,7 @@ func TestRouterHangs(t *testing.T) {
 // TestPublisherAway checks that during a long outage of the publisher the LeaseSet expires from the
 // netDB, while existing visitors are still served.
 func TestPublisherAway(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	inService(t, func(w *testNetwork, finish func() tally.Requests) {
 		w.network.Router(publish).Kill()
 		w.until(3*time.Minute, "the LeaseSet has expired", func() bool { return w.leaseSet() == nil })
@@ -635,9 +632,7 @@ var _ backend.Service = (*streamRuns)(nil)
 // TestLongRun serves for half an hour, during which every tunnel is rebuilt three times, some
 // tunnels fail, and 2 % of all messages are lost.
 func TestLongRun(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	const linkLoss = 0.02
 	issued := &issuedLeaseSets{t: t, byPublished: map[time.Time][]byte{}}
 	cfg := simnet.Config{

@@ -18,6 +18,7 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // The tests with a storeLog run whole sites in a small private network, where no build and no tunnel
@@ -121,9 +122,7 @@ func requireSameStores(t *testing.T, got, want []string) {
 // TestSameLeaseSets checks that one, three and five routers publish the same number of leases, with
 // the same end times, in the same seconds.
 func TestSameLeaseSets(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a network")
-	}
+	switches.SkipUnlessLong(t) // simulates a network
 	keys, start := fixedKeys(t), bubbleStart.Add(20*time.Second)
 	want := runStandalone(t, keys, 1, start, start.Add(21*time.Minute))
 	for _, routers := range []int{3, 5} {
@@ -136,9 +135,7 @@ func TestSameLeaseSets(t *testing.T) {
 // TestSamePrivateLeaseSets checks that a private site on three routers encrypts exactly the LeaseSets that
 // a public one on one router publishes, in the same seconds.
 func TestSamePrivateLeaseSets(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a network")
-	}
+	switches.SkipUnlessLong(t)                                // simulates a network
 	keys, start := fixedKeys(t), bubbleStart.Add(time.Minute) // after the handover at midnight
 	end, log := start.Add(21*time.Minute), storeLog{private: &blind.Site{Keys: keys, Auth: blind.X25519}}
 	requireSameStores(t, log.runStandalone(t, keys, 3, start, end), runStandalone(t, keys, 1, start, end))
@@ -147,9 +144,7 @@ func TestSamePrivateLeaseSets(t *testing.T) {
 // TestPlannedChangesInCluster checks that a cluster publishes exactly what an undisturbed site on one
 // router does, while it gets another router, leader and owner, and a router is drained and stopped.
 func TestPlannedChangesInCluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a network")
-	}
+	switches.SkipUnlessLong(t) // simulates a network
 	var log storeLog
 	var start, end time.Time
 	keys := fixedKeys(t)
@@ -197,10 +192,8 @@ func TestPlannedChangesInCluster(t *testing.T) {
 // tunnels for half an hour. Public peers pause and leave at random, so some tunnels die. Only their
 // replacements may be unscheduled.
 func TestRefusingEdge(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a network")
-	}
-	const forcedRenewals = 2 // the schedule of this site's keys renews that many leases early
+	switches.SkipUnlessLong(t) // simulates a network
+	const forcedRenewals = 2   // the schedule of this site's keys renews that many leases early
 	t.Run("reliable peers", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			if early, _ := runRefusingEdge(t, true); early > forcedRenewals {

@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // stockSites is the number of i2pd sites that the observer compares others with.
@@ -13,9 +15,7 @@ const stockSites = 100
 // TestControls checks that the observer distinguishes sites that are known to differ, and does not
 // distinguish sites of the same kind. The models are seeded, so the results are deterministic.
 func TestControls(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	n := newNetwork(2 * time.Hour)
 	stock := n.samples(generateSites(stockSites, n.i2pdSite), time.Hour)
 	for _, test := range []struct {
@@ -38,9 +38,7 @@ func TestControls(t *testing.T) {
 // i2pd, and about as often. A router costs two seconds of CPU time per simulated hour, so there are
 // too few samples here to assert an accuracy: TestSoakInvisibility does that.
 func TestObserver(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a network")
-	}
+	switches.SkipUnlessLong(t) // simulates a network
 	n := newNetwork(2 * time.Hour)
 	stock, sites := n.samples(generateSites(stockSites, n.i2pdSite), time.Hour), n.oneleaseSites(t, 1, 1, 1, 3, 3)
 	t.Run("routers=1", func(t *testing.T) { requireAlike(t, stock, group(sites[:3], hourly)) })

@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const (
@@ -39,9 +40,7 @@ const (
 // TestOverload checks that, in each minute of overload, goodput is at least half the bandwidth and
 // the site is reachable, and that every stream still works when the load stops.
 func TestOverload(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for _, direction := range []string{"upload", "download"} {
 		t.Run(direction, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { testOverload(t, direction == "upload") })

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/app/status/backendstatus"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A fileSite reads a size from each line, and responds with that many bytes.
@@ -26,9 +27,7 @@ type fileSite struct {
 }
 
 func withFileSite(t *testing.T, limits onelease.Visitors, bandwidths []int, test func(*testing.T, *fileSite)) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := &fileSite{t: t}
 		s.Node, _, s.hosting = startSite(t, limits, bandwidths...)

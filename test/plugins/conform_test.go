@@ -14,9 +14,7 @@ import (
 
 // TestConform runs the conformance tests for third-party plugins on the bundled ones.
 func TestConform(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	for pkg, settings := range map[string]string{
 		"plugins/echo/cmd/echo":   "",

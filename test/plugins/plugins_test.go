@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestEcho(t *testing.T) {
@@ -48,9 +49,7 @@ func TestEcho(t *testing.T) {
 }
 
 func TestSite(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	root := t.TempDir()
 	if err := os.WriteFile(filepath.Join(root, "index.html"), []byte("<p>hello"), 0o600); err != nil {
@@ -63,9 +62,7 @@ func TestSite(t *testing.T) {
 }
 
 func TestProxy(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "behind ", r.URL.Path) }))
 	defer target.Close()
@@ -77,9 +74,7 @@ func TestProxy(t *testing.T) {
 
 // TestCounter checks that the counter keeps its count after its process is killed.
 func TestCounter(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "visitors")
 	w := startFixture(t, plugin.Config{
@@ -101,9 +96,7 @@ func TestCounter(t *testing.T) {
 }
 
 func TestPython(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	needsPython(t)
 	cfg := plugin.Config{Name: "shout", Path: "../../examples/plugin-python/shout.py", Settings: "port = 70", NoTLS: true, StartLimit: testkit.HangLimit}

@@ -18,14 +18,13 @@ import (
 	"github.com/onelease/onelease/backend/servicetest"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestHotUpgrade replaces a plugin while a hundred visitors download. It checks that running
 // downloads complete and new ones are served. With ONELEASE_SOAK=1 it does so twenty times.
 func TestHotUpgrade(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	const visitors, size = 100, 200_000
 	root, want := writeRandomSite(t, size)

@@ -31,6 +31,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/internal/testkit/netsim"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const target = "127.0.0.1:8080"
@@ -47,9 +48,7 @@ type world struct {
 }
 
 func run(t *testing.T, test func(*world)) {
-	if testing.Short() {
-		t.Skip("simulates whole machines")
-	}
+	switches.SkipUnlessLong(t) // simulates whole machines
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // let all timeouts expire

@@ -30,6 +30,7 @@ import (
 	"github.com/onelease/onelease/plugins/sambridge"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // copyOf copies a directory of testdata and restores the original file modes, which git does not
@@ -146,9 +147,7 @@ func TestOneProcess(t *testing.T) {
 // frontends and its backend serve the Destination with their existing certificates, and that a
 // guest and an operator keep their access.
 func TestCluster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	dir, keys := copyOf(t, "cluster"), siteKeys(t)
 	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 3, Keys: keys, Logger: quiet(t)})
@@ -231,9 +230,7 @@ func TestBackup(t *testing.T) {
 
 // TestBalancerAlone checks that a single balancer opens its passphrase-sealed keys and leads.
 func TestBalancerAlone(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	dir := copyOf(t, "alone")
 	secret, err := keystore.PassphraseFile(filepath.Join(dir, "passphrase"))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/test/switches"
 )
 
 import ct "github.com/onelease/onelease/internal/testkit/clustertest"
@@ -27,9 +28,7 @@ type standaloneSite struct {
 }
 
 func runStandalone(t *testing.T, routers int, test func(*testing.T, *standaloneSite)) {
-	if testing.Short() {
-		t.Skip("simulates a network for minutes")
-	}
+	switches.SkipUnlessLong(t) // simulates a network for minutes
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 		network, a := ct.NewNetwork(t), &standaloneSite{t: t, dir: t.TempDir(), lan: &ct.LAN{}, routers: map[string]*ct.Router{}}

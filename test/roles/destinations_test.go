@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/site"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // statuses returns the leader's status of each Destination, or nil without a leader.
@@ -96,9 +97,7 @@ func acceptsHello(w *testCluster, creds *pki.Reloader, machine string) bool {
 // TestManyDestinations adds Destinations to a cluster of three balancers and three frontends, and
 // then kills the leader. With ONELEASE_SOAK=1 it measures 100 Destinations. All times are virtual.
 func TestManyDestinations(t *testing.T) {
-	if testing.Short() {
-		t.Skip("simulates a cluster for minutes")
-	}
+	switches.SkipUnlessLong(t) // simulates a cluster for minutes
 	run := func(name string, test func(*testing.T)) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/site"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // checkOf returns a check of a balancer's status, or the zero Check if it has no such check.
@@ -144,9 +145,7 @@ type stockCluster struct {
 }
 
 func runStockCluster(t *testing.T, balancers int, test func(*testing.T, *stockCluster)) {
-	if testing.Short() {
-		t.Skip("simulates a cluster for minutes")
-	}
+	switches.SkipUnlessLong(t) // simulates a cluster for minutes
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 		network := simnet.New(simnet.Config{Seed: 1, Logger: ct.Quiet})

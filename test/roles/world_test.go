@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 var (
@@ -42,9 +43,7 @@ type testCluster struct {
 // runCluster runs test in virtual time on a cluster with the given numbers of nodes, and then calls
 // checkRecords.
 func runCluster(t *testing.T, balancers, frontends, backends int, test func(*testing.T, *testCluster)) {
-	if testing.Short() {
-		t.Skip("simulates a cluster for minutes")
-	}
+	switches.SkipUnlessLong(t) // simulates a cluster for minutes
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 		w := &testCluster{t: t, network: ct.NewNetwork(t), routers: map[string]*ct.Router{}}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/onelease/onelease/plugins/sambridge"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // An abuse is a misbehaviour that n clients direct at a bridge concurrently until ctx is canceled.
@@ -63,9 +64,7 @@ const (
 // TestAbuse runs misbehaving clients while a well-behaved one uses a stream, a connection and a
 // session. It checks that the latter is always served, and that the former leave nothing behind.
 func TestAbuse(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	w := startWorld(t, processConfig{Users: [][2]string{{goodUser, goodPassword}}, Limits: sambridge.Limits{KeepTime: -1}})
 	good := w.startGood(t)
 	for _, a := range abuses {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // Memory budgets of a session and of an idle stream in the bridge's process, in bytes of heap and
@@ -32,7 +33,7 @@ func TestCapacity(t *testing.T) {
 	if soaking() {
 		sessions, streams, limit = 200, 5000, 10*time.Minute
 	}
-	if testing.Short() {
+	if !switches.On(switches.Long) {
 		sessions, streams = 5, 100
 	}
 	w := startWorld(t, processConfig{})

@@ -9,14 +9,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/test/i2pd/samclient"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestCrossing checks that a client cannot use the sessions of another user or of the anonymous
 // user with any command, and that those sessions receive nothing as a result.
 func TestCrossing(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	w := startWorld(t, processConfig{Users: [][2]string{{"alice", "a"}, {"bob", "b"}}})
 	alice := w.openUserSessions(t, "USER=alice PASSWORD=a")
 	anonymous := w.openUserSessions(t, "")

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/test/i2pd/samclient"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A session on Onelease routers shares its connections, so it needs far less memory than one on
@@ -24,9 +25,7 @@ const (
 // TestOwnCapacity holds sessions on Onelease routers outside the bridge's process, and checks the
 // memory that each uses.
 func TestOwnCapacity(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	sessions, limit := 40, 4*time.Minute // with fewer, the runtime's own stack caches dominate
 	if soaking() {
 		sessions, limit = 1000, 20*time.Minute
@@ -59,9 +58,7 @@ func TestOwnCapacity(t *testing.T) {
 // TestPrivateSession hosts a private site through the bridge's socket. A session with the client's key
 // reaches it by its b33 address, and one with another key does not.
 func TestPrivateSession(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
 	w := &bridgeFixture{t: t}

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/plugins/sambridge"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // ours caches the results of our own bridge, which several tests use.
@@ -25,9 +26,7 @@ var ours struct {
 // TestOnelease runs the suite against our bridge on the embedded network, and checks that it passes
 // every row.
 func TestOnelease(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	for _, r := range runOnOurs(t) {
 		t.Run(r.row.section+": "+r.row.description, func(t *testing.T) {

@@ -54,7 +54,7 @@ const introduction = `# SAM conformance
 This package checks a bridge's replies against the SAM 3.0 to 3.3 specification, in short dialogues. Onelease must pass
 every check; %s runs the same ones for comparison. To print the replies of both:
 
-    ONELEASE_TEST=i2pd go test ./test/samconform -v
+    ONELEASE_TEST=long,i2pd go test ./test/samconform -v
 
 `
 
@@ -125,7 +125,7 @@ func TestPage(t *testing.T) {
 	}
 	for section, n := range counts {
 		if line := fmt.Sprintf("\n%s %d |", cells(section, n), n); !strings.Contains(string(text), line) {
-			t.Errorf("%s has no line %s\nregenerate it with ONELEASE_TEST=i2pd go test ./test/samconform -update", page, line)
+			t.Errorf("%s has no line %s\nregenerate it with ONELEASE_TEST=long,i2pd go test ./test/samconform -update", page, line)
 		}
 	}
 	if got, want := strings.Count(string(text), "\n| "), len(counts)+1; got != want {

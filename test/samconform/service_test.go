@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // siteKeys gives a site's keys to one of the sessions that a row creates.
@@ -53,9 +54,7 @@ var needsGoAPI = regexp.MustCompile(`times out with|SSL=true`)
 // session that it creates, which then has the site's keys while the others run on the machine's routers.
 // It does not run in parallel: with the race detector, two such suites overload two cores.
 func TestService(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	rows := make(chan row)
 	var workers sync.WaitGroup
 	var total, onSite atomic.Int32

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/ownrouter/driver"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const day = 24 * time.Hour
@@ -35,9 +36,7 @@ func shortOrSoak[T any](short, long T) T {
 
 // simulate runs f in a new network, an hour before the routing keys rotate.
 func simulate(t *testing.T, c netsim.Config, f func(*testing.T, *netsim.Network)) {
-	if testing.Short() {
-		t.Skip("simulates a large network")
-	}
+	switches.SkipUnlessLong(t) // simulates a large network
 	var n *netsim.Network
 	defer func() {
 		if deadlock := recover(); deadlock != nil {

@@ -1,17 +1,19 @@
-// Package switches reports which of the tests that need more than Go are enabled. One environment
-// variable lists them, separated by commas:
+// Package switches reports which of the tests that take long, or need more than Go, are enabled.
+// A plain "go test" runs none of them. One environment variable lists them, separated by commas:
 //
-//	ONELEASE_TEST=i2pd,tools go test ./...
+//	ONELEASE_TEST=long go test -timeout 1h ./test/node
+//	ONELEASE_TEST=i2pd,tools go test ./test/clients
 //	ONELEASE_TEST=i2pd=newest go test ./test/stock    # another i2pd: a version or a path
 //
 // If a prerequisite is missing, an enabled test fails and any other is skipped. ONELEASE_SOAK=1
-// runs the long versions of tests, and ONELEASE_SEED seeds the randomised ones. Tests set variables
-// that begin with ONELEASE_CHILD for their child processes.
+// implies long, and runs the longest versions of tests. ONELEASE_SEED seeds the randomised ones.
+// Tests set variables that begin with ONELEASE_CHILD for their child processes.
 package switches
 
 import (
 	"os"
 	"strings"
+	"testing"
 )
 
 // Env is the name of the environment variable.
@@ -19,6 +21,7 @@ const Env = "ONELEASE_TEST"
 
 // Kinds of tests.
 const (
+	Long    = "long"    // tests that take more than a few seconds, and the full size of others
 	I2PD    = "i2pd"    // tests on real routers: see package i2pd
 	Netns   = "netns"   // tests in network namespaces of their own, which need root
 	Tools   = "tools"   // tests with other languages' tools
@@ -28,12 +31,23 @@ const (
 
 // On reports whether the given kind of test, or "all", is enabled.
 func On(kind string) bool {
+	if kind == Long && os.Getenv("ONELEASE_SOAK") != "" {
+		return true
+	}
 	for name := range strings.SplitSeq(os.Getenv(Env), ",") {
 		if name, _, _ = strings.Cut(name, "="); name == kind || name == "all" {
 			return true
 		}
 	}
 	return false
+}
+
+// SkipUnlessLong marks a long test, and skips it unless those are enabled.
+func SkipUnlessLong(tb testing.TB) {
+	tb.Helper()
+	if !On(Long) {
+		tb.Skipf("long test: set %s=%s to run it", Env, Long)
+	}
 }
 
 // Value returns the value given as kind=value, or "" if there is none.

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// skipNames are the functions and methods of package testing with which a test does less than it could.
-var skipNames = []string{"Short", "Skip", "Skipf", "SkipNow"}
+// skipNames are the names in the packages testing and switches with which a test does less than it could.
+var skipNames = []string{"Skip", "Skipf", "SkipNow", "Long", "SkipUnlessLong"}
 
 // A useGraph records which declarations of a package's tests mention a name. It ignores scopes and types, so
 // it finds too many uses rather than too few.

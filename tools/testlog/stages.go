@@ -59,9 +59,9 @@ var owners = []struct {
 }
 
 const (
-	// quick is the stage that runs every package with -short. "make test" runs a part of it.
+	// quick is the stage that runs a plain "go test ./...". "make test" runs a part of it.
 	quick = "quick"
-	// whole is the stage that runs the long tests, without -short and without the race detector.
+	// whole is the stage that runs the long tests, without the race detector.
 	whole = "whole"
 	// soak stands for the measurements that take hours. They have their own targets.
 	soak = "soak"

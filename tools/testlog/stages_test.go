@@ -30,18 +30,25 @@ func TestLongTestsAreFound(t *testing.T) {
 	tests, err := findTests(fstest.MapFS{
 		"a/a_test.go": {Data: []byte(`package a
 func TestPlain(t *testing.T) { check(t) }
+func TestLong(t *testing.T) { switches.SkipUnlessLong(t) }
 func TestShortened(t *testing.T) { for range rounds {} }
 func TestSkippedByHelper(t *testing.T) { newWorld().start(t) }
 `)},
 		"a/world_test.go": {Data: []byte(`package a
-var rounds = count(testing.Short)
+var rounds = count(switches.On(switches.Long))
 func (w *world) start(t *testing.T) { w.needRoot(t) }
 func (w *world) needRoot(t *testing.T) { t.Skipf("needs root") }
 func check(t *testing.T) { t.Log() }
 `)},
 		"b/b_test.go": {Data: []byte("package b\nfunc TestOtherPackage(t *testing.T) { start(t) }\n")},
 	})
-	want := []test{{"a", "TestPlain", quick}, {"a", "TestShortened", whole}, {"a", "TestSkippedByHelper", whole}, {"b", "TestOtherPackage", quick}}
+	want := []test{
+		{"a", "TestPlain", quick},
+		{"a", "TestLong", whole},
+		{"a", "TestShortened", whole},
+		{"a", "TestSkippedByHelper", whole},
+		{"b", "TestOtherPackage", quick},
+	}
 	if err != nil || !slices.Equal(tests, want) {
 		t.Errorf("findTests = %q, %v; want %q", tests, err, want)
 	}

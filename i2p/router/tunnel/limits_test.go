@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/peers"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A javaLimits applies the limits of Java I2P's RequestThrottler and ParticipatingThrottler for a
@@ -71,9 +72,7 @@ func (j *javaLimits) intercept(from, to *node, m i2np.Message) (copies int, dela
 // transit build that it refuses still counts at the next hop, so one of its own builds occasionally
 // exceeds the limit.
 func TestJavaLimits(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 120, unlimitedHops) // only the test's limits apply to them
 		self := net.order[0]

@@ -12,14 +12,13 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/internal/protocol/mimic"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestListedTunnels checks that the leases of two routers look like those of one i2pd: tunnels
 // expire in step, each after ten minutes, and a replacement has the same gateway.
 func TestListedTunnels(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		const renewal, replacement = 2, 7 // seconds after whole quarters of a minute
 		net := newNetwork(t, 60, unlimitedHops)
@@ -98,9 +97,7 @@ func TestOnlyTunnel(t *testing.T) {
 // TestBlipAtRenewal checks that a five-second outage does not leave the site without leases, even
 // if its tunnels are being renewed at the time. In rare cases, new tunnels take a few seconds.
 func TestBlipAtRenewal(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	longOutages := 0
 	for rhythm := range uint64(15) {
 		synctest.Test(t, func(t *testing.T) {
@@ -162,9 +159,7 @@ func TestListedSlowStart(t *testing.T) {
 // TestNeighboursExhausted checks that pools wait when all neighbours' quotas are used up, and then
 // build as many tunnels as the quotas allow.
 func TestNeighboursExhausted(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, nil)
 		n := net.order[0]

@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestBackendKilled checks that killing a backend loses only its own requests in flight, and that
 // the other backend answers later requests.
 func TestBackendKilled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	cfg := config(30*time.Second, Sticky, killBackend)
 	cfg.Backends = 2
 	out, progress, err := runDemo(t, cfg, 0)
@@ -41,9 +41,7 @@ func TestBackendKilled(t *testing.T) {
 // TestBackendsBesideRouters checks that streams also survive a killed router when there are several
 // backends.
 func TestBackendsBesideRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	cfg := config(30*time.Second, Sticky, killRouter)
 	cfg.Backends = 3
 	out, _, err := runDemo(t, cfg, 0)

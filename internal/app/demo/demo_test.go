@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // config returns the Config of `onelease demo --json` with the given flags.
@@ -89,9 +91,7 @@ func checkKeys(t *testing.T, got map[string]any, want ...string) {
 
 // TestNothingKilled runs `onelease demo --json --for 20s --kill none`.
 func TestNothingKilled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	out, _, err := runDemo(t, config(20*time.Second, Sticky, killNone), 0)
 	r := parse(t, out)
 	if err != nil || r.LeaseSet.Leases != 12 || r.LeaseSet.Routers != 4 || !r.LeaseSet.InNetDB || r.LeaseSet.Publishes < 1 {
@@ -114,9 +114,7 @@ func TestNothingKilled(t *testing.T) {
 
 // TestMerged checks that the naive merged policy loses requests.
 func TestMerged(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	out, _, err := runDemo(t, config(20*time.Second, Merged, killNone), 0)
 	r := parse(t, out)
 	if !errors.Is(err, ErrLost) || r.LeaseSet.Leases != 12 || r.LeaseSet.Routers != 4 {

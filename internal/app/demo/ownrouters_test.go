@@ -8,13 +8,13 @@ import (
 	"strings"
 	"testing"
 	"unicode/utf8"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestOwnRouters runs `onelease demo --json`.
 func TestOwnRouters(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)
 	var object, progress bytes.Buffer

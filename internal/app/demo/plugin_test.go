@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/plugins/site"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestMain lets the test binary act as the site plugin, or as the echo plugin if it is started
@@ -53,9 +54,7 @@ func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.B
 
 // TestPluginKilled checks that killing a plugin affects only the requests in flight.
 func TestPluginKilled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	www := t.TempDir()
 	if err := os.WriteFile(filepath.Join(www, "index.html"), []byte("hello"), 0o644); err != nil {
 		t.Fatal(err)

@@ -4,15 +4,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestYoung kills a router whose visitors' sessions are only seconds old. The visitors stall until
 // their sessions are two minutes old. The demo must report this and keep running until they
 // recover.
 func TestYoung(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	cfg := config(30*time.Second, Sticky, killRouter)
 	cfg.Age = 0
 	start := time.Now()
@@ -30,9 +30,7 @@ func TestYoung(t *testing.T) {
 // TestDrained checks that draining a router cuts no request or stream, even if no other router can
 // reach its visitors.
 func TestDrained(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	for unpublished, duration := range map[bool]time.Duration{false: 3 * time.Minute, true: 30 * time.Second} {
 		cfg := config(duration, Sticky, killDrain)
 		cfg.Routers = 2
@@ -57,9 +55,7 @@ func TestDrained(t *testing.T) {
 // TestUnpublishedKilled checks that unpublished visitors become unreachable when their router is
 // killed.
 func TestUnpublishedKilled(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	cfg := config(30*time.Second, Sticky, killRouter)
 	cfg.Unpublished = true
 	out, _, err := runDemo(t, cfg, 0)

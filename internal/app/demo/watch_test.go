@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/testkit/admintest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestWatched checks that the demo reports its status like a site, and reports a killed router
@@ -49,9 +50,7 @@ func TestWatched(t *testing.T) {
 
 // TestPlotted checks that the demo's history reflects the kills of a router and of the leader.
 func TestPlotted(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	t.Setenv("TMPDIR", t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		cfg := config(15*time.Second, Sticky, killRouter, killLeader)

@@ -15,14 +15,13 @@ import (
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestSharedKeysWarn opens one Destination on the Hostings of two bridges. A program that only
 // reconnects to its own bridge must cause no warning.
 func TestSharedKeysWarn(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a network")
-	}
+	switches.SkipUnlessLong(t) // runs a network
 	for kind, newRouters := range map[string]func(*testing.T) [2]onelease.Router{
 		"stock": func(t *testing.T) [2]onelease.Router {
 			network := embedded.Start(embedded.Config{})

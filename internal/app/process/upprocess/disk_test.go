@@ -17,14 +17,13 @@ import (
 	"github.com/onelease/onelease/internal/testkit/admintest"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestDiskFailure checks that on stock routers an unwritable directory is reported as the cause,
 // does not flood the log, and needs no restart once it is repaired.
 func TestDiskFailure(t *testing.T) {
-	if testing.Short() {
-		t.Skip("long test")
-	}
+	switches.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		network := embedded.Start(embedded.Config{Members: 1})
 		defer network.Close()

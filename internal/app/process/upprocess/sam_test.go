@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/admintest"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func samService(settings tomlconf.Table) []serviceset.Service {
@@ -58,9 +59,7 @@ func askSAM(t *testing.T, addr, command, want string) *bufio.Reader {
 
 // TestSAMService follows the service sam on Onelease routers from an occupied port to a replaced router.
 func TestSAMService(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs a network")
-	}
+	switches.SkipUnlessLong(t) // runs a network
 	t.Parallel()
 	_, network := clustertest.NewLoopbackNetwork(t)
 	addr := testkit.ReserveAddr(t)

@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A testSite is a running Set with a visitor.
@@ -38,9 +39,7 @@ type testSite struct {
 }
 
 func newTestSite(t *testing.T) *testSite {
-	if testing.Short() {
-		t.Skip("starts plugins")
-	}
+	switches.SkipUnlessLong(t) // starts plugins
 	t.Parallel()
 	return &testSite{t: t, keys: testkit.Keys(t)}
 }
