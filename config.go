@@ -82,10 +82,8 @@ type Config struct {
 	// Backends are for demonstrations and tests only. They serve the Destination concurrently, instead
 	// of Service. They cannot be combined with a Cluster, where each backend is a Node.
 	Backends []Backend
-	// Patience is the timeout for the Service to stop. Zero means 45 s, because backend.HTTP takes
-	// up to 30 s to stop, and its last data takes up to 5 s to arrive. If Patience exceeds 45 s,
-	// stopping and delivering the last data may together take Patience minus 15 s: see
-	// backend.TimeToEnd.
+	// Patience is the timeout of a stop; 45 s if zero. Within it, streams have 30 s to finish and to
+	// deliver their data, or Patience minus 15 s if that is longer: see backend.TimeToEnd.
 	Patience time.Duration
 	// Credentials, if set, sign the service's packets instead of Keys: see backend.Config. Keys still
 	// sign the LeaseSets.

@@ -9,7 +9,8 @@ var (
 	ErrConfig = site.ErrConfig
 	// ErrKeysLost is an ErrConfig: Config.Dir has the state of a Destination, but not its keys.
 	ErrKeysLost = site.ErrKeysLost
-	// ErrPatience means that the service did not return within Config.Patience. Its streams are reset.
+	// ErrPatience means that a stop had to cut streams, or that the service did not return within
+	// Config.Patience.
 	ErrPatience = site.ErrPatience
 )
 

@@ -48,8 +48,9 @@ func Start(cfg Config) (*Node, error) {
 // Destination returns the Node's Destination. Address returns the address for visitors.
 func (n *Node) Destination() i2p.Destination { return n.Host().Destination() }
 
-// Listen opens a port for streams. Browsers connect to port 80. Port 0 receives the streams for all
-// ports that are not open. With a Cluster, Listen works once Ready has returned.
+// Listen opens a port for streams. Port 0 receives the streams for all ports that are not open, and
+// those of clients that name no port, such as sam3.
+// With a Cluster, Listen works once Ready has returned.
 func (n *Node) Listen(port uint16) (net.Listener, error) {
 	n.site.Publish()
 	return n.site.Listen(port)
@@ -178,10 +179,17 @@ func (n *Node) ChangeRouters(add []Router, remove ...string) error {
 // visitors move to the other routers. It is for demonstrations and tests only: see ChangeRouters.
 func (n *Node) KillFrontend(name string) { n.site.KillFrontend(name) }
 
-// Close stops all parts, and returns the first error that stopped a part. The backend stops first,
-// so that its last packets can still be sent: the service's context is canceled, and it has
-// Config.Patience to finish. The frontends follow, and then the balancer.
-func (n *Node) Close() error { return n.site.Close() }
+// Close stops the Node gracefully. It cancels the service's context, lets open requests finish, and delivers
+// the data that was written to any stream. Streams have 30 s for that, unless Config.Patience says otherwise.
+//
+// Close returns the first error that stopped a part. Otherwise the result matches ErrPatience if a stream
+// had to be cut.
+func (n *Node) Close() error {
+	if err := n.site.Close(); err != nil {
+		return err
+	}
+	return n.site.CutErr()
+}
 
 // HandOver makes another backend of the Cluster the owner, on Onelease routers. With Cluster.SAM
 // open streams continue. Otherwise HandOver waits up to 5 s for a moment without streams, and any
@@ -225,8 +233,7 @@ func (n *Node) Retire(_ context.Context, published time.Time) (time.Time, error)
 
 // Run serves a Destination with Config.Service until ctx is canceled or the service returns.
 //
-// When ctx is canceled, so is the service's context. The service then has Config.Patience to
-// finish, and Run returns nil. Otherwise Run returns the first error that stopped a part. Startup
+// It then stops like [Node.Close], and returns the same result: a cancellation is not an error. Startup
 // errors are ErrConfig or file system errors.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Service == nil && len(cfg.Backends) == 0 {

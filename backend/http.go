@@ -4,9 +4,11 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,8 +30,8 @@ const (
 	maxHeader = 32 << 10
 )
 
-// HTTP returns a Service that serves HTTP on a port with h. Browsers connect to port 80; port 0
-// matches every port that has no listener.
+// HTTP returns a Service that serves HTTP on a port with h. Use port 0, which matches every port that
+// has no listener: browsers connect to port 80, but SAM clients such as sam3 name no port.
 //
 // A request's RemoteAddr is the remote's "b32:port", and RemoteOf returns its full address.
 // Connections are kept alive, and closed if a header stalls, or if a body falls three minutes behind
@@ -260,8 +262,8 @@ const silentConnAge = 5 * time.Second
 // before it calls Shutdown.
 type firstRequests struct {
 	mu      sync.Mutex
-	pending map[net.Conn]struct{}
-	drained chan struct{} // created by wait, and closed when pending is empty
+	pending map[net.Conn]time.Time // when each was accepted
+	drained chan struct{}          // created by wait, and closed when pending is empty
 }
 
 type connKey struct{}
@@ -271,9 +273,9 @@ func (f *firstRequests) trackConn(ctx context.Context, conn net.Conn) context.Co
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.pending == nil {
-		f.pending = make(map[net.Conn]struct{})
+		f.pending = make(map[net.Conn]time.Time)
 	}
-	f.pending[conn] = struct{}{}
+	f.pending[conn] = time.Now()
 	return context.WithValue(withRemote(ctx, conn), connKey{}, conn)
 }
 
@@ -301,7 +303,8 @@ func (f *firstRequests) untrack(conn net.Conn) {
 	}
 }
 
-// wait waits until no connection is pending, or timeout has passed. It must be called only after the
+// wait waits until no connection is pending, for at most timeout. Connections that are older than
+// firstRequestTimeout get only silentConnAge. It must be called only after the
 // server has stopped accepting connections.
 func (f *firstRequests) wait(timeout time.Duration) {
 	f.mu.Lock()
@@ -311,9 +314,11 @@ func (f *firstRequests) wait(timeout time.Duration) {
 	}
 	drained := make(chan struct{})
 	f.drained = drained
+	newest := slices.MaxFunc(slices.Collect(maps.Values(f.pending)), time.Time.Compare)
 	f.mu.Unlock()
+	needed := max(firstRequestTimeout-time.Since(newest), silentConnAge)
 	select {
 	case <-drained:
-	case <-time.After(timeout):
+	case <-time.After(min(timeout, needed)):
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // A Service is an application that runs on a Node.
@@ -47,23 +48,24 @@ type ServiceFunc func(ctx context.Context, node Node) error
 // Serve calls f.
 func (f ServiceFunc) Serve(ctx context.Context, node Node) error { return f(ctx, node) }
 
-// flushTimeout is how long closed streams may take to deliver their data, unless an Ending allows
-// more. About 100 KB of a response may still be buffered when its handler returns.
-const flushTimeout = 5 * time.Second
-
 // Run runs host, and starts service once the host knows its Destination. It returns when ctx is
 // canceled or when the host or the service returns. The result is nil if ctx was canceled or the
 // service finished, and otherwise the first error. The service is stopped before the host, so its
 // connections work until its Serve method returns. After a cancellation, Run also waits up to
-// TimeToEnd for the streams that it has accepted. Closed streams may then deliver
-// their data for 5 s, or until the limit of an Ending.
+// TimeToEnd for the streams that it has accepted.
+//
+// Written data is delivered within the same limit, on dialed streams too, or within 5 s if the service has
+// failed. Run logs a warning if it has to cut streams.
 func Run(ctx context.Context, host *Host, service Service) error {
 	hostCtx, stopHost := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopHost()
 	serveCtx, stopService := context.WithCancelCause(ctx)
 	defer stopService(nil)
 	canceledAt := make(chan time.Time, 1)
-	defer context.AfterFunc(ctx, func() { canceledAt <- time.Now() })()
+	defer context.AfterFunc(ctx, func() {
+		host.GracefulStop().SetLimit(TimeToEnd(ctx))
+		canceledAt <- time.Now()
+	})()
 	hostDone := make(chan error, 1)
 	go func() {
 		err := host.Run(hostCtx)
@@ -72,33 +74,36 @@ func Run(ctx context.Context, host *Host, service Service) error {
 	}()
 	err := serve(serveCtx, host, service)
 	canceled := serveCtx.Err() != nil
-	if ctx.Err() != nil {
-		host.finishStreams(ctx, <-canceledAt)
-	} else {
-		host.settle(flushTimeout)
+
+	stop := host.GracefulStop()
+	switch {
+	case ctx.Err() != nil:
+		host.awaitAccepted((<-canceledAt).Add(TimeToEnd(ctx)))
+	case err != nil:
+		stop.SetLimit(graceful.FlushTimeout) // a restart is more urgent
+	default:
+		stop.SetLimit(defaultShutdownTimeout)
 	}
+	stop.Deliver()
 	stopHost()
 	hostErr := <-hostDone
+
+	if cut := stop.Cuts().Total(); cut > 0 {
+		host.log.Warn("stop cut unfinished streams", "streams", cut)
+	}
 	if canceled {
 		err = nil // Serve was canceled
 	}
 	return errors.Join(err, hostErr)
 }
 
-// finishStreams waits for the streams of a service that has returned after ctx was canceled.
-func (h *Host) finishStreams(ctx context.Context, canceledAt time.Time) {
-	deadline := canceledAt.Add(TimeToEnd(ctx))
+// awaitAccepted waits for the streams that outlive a canceled service.
+func (h *Host) awaitAccepted(deadline time.Time) {
 	if stack := h.stack(); stack != nil {
-		waitCtx, cancel := context.WithDeadline(context.Background(), deadline)
+		ctx, cancel := context.WithDeadline(context.Background(), deadline)
 		defer cancel()
-		stack.AwaitAccepted(waitCtx)
+		stack.AwaitAccepted(ctx)
 	}
-
-	limit := flushTimeout
-	if errors.As(context.Cause(ctx), new(*Ending)) {
-		limit = max(limit, time.Until(deadline))
-	}
-	h.settle(limit)
 }
 
 func serve(ctx context.Context, host *Host, service Service) error {

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // ProtocolStreaming is the I2CP protocol number of streams and of their pings.
@@ -99,13 +100,12 @@ func (h *Host) ResetStreams() int {
 	return stack.Unfinished()
 }
 
-// settle waits until closed streams have delivered their data.
-func (h *Host) settle(timeout time.Duration) {
+// GracefulStop is for Onelease's own packages. Other programs stop a Host by canceling the context of [Run].
+func (h *Host) GracefulStop() graceful.Stop {
 	if stack := h.stack(); stack != nil {
-		ctx, cancel := context.WithTimeout(context.Background(), timeout)
-		defer cancel()
-		stack.Settle(ctx)
+		return stack.GracefulStop()
 	}
+	return graceful.None
 }
 
 // receiveStream delivers a packet to its stream, and reports whether such a stream exists. The via

@@ -22,7 +22,7 @@ func ExampleRun() {
 	site := onelease.Config{
 		Dir:     "state",
 		Routers: []onelease.Router{{Name: "a", Edge: "/var/lib/i2pd"}},
-		Service: backend.HTTP(80, hello),
+		Service: backend.HTTP(0, hello),
 	}
 	options := machine.Options{Address: os.Getenv("ADDRESS"), Token: os.Getenv("TOKEN")}
 	if err := machine.Run(ctx, site, options); err != nil {

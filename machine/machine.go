@@ -4,7 +4,7 @@
 //	site := onelease.Config{
 //		Dir:     "state",
 //		Routers: []onelease.Router{{Name: "a", Edge: "/var/lib/i2pd"}},
-//		Service: backend.HTTP(80, handler),
+//		Service: backend.HTTP(0, handler),
 //	}
 //	err := machine.Run(ctx, site, machine.Options{Address: "10.0.0.2:7660", Token: os.Getenv("TOKEN")})
 //
@@ -128,8 +128,8 @@ func (m *Machine) Destination() i2p.Destination { return m.backend.Destination()
 func (m *Machine) Address() string { return m.backend.Address() }
 
 // Listen opens a port for the streams of this machine's share of the visitors. All machines must open
-// the same ports. Close closes the listener without waiting for its streams, so prefer a Service for
-// HTTP: see backend.HTTP.
+// the same ports. Close delivers what was written to those streams, but waits for no handler, so prefer a
+// Service for HTTP: see backend.HTTP.
 func (m *Machine) Listen(port uint16) (net.Listener, error) { return m.backend.Listen(port) }
 
 // DialContext connects to another Destination, and can be used as http.Transport.DialContext. See
@@ -213,7 +213,10 @@ func (m *Machine) Done() <-chan struct{} { return m.done }
 // Close sends new visitors to the other machines, cancels the Service, waits for it and its streams
 // for up to Config.Patience, and stops all parts. The machine stays a member of the cluster. Close returns the
 // error of a Service that has failed earlier, and those of the parts. The result matches
-// onelease.ErrPatience if streams had to be reset.
+// onelease.ErrPatience if streams had to be cut.
+//
+// While no other machine serves, a stop is an outage. Close then waits only for written data, and resets
+// the other streams within 5 s. With Options.OneAtATime it resets all streams within 10 s.
 func (m *Machine) Close() error {
 	m.stop()
 	<-m.done

@@ -6,7 +6,7 @@
 // therefore lives as long as the Stack, whichever router carries its packets.
 //
 //	stack, err := streaming.New(streaming.Config{Origin: origin, Link: link})
-//	ln, err := stack.Listen(80)
+//	ln, err := stack.Listen(0)
 //	go http.Serve(ln, handler)
 //	...
 //	conn, err := stack.Dial(ctx, streaming.NewRemote(destination), 0, 80)

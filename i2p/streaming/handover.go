@@ -22,7 +22,6 @@ func (s *Stack) ResetAll() {
 	streams := slices.Collect(maps.Values(s.streams))
 	s.mu.RUnlock()
 	for _, st := range streams {
-		st.endIfDelivered()
-		st.abort(ErrReset)
+		st.cut(ErrReset)
 	}
 }

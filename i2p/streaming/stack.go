@@ -235,6 +235,7 @@ type Stack struct {
 	records  records
 	history  admission.History
 	crowd    crowd
+	stop     stopState
 	census   roundTripCensus
 	buffered atomic.Int64 // bytes in the buffers of all streams
 	budget   int64        // bufferBudget, except in tests
@@ -358,8 +359,7 @@ func (s *Stack) Close() error {
 		l.Close()
 	}
 	for _, st := range streams {
-		st.endIfDelivered()
-		st.abort(net.ErrClosed)
+		st.cut(net.ErrClosed)
 		s.forget(st)
 	}
 	return nil

@@ -55,6 +55,8 @@ type Stream struct {
 	pathCongested               bool // the SYN reply is likely to be lost, so data waits for its ack; see lead.go
 	appClosed                   bool // Close was called
 	served                      bool // the application has written data
+	wasRead                     bool // the application has read data
+	wasCut                      bool // counted in graceful.Cuts
 	charged                     int  // bytes counted in Stack.buffered
 	readDeadline, writeDeadline deadline
 
@@ -193,6 +195,7 @@ func (st *Stream) Read(b []byte) (n int, err error) {
 		case !st.validated: // the data may be a replay
 		case st.receiver.unread > 0:
 			n := st.receiver.read(b, &st.stack.segments)
+			st.wasRead = true
 			st.stack.counters.bytesIn.Add(uint64(n))
 			st.meter.add(Usage{BytesIn: uint64(n)}, st.stack.now())
 			st.unchokeLocked()
@@ -316,6 +319,7 @@ func (st *Stream) Close() (err error) {
 	if st.appClosed {
 		return net.ErrClosed
 	}
+	st.noteReleaseLocked()
 	st.appClosed = true
 	st.readDeadline.stop()
 	st.writeDeadline.stop()
@@ -363,7 +367,10 @@ func (st *Stream) closeWriteLocked() {
 
 // Reset ends the stream immediately; the peer reads an error.
 func (st *Stream) Reset() error {
-	st.abort(net.ErrClosed)
+	st.mu.Lock()
+	defer st.unlock(nil)
+	st.noteReleaseLocked()
+	st.abortLocked(net.ErrClosed)
 	return nil
 }
 
@@ -371,6 +378,10 @@ func (st *Stream) Reset() error {
 func (st *Stream) abort(err error) {
 	st.mu.Lock()
 	defer st.unlock(nil)
+	st.abortLocked(err)
+}
+
+func (st *Stream) abortLocked(err error) {
 	st.receiver.discard(&st.stack.segments)
 	st.resetLocked(err)
 }

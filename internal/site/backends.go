@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // errRemoteBackend is returned by AddBackend in a Cluster, where each backend needs its own
@@ -106,7 +107,7 @@ func (s *Site) startBackend(b Backend, onExit func()) error {
 func (s *Site) Host() *backend.Host { return s.host }
 
 // Listen opens a port for a program that has no Service on it. Nothing notifies that program of a stop,
-// so the stop does not wait for its streams.
+// so the stop waits only for the data that it has written.
 func (s *Site) Listen(port uint16) (net.Listener, error) {
 	ln, err := s.host.Listen(port)
 	if err == nil {
@@ -160,6 +161,7 @@ func (s *Site) worker(name string) *worker {
 func (s *Site) KillBackend(name string) {
 	if w := s.worker(name); w != nil {
 		w.kill()
+		w.host.GracefulStop().SetLimit(0) // it can deliver nothing
 		w.stop(nil)
 	}
 }
@@ -199,9 +201,52 @@ func (w *worker) isKilled() bool {
 	return w.killed
 }
 
-// ErrPatience means that the service did not return within the shutdown timeout. Its streams are
-// closed, and it is left running.
+// ErrPatience means that a stop has cut streams, or that the service did not return within the shutdown
+// timeout. That service is left running.
 var ErrPatience = errors.New("service did not stop within Config.Patience")
+
+// A CutError is the ErrPatience of a stop that has cut streams.
+type CutError struct{ graceful.Cuts }
+
+func (e CutError) Error() string {
+	text := fmt.Sprintf("the stop cut %d unfinished streams", e.Total())
+	if e.Total() == 1 {
+		text = "the stop cut 1 unfinished stream"
+	}
+	if e.AtLimit > 0 {
+		text += ": a longer Config.Patience gives streams more time"
+	}
+	return text
+}
+
+func (CutError) Unwrap() error { return ErrPatience }
+
+// CutErr returns a CutError if the Site's stop has cut streams, and otherwise nil.
+func (s *Site) CutErr() error {
+	var all CutError
+	for _, stop := range s.gracefulStops() {
+		cuts := stop.Cuts()
+		all.Early += cuts.Early
+		all.AtLimit += cuts.AtLimit
+	}
+	if all.Total() == 0 {
+		return nil
+	}
+	return all
+}
+
+// gracefulStops returns the stops of the backends that were not killed.
+func (s *Site) gracefulStops() (stops []graceful.Stop) {
+	s.mu.Lock()
+	workers := maps.Clone(s.workers)
+	s.mu.Unlock()
+	for _, w := range workers {
+		if !w.isKilled() {
+			stops = append(stops, w.host.GracefulStop())
+		}
+	}
+	return stops
+}
 
 const (
 	// defaultShutdownTimeout applies if Spec.Patience is 0.
@@ -227,12 +272,20 @@ func (s *Site) stopCause() error {
 	return &backend.Ending{Limit: s.spec.Patience - flushTimeout}
 }
 
+// limitOf returns the backend.TimeToEnd of a service that is canceled with cause.
+func limitOf(cause error) time.Duration {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	cancel(cause)
+	return backend.TimeToEnd(ctx)
+}
+
 // stopBackends cancels all services, and waits for them until the shutdown timeout.
 func (s *Site) stopBackends(cause error) {
 	s.mu.Lock()
 	workers := maps.Clone(s.workers)
 	s.mu.Unlock()
 	for _, w := range workers {
+		w.host.GracefulStop().SetLimit(limitOf(cause))
 		w.stop(cause)
 	}
 	if s.member != nil && s.host != nil && !s.spec.OwnRouters() { // see also candidate.dropDeadStreams

@@ -271,6 +271,9 @@ func (s *Site) Stop(cause error) error {
 // again.
 func (s *Site) Leave() {
 	if !s.closing.Swap(true) {
+		for _, stop := range s.gracefulStops() {
+			stop.Begin() // a handover may reset streams
+		}
 		s.path.leave()
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/mirror"
+	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/redact"
 	"github.com/onelease/onelease/internal/site"
@@ -39,6 +40,7 @@ type Linked struct {
 // StartLinked is like Start, for a linked program. ctx limits only the start. Call RunLinked next.
 func StartLinked(ctx context.Context, l Linked) (*Process, error) {
 	c := l.config()
+	c.Environment.TCP = sockets.FromContext(ctx)
 	if err := cmp.Or(l.checkSite(), c.TunnelSettings.check(c.hasOwnRouters()), c.checkCluster(), l.ServingSettings.check(c.hasOwnRouters()), c.Address.Check()); err != nil {
 		return nil, userfile.Mark(err, ErrConfig)
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/site"
 )
 
 // A Site is one Destination of a Process.
@@ -249,7 +250,7 @@ func (s *Site) MadeKeys() string {
 
 // serve runs the services with a context that carries the drain limit. Once that context is
 // canceled, run cancels the Node's context too, which gives the streams' remaining data the same
-// time limit to arrive. serve must not return before that, because the Node allows only 5 s for the
+// time limit to arrive. serve must not return before that, because the Node has a limit of its own for the
 // remaining data if a service returns on its own.
 func (s *Site) serve(ctx context.Context, node backend.Node) error {
 	defer close(s.served)
@@ -298,6 +299,7 @@ func (s *Site) runServices(ctx context.Context) error {
 		s.log.Info("site was taken over and no visitors remain; stopping")
 		cancel(&backend.Ending{Limit: time.Duration(s.drainLimit)})
 	case <-ctx.Done():
+		s.draining.Store(true)
 	case <-s.served:
 	case <-s.running.Done():
 	}
@@ -316,5 +318,9 @@ func (s *Site) stopParts(cause error) error {
 	if s.member != nil && errors.As(cause, new(*backend.Ending)) {
 		_ = s.member.Stop(cause) // Close returns the same error
 	}
-	return s.running.Close()
+	err := s.running.Close()
+	if errors.As(err, new(site.CutError)) {
+		return nil // serviceset.Shutdown decides whether that is a failure
+	}
+	return err
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // ErrCut means that a shutdown was not clean: the process had to exit immediately, streams were still
@@ -33,8 +32,6 @@ const (
 	successorTimeout = 6 * time.Second
 	// shutdownPollInterval is the interval between checks for streams and successors.
 	shutdownPollInterval = 50 * time.Millisecond
-	// drainPolls is how often the streams are counted within the Limit.
-	drainPolls = 20
 )
 
 // A Shutdown gracefully stops a process that runs services. A drain refuses new streams, so it lasts only
@@ -44,7 +41,7 @@ type Shutdown struct {
 	Limit backend.Duration
 	// HasSuccessor reports whether another process serves new visitors.
 	HasSuccessor func() bool
-	// Leave is called before the services are canceled.
+	// Leave directs new visitors elsewhere before the services are canceled: see leavesFirst.
 	Leave func()
 	// Set holds the services, which run on Host.
 	Set  *Set
@@ -62,35 +59,42 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 	defer finish()
 
 	limit := time.Duration(s.Limit)
-	cut, overdue := make(chan struct{}), make(chan struct{})
+	overdue := make(chan struct{})
 	defer context.AfterFunc(ctx, func() {
+		s.Host.GracefulStop().Begin()
 		s.serveUntilIdle(running)
 		if limit > lastDrainLimit {
 			go s.cutWithoutSuccessor(running) // Leave may wait for the streams too
 		}
-		s.Leave()
-		deadline := time.Now().Add(limit)
+		if s.leavesFirst() {
+			s.Leave()
+		}
+		s.Host.GracefulStop().SetLimit(limit)
 		cancel(&backend.Ending{Limit: limit})
 		time.AfterFunc(limit+gracePeriod, func() { close(overdue) })
-		if s.hasStreamsUntil(running, deadline) {
-			close(cut)
-		}
 	})()
 
 	done := make(chan error, 1)
 	go func() { done <- serve(serveCtx) }()
 	select {
 	case err := <-done:
-		return s.result(err, cut)
+		if ctx.Err() == nil {
+			return s.resultOfExit(err)
+		}
+		return s.result(err)
 	case <-abort.Done():
 		return ErrCut
 	case <-overdue:
-		if syncutil.IsClosed(cut) {
+		if s.Host.GracefulStop().Cuts().AtLimit > 0 || !s.Host.Idle() {
 			return s.limitError()
 		}
 		return uncleanStopError{fmt.Errorf("still running after %v", limit+gracePeriod)}
 	}
 }
+
+// leavesFirst reports whether to call Leave. Without a successor, Leave waits for the streams. A linked service
+// must be canceled before that, or its idle connections would be reset, and reported as cut.
+func (s *Shutdown) leavesFirst() bool { return !s.Set.linked || s.HasSuccessor() }
 
 // serveUntilIdle waits briefly for a successor, or for a moment at which no stream is open.
 func (s *Shutdown) serveUntilIdle(ctx context.Context) {
@@ -111,37 +115,45 @@ func (s *Shutdown) cutWithoutSuccessor(ctx context.Context) {
 		if time.Now().Before(deadline) {
 			continue
 		}
-		if n := s.Host.ResetStreams(); n > 0 {
+		if n := s.resetStreams(); n > 0 {
 			s.Host.Logger().Warn("streams reset", "streams", n, "reason", "no other machine serves new visitors during a drain")
 		}
 	}
 }
 
-// hasStreamsUntil waits until no stream is open, and reports whether the deadline came first. A service
-// without streams may outlast the deadline, for example to save its state.
-func (s *Shutdown) hasStreamsUntil(ctx context.Context, deadline time.Time) bool {
-	interval := time.Duration(s.Limit) / drainPolls
-	for time.Now().Before(deadline) {
-		if s.Host.Stats().Streams.Open == 0 {
-			return !time.Now().Before(deadline) // the services may just have cut them
-		}
-		if !retry.Sleep(ctx, min(interval, time.Until(deadline))) {
-			return false
-		}
+// resetStreams resets the streams that a process without a successor does not wait for. A linked program
+// delivers its data, as with onelease.Run.
+func (s *Shutdown) resetStreams() int {
+	if s.Set.linked {
+		return s.Host.GracefulStop().ResetIdle()
 	}
-	return true
+	return s.Host.ResetStreams()
 }
 
-// result returns the result of Run after serve has returned. If cut is closed, the services have closed
-// their remaining streams at the Limit, so the result includes ErrCut.
-func (s *Shutdown) result(err error, cut <-chan struct{}) error {
-	if syncutil.IsClosed(cut) {
+// result returns the result of Run after serve has returned. Streams that were cut before the Limit are an
+// error only for a linked program: a command logs them, since the restart of a single machine is no failure.
+func (s *Shutdown) result(err error) error {
+	cuts := s.Host.GracefulStop().Cuts()
+	switch {
+	case cuts.AtLimit > 0:
 		return errors.Join(err, s.limitError())
+	case cuts.Early > 0 && s.Set.linked:
+		return errors.Join(err, ErrCut)
+	case err != nil:
+		return err
 	}
-	if err == nil {
-		return s.Set.Late()
+	return s.Set.Late()
+}
+
+// resultOfExit is like result, for services that have returned without a shutdown.
+func (s *Shutdown) resultOfExit(err error) error {
+	if err != nil {
+		return err
 	}
-	return err
+	if s.Set.linked && s.Host.GracefulStop().Cuts().Total() > 0 {
+		return ErrCut
+	}
+	return s.Set.Late()
 }
 
 func (s *Shutdown) limitError() error { return fmt.Errorf("%w, after %v", ErrCut, s.Limit) }

@@ -1,0 +1,57 @@
+// Package graceful declares how a graceful stop treats a Destination's streams. Package streaming
+// implements it, and the layers that run services use it:
+//
+//	stop := host.GracefulStop()
+//	stop.SetLimit(30 * time.Second)
+//	// Cancel the services, and wait for them.
+//	stop.Deliver()
+//	// Close the host.
+//	cuts := stop.Cuts()
+//
+// It is internal so that these steps are no part of the public API.
+package graceful
+
+import "time"
+
+// A Stop follows the streams of one Destination from the beginning of a stop to its end. It is safe for
+// concurrent use.
+type Stop interface {
+	// Begin starts counting Cuts.
+	Begin()
+	// SetLimit calls Begin, and sets how long streams may continue from now. The streams of peers that
+	// no longer answer are reset earlier. Only the first call counts. It must precede the services'
+	// cancellation, so that none of their own timers expires before the limit.
+	SetLimit(time.Duration)
+	// Deliver waits until the peers have acknowledged the written data, or until the limit. Data that
+	// was written just before the limit gets FlushTimeout.
+	Deliver()
+	// ResetIdle resets the open streams that have no data to deliver, and returns their number.
+	ResetIdle() int
+	// Cuts counts the streams that the stop has cut so far.
+	Cuts() Cuts
+}
+
+// FlushTimeout is the time that closed streams have to deliver their data, even after the limit.
+const FlushTimeout = 5 * time.Second
+
+// Cuts counts the streams that were cut while a service used them, or with data still to deliver.
+type Cuts struct {
+	// Early counts those before the limit, for example because no other machine served meanwhile.
+	Early int
+	// AtLimit counts those that outlasted the limit.
+	AtLimit int
+}
+
+// Total returns the number of all cut streams.
+func (c Cuts) Total() int { return c.Early + c.AtLimit }
+
+// None is the Stop of a Destination that has no streams.
+var None Stop = none{}
+
+type none struct{}
+
+func (none) Begin()                 {}
+func (none) SetLimit(time.Duration) {}
+func (none) Deliver()               {}
+func (none) ResetIdle() int         { return 0 }
+func (none) Cuts() Cuts             { return Cuts{} }
