@@ -26,7 +26,7 @@ func Example() {
 	})
 	node, err := onelease.Start(onelease.Config{
 		Routers: network.Routers(),
-		Service: backend.HTTP(80, hello),
+		Service: backend.HTTP(0, hello),
 		Logger:  slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
@@ -89,7 +89,7 @@ func ExampleRun() {
 	err := onelease.Run(ctx, onelease.Config{
 		Dir:     "site",
 		Routers: []onelease.Router{{Name: "a", Edge: "/var/lib/i2pd"}},
-		Service: backend.HTTP(80, hello),
+		Service: backend.HTTP(0, hello),
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -4,7 +4,7 @@
 //	node, err := onelease.Start(onelease.Config{
 //		Dir:     "site",
 //		Routers: []onelease.Router{{Name: "a", Edge: "/var/lib/i2pd"}},
-//		Service: backend.HTTP(80, handler),
+//		Service: backend.HTTP(0, handler),
 //	})
 //	defer node.Close()
 //	fmt.Println("http://" + node.Address())

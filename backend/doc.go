@@ -2,7 +2,7 @@
 // Service runs linked (onelease.Config.Service), on three machines (package machine), as a plugin of the
 // onelease command, and in tests (package servicetest).
 //
-//	service := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+//	service := backend.HTTP(0, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 //		fmt.Fprintln(w, "Hello,", backend.RemoteOf(r.Context()).Hash.Base32())
 //	}))
 //

@@ -19,7 +19,7 @@ import (
 
 // This site runs on simulated routers, and identifies its visitor.
 func ExampleHTTP() {
-	service := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	service := backend.HTTP(0, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		visitor := backend.RemoteOf(r.Context()).Hash.Base32()
 		fmt.Fprintf(w, "Your address has %d characters.\n", len(visitor))
 	}))

@@ -146,14 +146,18 @@ func (s *pluginProgram) runFromShell(args []string, stdout, stderr io.Writer) in
 		fmt.Fprintln(stdout, "\nThis plugin has no settings.")
 		return 0
 	}
-	fmt.Fprintf(stdout, "\nPut the plugin's settings in a file, and pass it with --settings FILE. The defaults are:\n\n%s", indent(example))
+	fmt.Fprintf(stdout, "\nPut the plugin's settings in a file, and pass it with --settings FILE, or with\nsettings-file in that line. The defaults are:\n\n%s", indent(example))
 	return 0
 }
 
 const introduction = `%s %s is a plugin of Onelease: a service for an I2P Destination.
-It does nothing by itself. Onelease starts it, once it is registered:
+It does nothing by itself: Onelease starts it. Try it on a private network:
 
-    onelease plugin add %s
+    onelease simnet --plugin %[3]s
+
+To deploy it, put this line into sites.toml, and run "onelease apply sites.toml":
+
+    service = [{ path = %[3]q }]
 `
 
 func indent(text string) string {

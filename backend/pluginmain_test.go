@@ -387,7 +387,7 @@ func TestIntroduction(t *testing.T) {
 		if err != "" || code != 0 {
 			t.Errorf("args %q: stderr = %s, exit code = %d; want none and 0", args, err, code)
 		}
-		wantAll(t, out, "probe 1.2 is a plugin", "onelease plugin add "+s.program, "--settings FILE", "    # I2P port\n    port = 80\n")
+		wantAll(t, out, "probe 1.2 is a plugin", "onelease simnet --plugin "+s.program, "onelease apply", "--settings FILE", "    # I2P port\n    port = 80\n")
 	}
 	if out, err, code := run("--version"); out != "probe 1.2\n" || err != "" || code != 0 {
 		t.Errorf("--version: stdout = %q, stderr = %q, exit code = %d; want the name and version", out, err, code)

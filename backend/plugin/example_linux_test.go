@@ -22,7 +22,7 @@ type greeter struct {
 }
 
 func (g *greeter) Serve(ctx context.Context, node backend.Node) error {
-	return backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	return backend.HTTP(0, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintln(w, g.Greeting)
 	})).Serve(ctx, node)
 }
@@ -36,7 +36,7 @@ func init() {
 }
 
 // This example runs a plugin in a separate process, and fetches its page over a simulated I2P
-// network. An operator would run the same plugin with "onelease plugin add" and "onelease up --run".
+// network. An operator would run the same plugin with "onelease simnet --plugin" or "onelease apply".
 func Example() {
 	dir, err := os.MkdirTemp("", "example")
 	check(err)

@@ -40,7 +40,7 @@ func Example() {
 	defer network.Close()
 	hello := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "hello") })
 	node, err := onelease.Start(onelease.Config{
-		Keys: keys, Balancers: balancers, Routers: network.Routers(), Service: backend.HTTP(80, hello), Logger: quiet,
+		Keys: keys, Balancers: balancers, Routers: network.Routers(), Service: backend.HTTP(0, hello), Logger: quiet,
 	})
 	if err != nil {
 		log.Fatal(err)

@@ -1,5 +1,6 @@
-"""A backend for a cluster on Onelease routers: it answers raw datagrams in capitals.
+"""For another mode, a cluster of separate processes: a backend in Python.
 
+It answers raw datagrams in capitals, on Onelease routers.
 It needs only the standard library. See docs/other-modes/roles.md and docs/sam-extension.md.
 """
 

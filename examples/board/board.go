@@ -52,7 +52,7 @@ func service(s store) backend.Service {
 		if err != nil {
 			return err
 		}
-		return backend.Services(backend.ServiceFunc(b.watchDatabase), backend.HTTP(80, handler)).Serve(ctx, node)
+		return backend.Services(backend.ServiceFunc(b.watchDatabase), backend.HTTP(0, handler)).Serve(ctx, node)
 	})
 }
 

@@ -2,9 +2,16 @@
 // the loss of any one of them. All state is in PostgreSQL, so any machine can serve any visitor.
 // Onelease does not replicate that database; docs/replicated-database.md has a recipe that does.
 //
-// Without arguments the program is a plugin, which that page deploys. With flags it links Onelease, and is
-// a machine of a cluster itself. Each machine then needs an i2pd that is set up as in docs/edges.md, and
-// DATABASE_URL in its environment:
+// Without arguments the program is a plugin, which that page deploys. Try it on a private network, with an
+// empty database of yours:
+//
+//	go -C examples/board build
+//	echo 'database = "host=127.0.0.1 user=board sslmode=disable"' > board.toml
+//	onelease simnet --plugin examples/board/board --settings board.toml
+//	curl --fail -x http://127.0.0.1:4444 http://plugin.i2p/
+//
+// With flags it links Onelease, and is a machine of a cluster itself. Each machine then needs an i2pd that is
+// set up as in docs/edges.md, and DATABASE_URL in its environment:
 //
 //	board -address 10.0.0.1:7660                                # on the first machine
 //	onelease cluster invite --dir state --role node --uses 2 > token

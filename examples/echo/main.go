@@ -1,11 +1,11 @@
-// Command echo is a minimal backend. It replies to each datagram with the same text in upper case.
+// Command echo answers each datagram with the same text in upper case. With an address and a text, it sends
+// one instead. Try it on a private network, with each command in its own terminal, and with the address
+// that it prints:
 //
-// Run it against one or more frontends of a Destination:
-//
-//	go run ./examples/echo echo.dat 127.0.0.1:7656 127.0.0.1:7657
-//
-// The first argument is the Destination's key file. The others are the SAM addresses of its
-// frontends.
+//	onelease simnet --network network.toml
+//	go run ./examples/echo
+//	go run ./examples/echo zrtm...htq.b32.i2p hello
+//	HELLO
 package main
 
 import (
@@ -13,51 +13,56 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"os"
 	"os/signal"
+	"syscall"
+	"time"
 
+	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 )
 
+const (
+	maxDatagram   = 32 << 10
+	attempts      = 12
+	retryInterval = 5 * time.Second
+)
+
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "echo:", err)
-		os.Exit(1)
+		log.Fatal(err)
 	}
 }
 
 func run(ctx context.Context, args []string) error {
-	if len(args) < 2 {
-		return errors.New("usage: echo KEYFILE FRONTEND [FRONTEND ...]")
+	config := onelease.Config{OwnRouter: true, Network: "network.toml"}
+	switch len(args) {
+	case 0:
+		config.Dir = "site"
+		config.Service = backend.ServiceFunc(shout)
+	case 2:
+		config.Dir = "visitor"
+		config.Service = question{address: args[0], text: args[1]}
+	default:
+		return errors.New("usage: echo [ADDRESS TEXT]")
 	}
-	keys, err := i2p.ReadKeyFile(args[0])
-	if err != nil {
-		return err
-	}
-	cfg := backend.Config{Destination: keys.Destination, Signer: keys}
-	for _, addr := range args[1:] {
-		cfg.Frontends = append(cfg.Frontends, backend.Frontend{Addr: addr})
-	}
-	host, err := backend.NewHost(cfg)
-	if err != nil {
-		return err
-	}
-	fmt.Println("send datagrams to", keys.Destination.Base32())
-	return backend.Run(ctx, host, backend.ServiceFunc(shout))
+	return onelease.Run(ctx, config)
 }
 
-// shout implements the service. The framework chooses the frontend for each reply, and migrates the
-// visitor if that frontend fails.
+// shout answers datagrams until ctx is canceled.
 func shout(ctx context.Context, node backend.Node) error {
 	conn, err := node.ListenPacket(backend.Datagram, 0)
 	if err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	buffer := make([]byte, 32<<10)
+	fmt.Println("send datagrams to", backend.AddressOf(node))
+
+	buffer := make([]byte, maxDatagram)
 	for {
 		n, from, err := conn.ReadFrom(buffer)
 		if err != nil {
@@ -67,4 +72,33 @@ func shout(ctx context.Context, node backend.Node) error {
 			node.Logger().Debug("cannot send reply", "err", err)
 		}
 	}
+}
+
+// A question is a Service that sends a datagram, prints the reply, and returns.
+type question struct{ address, text string }
+
+// Serve repeats the question, since datagrams may be lost, and a new site needs time to be found.
+func (q question) Serve(ctx context.Context, node backend.Node) error {
+	to, err := i2p.ParseAddr(q.address + ":0")
+	if err != nil {
+		return err
+	}
+	conn, err := node.ListenPacket(backend.Datagram, 0)
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+
+	reply := make([]byte, maxDatagram)
+	for range attempts {
+		_, sendErr := conn.WriteTo([]byte(q.text), to)
+		conn.SetReadDeadline(time.Now().Add(retryInterval))
+		n, _, readErr := conn.ReadFrom(reply)
+		if readErr == nil {
+			fmt.Printf("%s\n", reply[:n])
+			return nil
+		}
+		err = errors.Join(sendErr, readErr)
+	}
+	return fmt.Errorf("no reply from %s: %w", q.address, err)
 }

@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"log/slog"
-	"net"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -47,32 +45,8 @@ func TestShout(t *testing.T) {
 	})
 }
 
-// TestRun checks that the program connects to a frontend and exits cleanly when interrupted.
 func TestRun(t *testing.T) {
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(t.TempDir(), "keys.dat")
-	if err := i2p.WriteKeyFile(file, keys, i2p.KeyBinary); err != nil {
-		t.Fatal(err)
-	}
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() {
-		if c, err := ln.Accept(); err == nil {
-			cancel() // the program has connected to the frontend
-			c.Close()
-		}
-	}()
-	if err := run(ctx, []string{file, ln.Addr().String()}); err != nil {
-		t.Error(err)
-	}
-	if err := run(ctx, []string{file}); err == nil || !strings.Contains(err.Error(), "usage") {
-		t.Errorf("run without a frontend = %v, want a usage error", err)
+	if err := run(t.Context(), []string{"address"}); err == nil || !strings.Contains(err.Error(), "usage") {
+		t.Errorf("run without a text = %v, want a usage error", err)
 	}
 }

@@ -1,22 +1,42 @@
-// Command hello serves the files in the directory "public" on I2P. It runs behind the i2pd whose data
-// directory is "edge", which "onelease simnet --edge edge" prepares for a private network.
+// Command hello is a complete I2P site. Try it on a private network, with each command in its own
+// terminal, and with the address that it prints:
+//
+//	onelease simnet --network network.toml --http-proxy 127.0.0.1:4444
+//	go run ./examples/hello
+//	curl -x http://127.0.0.1:4444 http://zrtm...htq.b32.i2p/
+//	Hello, I2P
+//
+// The directory "site" keeps its keys. For the public network, replace OwnRouter and Network with Routers
+// that name your i2pd: see docs/go-api.md.
 package main
 
 import (
 	"context"
 	"fmt"
 	"log"
+	"net/http"
+	"os/signal"
+	"syscall"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/plugins/site"
+	"github.com/onelease/onelease/backend"
 )
 
+func hello(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "Hello, I2P") }
+
 func main() {
-	node, err := onelease.Start(onelease.Config{Dir: "site", Routers: []onelease.Router{{Name: "a", Edge: "edge"}}})
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	site := backend.HTTP(0, http.HandlerFunc(hello)) // port 0 serves every port
+	node, err := onelease.Start(onelease.Config{Dir: "site", Service: site, OwnRouter: true, Network: "network.toml"})
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("http://" + node.Address())
-	files := &site.Service{Root: "public"} // unlike http.FileServer, it hides your clock and file times
-	log.Fatal(files.Serve(context.Background(), node))
+	if node.Ready(ctx) == nil { // otherwise Close returns any failure
+		fmt.Println("http://" + node.Address())
+		<-ctx.Done()
+	}
+	if err := node.Close(); err != nil { // lets open requests finish
+		log.Fatal(err)
+	}
 }

@@ -1,11 +1,12 @@
 // Command plugin-counter is a plugin that counts its HTTP visitors. Onelease starts it, passes it
-// the browsers' connections, and restarts it if it exits:
+// the browsers' connections, and restarts it if it exits. Try it on a private network:
 //
 //	go build -o counter ./examples/plugin-counter
-//	./counter                # describes the plugin and its settings
-//	onelease plugin add ./counter
+//	onelease simnet --plugin ./counter
+//	curl -x http://127.0.0.1:4444 http://plugin.i2p/
 //
-// The count is stored in a file so that it survives restarts.
+// The count is stored in the plugin's state directory, so it survives restarts and releases. Started by
+// hand, the program prints its settings. docs/tutorial.md deploys a plugin with "onelease apply".
 package main
 
 import (
@@ -15,6 +16,7 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -26,9 +28,9 @@ func main() { backend.Serve(&counter{}, backend.ServeName("counter")) }
 
 // counter is the service; its fields with tags are the plugin's settings.
 type counter struct {
-	Port  uint16 `toml:"port" comment:"I2P port; browsers connect to 80"`
+	Port  uint16 `toml:"port" comment:"I2P port; 0 is all"`
 	Title string `toml:"title" comment:"title of the page"`
-	File  string `toml:"file" comment:"absolute path of the file that stores the count; if empty, the count resets on every start"`
+	File  string `toml:"file" comment:"absolute path of the file that stores the count; if empty, it is in the state directory"`
 
 	log   *slog.Logger
 	mu    sync.Mutex
@@ -37,9 +39,6 @@ type counter struct {
 
 // SetDefaults implements backend.Settings.
 func (c *counter) SetDefaults() {
-	if c.Port == 0 {
-		c.Port = 80
-	}
 	if c.Title == "" {
 		c.Title = "Welcome"
 	}
@@ -59,11 +58,16 @@ func (c *counter) Check() error {
 func (c *counter) Serve(ctx context.Context, node backend.Node) (err error) {
 	c.SetDefaults()
 	c.log = node.Logger()
-	if c.File != "" {
-		c.count, err = load(c.File)
+	if c.File == "" {
+		dir, err := backend.StateDirectory(ctx)
 		if err != nil {
 			return err
 		}
+		c.File = filepath.Join(dir, "count")
+	}
+	c.count, err = load(c.File)
+	if err != nil {
+		return err
 	}
 	return backend.HTTP(c.Port, http.HandlerFunc(c.page)).Serve(ctx, node)
 }
@@ -102,10 +106,8 @@ func (c *counter) next() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.count++
-	if c.File != "" {
-		if err := save(c.File, c.count); err != nil {
-			c.log.Error("cannot save visitor count", "err", err)
-		}
+	if err := save(c.File, c.count); err != nil {
+		c.log.Error("cannot save visitor count", "err", err)
 	}
 	return c.count
 }

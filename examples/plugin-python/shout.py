@@ -1,8 +1,15 @@
 #!/usr/bin/python3
 """A plugin of Onelease in Python: it answers what comes on a stream in capitals.
 
-    apt install python3-grpcio
-    onelease plugin add ./shout.py --no-tls
+It needs Debian's python3-grpcio. Try it on a private network:
+
+    onelease simnet --plugin examples/plugin-python/shout.py --no-tls
+    echo hello | curl -sN -m 5 -p -x 127.0.0.1:4444 telnet://plugin.i2p | head -1
+    HELLO
+
+A plugin without TLS is deployed through the catalog (docs/plugins.md), on each machine:
+
+    onelease plugin add examples/plugin-python/shout.py --name shout --no-tls
 
 docs/plugin-protocol.md says what crosses; this is all of it that a service for
 streams needs, in one file, since Onelease registers a program as one file. The
@@ -23,7 +30,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 
-SETTINGS = "# I2P port of the service\nport = 7\n"
+SETTINGS = "# I2P port of the service; 0 is all\nport = 0\n"
 
 DATA, END, RESET, OK, ERROR = range(5)
 STREAMS = 6  # the kind of a port for streams
@@ -156,7 +163,7 @@ class Plugin:
             found = tomllib.loads(settings)
         except tomllib.TOMLDecodeError as error:
             context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"settings of shout: {error}")
-        port = found.pop("port", 7)
+        port = found.pop("port", 0)
         if found:
             context.abort(grpc.StatusCode.INVALID_ARGUMENT, f"settings of shout: unknown key {next(iter(found))!r}")
         if not isinstance(port, int) or not 0 <= port <= 65535:

@@ -1,9 +1,16 @@
 // Sam-server is an ordinary SAM program: a web server that is written with eyedeekay/sam3, and imports
 // nothing of Onelease. With the service sam on each machine of a cluster, it survives the loss of one.
+// Try it on a private network, with the address that the second command prints:
 //
+//	onelease simnet --network network.toml --http-proxy 127.0.0.1:4444
+//	onelease key generate site.dat
 //	onelease key export site.dat --output site.b64
-//	onelease up --dir state --keys site.dat --router a=/var/lib/i2pd --cluster 10.0.0.1:7660 --builtin sam
-//	sam-server -keys site.b64
+//	onelease up --dir state --keys site.dat --router own --network network.toml --builtin sam
+//	go run ./examples/sam-server -keys site.b64
+//	curl -x http://127.0.0.1:4444 http://zrtm...htq.b32.i2p/
+//	hello
+//
+// Stop any other SAM bridge on port 7656 first, such as i2pd's: it would put the site on the public network.
 //
 // It exits when it loses the bridge, so run it under a service manager that restarts it. See docs/sam.md.
 package main
@@ -66,5 +73,6 @@ func serve(keyFile, page string) error {
 			io.WriteString(w, page)
 		}),
 	}
+	fmt.Println("serving through the bridge at", bridge)
 	return server.Serve(ln)
 }

@@ -1,13 +1,23 @@
-// Command site serves the files in a directory over HTTP through several routers.
+// Command site is for another mode: separate frontends on I2CP routers. Begin with examples/hello instead.
 //
-// Run it against one or more frontends of a Destination:
+// It is a backend that serves the files in a directory, as in docs/other-modes/roles.md. Try it on a private
+// network, with the address that "key generate" prints:
 //
-//	go run ./examples/site site.dat ./public 127.0.0.1:7656 127.0.0.1:7657
+//	onelease simnet --i2cp 127.0.0.1:7654 --http-proxy 127.0.0.1:4444
+//	onelease key generate site.dat
+//	mkdir state public && echo hello > public/index.html
+//	(umask 077; echo a passphrase for this trial > state/passphrase)
+//	onelease cluster init --dir state/b --name b --address 127.0.0.1:7660 --keys site.dat --passphrase-file state/passphrase
+//	onelease balancer --dir state/b --passphrase-file state/passphrase
+//	onelease cluster invite --dir state/b --role frontend --name f | onelease cluster join --dir state/f
+//	onelease cluster invite --dir state/b --role backend --name web | onelease cluster join --dir state/web
+//	onelease frontend --dir state/f --member --publisher --router 127.0.0.1:7654 --sam 127.0.0.1:7670
+//	go run ./examples/site state/web public 127.0.0.1:7670
+//	curl -x http://127.0.0.1:4444 http://zrtm...htq.b32.i2p/
+//	hello
 //
-// The first argument is the Destination's key file, the second is the directory, and the others are
-// the SAM addresses of the frontends. With a cluster of balancers, the first argument is instead
-// the directory that "onelease cluster join" created for a backend, and the program does not hold
-// the Destination's key.
+// The first argument is the backend's directory or, without a cluster, the Destination's key file. The second
+// is the directory to serve. The others are the SAM addresses of the frontends; a SAM bridge does not work there.
 package main
 
 import (

@@ -1,7 +1,10 @@
-// Command visit prints the I2P page whose URL is given as its argument. It runs on the
-// private network described by network.toml:
+// Command visit dials an I2P site, and prints a page. Try it on a private network, with each command in
+// its own terminal, and with the address that hello prints:
 //
-//	go run ./examples/visit http://....b32.i2p/
+//	onelease simnet --network network.toml
+//	go run ./examples/hello
+//	go run ./examples/visit http://zrtm...htq.b32.i2p/
+//	Hello, I2P
 package main
 
 import (
@@ -14,21 +17,27 @@ import (
 )
 
 func main() {
-	node, err := onelease.Start(onelease.Config{Dir: "visitor", OwnRouter: true, Network: "network.toml"})
-	if err != nil {
-		log.Fatal(err)
-	}
-	client := http.Client{Transport: &http.Transport{DialContext: node.DialContext}}
-	page, err := client.Get(os.Args[1])
-	if err != nil {
-		log.Fatal(err)
-	}
-	io.Copy(os.Stdout, page.Body)
-}
-
-// init checks the arguments before main starts a router.
-func init() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: visit http://....b32.i2p/")
 	}
+	if err := visit(os.Args[1]); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func visit(url string) error {
+	node, err := onelease.Start(onelease.Config{Dir: "visitor", OwnRouter: true, Network: "network.toml"})
+	if err != nil {
+		return err
+	}
+	defer node.Close()
+
+	client := http.Client{Transport: &http.Transport{DialContext: node.DialContext}}
+	page, err := client.Get(url)
+	if err != nil {
+		return err
+	}
+	defer page.Body.Close()
+	_, err = io.Copy(os.Stdout, page.Body)
+	return err
 }

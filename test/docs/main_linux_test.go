@@ -128,7 +128,12 @@ func runSteps(root, page string) error {
 		Long: long, Limit: commandTimeout(),
 		Log: func(format string, args ...any) { fmt.Printf(format+"\n", args...) },
 	}
-	if err := runner.Run(ctx, Steps(string(text))); err != nil {
+	steps := Steps(string(text))
+	if e, ok := examples[page]; ok {
+		runner.Plan, runner.Keys = e.Plan, e.keys
+		steps = e.steps(string(text))
+	}
+	if err := runner.Run(ctx, steps); err != nil {
 		return err
 	}
 	began := time.Now()

@@ -82,6 +82,9 @@ var plans = map[string]Plan{
 		Notes: []Note{
 			{Of: "+--> router a", Not: drawing},
 			{Of: "network ---", Not: drawing},
+			{Of: "onelease simnet --network", Not: "TestExamples runs it"},
+			{Of: "go run ./examples/hello", Not: "TestExamples runs it"},
+			{Of: "curl -x http://127.0.0.1:4444 http://zrtm", Not: "TestExamples runs it"},
 			{Of: "make demo", Slow: "it compiles first"},
 			{Of: "sudo onelease setup", Each: true, Not: "packaging/testedge.sh runs it"},
 			{Of: "make ", Each: true, Not: "one of these targets runs this test"},

@@ -18,7 +18,7 @@ import (
 )
 
 // longRunning matches commands that run until they are stopped.
-var longRunning = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/|^i2pd --`)
+var longRunning = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/(hello|echo$|site|sam-server)|^i2pd --`)
 
 // A process is a long-running command.
 type process struct {
@@ -188,6 +188,9 @@ func readinessCheck(command, workDir, socket string) (string, func(context.Conte
 			return command, func(ctx context.Context) error { return checkReachable(ctx, ports[len(ports)-1][1]) }
 		}
 		return command, nil
+	}
+	if strings.Contains(command, "network.toml --builtin sam") { // its site is ready only once a program serves it
+		return command, func(ctx context.Context) error { return checkReachable(ctx, "127.0.0.1:7656") }
 	}
 	given := adminFlag.FindStringSubmatch(command)
 	if given == nil {

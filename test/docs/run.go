@@ -74,6 +74,9 @@ func (r *Runner) expandAddresses(ctx context.Context, command string) (string, e
 	if !shortened.MatchString(command) {
 		return command, nil
 	}
+	if err := r.awaitReady(ctx); err != nil { // a running program may create the keys
+		return "", err
+	}
 	keys := "site.dat"
 	if r.Keys != "" {
 		keys = r.Keys

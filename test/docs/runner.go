@@ -110,6 +110,11 @@ func (r *Runner) command(ctx context.Context, command string, note Note, next ex
 		return err
 	}
 	if longRunning.MatchString(command) {
+		if strings.HasPrefix(command, "go run ") { // an example does not wait for its network
+			if err := r.awaitReady(ctx); err != nil {
+				return err
+			}
+		}
 		return r.start(ctx, command, note)
 	}
 	if err := r.awaitReady(ctx); err != nil {

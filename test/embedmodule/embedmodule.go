@@ -21,6 +21,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 )
 
@@ -188,11 +189,13 @@ func (m *Module) Know(infos ...[]byte) {
 }
 
 // Start starts a program that runs until the test ends, and returns the first line that it prints.
-// The test fails if the program logs anything.
+// The test fails if the program logs anything, or does not exit cleanly at an interrupt.
 func (m *Module) Start(name string) string {
 	m.t.Helper()
 	cmd := exec.CommandContext(m.t.Context(), name)
 	cmd.Dir = m.Dir
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	cmd.WaitDelay = testkit.HangLimit
 	var log bytes.Buffer
 	cmd.Stderr = &log
 	out, err := cmd.StdoutPipe()
@@ -203,7 +206,9 @@ func (m *Module) Start(name string) string {
 		m.t.Fatal(err)
 	}
 	m.t.Cleanup(func() {
-		_ = cmd.Wait() // the program was killed
+		if err := cmd.Wait(); !cmd.ProcessState.Success() {
+			m.t.Errorf("%s after an interrupt: %v, want exit code 0", name, err)
+		}
 		if log.Len() > 0 {
 			m.t.Errorf("%s wrote to stderr, want no output:\n%s", name, log.Bytes())
 		}

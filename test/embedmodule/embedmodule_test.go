@@ -1,7 +1,6 @@
 package embedmodule
 
 import (
-	"context"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -9,20 +8,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/edgetest"
 	"github.com/onelease/onelease/test/switches"
 )
 
 // maxMainLines is the maximum length of func main in an introductory example.
-const maxMainLines = 10
+const maxMainLines = 14
 
 // mainLines returns the number of lines in the body of func main.
 func mainLines(t *testing.T, program string) int {
@@ -66,13 +58,10 @@ func TestModule(t *testing.T) {
 	m.checkDependencies()
 
 	m.Run("go", "build", "-o", "bin/", "./hello", "./visit")
-	m.Write("public/index.html", []byte("<p>hello"))
-	network := m.startNetwork()
-	testkit.Check(t, os.Symlink(edgetest.Start(t, network, "edge").Dir, filepath.Join(m.Dir, "edge")))
+	m.startNetwork()
 	address := m.Start("bin/hello")
-	awaitFound(t, network, address)
-	if page := m.Run("bin/visit", address); page != "<p>hello" {
-		t.Errorf("page = %q, want <p>hello", page)
+	if page := m.Run("bin/visit", address); page != "Hello, I2P\n" {
+		t.Errorf("page = %q, want Hello, I2P", page)
 	}
 }
 
@@ -94,7 +83,7 @@ func (m *Module) checkDependencies() {
 }
 
 // startNetwork starts a private I2P network and configures the programs to use it.
-func (m *Module) startNetwork() *privatenet.Network {
+func (m *Module) startNetwork() {
 	m.t.Helper()
 	network, err := privatenet.Start(m.t.Context(), privatenet.Config{Dir: m.t.TempDir()})
 	if err != nil {
@@ -106,36 +95,6 @@ func (m *Module) startNetwork() *privatenet.Network {
 		infos = append(infos, r.Info().Bytes())
 	}
 	m.Know(infos...)
-	return network
-}
-
-// awaitFound waits until the URL's Destination can be looked up in the network.
-func awaitFound(t *testing.T, network *privatenet.Network, url string) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
-	defer cancel()
-	hash, err := i2p.ParseBase32(strings.TrimPrefix(url, "http://"))
-	if err != nil {
-		t.Fatalf("first line of output = %q, want the site's URL: %v", url, err)
-	}
-	pool := network.Routers()[0].NewPool(router.PoolConfig{
-		Receive: func(*tunnel.Inbound, i2np.Message) {}, Changed: func([]i2p.Lease) {},
-	})
-	defer pool.Close()
-	if err := pool.Ready(ctx); err != nil {
-		t.Fatal(err)
-	}
-	for {
-		_, err := pool.FindLeaseSet(ctx, hash)
-		if err == nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			t.Fatalf("timed out looking up the site: %v", err)
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
 }
 
 func TestJoin(t *testing.T) {

@@ -16,14 +16,19 @@ import (
 
 // TestFirstProgram builds the program from README.md in a separate module that fetches the library
 // from a git URL, and checks that a browser behind a stock i2pd's HTTP proxy can load its page. The
-// program runs behind an edge.
+// program runs behind an edge, with the change that docs/go-api.md describes.
 func TestFirstProgram(t *testing.T) {
 	i2pd.Require(t)
 	const port = "4444"
 	m := embedmodule.New(t)
 	m.Require()
+	before, after, found := strings.Cut(m.Read("hello/main.go"), `OwnRouter: true, Network: "network.toml"`)
+	if !found {
+		t.Fatal("examples/hello lacks the fields that docs/go-api.md says to replace")
+	}
+	before = strings.Replace(before, `Fprintln(w, "Hello, I2P")`, `Fprint(w, "hello")`, 1) // the page that awaitPage expects
+	m.Write("hello/main.go", []byte(before+`Routers: []onelease.Router{{Name: "a", Edge: "edge"}}`+after))
 	m.Run("go", "build", "-o", "bin/", "./hello")
-	m.Write("public/index.html", []byte("hello"))
 	network := i2pd.Start(t, i2pd.Config{Routers: 8, Floodfills: 5, Args: map[int][]string{7: httpProxy(port)}})
 	infos, err := network.RouterInfos()
 	if err != nil {

@@ -1,7 +1,7 @@
 // Command echo is a plugin that echoes streams and datagrams. Onelease starts it:
 //
 //	go build ./plugins/echo/cmd/echo
-//	onelease plugin add ./echo
+//	onelease simnet --plugin ./echo
 //
 // examples/echo shows the same kind of service in a standalone program.
 package main

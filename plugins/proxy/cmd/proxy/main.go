@@ -2,7 +2,7 @@
 // starts it:
 //
 //	go build ./plugins/proxy/cmd/proxy
-//	onelease plugin add ./proxy --settings proxy.toml
+//	onelease simnet --plugin ./proxy --settings proxy.toml
 //
 // Started by hand, it prints its settings.
 package main

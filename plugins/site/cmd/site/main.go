@@ -1,7 +1,7 @@
 // Command site is a plugin that serves the files of a directory. Onelease starts it:
 //
 //	go build ./plugins/site/cmd/site
-//	onelease plugin add ./site --settings site.toml
+//	onelease simnet --plugin ./site --settings site.toml
 //
 // Started by hand, it prints its settings.
 package main
