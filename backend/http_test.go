@@ -132,7 +132,7 @@ func TestHTTPDrain(t *testing.T) {
 		if err := <-stopped; err != nil {
 			t.Error(err)
 		}
-		r.host.settle(time.Minute)
+		r.host.stack().Settle(t.Context())
 		if body := <-got; body != string(seeded(size)) {
 			t.Errorf("response has %d bytes, want %d", len(body), size)
 		}

@@ -221,6 +221,14 @@ func (e CutError) Error() string {
 
 func (CutError) Unwrap() error { return ErrPatience }
 
+// IgnoreCuts returns the result of a Node's stop, or nil if that only reports cut streams.
+func IgnoreCuts(err error) error {
+	if errors.As(err, new(CutError)) {
+		return nil
+	}
+	return err
+}
+
 // CutErr returns a CutError if the Site's stop has cut streams, and otherwise nil.
 func (s *Site) CutErr() error {
 	var all CutError

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/demo/tally"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/echo"
 )
@@ -96,7 +97,7 @@ func (v *target) start() (stop func()) {
 	return func() {
 		server.Stop()
 		serving.Wait()
-		if err := node.Close(); err != nil {
+		if err := site.IgnoreCuts(node.Close()); err != nil {
 			v.t.Errorf("Close: %v", err)
 		}
 	}

@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -49,7 +50,10 @@ func TestCloseWaitsForServiceStreams(t *testing.T) {
 			synctest.Wait()
 
 			start := time.Now()
-			testkit.Check(t, node.Close())
+			wantErr := map[int]error{servicePort: onelease.ErrPatience}[port]
+			if err := node.Close(); !errors.Is(err, wantErr) {
+				t.Errorf("Close with a stream to port %d = %v, want %v", port, err, wantErr)
+			}
 			if took := time.Since(start); (took - want).Abs() > 2*time.Second {
 				t.Errorf("Close with both ends of a stream to port %d took %v, want %v", port, took, want)
 			}

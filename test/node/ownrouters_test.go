@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	sitepkg "github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 )
@@ -32,7 +33,7 @@ func startProgram(t *testing.T, config onelease.Config) (node *onelease.Node, st
 		t.Fatal(err)
 	}
 	return node, func() {
-		if err := node.Close(); err != nil {
+		if err := sitepkg.IgnoreCuts(node.Close()); err != nil {
 			t.Error(err)
 		}
 	}

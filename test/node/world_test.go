@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/demo/tally"
+	sitepkg "github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/plugins/echo"
 )
@@ -107,7 +108,7 @@ func (w *testNetwork) start(cfg onelease.Config) (stop func()) {
 	}
 	w.node = node
 	return sync.OnceFunc(func() {
-		if err := node.Close(); err != nil {
+		if err := sitepkg.IgnoreCuts(node.Close()); err != nil {
 			w.t.Errorf("Close: %v", err)
 		}
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/demo/tally"
+	sitepkg "github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit/tallytest"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/raftstate"
@@ -134,7 +135,7 @@ func startJob(t *testing.T, policy balancer.Policy) *siteFixture {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := j.node.Close(); err != nil {
+		if err := sitepkg.IgnoreCuts(j.node.Close()); err != nil {
 			t.Error(err)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
+	sitepkg "github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
@@ -71,7 +72,7 @@ func startService(tb testing.TB, name string, routers []onelease.Router, service
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
-		if err := node.Close(); err != nil {
+		if err := sitepkg.IgnoreCuts(node.Close()); err != nil {
 			tb.Error(err)
 		}
 	})

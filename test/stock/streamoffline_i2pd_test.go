@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	sitepkg "github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/streamservice"
@@ -84,7 +85,7 @@ func (x *offlineKeysFixture) startOurs(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := node.Close(); err != nil {
+		if err := sitepkg.IgnoreCuts(node.Close()); err != nil {
 			t.Error(err)
 		}
 	})

@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/app/demo/simvisitor"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/site"
 )
 
 // OwnConfig configures a demo on Onelease routers.
@@ -134,7 +135,7 @@ func (d *ownDemo) close() error {
 		d.visitor.Close()
 	}
 	if d.site != nil {
-		errs = append(errs, d.site.Close())
+		errs = append(errs, site.IgnoreCuts(d.site.Close()))
 	}
 	for _, m := range d.machines {
 		m.close()

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/demo/tally"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/site"
 )
 
 // A world is the embedded network with the Destination and its visitors.
@@ -144,7 +145,7 @@ func (w *world) addClients(cfg Config) {
 func (w *world) close() error {
 	var err error
 	if w.node != nil {
-		err = w.node.Close()
+		err = site.IgnoreCuts(w.node.Close())
 	}
 	if w.local != nil {
 		err = errors.Join(err, w.local.Close())

@@ -318,9 +318,5 @@ func (s *Site) stopParts(cause error) error {
 	if s.member != nil && errors.As(cause, new(*backend.Ending)) {
 		_ = s.member.Stop(cause) // Close returns the same error
 	}
-	err := s.running.Close()
-	if errors.As(err, new(site.CutError)) {
-		return nil // serviceset.Shutdown decides whether that is a failure
-	}
-	return err
+	return site.IgnoreCuts(s.running.Close()) // serviceset.Shutdown decides whether they are a failure
 }
