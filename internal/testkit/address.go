@@ -1,8 +1,9 @@
 package testkit
 
 import (
-	"net"
 	"testing"
+
+	"github.com/onelease/onelease/internal/lib/freeport"
 )
 
 // ReserveAddr returns a TCP address on the loopback that refuses connections until the test, or a
@@ -10,7 +11,8 @@ import (
 // test ends, not even while that program restarts. Prefer port 0 where the listener can report its address.
 func ReserveAddr(tb testing.TB) string {
 	tb.Helper()
-	port, err := reservePort(tb)
+	addr, release, err := freeport.Reserve()
 	Check(tb, err)
-	return (&net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port}).String()
+	tb.Cleanup(release)
+	return addr
 }

@@ -1,19 +1,23 @@
-package testkit
+package freeport
 
-import (
-	"syscall"
-	"testing"
-)
+import "syscall"
 
-// reservePort binds a socket that never listens. Linux then passes over its port when it chooses
+// reserve binds a socket that never listens. Linux then passes over its port when it chooses
 // one, but lets a listener bind it by number, since both have SO_REUSEADDR.
-func reservePort(tb testing.TB) (int, error) {
+func reserve() (port int, release func(), err error) {
 	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return 0, err
+		return 0, nil, err
 	}
-	tb.Cleanup(func() { syscall.Close(fd) })
+	port, err = bind(fd)
+	if err != nil {
+		syscall.Close(fd)
+		return 0, nil, err
+	}
+	return port, func() { syscall.Close(fd) }, nil
+}
 
+func bind(fd int) (port int, err error) {
 	if err := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1); err != nil {
 		return 0, err
 	}
