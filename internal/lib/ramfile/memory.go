@@ -35,6 +35,9 @@ func memoryDirs(dir string) (dirs []string, err error) {
 	}
 	for _, parent := range candidates() {
 		dir := filepath.Join(parent, fmt.Sprint("onelease-", os.Geteuid()))
+		if _, err := os.Lstat(dir); err != nil && len(dirs) > 0 {
+			continue // it is needed neither for new files nor for a predecessor's
+		}
 		if isMemory(parent) && MakePrivate(dir) == nil {
 			dirs = append(dirs, dir)
 		}
