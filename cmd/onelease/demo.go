@@ -11,15 +11,22 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/onelease/onelease/internal/app/demo"
+	"github.com/onelease/onelease/internal/app/demo/tour"
 	"github.com/onelease/onelease/internal/app/process/samprocess"
 	"github.com/onelease/onelease/internal/app/status/admin"
 )
 
-const demoLong = `Demo serves a site on three Onelease routers, in a private network inside this process,
-and kills the router that carries a download. The download continues. Packets and
-encryption are real, and stay on loopback. Like a browser, the visitor publishes no LeaseSet.
+const demoLong = `Demo shows all of Onelease in under a minute. It starts a private I2P network and three machines,
+each a process of "onelease up --cluster" with a plugin. It checks their LeaseSet, visits the
+site, releases a second version of the plugin, and kills the leader's machine during a download.
+Packets and encryption are real, and stay on loopback. It needs no Go, i2pd or root.
 
-With any flag but --json the demo simulates stock routers (i2pd 2.45.1) instead: four
+With --keep the cluster then keeps running until Ctrl-C, and the demo prints commands to try.
+Its files are removed at the end, including the data of any plugin that you have deployed.
+
+Another mode: stock routers
+
+With any other flag but --json the demo simulates routers over I2CP (i2pd 2.45.1) instead: four
 serving routers with three tunnels each, and a publisher. Building their tunnels takes about
 half a minute. Visitors then send requests and download, while a router and a frontend are
 killed. A request that a kill interrupts, or that is sent before its visitor is served again,
@@ -46,6 +53,9 @@ on another router counts as broken.
 Exit codes: 0 nothing was lost or broken; 1 something was, or the demo failed; 2 invalid usage.`
 
 const demoExample = `  onelease demo
+  onelease demo --keep
+
+  # stock routers
   onelease demo --for 30s
   onelease demo --kill router --kill router --for 60s
   onelease demo --admin 127.0.0.1:7680 --for 5m
@@ -60,19 +70,29 @@ const demoExample = `  onelease demo
   onelease demo --sam 127.0.0.1:7656
   onelease demo --sam 127.0.0.1:7656 --kill-every 1m`
 
+var demoFlagGroups = []flagGroup{
+	{"Flags", "keep json help"},
+	{"Flags for stock routers", ""},
+}
+
 func demoCommand() *cobra.Command {
+	var keep bool
 	cfg, sam, adminAddr := demo.Config{}, demoSAM{}, admin.Address{}
 	cmd := &cobra.Command{
 		Use:     "demo",
-		Short:   "Demonstrate failover in a private network inside this process",
+		Short:   "Show a cluster, a release and a failover on a private network",
 		Long:    demoLong,
 		Example: demoExample,
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			stop := cancelOnHangup(cmd)
 			defer stop()
-			if !wantsStockRouters(cmd) {
-				return demo.RunOwn(cmd.Context(), demo.OwnConfig{JSON: cfg.JSON, Out: cmd.OutOrStdout(), Progress: cmd.ErrOrStderr()})
+			stockFlag := stockRouterFlag(cmd)
+			if stockFlag == "" {
+				return tour.Run(cmd.Context(), tour.Config{Keep: keep, JSON: cfg.JSON, Out: cmd.OutOrStdout(), Progress: cmd.ErrOrStderr()})
+			}
+			if keep {
+				return wrongUse(cmd, fmt.Errorf("--%s belongs to the demo of stock routers: give --keep alone, which prints how to use its cluster", stockFlag))
 			}
 			if cmd.Flags().Changed("sam") {
 				return sam.run(cmd, cfg, adminAddr.Admin)
@@ -92,17 +112,22 @@ func demoCommand() *cobra.Command {
 			return demo.Run(cmd.Context(), cfg)
 		},
 	}
+	cmd.Flags().BoolVar(&keep, "keep", false, "keep the cluster running until Ctrl-C, and print commands to try")
 	addDemoFlags(cmd, &cfg)
 	cmd.Flags().StringVar(&adminAddr.Admin, "admin", "", "`host:port` on loopback, or unix:PATH, for the status page")
 	sam.add(cmd)
+	groupFlags(cmd, demoFlagGroups)
 	return cmd
 }
 
-// wantsStockRouters reports whether any flag is set that applies only to the network of stock
-// routers. That is every flag except --json.
-func wantsStockRouters(cmd *cobra.Command) (anySet bool) {
-	cmd.Flags().Visit(func(f *pflag.Flag) { anySet = anySet || f.Name != "json" })
-	return anySet
+// stockRouterFlag returns the name of a flag that is set and applies only to stock routers, or "".
+func stockRouterFlag(cmd *cobra.Command) (name string) {
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Name != "json" && f.Name != "keep" {
+			name = f.Name
+		}
+	})
+	return name
 }
 
 func addDemoFlags(cmd *cobra.Command, cfg *demo.Config) {
@@ -120,7 +145,7 @@ func addDemoFlags(cmd *cobra.Command, cfg *demo.Config) {
 	flags.BoolVar(&cfg.Unpublished, "unpublished", false, "visitors publish no LeaseSets")
 	flags.Uint64Var(&cfg.Seed, "seed", 1, "random seed of the simulated network")
 	flags.StringVar(&cfg.Policy, "policy", demo.Sticky, "which LeaseSets the serving routers hand out: sticky or merged")
-	flags.BoolVar(&cfg.JSON, "json", false, "print one JSON object at the end instead of a table")
+	flags.BoolVar(&cfg.JSON, "json", false, "print the results as one JSON object")
 }
 
 // demoSAM holds the demo's flags for a SAM bridge.

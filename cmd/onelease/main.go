@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/internal/app/demo/tour"
 	_ "github.com/onelease/onelease/internal/app/status/admin/diagnostics" // profiles and runtime metrics at the admin address
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/sdnotify"
@@ -39,6 +40,7 @@ func wrongUse(cmd *cobra.Command, err error) error {
 const flushTimeout = 10 * time.Second
 
 func main() {
+	tour.ServeIfPlugin()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cmd, err := root().ExecuteContextC(ctx)
@@ -89,7 +91,7 @@ func hidesAddresses(cmd *cobra.Command) bool {
 const rootHelp = `Onelease serves an I2P site through several routers at once, so that it stays up
 when one fails. Start with the demo.
 
-  onelease demo               watch a download survive its router
+  onelease demo               watch a site survive the loss of a machine
   onelease setup              prepare this machine, and take over i2pd's sites
   onelease up                 serve sites, on one machine or as a cluster
   onelease apply, reload      deploy to all machines; reread one machine's file

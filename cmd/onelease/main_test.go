@@ -1,23 +1,21 @@
 package main
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/onelease/onelease/internal/app/demo/tour"
 	"github.com/onelease/onelease/internal/lib/release"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -26,6 +24,7 @@ import (
 const envMain = "ONELEASE_CHILD"
 
 func TestMain(m *testing.M) {
+	tour.ServeIfPlugin()
 	if os.Getenv("ONELEASE_PLUGIN") != "" {
 		servePlugin()
 	}
@@ -77,6 +76,7 @@ func TestUsage(t *testing.T) {
 		{"demo --frobnicate", []string{"unknown flag: --frobnicate", "onelease demo --help"}},
 		{"demo frobnicate", []string{`"frobnicate"`, "onelease demo --help"}},
 		{"demo --routers many", []string{`"many"`, "--routers", "onelease demo --help"}},
+		{"demo --keep --plugin app", []string{"--plugin", "give --keep alone"}},
 		{"demo --routers 0", []string{"--routers 0", "want 1 to 100"}},
 		{"demo --routers -1", []string{"--routers -1", "want 1 to 100"}},
 		{"demo --tunnels 17", []string{"--tunnels 17", "want 1 to 16"}},
@@ -256,33 +256,6 @@ func TestEveryCommandTeaches(t *testing.T) {
 		}
 	}
 	walk(root())
-}
-
-// TestInterrupt checks that SIGINT and SIGTERM stop the demo cleanly while it waits for tunnels.
-func TestInterrupt(t *testing.T) {
-	for _, signal := range []os.Signal{os.Interrupt, syscall.SIGTERM} {
-		cmd := program(t, "demo", "--json")
-		stderr, err := cmd.StderrPipe()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := cmd.Start(); err != nil {
-			t.Fatal(err)
-		}
-		lines := bufio.NewReader(stderr)
-		if _, err := lines.ReadString('\n'); err != nil { // the demo has started
-			t.Error(err)
-		}
-		cmd.Process.Signal(signal)
-		rest, _ := io.ReadAll(lines)
-		if got := code(t, cmd.Wait()); got != exitFailed || !strings.Contains(string(rest), "onelease: interrupted\n") {
-			t.Errorf("%v: exit code %d, stderr %q; want a failure that reports the interruption", signal, got, rest)
-		}
-		tmp := strings.TrimPrefix(cmd.Env[len(cmd.Env)-1], "TMPDIR=")
-		if left, err := os.ReadDir(tmp); len(left) > 0 || err != nil {
-			t.Errorf("%v: temporary directory contains %v, %v; want it empty", signal, left, err)
-		}
-	}
 }
 
 // TestBadInput checks that errors name the mistake and suggest a fix.

@@ -166,7 +166,6 @@ var plans = map[string]Plan{
 	},
 	"docs/concepts.md": {Notes: []Note{
 		{Of: "visitors", Not: drawing},
-		{Of: "go run ./cmd/onelease demo", Each: true, Slow: "a minute each"},
 	}},
 	"docs/edges.md": {
 		Given: concat(edge, []string{makeKey}),
@@ -235,6 +234,7 @@ var plans = map[string]Plan{
 		Given: concat([]string{simnet + " --http-proxy 127.0.0.1:4444", "mkdir -p /var/lib/i2pd"}, oldTunnel),
 		Web:   "127.0.0.1:8080",
 		Notes: []Note{
+			{Of: "onelease demo", Each: true, Slow: "a minute each"},
 			{Of: "[i2cp]", Not: "i2pd configuration, covered by TestTenMinutes"},
 			{Of: "curl -x", Prints: WebPage, Again: true},
 			{Of: "onelease sam", Stop: []string{"onelease up"}},

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"fmt"
+	"path/filepath"
 	"sync"
 
 	"github.com/onelease/onelease"
@@ -67,7 +68,7 @@ func (w *world) newService(cfg Config, b *worker) (backend.Service, error) {
 	if cfg.Plugin == "" {
 		return service{b.seeds}, nil
 	}
-	s, err := cfg.newPlugin()
+	s, err := cfg.newPlugin(filepath.Join(w.dir, b.name))
 	if err != nil {
 		return nil, err
 	}

@@ -1,7 +1,6 @@
-// Package demo demonstrates failover on a network inside the process. RunOwn uses Onelease routers,
-// and takes seconds. Run uses simulated stock routers: it hosts a Destination on them, has visitors
-// send requests and download while it kills routers and frontends, counts the responses, verifies
-// the bytes, and prints a report.
+// Package demo demonstrates failover on simulated stock routers, inside the process. Run hosts a Destination on
+// them, has visitors send requests and download while it kills routers and frontends, counts the responses, verifies
+// the bytes, and prints a report. Package tour is the demo of a cluster, which runs without flags.
 package demo
 
 import (

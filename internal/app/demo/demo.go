@@ -178,14 +178,14 @@ func (r *run) watch(ctx context.Context, until time.Time) error {
 		r.checkEvents(now)
 		r.display.table(r)
 		if !retry.Sleep(ctx, min(pollInterval, until.Sub(now))) {
-			return errInterrupted
+			return ErrInterrupted
 		}
 	}
 	return nil
 }
 
-// errInterrupted means that the user interrupted the demo.
-var errInterrupted = errors.New("interrupted")
+// ErrInterrupted means that the user interrupted the demo.
+var ErrInterrupted = errors.New("interrupted")
 
 // completeReport adds the final results to the report.
 func (r *run) completeReport(ctx context.Context) {
@@ -202,7 +202,7 @@ func (r *run) completeReport(ctx context.Context) {
 
 func (r *run) write() error {
 	if r.cfg.JSON {
-		return r.report.writeJSON(r.cfg.Out)
+		return r.report.WriteJSON(r.cfg.Out)
 	}
 	r.report.writeText(r.cfg.Out)
 	return nil

@@ -173,8 +173,8 @@ func TestText(t *testing.T) {
 func TestInterrupted(t *testing.T) {
 	for _, after := range []time.Duration{time.Millisecond, 5 * time.Second, 30 * time.Second} {
 		out, _, err := runDemo(t, config(30*time.Second, Sticky, killRouter, killFrontend), after)
-		if !errors.Is(err, errInterrupted) || out != "" {
-			t.Errorf("interrupted after %v: error = %v, output = %q; want errInterrupted and no output", after, err, out)
+		if !errors.Is(err, ErrInterrupted) || out != "" {
+			t.Errorf("interrupted after %v: error = %v, output = %q; want ErrInterrupted and no output", after, err, out)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/backend/plugin"
@@ -19,10 +20,13 @@ const pluginDrainLimit = 2 * time.Second
 // pluginStartLimit is how long a plugin may take to start. No flag raises it, so it allows for a busy machine.
 const pluginStartLimit = time.Minute
 
-// newPlugin creates the plugin service configured by --plugin and --settings.
-func (c Config) newPlugin() (*plugin.Supervisor, error) {
+// maxEarlyRestarts is how often a plugin is restarted while tunnels are built. That takes about 7 s.
+const maxEarlyRestarts = 6
+
+// newPlugin creates the plugin service configured by --plugin and --settings, with its data in dir.
+func (c Config) newPlugin(dir string) (*plugin.Supervisor, error) {
 	return plugin.New(plugin.Config{
-		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, MustStart: true,
+		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, MustStart: true, Dir: dir,
 		StartLimit: pluginStartLimit, DrainLimit: pluginDrainLimit,
 	})
 }
@@ -52,6 +56,28 @@ func (w *world) pluginsReady() bool {
 		}
 	}
 	return true
+}
+
+// pluginFailure returns why a plugin's process has last exited, with its last output, or nil if none has.
+func (w *world) pluginFailure() error {
+	for _, s := range w.plugins {
+		exit := s.Stats().LastExit
+		if !exit.At.IsZero() {
+			lines := append([]string{"the plugin has failed: " + exit.Reason}, exit.Lines...)
+			return errors.New(strings.Join(lines, "\n  "))
+		}
+	}
+	return nil
+}
+
+// checkPluginStart returns the failure of a plugin that keeps exiting before it has had a visitor.
+func (w *world) checkPluginStart() error {
+	for _, s := range w.plugins {
+		if s.Stats().Restarts >= maxEarlyRestarts {
+			return w.pluginFailure()
+		}
+	}
+	return nil
 }
 
 // runningPID returns the PID of the serving process, or 0 if there is none.
@@ -101,6 +127,15 @@ func (r *run) checkPlugin(e *event, now time.Time) {
 	}
 }
 
+func (r *run) pluginKills() (count uint64) {
+	for _, e := range r.events {
+		if e.report.Kind == killPlugin {
+			count++
+		}
+	}
+	return count
+}
+
 // completePluginReport adds the plugin's restarts and responses to the report.
 func (r *run) completePluginReport() {
 	if r.report.Plugin == nil {
@@ -108,6 +143,9 @@ func (r *run) completePluginReport() {
 	}
 	for _, s := range r.world.plugins {
 		r.report.Plugin.Restarts += s.Stats().Restarts
+	}
+	if r.report.Plugin.Restarts > r.pluginKills() {
+		r.report.Plugin.failure = r.world.pluginFailure()
 	}
 	r.report.Plugin.Responses = r.world.probes.responses()
 }

@@ -18,16 +18,30 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// TestMain lets the test binary act as the site plugin, or as the echo plugin if it is started
-// under that name.
+// TestMain lets the test binary act as the site plugin, or as another if it is started
+// under that one's name.
 func TestMain(m *testing.M) {
 	if os.Getenv("ONELEASE_PLUGIN") != "" {
 		if filepath.Base(os.Args[0]) == "echo" {
 			backend.Serve(&echo.Service{}, backend.ServeName("echo"))
 		}
+		if filepath.Base(os.Args[0]) == "notes" {
+			backend.Serve(backend.ServiceFunc(failAfterSaving))
+		}
 		backend.Serve(&site.Service{}, backend.ServeName("site"), backend.ServeVersion("1.0"))
 	}
 	os.Exit(m.Run())
+}
+
+func failAfterSaving(ctx context.Context, _ backend.Node) error {
+	dir, err := backend.StateDirectory(ctx)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(dir, "notes"), nil, 0o600); err != nil {
+		return err
+	}
+	return errors.New("saved, but the database is missing")
 }
 
 // pluginDemo configures a demo that uses the test binary as its plugin. The demo must run in real
@@ -93,6 +107,18 @@ func TestPluginIsNoSite(t *testing.T) {
 	}
 	if ctx.Err() != nil {
 		t.Error("Run continued after the first response")
+	}
+}
+
+func TestPluginHasADirectoryAndItsErrorIsShown(t *testing.T) {
+	t.Parallel()
+	cfg, _ := pluginDemo(t, "", killNone)
+	self := cfg.Plugin
+	cfg.Plugin = filepath.Join(t.TempDir(), "notes")
+	testkit.Check(t, os.Symlink(self, cfg.Plugin))
+	err := Run(t.Context(), cfg)
+	if err == nil || !strings.Contains(err.Error(), "saved, but the database is missing") {
+		t.Errorf("Run with a plugin that fails: error = %v, want the plugin's own", err)
 	}
 }
 

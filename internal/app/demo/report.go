@@ -52,6 +52,8 @@ type PluginReport struct {
 	Version   string         `json:"version"`
 	Restarts  uint64         `json:"restarts"`
 	Responses map[string]int `json:"responses"` // by HTTP status
+
+	failure error // set if the plugin has exited without being killed
 }
 
 // EventReport describes one kill or drain. Times are in milliseconds, or null if the event did not
@@ -64,8 +66,8 @@ type EventReport struct {
 	LeasesGoneMS *int64 `json:"leases_gone_ms"`
 	// RecoveredMS is the time from the kill until the last visitor sent a request that was
 	// answered. For a leader it is the time until the next one signed its first LeaseSet, and for a
-	// plugin the time until the first response arrived over a stream opened after the kill. On
-	// Onelease routers it is the longest pause of the download after the kill.
+	// plugin the time until the first response arrived over a stream opened after the kill. For an
+	// Onelease router it is the longest pause of the download after the kill.
 	RecoveredMS *int64 `json:"recovered_ms"`
 	// EmptiedMS is the time from a drain until the target had no visitors and was stopped.
 	EmptiedMS *int64 `json:"emptied_ms,omitempty"`
@@ -78,6 +80,10 @@ func milliseconds(d time.Duration) *int64 {
 
 // verdict returns the demo's result as an error, or nil if it succeeded.
 func (r *Report) verdict() error {
+	lostRequests := r.Requests.Answered == 0 || r.Requests.Lost > 0
+	if lostRequests && r.Plugin != nil && r.Plugin.failure != nil {
+		return fmt.Errorf("%w: %w", ErrLost, r.Plugin.failure)
+	}
 	if r.Plugin != nil && r.Requests.Answered == 0 {
 		return fmt.Errorf("the plugin served no visitor: the demo loads web pages from I2P port %d, see --plugin-port: %w", downloadPort, ErrLost)
 	}
@@ -104,7 +110,8 @@ func (r *Report) verdict() error {
 	return nil
 }
 
-func (r *Report) writeJSON(w io.Writer) error {
+// WriteJSON writes the report as one object.
+func (r *Report) WriteJSON(w io.Writer) error {
 	encoder := json.NewEncoder(w)
 	encoder.SetIndent("", "  ")
 	return encoder.Encode(r)

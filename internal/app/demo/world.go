@@ -183,6 +183,9 @@ func (w *world) waitReady(ctx context.Context, cfg Config, progress func(*contro
 	want := min(cfg.Routers*cfg.Tunnels, i2p.MaxLeases)
 	for {
 		progress(w.balancers())
+		if err := w.checkPluginStart(); err != nil {
+			return err
+		}
 		if ls, _ := w.published(); ls != nil && len(ls.Leases) >= want && w.clientsReady() && w.pluginsReady() {
 			return nil
 		}
@@ -193,7 +196,7 @@ func (w *world) waitReady(ctx context.Context, cfg Config, progress func(*contro
 			if errors.Is(context.Cause(ctx), errNotReady) {
 				return errNotReady
 			}
-			return errInterrupted
+			return ErrInterrupted
 		case <-ticker.C:
 		}
 	}
