@@ -56,7 +56,7 @@ build: ## Build bin/onelease
 	@tools/build.sh
 
 .PHONY: demo
-demo: build ## Run the failover demo: one of three routers is killed during a download
+demo: build ## Run the demo: three machines release a plugin, and lose their leader
 	@bin/onelease demo
 
 # Many tests wait for clocks, so more run at a time than there are cores, the longest first. Vet is
