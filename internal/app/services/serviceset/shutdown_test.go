@@ -55,3 +55,31 @@ func TestFailedStopWithoutStreams(t *testing.T) {
 		t.Errorf("Late = %v, want an ErrCut that wraps the failure and says %q", err, want)
 	}
 }
+
+// TestCutAtLimitIsAlwaysReported has a service that, like the proxy, resets its stream at the limit and
+// returns immediately. It is repeated because timers that expire together run in any order.
+func TestCutAtLimitIsAlwaysReported(t *testing.T) {
+	keys := testkit.Keys(t)
+	for range 50 {
+		synctest.Test(t, func(t *testing.T) {
+			host := testkit.Must(backend.NewHost(backend.Config{Failover: true, Destination: keys.Destination, Signer: keys}))
+			go host.Run(t.Context())
+			ln := testkit.Must(host.Listen(0))
+			testkit.Must(host.DialContext(t.Context(), "i2p", keys.Destination.Base32()))
+			conn := testkit.Must(ln.Accept())
+
+			shutdown := Shutdown{Limit: backend.Duration(2 * time.Second), HasSuccessor: func() bool { return true }, Leave: func() {}, Set: &Set{}, Host: host}
+			ctx, stop := context.WithCancel(t.Context())
+			stop()
+			err := shutdown.Run(ctx, t.Context(), func(ctx context.Context) error {
+				<-ctx.Done()
+				time.Sleep(backend.TimeToEnd(ctx))
+				backend.Reset(conn)
+				return nil
+			})
+			if !errors.Is(err, ErrCut) {
+				t.Errorf("Run = %v, want ErrCut", err)
+			}
+		})
+	}
+}
