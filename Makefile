@@ -116,7 +116,7 @@ test-quick-as-user: ## test-quick as a user without root, whose umask is 002; ne
 
 .PHONY: test-privileged test-released-pages
 test-privileged: ## The quick tests that need root, and the tutorial as an ordinary user
-test-released-pages: ## The plugins, tutorials and deployment pages of 0.6 and 0.7 with today's program; needs root and the git history
+test-released-pages: ## The plugins, tutorials and deployment pages of the releases since 0.6 with today's program; needs root and the git history
 test-privileged test-released-pages: test-%:
 	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
@@ -191,7 +191,7 @@ soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edg
 	ONELEASE_SOAK=1 GOGC=400 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestDisturbances$$' ./test/simulated
 
 .PHONY: soak-upgrade
-soak-upgrade: ## Running clusters of releases 0.2 to 0.7, upgraded node by node under traffic; needs the git history
+soak-upgrade: ## Running clusters of the releases since 0.2, upgraded node by node under traffic; needs the git history
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 7 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 .PHONY: lint

@@ -77,11 +77,12 @@ tidy() {
 	rm -rf "$tmp"
 }
 
-# build_package VERSION[@COMMIT] builds the work tree, or that commit.
+# build_package VERSION builds the work tree as that version, and build_package release-NUMBER builds an earlier release.
 build_package() {
-	local version=${1%@*} commit=test tree=$here/.. deb
-	if [[ $1 = *@* ]]; then
-		commit=${1#*@} tree=$tmp/release-$version
+	local version=${1#release-} commit=test tree=$here/.. deb
+	if [[ $1 = release-* ]]; then
+		commit=$("$here/../test/released/releases/commit.sh" "$version")
+		tree=$tmp/release-$version
 		mkdir "$tree"
 		git -C "$here/.." archive "$commit" | tar -x -C "$tree" || fail "commit $commit is missing: fetch the whole history"
 	fi

@@ -468,7 +468,7 @@ world | month | changeover | board) "$1" >>"$tmp/result/log" 2>&1 ;;
 	export i2pd unified=yes first=${SCENARIO:-world}
 	if [ "$first" = board ]; then build_board; fi
 	versions=(1.0)
-	if [ "$first" = changeover ]; then versions+=(0.6@366286d2 0.7@21e8bbc0); fi
+	if [ "$first" = changeover ]; then versions+=(release-0.6 release-0.7); fi
 	outside 1200 "${versions[@]}"
 	;;
 esac

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Compares the Go API with that of each release, and fails on an incompatible change that
-# tools/apidiff/COMMIT.txt does not accept. CHANGELOG.md explains the accepted ones.
-# The releases are read from the git history. To add one, create its file.
+# tools/apidiff/RELEASE.txt does not accept. CHANGELOG.md explains the accepted ones.
+# The releases are read from the git history. test/released/releases/releases.txt lists them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export LC_ALL=C
@@ -10,22 +10,24 @@ apidiff=$(go tool -modfile=tools/go.mod -n apidiff)
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
 
-# export_release COMMIT writes the API of a release to $tmp/COMMIT.api.
+# export_release RELEASE writes the API of a release to $tmp/RELEASE.api.
 export_release() {
-	if ! git cat-file -e "$1^{commit}" 2>/dev/null; then
+	local commit
+	commit=$(test/released/releases/commit.sh "$1")
+	if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
 		echo "release $1 is not in the git history: run git fetch --unshallow" >&2
 		exit 1
 	fi
 	mkdir "$tmp/$1"
-	git archive "$1" | tar -x -C "$tmp/$1"
+	git archive "$commit" | tar -x -C "$tmp/$1"
 	rm -rf "$tmp/$1/cmd" "$tmp/$1/examples" # programs cannot import them
 	(cd "$tmp/$1" && "$apidiff" -m -w "$tmp/$1.api" "$module")
 }
 
 "$apidiff" -m -w "$tmp/new" "$module"
 status=0
-for accepted in tools/apidiff/*.txt; do
-	release=$(basename "$accepted" .txt)
+while read -r -u 3 release _; do
+	accepted=tools/apidiff/$release.txt
 	export_release "$release"
 	"$apidiff" -m -incompatible "$tmp/$release.api" "$tmp/new" >"$tmp/report" 2>"$tmp/log" || { cat "$tmp/log" >&2 && exit 1; }
 	sed -E "s|^- ||; s|$module/||g" "$tmp/report" | sort -u >"$tmp/found"
@@ -33,5 +35,5 @@ for accepted in tools/apidiff/*.txt; do
 		echo "incompatible changes differ from $accepted: repair those marked +, and delete those marked -" >&2
 		status=1
 	fi
-done
+done 3<test/released/releases/releases.txt
 exit $status

@@ -15,7 +15,7 @@ import (
 func TestKeyFileBringsProtections(t *testing.T) {
 	t.Parallel()
 	old, dir := t.TempDir(), filepath.Join(t.TempDir(), "b1")
-	testkit.Check(t, os.CopyFS(old, os.DirFS(filepath.Join(releasedDir, "testdata/ef0f0c9a/private"))))
+	testkit.Check(t, os.CopyFS(old, os.DirFS(filepath.Join(releasedDir, "testdata/0.5/private"))))
 	keysIn := func(site string) string {
 		path := filepath.Join(old, site, "destination.dat")
 		testkit.Check(t, os.Chmod(path, 0o600))

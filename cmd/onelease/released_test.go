@@ -26,9 +26,10 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
-var recordReleased = flag.Bool("record-released", false, "rewrite commands.txt; use only to change names that were never released")
+var recordReleased = flag.Bool("record-released", false, "write all names to commands.txt, for the script that records a release")
 
 // releasedDir holds the files that released versions wrote, and lists of their public names.
 const releasedDir = "../../test/released"
@@ -70,12 +71,9 @@ func TestReleasedNames(t *testing.T) {
 		slices.Sort(lines)
 		testkit.WriteFile(t, path, strings.Join(lines, ""), 0o644)
 	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, release := range []string{"4a45c36", "3aa7bf25", "98301160", "ef0f0c9a", "366286d2", "21e8bbc0"} {
-		text = append(text, testkit.Must(os.ReadFile(filepath.Join(releasedDir, "testdata", release, "commands.txt")))...)
+	var text []byte
+	for _, release := range releases.All() {
+		text = append(text, testkit.Must(os.ReadFile(filepath.Join(releasedDir, "testdata", release.String(), "commands.txt")))...)
 	}
 	for line := range strings.Lines(string(text)) {
 		if line = strings.TrimSpace(line); !current[line] {
@@ -152,7 +150,8 @@ func addMetrics(all map[string]bool) {
 // TestReleasedFiles checks that the configuration files of released versions are still accepted.
 func TestReleasedFiles(t *testing.T) {
 	t.Parallel()
-	for _, dir := range []string{"testdata/config", "testdata/4a45c36/config", "testdata/3aa7bf25/config", "testdata/98301160/config", "testdata/ef0f0c9a/config", "testdata/366286d2/config", "testdata/21e8bbc0/config"} {
+	for _, release := range releases.All() {
+		dir := filepath.Join("testdata", release.String(), "config")
 		files, err := os.ReadDir(filepath.Join(releasedDir, dir))
 		if err != nil {
 			t.Fatal(err)

@@ -19,17 +19,18 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
 import ct "github.com/onelease/onelease/internal/testkit/clustertest"
 
-// buildRelease builds the program of a commit. It needs the repository's history.
-func buildRelease(t *testing.T, commit string) string {
+// buildRelease builds the program of a release. It needs the repository's history.
+func buildRelease(t *testing.T, release releases.Release) string {
 	dir := t.TempDir()
-	build := exec.Command("sh", "-ec", `git -C ../.. archive "$0" | tar -x -C "$1"; go -C "$1" build -ldflags=-w ./cmd/onelease`, commit, dir)
+	build := exec.Command("sh", "-ec", `git -C ../.. archive "$0" | tar -x -C "$1"; go -C "$1" build -ldflags=-w ./cmd/onelease`, release.Commit(), dir)
 	build.Env = append(os.Environ(), programs.Env...)
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", commit, err, out)
+		t.Fatalf("build %s: %v\n%s", release, err, out)
 	}
 	return filepath.Join(dir, "onelease")
 }
@@ -207,25 +208,37 @@ func (r *rollingUpgrade) format() uint32 {
 	return decode[membersView](r.t, do(r.t, "cluster", "members", "--json", "--dir", r.path("b1"))).Format
 }
 
+// upgradeOrders returns the kinds of cluster that a release can run, each with the order in which its nodes are upgraded.
+func upgradeOrders(release releases.Release) map[string]string {
+	orders := map[string]string{"stock": "b1 b2 b3 publisher member-1 member-2 w1 w2"}
+	if release.Before("0.3") {
+		orders["own"] = "b1 b2 b3 r1 r2 w1 w2"
+		orders["reverse"] = "w1 w2 r1 r2 b1 b2 b3"
+		return orders
+	}
+	orders["frontends"] = "b1 b2 b3 f1 f2 w1 w2"
+	if release.Before("0.4") {
+		orders["frontends-reverse"] = "w1 w2 f1 f2 b1 b2 b3"
+		return orders
+	}
+	orders["machines"] = "m1 m2 m3"
+	if !release.Before("0.6") {
+		orders["plugin-data"] = "m2 m1 m3"
+	}
+	return orders
+}
+
 // TestSoakUpgrade checks that no request fails while a running cluster of a release is upgraded
 // node by node, and that the node list is replicated only after the last balancer.
 func TestSoakUpgrade(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") == "" {
 		t.Skip("builds the releases, and waits for drains: make soak-upgrade")
 	}
-	const stock = "b1 b2 b3 publisher member-1 member-2 w1 w2"
-	for release, orders := range map[string]map[string]string{
-		"4a45c36":  {"stock": stock, "own": "b1 b2 b3 r1 r2 w1 w2", "reverse": "w1 w2 r1 r2 b1 b2 b3"},
-		"3aa7bf25": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "frontends-reverse": "w1 w2 f1 f2 b1 b2 b3"},
-		"98301160": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
-		"ef0f0c9a": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3"},
-		"366286d2": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3", "plugin-data": "m2 m1 m3"},
-		"21e8bbc0": {"stock": stock, "frontends": "b1 b2 b3 f1 f2 w1 w2", "machines": "m1 m2 m3", "plugin-data": "m2 m1 m3"},
-	} {
-		t.Run(release, func(t *testing.T) {
+	for _, release := range releases.Since("0.2") {
+		t.Run(release.String(), func(t *testing.T) {
 			old := buildRelease(t, release)
 			t.Parallel() // after all builds, which need the processor
-			for kind, order := range orders {
+			for kind, order := range upgradeOrders(release) {
 				t.Run(kind, func(t *testing.T) {
 					t.Parallel()
 					switch kind {
@@ -316,10 +329,10 @@ func testUpgradePluginData(t *testing.T, old string, order []string) {
 }
 
 // testUpgrade upgrades separate processes.
-func testUpgrade(t *testing.T, release, old, kind string, order []string) {
-	beforeNodeList := release == "4a45c36" || release == "3aa7bf25"
+func testUpgrade(t *testing.T, release releases.Release, old, kind string, order []string) {
+	beforeNodeList := release.Before("0.4")
 	r := newRollingUpgrade(t, old)
-	r.cutsStreams = release == "4a45c36" && kind != "stock"
+	r.cutsStreams = release.Before("0.3") && kind != "stock"
 	defer func() {
 		for name, p := range r.running {
 			if t.Failed() {

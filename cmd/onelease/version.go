@@ -27,7 +27,7 @@ func versionCommand() *cobra.Command {
 		Use:   "version",
 		Short: "Print the version of this program",
 		Long: `Version prints the number of the release, the commit, the Go version and the platform; include
-them in bug reports. docs/upgrading.md lists the releases.`,
+them in bug reports.`,
 		Example: `  onelease version
   onelease version --json`,
 		Args: noArgs,

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// TestReleasedStore checks that the session store of release 4a45c36 decodes, and that each of its
+// TestReleasedStore checks that the session store of release 0.2 decodes, and that each of its
 // sessions and pending handshakes opens the message that was in flight. test/released/record wrote
 // the store and the messages.
 func TestReleasedStore(t *testing.T) {
@@ -25,7 +25,7 @@ func TestReleasedStore(t *testing.T) {
 			}
 		}
 		dir := t.TempDir()
-		check(os.CopyFS(dir, os.DirFS("../../test/released/testdata/4a45c36/sessions")))
+		check(os.CopyFS(dir, os.DirFS("../../test/released/testdata/0.2/sessions")))
 		var recorded struct {
 			At            time.Time
 			Key, LeaseSet []byte

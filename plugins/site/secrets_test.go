@@ -33,10 +33,10 @@ func checkRefused(t *testing.T, s Service, path string, header ...string) {
 func TestSecretsAreRecognisedByContent(t *testing.T) {
 	contents := map[string]string{"join token": "onelease-join-v1." + strings.Repeat("Ab3-", 40) + "\n"}
 	for _, name := range []string{
-		"keys/site.dat", "keys/site.b64", "keys/offline.dat", "up/ledger.bin", "sam/users", "cluster/identity", "cluster/state.backup",
-		"cluster/b1/node.key", "cluster/b1/ca.key.sealed", "alone/b1/destination.age",
-		"config/up.toml", "config/backend.toml", "config/balancer.toml", "config/frontend.toml", "config/sam.toml",
-		"4a45c36/config/router.toml", "4a45c36/router/router.keys", "4a45c36/router/router.access", "4a45c36/sessions/sessions.1",
+		"0.1/keys/site.dat", "0.1/keys/site.b64", "0.1/keys/offline.dat", "0.1/up/ledger.bin", "0.1/sam/users", "0.1/cluster/identity", "0.1/cluster/state.backup",
+		"0.1/cluster/b1/node.key", "0.1/cluster/b1/ca.key.sealed", "0.1/alone/b1/destination.age",
+		"0.1/config/up.toml", "0.1/config/backend.toml", "0.1/config/balancer.toml", "0.1/config/frontend.toml", "0.1/config/sam.toml",
+		"0.2/config/router.toml", "0.2/router/router.keys", "0.2/router/router.access", "0.2/sessions/sessions.1",
 	} {
 		contents[name] = string(testkit.Must(os.ReadFile(releasedDir + name)))
 	}
@@ -63,7 +63,7 @@ func TestSecretsAreRecognisedByContent(t *testing.T) {
 
 func TestStateDirectoriesAndPasswordsAreRefused(t *testing.T) {
 	s := Service{Root: t.TempDir(), List: true}
-	testkit.Check(t, os.CopyFS(s.Root+"/state", os.DirFS(releasedDir+"4a45c36/router")))
+	testkit.Check(t, os.CopyFS(s.Root+"/state", os.DirFS(releasedDir+"0.2/router")))
 	testkit.Check(t, os.Symlink("state/peers.json", s.Root+"/peers.json"))
 	testkit.Check(t, os.Symlink("state", s.Root+"/alias"))
 	testkit.WriteFile(t, s.Root+"/admin-token", "correct horse\n", 0o600)
@@ -82,7 +82,7 @@ func TestOrdinaryFilesAreNoSecrets(t *testing.T) {
 		"robots.txt":         "User-agent: *",
 		"hosts.txt":          "site.i2p=" + destination.Base64() + "\n",
 		"destination.txt":    destination.Base64(),
-		"ca.crt":             string(testkit.Must(os.ReadFile(releasedDir + "cluster/b1/ca.crt"))),
+		"ca.crt":             string(testkit.Must(os.ReadFile(releasedDir + "0.1/cluster/b1/ca.crt"))),
 		"tutorial.html":      "<pre>\n-----BEGIN PRIVATE KEY-----\n...\n</pre>",
 		"Cargo.toml":         "[package]\nname = \"x\"\n",
 		"LICENSE":            "Permission is granted\nto anybody.\n",

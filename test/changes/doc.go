@@ -18,7 +18,7 @@
 // built-in service, that a rollback moves the live copy, that a revision which crashes the process is adopted again at each
 // start, and that a deleted client is not revoked:
 //
-//	git worktree add ../0.6 366286d2
+//	git worktree add ../0.6 "$(test/released/releases/commit.sh 0.6)"
 //	go -C ../0.6 build ./cmd/onelease
 //	ONELEASE_TEST=long go test ./test/changes -program "$PWD/../0.6/onelease"
 package changes

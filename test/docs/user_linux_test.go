@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
 // These tests run as an ordinary user, whose keys, configuration and programs share a directory: see test/asuser.sh.
@@ -40,6 +41,7 @@ var releasedPlans = map[string]Plan{
 		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
 	}},
 	"tutorial-0.7.md": plans[tutorial],
+	"tutorial-0.8.md": plans[tutorial],
 	"upgrade.md": {Web: "127.0.0.1:8080", Notes: []Note{
 		{Of: "install today", Stop: []string{"onelease up"}},
 		{Of: "onelease up --config", Stop: []string{"onelease up"}},
@@ -59,11 +61,11 @@ func planOf(page string) Plan {
 func TestReleasedPages(t *testing.T) {
 	needNamespaces(t)
 	today := program(t)
-	for release, commit := range map[string]string{"0.6": "366286d2", "0.7": "21e8bbc0"} {
+	for _, release := range releases.Since("0.6") {
 		source := t.TempDir()
 		// The user's builds cannot add to the cache, so they are prepared here.
 		prepare := exec.Command("sh", "-ec", `git -C ../.. archive "$0" | tar -x -C "$1"
-			go -C "$1" list -export ./cmd/onelease ./examples/plugin-counter ./plugins/... ./backend/servicetest`, commit, source)
+			go -C "$1" list -export ./cmd/onelease ./examples/plugin-counter ./plugins/... ./backend/servicetest`, release.Commit(), source)
 		prepare.Env = append(os.Environ(), programs.Env...)
 		if out, err := prepare.CombinedOutput(); err != nil {
 			t.Fatalf("compile release %s: %v\n%s", release, err, out)
@@ -71,11 +73,11 @@ func TestReleasedPages(t *testing.T) {
 
 		read := func(path ...string) string { return string(testkit.Must(os.ReadFile(filepath.Join(path...)))) }
 		for page, text := range map[string]string{
-			"tutorial-" + release + ".md": read(source, tutorial),
-			"upgrade.md":                  strings.ReplaceAll(read("testdata/upgrade.md"), "DEPLOY", deployCommands(t, read(source, "docs/deploying.md"))),
+			"tutorial-" + release.String() + ".md": read(source, tutorial),
+			"upgrade.md":                           strings.ReplaceAll(read("testdata/upgrade.md"), "DEPLOY", deployCommands(t, read(source, "docs/deploying.md"))),
 		} {
 			testkit.WriteFile(t, filepath.Join(source, page), text, 0o644)
-			t.Run(release+" "+page, func(t *testing.T) {
+			t.Run(release.String()+" "+page, func(t *testing.T) {
 				t.Parallel()
 				runAndLog(t, page, today, envUser+"="+source)
 			})

@@ -21,19 +21,15 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
-var record = flag.Bool("record", false, "rewrite api.txt; use only to change an API that was never released")
-
-// releases lists the releases that have a directory in testdata. The files of the first release,
-// a2b961f, are in testdata itself.
-var releases = []string{"4a45c36", "3aa7bf25", "98301160", "ef0f0c9a", "366286d2", "21e8bbc0"}
+var record = flag.Bool("record", false, "write the whole API to api.txt, for the script that records a release")
 
 const module = "github.com/onelease/onelease"
 
-// TestAPI checks that programs written against a released version still compile. api.txt lists the
-// first release's exported API, one item per line, and testdata/RELEASE/api.txt lists the additions
-// of each later release. To rename something, keep the old name as an alias.
+// TestAPI checks that programs written against a released version still compile. testdata/RELEASE/api.txt
+// lists what a release has added to the API, one item per line. To rename something, keep the old name as an alias.
 func TestAPI(t *testing.T) {
 	t.Parallel()
 	current, aliases := exportedAPI(t)
@@ -43,12 +39,9 @@ func TestAPI(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	text, err := os.ReadFile("api.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, release := range releases {
-		text = append(text, testkit.Must(os.ReadFile("testdata/"+release+"/api.txt"))...)
+	var text []byte
+	for _, release := range releases.All() {
+		text = append(text, testkit.Must(os.ReadFile("testdata/"+release.String()+"/api.txt"))...)
 	}
 	for line := range strings.Lines(string(text)) {
 		// A type may have become an alias of another.
@@ -217,7 +210,7 @@ func typeString(t types.Type) string {
 	}
 }
 
-// These types were comparable in release 3aa7bf25. apidiff does not check them, because they were
+// These types were comparable in release 0.3. apidiff does not check them, because they were
 // aliases in that release.
 var (
 	_ map[onelease.Visitors]bool

@@ -4,19 +4,30 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
-// TestCopiesOfPluginData opens each kind of copy that release 0.7 can leave. Each was made before version 3 of the
+// TestCopiesOfPluginData opens each kind of copy that a release can leave. Each was made before version 3 of the
 // plugin started. The process continues with that version, or with version 2.
 func TestCopiesOfPluginData(t *testing.T) {
 	t.Parallel()
 	program := programs.Build(t, "plugins/echo/cmd/echo")
+	for _, release := range releases.Since("0.7") {
+		t.Run(release.String(), func(t *testing.T) {
+			t.Parallel()
+			testCopiesOfPluginData(t, release.String()+"/", program)
+		})
+	}
+}
+
+func testCopiesOfPluginData(t *testing.T, release, program string) {
 	const copied = "1\n2\n2\n"
 	for _, c := range []struct {
 		name, dir, version string
@@ -32,17 +43,17 @@ func TestCopiesOfPluginData(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			dir := copyOf(t, release07+c.dir)
+			dir := copyOf(t, release+c.dir)
 			copyIn := func(prefix string) notesData {
-				return notesData(strings.Join(testkit.Must(filepath.Glob(filepath.Join(dir, "services/notes", prefix+"*"))), " "))
+				copies := testkit.Must(filepath.Glob(filepath.Join(dir, "services/notes", prefix+"*")))
+				isBeforeVersion2 := func(path string) bool { return notesData(path).starts() == "1\n" } // kept since 0.8
+				return notesData(strings.Join(slices.DeleteFunc(copies, isBeforeVersion2), " "))
 			}
 			if got := copyIn(c.recordedCopy).starts(); got != copied {
 				t.Fatalf("recorded starts in %s = %q, want %q", c.recordedCopy, got, copied)
 			}
 			if c.version == "2" {
-				confirmed := testkit.Must(os.ReadFile("testdata/" + release07 + "plugin/notes.plugin"))
-				testkit.Check(t, os.Remove(filepath.Join(dir, "notes.plugin")))
-				testkit.WriteFile(t, filepath.Join(dir, "notes.plugin"), confirmed, 0o500)
+				useConfirmedProgram(t, release, dir)
 			}
 
 			data, process := runNotes(t, dir, program)
@@ -69,4 +80,11 @@ func TestCopiesOfPluginData(t *testing.T) {
 			}
 		})
 	}
+}
+
+// useConfirmedProgram replaces the plugin in dir by its version 2.
+func useConfirmedProgram(t *testing.T, release, dir string) {
+	confirmed := testkit.Must(os.ReadFile("testdata/" + release + "plugin/notes.plugin"))
+	testkit.Check(t, os.Remove(filepath.Join(dir, "notes.plugin")))
+	testkit.WriteFile(t, filepath.Join(dir, "notes.plugin"), confirmed, 0o500)
 }

@@ -30,7 +30,7 @@ import (
 // continues its sequence of LeaseSets.
 func TestSeveralSites(t *testing.T) {
 	t.Parallel()
-	dir, stored := copyOf(t, "3aa7bf25/up"), readJSON[struct{ Status upprocess.Status }](t, "3aa7bf25/up-status.json").Status.Sites
+	dir, stored := copyOf(t, "0.3/up"), readJSON[struct{ Status upprocess.Status }](t, "0.3/up-status.json").Status.Sites
 	issued := func() (all []uint64) {
 		for i, name := range []string{"", "blog", "shop"} {
 			store := testkit.Must(solo.Open(upprocess.SiteDir(dir, name)))
@@ -72,7 +72,7 @@ func TestSeveralSites(t *testing.T) {
 // site.
 func TestAddedDestination(t *testing.T) {
 	t.Parallel()
-	dir := copyOf(t, "3aa7bf25/cluster-v4")
+	dir := copyOf(t, "0.3/cluster-v4")
 	shop := testkit.Must(i2p.ReadKeyFile(filepath.Join(dir, "shop.dat"))).Destination
 	fenceFile := filepath.Join(dir, "f1", "destinations", shop.Base32(), "fence.json")
 	fence := string(testkit.Must(os.ReadFile(fenceFile)))
@@ -126,9 +126,9 @@ func TestAddedDestination(t *testing.T) {
 // and that version 4 also restores the added Destination's keys.
 func TestBackupsOfLaterVersions(t *testing.T) {
 	t.Parallel()
-	secret := testkit.Must(keystore.IdentityFile(filepath.Join(copyOf(t, "cluster"), "identity")))
+	secret := testkit.Must(keystore.IdentityFile(filepath.Join(copyOf(t, "0.1/cluster"), "identity")))
 	for name, added := range map[string]int{"cluster-v3": 0, "cluster-v4": 1} {
-		dir := copyOf(t, "3aa7bf25/"+name)
+		dir := copyOf(t, "0.3/"+name)
 		file := testkit.Must(os.Open(filepath.Join(dir, "state.backup")))
 		defer file.Close()
 		backup, err := raftstate.ReadBackup(file)
@@ -148,8 +148,8 @@ func TestBackupsOfLaterVersions(t *testing.T) {
 // nothing but the first Destination's keys.
 func TestBackupsRestoreIntoNewDirectories(t *testing.T) {
 	t.Parallel()
-	secret := testkit.Must(keystore.IdentityFile(filepath.Join(copyOf(t, "cluster"), "identity")))
-	for _, name := range []string{"cluster", "3aa7bf25/cluster-v3", "3aa7bf25/cluster-v4"} {
+	secret := testkit.Must(keystore.IdentityFile(filepath.Join(copyOf(t, "0.1/cluster"), "identity")))
+	for _, name := range []string{"0.1/cluster", "0.3/cluster-v3", "0.3/cluster-v4"} {
 		released := copyOf(t, name)
 		content := testkit.Must(os.ReadFile(filepath.Join(released, "state.backup")))
 		r := clustermember.Restoration{

@@ -50,12 +50,12 @@ func runSites(t *testing.T, dir string, inCluster bool, changes ...func(*upproce
 	return process, cfg.Listen
 }
 
-// runMachine checks that the machine of release 98301160 serves its sites at their recorded addresses. It
+// runMachine checks that the machine of release 0.4 serves its sites at their recorded addresses. It
 // returns a function that dials the machine.
 func runMachine(t *testing.T, dir string) cluster.DialFunc {
 	t.Helper()
 	process, listen := runSites(t, dir, true)
-	stored := readJSON[struct{ Status upprocess.Status }](t, "98301160/up-status.json").Status.Sites
+	stored := readJSON[struct{ Status upprocess.Status }](t, "0.4/up-status.json").Status.Sites
 	for i, s := range process.Sites() {
 		if s.Address() != stored[i].Destination {
 			t.Errorf("site %s is at %s, want %s", s.Name(), s.Address(), stored[i].Destination)
@@ -73,7 +73,7 @@ func runMachine(t *testing.T, dir string) cluster.DialFunc {
 // checkTokenJoins joins with the released token, which must yield the first site's keys.
 func checkTokenJoins(t *testing.T, dial cluster.DialFunc) {
 	t.Helper()
-	token := testkit.Must(pki.ParseToken(string(testkit.Must(os.ReadFile("testdata/98301160/node.token")))))
+	token := testkit.Must(pki.ParseToken(string(testkit.Must(os.ReadFile("testdata/0.4/node.token")))))
 	var got *i2p.Keys
 	testkit.Check(t, cluster.Join(t.Context(), cluster.JoinConfig{
 		Dir: t.TempDir(), Token: token, Address: "127.0.0.1:7661", Name: "two", Dial: dial,
@@ -88,19 +88,19 @@ func checkTokenJoins(t *testing.T, dial cluster.DialFunc) {
 }
 
 func machineKeys(t *testing.T) *i2p.Keys {
-	return testkit.Must(i2p.ReadKeyFile("testdata/98301160/machine/destination.dat"))
+	return testkit.Must(i2p.ReadKeyFile("testdata/0.4/machine/destination.dat"))
 }
 
 // TestMachineDirectory checks that a released machine serves its sites again, and honors its token.
 func TestMachineDirectory(t *testing.T) {
 	t.Parallel()
-	checkTokenJoins(t, runMachine(t, copyOf(t, "98301160/machine")))
+	checkTokenJoins(t, runMachine(t, copyOf(t, "0.4/machine")))
 }
 
 // TestStateWithNodeList opens state version 5 without the nodes that it lists.
 func TestStateWithNodeList(t *testing.T) {
 	t.Parallel()
-	node, err := cluster.Start(cluster.Config{Dir: copyOf(t, "98301160/machine"), Listen: "127.0.0.1:0", Logger: quiet(t)})
+	node, err := cluster.Start(cluster.Config{Dir: copyOf(t, "0.4/machine"), Listen: "127.0.0.1:0", Logger: quiet(t)})
 	testkit.Check(t, err)
 	defer node.Close()
 	testkit.Until(t, "the log is replayed", func() bool { return node.Store().Barrier(t.Context()) == nil })
@@ -116,13 +116,13 @@ func TestStateWithNodeList(t *testing.T) {
 // TestBackupWithCA checks that a released backup restores all sites under the cluster's own CA.
 func TestBackupWithCA(t *testing.T) {
 	t.Parallel()
-	content := testkit.Must(os.ReadFile("testdata/98301160/machine.backup"))
+	content := testkit.Must(os.ReadFile("testdata/0.4/machine.backup"))
 	r := clustermember.Restoration{
 		Dir: filepath.Join(t.TempDir(), "restored"), Keys: machineKeys(t),
 		Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content))),
 	}
 	testkit.Check(t, r.Run())
-	restored, released := testkit.Must(pki.Load(r.Dir)), testkit.Must(pki.Load(copyOf(t, "98301160/machine")))
+	restored, released := testkit.Must(pki.Load(r.Dir)), testkit.Must(pki.Load(copyOf(t, "0.4/machine")))
 	if r.NewCA || restored.CAPin() != released.CAPin() {
 		t.Errorf("NewCA = %t, CA = %v; want the released CA %v", r.NewCA, restored.CAPin(), released.CAPin())
 	}

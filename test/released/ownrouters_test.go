@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
 func readJSON[T any](t *testing.T, name string) (v T) {
@@ -36,10 +37,10 @@ func readJSON[T any](t *testing.T, name string) (v T) {
 	return v
 }
 
-// eachRelease runs a subtest for each of the releases.
+// eachRelease runs a subtest for each release that has Onelease routers.
 func eachRelease(t *testing.T, test func(t *testing.T, release string)) {
-	for _, release := range releases {
-		t.Run(release, func(t *testing.T) { test(t, release) })
+	for _, release := range releases.Since("0.2") {
+		t.Run(release.String(), func(t *testing.T) { test(t, release.String()) })
 	}
 }
 
@@ -76,7 +77,7 @@ func testRouterDirectory(t *testing.T, release string) {
 		upgraded, err := router.Start(t.Context(), router.Config{Dir: copyOf(t, release+"/router"), Network: &router.Network{ID: 99, Sockets: offlineNetwork{}}, Log: slog.New(slog.DiscardHandler)})
 		testkit.Check(t, err)
 		defer upgraded.Close()
-		mode := cmp.Or(router.SSU2Mode(stored.SSU2), router.SSU2Outbound) // 4a45c36 had no SSU2
+		mode := cmp.Or(router.SSU2Mode(stored.SSU2), router.SSU2Outbound) // 0.2 had no SSU2
 		if s := upgraded.Status(); s.Hash != info.Hash() || s.SSU2 != mode {
 			t.Errorf("status after the upgrade = %+v, want the same identity and SSU2 mode", s)
 		}
@@ -140,8 +141,8 @@ func testSiteOnOwnRouters(t *testing.T, release string) {
 // serves.
 func TestClusterOnOwnRouters(t *testing.T) {
 	t.Parallel()
-	t.Run("4a45c36", func(t *testing.T) { testClusterOnOwnRouters(t, "4a45c36/cluster", 2) })
-	t.Run("3aa7bf25", func(t *testing.T) { testClusterOnOwnRouters(t, "3aa7bf25/cluster-v3", 3) })
+	t.Run("0.2", func(t *testing.T) { testClusterOnOwnRouters(t, "0.2/cluster", 2) })
+	t.Run("0.3", func(t *testing.T) { testClusterOnOwnRouters(t, "0.3/cluster-v3", 3) })
 }
 
 func testClusterOnOwnRouters(t *testing.T, name string, version uint32) {

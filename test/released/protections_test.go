@@ -20,7 +20,7 @@ import (
 
 // keysIn returns the keys of one of the sites that release 0.5 has recorded.
 func keysIn(siteDir string) *i2p.Keys {
-	return testkit.Must(i2p.ReadKeyFile(filepath.Join("testdata/ef0f0c9a/up", siteDir, "destination.dat")))
+	return testkit.Must(i2p.ReadKeyFile(filepath.Join("testdata/0.5/up", siteDir, "destination.dat")))
 }
 
 func restoredCopyOf(t *testing.T, name string) string {
@@ -49,7 +49,7 @@ func TestProtections(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			dir, shop := c.open(t, "ef0f0c9a/"+c.name), keysIn("sites/shop")
+			dir, shop := c.open(t, "0.5/"+c.name), keysIn("sites/shop")
 			settings := testkit.Must(testkit.Must(sitestate.Find(dir, shop.Destination.Hash())).Settings(shop))
 			if got := settings.Reply("").GetClients(); c.auth != "" && !slices.Equal(got, []string{"alice", "carol"}) {
 				t.Errorf("clients = %q, want alice and carol", got)

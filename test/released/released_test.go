@@ -1,5 +1,5 @@
 // Package released_test checks that the current version can open and keep using the files of all
-// earlier releases. The released programs wrote testdata; see the scripts make*.sh.
+// earlier releases. The released programs wrote testdata; see the scripts make-RELEASE.sh.
 package released_test
 
 import (
@@ -70,7 +70,7 @@ func copyOf(t *testing.T, name string) string {
 // siteKeys returns the Destination keys of the cluster and of the single balancer.
 func siteKeys(t *testing.T) *i2p.Keys {
 	t.Helper()
-	keys, err := i2p.ReadKeyFile(filepath.Join("testdata", "keys", "site.dat"))
+	keys, err := i2p.ReadKeyFile(filepath.Join("testdata", "0.1", "keys", "site.dat"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func checkServes(t *testing.T, network *embedded.Network, cfg onelease.Config, d
 // LeaseSets.
 func TestOneProcess(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"up", "tilde/~/site-1"} {
+	for _, name := range []string{"0.1/up", "0.1/tilde/~/site-1"} {
 		dir := copyOf(t, name)
 		keys, err := i2p.ReadKeyFile(filepath.Join(dir, onelease.KeysFile))
 		if err != nil {
@@ -149,7 +149,7 @@ func TestOneProcess(t *testing.T) {
 func TestCluster(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
-	dir, keys := copyOf(t, "cluster"), siteKeys(t)
+	dir, keys := copyOf(t, "0.1/cluster"), siteKeys(t)
 	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 3, Keys: keys, Logger: quiet(t)})
 	if err != nil {
 		t.Fatal(err)
@@ -204,7 +204,7 @@ func TestCluster(t *testing.T) {
 // TestBackup checks that a released backup restores its cluster.
 func TestBackup(t *testing.T) {
 	t.Parallel()
-	dir := copyOf(t, "cluster")
+	dir := copyOf(t, "0.1/cluster")
 	f, err := os.Open(filepath.Join(dir, "state.backup"))
 	if err != nil {
 		t.Fatal(err)
@@ -232,7 +232,7 @@ func TestBackup(t *testing.T) {
 func TestBalancerAlone(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
-	dir := copyOf(t, "alone")
+	dir := copyOf(t, "0.1/alone")
 	secret, err := keystore.PassphraseFile(filepath.Join(dir, "passphrase"))
 	if err != nil {
 		t.Fatal(err)
@@ -265,7 +265,7 @@ func checkLeads(t *testing.T, dir string, secret *keystore.Secret) {
 
 func TestKeys(t *testing.T) {
 	t.Parallel()
-	dir, own := copyOf(t, "keys"), siteKeys(t)
+	dir, own := copyOf(t, "0.1/keys"), siteKeys(t)
 	for _, name := range []string{"site.b64", "offline.dat"} {
 		keys, err := i2p.ReadKeyFile(filepath.Join(dir, name))
 		if err != nil {
@@ -281,7 +281,7 @@ func TestKeys(t *testing.T) {
 // TestUsers checks that a SAM bridge's users are read, and that another can be added.
 func TestUsers(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(copyOf(t, "sam"), "users")
+	path := filepath.Join(copyOf(t, "0.1/sam"), "users")
 	for _, want := range [][]string{{"alice", "bob"}, {"alice", "bob", "carol"}} {
 		users, err := sambridge.OpenUsers(path)
 		if err != nil {
@@ -300,7 +300,7 @@ func TestUsers(t *testing.T) {
 // another can be added.
 func TestPlugins(t *testing.T) {
 	t.Parallel()
-	plugins, err := catalog.Open(copyOf(t, "plugins"))
+	plugins, err := catalog.Open(copyOf(t, "0.1/plugins"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -324,8 +324,8 @@ func TestPlugins(t *testing.T) {
 // instead of being misread.
 func TestLaterFormats(t *testing.T) {
 	t.Parallel()
-	dir := copyOf(t, "cluster")
-	users := filepath.Join(copyOf(t, "sam"), "users")
+	dir := copyOf(t, "0.1/cluster")
+	users := filepath.Join(copyOf(t, "0.1/sam"), "users")
 	b1, f1 := filepath.Join(dir, "b1"), filepath.Join(dir, "frontend-f1")
 	secret, err := keystore.IdentityFile(filepath.Join(dir, "identity"))
 	if err != nil {

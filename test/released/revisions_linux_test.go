@@ -26,21 +26,16 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
-// Release 0.6 is the first that stores revisions, and the data and versions of plugins. Release 0.7 is the first
-// that copies such data, encrypts all of a backup, and withdraws votes.
-const (
-	release06 = "366286d2/"
-	release07 = "21e8bbc0/"
-)
-
-// eachWithRevisions runs a parallel subtest for each release that stores revisions.
+// eachWithRevisions runs a parallel subtest for each release that stores revisions, and the data and
+// versions of plugins.
 func eachWithRevisions(t *testing.T, test func(t *testing.T, release string)) {
-	for _, release := range []string{release06, release07} {
-		t.Run(filepath.Base(release), func(t *testing.T) {
+	for _, release := range releases.Since("0.6") {
+		t.Run(release.String(), func(t *testing.T) {
 			t.Parallel()
-			test(t, release)
+			test(t, release.String()+"/")
 		})
 	}
 }
@@ -54,7 +49,7 @@ func provideProgram(t *testing.T, dir, program string) notesData {
 	data := filepath.Join(dir, "services/notes/data")
 	testkit.Check(t, os.MkdirAll(data, 0o700))
 	for _, version := range testkit.Must(filepath.Glob(data + "*")) { // with its copies
-		if testkit.Must(os.Stat(version)).IsDir() {
+		if testkit.Must(os.Lstat(version)).IsDir() {
 			testkit.Check(t, os.Symlink(program, filepath.Join(version, "program")))
 		}
 	}

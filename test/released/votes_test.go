@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
 // A memoryNetwork lets machines listen at their recorded addresses.
@@ -40,11 +41,14 @@ func (n *memoryNetwork) Dial(ctx context.Context, address string) (net.Conn, err
 // has lost it in "demoted". Both must serve the site, and all must vote once another machine has joined.
 func TestWaitingMembers(t *testing.T) {
 	t.Parallel()
-	for _, name := range []string{"joined", "demoted"} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			testWaitingMembers(t, copyOf(t, "21e8bbc0/"+name))
-		})
+	for _, release := range releases.Since("0.7") {
+		for _, name := range []string{"joined", "demoted"} {
+			dir := release.String() + "/" + name
+			t.Run(dir, func(t *testing.T) {
+				t.Parallel()
+				testWaitingMembers(t, copyOf(t, dir))
+			})
+		}
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
 const (
@@ -237,16 +238,16 @@ func TestOnlyHTTPIsShared(t *testing.T) {
 	}
 }
 
-// These directories have machines behind a NAT after "setup --cluster", and their invitations.
-const (
-	release05 = "../../../test/released/testdata/ef0f0c9a/"
-	release06 = "../../../test/released/testdata/366286d2/"
-	release07 = "../../../test/released/testdata/21e8bbc0/"
-)
+func releasedDir(release releases.Release) string {
+	return "../../../test/released/testdata/" + release.String() + "/"
+}
 
+// onEachRelease runs a test with the directory of each release that has recorded a machine behind a NAT after
+// "setup --cluster", and its invitation.
 func onEachRelease(t *testing.T, test func(m *machine, released string)) {
-	for _, released := range []string{release05, release06, release07} {
-		t.Run(filepath.Base(released), func(t *testing.T) { onMachine(t, func(m *machine) { test(m, released) }) })
+	for _, release := range releases.Since("0.5") {
+		released := releasedDir(release)
+		t.Run(release.String(), func(t *testing.T) { onMachine(t, func(m *machine) { test(m, released) }) })
 	}
 }
 

@@ -1,5 +1,5 @@
 // Package release identifies the build of Onelease that a program contains: the number of its release,
-// and its commit. docs/upgrading.md lists the releases.
+// and its commit. Package test/released/releases lists the earlier releases.
 //
 //	fmt.Println(release.Current.Version, release.Current.Commit)
 package release
@@ -11,7 +11,7 @@ import (
 )
 
 // Number is the number of this release. packaging/build.sh reads it from this line.
-const Number = "0.8"
+const Number = "0.9"
 
 const module = "github.com/onelease/onelease"
 

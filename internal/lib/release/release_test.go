@@ -3,8 +3,11 @@ package release
 import (
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/test/released/releases"
 )
 
 func TestOf(t *testing.T) {
@@ -44,7 +47,13 @@ func TestNumberIsDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if row := "\n| " + Number + " | this release"; !strings.Contains(string(page), row) {
-		t.Errorf("docs/upgrading.md lacks the row %q", row)
+	if line := "\nonelease " + Number + "\n"; !strings.Contains(string(page), line) {
+		t.Errorf("docs/upgrading.md lacks the line %q", line)
+	}
+}
+
+func TestNumberIsNotReleased(t *testing.T) {
+	if slices.Contains(releases.All(), Number) {
+		t.Errorf("release %s is recorded already: increase Number", Number)
 	}
 }
