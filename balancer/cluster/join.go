@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -221,13 +222,15 @@ func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinRep
 	}
 }
 
-// redeemOnce tries each balancer once, until the leader replies. electing reports whether there may
-// soon be a leader.
+// redeemOnce tries each balancer once, until the leader replies. That includes a leader that they name, which may
+// have joined after the token was created; it too must have a certificate of the token's CA. electing reports
+// whether there may soon be a leader.
 func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, electing bool, err error) {
 	var errs []error
-	for i, addr := range c.Token.Balancers {
-		timeout := requestTimeout
-		if i == len(c.Token.Balancers)-1 {
+	addrs := slices.Clone(c.Token.Balancers)
+	for i := 0; i < len(addrs); i++ {
+		addr, timeout := addrs[i], requestTimeout
+		if i == len(addrs)-1 {
 			timeout = enterTimeout // no other is left to try, and an abandoned request may use up the token
 		}
 		reply, err := c.redeemAt(ctx, addr, csr, timeout)
@@ -236,6 +239,10 @@ func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *cluster
 		}
 		if isFinal(err) {
 			return nil, false, plainError(err)
+		}
+		isInToken := i < len(c.Token.Balancers)
+		if leader := redirectOf(err); isInToken && leader != "" && !slices.Contains(addrs, leader) {
+			addrs = append(addrs, leader)
 		}
 		electing = electing || isElecting(err)
 		errs = append(errs, fmt.Errorf("balancer %s: %w", addr, plainError(err)))

@@ -208,6 +208,20 @@ func TestJoinInAnElection(t *testing.T) {
 	}
 }
 
+// TestTokenOutlivesItsLeader uses a token under a leader that has joined after the token was created.
+func TestTokenOutlivesItsLeader(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.form(1)
+	token := r.invite("frontend", "f1")
+	r.add(1)
+	r.add(2)
+	r.makeFollower(r.nodes[0])
+	if err := Join(t.Context(), JoinConfig{Dir: filepath.Join(t.TempDir(), "f1"), Token: token}); err != nil {
+		t.Error(err)
+	}
+}
+
 // TestNameIsTakenMeanwhile checks that two invitations for the same name create only one balancer.
 func TestNameIsTakenMeanwhile(t *testing.T) {
 	t.Parallel()

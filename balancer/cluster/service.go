@@ -45,7 +45,22 @@ func (n *Node) requireLeader(ctx context.Context) error {
 	case leader.ID == "":
 		return status.Error(codes.Unavailable, noLeaderMessage)
 	}
-	return status.Errorf(codes.FailedPrecondition, "balancer %s at %s leads%s", leader.ID, leader.Addr, redirectSuffix)
+	redirect := status.Newf(codes.FailedPrecondition, "balancer %s at %s leads%s", leader.ID, leader.Addr, redirectSuffix)
+	redirect, err := redirect.WithDetails(&clusterpb.Member{Id: leader.ID, Address: leader.Addr, Leader: true})
+	if err != nil {
+		return grpcError(err)
+	}
+	return redirect.Err()
+}
+
+// redirectOf returns the leader's address in an error of requireLeader, or "".
+func redirectOf(err error) string {
+	for _, detail := range status.Convert(err).Details() {
+		if leader, ok := detail.(*clusterpb.Member); ok {
+			return leader.GetAddress()
+		}
+	}
+	return ""
 }
 
 // catchUp waits until State includes everything that earlier leaders committed. That costs a log
