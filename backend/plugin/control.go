@@ -170,7 +170,7 @@ func (i *instance) checkHealth(ctx context.Context, health grpc_health_v1.Health
 // Health returns why an instance cannot serve new visitors, or nil.
 func (i *instance) Health() error {
 	if sentAt := i.checkSentAt.Load(); sentAt != nil && time.Since(*sentAt) > i.s.timing.health*3/4 {
-		return errors.New("plugin is not responding to health checks")
+		return errUnresponsive
 	}
 
 	report, pagesErr := i.reportedHealth.Load(), i.pagesErr.Load()

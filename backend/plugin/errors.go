@@ -25,6 +25,7 @@ var (
 	// ErrNotServing means that there is nothing to reload, because Serve is not running.
 	ErrNotServing = errors.New("the plugin is not being served")
 
+	errUnresponsive = errors.New("plugin is not responding to health checks")
 	errHung         = errors.New("plugin did not respond to health checks: it is hung or suspended")
 	errDrainTimeout = errors.New("plugin did not stop within its drain limit")
 	errStopped      = errors.New("stopped by the supervisor")

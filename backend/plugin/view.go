@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -26,8 +28,8 @@ import (
 var (
 	// errOutdatedView is no failure of the plugin.
 	errOutdatedView = errors.New("plugin needs a new view of the file system")
-	// errConfined is added to the failures of a confined plugin, whose own errors rarely name that cause.
-	errConfined = errors.New("the plugin is confined: if it lacks a file, put that file's absolute path in its settings, or set unconfined = true")
+	// errConfined is added to the failure of a confined plugin that was denied a file.
+	errConfined = errors.New("the plugin is confined: if it lacks a file, put that file's absolute path in its settings")
 )
 
 // A confinement is how the process of a spec is confined.
@@ -86,7 +88,7 @@ func (i *instance) confine(cmd *exec.Cmd) (start func() error, err error) {
 		}
 		c.view.Show(i.tempDir)
 		cmd.Env = slices.Insert(cmd.Env, 0, "TMPDIR="+i.tempDir) // Config.Env overrides it
-		i.log.Warn("confined plugin can create files in $TMPDIR, but not in /tmp: move Onelease's files out of /tmp, or set unconfined = true")
+		i.log.Info("confined plugin can create files in $TMPDIR, but not in /tmp, which has files of Onelease")
 	}
 	return func() error { return c.view.Start(cmd) }, nil
 }
@@ -94,13 +96,33 @@ func (i *instance) confine(cmd *exec.Cmd) (start func() error, err error) {
 // isConfined reports whether the instance's process was started with a view.
 func (i *instance) isConfined() bool { return i.confinement.Load().view != nil }
 
-// mentionConfinement adds errConfined to the failure of a confined process.
+// deniedAccess matches what the C library, Go and SQLite print for the errors that Landlock causes. The kernel reports
+// a denial only to the plugin, so there is no other evidence. It selects a hint, and never an action.
+var deniedAccess = regexp.MustCompile(`(?i)permission denied|EACCES|AccessDeniedException|cross-device link|readonly database|unable to open database`)
+
+// mentionConfinement adds errConfined to a failure that the confinement can explain.
 func (i *instance) mentionConfinement(err error) error {
-	isFailure := err != nil && !errors.Is(err, errStopped) && !errors.Is(err, healthcheck.ErrBusy)
-	if !isFailure || !i.isConfined() || errors.Is(err, errConfined) {
+	if err == nil || errors.Is(err, errConfined) {
 		return err
 	}
-	return fmt.Errorf("%w; %w", err, errConfined)
+	if i.isConfined() && showsDeniedAccess(err, i.logs.last()) {
+		return fmt.Errorf("%w; %w", err, errConfined)
+	}
+	return err
+}
+
+// otherCauses are the failures that no denied file explains, whatever the plugin has logged.
+var otherCauses = []error{errStopped, errHung, errUnresponsive, errNoProgress, errViolation, ErrVersion, ErrChecksum, fs.ErrPermission, healthcheck.ErrBusy}
+
+// showsDeniedAccess reports whether a plugin's failure, or its last log lines, show that it was denied a file.
+func showsDeniedAccess(err error, lines []string) bool {
+	if slices.ContainsFunc(otherCauses, func(cause error) bool { return errors.Is(err, cause) }) {
+		return false
+	}
+	if errors.Is(err, ErrSettings) { // the error has the plugin's own reason
+		lines = nil
+	}
+	return deniedAccess.MatchString(err.Error()) || slices.ContainsFunc(lines, deniedAccess.MatchString)
 }
 
 // confinementProblem returns the value for InstanceStats.ConfinementProblem.

@@ -150,28 +150,37 @@ func TestReplacedFileIsReported(t *testing.T) {
 	}
 }
 
-func TestFailuresMentionTheConfinement(t *testing.T) {
+func TestOnlyDeniedFilesMentionTheConfinement(t *testing.T) {
 	t.Parallel()
-	c, _ := besideKey(t, "serial")
+	c, key := besideKey(t, "serial")
 	c.Name, c.Dir, c.UnmanagedData = "site", t.TempDir(), true
 	r := start(t, c)
 	r.node.await(t, webPort).Close()
-	check := func(failure, text string) {
+	check := func(commands string, want bool) {
 		t.Helper()
-		if got := strings.Count(text, errConfined.Error()) == 1; got != confine.Supported() {
-			t.Errorf("%s = %q, want the confinement mentioned once = %v", failure, text, confine.Supported())
+		syscall.ForkLock.RLock() // see smallProgram
+		c.Path = testkit.TempFile(t, "plugin", "#!/bin/sh\n"+commands, 0o700)
+		syscall.ForkLock.RUnlock()
+		err := r.sup.ReloadFrom(t.Context(), c)
+		text := fmt.Sprint(err)
+		if got := strings.Count(text, errConfined.Error()) == 1; err == nil || got != want || strings.Contains(text, "unconfined") {
+			t.Errorf("refusal of %q = %v, want the confinement mentioned once = %t, and no advice to end it", commands, err, want)
 		}
 	}
 
-	for _, kind := range []string{"notes-sqlite.1.broken", "notes-sqlite.1.exits"} {
-		c.Path = smallProgram(t, kind)
-		check("refusal of "+kind, fmt.Sprint(r.sup.ReloadFrom(t.Context(), c)))
+	for _, failure := range []string{"exec " + program(t, "notes-sqlite.1.broken"), "exec " + program(t, "notes-sqlite.1.exits"), "exit 1"} {
+		check(failure, false)
+		check("LC_ALL=C cat "+key+" >/dev/null\n"+failure, confine.Supported())
 	}
-	c.Path = "/bin/false"
-	check("failed start", fmt.Sprint(r.sup.ReloadFrom(t.Context(), c)))
 	c.Hidden = nil
-	if err := r.sup.ReloadFrom(t.Context(), c); err == nil || errors.Is(err, errConfined) {
-		t.Errorf("failed start of an unconfined plugin = %v, want an error without the confinement", err)
+	check("echo permission denied >&2; exit 1", false)
+}
+
+func TestKnownCausesOutweighTheLog(t *testing.T) {
+	for _, cause := range []error{ErrSettings, errHung, errUnresponsive, errNoProgress, ErrVersion, syscall.EACCES} {
+		if showsDeniedAccess(cause, []string{"open .cache: permission denied"}) {
+			t.Errorf("the failure %q is blamed on the confinement", cause)
+		}
 	}
 }
 

@@ -164,7 +164,7 @@ func (v *View) Conflict(staysConfined bool) string {
 	const move = "move that to an existing directory of its own, outside Onelease's; " +
 		"or, for a file that the plugin only reads, run chmod a-w on it and restart Onelease"
 	if staysConfined {
-		return fmt.Sprintf("the plugin is confined, and cannot save %s beside Onelease's secrets: %s; or set unconfined = true", paths, move)
+		return fmt.Sprintf("the plugin is confined, and cannot save %s beside Onelease's secrets: %s", paths, move)
 	}
 	return fmt.Sprintf("the plugin runs unconfined and can read the site's keys, since it must be able to save %s beside Onelease's secrets: %s; "+
 		"or decide with unconfined = true or false", paths, move)
