@@ -419,7 +419,7 @@ func (h *Host) resolveAddr(ctx context.Context, to *Addr) (*Addr, error) {
 	}
 	found, err := h.resolveHash(ctx, to.Hash, h.Lookup)
 	if err != nil {
-		return nil, err
+		return nil, explainLookup(to.Hash.Base32(), err)
 	}
 	return &Addr{Destination: found.Destination, Hash: to.Hash, Port: to.Port}, nil
 }

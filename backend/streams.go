@@ -219,14 +219,31 @@ func (h *Host) DialPorts(ctx context.Context, name string, from, to uint16) (*st
 
 	remote, err := h.resolve(ctx, name)
 	if err != nil {
-		return nil, err
+		return nil, explainLookup(name, err)
 	}
 	if h.localHost(remote.Hash) == nil {
 		if err := h.transport.reach(ctx, remote); err != nil {
-			return nil, err
+			return nil, explainLookup(remote.Hash.Base32(), err)
 		}
 	}
 	return h.stack().Dial(ctx, remote, from, to)
+}
+
+// A notFoundError replaces the text of a lookup that has found no LeaseSet, which names each layer that it has passed.
+type notFoundError struct{ cause error }
+
+func (notFoundError) Error() string   { return "site not found: it is down, or not yet published" }
+func (e notFoundError) Unwrap() error { return e.cause }
+
+// explainLookup returns the error for a lookup of name. SAM has the same result for a missing LeaseSet, an unknown
+// host name and a private site that does not admit this client, so only that of a plain address is certain.
+func explainLookup(name string, err error) error {
+	_, parseErr := i2p.ParseBase32(name)
+	isMissingAddress := parseErr == nil && errors.Is(err, sam.ResultKeyNotFound)
+	if isMissingAddress || errors.Is(err, i2p.ErrNotFound) {
+		return notFoundError{err}
+	}
+	return err
 }
 
 // checkSigner returns an error if a Dial is certain to fail for lack of a key. While the

@@ -318,6 +318,13 @@ func TestDialFails(t *testing.T) {
 				t.Errorf("DialContext(%.30q) = %v, want a net.OpError wrapping %v", address, err, want)
 			}
 		}
+		for address, isDown := range map[string]bool{gone.Base32(): true, "unknown.i2p": false} {
+			_, err := r.host.DialContext(t.Context(), "", address)
+			text := "dial i2p: " + address + ": site not found: it is down, or not yet published"
+			if got := err != nil && err.Error() == text; got != isDown {
+				t.Errorf("DialContext(%q) = %v, want it to report a site that is down = %t", address, err, isDown)
+			}
+		}
 		if _, err := r.host.DialContext(t.Context(), "udp", "x.i2p"); !errors.As(err, new(net.UnknownNetworkError)) {
 			t.Errorf("DialContext on network udp = %v, want UnknownNetworkError", err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/dircopy"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -104,7 +105,7 @@ func (s *Supervisor) launchRelease(ctx context.Context, next *spec, plan *plugin
 	err := plan.Begin(ctx, func(done dircopy.Size) {
 		if time.Since(reported) >= progressInterval {
 			reported = time.Now()
-			s.setPhase(fmt.Sprintf("copying the data: %d of %d files, %d of %d MiB", done.Files, plan.Files, done.Bytes>>20, plan.Bytes>>20))
+			s.setPhase(fmt.Sprintf("copying the data: %d of %s, %s of %s", done.Files, quantity.Of(plan.Files, "file"), quantity.Bytes(done.Bytes), quantity.Bytes(plan.Bytes)))
 		}
 	})
 	if err != nil {

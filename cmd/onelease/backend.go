@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/routers"
 	"github.com/onelease/onelease/internal/app/process/supervision"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
@@ -375,7 +376,7 @@ func (v backendView) text(w io.Writer) {
 	if v.Name != "" {
 		fmt.Fprintf(w, "backend %s, %s%s\n", v.Name, v.roleText(), either(v.Standby, ", on standby", ""))
 	}
-	fmt.Fprintf(w, "%d streams open, %d visitors known, %d moved to another frontend so far\n", v.Streams, v.Remotes, v.Moved)
+	fmt.Fprintf(w, "%s open, %s known, %d moved to another frontend so far\n", quantity.Of(v.Streams, "stream"), quantity.Of(v.Remotes, "visitor"), v.Moved)
 	v.lossText(w)
 	fmt.Fprintln(w)
 	rows := [][]string{{"FRONTEND", "STATE", "FOR", "VISITORS", "STRANDED", "IN", "OUT", "DROPPED", ""}}

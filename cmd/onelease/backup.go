@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/longhaul"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
@@ -128,7 +129,7 @@ func backupSingle(cmd *cobra.Command, access *accessFlags, control string) (*bac
 
 func describeBackup(w io.Writer, file *backupfile.File) error {
 	if b := file.Backup; clustermember.IsSingle(b) {
-		fmt.Fprintf(w, "Backed up %s.\n", counted(uint32(len(b.State.Destinations)), "site"))
+		fmt.Fprintf(w, "Backed up %s.\n", quantity.Of(len(b.State.Destinations), "site"))
 	} else {
 		fmt.Fprintf(w, "Backed up the state of cluster %s from balancer %s: entry %d, term %d.\n", b.Cluster, b.Node, b.Index, b.Term)
 	}

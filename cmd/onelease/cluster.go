@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -340,7 +342,7 @@ Roles:
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&request.Role, "role", "", "role of the node: node, balancer, frontend, backend, guest or operator")
+	flags.StringVar(&request.Role, "role", "", "node for a machine; or else balancer, frontend, backend, guest or operator")
 	flags.StringVar(&request.Name, "name", "", "name of the node: 1 to 64 of a-z 0-9 . - _")
 	flags.Uint32Var(&request.Uses, "uses", 1, "with --role node: number of machines that may join, up to 8")
 	flags.DurationVar(&lifetime, "for", time.Hour, "how long the token is valid")
@@ -368,11 +370,12 @@ func restrictOutput(cmd *cobra.Command) {
 }
 
 func checkInvite(cmd *cobra.Command, r *clusterpb.InviteRequest) error {
-	if err := cmp.Or(needDir(cmd),
-		requireFlag(cmd, "role", "give the role of the node: node, balancer, frontend, backend, guest or operator"),
-		oneOf(cmd, "role", r.GetRole(), "node", "balancer", "frontend", "backend", "guest", "operator"),
-	); err != nil {
+	const roleHint = "give --role node for a machine; the other roles are balancer, frontend, backend, guest and operator"
+	if err := cmp.Or(needDir(cmd), requireFlag(cmd, "role", roleHint)); err != nil {
 		return err
+	}
+	if !slices.Contains([]string{"node", "balancer", "frontend", "backend", "guest", "operator"}, r.GetRole()) {
+		return wrongUse(cmd, fmt.Errorf("--role %q: %s", r.GetRole(), roleHint))
 	}
 	switch machine := r.GetRole() == string(pki.Machine); {
 	case machine && r.GetName() != "":
@@ -406,7 +409,7 @@ func (i invitation) explain(cmd *cobra.Command) {
 anyone with the token can obtain the private keys of all sites.
 On each new machine, add these flags to the same "onelease up" command:
   --cluster HOST:PORT --join FILE
-`, counted(i.Uses, "machine"), i.Expires.Format("2006-01-02 15:04 MST"))
+`, quantity.Of(i.Uses, "machine"), i.Expires.Format("2006-01-02 15:04 MST"))
 		return
 	}
 	address := ""

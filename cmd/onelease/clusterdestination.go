@@ -68,7 +68,7 @@ func (a *accessFlags) checkDestination(ctx context.Context, leader *cluster.Conn
 	return fmt.Errorf("no Destination %q: the cluster serves %s", a.destination, strings.Join(names, ", "))
 }
 
-// firstSiteName returns the name of the [[site]] that is the cluster's first Destination, or "".
+// firstSiteName returns the name of the site that is the cluster's first Destination, or "".
 func firstSiteName(ctx context.Context, leader *cluster.Conn) string {
 	list, _ := leader.Nodes().List(ctx, &nodepb.ListRequest{}) // a leader without a list knows no such name
 	if all := list.GetDestinations(); len(all) > 0 {

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/lib/dirlock"
+	"github.com/onelease/onelease/internal/lib/quantity"
 )
 
 // errDegraded makes the command fail after it has shown the problems.
@@ -195,7 +196,7 @@ func (v statusView) writeSummary(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "LeaseSet     %s\n", leaseSetText(v.LeaseSet))
-	fmt.Fprintf(w, "Term         %d, key epoch %d, published %d times by this leader\n", v.Term, v.Epoch, v.Publishes)
+	fmt.Fprintf(w, "Term         %d, key epoch %d, published %s by this leader\n", v.Term, v.Epoch, quantity.Of(v.Publishes, "time"))
 	for _, c := range v.Checks {
 		switch {
 		case c.Name == "publication" && c.OK:
@@ -279,7 +280,7 @@ func leaseSetText(l *rolestatus.LeaseSet) string {
 	if l == nil {
 		return "none signed by this leader yet"
 	}
-	return fmt.Sprintf("%s of %s, %s old, seq %d of term %d", counted(l.Leases, "lease"), counted(l.Routers, "router"), ageText(l), l.Seq, l.Term)
+	return fmt.Sprintf("%s of %s, %s old, seq %d of term %d", quantity.Of(l.Leases, "lease"), quantity.Of(l.Routers, "router"), ageText(l), l.Seq, l.Term)
 }
 
 // ageText returns the age of a LeaseSet. Each LeaseSet needs a unique date in whole seconds, so

@@ -9,7 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 func configCommand() *cobra.Command {
@@ -143,7 +146,7 @@ func (v configView) err() error {
 	if invalidFiles == 0 {
 		return nil
 	}
-	return usageError{fmt.Errorf("%s of %d failed validation", counted(uint32(invalidFiles), "file"), len(v))}
+	return usageError{fmt.Errorf("%s of %d failed validation", quantity.Of(invalidFiles, "file"), len(v))}
 }
 
 // checkFile validates a file. It returns an error only if the role is unknown.
@@ -154,6 +157,8 @@ func checkFile(path, roleName string) (fileView, error) {
 	}
 	if _, statErr := os.Stat(path); err != nil && statErr != nil {
 		err = statErr
+	} else if err != nil && roleName == "" {
+		err = fmt.Errorf("%w; %s", err, definitionHint(path))
 	}
 	if err != nil {
 		return fileView{}, err
@@ -164,8 +169,27 @@ func checkFile(path, roleName string) (fileView, error) {
 	if err == nil {
 		warnings, err = doc.Warnings(), doc.Locate(r.check(config))
 	}
+	if err != nil && isDefinition(path) {
+		warnings = append(warnings, definitionHint(path))
+	}
 	found := problemsOf(err)
 	return fileView{path, r.name, len(found) == 0, found, warnings}, nil
+}
+
+// maxDefinition is the most that isDefinition reads, in bytes.
+const maxDefinition = 1 << 20
+
+// isDefinition reports whether a file is valid for "onelease apply".
+func isDefinition(path string) bool {
+	text, err := userfile.Read(path, maxDefinition, "definition")
+	if err == nil {
+		_, err = upprocess.ParseDefinition(string(text))
+	}
+	return err == nil
+}
+
+func definitionHint(path string) string {
+	return "to check a definition of sites, run: onelease apply --dry-run " + userfile.Quote(path)
 }
 
 // problemsOf lists the problems in an error.

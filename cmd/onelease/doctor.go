@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/routers"
 	"github.com/onelease/onelease/internal/app/process/samprocess"
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
 
@@ -117,7 +118,7 @@ func (f *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if report.Failed > 0 {
-		return fmt.Errorf("%d of %s failed", report.Failed, counted(uint32(len(report.Results)), "check"))
+		return fmt.Errorf("%d of %s failed", report.Failed, quantity.Of(len(report.Results), "check"))
 	}
 	return nil
 }
@@ -235,7 +236,7 @@ func (v doctorView) text(w io.Writer) {
 			fmt.Fprintf(w, "      -> %s\n", r.Cure)
 		}
 	}
-	fmt.Fprintf(w, "%s: %d failed, %d with warnings, %d not checked\n", counted(uint32(len(v.Results)), "check"), v.Failed, v.Warned, v.Unknown)
+	fmt.Fprintf(w, "%s: %d failed, %d with warnings, %d not checked\n", quantity.Of(len(v.Results), "check"), v.Failed, v.Warned, v.Unknown)
 }
 
 // printPending prints the slow checks that are still running.

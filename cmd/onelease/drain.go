@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/quantity"
 )
 
 func siteDrainCommand() *cobra.Command {
@@ -192,7 +193,7 @@ func (d drainProgress) String() string {
 	}
 	text := "its session is still open"
 	if d.visitors > 0 {
-		text = counted(uint32(d.visitors), "visitor") + " left"
+		text = quantity.Of(d.visitors, "visitor") + " left"
 	}
 	if d.until != nil {
 		text += ", closing in " + span(max(0, time.Until(*d.until)))

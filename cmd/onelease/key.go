@@ -19,6 +19,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/blind"
@@ -337,7 +338,7 @@ func findVanity(cmd *cobra.Command, search *vanity.Search, keys *i2p.Keys) (*i2p
 		p.interval, p.inPlace = terminalInterval, true
 	}
 	fmt.Fprintf(p.out, "Searching about %s addresses on %s: %s on average.\n",
-		roughCount(search.Expected()), counted(uint32(cores), "core"), longDuration(search.Takes(rate)))
+		roughCount(search.Expected()), quantity.Of(cores, "core"), longDuration(search.Takes(rate)))
 	stop := p.start()
 	found, err := search.Run(cmd.Context(), keys, cores)
 	stop()

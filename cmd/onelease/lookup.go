@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/app/diagnosis/lookup"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/blind"
 )
@@ -228,7 +229,7 @@ func describeFloodfill(f lookup.FloodfillResult, now time.Time) string {
 		return f.Error
 	case f.LeaseSet != nil:
 		ls := f.LeaseSet
-		return fmt.Sprintf("%s of %s, %s%s", ls.Type, counted(uint32(len(ls.Leases)), "lease"), expiryText(ls.Expires, now), either(ls.Valid, "", ", and its signature is BAD"))
+		return fmt.Sprintf("%s of %s, %s%s", ls.Type, quantity.Of(len(ls.Leases), "lease"), expiryText(ls.Expires, now), either(ls.Valid, "", ", and its signature is BAD"))
 	case !f.Floodfill:
 		return "not a floodfill, so it stores no LeaseSets of others"
 	}
@@ -257,7 +258,7 @@ func describeCluster(c *lookup.ClusterResult) string {
 	case !c.Ours:
 		return "serves a different Destination, " + c.Destination
 	case c.Strange > 0:
-		return fmt.Sprintf("serves this Destination, but the netDB has %s matching none of its frontends: it can lag behind, so look again in a minute", counted(uint32(c.Strange), "lease"))
+		return fmt.Sprintf("serves this Destination, but the netDB has %s matching none of its frontends: it can lag behind, so look again in a minute", quantity.Of(c.Strange, "lease"))
 	}
 	return "serves this Destination"
 }

@@ -18,6 +18,7 @@ import (
 	_ "github.com/onelease/onelease/internal/app/status/admin/diagnostics" // profiles and runtime metrics at the admin address
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/sdnotify"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
@@ -156,11 +157,11 @@ func root() *cobra.Command {
 
 // group makes cmd a command that only has subcommands.
 func group(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
-	cmd.Args, cmd.SuggestionsMinimumDistance = cobra.ArbitraryArgs, 2 // edit distance
+	cmd.Args = cobra.ArbitraryArgs
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
 			err := fmt.Errorf("unknown command %q", args[0])
-			if suggestions := cmd.SuggestionsFor(args[0]); len(suggestions) > 0 {
+			if suggestions := suggestCommands(cmd, args[0]); len(suggestions) > 0 {
 				err = fmt.Errorf("%w: did you mean %s?", err, strings.Join(suggestions, " or "))
 			}
 			return wrongUse(cmd, err)
@@ -184,14 +185,14 @@ func oneArg(name string) cobra.PositionalArgs {
 	}
 }
 
-// noArgs rejects any argument, which is most often a directory given without its flag.
+// noArgs rejects any argument, which is most often a path given without its flag.
 func noArgs(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
 	err := fmt.Errorf("unexpected argument %q", args[0])
-	if dir := cmd.Flags().Lookup("dir"); dir != nil && !dir.Changed {
-		err = fmt.Errorf("%w: did you mean --dir %s?", err, args[0])
+	if flag := suggestFlag(cmd, args[0]); flag != "" {
+		err = fmt.Errorf("%w: did you mean --%s %s?", err, flag, userfile.Quote(args[0]))
 	}
 	return wrongUse(cmd, err)
 }

@@ -360,7 +360,7 @@ type pluginsView []pluginView
 
 func (v pluginsView) text(w io.Writer) {
 	if len(v) == 0 {
-		fmt.Fprintln(w, "No plugin is registered: see onelease plugin add --help.")
+		fmt.Fprintln(w, `No plugin is registered in this catalog. "onelease status --all" shows the plugins that are deployed or configured.`)
 		return
 	}
 	rows := [][]string{{"NAME", "VERSION", "SHA-256", "ADDED", "SETTINGS"}}

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/reload"
 	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/internal/lib/quantity"
 )
 
 // A rolloutView is the result of "plugin reload --cluster", with a step for each backend.
@@ -173,7 +174,7 @@ func (v rolloutView) with(result string) []rolloutStep {
 // text writes the summary. The steps are written as they finish.
 func (v rolloutView) text(w io.Writer) {
 	done := v.with(stepReloaded)
-	fmt.Fprintf(w, "%s %s on %s.\n", either(v.verb == reload.Rollback, "Rolled back", "Reloaded"), v.Service, counted(uint32(len(done)), "backend"))
+	fmt.Fprintf(w, "%s %s on %s.\n", either(v.verb == reload.Rollback, "Rolled back", "Reloaded"), v.Service, quantity.Of(len(done), "backend"))
 	if slices.ContainsFunc(done, func(s rolloutStep) bool { return s.SHA256 != done[0].SHA256 }) {
 		fmt.Fprintln(w, "Their programs differ. Unless that is intended, run onelease plugin add on each machine, and reload again.")
 	}
@@ -182,7 +183,7 @@ func (v rolloutView) text(w io.Writer) {
 // err returns an error unless every backend that may have the service has reloaded it.
 func (v rolloutView) err() error {
 	if failed := v.with(stepFailed); len(failed) > 0 {
-		return fmt.Errorf("stopped at backend %s, with %s left: %s", failed[0].label(), counted(uint32(len(v.with(stepPending))), "backend"), failed[0].Error)
+		return fmt.Errorf("stopped at backend %s, with %s left: %s", failed[0].label(), quantity.Of(uint32(len(v.with(stepPending))), "backend"), failed[0].Error)
 	}
 	if down := v.with(stepDown); len(down) > 0 {
 		return fmt.Errorf("backend %s is down: repeat the command when it is back, or remove it from the cluster", down[0].label())

@@ -50,7 +50,7 @@ func TestReturnToACopy(t *testing.T) {
 	w, dir := startNotes(t)
 	out := try(t, "", w.applying(w.notesSite(converting(t, 2, ""), ""))...).stdout
 	kept := testkit.Must(filepath.Glob(dir + "/data.before-*"))[0]
-	wantInOutput(t, out, "its visitors wait while its data is copied (2 files, 1 MiB)", kept)
+	wantInOutput(t, out, "its visitors wait while its data is copied (2 files, 3 bytes)", kept)
 	w.awaitPage("app", "", "12")
 	refused := try(t, "", "apply", "--rollback", "--yes", "--dir", w.dir)
 	wantInOutput(t, refused.stderr, "exited before it was ready", "link data.next", "the displaced files are in "+dir)

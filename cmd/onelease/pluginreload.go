@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/cluster/reload"
+	"github.com/onelease/onelease/internal/lib/quantity"
 )
 
 // releaseTimeout lets a reload wait for a plugin that migrates its data.
@@ -103,7 +104,7 @@ func (v reloadedView) text(w io.Writer) {
 	current := v.Instances[0]
 	fmt.Fprintf(w, "Reloaded %s: version %s, process %d, has taken over.\n", v.Name, cmp.Or(current.Version, "unknown"), current.PID)
 	for _, old := range v.Instances[1:] {
-		fmt.Fprintf(w, "Process %d finishes %s and exits.\n", old.PID, counted(uint32(old.Traffic.StreamsOpen), "stream"))
+		fmt.Fprintf(w, "Process %d finishes %s and exits.\n", old.PID, quantity.Of(old.Traffic.StreamsOpen, "stream"))
 	}
 }
 

@@ -56,8 +56,3 @@ func either(cond bool, yes, no string) string {
 	}
 	return no
 }
-
-// counted returns n followed by the singular or plural of noun, such as "2 routers".
-func counted(n uint32, noun string) string {
-	return fmt.Sprintf("%d %s", n, either(n == 1, noun, noun+"s"))
-}

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -309,7 +310,7 @@ func balancerText(s rolestatus.BalancerStatus, w io.Writer) {
 }
 
 func samText(s samprocess.Status, w io.Writer) {
-	fmt.Fprintf(w, "%s, %s, %s\n\n", counted(uint32(s.Destinations), "Destination"), counted(uint32(s.Connections), "connection"), counted(uint32(s.Streams), "stream"))
+	fmt.Fprintf(w, "%s, %s, %s\n\n", quantity.Of(s.Destinations, "Destination"), quantity.Of(s.Connections, "connection"), quantity.Of(s.Streams, "stream"))
 	rows := [][]string{{"ROUTER", "ROLES", "STATE", "DESTINATIONS"}}
 	for _, r := range s.Routers {
 		rows = append(rows, []string{r.Name, strings.Join(r.Roles, ", "), either(r.Up, "up", "down"), strconv.Itoa(r.Destinations)})

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"os/exec"
 	"slices"
@@ -98,6 +99,9 @@ func readInvitation(path string) (invited invitation, err error) {
 		return invited, errors.New("--join takes the name of a file, not the token itself, which other users could read")
 	}
 	content, err := userfile.Read(path, maxFileSize, "invitation")
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf(`%w: --join takes the file of an invitation, not an address: create one with "onelease setup --invite" on a machine of the cluster`, err)
+	}
 	if err != nil {
 		return invited, fmt.Errorf("--join: %w", err)
 	}

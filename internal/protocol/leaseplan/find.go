@@ -11,7 +11,7 @@ import (
 func Find(ctx context.Context, destination i2p.Hash, lookup func(context.Context, i2p.Hash) ([]byte, error)) (*i2p.LeaseSet2, error) {
 	signed, err := lookup(ctx, destination)
 	if err != nil {
-		return nil, fmt.Errorf("LeaseSet of %v: %w", destination, err)
+		return nil, err
 	}
 	ls, _, err := i2p.ParseLeaseSet2(signed)
 	switch {

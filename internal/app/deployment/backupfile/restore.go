@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -89,7 +90,7 @@ func (f *File) restoreRevision(dir string) error {
 		return err
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("%d files are missing: %w", len(missing), errDamaged)
+		return fmt.Errorf("the backup lacks %s: %w", quantity.Of(len(missing), "file"), errDamaged)
 	}
 	return rollout.Seed(dir, f.Revision)
 }

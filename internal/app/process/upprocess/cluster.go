@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -125,6 +126,9 @@ const maxToken = 64 << 10
 // readToken reads the file of Join.
 func (c *ClusterSettings) readToken() (*pki.Token, error) {
 	content, err := userfile.Read(c.Join, maxToken, "token")
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf(`%w: --join takes the file of a token, not an address: create one with "onelease cluster invite --role node" on a machine of the cluster`, err)
+	}
 	if err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--join: %w", err))
 	}

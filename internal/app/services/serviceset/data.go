@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -98,8 +99,8 @@ func (set *Set) PlanReleases(next []Service) (notes []string, err error) {
 			if err != nil {
 				return nil, fmt.Errorf("service %s: %w", s.Name, err)
 			}
-			const pause = "its visitors wait while its data is copied (%d files, %d MiB), and until the new version has passed on all machines"
-			lines = append([]string{fmt.Sprintf(pause, plan.Files, (plan.Bytes+1<<20-1)>>20)}, plan.Notes()...)
+			const pause = "its visitors wait while its data is copied (%s, %s), and until the new version has passed on all machines"
+			lines = append([]string{fmt.Sprintf(pause, quantity.Of(plan.Files, "file"), quantity.Bytes(plan.Bytes))}, plan.Notes()...)
 			for _, path := range plan.Expiring() {
 				lines = append(lines, "the release deletes the copy "+path+"; to keep it, first rename it to data.before-NAME")
 			}

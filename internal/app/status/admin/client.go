@@ -85,8 +85,12 @@ func (c *Client) transport() (http.RoundTripper, string, error) {
 		return unixsock.Transport(path), "http://localhost/status.json", nil
 	}
 	t := &http.Transport{DisableKeepAlives: true}
-	if _, _, err := net.SplitHostPort(c.Addr); err != nil {
+	host, port, err := net.SplitHostPort(c.Addr)
+	if err != nil {
 		return nil, "", fmt.Errorf("%w: --admin %q: want host:port, such as 127.0.0.1:7680, or unix:PATH", ErrConfig, c.Addr)
+	}
+	if host == "" {
+		return nil, "", fmt.Errorf("%w: --admin %q has no host: give one, as in 127.0.0.1:%s", ErrConfig, c.Addr, port)
 	}
 	if dialer.Loopback(c.Addr) && c.CAFile == "" {
 		return t, "http://" + c.Addr + "/status.json", nil
