@@ -66,7 +66,7 @@ type Config struct {
 	MaxVersion uint32
 	// Preset is the cluster's timing; LAN if zero.
 	Preset Preset
-	// Logger receives raft's log; slog.Default if nil.
+	// Logger receives raft's errors, and the rest of its log at debug level; slog.Default if nil.
 	Logger *slog.Logger
 
 	// noSync skips fsync, for benchmarks.
@@ -237,8 +237,9 @@ func isMember(cluster raft.Configuration, id string) bool {
 	return slices.ContainsFunc(cluster.Servers, func(s raft.Server) bool { return s.ID == raft.ServerID(id) })
 }
 
-// newRaftLogger returns a logger for raft that writes to l. Raft reports a member that is down
-// several times a second. A missing log entry is how it finds that a new member needs a snapshot.
+// newRaftLogger returns a logger for raft that writes to l. Raft warns of each election, even the first, and
+// of each new member. It reports a member that is down as an error, several times a second.
+// A missing log entry is how it finds that a new member needs a snapshot.
 func newRaftLogger(l *slog.Logger) hclog.Logger {
 	return hlog.NewQuiet(cmp.Or(l, slog.Default()).With("component", "raft"), raft.ErrLogNotFound)
 }

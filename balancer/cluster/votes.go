@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/internal/lib/beat"
+	"github.com/onelease/onelease/internal/lib/quietlog"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -63,11 +64,13 @@ func (n *Node) settleVotes() {
 		n.awaitsVote.Store(true)
 	}
 
+	var streak quietlog.Streak // a new member must first catch up
 	for beat.Sleep(n.ctx, checkInterval) {
 		if n.awaitsVote.Load() && n.isVoter(n.info.Name) && os.RemoveAll(n.awaitsVotePath()) == nil {
 			n.awaitsVote.Store(false)
 		}
-		if err := n.assignVotes(n.ctx); err != nil && n.store.Leader().Self && n.ctx.Err() == nil {
+		err := n.assignVotes(n.ctx)
+		if streak.Persists(err) && n.store.Leader().Self && n.ctx.Err() == nil {
 			n.cfg.Logger.Warn("cannot change a member's vote; retrying", "err", err)
 		}
 	}

@@ -19,12 +19,12 @@ import (
 // one method instead of the twenty of hclog.Logger.
 func New(l *slog.Logger) hclog.Logger { return withSink(&slogSink{logger: l}) }
 
-// repeatInterval is how often a quiet logger repeats the same warning or error.
+// repeatInterval is how often a quiet logger repeats the same error.
 const repeatInterval = time.Minute
 
-// NewQuiet is like New, for a library that logs every retry. A warning or error is logged at debug
-// level if it reports one of the expected errors, or if the same message was logged within the last
-// minute.
+// NewQuiet is like New, for a library that logs every retry, and warns of normal steps of its protocol.
+// It logs all but errors at debug level. So it does an error that is one of the expected ones, or whose message
+// was logged within the last minute.
 func NewQuiet(l *slog.Logger, expected ...error) hclog.Logger {
 	return withSink(&slogSink{logger: l, expected: expected, logged: map[string]time.Time{}})
 }
@@ -45,7 +45,7 @@ type slogSink struct {
 
 func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	ctx, to := context.Background(), Level(level)
-	if to >= slog.LevelWarn && (slices.ContainsFunc(args, s.isExpected) || s.repeats(msg)) {
+	if s.isNoise(to, msg, args) {
 		to = slog.LevelDebug
 	}
 	if !s.logger.Enabled(ctx, to) {
@@ -59,6 +59,14 @@ func (s *slogSink) Accept(_ string, level hclog.Level, msg string, args ...any) 
 	s.logger.Log(ctx, to, msg, args...)
 }
 
+// isNoise reports whether a quiet logger lowers a message to debug level.
+func (s *slogSink) isNoise(level slog.Level, msg string, args []any) bool {
+	if s.logged == nil {
+		return false
+	}
+	return level < slog.LevelError || slices.ContainsFunc(args, s.isExpected) || s.repeats(msg)
+}
+
 func (s *slogSink) isExpected(arg any) bool {
 	err, _ := arg.(error)
 	return err != nil && slices.ContainsFunc(s.expected, func(target error) bool { return errors.Is(err, target) })
@@ -68,9 +76,6 @@ func (s *slogSink) isExpected(arg any) bool {
 func (s *slogSink) repeats(msg string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.logged == nil {
-		return false
-	}
 	maps.DeleteFunc(s.logged, func(_ string, at time.Time) bool { return time.Since(at) >= repeatInterval })
 	_, recent := s.logged[msg]
 	if !recent {

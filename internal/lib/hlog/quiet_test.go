@@ -17,10 +17,10 @@ func TestNewQuiet(t *testing.T) {
 		for range 150 {
 			log.Error("heartbeat failed", "error", io.ErrClosedPipe)
 			log.Error("entry missing", "error", io.EOF)
-			log.Info("state changed")
+			log.Warn("state changed")
 			time.Sleep(time.Second)
 		}
-		for message, want := range map[string]int{"heartbeat failed": 3, "entry missing": 0, "state changed": 150} {
+		for message, want := range map[string]int{"heartbeat failed": 3, "entry missing": 0, "state changed": 0} {
 			if got := strings.Count(out.String(), message); got != want {
 				t.Errorf("%q was logged %d times in 150 s, want %d", message, got, want)
 			}

@@ -17,7 +17,9 @@ import (
 	"hash/crc32"
 	"log/slog"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -284,9 +286,16 @@ func (w *World) Await(what string, limit time.Duration, done func() bool) time.D
 	return time.Since(start)
 }
 
+// Warnings returns the warnings and errors that the machines have logged.
+func (w *World) Warnings() string {
+	return strings.Join(warningLine.FindAllString(w.log.String(), -1), "\n")
+}
+
+var warningLine = regexp.MustCompile(`level=(WARN|ERROR) .*`)
+
 // Logf adds a line to the machines' log.
 func (w *World) Logf(format string, args ...any) {
-	slog.New(slog.NewTextHandler(&w.log, nil)).Warn("TEST: " + fmt.Sprintf(format, args...))
+	slog.New(slog.NewTextHandler(&w.log, nil)).Info("TEST: " + fmt.Sprintf(format, args...))
 }
 
 // Holds reports whether a lease of a site leads to the machine's router.

@@ -43,6 +43,7 @@ func (m *Machine) maintain(ctx context.Context) {
 		m.upkeep.Go(func() { m.pollLeader(ctx) })
 	}
 	var failures quietlog.Repeats
+	var streak quietlog.Streak // the leader refuses a machine until it is a member
 	for beat.Sleep(ctx, maintainInterval) {
 		if err := m.checkCertificates(); err != nil {
 			m.log.Log(ctx, failures.Level(), "cannot reissue certificates; retrying", "err", err)
@@ -51,7 +52,8 @@ func (m *Machine) maintain(ctx context.Context) {
 			continue
 		}
 		m.refuseClonedEdges()
-		if err := errors.Join(m.reconcile(ctx), m.tendKeyCopies(ctx)); err != nil && ctx.Err() == nil {
+		err := errors.Join(m.reconcile(ctx), m.tendKeyCopies(ctx))
+		if streak.Persists(err) && ctx.Err() == nil {
 			m.log.Log(ctx, failures.Level(), "cannot apply the configuration to the cluster; retrying", "err", err)
 		}
 	}

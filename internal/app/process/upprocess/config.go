@@ -265,10 +265,10 @@ func (c *Config) checkRouters() error {
 	return routers.CheckRoles(routers.Count(all), "the site")
 }
 
-// warnings returns warnings for setups that work, but not as well as they could.
-func (c *Config) warnings() (all []string) {
+// advice returns suggestions for setups that work, but not as well as they could.
+func (c *Config) advice() (all []string) {
 	if len(c.OwnRouters) > 0 {
-		return c.ownWarnings()
+		return c.ownAdvice()
 	}
 	members, refuge, dedicatedPublisher := 0, false, false
 	for _, r := range c.Written() {

@@ -47,7 +47,7 @@ func TestWarnings(t *testing.T) {
 		cfg := minimalConfig()
 		cfg.Routers = c.routers
 		cfg, err := cfg.complete()
-		got := cfg.warnings()
+		got := cfg.advice()
 		if err != nil || len(got) != len(c.want) {
 			t.Errorf("warnings for %+v = %q, %v; want %q", c.routers, got, err, c.want)
 			continue

@@ -145,8 +145,8 @@ func (r *OwnRouter) config(edges []string) (c router.Config, key string, err err
 	return c, key, err
 }
 
-// ownWarnings is like warnings, for Onelease routers.
-func (c *Config) ownWarnings() (all []string) {
+// ownAdvice is like advice, for Onelease routers.
+func (c *Config) ownAdvice() (all []string) {
 	embedded := slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Access == "" })
 	if embedded && !slices.ContainsFunc(c.OwnRouters, func(r OwnRouter) bool { return r.Edge != "" }) {
 		all = append(all, "the router is embedded, so a restart loses its tunnels: \"onelease router\" runs one that keeps them")

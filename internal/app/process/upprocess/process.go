@@ -76,8 +76,8 @@ func Start(c Config) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, text := range c.warnings() {
-		p.log.Warn(text)
+	for _, text := range c.advice() {
+		p.log.Info(text)
 	}
 	return p, nil
 }

@@ -252,7 +252,7 @@ func (p *Process) commit(r *reload, next *Config) (err error) {
 	p.mu.Unlock()
 	for _, s := range r.added {
 		if s.log.Info("site added", "destination", s.URL()); s.newKeys {
-			s.log.Warn("keys generated", "file", s.keysFile(), "hint", "keep a copy")
+			s.log.Info("keys generated", "file", s.keysFile(), "hint", "keep a copy")
 		}
 		s.drains = maps.Clone(drained)
 		p.launch(s)

@@ -136,7 +136,7 @@ func TestNoRouter(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	if text := log.String(); !strings.Contains(text, "level=WARN msg=\"only one router is a member") {
+	if text := log.String(); !strings.Contains(text, "level=INFO msg=\"only one router is a member") {
 		t.Errorf("log has no warning about the single member:\n%s", text)
 	}
 	const want = "[!] router a: no session: router cannot be reached at 127.0.0.1:1"
