@@ -212,8 +212,11 @@ func (i *instance) exitAttrs() []any {
 	return attrs
 }
 
+// exitedCleanly reports whether the process has exited without a failure.
+func (i *instance) exitedCleanly() bool { return i.err == nil || errors.Is(i.err, errStopped) }
+
 func (i *instance) exitLogLevel() slog.Level {
-	if i.err == nil || errors.Is(i.err, errStopped) {
+	if i.exitedCleanly() {
 		return slog.LevelInfo
 	}
 	return slog.LevelError
@@ -246,7 +249,7 @@ func (i *instance) exit() Exit {
 	if i.err != nil {
 		reason = fmt.Sprintf("%v (%s)", i.err, reason)
 	}
-	return Exit{At: time.Now(), Reason: reason, Lines: i.logs.last()}
+	return Exit{At: time.Now(), Reason: reason, Lines: i.logs.last(), Planned: i.exitedCleanly() && i.getState() == Draining}
 }
 
 // startLimit returns the StartLimit of the instance's version.

@@ -88,6 +88,8 @@ type Exit struct {
 	Reason string
 	// Lines are the process's last log lines.
 	Lines []string
+	// Planned means that the process was asked to stop, as for a Reload, and did so.
+	Planned bool
 }
 
 // traffic holds an instance's counters.

@@ -58,15 +58,15 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 			status := n.statusOf(hash)
 			s.statuses[scope], d.Unreachable, d.Owner, d.Leases = status, status.GetUnreachable(), status.GetOwner(), status.GetMerged().GetLeases()
 			d.PrivateAddress = status.GetPrivateAddress()
+			d.OneAtATime = status.GetPreference()
+			d.Paused, d.PausedBackends = status.GetPaused(), roster.PausedBackends(status)
 			s.heldTunnels[scope] = n.heldTunnels(hash, status)
 		} else if !s.onStockRouters() {
 			d.Owner = ownerName(s.state.Destination(hash))
 		}
 		list.Destinations = append(list.Destinations, d)
 	}
-	if n.info.FirstSite != mainSite {
-		list.Destinations[0].Site = n.info.FirstSite
-	}
+	list.Destinations[0].Site = n.info.FirstSite
 	self := ledger.NodeID{Role: ledger.RoleBalancer, Name: n.info.Name}
 	report := n.report()
 	if c := n.cutOff.Load(); c != nil && list.Leader == "" {

@@ -431,6 +431,7 @@ func (o *owners) describe(s *controlpb.Status) {
 	s.Owner = l.name
 	if problem := l.describeShares(s); problem != "" && s.Unreachable == "" {
 		s.Unreachable = fmt.Sprintf("backend %s: %s", l.name, problem)
+		s.Paused = l.health.GetPaused()
 	}
 	if l.health == nil { // the backend reports neither routers nor publications
 		s.Frontends, s.Merged, s.Unpublished, s.Unreachable = nil, nil, false, ""

@@ -1994,6 +1994,7 @@ type Status struct {
 	Preference     []string `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
 	PrivateAddress string   `protobuf:"bytes,21,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // the b33 address of a private Destination; empty if it is public
 	Choice         *Choice  `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`                                       // unset unless exclusive, and from leaders of earlier releases
+	Paused         bool     `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because the owner's services are paused for a release
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2180,6 +2181,13 @@ func (x *Status) GetChoice() *Choice {
 		return x.Choice
 	}
 	return nil
+}
+
+func (x *Status) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
 }
 
 // Choice describes the one live copy of a Destination.
@@ -2382,6 +2390,7 @@ type Health struct {
 	Preference      []string               `protobuf:"bytes,8,rep,name=preference,proto3" json:"preference,omitempty"`                                      // its setting one-at-a-time
 	BusyServices    uint32                 `protobuf:"varint,9,opt,name=busy_services,json=busyServices,proto3" json:"busy_services,omitempty"`             // how many of failed_services may merely be busy
 	FailoverDelayMs uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
+	Paused          bool                   `protobuf:"varint,11,opt,name=paused,proto3" json:"paused,omitempty"`                                            // all of failed_services are only paused for a release
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2484,6 +2493,13 @@ func (x *Health) GetFailoverDelayMs() uint64 {
 		return x.FailoverDelayMs
 	}
 	return 0
+}
+
+func (x *Health) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
 }
 
 // Share is a backend as the owner sees it.
@@ -4823,7 +4839,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
 	"\rStatusRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xf2\x06\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\x8a\a\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -4851,7 +4867,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"preference\x18\x14 \x03(\tR\n" +
 	"preference\x12'\n" +
 	"\x0fprivate_address\x18\x15 \x01(\tR\x0eprivateAddress\x123\n" +
-	"\x06choice\x18\x16 \x01(\v2\x1b.onelease.control.v1.ChoiceR\x06choice\"\xcb\x01\n" +
+	"\x06choice\x18\x16 \x01(\v2\x1b.onelease.control.v1.ChoiceR\x06choice\x12\x16\n" +
+	"\x06paused\x18\x17 \x01(\bR\x06paused\"\xcb\x01\n" +
 	"\x06Choice\x12\x16\n" +
 	"\x06chosen\x18\x01 \x01(\tR\x06chosen\x12\x18\n" +
 	"\aawaited\x18\x02 \x01(\bR\aawaited\x12\x18\n" +
@@ -4869,7 +4886,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\xf3\x02\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\x8b\x03\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
@@ -4883,7 +4900,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"preference\x12#\n" +
 	"\rbusy_services\x18\t \x01(\rR\fbusyServices\x12*\n" +
 	"\x11failover_delay_ms\x18\n" +
-	" \x01(\x04R\x0ffailoverDelayMs\"\x9b\x01\n" +
+	" \x01(\x04R\x0ffailoverDelayMs\x12\x16\n" +
+	"\x06paused\x18\v \x01(\bR\x06paused\"\x9b\x01\n" +
 	"\x05Share\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x18\n" +

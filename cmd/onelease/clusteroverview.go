@@ -28,7 +28,7 @@ func overviewText(o *rolestatus.Overview, w io.Writer) {
 		if d.Expires != nil && o.Leader == "" { // the last lease may be a lost machine's
 			expires += " at most"
 		}
-		rows = append(rows, []string{cmp.Or(d.Site, d.Name), d.State, either(o.Tolerates == nil, "-", backends), expires, d.Address})
+		rows = append(rows, []string{cmp.Or(d.Site, d.Name), either(d.Paused, "paused", d.State), either(o.Tolerates == nil, "-", backends), expires, d.Address})
 	}
 	fmt.Fprintln(w)
 	table(w, rows)

@@ -2,8 +2,10 @@ package main
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -12,6 +14,8 @@ func TestMistakes(t *testing.T) {
 	t.Parallel()
 	pem := secretFile(t, "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIGFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFh\n-----END PRIVATE KEY-----\n")
 	nowhere, empty := filepath.Join(t.TempDir(), "nowhere"), t.TempDir()
+	sites := testkit.TempFile(t, "sites.toml", "service = [{ builtin = 'echo' }]", 0o644)
+	app := testkit.TempFile(t, "app", "", 0o755)
 	for _, c := range []struct {
 		code int
 		want []string
@@ -22,7 +26,14 @@ func TestMistakes(t *testing.T) {
 		{exitUsage, []string{"directory " + nowhere + " does not exist", "give the --dir"}, []string{"status", "--dir", nowhere}},
 		{exitUsage, []string{"directory " + nowhere + " does not exist", "give the --dir"}, []string{"drain", "a", "--dir", nowhere}},
 		{exitUsage, []string{"directory " + nowhere + " does not exist"}, []string{"doctor", "--dir", nowhere}},
-		{exitUsage, []string{`did you mean --dir site-1?`}, []string{"status", "site-1"}},
+		{exitUsage, []string{"did you mean --dir " + empty}, []string{"status", empty}},
+		{exitUsage, []string{"did you mean --config " + sites}, []string{"up", sites}},
+		{exitUsage, []string{"did you mean --plugin " + app}, []string{"simnet", app}},
+		{exitUsage, []string{"has no host", "127.0.0.1:7680"}, []string{"status", "--admin", ":7680"}},
+		{exitUsage, []string{"takes the file of a token"}, []string{"up", "--dir", t.TempDir(), "--router", "a=127.0.0.1:1", "--echo", "--cluster", testkit.ReserveAddr(t), "--join", "127.0.0.1:7662"}},
+		{exitUsage, []string{"apply --dry-run " + sites}, []string{"config", "check", sites}},
+		{exitUsage, []string{"--role node for a machine"}, []string{"cluster", "invite", "--dir", empty}},
+		{exitUsage, []string{"--role node for a machine"}, []string{"cluster", "invite", "--dir", empty, "--role", "machine"}},
 		{exitUsage, []string{`did you mean status?`}, []string{"statsu"}},
 		{exitFailed, []string{"directory " + nowhere + " does not exist", "check the path"}, []string{"plugin", "reload", "site", "--dir", nowhere}},
 		{exitFailed, []string{"no node responds in " + empty, "start it"}, []string{"status", "--dir", empty}},
@@ -31,5 +42,26 @@ func TestMistakes(t *testing.T) {
 		{exitFailed, []string{"onelease simnet is not running"}, []string{"simnet", "kill", testkit.ReserveAddr(t)}},
 	} {
 		fails(t, c.code, c.want, "", c.args...)
+	}
+
+	for _, args := range [][]string{{"stop"}, {"status", nowhere}, {"status", pem}} {
+		if r := try(t, "", args...); r.code != exitUsage || strings.Contains(r.stderr, "did you mean") {
+			t.Errorf("onelease %q = %+v, want a usage error without a suggestion", args, r)
+		}
+	}
+	for want, args := range map[string][]string{
+		"apply --dry-run": {"config", "check", "--role", "up", sites},
+		"onelease status": {"plugin", "list", "--dir", empty},
+	} {
+		if r := try(t, "", args...); !strings.Contains(r.stdout+r.stderr, want) {
+			t.Errorf("onelease %q = %+v, want it to name %q", args, r, want)
+		}
+	}
+}
+
+func TestRebootPermissionNamesDependentSites(t *testing.T) {
+	o := &rolestatus.Overview{Destinations: []rolestatus.DestinationOverview{{Name: "blog"}, {Name: "shop", DependsOn: []string{"west"}}}}
+	if got, want := rebootPermission(o), "One machine may be rebooted now, but site shop depends on west."; got != want {
+		t.Errorf("rebootPermission = %q, want %q", got, want)
 	}
 }

@@ -44,7 +44,7 @@ func (f *statusFlags) awaitReboot(cmd *cobra.Command) error {
 		}
 		switch {
 		case err == nil:
-			fmt.Fprintln(cmd.OutOrStdout(), "One machine may be rebooted now.")
+			fmt.Fprintln(cmd.OutOrStdout(), rebootPermission(status.Overview))
 			return nil
 		case errors.Is(err, rolestatus.ErrNeverTolerates):
 			return err
@@ -56,4 +56,12 @@ func (f *statusFlags) awaitReboot(cmd *cobra.Command) error {
 			return fmt.Errorf("no machine may be rebooted yet: %w", err)
 		}
 	}
+}
+
+// rebootPermission names the sites that a reboot can take down, since no wait would change that.
+func rebootPermission(o *rolestatus.Overview) string {
+	if dependencies := o.Dependencies(); dependencies != "" {
+		return "One machine may be rebooted now, but " + dependencies + "."
+	}
+	return "One machine may be rebooted now."
 }

@@ -124,7 +124,7 @@ func TestWitness(t *testing.T) {
 	awaitCommand(t, 0, []string{"only votes"}, "status", "--admin", "unix:"+backendprocess.ControlPath(dir), "--check")
 	testkit.GrowLimit(t, 5*time.Second, func(limit time.Duration) error {
 		r := try(t, "", "status", "--dir", west.dir, "--wait-reboot", "--timeout", limit.String())
-		if r.code != exitFailed || !strings.Contains(r.stderr, "no reboot until") {
+		if r.code != exitFailed || !strings.Contains(r.stderr, "before a planned reboot") {
 			return fmt.Errorf("--wait-reboot in a new cluster = %+v, want a failure that gives the time", r)
 		}
 		return nil

@@ -41,7 +41,9 @@ func (c *candidate) health() *controlpb.Health {
 		Stopping: c.site.closing.Load(), TakesPermits: true, Preference: list.OneAtATime,
 		FailoverDelayMs: uint64(list.FailoverDelay.Milliseconds()),
 	}
+	h.Paused = failed != nil
 	for _, err := range splitFailures(failed) {
+		h.Paused = h.Paused && errors.Is(err, healthcheck.ErrPaused)
 		h.FailedServices++
 		if errors.Is(err, healthcheck.ErrBusy) {
 			h.BusyServices++

@@ -84,7 +84,7 @@ func TestRebootWaitsForIdleVisitors(t *testing.T) {
 		site := w.NewSite("web")
 		w.StartCluster(3, site)
 		m1, m3 := w.Machines[0], w.Machines[2]
-		expectError(t, "the check in a new cluster", checkReboot(m3, time.Now()), "no reboot until")
+		expectError(t, "the check in a new cluster", checkReboot(m3, time.Now()), "before a planned reboot")
 		first := w.Lookup(site)
 
 		var lastLease time.Time
@@ -106,7 +106,7 @@ func TestRebootWaitsForIdleVisitors(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		m3.AwaitStatus("[+] machines: 3 of 3 up", "1 more failure")
 
-		expectError(t, "the check before the last lease expires", checkReboot(m3, lastLease.Add(-time.Second)), "no reboot until")
+		expectError(t, "the check before the last lease expires", checkReboot(m3, lastLease.Add(-time.Second)), "before a planned reboot")
 		testkit.Check(t, checkReboot(m3, time.Now().Add(i2p.MaxLeaseSetLife)))
 	})
 }

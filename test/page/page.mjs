@@ -14,6 +14,7 @@ import { accessible } from './accessible.mjs';
 import { counters } from './counters.mjs';
 import { glance } from './glance.mjs';
 import { headlines } from './headlines.mjs';
+import { releases } from './releases.mjs';
 import { narrow } from './narrow.mjs';
 import { secret } from './secret.mjs';
 import { clean, heard } from './traffic.mjs';
@@ -155,6 +156,7 @@ try {
   await looks(pages, 'well', ({ well }) => well ?? 'good', ({ figures }) => figures);
   await looksBelow(pages);
   await headlines(pages.balancer);
+  await releases(pages.up);
   await counters(pages.up);
   await kills(pages);
   await looks(pages, 'without a router', ({ kind }) => kind, () => []);

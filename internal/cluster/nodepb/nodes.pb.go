@@ -748,7 +748,11 @@ type Destination struct {
 	Expires        int64         `protobuf:"varint,6,opt,name=expires,proto3" json:"expires,omitempty"`
 	PrivateAddress string        `protobuf:"bytes,7,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // b33; known only to a leader, and empty if the Destination is public
 	LeaseHistory   *LeaseHistory `protobuf:"bytes,30,opt,name=lease_history,json=leaseHistory,proto3" json:"lease_history,omitempty"`      // known only to a leader
-	Site           string        `protobuf:"bytes,31,opt,name=site,proto3" json:"site,omitempty"`                                          // the first Destination's name in the machines' files, if it is a [[site]]
+	Site           string        `protobuf:"bytes,31,opt,name=site,proto3" json:"site,omitempty"`                                          // the first Destination's name in the machines' files; empty for separate processes
+	// These are known only to a leader.
+	OneAtATime     []string `protobuf:"bytes,32,rep,name=one_at_a_time,json=oneAtATime,proto3" json:"one_at_a_time,omitempty"`         // the only backends that may serve it; empty if all may
+	Paused         bool     `protobuf:"varint,33,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because of a release
+	PausedBackends []string `protobuf:"bytes,34,rep,name=paused_backends,json=pausedBackends,proto3" json:"paused_backends,omitempty"` // those whose only problem is a release
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -844,6 +848,27 @@ func (x *Destination) GetSite() string {
 		return x.Site
 	}
 	return ""
+}
+
+func (x *Destination) GetOneAtATime() []string {
+	if x != nil {
+		return x.OneAtATime
+	}
+	return nil
+}
+
+func (x *Destination) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *Destination) GetPausedBackends() []string {
+	if x != nil {
+		return x.PausedBackends
+	}
+	return nil
 }
 
 // LeaseHistory describes the LeaseSets that idle visitors may hold. Times are Unix seconds.
@@ -1483,7 +1508,7 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +
 	"\n" +
-	"STATE_DOWN\x10\x02\"\xa8\x02\n" +
+	"STATE_DOWN\x10\x02\"\x8c\x03\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12 \n" +
@@ -1493,7 +1518,11 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\aexpires\x18\x06 \x01(\x03R\aexpires\x12'\n" +
 	"\x0fprivate_address\x18\a \x01(\tR\x0eprivateAddress\x12D\n" +
 	"\rlease_history\x18\x1e \x01(\v2\x1f.onelease.nodes.v1.LeaseHistoryR\fleaseHistory\x12\x12\n" +
-	"\x04site\x18\x1f \x01(\tR\x04site\"\xe8\x01\n" +
+	"\x04site\x18\x1f \x01(\tR\x04site\x12!\n" +
+	"\rone_at_a_time\x18  \x03(\tR\n" +
+	"oneAtATime\x12\x16\n" +
+	"\x06paused\x18! \x01(\bR\x06paused\x12'\n" +
+	"\x0fpaused_backends\x18\" \x03(\tR\x0epausedBackends\"\xe8\x01\n" +
 	"\fLeaseHistory\x12@\n" +
 	"\arouters\x18\x01 \x03(\v2&.onelease.nodes.v1.LeaseHistory.RouterR\arouters\x12#\n" +
 	"\rfragile_until\x18\x02 \x01(\x03R\ffragileUntil\x1aq\n" +

@@ -44,6 +44,16 @@ func BackendProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
 	return ""
 }
 
+// PausedBackends returns the backends whose only problem is that a release has paused their services.
+func PausedBackends(s *controlpb.Status) (names []string) {
+	for _, b := range s.GetBackends() {
+		if b.GetHealth().GetPaused() && b.GetHealth().GetRoutersError() == "" {
+			names = append(names, b.GetName())
+		}
+	}
+	return names
+}
+
 // routersProblem returns why a backend reaches no router, or "". For the sake of a quick election, an
 // owner reports even brief suspicions. They are no problem while the Destination counts as reachable.
 func routersProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {

@@ -123,6 +123,8 @@ type Agent struct {
 	// served is what the Host last adopted. settled means that it has passed, and that nothing was tried since.
 	served  goal
 	settled bool
+	// deployments is Status.Deployments.
+	deployments []Deployment
 	// failed is the last trial that this machine has failed, and problem why it cannot serve the confirmed revision.
 	failed  Outcome
 	problem string

@@ -111,7 +111,10 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 	if err := a.Host.Adopt(ctx, installed, terms); err != nil {
 		return err
 	}
-	a.update(func() { a.served = g })
+	a.update(func() {
+		a.noteAdoptionLocked(g)
+		a.served = g
+	})
 
 	if g.trial != 0 {
 		return nil
@@ -129,6 +132,7 @@ func (a *Agent) noteResult(g goal, err error) {
 	case err == nil:
 	case g.trial != 0:
 		a.failed = Outcome{g.trial, err.Error()}
+		a.noteDeploymentLocked(Deployment{Revision: g.Number, Reverted: true})
 		a.Log.Warn("revision failed its trial", "revision", g.Number, "err", err)
 	case a.problem != err.Error():
 		a.problem = err.Error()

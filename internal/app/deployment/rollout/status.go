@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 )
@@ -70,6 +71,35 @@ type Status struct {
 	Machines []Report
 	// Drift describes how the other machines' sites differ from this one's.
 	Drift []string
+	// Deployments are the last that have ended on this machine since its start, the oldest first.
+	Deployments []Deployment
+}
+
+// keptDeployments limits Status.Deployments.
+const keptDeployments = 20
+
+// A Deployment records that a revision has come into force on this machine, or was reverted.
+type Deployment struct {
+	At       time.Time `json:"at"`
+	Revision uint64    `json:"revision"` // 0 for the machine's own file
+	Reverted bool      `json:"reverted,omitempty"`
+}
+
+// noteAdoptionLocked records the end of a deployment, if the step from a.served to next is one.
+func (a *Agent) noteAdoptionLocked(next goal) {
+	wasReverted := a.served.trial != 0 && a.served.Revision != next.Revision
+	switch {
+	case next.trial != 0, next == a.served:
+	case !wasReverted:
+		a.noteDeploymentLocked(Deployment{Revision: next.Number})
+	case a.failed.ID != a.served.trial: // noteResult records this machine's own failure
+		a.noteDeploymentLocked(Deployment{Revision: a.served.Number, Reverted: true})
+	}
+}
+
+func (a *Agent) noteDeploymentLocked(d Deployment) {
+	d.At = time.Now().UTC()
+	a.deployments = appendWithin(a.deployments, d, keptDeployments)
 }
 
 // maxDriftKeys is how many keys the status names for one machine.
@@ -80,7 +110,7 @@ func (a *Agent) Status() Status {
 	own := a.report()
 	s := Status{Record: own.Record, Machines: append([]Report{own}, a.peers()...)}
 	var settings map[revision.Digest]Settings
-	a.update(func() { settings = a.settings })
+	a.update(func() { settings, s.Deployments = a.settings, slices.Clone(a.deployments) })
 	if s.Record.Trial.ID != 0 || !own.Settled {
 		return s
 	}

@@ -95,8 +95,8 @@ func (h *host) run(ctx context.Context) (wait func()) {
 }
 
 // watch adds the checks of revisions and drift, and each machine's revision to overview, which may be nil. It
-// returns this machine's revision.
-func (h *host) watch(snap *admin.Snapshot, overview *rolestatus.Overview) uint64 {
+// returns the status that they are from.
+func (h *host) watch(snap *admin.Snapshot, overview *rolestatus.Overview) rollout.Status {
 	status := h.agent.Status()
 	text, ok := status.Check()
 	switch {
@@ -106,6 +106,9 @@ func (h *host) watch(snap *admin.Snapshot, overview *rolestatus.Overview) uint64
 		snap.Need("revision", false, "", text)
 	case status.Record.Seq > 0:
 		snap.Advise("revision", ok, text, text)
+		if status.Record.Trial.ID != 0 {
+			snap.MarkPaused("revision", "settings", "sites") // the machines adopt it one after another
+		}
 	}
 	if err := h.overridden.Load(); err != nil {
 		snap.Advise("own-file", false, "", (*err).Error())
@@ -129,7 +132,7 @@ func (h *host) watch(snap *admin.Snapshot, overview *rolestatus.Overview) uint64
 			}
 		}
 	}
-	return status.Machines[0].Serves.Number
+	return status
 }
 
 // Paths are the files of a running process that "onelease apply" and "onelease backup" need to know. They are

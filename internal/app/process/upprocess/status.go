@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/routerprocess"
@@ -21,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/mirror"
+	"github.com/onelease/onelease/internal/lib/quantity"
 )
 
 // A Status is the status of a Process: its first site's status, and a list of all sites if there is
@@ -32,6 +34,8 @@ type Status struct {
 	Overview *rolestatus.Overview `json:"overview,omitempty"`
 	// Revision is the number of the revision that the process serves, if any.
 	Revision uint64 `json:"revision,omitempty"`
+	// Deployments are the last that have ended on this machine since its start, the oldest first.
+	Deployments []rollout.Deployment `json:"deployments,omitempty"`
 }
 
 // Parts holds the status of each part of a site, as if that part ran alone.
@@ -166,6 +170,10 @@ func (v *View) snapshotOf(st *state, set *serviceset.Set) *admin.Snapshot {
 // addParts adds the checks of the services, and the metrics of the backend and the frontends.
 func addParts(snap *admin.Snapshot, st *state, set *serviceset.Set, services []serviceset.ServiceStatus) {
 	set.Watch(snap, services)
+	isPaused := func(s serviceset.ServiceStatus) bool { return s.Paused }
+	if st.Own == nil && slices.ContainsFunc(services, isPaused) { // on stock routers the leader does not learn the reason
+		snap.MarkPaused("reachable", "backends")
+	}
 	backendstatus.Measure(snap, st.Backend, st.Own, st.draining)
 	for _, f := range st.Frontends {
 		snap.Join(rolestatus.Frontend(f, nil, st.at), f.Name)
@@ -237,7 +245,7 @@ func (p *Process) Watch() *admin.Snapshot {
 	if p.machine != nil {
 		overview = p.addCluster(shared, time.Now())
 	}
-	revision := p.revisions.watch(shared, overview)
+	revisions := p.revisions.watch(shared, overview)
 
 	var status Status
 	for i, s := range sites {
@@ -254,7 +262,7 @@ func (p *Process) Watch() *admin.Snapshot {
 		}
 		if p.HasSiteTables() {
 			status.Sites = append(status.Sites, SiteStatus{Name: s.Name(), Main: s.name == "", Ready: part.Ready() && shared.Ready(), Parts: part.Status.(Status).Parts})
-			snap.Brief = fmt.Sprintf("%d sites", len(sites))
+			snap.Brief = quantity.Of(len(sites), "site")
 		}
 		snap.JoinSite(s.name, part)
 	}
@@ -264,7 +272,8 @@ func (p *Process) Watch() *admin.Snapshot {
 	p.checkUnusedData(shared, sites, removed)
 	snap.JoinSite("", shared)
 	status.Overview = overview
-	status.Revision = revision
+	status.Revision = revisions.Machines[0].Serves.Number
+	status.Deployments = revisions.Deployments
 	snap.Status = status
 	return snap
 }

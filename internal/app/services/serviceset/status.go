@@ -2,12 +2,14 @@ package serviceset
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 // A ServiceStatus is the status of a service. For a built-in service, only Name, Kind and Error are
@@ -30,6 +32,8 @@ type ServiceStatus struct {
 	Traffic    Traffic `json:"traffic"` // of all processes
 	// Error is the problem that the service reports; empty if it is healthy.
 	Error string `json:"error"`
+	// Paused means that a release has stopped the service, and that its visitors wait.
+	Paused bool `json:"paused,omitempty"`
 
 	builtin string // which built-in service it is
 }
@@ -50,6 +54,8 @@ type ExitStatus struct {
 	At     time.Time `json:"at"`
 	Reason string    `json:"reason"`
 	Lines  []string  `json:"lines"` // the last lines of its log
+	// Planned means that the process was asked to stop, as for a release, and did so.
+	Planned bool `json:"planned,omitempty"`
 }
 
 // Traffic mirrors the traffic counters of plugin.Stats.
@@ -80,9 +86,10 @@ func (u *unit) status() ServiceStatus {
 	s.Restarts, s.Reloads, s.NextStart = stats.Restarts, stats.Reloads, admin.TimeOrNull(stats.NextStart)
 	s.Waiting, s.Unaccepted, s.Traffic = stats.Waiting, stats.Unaccepted, Traffic(stats.Traffic)
 	if last := stats.LastExit; !last.At.IsZero() {
-		s.LastExit = &ExitStatus{At: last.At.UTC(), Reason: last.Reason, Lines: last.Lines}
+		s.LastExit = &ExitStatus{At: last.At.UTC(), Reason: last.Reason, Lines: last.Lines, Planned: last.Planned}
 	}
 	s.Error = u.pause()
+	s.Paused = errors.Is(u.plugin.Health(), healthcheck.ErrPaused)
 	for _, i := range stats.Instances {
 		s.Instances = append(s.Instances, statusOfInstance(i))
 		if i.State == plugin.Running {
@@ -130,6 +137,9 @@ func checkService(s *admin.Snapshot, service ServiceStatus) {
 		healthy, failText = false, service.Error
 	}
 	s.NeedService(service.Name, cmp.Or(service.builtin, service.Kind), healthy, okText, failText)
+	if service.Paused {
+		s.MarkPaused("service " + service.Name)
+	}
 	reason := ""
 	if !healthy {
 		reason = firstClause(failText)

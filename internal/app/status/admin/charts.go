@@ -58,6 +58,7 @@ var Charts = []Chart{
 	{"failovers", "Failovers", "leader changes", Changes, []curve{
 		{metric: "onelease_balancer_issued_term", name: "issued"}, {metric: "onelease_frontend_leaseset_term", name: "installed"},
 	}},
+	{"releases", "Plugin releases", "releases", Count, []curve{{metric: "onelease_service_reloads_total"}}},
 	{"requests", "HTTP requests", "responses", Count, []curve{{metric: "onelease_http_requests_total"}}},
 	{"latency", "Time to respond", "milliseconds", Level, []curve{
 		{metric: "onelease_http_latency_median_seconds", name: "median", scale: 1000}, {metric: "onelease_http_latency_p95_seconds", name: "95th percentile", scale: 1000},

@@ -64,6 +64,9 @@ func (h *history) add(now time.Time, samples []sample) {
 	h.advance(now)
 	values := map[lineKey]float64{}
 	for _, s := range samples {
+		if s.paused {
+			continue
+		}
 		for _, p := range plotted[s.metric] {
 			c := Charts[p.chart].curves[p.curve]
 			values[lineKey{p.chart, p.curve, c.lineName(s.labels)}] += s.value * cmp.Or(c.scale, 1)

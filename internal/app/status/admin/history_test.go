@@ -121,8 +121,8 @@ func TestHistoryEnds(t *testing.T) {
 	for second := 0; second <= 26*3600; second += 3 {
 		now = h.start.Add(time.Duration(second) * time.Second)
 		h.add(now, []sample{
-			{"onelease_frontend_tunnels", float64(second / 3600), nil, ""}, {"onelease_frontend_packets_in_total", float64(7 * second), nil, ""},
-			{"onelease_balancer_publishes_total", float64(second / 60), nil, ""},
+			{"onelease_frontend_tunnels", float64(second / 3600), nil, "", false}, {"onelease_frontend_packets_in_total", float64(7 * second), nil, "", false},
+			{"onelease_balancer_publishes_total", float64(second / 60), nil, "", false},
 		})
 	}
 	for _, c := range []struct {
@@ -146,7 +146,7 @@ func TestHistoryGap(t *testing.T) {
 	start := time.Now()
 	h := newHistory(start)
 	record := func(second int, count float64) {
-		h.add(start.Add(time.Duration(second)*time.Second), []sample{{"onelease_frontend_packets_in_total", count, nil, ""}})
+		h.add(start.Add(time.Duration(second)*time.Second), []sample{{"onelease_frontend_packets_in_total", count, nil, "", false}})
 	}
 	for second := range 8 {
 		record(second, float64(10*second))
@@ -173,7 +173,7 @@ func TestHistoryAgain(t *testing.T) {
 	for second := range 21 {
 		var samples []sample
 		if leads(second) {
-			samples = append(samples, sample{"onelease_balancer_publishes_total", float64(50 + second), nil, ""})
+			samples = append(samples, sample{"onelease_balancer_publishes_total", float64(50 + second), nil, "", false})
 		}
 		h.add(start.Add(time.Duration(second)*time.Second), samples)
 	}
@@ -190,7 +190,7 @@ func TestHistoryPlaces(t *testing.T) {
 	record := func(second int, names ...string) {
 		var samples []sample
 		for _, name := range names {
-			samples = append(samples, sample{"onelease_balancer_frontend_leases", 1, []string{name}, ""})
+			samples = append(samples, sample{"onelease_balancer_frontend_leases", 1, []string{name}, "", false})
 		}
 		h.add(start.Add(time.Duration(second)*time.Second), samples)
 	}
@@ -237,5 +237,22 @@ func TestCharts(t *testing.T) {
 		if c.Title == "" || c.Unit == "" || strings.Contains(c.Title+c.Unit, "|") {
 			t.Errorf("chart %s: title = %q, unit = %q; want both set and without |", c.Name, c.Title, c.Unit)
 		}
+	}
+}
+
+func TestReleaseLeavesAGap(t *testing.T) {
+	now := time.Now()
+	h := newHistory(now)
+	for _, step := range []struct{ service, disk bool }{{true, true}, {false, true}, {false, false}, {true, true}} {
+		var s Snapshot
+		s.Need("service", step.service, "", "")
+		s.Need("disk", step.disk, "", "")
+		s.MarkPaused("service")
+		h.add(now, s.common())
+		now = now.Add(fineStep)
+	}
+	past, _ := h.past(new(Snapshot), "hour", now)
+	if got, want := fmt.Sprint(past.Charts[0].Lines[0].Points), "[1 NaN 0]"; got != want {
+		t.Errorf("readiness before a release, during it, and with a fault = %s, want %s", got, want)
 	}
 }

@@ -20,6 +20,7 @@ type sample struct {
 	value  float64
 	labels []string
 	site   string // see JoinSite
+	paused bool   // see MeasureUp
 }
 
 // A Number is the value of a metric.
@@ -71,7 +72,7 @@ func MeasureSeconds(s *Snapshot, metric string, d time.Duration, labels ...strin
 func (s *Snapshot) common() []sample {
 	var c Snapshot
 	Measure(&c, "onelease_node_info", 1, s.Role, s.Name)
-	MeasureIf(&c, "onelease_ready", s.Ready())
+	c.samples = append(c.samples, s.readiness())
 	for _, check := range s.Checks {
 		MeasureIf(&c, "onelease_check_ok", check.OK, check.Name)
 	}

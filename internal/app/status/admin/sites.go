@@ -16,9 +16,7 @@ func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 	s.RoundTrips.Add(part.RoundTrips)
 	samples := part.samples
 	if name != "" {
-		var ready Snapshot
-		MeasureIf(&ready, "onelease_ready", part.Ready())
-		samples = append(ready.samples, samples...)
+		samples = append([]sample{part.readiness()}, samples...)
 	}
 	for _, m := range samples {
 		m.site = name

@@ -37,6 +37,8 @@ type Check struct {
 	OK   bool   `json:"ok"`
 	// Advisory means that the node is ready even if the check fails.
 	Advisory bool `json:"advisory"`
+	// Paused means that the check fails only because a release is in progress.
+	Paused bool `json:"paused,omitempty"`
 	// Text describes the result. If the check failed, it includes a suggested fix where one is
 	// known.
 	Text string `json:"text"`

@@ -2,6 +2,7 @@ package backendstatus
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 // Check adds the checks of whether a backend reaches its visitors and can sign, and on Onelease
@@ -27,6 +29,9 @@ func check(s *admin.Snapshot, parts onelease.Status, noun string) {
 		checkOwner(s, own, noun)
 		if own.StandsBy && own.LeaderErr == nil && parts.Leader != nil {
 			s.NeedReachable(parts.Leader.GetUnreachable())
+		}
+		if parts.Leader.GetPaused() {
+			s.MarkPaused("reachable")
 		}
 		MeasureOwn(s, own)
 	} else {
@@ -53,6 +58,9 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus, noun string) {
 			unfit = leaderProblem(own.LeaderErr)
 		}
 		s.Need("takeover", own.Unfit == nil, this+" could take over", this+" could not take over: "+unfit)
+		if errors.Is(own.Unfit, healthcheck.ErrPaused) {
+			s.MarkPaused("takeover")
+		}
 		return
 	}
 	s.Advise("owner", own.LeaderErr == nil, this+" owns the Destination", "no leader confirms that "+this+" is still the owner: "+leaderProblem(own.LeaderErr))

@@ -14,16 +14,17 @@ import (
 type ClusterBackend struct {
 	Name   string `json:"name"`
 	Owner  bool   `json:"owner"`
-	Weight uint32 `json:"weight"` // its share of new visitors; 0 if it does not share them
-	State  string `json:"state"`  // up, standby, stopping, unhealthy or down
-	Error  string `json:"error"`  // why it is unhealthy or down
+	Weight uint32 `json:"weight"`           // its share of new visitors; 0 if it does not share them
+	State  string `json:"state"`            // up, standby, stopping, unhealthy or down
+	Error  string `json:"error"`            // why it is unhealthy or down
+	Paused bool   `json:"paused,omitempty"` // it is unhealthy only because of a release
 }
 
 // Works reports whether the backend serves or is a standby.
 func (b ClusterBackend) Works() bool { return b.State == "up" || b.State == "standby" }
 
 func backendsOf(s *controlpb.Status) []ClusterBackend {
-	all := []ClusterBackend{}
+	all, paused := []ClusterBackend{}, roster.PausedBackends(s)
 	for _, b := range s.GetBackends() {
 		health := b.GetHealth()
 		v := ClusterBackend{Name: b.GetName(), Owner: b.GetName() == s.GetOwner(), Weight: b.GetWeight(), State: "up", Error: roster.BackendProblem(s, b)}
@@ -33,7 +34,7 @@ func backendsOf(s *controlpb.Status) []ClusterBackend {
 		case health.GetStopping():
 			v.State, v.Error = "stopping", ""
 		case v.Error != "":
-			v.State = "unhealthy"
+			v.State, v.Paused = "unhealthy", slices.Contains(paused, v.Name)
 		case !b.GetServing() && !v.Owner:
 			v.State = "standby"
 		}
@@ -69,11 +70,14 @@ func checkBackends(snap *admin.Snapshot, s *controlpb.Status) {
 	}
 	text := fmt.Sprintf("%d of %d up", len(all)-len(problems), len(all))
 	snap.Advise("backends", len(problems) == 0, text, text+"; "+strings.Join(problems, "; "))
+	if !slices.ContainsFunc(all, func(b ClusterBackend) bool { return !b.Works() && !b.Paused }) {
+		snap.MarkPaused("backends")
+	}
 }
 
 func measureBackends(snap *admin.Snapshot, s *controlpb.Status) {
 	for _, b := range backendsOf(s) {
-		admin.MeasureIf(snap, "onelease_balancer_backend_up", b.Works(), b.Name)
+		admin.MeasureUp(snap, "onelease_balancer_backend_up", b.Works(), b.Paused, b.Name)
 		admin.MeasureIf(snap, "onelease_balancer_backend_owner", b.Owner, b.Name)
 	}
 }

@@ -126,7 +126,7 @@ func measureLeader(snap *admin.Snapshot, s *controlpb.Status, added []cluster.De
 	// Destination also fire for added ones.
 	unreachable := slices.ContainsFunc(added, func(d cluster.DestinationStatus) bool { return d.Working.GetUnreachable() != "" })
 	admin.Measure(snap, "onelease_balancer_publishes_total", s.GetPublishes())
-	admin.MeasureIf(snap, "onelease_balancer_reachable", s.GetUnreachable() == "" && !unreachable)
+	admin.MeasureUp(snap, "onelease_balancer_reachable", s.GetUnreachable() == "" && !unreachable, s.GetPaused() && !unreachable)
 	admin.MeasureIf(snap, "onelease_balancer_own_routers", s.GetOwnRouters())
 	if ms := s.GetRefugeUntilMs(); ms != 0 {
 		admin.MeasureTime(snap, "onelease_balancer_refuge_until_timestamp_seconds", time.UnixMilli(ms))
@@ -188,7 +188,7 @@ const (
 // advisory, since none is about the leader itself.
 func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
 	reachable := admin.Reachable(s.GetUnreachable())
-	reachable.Advisory = true
+	reachable.Advisory, reachable.Paused = true, s.GetPaused() && !reachable.OK
 	snap := admin.Snapshot{Checks: []admin.Check{reachable}}
 	checkChoice(&snap, s)
 	checkBackends(&snap, s)

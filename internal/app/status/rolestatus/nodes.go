@@ -121,6 +121,9 @@ func checkMachines(snap *admin.Snapshot, o *Overview) {
 	}
 	text := fmt.Sprintf("%d of %d up", up, len(o.Machines))
 	snap.Advise("machines", len(problems) == 0, text, text+"; "+strings.Join(problems, "; "))
+	if !slices.ContainsFunc(o.Machines, func(m Machine) bool { return m.State != StateUp && !m.Paused }) {
+		snap.MarkPaused("machines")
+	}
 }
 
 // checkSites checks that the machines that serve sites from a file all serve the same ones. Only
@@ -180,6 +183,9 @@ func checkDestinations(snap *admin.Snapshot, o *Overview) {
 	}
 	text := fmt.Sprintf("%d of %d can serve new visitors", len(served)-len(problems), len(served))
 	snap.Advise("destinations", len(problems) == 0, text, text+"; "+strings.Join(problems, "; "))
+	if !slices.ContainsFunc(served, func(d DestinationOverview) bool { return d.State == StateDown && !d.Paused }) {
+		snap.MarkPaused("destinations")
+	}
 }
 
 func measureCluster(snap *admin.Snapshot, o *Overview) {
@@ -187,7 +193,7 @@ func measureCluster(snap *admin.Snapshot, o *Overview) {
 	admin.Measure(snap, "onelease_cluster_voters", o.Voters)
 	for _, d := range o.Destinations {
 		if d.State == StateUp || d.State == StateDown {
-			admin.MeasureIf(snap, "onelease_cluster_destination_up", d.State == StateUp, d.Name)
+			admin.MeasureUp(snap, "onelease_cluster_destination_up", d.State == StateUp, d.Paused, d.Name)
 		}
 		if d.Expires != nil {
 			admin.MeasureTime(snap, "onelease_cluster_destination_expires_timestamp_seconds", *d.Expires, d.Name)

@@ -153,3 +153,46 @@ func TestOnlyUnconfiguredSitesAreRetired(t *testing.T) {
 	list.Nodes = append(list.Nodes, &nodepb.Node{Role: "backend", Name: "a", Destination: "wiki", State: nodepb.Node_STATE_DOWN})
 	expect(StateDown, 0)
 }
+
+func TestToleranceNamesDependentSites(t *testing.T) {
+	const general = "2 more failures: 5 of 5 voters are up"
+	for listed, want := range map[string]string{
+		"":           general,
+		"a b c":      general,
+		"b":          general + "; site main depends on b",
+		"a b":        general + "; site main depends on a or b",
+		"b e":        general + "; site main depends on b",
+		"b stranger": general + "; site main depends on b",
+		"e":          general + "; site main depends on e",
+	} {
+		list, nodes := machines("a", "b", "c", "d", "e")
+		nodes["backend e"].Problem = "its service has failed"
+		list.Destinations[0].Site, list.Destinations[0].OneAtATime = "main", strings.Fields(listed)
+		o := AddCluster(&admin.Snapshot{}, list, now)
+		if got := o.Tolerance(); got != want || o.CheckReboot() != nil {
+			t.Errorf("one-at-a-time = %q: tolerance = %q, CheckReboot = %v; want %q and nil", listed, got, o.CheckReboot(), want)
+		}
+	}
+}
+
+func TestToleranceOfANewCluster(t *testing.T) {
+	list, _ := machines("a", "b", "c")
+	list.Destinations[0].LeaseHistory = &nodepb.LeaseHistory{FragileUntil: now.Unix() + 500}
+	const want = "1 more failure: 3 of 3 voters are up; wait 9 minutes before a planned reboot"
+	if o := AddCluster(&admin.Snapshot{}, list, now); o.Tolerance() != want || o.CheckReboot() == nil {
+		t.Errorf("tolerance = %q, CheckReboot = %v; want %q and an error", o.Tolerance(), o.CheckReboot(), want)
+	}
+}
+
+func TestReleaseExcusesNoOtherFault(t *testing.T) {
+	for faulty, want := range map[string]bool{"backend b": true, "frontend b": false, "balancer b": false, "backend c": false} {
+		list, nodes := machines("a", "b", "c")
+		list.Destinations[0].PausedBackends = []string{"b"}
+		nodes["backend b"].Problem, nodes[faulty].Problem = "a problem", "a problem"
+		var snap admin.Snapshot
+		AddCluster(&snap, list, now)
+		if got := slices.ContainsFunc(snap.Checks, func(c admin.Check) bool { return c.Paused }); got != want {
+			t.Errorf("with a problem of %s, a check is marked as paused = %t, want %t", faulty, got, want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/internal/lib/quantity"
 )
 
 // An Overview is a cluster's node list, in its JSON form.
@@ -20,7 +22,8 @@ type Overview struct {
 	CutOff bool `json:"cut_off,omitempty"`
 	Voters int  `json:"voters"`
 	// Tolerates is how many more machines may fail, whichever they are, before a Destination is
-	// lost. It is null if the state of the other machines is unknown. Limit names the scarcest
+	// lost, except for those with DependsOn.
+	// It is null if the state of the other machines is unknown. Limit names the scarcest
 	// resource, as in "2 of 3 voters are up".
 	Tolerates    *int                  `json:"tolerates"`
 	Limit        string                `json:"limit"`
@@ -33,6 +36,8 @@ type Overview struct {
 
 	// lacksHistory means that the leader runs a release that does not know which LeaseSets idle visitors hold.
 	lacksHistory bool
+	// at is when the Overview was made. It is zero in a decoded one.
+	at time.Time
 }
 
 // The states of machines, nodes and Destinations. Only a machine can be degraded, and only a Destination retired.
@@ -55,6 +60,7 @@ type Machine struct {
 	Revision    uint64        `json:"revision,omitempty"` // of "onelease apply"; 0 if it serves none, or that is unknown
 	LastContact *time.Time    `json:"last_contact"`       // null unless it is down, and the time is known
 	Problems    []string      `json:"problems"`           // why it is degraded
+	Paused      bool          `json:"paused,omitempty"`   // it is degraded only because of a release
 	Nodes       []MachineNode `json:"nodes"`
 }
 
@@ -76,13 +82,16 @@ type DestinationOverview struct {
 	Site        string `json:"site,omitempty"` // its name in the machines' files, if that differs
 	Address     string `json:"address"`        // b32
 	State       string `json:"state"`
-	Unreachable string `json:"unreachable"` // why it is down
+	Unreachable string `json:"unreachable"`      // why it is down
+	Paused      bool   `json:"paused,omitempty"` // it is down only because of a release
 	Owner       string `json:"owner"`
 	Leases      uint32 `json:"leases"`
 	Backends    int    `json:"backends"`
 	BackendsUp  int    `json:"backends_up"`
 	// Expires is when it becomes unreachable unless a leader signs again; null if unknown.
 	Expires *time.Time `json:"expires"`
+	// DependsOn are the machines that can serve it, if there is only one, or Overview.Tolerates would allow all to fail.
+	DependsOn []string `json:"depends_on,omitempty"`
 }
 
 // A nodeList answers questions about a cluster's nodes.
@@ -146,8 +155,24 @@ func works(n *nodepb.Node) bool {
 	return isUp(n) && n.GetProblem() == ""
 }
 
+// isPaused reports whether a node is a backend that would work but for a release.
+func (l nodeList) isPaused(n *nodepb.Node) bool {
+	if !isUp(n) || slices.Contains(l.GetDrained(), n.GetName()) {
+		return false
+	}
+	return slices.ContainsFunc(l.GetDestinations(), func(d *nodepb.Destination) bool {
+		return d.GetName() == n.GetDestination() && slices.Contains(d.GetPausedBackends(), n.GetName())
+	})
+}
+
+// hasFault reports whether a node has a problem other than a release.
+func (l nodeList) hasFault(n *nodepb.Node) bool {
+	isWell := works(n) && n.GetProblem() == ""
+	return !isWell && !l.isPaused(n)
+}
+
 func (l nodeList) overview(now time.Time) *Overview {
-	o := &Overview{Leader: l.GetLeader(), CutOff: l.GetDistantLeader() != "", Voters: len(l.machinesWith((*nodepb.Node).GetVoter)), Machines: []Machine{}}
+	o := &Overview{Leader: l.GetLeader(), CutOff: l.GetDistantLeader() != "", Voters: len(l.machinesWith((*nodepb.Node).GetVoter)), Machines: []Machine{}, at: now}
 	byMachine := map[string][]*nodepb.Node{}
 	for _, n := range l.GetNodes() {
 		byMachine[l.machineOf(n)] = append(byMachine[l.machineOf(n)], n)
@@ -160,6 +185,9 @@ func (l nodeList) overview(now time.Time) *Overview {
 	}
 	if l.hasStates() {
 		tolerates, limit := l.tolerance(o.Voters)
+		for i, d := range l.GetDestinations() {
+			o.Destinations[i].DependsOn = l.dependsOn(d, tolerates)
+		}
 		if until := l.fragileUntil(); tolerates > 0 && until.After(now) {
 			o.RebootAfter, o.ToleratesLater = &until, tolerates
 			tolerates = 0
@@ -198,6 +226,7 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 	case slices.ContainsFunc(nodes, isUp):
 		if len(m.Problems) > 0 {
 			m.State = StateDegraded
+			m.Paused = slices.ContainsFunc(nodes, l.isPaused) && !slices.ContainsFunc(nodes, l.hasFault)
 		}
 	case slices.ContainsFunc(nodes, isDown):
 		m.State, m.LastContact, m.Problems = StateDown, timeOfMS(lastContact), []string{}
@@ -273,7 +302,7 @@ func (l nodeList) rolesText(nodes []*nodepb.Node) string {
 	}
 	for _, role := range []string{string(pki.Frontend), string(pki.Backend)} {
 		if counts[role] > 0 {
-			parts = append(parts, strings.TrimPrefix(counted(counts[role], role), "1 "))
+			parts = append(parts, strings.TrimPrefix(quantity.Of(counts[role], role), "1 "))
 		}
 	}
 	return strings.Join(parts, ", ")
@@ -296,7 +325,7 @@ func (l nodeList) destination(d *nodepb.Destination, now time.Time) DestinationO
 	case l.retired[d.GetName()]:
 		v.State, v.Unreachable, v.Expires = StateRetired, "", nil
 	case v.Unreachable != "":
-		v.State = StateDown
+		v.State, v.Paused = StateDown, d.GetPaused()
 	case l.GetDistantLeader() != "":
 		v.State, v.Expires = StateUnknown, nil // this copy of the state is outdated
 	case l.GetLeader() == "" && v.Expires != nil && !now.Before(*v.Expires):
@@ -322,7 +351,7 @@ func (o *Overview) MarkSelf(name string) {
 // tolerance returns Overview.Tolerates and Overview.Limit.
 func (l nodeList) tolerance(voters int) (tolerates int, limit string) {
 	up := l.writingVoters()
-	tolerates, limit = up-(voters/2+1), fmt.Sprintf("%d of %s %s up", up, counted(voters, "voter"), plural(up, "is", "are"))
+	tolerates, limit = up-(voters/2+1), fmt.Sprintf("%d of %s %s up", up, quantity.Of(voters, "voter"), plural(up, "is", "are"))
 	if slices.ContainsFunc(l.balancers, (*nodepb.Node).GetCannotWrite) {
 		limit += " and can write"
 	}
@@ -334,7 +363,7 @@ func (l nodeList) tolerance(voters int) (tolerates int, limit string) {
 	}
 	needOne := func(what string, match func(*nodepb.Node) bool) {
 		if count := len(l.machinesWith(func(n *nodepb.Node) bool { return works(n) && match(n) })); count-1 < tolerates {
-			tolerates, limit = count-1, fmt.Sprintf("%s %s %s", counted(count, "machine"), plural(count, "has", "have"), what)
+			tolerates, limit = count-1, fmt.Sprintf("%s %s %s", quantity.Of(count, "machine"), plural(count, "has", "have"), what)
 		}
 	}
 	needOne("an unlocked voter", (*nodepb.Node).GetVoter)
@@ -378,22 +407,31 @@ func (l nodeList) isWitness(n *nodepb.Node) bool {
 // isLockedOut reports whether a balancer lacks keys that it should have.
 func (l nodeList) isLockedOut(n *nodepb.Node) bool { return n.GetLocked() && !l.isWitness(n) }
 
-// Tolerance describes o.Tolerates, as in "1 more failure: 3 of 3 voters are up". It returns "" if
-// that is unknown.
+// Tolerance describes what the cluster tolerates, as in "1 more failure: 3 of 3 voters are up", followed by the
+// exceptions. It returns "" if that is unknown.
 func (o *Overview) Tolerance() string {
-	switch {
-	case o == nil || o.Tolerates == nil:
+	if o == nil || o.Tolerates == nil {
 		return ""
-	case o.RebootAfter != nil:
-		return fmt.Sprintf("no reboot until %s, when idle visitors' older LeaseSets have expired; then %s: %s",
-			o.RebootAfter.UTC().Format("15:04:05Z"), counted(o.ToleratesLater, "more failure"), o.Limit)
-	case *o.Tolerates == 0:
-		return "no further failure: " + o.Limit
 	}
-	return counted(*o.Tolerates, "more failure") + ": " + o.Limit
+	text := "no further failure: " + o.Limit
+	if n := max(*o.Tolerates, o.ToleratesLater); n > 0 {
+		text = quantity.Of(n, "more failure") + ": " + o.Limit
+	}
+	if dependencies := o.Dependencies(); dependencies != "" {
+		text += "; " + dependencies
+	}
+	if o.RebootAfter != nil {
+		text += "; " + o.rebootAdvice()
+	}
+	return text
 }
 
-func counted(n int, noun string) string { return fmt.Sprintf("%d %s", n, plural(n, noun, noun+"s")) }
+// rebootAdvice describes o.RebootAfter.
+func (o *Overview) rebootAdvice() string {
+	left := o.RebootAfter.Sub(cmp.Or(o.at, time.Now()))
+	minutes := max(1, int(math.Ceil(left.Minutes())))
+	return "wait " + quantity.Of(minutes, "minute") + " before a planned reboot"
+}
 
 func plural(n int, one, other string) string {
 	if n == 1 {

@@ -21,6 +21,8 @@ func (o *Overview) CheckReboot() error {
 		return errors.New("no leader responds")
 	case len(o.Machines) < 3:
 		return fmt.Errorf("%w; this one tolerates %s", ErrNeverTolerates, o.Tolerance())
+	case o.RebootAfter != nil:
+		return errors.New("idle visitors may still hold older LeaseSets: " + o.rebootAdvice())
 	case *o.Tolerates == 0:
 		return errors.New("the cluster tolerates " + o.Tolerance())
 	}

@@ -1,12 +1,13 @@
 // Events: changes of the last day as the history tells them, and more exactly those that the
 // page sees itself.
 import { counted } from "./dom.js";
+import { isPaused, servicesOf } from "./report.js";
 
 const same = 25_000; // ms that two reports of one event may be apart
 const seen = []; // by the page itself
 const most = 200; // of these
 let before = null; // routers of the last answer, and whether they were up
-let ready = null; // whether the node was
+let ready = null; // whether the node was, or was only paused
 
 const down = (who, at) => ({ at, what: "down", who, text: `${who} went down`, kind: "bad" });
 const unready = (at) => ({ at, what: "unready", text: "Not ready", kind: "bad" });
@@ -20,17 +21,23 @@ export function watch(report, routers) {
     if (!r.up && was !== false && (r.since || was)) seen.push(down(r.name, r.since ? new Date(r.since).getTime() : at));
     if (r.up && was === false) seen.push(back(r.name, at));
   }
-  if (!report.ready && ready !== false) seen.push(unready(new Date(report.not_ready_since).getTime()));
+  const hasFailed = !report.ready && !isPaused(report);
+  if (hasFailed && ready !== false) seen.push(unready(new Date(report.not_ready_since).getTime()));
   seen.splice(0, seen.length - most);
   before = new Map(routers.map((r) => [r.name, r.up]));
-  ready = report.ready;
+  ready = !hasFailed;
 }
 
-// ends are the processes of services that ended.
-function ends({ role, status }) {
-  const services = (role === "up" ? status.backend : status).services ?? [];
-  return services.filter((s) => s.last_exit).map((s) => (
+// ends are the processes of services that exited without being asked to.
+function ends(report) {
+  return servicesOf(report).filter((s) => s.last_exit && !s.last_exit.planned).map((s) => (
     { at: new Date(s.last_exit.at).getTime(), what: "exit", who: s.name, text: `${s.name} exited: ${s.last_exit.reason}`, kind: s.last_exit.reason === "exit status 0" ? "" : "bad" }));
+}
+
+// deployment is the event of a revision that has come into force, or was reverted.
+function deployment({ at, revision, reverted }) {
+  const who = revision ? `Revision ${revision}` : "The local configuration";
+  return { at: new Date(at).getTime(), what: "revision", who, text: `${who} was ${reverted ? "reverted" : "deployed"}`, kind: reverted ? "warn" : "good" };
 }
 
 // changes calls event with each point at which a line becomes 0, or more than 0 again.
@@ -90,6 +97,9 @@ function told(past, name) {
         case "netdb":
           changes(line, time, (is, at) => add(at, is ? "found" : "unfound", is ? "Found in the netDB again" : "No longer found in the netDB", is ? "good" : "bad"));
           break;
+        case "releases":
+          line.points.forEach((n, i) => n > 0 && add(time(i - 1), "release", `Plugin ${who} was released`, "good", who));
+          break;
         case "failovers":
           line.points.forEach((n, i) => n > 0 && add(time(i), "leader", "The leader changed"));
           break;
@@ -106,7 +116,7 @@ const alike = (a, b) => a.what === b.what && (a.who === b.who || !a.who || !b.wh
 // eventsOf has all events, the newest first. Of those that are the same the most exact one stays: the
 // page's own, then that of the hour, then that of the day, whose points are long.
 export function eventsOf(report, { hour, day }) {
-  const all = [...seen, ...ends(report)];
+  const all = [...seen, ...ends(report), ...(report.deployments ?? []).map(deployment)];
   for (const e of hour ? told(hour, report.name) : []) if (!all.some((other) => alike(e, other))) all.push(e);
   const begins = hour ? new Date(hour.at) - hour.points * hour.step_seconds * 1000 : 0;
   for (const e of day ? told(day, report.name) : []) if (e.at < begins) all.push(e);

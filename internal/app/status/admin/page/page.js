@@ -3,7 +3,7 @@
 import { drawCharts, latest } from "./charts.js";
 import { ago, byId, clock, counted, left, make, setClock, show, span } from "./dom.js";
 import { eventsOf, watch } from "./events.js";
-import { addressOf, clusterOf, figuresOf, routersOf, titleOf, unexplained, verdictOf } from "./report.js";
+import { addressOf, clusterOf, figuresOf, isPaused, routersOf, servicesOf, siteName, titleOf, unexplained, verdictOf } from "./report.js";
 
 const every = 1000; // ms between questions
 const timeout = 7000; // ms that an answer may take: a node that is stuck says so after 5 s
@@ -59,7 +59,8 @@ const columns = [
 
 const backendColumns = [
   ["Backend", (b) => make("div", {}, make("b", {}, b.name), make("span", { class: "soft" }, b.owner ? "owner" : ""))],
-  ["State", ({ state, error }) => {
+  ["State", ({ state, error, paused }) => {
+    if (paused) return stateCell("paused", "", [error]);
     const kind = { up: "good", standby: "good", stopping: "warn" }[state] ?? "bad";
     return make("div", {}, make("span", { class: `mark-${kind} ${kind}` }, state), make("span", { class: "soft" }, error));
   }],
@@ -81,7 +82,7 @@ function drawRouters(report, routers) {
   show(byId("backend-table"), ...(backends.length ? [table(backends, backendColumns)] : []));
 }
 
-const stateKinds = { up: "good", degraded: "warn", down: "bad", unknown: "" };
+const stateKinds = { up: "good", degraded: "warn", paused: "warn", unhealthy: "bad", down: "bad", unknown: "" };
 
 // stateCell is a state with its mark, and below it the reasons.
 const stateCell = (state, suffix, reasons) => make("div", {},
@@ -89,7 +90,7 @@ const stateCell = (state, suffix, reasons) => make("div", {},
 
 const machineColumns = [
   ["Machine", (m) => make("div", {}, make("b", {}, m.name), make("span", { class: "soft" }, m.self ? `this machine; ${m.roles}` : m.roles))],
-  ["State", (m) => stateCell(m.state, m.last_contact ? ` for ${span(ago(m.last_contact))}` : "", m.problems)],
+  ["State", (m) => stateCell(m.paused ? "paused" : m.state, m.last_contact ? ` for ${span(ago(m.last_contact))}` : "", m.problems)],
   ["Address", (m) => m.address || "–"],
   ["Version", (m) => m.version || "–"],
   ["Revision", (m) => String(m.revision ?? "–"), (m) => m.revision],
@@ -97,8 +98,8 @@ const machineColumns = [
 
 // Without a leader only the time that a Destination has left is known.
 const destinationColumns = (known) => [
-  ["Destination", (d) => make("div", {}, make("b", {}, d.site ?? d.name), make("a", { class: "soft", href: `http://${d.address}/`, rel: "noreferrer" }, `${d.address.slice(0, 8)}….b32.i2p`))],
-  ["State", (d) => stateCell(d.state, "", d.unreachable ? [d.unreachable] : [])],
+  ["Destination", (d) => make("div", {}, make("b", {}, siteName(d)), make("a", { class: "soft", href: `http://${d.address}/`, rel: "noreferrer" }, `${d.address.slice(0, 8)}….b32.i2p`))],
+  ["State", (d) => stateCell(d.paused ? "paused" : d.state, "", d.unreachable ? [d.unreachable] : [])],
   ["Backends up", (d) => `${d.backends_up} of ${d.backends}`, () => known],
   ["Owner", (d) => d.owner || "–", (d) => d.owner],
   ["LeaseSet", (d) => !d.expires ? "–" : left(d.expires) > 0 ? `${span(left(d.expires))} left` : "expired"],
@@ -110,15 +111,39 @@ function drawCluster(overview) {
   show(byId("destination-table"), ...(overview ? [table(overview.destinations, destinationColumns(overview.tolerates !== null))] : []));
 }
 
+// runningOf is the process of a plugin that gets its new visitors.
+const runningOf = (plugin) => plugin.instances.find((i) => i.state === "running");
+
+function pluginState(plugin) {
+  const reasons = plugin.error ? [plugin.error] : [], running = runningOf(plugin);
+  if (plugin.paused) return stateCell("paused", "", reasons);
+  if (!running) return stateCell("down", "", reasons);
+  return plugin.error ? stateCell("unhealthy", "", reasons) : stateCell("up", ` for ${span(ago(running.since))}`, []);
+}
+
+const pluginColumns = [
+  ["Plugin", (p) => make("b", {}, p.name)],
+  ["State", pluginState],
+  ["Version", (p) => runningOf(p)?.version || runningOf(p)?.sha256.slice(0, 8) || "–"],
+  ["Releases", (p) => String(p.reloads)],
+  ["Restarts", (p) => String(p.restarts)],
+];
+
+function drawPlugins(report) {
+  const plugins = servicesOf(report).filter((s) => s.kind !== "builtin");
+  byId("plugins").hidden = !plugins.length;
+  show(byId("plugin-table"), ...(plugins.length ? [table(plugins, pluginColumns)] : []));
+}
+
 const siteColumns = [
   ["Site", (s) => s.name === site.name ? make("b", {}, s.name) : make("a", { href: `?site=${s.name}` }, s.name)],
-  ["State", (s) => make("span", { class: s.ready ? "mark-good good" : "mark-bad bad" }, s.ready ? "serving" : "not serving")],
+  ["State", (s) => s.paused ? stateCell("paused", "", []) : make("span", { class: s.ready ? "mark-good good" : "mark-bad bad" }, s.ready ? "serving" : "not serving")],
   ["Visitors", (s) => String(s.backend.remotes)],
   ["Address", (s) => make("code", {}, s.destination)],
 ];
 
 // These checks of a process are about its cluster, and so concern each of its sites.
-const clusterChecks = ["majority", "balancers", "locked", "voters", "preset", "machines", "sites", "settings", "destinations", "tolerance"];
+const clusterChecks = ["majority", "balancers", "locked", "voters", "preset", "machines", "sites", "settings", "destinations", "tolerance", "revision"];
 
 // chooseSite lists the sites of a process that has several, and narrows the report to one: that in the
 // page's address, or else one that is not ready, or else the first.
@@ -126,9 +151,14 @@ function chooseSite(report) {
   const sites = report.role === "up" && report.status.sites || [];
   const wanted = new URLSearchParams(location.search).get("site") ?? site?.name;
   site = sites.find((s) => s.name === wanted) ?? sites.find((s) => !s.ready) ?? sites[0];
+  const rows = sites.map((s) => ({ ...s, paused: isPaused(narrow(report, s)) }));
   byId("sites").hidden = !site;
-  show(byId("site-table"), ...(site ? [table(sites, siteColumns)] : []));
-  if (!site) return report;
+  show(byId("site-table"), ...(site ? [table(rows, siteColumns)] : []));
+  return site ? narrow(report, site) : report;
+}
+
+// narrow is the part of a process's report that concerns one of its sites.
+function narrow(report, site) {
   const ofCluster = (c) => report.status.overview && clusterChecks.includes(c.name);
   const prefix = site.main ? "" : site.name + "/";
   const checks = report.checks.filter((c) => prefix ? c.name.startsWith(prefix) || ofCluster(c) : !c.name.includes("/")).map((c) => ({ ...c, name: ofCluster(c) ? c.name : c.name.slice(prefix.length) }));
@@ -144,7 +174,7 @@ function drawEvents(events) {
 }
 
 const check = (c) => {
-  const [kind, word] = c.ok ? ["good", "ok"] : c.advisory ? ["warn", "warning"] : ["bad", "not ready"];
+  const [kind, word] = c.ok ? ["good", "ok"] : c.paused ? ["warn", "release"] : c.advisory ? ["warn", "warning"] : ["bad", "not ready"];
   return make("li", {}, make("span", { class: `mark-${kind}` }, make("b", {}, c.name), ` ${word}: ${c.text}`), ...(c.since ? [make("span", { class: "soft" }, ` since ${clock(c.since)}`)] : []));
 };
 
@@ -183,7 +213,7 @@ function verdict({ text, kind, since, why }) {
 }
 
 function draw(whole) {
-  const report = { ...chooseSite(whole), overview: whole.status.overview };
+  const report = { ...chooseSite(whole), overview: whole.status.overview, deployments: whole.status.deployments };
   setClock(report.at);
   const routers = routersOf(report), state = verdictOf(report, routers), title = titleOf(report), address = addressOf(report);
   watch(report, routers);
@@ -199,6 +229,7 @@ function draw(whole) {
   show(byId("figures"), ...[...figuresOf(report, routers, traffic()), eventFigure(events)].map(figure));
   drawCluster(report.overview);
   drawRouters(report, routers);
+  drawPlugins(report);
   drawEvents(events);
   drawDetails(report, routers, state.check);
 }
@@ -208,7 +239,7 @@ function askToken() {
   token = "";
   byId("ask").hidden = false;
   byId("report").hidden = true;
-  for (const id of ["title", "age", "figures", "charts", "more-charts", "site-table", "machine-table", "destination-table", "router-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
+  for (const id of ["title", "age", "figures", "charts", "more-charts", "site-table", "machine-table", "destination-table", "router-table", "plugin-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
   show(byId("address"), "Onelease");
   verdict({ text: "Locked", kind: "warn" });
 }
@@ -222,12 +253,20 @@ async function ask(path) {
   return answer.json();
 }
 
+// nameSites replaces the names of Destinations in a history, which are those of the metrics.
+function nameSites(history, overview) {
+  for (const line of history.charts.find((chart) => chart.name === "served")?.lines ?? []) {
+    line.name = siteName(overview?.destinations.find((d) => d.name === line.name) ?? line);
+  }
+}
+
 // lookBack asks for the histories, if it is time.
-async function lookBack() {
+async function lookBack({ overview }) {
   for (const span of ["hour", "day"]) {
     if (Date.now() - asked[span] < again[span]) continue;
     const answer = await ask(`history.json?span=${span}${site && !site.main ? "&site=" + site.name : ""}`);
     if (!answer) return;
+    nameSites(answer, overview);
     [past[span], asked[span]] = [answer, Date.now()];
     if (span === chosen()) drawCharts(answer);
   }
@@ -240,7 +279,7 @@ async function look() {
   answered = clock(report.at);
   show(byId("age"), `as of ${answered}`);
   const first = !past.hour;
-  await lookBack();
+  await lookBack(report.status);
   if (first && past.hour && byId("ask").hidden) draw(report); // with its events
 }
 

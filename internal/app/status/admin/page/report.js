@@ -37,6 +37,15 @@ const namedIn = (list, name) => list?.find((one) => one.name === name) ?? {};
 // clusterOf is the leader's status, if the node has it.
 export const clusterOf = ({ role, status }) => role === "up" ? status.balancer : status.cluster;
 
+// servicesOf has the services of the node's site.
+export const servicesOf = ({ role, status }) => (role === "up" ? status.backend : status).services ?? [];
+
+// siteName is the name by which the operator knows a Destination.
+export const siteName = (destination) => destination.site ?? destination.name;
+
+// isPaused says whether only a release keeps the node from being ready.
+export const isPaused = ({ ready, checks }) => !ready && checks.some((c) => c.paused) && checks.every((c) => c.ok || c.advisory || c.paused);
+
 // routersOf has one row for each router, made of all that the parts of the node say about it.
 export function routersOf({ role, status, name, checks, at, overview }) {
   const leader = clusterOf({ role, status });
@@ -115,9 +124,9 @@ const lostMachines = (overview) => overview?.machines.filter((m) => m.state === 
 // These checks say in other words that a machine is down.
 const ofMachines = (c) => c.advisory && (ofRouters(c) || ["machines", "balancers", "backends"].includes(c.name));
 
-// unexplained are the checks that fail, but for those that a machine or router which is down explains.
+// unexplained are the checks that fail, but for those that a release explains, or a machine or router which is down.
 export function unexplained({ role, checks, overview }, routers) {
-  const down = routers.filter((r) => !r.up), failed = checks.filter((c) => !c.ok);
+  const down = routers.filter((r) => !r.up), failed = checks.filter((c) => !c.ok && !c.paused);
   const ofRouter = (c) => ofRouters(c) || down.some((r) => c.name === `drain ${r.name}`) || role === "frontend" && ["leaseset", "tunnels"].includes(c.name);
   // The check "machines" repeats the more specific ones, and "leader" repeats "majority".
   const repeats = { machines: ["frontends", "backends", "balancers", "locked", "sites"], leader: ["majority"] };
@@ -126,12 +135,15 @@ export function unexplained({ role, checks, overview }, routers) {
 
 // downText says that some of several things are down.
 function downText(down, all, noun) {
-  const names = down.length > 3 ? "" : ": " + down.map((one) => one.name).join(", ");
+  const names = down.length > 3 ? "" : ": " + down.map((one) => one.site ?? one.name).join(", ");
   return `${down.length} of ${counted(all.length, noun)} ${down.length === 1 ? "is" : "are"} down${names}`;
 }
 
 // toleranceText says how many more failures a cluster tolerates.
-const toleranceText = ({ tolerates, limit }) => `The cluster tolerates ${tolerates ? counted(tolerates, "more failure") : "no further failure"}: ${limit}.`;
+function toleranceText({ checks }) {
+  const text = checks.find((c) => c.name === "tolerance")?.text;
+  return text && `${text[0].toUpperCase()}${text.slice(1)}.`;
+}
 
 // problemsOf has what is wrong in a clause each, first what keeps the node from its work.
 function problemsOf(report, routers) {
@@ -141,19 +153,25 @@ function problemsOf(report, routers) {
   if (down.length && (needed || !down.every((r) => lost.some((m) => m.nodes.some((n) => n.name === r.name))))) {
     problems.unshift({ text: report.role === "frontend" ? "its router is down" : downText(down, routers, "router"), needed });
   }
-  if (lost.length) problems.unshift({ text: downText(lost, overview.machines, "machine"), why: toleranceText(overview), needed: false });
+  if (lost.length) problems.unshift({ text: downText(lost, overview.machines, "machine"), why: toleranceText(report), needed: false });
   return problems.sort((a, b) => b.needed - a.needed);
 }
 
 // clusterVerdict is the verdict if a cluster has lost its majority or a Destination.
 function clusterVerdict({ overview, checks }) {
   const failing = (...names) => checks.find((c) => !c.ok && names.includes(c.name));
-  const { destinations } = overview, down = destinations.filter((d) => d.state === "down"), majority = failing("majority");
+  const { destinations } = overview, down = destinations.filter((d) => d.state === "down" && !d.paused), majority = failing("majority");
   if (!down.length && !majority) return null;
   const check = majority ?? failing(down[0] === destinations[0] ? "reachable" : `destination ${down[0].name}`, "destinations");
-  const outage = destinations.length === 1 ? "The site is down" : down.length === 1 ? `Destination ${down[0].name} is down` : downText(down, destinations, "Destination");
+  const outage = destinations.length === 1 ? "The site is down" : down.length === 1 ? `Destination ${siteName(down[0])} is down` : downText(down, destinations, "Destination");
   const text = !majority ? outage : overview.cut_off ? "This machine is cut off from the others" : down.length ? `${outage}, and the cluster has no majority` : "The cluster has no majority";
   return { text, kind: "bad", since: check?.since, why: majority?.text ?? down[0].unreachable, check: check?.name };
+}
+
+// releaseVerdict is the verdict while a release is in progress.
+function releaseVerdict(report) {
+  const paused = report.checks.filter((c) => c.paused), { text, since } = paused.find((c) => !c.advisory) ?? paused[0];
+  return { text: report.ready ? "Serving; a release is in progress" : "Paused for a release", kind: report.ready ? "good" : "warn", since, why: text };
 }
 
 // verdictOf says how the node is in one line: its text, its class and since when, and of the
@@ -162,7 +180,9 @@ export function verdictOf(report, routers) {
   const [first, ...others] = problemsOf(report, routers);
   const { role, status, checks, overview } = report, outage = overview && clusterVerdict(report);
   if (outage) return outage;
-  if (!first && overview && overview.tolerates !== null) return { text: "All is well", kind: "good", why: toleranceText(overview) };
+  const isOnlyReleasing = !first && checks.some((c) => c.paused);
+  if (isPaused(report) || isOnlyReleasing) return releaseVerdict(report);
+  if (!first && overview && overview.tolerates !== null) return { text: "All is well", kind: "good", why: toleranceText(report) };
   if (!first && role === "balancer" && !status.cluster) return { text: "This balancer is healthy", kind: "good", why: `The site's state is shown on the leader, ${status.leader}.` };
   if (!first) return { text: "All is well", kind: "good", why: checks.find((c) => c.name === "owner")?.text };
   const [, works, fails] = roles[report.role] ?? roles.router;
