@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
@@ -82,12 +84,22 @@ const maxSearchDelay = 2 * time.Second
 func (c *controlClient) run(ctx context.Context) {
 	cfg := &c.frontend.cfg.Control
 	var failures quietlog.Repeats
+	var start quietlog.Streak
+	wasAttached := false
+	levelOf := func(err error) slog.Level {
+		mayBeForming := errors.Is(err, dialer.ErrNoLeader) || status.Code(err) == codes.Unavailable
+		if !wasAttached && mayBeForming && !start.Persists(err) {
+			return slog.LevelDebug
+		}
+		return failures.Level()
+	}
 	search := dialer.LeaderSearch{
 		Dialer: dialerFor(cfg), Balancers: cfg.Balancers, Discover: cfg.Discover, MinDelay: minRetryDelay,
-		Failed: func(target string, err error) { c.logFailure(ctx, failures.Level(), target, err) },
+		Failed: func(target string, err error) { c.logFailure(ctx, levelOf(err), target, err) },
 	}
 	search.Run(ctx, func(target string) dialer.Attempt {
 		attached, leader, err := c.attach(ctx, target)
+		wasAttached = wasAttached || attached
 		c.unreachable = ""
 		if leader == "" && !errors.Is(err, dialer.ErrNoLeader) {
 			c.unreachable = target

@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/nodename"
+	"github.com/onelease/onelease/internal/lib/quietlog"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
@@ -164,7 +165,7 @@ func renewAfter(lifetime time.Duration) time.Duration {
 // obtain tries the balancers in turn until one issues a valid delegation. It returns nil if ctx is
 // canceled.
 func (c *Client) obtain(ctx context.Context) (origin *datagram.Origin) {
-	search := dialer.LeaderSearch{Dialer: c.cfg.dialer(), Balancers: c.cfg.Balancers, Discover: c.cfg.Discover, MinDelay: minRetryDelay, Failed: c.recordFailure}
+	search := dialer.LeaderSearch{Dialer: c.cfg.dialer(), Balancers: c.cfg.Balancers, Discover: c.cfg.Discover, MinDelay: minRetryDelay, Failed: c.failureRecorder()}
 	search.Run(ctx, func(balancer string) (a dialer.Attempt) {
 		origin, a.Redirect, a.Err = c.obtainFrom(ctx, balancer)
 		a.Done = origin != nil
@@ -185,14 +186,20 @@ func (c *Client) retryDelayLimit() time.Duration {
 	return maxRetryDelay
 }
 
-// recordFailure records why an attempt failed, and logs the reason if it has changed.
-func (c *Client) recordFailure(balancer string, err error) {
-	c.mu.Lock()
-	changed := c.lastErr == nil || c.lastErr.Error() != err.Error()
-	c.lastErr = err
-	c.mu.Unlock()
-	if changed {
-		c.log.Warn("cannot renew delegation; retrying", "balancer", balancer, "err", err)
+// failureRecorder returns a function that records why an attempt failed. It logs each new reason, except while
+// the cluster may still be forming.
+func (c *Client) failureRecorder() func(balancer string, err error) {
+	var start quietlog.Streak
+	logged := ""
+	return func(balancer string, err error) {
+		c.mu.Lock()
+		c.lastErr = err
+		c.mu.Unlock()
+		isStarting := c.Origin() == nil && !errors.Is(err, ErrDenied) && !start.Persists(err)
+		if !isStarting && err.Error() != logged {
+			logged = err.Error()
+			c.log.Warn("cannot renew delegation; retrying", "balancer", balancer, "err", err)
+		}
 	}
 }
 

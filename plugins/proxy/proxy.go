@@ -202,10 +202,11 @@ func (p *proxy) serve(ctx context.Context, node backend.Node) error {
 	return nil
 }
 
-// logWarnings logs a warning for each setting that weakens the site's protection.
+// logWarnings logs a warning for each setting that weakens the site's protection. The default, which is
+// a server tunnel's too, gets only a note.
 func (p *proxy) logWarnings() {
 	if len(p.Names) == 0 && p.SpoofHost == "" {
-		p.health.log.Warn("visitors can select any .i2p virtual host of the target; to prevent that, set names to this site's names, or to b32")
+		p.health.log.Info("visitors can select any .i2p virtual host of the target; to prevent that, set names to this site's names, or to b32")
 	}
 	if slices.Contains(p.WebHosts, anyWebHost) {
 		p.health.log.Warn("web-hosts allows every public name, so the target's redirects can reveal the machine's; list the hosts instead")
