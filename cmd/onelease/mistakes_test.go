@@ -51,7 +51,7 @@ func TestMistakes(t *testing.T) {
 	}
 	for want, args := range map[string][]string{
 		"apply --dry-run": {"config", "check", "--role", "up", sites},
-		"onelease status": {"plugin", "list", "--dir", empty},
+		"onelease status": {"plugin", "list", "--plugins", empty},
 	} {
 		if r := try(t, "", args...); !strings.Contains(r.stdout+r.stderr, want) {
 			t.Errorf("onelease %q = %+v, want it to name %q", args, r, want)

@@ -29,6 +29,8 @@ type Size struct{ Bytes, Files int64 }
 // A Tree describes the content of a directory.
 type Tree struct {
 	Size
+	// Content is the length of the regular files in bytes, without their holes.
+	Content int64
 	// Links are the paths of its symbolic links.
 	Links []string
 	// IsPinned means that a copy cannot take its place: it has a mount point, or an entry that is reserved or belongs
@@ -74,6 +76,7 @@ func Scan(dir string) (t Tree) {
 		}
 		if !seen[node.id] {
 			t.Bytes += roomFor(info)
+			t.Content += contentOf(info)
 		}
 		if node.isShared {
 			seen[node.id] = true
@@ -285,4 +288,12 @@ func Remove(path string) error {
 		return nil
 	})
 	return os.RemoveAll(path)
+}
+
+// contentOf returns an entry's part of Tree.Content.
+func contentOf(info fs.FileInfo) int64 {
+	if !info.Mode().IsRegular() {
+		return 0
+	}
+	return min(info.Size(), roomFor(info))
 }

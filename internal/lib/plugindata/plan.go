@@ -22,6 +22,8 @@ const reserve = 64 << 20
 type Plan struct {
 	dir Dir
 	dircopy.Size
+	// Content is as in dircopy.Tree.
+	Content int64
 	// Linked are the folders elsewhere that are copied too, because the data links to them. Omitted are such folders
 	// for which there is no room.
 	Linked, Omitted []string
@@ -35,7 +37,7 @@ type Plan struct {
 func (d Dir) Plan(hidden []string) (*Plan, error) {
 	data, _ := filepath.EvalSymlinks(d.Data()) // if it is missing, Restore comes first
 	tree := dircopy.Scan(data)
-	p := &Plan{dir: d, Size: tree.Size, Linked: d.linkedFolders(tree.Links, append(slices.Clone(hidden), data))}
+	p := &Plan{dir: d, Size: tree.Size, Content: tree.Content, Linked: d.linkedFolders(tree.Links, append(slices.Clone(hidden), data))}
 	extra := int64(reserve)
 	if d.has(nextName) {
 		target, _ := os.Readlink(d.path(nextName))
@@ -50,10 +52,12 @@ func (d Dir) Plan(hidden []string) (*Plan, error) {
 		linked := dircopy.Scan(folder)
 		p.Bytes += linked.Bytes
 		p.Files += linked.Files
+		p.Content += linked.Content
 	}
 	err := p.findRoom(p.Bytes + extra)
 	if err != nil && len(p.Linked) > 0 {
-		p.Size, p.Linked, p.Omitted = tree.Size, nil, p.Linked
+		p.Size, p.Content = tree.Size, tree.Content
+		p.Linked, p.Omitted = nil, p.Linked
 		err = p.findRoom(p.Bytes + extra)
 	}
 	return p, err

@@ -100,7 +100,7 @@ func (set *Set) PlanReleases(next []Service) (notes []string, err error) {
 				return nil, fmt.Errorf("service %s: %w", s.Name, err)
 			}
 			const pause = "its visitors wait while its data is copied (%s, %s), and until the new version has passed on all machines"
-			lines = append([]string{fmt.Sprintf(pause, quantity.Of(plan.Files, "file"), quantity.Bytes(plan.Bytes))}, plan.Notes()...)
+			lines = append([]string{fmt.Sprintf(pause, quantity.Of(plan.Files, "file"), quantity.Bytes(plan.Content))}, plan.Notes()...)
 			for _, path := range plan.Expiring() {
 				lines = append(lines, "the release deletes the copy "+path+"; to keep it, first rename it to data.before-NAME")
 			}
