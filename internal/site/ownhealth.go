@@ -36,8 +36,12 @@ const (
 func (c *candidate) health() *controlpb.Health {
 	failed := c.site.Host().Health()
 	list := cmp.Or(c.site.list.Load(), c.site.spec.Cluster)
+	routersErr := c.routersErr()
+	if own, _ := c.current(); own != nil {
+		c.probeErr.Store(&routersErr) // after a handover, the last report holds until the first probe
+	}
 	h := &controlpb.Health{
-		RoutersError: ctlwire.Text(c.routersErr()), ServiceError: ctlwire.Text(failed),
+		RoutersError: ctlwire.Text(routersErr), ServiceError: ctlwire.Text(failed),
 		Stopping: c.site.closing.Load(), TakesPermits: true, Preference: list.OneAtATime,
 		FailoverDelayMs: uint64(list.FailoverDelay.Milliseconds()),
 	}
@@ -107,12 +111,12 @@ func (c *candidate) keepProbing(ctx context.Context) {
 	defer prober.CloseIdle()
 	for last := ""; ctx.Err() == nil; beat.Sleep(ctx, probeInterval) {
 		c.tenure.Candidate.Store(c.site.Leader().GetChoice().GetFailing())
-		err := errNotProbed
-		if own, _ := c.current(); own == nil {
-			last, err = c.probeAny(ctx, &prober, last)
-		} else {
+		if own, _ := c.current(); own != nil {
 			prober.CloseIdle()
+			continue
 		}
+		var err error
+		last, err = c.probeAny(ctx, &prober, last)
 		c.probeErr.Store(&err)
 	}
 }

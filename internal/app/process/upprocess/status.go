@@ -251,6 +251,9 @@ func (p *Process) Watch() *admin.Snapshot {
 	for i, s := range sites {
 		part := s.watch()
 		p.revisions.checkSplitData(part, s)
+		if revisions.Record.Trial.ID != 0 {
+			part.MarkPaused("replication") // a new one-at-a-time applies once the revision is confirmed
+		}
 		dropConsequences(part, overview)
 		for _, c := range shared.Checks {
 			if !c.OK && s.name != "" && (overview == nil || !c.Advisory) { // so that the view of one site shows the problem

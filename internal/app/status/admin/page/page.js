@@ -124,7 +124,8 @@ function pluginState(plugin) {
 const pluginColumns = [
   ["Plugin", (p) => make("b", {}, p.name)],
   ["State", pluginState],
-  ["Version", (p) => runningOf(p)?.version || runningOf(p)?.sha256.slice(0, 8) || "–"],
+  ["Version", (p) => runningOf(p)?.version || "–"],
+  ["SHA-256", (p) => runningOf(p)?.sha256.slice(0, 8) || "–"],
   ["Releases", (p) => String(p.reloads)],
   ["Restarts", (p) => String(p.restarts)],
 ];

@@ -100,6 +100,7 @@ const phrases = {
   voters: "the cluster has only two voters",
   revision: "not all machines serve the same revision", "own-file": "an edit of the machine's file is not in force",
   preset: "the preset does not suit the machines", duplicate: "another program publishes this site",
+  replication: "the data of a plugin is not replicated",
   "returning-visitors": "earlier visitors may not find the site yet",
 };
 
@@ -170,7 +171,7 @@ function clusterVerdict({ overview, checks }) {
 
 // releaseVerdict is the verdict while a release is in progress.
 function releaseVerdict(report) {
-  const paused = report.checks.filter((c) => c.paused), { text, since } = paused.find((c) => !c.advisory) ?? paused[0];
+  const paused = report.checks.filter((c) => c.paused), { text, since } = paused.find((c) => !c.advisory) ?? paused.at(-1);
   return { text: report.ready ? "Serving; a release is in progress" : "Paused for a release", kind: report.ready ? "good" : "warn", since, why: text };
 }
 
