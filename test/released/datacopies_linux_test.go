@@ -35,9 +35,9 @@ func testCopiesOfPluginData(t *testing.T, release, program string) {
 		wantStarts         string
 		wantCopy           string // "" for none
 	}{
-		{"a release without visitors is undone", "plugin-undo", "2", "data.undo", copied + "2\n", ""},
-		{"a release without visitors begins again", "plugin-undo", "3", "data.undo", copied + "3\n", "data.before-"},
-		{"a release that had visitors stays", "plugin-trial", "3", "data.trial", copied + "3\n3\n", "data.before-"},
+		{"no visitors, undone", "plugin-undo", "2", "data.undo", copied + "2\n", ""},
+		{"no visitors, begun again", "plugin-undo", "3", "data.undo", copied + "3\n", "data.before-"},
+		{"had visitors, stays", "plugin-trial", "3", "data.trial", copied + "3\n3\n", "data.before-"},
 		{"an abandoned trial keeps both", "plugin-trial", "2", "data.trial", copied + "3\n2\n", "data.before-"},
 		{"a kept copy stays", "plugin-kept", "2", "data.before-", copied + "3\n2\n2\n", "data.before-"},
 	} {
