@@ -100,9 +100,9 @@ func testInterruptedTrial(t *testing.T, release, program string) {
 		record = testkit.Must(client.Current(t.Context())).Record
 		return record.LastNumber == 5 && record.Trial.ID == 0
 	})
-	hasLongFailure := slices.ContainsFunc(record.Outcomes, func(o rollout.Outcome) bool { return len(o.Failure) >= 1200 })
+	hasLongFailure := slices.ContainsFunc(record.Outcomes, func(o rollout.Outcome) bool { return len(o.Failure) == 1199 })
 	if record.Confirmed.Number != 3 || !hasLongFailure {
-		t.Errorf("record = %+v, want revision 3, and an earlier failure of 1,200 bytes", record)
+		t.Errorf("record = %+v, want revision 3, and an earlier failure that was cut to 1,199 bytes", record)
 	}
 
 	shop := testkit.Must(i2p.ReadKeyFile("testdata/" + release + "up/sites/shop/destination.dat"))
