@@ -64,7 +64,8 @@ func (t *tour) restore(ctx context.Context) (leader *status, err error) {
 
 // instructions returns the addresses and commands. They use a machine that survives the suggested kill.
 func (t *tour) instructions(proxy string, leader *machine) string {
-	other := t.cluster.machines[slices.IndexFunc(t.cluster.machines, func(m *machine) bool { return m != leader })]
+	others := slices.DeleteFunc(t.cluster.running(), func(m *machine) bool { return m == leader })
+	other := others[len(others)-1] // the first has usually just restarted, so its page has no history
 	onelease, dir := t.dir.commandName(), userfile.Quote(other.dir())
 
 	var b strings.Builder
