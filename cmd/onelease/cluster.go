@@ -370,7 +370,7 @@ func restrictOutput(cmd *cobra.Command) {
 }
 
 func checkInvite(cmd *cobra.Command, r *clusterpb.InviteRequest) error {
-	const roleHint = "give --role node for a machine; the other roles are balancer, frontend, backend, guest and operator"
+	const roleHint = "give --role node for a machine, or else balancer, frontend, backend, guest or operator"
 	if err := cmp.Or(needDir(cmd), requireFlag(cmd, "role", roleHint)); err != nil {
 		return err
 	}
