@@ -1,5 +1,5 @@
-// Package programs builds this module's programs for tests, the same way as for a release. All
-// tests and packaging/build.sh use the same compiler flags, so that they share the build cache.
+// Package programs builds this module's programs for tests, with compiler flags that let them share
+// the build cache.
 package programs
 
 import (
@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // Flags are the go command's flags for a release build.
@@ -16,12 +18,23 @@ const Flags = "-trimpath -buildvcs=false -gcflags=all=-dwarf=false"
 // recompiling packages that another test or a release has already built.
 var Env = []string{"CGO_ENABLED=0", "GOFLAGS=" + Flags}
 
+// Environ returns the whole environment for a go command that compiles this module.
+//
+// With the long tests enabled, it is that of a release build. The quick tests keep their own, since
+// "go test" has just compiled the packages in it, and other flags would compile them all again.
+func Environ() []string {
+	if switches.On(switches.Long) {
+		return append(os.Environ(), Env...)
+	}
+	return os.Environ()
+}
+
 // Build builds a main package, such as "cmd/onelease", and returns the path of the program.
 func Build(t testing.TB, pkg string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), filepath.Base(pkg))
-	cmd := exec.Command("go", "build", "-ldflags=-w", "-o", path, "github.com/onelease/onelease/"+pkg)
-	cmd.Env = append(os.Environ(), Env...)
+	cmd := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-w", "-o", path, "github.com/onelease/onelease/"+pkg)
+	cmd.Env = Environ()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", pkg, err, out)
 	}

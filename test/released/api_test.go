@@ -59,8 +59,8 @@ var typeName = regexp.MustCompile(`[\w./-]+\.\w+`)
 // publicPackages returns the packages that programs can import.
 func publicPackages(t *testing.T) (packages []*types.Package) {
 	t.Helper()
-	list := exec.CommandContext(t.Context(), "go", "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}} {{.Name}}", "./...")
-	list.Dir, list.Env, list.Stderr = "../..", append(os.Environ(), programs.Env...), t.Output()
+	list := exec.CommandContext(t.Context(), "go", "list", "-buildvcs=false", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}} {{.Name}}", "./...")
+	list.Dir, list.Env, list.Stderr = "../..", programs.Environ(), t.Output()
 	out, err := list.Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
