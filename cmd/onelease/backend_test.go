@@ -60,7 +60,7 @@ func TestBackend(t *testing.T) {
 	}
 	text := do(t, "backend", "status", "--dir", worker)
 	for _, want := range []string{d.b32, "backend worker, weight 1", "member-1", "up", "site", "2.0", "site last exited"} {
-		if !strings.Contains(text, want) {
+		if !testkit.Mentions(text, want) {
 			t.Errorf("backend status does not contain %q:\n%s", want, text)
 		}
 	}
@@ -137,7 +137,7 @@ settings = { port = 7 }
 	b := d.backend("--config", config, "--drain-limit", "1s")
 	d.wantPage("alone")
 	status := do(t, "backend", "status", "--control", control)
-	if !strings.Contains(status, "echo") || strings.Count(status, "builtin") != 2 || strings.Contains(status, "weight") {
+	if !testkit.Mentions(status, "echo") || strings.Count(status, "builtin") != 2 || testkit.Mentions(status, "weight") {
 		t.Errorf("backend status:\n%s\nwant two built-in services and no weight", status)
 	}
 	fails(t, exitFailed, []string{"built-in", "restart"}, "", "plugin", "reload", "site", "--control", control)

@@ -93,7 +93,7 @@ func TestRestoreBalancer(t *testing.T) {
 	fails(t, exitUsage, []string{"does not open"}, "", "restore", backup, "--dir", s.nodeDir("b1"), "--passphrase-file", secretFile(t, "not the secret of this cluster"))
 	do(t, "restore", backup, "--dir", s.nodeDir("b1"), "--identity-file", s.identity)
 	s.start("b1")
-	if list := do(t, "cluster", "destination", "list", "--dir", s.nodeDir("kept")); !strings.Contains(list, "shop") {
+	if list := do(t, "cluster", "destination", "list", "--dir", s.nodeDir("kept")); !testkit.Mentions(list, "shop") {
 		t.Errorf("Destinations after the restore:\n%s\nwant shop among them", list)
 	}
 	do(t, "cluster", "invite", "--dir", s.nodeDir("kept"), "--role", "backend", "--name", "web", "--destination", "shop") // needs the keys of shop

@@ -277,7 +277,7 @@ func TestFlagsOnTop(t *testing.T) {
 	fails(t, exitUsage, []string{file + ": line 2:", `--dont-publish "maybe"`}, "", "frontend", "--config", file)
 	fails(t, exitUsage, []string{filepath.Join(filepath.Dir(file), "nowhere"), "not the directory of a node"}, "", "frontend", "--config", file, "--dont-publish", "auto")
 	r := try(t, "", "frontend", "--config", file, "--dont-publish", "perhaps")
-	if r.code != exitUsage || strings.Contains(r.stderr, "line") || !strings.Contains(r.stderr, "perhaps") {
+	if r.code != exitUsage || testkit.Mentions(r.stderr, "line") || !strings.Contains(r.stderr, "perhaps") {
 		t.Errorf("frontend = %+v, want a usage error that names the flag's value and no line", r)
 	}
 	fails(t, exitUsage, []string{"line 1", `did you mean "dir"`}, "", "balancer", "--config", secretFile(t, "dirr = \"x\"\n"))

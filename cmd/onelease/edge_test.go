@@ -100,7 +100,7 @@ func awaitStatus(t *testing.T, dir string, texts ...string) (status string) {
 	ct.Await(t, fmt.Sprintf("a status with %q", texts), func() bool {
 		status = try(t, "", "status", "--dir", dir).stdout
 		for _, text := range texts {
-			if !strings.Contains(status, text) {
+			if !testkit.Mentions(status, text) {
 				return false
 			}
 		}
@@ -117,7 +117,7 @@ func TestRouterStatusBehindEdge(t *testing.T) {
 		p.awaitLog("set bandwidth = X")
 		status := awaitStatus(t, dir, "set bandwidth = X", "systemctl start i2pd", limit)
 		for _, text := range []string{"SSU2", "transit", "reachability"} {
-			if strings.Contains(status, text) {
+			if testkit.Mentions(status, text) {
 				t.Errorf("the status mentions %s, which does not apply behind an edge:\n%s", text, status)
 			}
 		}

@@ -33,7 +33,7 @@ func TestFrontendServes(t *testing.T) {
 	if l := status.LeaseSet; l.Routers != 1 || l.Leases == 0 || l.Seq == 0 || l.AgeMS > 150_000 {
 		t.Errorf("LeaseSet = %+v, want a recent one with the leases of 1 router", l)
 	}
-	if text := s.cluster("status"); !strings.Contains(text, " of 1 router, ") || !strings.Contains(text, "member, publisher") || !strings.Contains(text, "up") {
+	if text := s.cluster("status"); !strings.Contains(text, " of 1 router, ") || !strings.Contains(text, "member, publisher") || !testkit.Mentions(text, "up") {
 		t.Errorf("cluster status:\n%s\nwant 1 router that is up, as member and publisher", text)
 	}
 	awaitCommand(t, 1, []string{"no working backend"}, "cluster", "status", "--check", "--dir", s.nodeDir("b1"))

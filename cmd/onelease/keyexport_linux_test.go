@@ -74,7 +74,7 @@ func TestKeysOfSites(t *testing.T) {
 		remove.awaitLog("[y/N]")
 		fmt.Fprintln(user, answer)
 		err := remove.cmd.Wait()
-		isKept := strings.Contains(do(t, "cluster", "destination", "list", "--dir", m.dir), "shop")
+		isKept := testkit.Mentions(do(t, "cluster", "destination", "list", "--dir", m.dir), "shop")
 		if isKept != (answer == "n") || isKept != (err != nil) {
 			t.Errorf("after the answer %q: kept = %v, result = %v", answer, isKept, err)
 		}

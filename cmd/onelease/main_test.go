@@ -278,7 +278,7 @@ func TestBadInput(t *testing.T) {
 		{"cluster invite --dir B1 --role backend --name x --for 1000h", "", exitFailed, []string{"want 1s to 168h"}},
 		{"cluster join --dir NEW", "", exitFailed, []string{"stdin is empty", "--token-file"}},
 		{"cluster join --dir NEW", token[:len(token)-9], exitFailed, []string{"the end of the join token is missing"}},
-		{"cluster join --dir NEW", strings.Replace(token, token[40:44], "AAAA", 1), exitFailed, []string{"was altered in transit"}},
+		{"cluster join --dir NEW", token[:40] + "AAAAAAAA" + token[48:], exitFailed, []string{"was altered in transit"}},
 		{"cluster join --dir NEW", "hello", exitFailed, []string{"not a join token"}},
 		{"cluster join --dir NEW --address 127.0.0.1:1", token, exitUsage, []string{"only balancers accept connections"}},
 		{"cluster join --dir B1", token, exitFailed, []string{"belongs to balancer", "use another directory"}},

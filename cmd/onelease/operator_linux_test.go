@@ -36,7 +36,7 @@ func TestOperatorChecksACluster(t *testing.T) {
 	terminal.Close()
 	brief, _ := io.ReadAll(user) // fails when the program has exited
 	testkit.Check(t, status.Wait())
-	if text := string(brief); strings.Count(text, "\n") > briefLines || !strings.Contains(text, dest.Base32()) || !strings.Contains(text, "m3") {
+	if text := string(brief); strings.Count(text, "\n") > briefLines || !strings.Contains(text, dest.Base32()) || !testkit.Mentions(text, "m3") {
 		t.Errorf("status on a terminal, want at most %d lines with the site and the machines:\n%s", briefLines, text)
 	}
 

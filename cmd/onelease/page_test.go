@@ -205,6 +205,6 @@ func (w *pageWorld) startFrontend(name string, links, routers []string) (_, _ []
 	addr := testkit.ReserveAddr(w.t)
 	start(w.t, append([]string{"frontend", "--admin", addr, "--admin-token-file", secretFile(w.t, token+"\n")}, args...)...)
 	b32, _, _ := strings.Cut(w.members().Destination, ".")
-	w.locked = watchedPage{URL: "http://" + addr + "/", Shows: "All is well", Token: token, Secrets: []string{b32, `"name":`, "onelease_", "session held", filepath.Base(w.dir)}}
+	w.locked = watchedPage{URL: "http://" + addr + "/", Shows: "All is well", Token: token, Secrets: []string{b32, `"name":`, "onelease_", "session held", w.dir}}
 	return links, routers
 }

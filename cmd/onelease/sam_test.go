@@ -127,7 +127,7 @@ func TestSAM(t *testing.T) {
 	stream.wantReply(`HELLO VERSION USER=alice PASSWORD="correct horse"`, "HELLO REPLY RESULT=OK")
 	stream.wantReply("STREAM CONNECT ID=it DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
 	stream.wantReply("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
-	if text := do(t, "status", "--admin", admin); !strings.HasPrefix(text, "sam is ready\n") || !strings.Contains(text, "1 Destination, ") || strings.Contains(text, "alice") {
+	if text := do(t, "status", "--admin", admin); !strings.HasPrefix(text, "sam is ready\n") || !strings.Contains(text, "1 Destination, ") || testkit.Mentions(text, "alice") {
 		t.Errorf("status:\n%s\nwant a ready bridge with 1 Destination and no user name", text)
 	}
 
@@ -152,7 +152,7 @@ func TestSAM(t *testing.T) {
 	control.wantReply("PING still", "PONG still")
 	p.stop()
 	for _, secret := range []string{"correct horse", "wrong", "alice", "another", "bob"} {
-		if strings.Contains(p.log(), secret) {
+		if testkit.Mentions(p.log(), secret) {
 			t.Errorf("log reveals %q:\n%s", secret, p.log())
 		}
 	}

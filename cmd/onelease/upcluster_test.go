@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -126,7 +127,7 @@ func TestUpGrowsIntoCluster(t *testing.T) {
 	if got, want := first.view.Sites[0].Destination+first.view.Sites[1].Destination, before.Sites[0].Destination+before.Sites[1].Destination; got != want {
 		t.Fatalf("addresses after the conversion = %s, want %s", got, want)
 	}
-	if host, _ := os.Hostname(); !strings.HasPrefix(first.view.Machine, "m-") || strings.Contains(first.view.Machine, host) {
+	if !regexp.MustCompile(`^m-[0-9a-f]{6}$`).MatchString(first.view.Machine) {
 		t.Errorf("default name = %q, want a random one", first.view.Machine)
 	}
 	ct.Await(t, "the visitor's session to be resumed", func() bool { return strings.Contains(first.metrics(), "\nonelease_backend_sessions 1\n") })

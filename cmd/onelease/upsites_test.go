@@ -225,7 +225,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 		spec := w.tunnels(w.site("shop").Destination)
 		return spec.Inbound.Length == 3 && spec.Outbound == i2p.TunnelSide{Length: 1, Variance: 1, Quantity: 4}
 	})
-	if text := do(t, "status", "--dir", w.dir, "--site", "shop"); !strings.HasPrefix(text, "up shop is ready\n") || !strings.Contains(text, "[+] service site") || strings.Contains(text, "echo") {
+	if text := do(t, "status", "--dir", w.dir, "--site", "shop"); !strings.HasPrefix(text, "up shop is ready\n") || !strings.Contains(text, "[+] service site") || testkit.Mentions(text, "echo") {
 		t.Errorf("status --site shop:\n%s\nwant only that site, and ready", text)
 	}
 	fails(t, exitUsage, []string{"the sites are main, blog, shop"}, "", "status", "--dir", w.dir, "--site", "x")
@@ -243,7 +243,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	w.mustReload(main + w.tables + shop)
 	testkit.Until(t, "only the remaining sites and routers are shown", func() bool {
 		text := try(t, "", "status", "--dir", w.dir, "--json").stdout
-		return json.Valid([]byte(text)) && !strings.Contains(text, "blog") && !strings.Contains(text, `"name": "d"`)
+		return json.Valid([]byte(text)) && !testkit.Mentions(text, "blog") && !strings.Contains(text, `"name": "d"`)
 	})
 	w.awaitPage("shop", "", "shop")
 	wantEcho("the removals")
@@ -262,7 +262,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	stream.Close()
 	w.process.cmd.Process.Signal(syscall.SIGTERM)
 	w.process.cmd.Wait()
-	if log := w.process.log(); strings.Contains(log, "panic") || strings.Contains(log, "site stopped") {
+	if log := w.process.log(); testkit.Mentions(log, "panic") || strings.Contains(log, "panicked") || strings.Contains(log, "site stopped") {
 		t.Errorf("log reports a panic or a stopped site:\n%s", log)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -36,6 +37,15 @@ func bothWays(t *testing.T, f Filter, h http.HandlerFunc, test func(*testing.T, 
 		test(t, newWorld(t, &Service{Target: startTarget(t, h).URL, Names: f.Names, WebHosts: f.WebHosts, NoGzip: f.NoGzip, FileDates: f.FileDates}))
 	})
 	t.Run("middleware", func(t *testing.T) { test(t, filteredWorld(t, f, h)) })
+}
+
+// maskVisitor replaces the visitor's addresses in text. They are random, so they can contain any short word.
+func (w *world) maskVisitor(text string) string {
+	hash := w.visitor.Hash
+	for _, address := range []string{hash.Base32(), i2p.Base64.EncodeToString(hash[:]), w.visitor.Destination.Base64()} {
+		text = strings.ReplaceAll(text, address, "VISITOR")
+	}
+	return text
 }
 
 func TestFilters(t *testing.T) {
@@ -109,6 +119,7 @@ func TestFilters(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			bothWays(t, test.filter, test.handler, func(t *testing.T, w *world) {
 				got := w.send(append(lines(cmp.Or(test.request, "GET /")+" HTTP/1.1", "Host: B32"), test.header...)...)
+				got = w.maskVisitor(got)
 				for _, want := range append(test.want, "HTTP/1.1 ") {
 					if !strings.Contains(got, want) {
 						t.Errorf("response = %.600q, want %q", got, want)

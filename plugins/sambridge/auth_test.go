@@ -130,26 +130,26 @@ func TestUsersFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := u.Add("root", "hush"); err != nil {
+	if err := u.Add("root", "hush, hush"); err != nil {
 		t.Fatal(err)
 	}
 	if err := u.Add("a b", "c"); err != nil {
 		t.Fatal(err)
 	}
 	text, _ := os.ReadFile(path)
-	if strings.Contains(string(text), "hush") {
+	if strings.Contains(string(text), "hush, hush") {
 		t.Error("the users file contains the password in plain text")
 	}
 	if u, err = OpenUsers(path); err != nil {
 		t.Fatal(err)
 	}
-	if admin, err := u.check("root", "hush"); !admin || err != nil {
+	if admin, err := u.check("root", "hush, hush"); !admin || err != nil {
 		t.Errorf("check(root) = %v, %v; want true, nil", admin, err)
 	}
 	if admin, err := u.check("a b", "c"); admin || err != nil {
 		t.Errorf("check(\"a b\") = %v, %v; want false, nil", admin, err)
 	}
-	if _, err := u.check("a b", "hush"); err == nil {
+	if _, err := u.check("a b", "hush, hush"); err == nil {
 		t.Error("check accepted another user's password")
 	}
 	os.Chmod(path, 0o644)

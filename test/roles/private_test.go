@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -57,7 +58,7 @@ func (w *testCluster) checkEncrypted() {
 func TestPrivateCluster(t *testing.T) {
 	runCluster(t, 3, 2, 0, func(t *testing.T, w *testCluster) {
 		w.LimitVersion(ledger.PrivacyVersion-1, "b3")
-		if _, err := w.changePrivacy(privacy.Change{Auth: blind.X25519}); err == nil || !strings.Contains(err.Error(), "b3") {
+		if _, err := w.changePrivacy(privacy.Change{Auth: blind.X25519}); err == nil || !testkit.Mentions(err.Error(), "b3") {
 			t.Fatalf("making the site private with a member of an older release: %v, want an error that names it", err)
 		}
 		w.LimitVersion(0, "b3")

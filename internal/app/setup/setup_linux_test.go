@@ -391,7 +391,7 @@ func TestJoin(t *testing.T) {
 		testkit.Check(t, m.setUp(o))
 		m.wantIn(configFile, `cluster = "10.0.0.2:7660"`, "join = ", `name = "blog"`, " = 7\n", `edge = "`+m.path(i2pdDir))
 		m.wantIn(tunnelsConf, "#onelease# [blog]")
-		if config := m.read(configFile); strings.Contains(config, "east") || strings.Contains(config, `"`+first.path(i2pdDir)) {
+		if config := m.read(configFile); testkit.Mentions(config, "east") || strings.Contains(config, `"`+first.path(i2pdDir)) {
 			t.Errorf("configuration = %q, want nothing that is local to the first machine", config)
 		}
 		if _, kept := m.state()[tokenFile]; kept {

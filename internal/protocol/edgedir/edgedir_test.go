@@ -90,7 +90,7 @@ func TestReadFailures(t *testing.T) {
 	java, forged := edgetest.WriteDir(t, nil), edgetest.WriteDir(t, nil)
 	testkit.WriteFile(t, java+"/router.config", "", 0o644)
 	info := testkit.Must(os.ReadFile(forged + "/router.info"))
-	testkit.WriteFile(t, forged+"/router.info", strings.Replace(string(info), "XR", "XU", 1), 0o644)
+	testkit.WriteFile(t, forged+"/router.info", strings.Replace(string(info), "caps=\x02XR", "caps=\x02XU", 1), 0o644)
 	for dir, want := range map[string]string{java: "I2CP", forged: "damaged", t.TempDir(): "/var/lib/i2pd"} {
 		_, err := edgedir.Read(dir)
 		if f, ok := errors.AsType[*edgedir.Finding](err); !ok || !f.Refused || !strings.Contains(err.Error(), want) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // Names returns the forms in which a log could identify a Destination: its address, its base64
@@ -26,7 +27,7 @@ func (l *Buffer) Naming(skipDebug bool, names ...string) (lines []string) {
 			continue
 		}
 		for _, name := range names {
-			if hasWord(line, name) {
+			if testkit.Mentions(line, name) {
 				lines = append(lines, line)
 				break
 			}
@@ -34,33 +35,6 @@ func (l *Buffer) Naming(skipDebug bool, names ...string) (lines []string) {
 	}
 	return lines
 }
-
-// maxShortName is the length up to which a name matches only as a whole word, because longer base64
-// text could contain it by chance.
-const maxShortName = 6
-
-func hasWord(line, name string) bool {
-	for at := strings.Index(line, name); at >= 0; {
-		end := at + len(name)
-		if len(name) > maxShortName || (!isBase64(line, at-1) && !isBase64(line, end)) {
-			return true
-		}
-		next := strings.Index(line[end:], name)
-		if next < 0 {
-			return false
-		}
-		at = end + next
-	}
-	return false
-}
-
-// isBase64 reports whether text has a base64 character at index i.
-func isBase64(text string, i int) bool {
-	return i >= 0 && i < len(text) && strings.IndexByte(alphabet, text[i]) >= 0
-}
-
-// alphabet is I2P's base64 alphabet.
-const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-~"
 
 // KeepsQuiet fails the test if the log identifies one of the Destinations above debug level. An
 // operator's log must not reveal which Destinations communicate.

@@ -38,7 +38,4 @@ func TestNaming(t *testing.T) {
 		}
 		l.KeepsQuiet(t, other.Destination)
 	}
-	if hasWord("xabcdef abcdefx abcdef-", "abcdef") || !hasWord("xabcdef (abcdef)", "abcdef") {
-		t.Error("hasWord must match a six-letter name only as a whole word")
-	}
 }
