@@ -1,16 +1,17 @@
 # Onelease. `make help` lists the targets.
 
-# There are two sets of flags for the compiler, so that no package is compiled three times: $(RACE)
-# for test-race, and $(PROGRAM) for all other tests and for programs, as packaging/build.sh and tests
-# build them (test/programs). It omits the debugger's data, which no program keeps.
+# Each set of flags compiles every package again, so there are only two besides the defaults of test-quick:
+# $(RACE) for test-race, and $(PROGRAM) for all other tests and for programs, as packaging/build.sh
+# and tests build them (test/programs). It omits the debugger's data, which no program keeps.
 # The race detector leaves out the arithmetic of cryptography, which shares nothing and would take
 # up to twenty times as long.
-RACE := CGO_ENABLED=1 GOFLAGS="$$GOFLAGS -trimpath -race -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
+RACE := CGO_ENABLED=1 GOFLAGS="$$GOFLAGS -trimpath -race -gcflags=all=-dwarf=false -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
 PROGRAM := CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -gcflags=all=-dwarf=false'
 # By default a process with the race detector waits for a second before it ends.
 export GORACE ?= atexit_sleep_ms=0
 
-# This adds the long tests to those that the caller has enabled: see test/switches.
+# These add the slow or the long tests to those that the caller has enabled: see test/switches.
+SLOW := ONELEASE_TEST="slow,$$ONELEASE_TEST"
 LONG := ONELEASE_TEST="long,$$ONELEASE_TEST"
 
 TOOL := go tool -modfile=tools/go.mod
@@ -63,28 +64,26 @@ demo: build ## Run the demo: three machines release a plugin, and lose their lea
 # part of lint. TESTFLAGS takes further flags, such as -v. No target uses cached results, since the cache
 # does not see the programs that tests build. DESIGN.md explains what "test" leaves to "test-quick".
 .PHONY: test test-quick
-test: ## The quick tests, without those that take longest to build or run; needs only Go
-	$(COMPILER_GC) $(PROGRAM) go test $(QUICK) -skip '^($(subst $() ,|,$(SLOW)))$$' $(TESTFLAGS) \
-		$(filter-out ./test/%,$(EARLY)) $(addprefix ./test/,docs embedded packaging programs) $$($(WITH_TESTS) | grep -v -e /test/ -e /internal/app/process/)
+test: ## The quick tests, without the packages that take longest to build; needs only Go
+	$(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) \
+		$(EARLY) $(addprefix ./test/,docs embedded packaging programs) $$($(WITH_TESTS) | grep -v -e /test/ -e /internal/app/process/)
 	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
-test-quick: ## All quick tests, as .ci/run has them; needs only Go
-	$(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $(EARLY) ./...
+
+# This runs the command that a newcomer types, so it has Go's default flags. Compiling first is only faster.
+test-quick: ## A plain "go test ./...", the slow tests and those of the tools; needs only Go
+	GOGC=400 go list -export -test ./... >/dev/null
+	go clean -testcache
+	go test $(TESTFLAGS) ./...
+	$(SLOW) GOGC=400 go test $(QUICK) $(TESTFLAGS) $$($(TESTLOG) select slow .)
 	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
 
 # The compiler and the linker collect garbage only near this limit. The tests run with Go's defaults, as programs do.
 COMPILER_GC := GOGC=off GOMEMLIMIT=400MiB
-QUICK := -vet=off -count=1 -p 4 -timeout 60m -exec 'env -u GOGC -u GOMEMLIMIT'
+DEFAULT_GC := -exec 'env -u GOGC -u GOMEMLIMIT'
+QUICK := -vet=off -count=1 -p 4 -timeout 60m $(DEFAULT_GC)
 WITH_TESTS := go list -e -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./...
 
-# The quick tests that take the most CPU time, with a line for each package. Only test-quick runs them.
-SLOW := TestRootBacksUpAndRestores TestRootFollowsNoLink TestBackendsAboveOwnRouters TestRefusedReloadIsVisible
-SLOW += TestBusyPluginIsNotRestarted TestOnlyPluginsWithDataPause
-SLOW += TestColdStarts TestEdgeFailures TestChangedPoolKeepsLeases TestTunnelsAvoidOtherEdges TestTunnelsPassTheEdge
-SLOW += TestLeasesStaySpread TestPlannedChanges TestScheduleIgnoresRouters TestFloodfillsKeepTheLeaseSet
-SLOW += TestSameAsDirect
-
-EARLY := $(addprefix ./,test/cluster cmd/onelease test/node backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet \
-	test/samconform test/sambridge plugins/sambridge test/docs test/embedmodule backend)
+EARLY := $(addprefix ./,cmd/onelease backend/plugin raftstate balancer/cluster internal/app/demo i2p/simnet plugins/sambridge backend)
 # Simulations are limited by the processor, so they run without the race detector.
 SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
 
@@ -110,7 +109,7 @@ test-cross: cross
 # The user cannot add to root's build cache, which the later stages need, so root compiles first.
 .PHONY: test-quick-as-user
 test-quick-as-user: ## test-quick as a user without root, whose umask is 002; needs root
-	$(COMPILER_GC) $(PROGRAM) go list -export -test ./... >/dev/null
+	$(COMPILER_GC) $(PROGRAM) go list -export ./... >/dev/null
 	$(COMPILER_GC) $(PROGRAM) go -C tools list -export -test ./... >/dev/null
 	ONELEASE_TEST=tools test/asuser.sh make test-quick TESTFLAGS='$(TESTFLAGS)'
 
@@ -129,13 +128,16 @@ CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate mac
 	internal/ownrouter/... internal/app/process/backendprocess internal/app/process/clustermember internal/app/process/upprocess \
 	i2p/endpoint i2p/i2cp i2p/ratchet i2p/router/... i2p/sam i2p/streaming)
 
-# With the race detector these take too long for .ci/run, as do those in SLOW. test-race runs them.
+# With the race detector these take too long for .ci/run. test-race runs them.
 SLOW_WITH_RACE := TestSlowPeersSlowNobodyElse TestLongerPathsEndTheLimit TestCrowdLeavesDownloadsRunning TestCrowdKeepsTheLineBusy
 SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefusesNobody TestSuddenCrowdIsRefusedInTime TestBurstOnAFreeLineIsServed
+SLOW_WITH_RACE += TestBusyPluginIsNotRestarted TestOnlyPluginsWithDataPause TestSameAsDirect
+SLOW_WITH_RACE += TestColdStarts TestEdgeFailures TestChangedPoolKeepsLeases TestTunnelsAvoidOtherEdges TestTunnelsPassTheEdge
+SLOW_WITH_RACE += TestLeasesStaySpread TestPlannedChanges TestScheduleIgnoresRouters TestFloodfillsKeepTheLeaseSet
 
 .PHONY: test-concurrent
-test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
-	$(RACE) go test -vet=off -count=1 -p 3 -skip '^($(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
+test-concurrent: ## The quick and slow tests of concurrent code with the race detector; needs a C compiler
+	$(SLOW) GOGC=400 $(RACE) go test -vet=off -count=1 -p 3 $(DEFAULT_GC) -skip '^($(subst $() ,|,$(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
 
 .PHONY: test-whole
 test-whole: ## The long tests that have no other stage, without the race detector; needs root for some
@@ -154,7 +156,7 @@ ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle)
 .PHONY: test-race tests
 test-race: ## The tests with the race detector that test-concurrent and test-samconform leave out; needs a C compiler, and root for some
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
-		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW) $(SLOW_WITH_RACE)))$$" $(CONCURRENT)
+		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW_WITH_RACE)))$$" $(CONCURRENT)
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
 		./test/node $$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes ./test/samconform $(ALONE_WITH_RACE))")
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
@@ -200,7 +202,7 @@ lint: vet staticcheck ## Vet and staticcheck on all modules, then the other lint
 
 .PHONY: apidiff
 apidiff: ## Compare the Go API with those of the releases; needs the git history
-	$(PROGRAM) tools/apidiff.sh
+	GOGC=400 $(PROGRAM) tools/apidiff.sh
 
 .PHONY: cross
 cross: ## Compile the command for macOS, FreeBSD and Windows; only Linux is tested

@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestKeysShowNoSecret checks that no form of logging or formatting reveals the private key.
@@ -140,6 +142,7 @@ func TestEpochKeyStays(t *testing.T) {
 // TestGenerateKeysOf generates keys of each type, encodes and parses them, and signs with the
 // result.
 func TestGenerateKeysOf(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	sizes := map[SigType]int{SigDSASHA1: 387, SigECDSAP521: 395, SigRSA2048: 519, SigRSA3072: 647, SigRSA4096: 775}
 	for _, kind := range slices.Sorted(maps.Keys(sigInfos)) {
 		t.Run(kind.Code(), func(t *testing.T) {

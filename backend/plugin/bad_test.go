@@ -116,6 +116,7 @@ func TestAPluginThatIgnoresDrainIsKilled(t *testing.T) {
 }
 
 func TestAStoppedPluginIsKilled(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := start(t, Config{Path: program(t, "good")}, fast, func(s *Supervisor) { s.timing.health = 2 * time.Second })
 	n := startNeighbour(t, r.node)

@@ -239,6 +239,7 @@ func TestReleaseWithoutACopyRunsAlone(t *testing.T) {
 }
 
 func TestOnlyPluginsWithDataPause(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for _, c := range []struct{ hasFile, unmanaged, wantPause bool }{{false, false, false}, {true, true, false}, {true, false, true}} {
 		dir := t.TempDir()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const testHang = 4 * time.Second
@@ -30,6 +31,7 @@ func (r *rig) send(format string, args ...any) net.Conn {
 }
 
 func TestHungPluginIsRestarted(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for name, request := range map[string]string{
 		"page": "GET / HTTP/1.0\r\n\r\n",
@@ -54,6 +56,7 @@ func TestHungPluginIsRestarted(t *testing.T) {
 }
 
 func TestBusyPluginIsNotRestarted(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	const busy = 2 * testHang
 	for name, occupy := range map[string]func(*rig){

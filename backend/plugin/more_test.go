@@ -67,6 +67,7 @@ func (r *rig) packets() *memPackets {
 }
 
 func TestDatagrams(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, kind := range []string{"good", "served"} {
 		t.Run(kind, func(t *testing.T) { testDatagrams(t, kind) })
 	}
@@ -101,6 +102,7 @@ func testDatagrams(t *testing.T, kind string) {
 // TestDatagramsThatAreNotRead checks that datagrams that a plugin does not read are dropped without
 // blocking other services.
 func TestDatagramsThatAreNotRead(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	r := start(t, Config{Path: program(t, "good")}, fast)
 	n := startNeighbour(t, r.node)
 	p := r.packets()

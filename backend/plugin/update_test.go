@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A store is a plugin with a live feed. It saves its state after its streams have ended, and can change
@@ -73,6 +74,7 @@ func awaitLine(t *testing.T, feed *bufio.Scanner, word string) {
 }
 
 func TestPluginSavesAfterItsStreamsEnd(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	file := filepath.Join(t.TempDir(), "saved")
 	r := start(t, storeConfig(program(t, "store"), file, "tick"), func(s *Supervisor) { s.cfg.Probation = 100 * time.Millisecond })
 	awaitLine(t, openFeed(r.node.await(t, echoPort)), "tick")

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestRestoreBringsBackThePolicy checks that a restore brings back the policy and starts a new
@@ -96,6 +97,7 @@ func TestRestoreDirRefuses(t *testing.T) {
 // TestRecoverElsewhere changes the address of one of three balancers, by Recover or by a peers.json
 // on each, and checks that all nodes then use the new address.
 func TestRecoverElsewhere(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for name, recover := range map[string]func(dir string, members []raftstate.Member) error{"Recover": Recover, "peers.json": writePeers} {
 		t.Run(name, func(t *testing.T) {

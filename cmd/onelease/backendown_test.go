@@ -14,12 +14,14 @@ import (
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestBackendsAboveOwnRouters checks failover between two backends that share the same Onelease
 // routers. The standby takes over when the owner is killed, and the owner hands over when it shuts
 // down.
 func TestBackendsAboveOwnRouters(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), testkit.HangLimit)
 	t.Cleanup(cancel)

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/samtest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestOperatorChecksACluster runs the commands with which an operator proves that a site works, and asks for
@@ -97,6 +98,7 @@ func TestVisitPrivateSite(t *testing.T) {
 
 // TestRootActsAsTheOwner runs the commands that write to a state directory of another user.
 func TestRootActsAsTheOwner(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}

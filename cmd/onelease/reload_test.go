@@ -9,11 +9,13 @@ import (
 
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestRefusedReloadIsVisible checks that each role reports a refused reload until a reload
 // succeeds. The status page renders the same checks as "status --admin".
 func TestRefusedReloadIsVisible(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	s, router := newSite(t), testkit.ReserveAddr(t)
 	s.join("frontend", "frontend")

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A foreignTree has directories of another user than root, who runs the commands.
@@ -64,6 +65,7 @@ func (f foreignTree) initBalancer(dir, address string) (keys, passphrase string)
 
 // TestRolesGiveUpRoot checks that no ID of root remains, with which a plugin could regain its rights.
 func TestRolesGiveUpRoot(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	f := newForeignTree(t)
 	dir := f.mkdir("b1")
@@ -88,6 +90,7 @@ func TestRolesGiveUpRoot(t *testing.T) {
 
 // TestRootBacksUpAndRestores checks that root's own files stay usable while it acts as the owner.
 func TestRootBacksUpAndRestores(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	f := newForeignTree(t)
 	dir, backup := f.mkdir("b1"), filepath.Join(t.TempDir(), "backup")
@@ -110,6 +113,7 @@ func TestRootBacksUpAndRestores(t *testing.T) {
 
 // TestRootFollowsNoLink replaces each file of a directory in turn with a link to an empty file of root.
 func TestRootFollowsNoLink(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	f := newForeignTree(t)
 	dir, address := f.mkdir("b1"), testkit.ReserveAddr(t)

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	_ "github.com/onelease/onelease/internal/testkit/seeded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A replica is another machine's copy of a CopyStore.
@@ -45,6 +46,7 @@ func (s *side) takeOver(t tester, copy replica) *CopyStore {
 // session is and even if the last messages were not replicated. After one or two replies the new
 // owner has its own tag set.
 func TestNextOwner(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, messages := range []uint32{0, 1, 2, 3, 5, 8, 13, 40} {
 		for _, late := range []uint32{0, 5} {
 			synctest.Test(t, func(t *testing.T) {
@@ -96,6 +98,7 @@ func TestNextOwner(t *testing.T) {
 // and even if earlier processes keep sending. It also checks that the peer and the last process can
 // eventually open each other's messages.
 func TestOldCopies(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	rapid.Check(t, func(r *rapid.T) {
 		var stopped any // rapid ends a run with a panic, which must not leave the bubble
 		synctest.Test(t, func(*testing.T) {

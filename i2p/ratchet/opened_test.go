@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A recording is a conversation in which somebody keeps every message to the site.
@@ -122,6 +124,7 @@ var endings = map[string]func(r *recording, stale func()){
 
 // TestMergeAdmitsNoReplay gives a later owner both an outdated and the final state of the first one.
 func TestMergeAdmitsNoReplay(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for order, combine := range map[string]func(r *recording, stale, final replica){
 		"stale is merged": func(r *recording, stale, final replica) {
 			r.site.takeOver(r.t, final)
@@ -208,6 +211,7 @@ func TestMergeAddsAnOlderPair(t *testing.T) {
 
 // TestOutdatedMergesAdmitNoReplay merges any earlier states into a line of owners that each inherit all.
 func TestOutdatedMergesAdmitNoReplay(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	rapid.Check(t, func(r *rapid.T) {
 		var stopped any // see TestOldCopies
 		synctest.Test(t, func(*testing.T) {

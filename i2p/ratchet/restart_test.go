@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A memory replaces the disk that the simulated processes of a test share. A memoryStore is one
@@ -168,6 +170,7 @@ func TestUnusedAnswer(t *testing.T) {
 // restart at any time. No key and nonce may be used twice, no message may be opened twice, and each
 // side must still be able to open the other's messages at the end.
 func TestRestarts(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	rapid.Check(t, func(r *rapid.T) {
 		var stopped any // rapid ends a run with a panic, which must not leave the bubble
 		synctest.Test(t, func(*testing.T) {

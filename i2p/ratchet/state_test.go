@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // checkRoundTrip checks that saving, loading and saving again yields the same bytes.
@@ -31,6 +32,7 @@ func checkRoundTrip(t tester, s *Sessions) {
 // TestStateRoundTrip checks that session states round-trip. TestRestarts checks the same for states
 // that arise over time and across restarts.
 func TestStateRoundTrip(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		site := newSide(t, Config{Owner: rapid.Uint64Range(0, 1).Draw(t, "owner"), NewKeysAfter: 3, MaxNewPerSecond: 1 << 20})
 		streams := parallelStreams(t, site, 3)

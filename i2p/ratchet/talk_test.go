@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A network holds the messages in flight between two sides.
@@ -118,6 +120,7 @@ func exchangeRandomly(t *rapid.T) {
 
 // TestManyKeys checks that a session survives 25 key changes in each direction.
 func TestManyKeys(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	a, b := established(t, Config{})
 	a.newKeysAfter, b.newKeysAfter = 30, 50
 	for i := uint32(10); a.session.pair.out.id < 25 || b.session.pair.out.id < 25; i++ {

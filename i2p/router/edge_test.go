@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // An edgeWorld is a router behind a modelled edge, with one Destination, on a virtual clock.
@@ -108,6 +109,7 @@ func (w *edgeWorld) hops() (all [][]i2p.Hash) {
 }
 
 func TestTunnelsPassTheEdge(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runBehindEdge(t, func(w *edgeWorld) {
 		edge := w.edge.Router()
 		// The second iteration checks renewed tunnels and a renewed RouterInfo.
@@ -133,6 +135,7 @@ func TestTunnelsPassTheEdge(t *testing.T) {
 // TestIdleEdgeIsNotSuspected checks that a lack of incoming traffic is not treated as a failure,
 // since a site's replies may all arrive through its other routers.
 func TestIdleEdgeIsNotSuspected(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runBehindEdge(t, func(w *edgeWorld) {
 		time.Sleep(time.Minute)
 		_, changed := w.router.Availability()
@@ -185,6 +188,7 @@ func TestEdgeBandwidthIsRespected(t *testing.T) {
 // TestEdgeBecomesFloodfill checks that the router does not reconnect to an edge that restarts with
 // a setting that would expose the router.
 func TestEdgeBecomesFloodfill(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runBehindEdge(t, func(w *edgeWorld) {
 		w.edge.Kill()
 		w.edge.Config.Network.Floodfill = true
@@ -197,6 +201,7 @@ func TestEdgeBecomesFloodfill(t *testing.T) {
 }
 
 func TestTunnelsAvoidOtherEdges(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runBehindEdge(t, func(w *edgeWorld) {
 		sibling := w.hops()[0][1]
 		w.pool.Direct(false, []i2p.Hash{sibling})

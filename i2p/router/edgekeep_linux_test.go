@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/lib/ramfile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A keptSite is a Destination whose first leases a visitor knows.
@@ -94,6 +95,7 @@ func TestRestartKeepsTunnels(t *testing.T) {
 }
 
 func TestColdStarts(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, event := range map[string]func(*keptSite){
 		"edge restarted": func(s *keptSite) {
 			s.edge.Kill()
@@ -120,6 +122,7 @@ func TestColdStarts(t *testing.T) {
 }
 
 func TestChangedPoolKeepsLeases(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, test := range []struct {
 		name             string
 		change           func(*router.PoolConfig)

@@ -9,6 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // awaitTrouble sends data until the router reports that its edge is suspected or lost.
@@ -36,6 +37,7 @@ func (w *edgeWorld) checkLeasesKept(leases []i2p.Lease) {
 func (w *edgeWorld) identity() i2p.Hash { return w.router.EdgeIdentity() }
 
 func TestEdgeFailures(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, test := range map[string]struct {
 		fail, recover func(*edgetest.Edge)
 		// detectTimeout is the time within which the router must detect the failure while it is

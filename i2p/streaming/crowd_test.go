@@ -23,6 +23,7 @@ var spreads = []float64{0.5, 1, 2}
 // TestIdleSiteRefusesNobody lasts for ten minutes from the site's start. Unless ONELEASE_SOAK is set, it ends
 // earlier at the higher rates.
 func TestIdleSiteRefusesNobody(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	maxVisitors := 1500.0
 	switch {
 	case os.Getenv("ONELEASE_SOAK") != "":
@@ -47,6 +48,7 @@ func TestIdleSiteRefusesNobody(t *testing.T) {
 // TestNewSiteRefusesNobody tries many first minutes, in which a few distant visitors can decide what the site
 // measures.
 func TestNewSiteRefusesNobody(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	forSeeds(t, []uint64{38, 39}, func(t *testing.T, seed uint64) {
 		runTown(t, townConfig{spread: 2, seed: seed}, func(t *testing.T, tn *town) {
 			tn.expectNoOverload(2, 40*time.Second)
@@ -139,6 +141,7 @@ func TestNoRefusalsBelowCapacity(t *testing.T) {
 
 // TestSlowPeersSlowNobodyElse has downloaders whose own tunnels are slow, and a few that begin to ack late.
 func TestSlowPeersSlowNobodyElse(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, spread := range spreads {
 		t.Run(fmt.Sprintf("%v times the spread", spread), func(t *testing.T) {
 			if spread != 1 {
@@ -171,6 +174,7 @@ func TestSlowPeersSlowNobodyElse(t *testing.T) {
 }
 
 func TestCrowdKeepsTheLineBusy(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, test := range []struct {
 		townConfig
 		load     float64
@@ -248,6 +252,7 @@ func TestMachinesShareALine(t *testing.T) {
 // TestSuddenCrowdIsRefusedInTime checks that machines accept no more pages than they can send before the visitors
 // give up. Sending those would lower the rate of acks, and make the limit seem futile.
 func TestSuddenCrowdIsRefusedInTime(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			if seed > 0 {
@@ -291,6 +296,7 @@ func TestSlowerLineIsNoticed(t *testing.T) {
 
 // TestBurstOnAFreeLineIsServed has a backlog as long as that of TestSuddenCrowdIsRefusedInTime.
 func TestBurstOnAFreeLineIsServed(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	forSeeds(t, []uint64{4, 29}, func(t *testing.T, seed uint64) {
 		runTown(t, townConfig{spread: 2, seed: seed}, func(t *testing.T, tn *town) {
 			start := time.Now()
@@ -368,6 +374,7 @@ func TestNoLoadShedding(t *testing.T) {
 
 // TestLongerPathsEndTheLimit makes all paths so much longer that they pass for a queue.
 func TestLongerPathsEndTheLimit(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, extra := range []time.Duration{3 * time.Second, 5 * time.Second} {
 		t.Run(extra.String(), func(t *testing.T) {
 			forSeeds(t, []uint64{2, 19, 29}, func(t *testing.T, seed uint64) {
@@ -384,6 +391,7 @@ func TestLongerPathsEndTheLimit(t *testing.T) {
 
 // TestCrowdLeavesDownloadsRunning also checks that downloads alone make no page fail.
 func TestCrowdLeavesDownloadsRunning(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runTown(t, townConfig{rate: 150_000}, func(t *testing.T, tn *town) {
 		tn.regulars(10)
 		var downloads sync.WaitGroup

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/internal/protocol/netprofile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // The page of a browser: the HTML, and then its parts on six connections.
@@ -31,6 +32,7 @@ func (tn *town) browse(v *end) error {
 // TestPagesAreWhole has so many streams that about 30 lose one of their first two packets. One in 1,200 streams
 // loses its copy too.
 func TestPagesAreWhole(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runTown(t, townConfig{}, func(t *testing.T, tn *town) {
 		const pages = 40
 		errs := make([]error, pages)

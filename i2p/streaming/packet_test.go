@@ -122,6 +122,7 @@ func TestPacketsComeBack(t *testing.T) {
 }
 
 func TestSignedPacketsComeBack(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, origin := range origins(t) {
 		t.Run(name, func(t *testing.T) {
 			sender := NewRemote(origin.Destination)

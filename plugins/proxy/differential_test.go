@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // allowedDifferences lists all ways in which an exchange through the proxy may differ from a direct one. Each
@@ -91,6 +92,7 @@ func deleteHeaders(h http.Header, names ...string) {
 // TestSameAsDirect sends generated exchanges directly and through the proxy, and compares what the client and
 // the target see, and when.
 func TestSameAsDirect(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	keys := testkit.Keys(t)
 	for seed := range uint64(600) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

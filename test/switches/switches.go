@@ -21,7 +21,8 @@ const Env = "ONELEASE_TEST"
 
 // Kinds of tests.
 const (
-	Long    = "long"    // tests that take more than a few seconds, and the full size of others
+	Slow    = "slow"    // tests that every change must pass, but that take seconds each
+	Long    = "long"    // tests of whole systems, and the full size of others; implies Slow
 	I2PD    = "i2pd"    // tests on real routers: see package i2pd
 	Netns   = "netns"   // tests in network namespaces of their own, which need root
 	Tools   = "tools"   // tests with other languages' tools
@@ -31,6 +32,9 @@ const (
 
 // On reports whether the given kind of test, or "all", is enabled.
 func On(kind string) bool {
+	if kind == Slow && On(Long) {
+		return true
+	}
 	if kind == Long && os.Getenv("ONELEASE_SOAK") != "" {
 		return true
 	}
@@ -45,8 +49,19 @@ func On(kind string) bool {
 // SkipUnlessLong marks a long test, and skips it unless those are enabled.
 func SkipUnlessLong(tb testing.TB) {
 	tb.Helper()
-	if !On(Long) {
-		tb.Skipf("long test: set %s=%s to run it", Env, Long)
+	skipUnless(tb, Long)
+}
+
+// SkipUnlessSlow marks a slow test, and skips it unless those are enabled.
+func SkipUnlessSlow(tb testing.TB) {
+	tb.Helper()
+	skipUnless(tb, Slow)
+}
+
+func skipUnless(tb testing.TB, kind string) {
+	tb.Helper()
+	if !On(kind) {
+		tb.Skipf("%s test: set %s=%s to run it", kind, Env, kind)
 	}
 }
 

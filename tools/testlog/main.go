@@ -9,6 +9,8 @@
 //	testlog select STAGE RE  print the arguments with which "go test" runs the stage's tests that match RE
 //	testlog names STAGE...   print the names of these stages' tests, separated by "|"
 //	testlog covers STAGE...  fail if a test belongs to none of these stages
+//
+// For select and names, the STAGE "slow" stands for the tests that call switches.SkipUnlessSlow.
 package main
 
 import (

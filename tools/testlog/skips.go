@@ -8,6 +8,10 @@ import (
 // skipNames are the names in the packages testing and switches with which a test does less than it could.
 var skipNames = []string{"Skip", "Skipf", "SkipNow", "Long", "SkipUnlessLong"}
 
+// slowMark is the function of package switches that marks a slow test. It is not among skipNames, since the stage
+// quick runs those tests.
+const slowMark = "SkipUnlessSlow"
+
 // A useGraph records which declarations of a package's tests mention a name. It ignores scopes and types, so
 // it finds too many uses rather than too few.
 type useGraph map[string][]string
@@ -38,10 +42,10 @@ func (g useGraph) addUses(user *ast.Ident, definition ast.Node) {
 	}
 }
 
-// maySkip returns the declarations that reach one of skipNames.
-func (g useGraph) maySkip() map[string]bool {
+// reaching returns the declarations that reach one of the names.
+func (g useGraph) reaching(names ...string) map[string]bool {
 	found := map[string]bool{}
-	for queue := slices.Clone(skipNames); len(queue) > 0; queue = queue[1:] {
+	for queue := slices.Clone(names); len(queue) > 0; queue = queue[1:] {
 		if name := queue[0]; !found[name] {
 			found[name] = true
 			queue = append(queue, g[name]...)

@@ -59,8 +59,10 @@ var owners = []struct {
 }
 
 const (
-	// quick is the stage that runs a plain "go test ./...". "make test" runs a part of it.
+	// quick is the stage that runs a plain "go test ./...", and then the slow tests.
 	quick = "quick"
+	// slow selects the slow tests, whichever stage they belong to.
+	slow = "slow"
 	// whole is the stage that runs the long tests, without the race detector.
 	whole = "whole"
 	// soak stands for the measurements that take hours. They have their own targets.
@@ -85,10 +87,20 @@ func isTest(f *ast.FuncDecl) bool {
 }
 
 // A test is a test function of the source tree.
-type test struct{ dir, name, stage string }
+type test struct {
+	dir, name, stage string
+	isSlow           bool
+}
 
 // String returns "package test".
 func (t test) String() string { return path.Join(module, t.dir) + " " + t.name }
+
+func (t test) isSelectedBy(stage string) bool {
+	if stage == slow {
+		return t.isSlow
+	}
+	return t.stage == stage
+}
 
 // findTests returns the tests of all modules in the tree, whatever their build constraints.
 func findTests(tree fs.FS) (tests []test, err error) {
@@ -118,17 +130,20 @@ func findTests(tree fs.FS) (tests []test, err error) {
 		uses[dir].add(syntax)
 		for _, decl := range syntax.Decls {
 			if f, ok := decl.(*ast.FuncDecl); ok && isTest(f) {
-				tests = append(tests, test{dir, f.Name.Name, ownerOf(file, f.Name.Name)})
+				tests = append(tests, test{dir: dir, name: f.Name.Name, stage: ownerOf(file, f.Name.Name)})
 			}
 		}
 		return nil
 	})
 
 	maySkip := map[string]map[string]bool{}
+	isSlow := map[string]map[string]bool{}
 	for dir, graph := range uses {
-		maySkip[dir] = graph.maySkip()
+		maySkip[dir] = graph.reaching(skipNames...)
+		isSlow[dir] = graph.reaching(slowMark)
 	}
 	for i, t := range tests {
+		tests[i].isSlow = isSlow[t.dir][t.name]
 		switch {
 		case t.stage != "":
 		case maySkip[t.dir][t.name]:
@@ -152,7 +167,7 @@ func ownerOf(file, name string) string {
 // selection returns the names and the packages of a stage's tests.
 func selection(tests []test, stage string) (names, packages []string) {
 	for _, t := range tests {
-		if t.stage == stage {
+		if t.isSelectedBy(stage) {
 			names = append(names, t.name)
 			packages = append(packages, "./"+t.dir)
 		}

@@ -43,11 +43,11 @@ func check(t *testing.T) { t.Log() }
 		"b/b_test.go": {Data: []byte("package b\nfunc TestOtherPackage(t *testing.T) { start(t) }\n")},
 	})
 	want := []test{
-		{"a", "TestPlain", quick},
-		{"a", "TestLong", whole},
-		{"a", "TestShortened", whole},
-		{"a", "TestSkippedByHelper", whole},
-		{"b", "TestOtherPackage", quick},
+		{"a", "TestPlain", quick, false},
+		{"a", "TestLong", whole, false},
+		{"a", "TestShortened", whole, false},
+		{"a", "TestSkippedByHelper", whole, false},
+		{"b", "TestOtherPackage", quick, false},
 	}
 	if err != nil || !slices.Equal(tests, want) {
 		t.Errorf("findTests = %q, %v; want %q", tests, err, want)
@@ -61,7 +61,7 @@ func TestOnlyTestFunctionsAreFound(t *testing.T) {
 		"func (s suite) TestMethod(t *testing.T) {}\n" +
 		"func FuzzX(f *testing.F) {}\n"
 	tests, err := findTests(fstest.MapFS{"a/a_test.go": {Data: []byte(source)}})
-	want := []test{{"a", "FuzzX", quick}}
+	want := []test{{"a", "FuzzX", quick, false}}
 	if err != nil || !slices.Equal(tests, want) {
 		t.Errorf("findTests = %q, %v; want %q", tests, err, want)
 	}
@@ -99,6 +99,26 @@ func TestCheckCoverage(t *testing.T) {
 	}
 	if err := checkCoverage(sampleTests(t), []string{whole}); err == nil || !strings.Contains(err.Error(), "TestY") {
 		t.Errorf("checkCoverage without TestY's stage = %v, want an error that names it", err)
+	}
+}
+
+func TestSlowTestsAreSelected(t *testing.T) {
+	tests, err := findTests(fstest.MapFS{"a/a_test.go": {Data: []byte(`package a
+func TestPlain(t *testing.T) {}
+func TestSlow(t *testing.T) { switches.SkipUnlessSlow(t) }
+func TestShortened(t *testing.T) { switches.SkipUnlessSlow(t); run(switches.On(switches.Long)) }
+`)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for stage, want := range map[string][]string{
+		slow:  {"TestShortened", "TestSlow"},
+		quick: {"TestPlain", "TestSlow"},
+		whole: {"TestShortened"},
+	} {
+		if got, _ := selection(tests, stage); !slices.Equal(got, want) {
+			t.Errorf("tests of %s = %q, want %q", stage, got, want)
+		}
 	}
 }
 

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestHour checks that, for more than an hour, no pool runs out of tunnels, no neighbour receives
 // more requests than it replies to, and memory use does not grow.
 func TestHour(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 60, nil)
 		var pools []*Pool

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const (
@@ -39,6 +40,7 @@ func requireSame(t *testing.T, got, want []publication) {
 // TestScheduleIgnoresRouters checks that any number of routers publish the same dates and lease ends
 // in the same seconds, all through one router.
 func TestScheduleIgnoresRouters(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for seed := range byte(seeds) {
 		want := runWorld(t, seed, 1, idle)
 		for _, routers := range []int{3, 5, 16} {
@@ -53,6 +55,7 @@ func TestScheduleIgnoresRouters(t *testing.T) {
 
 // TestPlannedChanges checks that a site publishes exactly what an undisturbed site on one router does.
 func TestPlannedChanges(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	repeat := func(change func(*world)) func(*world) {
 		return func(w *world) {
 			for range 12 {
@@ -132,6 +135,7 @@ func TestReachableAfterElection(t *testing.T) {
 
 // TestLeasesStaySpread checks that the schedule's gaps always leave three leases on two routers.
 func TestLeasesStaySpread(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for routers := 2; routers <= 3; routers++ {
 		runWorld(t, byte(routers), routers, func(w *world) {
 			for range 3 * time.Hour / (5 * time.Second) {
@@ -153,6 +157,7 @@ func TestLeasesStaySpread(t *testing.T) {
 // TestFloodfillsKeepTheLeaseSet checks that each LeaseSet is replaced before i2pd may delete it, although
 // the leases of a cold start end together.
 func TestFloodfillsKeepTheLeaseSet(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const deletedBeforeExpiry = 51 * time.Second
 	for seed := range byte(8) {
 		all := runWorld(t, seed, 1, idle)
