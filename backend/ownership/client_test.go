@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/backend/ownership"
@@ -196,79 +197,80 @@ func TestIsolatedLeader(t *testing.T) {
 // TestStandbyCannotChangeKeys checks that a standby that claims one key for all encryption types
 // does not change the listed keys, which would make the site identifiable.
 func TestStandbyCannotChangeKeys(t *testing.T) {
-	t.Parallel()
-	ctx, balancers := startCluster(t, 3)
-	m := join(ctx, t, balancers, "a")
-	owned := await(ctx, t, "the backend owns the Destination", m.began)
-	if _, err := m.sign(owned.Key); err != nil {
-		t.Fatal(err)
-	}
-	creds, err := balancers.Join(ctx, pki.Backend, "earlier")
-	if err != nil {
-		t.Fatal(err)
-	}
-	conn, err := dialer.Dialer{Dial: balancers.Dial, TLS: pki.ClientTLS(creds, pki.Balancer, "")}.Connect(balancers.Leader().Address())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	stream, err := clusterpb.NewClusterClient(conn).Serve(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := stream.Send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: &clusterpb.BackendHello{Version: 1}}}); err != nil {
-		t.Fatal(err)
-	}
-	if reply, err := stream.Recv(); err != nil || reply.GetOwner().GetBackend() != "a" {
-		t.Fatalf("leader's reply = %v, %v; want the owner's name", reply, err)
-	}
-	if _, err := m.sign(owned.Key); err != nil {
-		t.Fatal(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx, balancers := startCluster(t, 3)
+		m := join(ctx, t, balancers, "a")
+		owned := await(ctx, t, "the backend owns the Destination", m.began)
+		if _, err := m.sign(owned.Key); err != nil {
+			t.Fatal(err)
+		}
+		creds, err := balancers.Join(ctx, pki.Backend, "earlier")
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn, err := dialer.Dialer{Dial: balancers.Dial, TLS: pki.ClientTLS(creds, pki.Balancer, "")}.Connect(balancers.Leader().Address())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		stream, err := clusterpb.NewClusterClient(conn).Serve(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := stream.Send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: &clusterpb.BackendHello{Version: 1}}}); err != nil {
+			t.Fatal(err)
+		}
+		if reply, err := stream.Recv(); err != nil || reply.GetOwner().GetBackend() != "a" {
+			t.Fatalf("leader's reply = %v, %v; want the owner's name", reply, err)
+		}
+		if _, err := m.sign(owned.Key); err != nil {
+			t.Fatal(err)
+		}
+	})
 }
 
 // TestOwner checks that only the owner gets LeaseSets signed, across failures of owners and
 // leaders, and that each is newer than all earlier ones.
 func TestOwner(t *testing.T) {
-	t.Parallel()
-	ctx, balancers := startCluster(t, 3)
+	synctest.Test(t, func(t *testing.T) {
+		ctx, balancers := startCluster(t, 3)
 
-	a := join(ctx, t, balancers, "a")
-	ownedByA := await(ctx, t, "a owns the Destination", a.began)
-	first, err := a.sign(ownedByA.Key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	// Kill the leader before b joins. On a busy machine, the owner may need longer to find the next
-	// leader than it is allowed when another backend is waiting to take over.
-	balancers.Leader().Kill()
-	second, err := a.sign(ownedByA.Key)
-	for errors.Is(err, ownership.ErrNoLeader) && ctx.Err() == nil {
-		second, err = a.sign(ownedByA.Key)
-	}
-	if err != nil || !second.Published.After(first.Published) {
-		t.Fatalf("LeaseSet after losing the leader = %+v, %v; want one later than %v", second, err, first.Published)
-	}
-	b := join(ctx, t, balancers, "b")
-	b.checkRefused()
+		a := join(ctx, t, balancers, "a")
+		ownedByA := await(ctx, t, "a owns the Destination", a.began)
+		first, err := a.sign(ownedByA.Key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		// Kill the leader before b joins, so that no backend is waiting to take over.
+		balancers.Leader().Kill()
+		second, err := a.sign(ownedByA.Key)
+		for errors.Is(err, ownership.ErrNoLeader) && ctx.Err() == nil {
+			second, err = a.sign(ownedByA.Key)
+		}
+		if err != nil || !second.Published.After(first.Published) {
+			t.Fatalf("LeaseSet after losing the leader = %+v, %v; want one later than %v", second, err, first.Published)
+		}
+		b := join(ctx, t, balancers, "b")
+		b.checkRefused()
 
-	a.disconnect(true)
-	ownedByB := await(ctx, t, "b owns the Destination", b.began)
-	third, err := b.sign(ownedByB.Key)
-	if err != nil || !third.Published.After(second.Published) {
-		t.Fatalf("LeaseSet after losing the owner = %+v, %v; want one later than %v", third, err, second.Published)
-	}
-	if bytes.Compare(ownedByB.Fence(), ownedByA.Fence()) <= 0 || !ownedByA.Key.Equal(ownedByB.Key) {
-		t.Error("the successor's fencing token is not later or its session key differs; want a later token and the same key")
-	}
-	if len(a.ended) > 0 {
-		t.Error("disconnected owner gave up the Destination without being notified")
-	}
-	a.disconnect(false)
-	await(ctx, t, "a stands by", a.ended)
-	a.checkRefused()
+		a.disconnect(true)
+		ownedByB := await(ctx, t, "b owns the Destination", b.began)
+		third, err := b.sign(ownedByB.Key)
+		if err != nil || !third.Published.After(second.Published) {
+			t.Fatalf("LeaseSet after losing the owner = %+v, %v; want one later than %v", third, err, second.Published)
+		}
+		if bytes.Compare(ownedByB.Fence(), ownedByA.Fence()) <= 0 || !ownedByA.Key.Equal(ownedByB.Key) {
+			t.Error("the successor's fencing token is not later or its session key differs; want a later token and the same key")
+		}
+		if len(a.ended) > 0 {
+			t.Error("disconnected owner gave up the Destination without being notified")
+		}
+		a.disconnect(false)
+		await(ctx, t, "a stands by", a.ended)
+		a.checkRefused()
 
-	b.Resign(ctx)
-	await(ctx, t, "b stands by", b.ended)
-	await(ctx, t, "a owns the Destination again", a.began)
+		b.Resign(ctx)
+		await(ctx, t, "b stands by", b.ended)
+		await(ctx, t, "a owns the Destination again", a.began)
+	})
 }
