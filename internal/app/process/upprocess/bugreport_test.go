@@ -1,6 +1,7 @@
 package upprocess
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"sync"
@@ -28,10 +29,13 @@ func TestReportHasRoundTrips(t *testing.T) {
 	}
 
 	visit := func(visitors int) {
+		// Without a deadline, a dial gives up after a minute.
+		ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
+		defer cancel()
 		var wg sync.WaitGroup
 		for range visitors {
 			wg.Go(func() {
-				conn := testkit.Must(network.Remote().DialContext(t.Context(), "tcp", s.Sites()[0].Address()+":7"))
+				conn := testkit.Must(network.Remote().DialContext(ctx, "tcp", s.Sites()[0].Address()+":7"))
 				defer conn.Close()
 				testkit.Must(conn.Write([]byte{1}))
 				testkit.Must(io.ReadFull(conn, make([]byte, 1)))
