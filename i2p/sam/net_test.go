@@ -185,7 +185,8 @@ func TestToldWhileSending(t *testing.T) {
 	h := newFakeHost(t)
 	s := newTestServer(t, &discardHost{fakeHost: h, s: NewServer(ServerConfig{Host: h})})
 	addr, _ := listen(t, s)
-	c, err := Dial(t.Context(), ClientConfig{Addr: addr})
+	// On a busy machine, a ping can wait for seconds behind the packets.
+	c, err := Dial(t.Context(), ClientConfig{Addr: addr, PingTimeout: testkit.HangLimit})
 	if err != nil {
 		t.Fatal(err)
 	}
