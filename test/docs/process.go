@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -51,6 +52,7 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 	if err != nil {
 		return err
 	}
+	allowInterrupts()
 	if err := p.cmd.Start(); err != nil {
 		return err
 	}
@@ -61,6 +63,14 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 		close(p.exited)
 	}()
 	return nil
+}
+
+// allowInterrupts lets the commands that start from now on receive SIGINT. A script's background
+// job, such as "go test &", ignores that signal. Children inherit that, but not a handler.
+func allowInterrupts() {
+	if signal.Ignored(os.Interrupt) {
+		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
+	}
 }
 
 // awaitReady waits until all long-running commands are ready.
