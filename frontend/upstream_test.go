@@ -15,6 +15,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // runUpstream runs a frontend on a fake bridge. Because sam3 needs real sockets, these tests do not
@@ -142,6 +143,7 @@ func TestUpstreamLookup(t *testing.T) {
 }
 
 func TestUpstreamReconnects(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	bridge, f, out := runUpstream(t)
 	client := attachBackend(t, f, out, 1, sam.ClientConfig{})
 	bridge.drop()
@@ -157,6 +159,7 @@ func TestUpstreamReconnects(t *testing.T) {
 }
 
 func TestUpstreamRefused(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	bridge, f, out := runUpstream(t)
 	client := attachBackend(t, f, out, 1, sam.ClientConfig{})
 	bridge.mu.Lock()

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/tcptest"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A permitHolder is a backend with the setting one-at-a-time.
@@ -126,6 +127,7 @@ func TestPermitNeedsAMajority(t *testing.T) {
 }
 
 func TestPermitsNeverOverlap(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, test := range map[string]struct {
 		move func(*testing.T, *cluster.Local, *permitHolder)
 		gap  time.Duration

@@ -155,6 +155,7 @@ func TestStreamsThatAreRefused(t *testing.T) {
 // TestStreamsThatNobodyAccepts checks that streams that the plugin does not accept are reset after
 // a timeout, and that at most 128 are announced at a time.
 func TestStreamsThatNobodyAccepts(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, kind := range []string{"sleeps", "deaf"} {
 		r := start(t, Config{Path: program(t, kind), DrainLimit: 100 * time.Millisecond}, fast, func(s *Supervisor) { s.timing.accept = 500 * time.Millisecond })
 		n := startNeighbour(t, r.node)

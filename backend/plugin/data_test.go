@@ -143,6 +143,7 @@ func TestFailedCopyAdvisesNoOlderData(t *testing.T) {
 }
 
 func TestCrashDuringReleaseLeavesTheData(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	forEachDatabase(t, func(t *testing.T, n *notebook) {
 		finish := n.beginRelease("v2.broken")
 		crashed := t.TempDir()
@@ -228,6 +229,7 @@ func TestCommittedReleaseStays(t *testing.T) {
 
 // TestReleaseWithoutACopyRunsAlone follows the advice for a disk that has no room for a copy.
 func TestReleaseWithoutACopyRunsAlone(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	r := startWeb(t, Config{Path: program(t, "web-1"), Dir: dir})

@@ -91,6 +91,7 @@ func TestBusyPluginIsNotRestarted(t *testing.T) {
 }
 
 func TestHungPluginDoesNotProlongAStop(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for _, isSuspected := range []bool{false, true} {
 		r := startSerial(t, testHang)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func sick(ctx context.Context, node backend.Node) error {
@@ -20,6 +21,7 @@ func sick(ctx context.Context, node backend.Node) error {
 }
 
 func TestHealth(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	await := func(r *rig, want string) {
 		t.Helper()

@@ -178,6 +178,7 @@ func TestDrainFinishesStreams(t *testing.T) {
 }
 
 func TestDescribe(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	d, err := Describe(t.Context(), Config{Name: "site", Path: program(t, "good-3"), StartLimit: testkit.HangLimit, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil || d.GetVersion() != "3" || d.GetName() != "fake" {
 		t.Errorf("Describe = %v, %v; want fake, version 3", d, err)

@@ -310,6 +310,7 @@ func TestCrashesReplaceNoVersion(t *testing.T) {
 
 // TestReloadBetweenRestarts checks reloads while no process runs.
 func TestReloadBetweenRestarts(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	p := install(t, "fails")
 	r := start(t, Config{Path: p.path}, fast, func(s *Supervisor) { s.timing.backoff.first, s.timing.backoff.limit = time.Hour, time.Hour })
 	testkit.Until(t, "the plugin to wait for its restart", func() bool { return time.Until(r.sup.Stats().NextStart) > time.Minute })

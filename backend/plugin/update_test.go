@@ -101,6 +101,7 @@ func TestStreamsEndAtTheDrainLimit(t *testing.T) {
 }
 
 func TestSettingsChangeInPlace(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	path, file := program(t, "store"), filepath.Join(t.TempDir(), "saved")
 	r := start(t, storeConfig(path, file, "one"), func(s *Supervisor) { s.cfg.Probation = 100 * time.Millisecond })
 	feed := openFeed(r.node.await(t, echoPort))

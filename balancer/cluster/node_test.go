@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // leavesNothing runs test and checks that all its goroutines exit.
@@ -303,6 +304,7 @@ func TestLeaderChanges(t *testing.T) {
 // TestFrontendsOutliveClose checks that closing the leader affects the frontends like a leadership
 // transfer.
 func TestFrontendsOutliveClose(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	s := newSite(t)
 	before := max(s.term("a"), s.term("b"))
 	old := s.awaitLeader()
@@ -318,6 +320,7 @@ func TestFrontendsOutliveClose(t *testing.T) {
 // TestPolicyAndDrainOutliveTheLeader checks that the policy and drains stay in force under the next
 // leader.
 func TestPolicyAndDrainOutliveTheLeader(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	s := newSite(t)
 	policy := &clusterpb.Policy{OwnLifeMs: 200_000}
 	if _, err := s.rig.leader().SetPolicy(t.Context(), &clusterpb.SetPolicyRequest{Policy: policy}); err != nil {

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestGuest checks that a guest's frontend connects to its own balancer, serves SAM and stops when
@@ -242,6 +243,7 @@ func TestGarbage(t *testing.T) {
 
 // TestLookup checks lookups, which use a separate connection to the router.
 func TestLookup(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	network := simnet.New(simnet.Config{Tunnels: simnet.TunnelTimes{First: time.Millisecond, Rest: time.Millisecond}, Logger: slog.New(slog.DiscardHandler)})
 	peer := network.NewRemote(simnet.RemoteConfig{Profile: simnet.JavaI2P, Published: true})
 	router := network.NewRouter(simnet.RouterConfig{Name: "router-1", Profile: simnet.JavaI2P})

@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A host is a Destination with a streaming stack on some routers.
@@ -153,6 +154,7 @@ func (h *host) dial(ctx context.Context, t testing.TB, remote i2p.Destination) n
 // TestRouterLost checks that a download continues when the router that serves it stops abruptly,
 // even though the visitor publishes no LeaseSet.
 func TestRouterLost(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: t.TempDir()})

@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // keyOf returns the key that a LeaseSet lists for a type.
@@ -31,6 +32,7 @@ func keyOf(ls *i2p.LeaseSet2, kind i2p.CryptoType) []byte {
 // earlier versions did, one key for all. Each side must use the static key that its LeaseSet lists
 // for the type, because i2pd otherwise drops the LeaseSet and cannot reply.
 func TestKeyOfEachType(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		offers := rapid.SampledFrom([][]i2p.CryptoType{
 			nil, {i2p.CryptoX25519, i2p.CryptoMLKEM768}, {i2p.CryptoMLKEM1024, i2p.CryptoMLKEM768, i2p.CryptoX25519},

@@ -5,10 +5,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestTakeOverLosesNoMessage takes over more sessions than get their tags beforehand.
 func TestTakeOverLosesNoMessage(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	synctest.Test(t, func(t *testing.T) {
 		var disk memory
 		site := newSide(t, Config{Store: &memoryStore{memory: &disk}})

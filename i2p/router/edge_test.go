@@ -152,6 +152,7 @@ func TestIdleEdgeIsNotSuspected(t *testing.T) {
 }
 
 func TestEdgeRefusesBuilds(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runBehindEdge(t, func(w *edgeWorld) {
 		fastPeers := len(w.router.FastTier())
 		w.edge.Kill()
@@ -169,6 +170,7 @@ func TestEdgeRefusesBuilds(t *testing.T) {
 }
 
 func TestEdgeBandwidthIsRespected(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runBehindEdge(t, func(w *edgeWorld) {
 		conf := filepath.Join(w.edge.Dir, "i2pd.conf")
 		for _, test := range []struct {

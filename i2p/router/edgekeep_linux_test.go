@@ -78,6 +78,7 @@ func (s *keptSite) expect(arrived, listed bool) {
 }
 
 func TestRestartKeepsTunnels(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runKeptSite(t, func(s *keptSite) {
 		identity := s.router.EdgeIdentity()
 		for range 3 {

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A udpHost is a machine with IPv4 on which all TCP connections fail.
@@ -100,6 +101,7 @@ func oldDir(t *testing.T, marker []byte) string {
 // TestExposure checks, for each configuration, whether a stranger that has the RouterInfo can learn
 // the router's IP address.
 func TestExposure(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	at := hostAddress(1)
 	fixed, foreign := []netip.AddrPort{at}, []byte(i2p.Base64.EncodeToString(make([]byte, 32)))
 	for name, test := range map[string]struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/eyedeekay/sam3/i2pkeys"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // listen serves s on loopback TCP and UDP ports until the test ends.
@@ -218,6 +219,7 @@ func (f *failingListener) Accept() (net.Conn, error) {
 }
 
 func TestServeRidesOutErrors(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	s := newTestServer(t, newFakeHost(t))
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

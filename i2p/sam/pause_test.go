@@ -11,12 +11,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestOwnPauseIsNoSilence stops this process for longer than both timeouts. Neither the client nor
 // the server may blame the other for that. It needs the real clock, because a virtual one cannot
 // make a timer late.
 func TestOwnPauseIsNoSilence(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
 		t.Fatal(err)

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/inflight"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A liveCopy is a simSite that one machine serves at a time, before an application with a few workers. A
@@ -137,6 +138,7 @@ func forEachTarget(t *testing.T, name string, workers int, test func(*testing.T,
 
 // TestBusyIsNotDead checks that visitors cannot make an application with one worker count as failed.
 func TestBusyIsNotDead(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const long = 5 * time.Minute
 	for name, occupy := range map[string]func(*liveCopy){
 		"a slow page":            func(c *liveCopy) { c.get(1, "/55s", long) },

@@ -6,9 +6,11 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestNaming(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	w := newWorld(t, nil)
 	c, sessionless := w.session("STYLE=RAW ID=a"), w.hello()
 	dest := w.bridge.sessions.find("", "a").Hosted.Keys().Destination

@@ -198,6 +198,7 @@ func TestDatagramsOfOldVersions(t *testing.T) {
 
 // TestDatagramsByUDP checks that datagrams of each style can be sent and forwarded over UDP.
 func TestDatagramsByUDP(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	w := newWorld(t, withPackets)
 	boxes := map[string]*udpClient{"b1": w.mailbox(), "b2": w.mailbox(), "b3": w.mailbox(), "b4": w.mailbox(), "b5": w.mailbox()}
 	forward := func(id string) string { return fmt.Sprint(" ID=", id, " PORT=", boxes[id].port()) }

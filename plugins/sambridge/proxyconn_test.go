@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A pipe is a Link to one other Stack in this process, without delay or loss.
@@ -165,6 +166,7 @@ func benchTransfer(b *testing.B, from io.Writer, to io.Reader) {
 
 // TestIdleProxyConns checks that the bridge holds no buffer for an idle stream.
 func TestIdleProxyConns(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const streams, limit = 500, 20 << 10
 	p, s := newPair(t), bareSession()
 	var outs []*streaming.Stream

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestSessionNames checks that an ID or a Destination can be used by only one session at a time,
@@ -322,6 +323,7 @@ func TestMakeKeysInTurn(t *testing.T) {
 // TestSessionReturns checks that a session that is recreated with the same keys immediately accepts
 // streams and datagrams from an earlier peer.
 func TestSessionReturns(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	inWorld(t, nil, func(w *world) {
 		w.session("STYLE=STREAM ID=peer")
 		datagramPeer := w.session("STYLE=DATAGRAM ID=datagram-peer")
@@ -397,6 +399,7 @@ func TestDestinationIsKept(t *testing.T) {
 // TestSurvival checks that a stream survives the loss of the router that carries it, whichever side
 // opened it, without the client noticing.
 func TestSurvival(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, killed := range []string{"member-1", "member-2"} {
 		for opener, openStream := range map[string]func(*world) io.ReadWriter{"outbound": openOutbound, "inbound": openInbound} {
 			t.Run(opener+" stream loses "+killed, func(t *testing.T) {

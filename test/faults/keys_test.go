@@ -10,11 +10,13 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestMovedProgramKeepsAddressAndNames serves the oldest kind of key and a large one from a cluster, through
 // the loss of its first machine. Each site dials the other by a name that only the edge knows.
 func TestMovedProgramKeepsAddressAndNames(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	mt.Run(t, 1, func(t *testing.T, w *mt.World) {
 		dsa := w.NewSiteWithKeys("dsa", testkit.Must(i2p.GenerateKeysOf(i2p.SigDSASHA1)))

@@ -7,6 +7,7 @@ import (
 
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // The tests in this file follow the table of moves in docs/applications.md.
@@ -71,6 +72,7 @@ func (c *notesCluster) expectHolders(want ...string) {
 // TestLiveCopyLeavesDeadMachine also checks that it does not move back. It is the quick test of whole
 // machines.
 func TestLiveCopyLeavesDeadMachine(t *testing.T) {
+	switches.SkipUnlessLong(t)
 	mt.Run(t, 1, func(t *testing.T, w *mt.World) {
 		c := startNotes(t, w, "http")
 		c.m1.Kill()

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // loneRouters are members and publishers, like the only I2CP router of each machine in a cluster.
@@ -28,6 +29,7 @@ func (w *testNetwork) loneRoutersConfig() onelease.Config {
 // TestMembersThatPublish checks that healthy routers with both roles lose no request while their
 // tunnels are replaced, whether or not another member has only one role.
 func TestMembersThatPublish(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, allPublish := range map[string]bool{"all publish": true, "one does not publish": false} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD259, func(w *testNetwork) {
@@ -44,6 +46,7 @@ func TestMembersThatPublish(t *testing.T) {
 // TestSpareTakesOver kills the active one of three routers with both roles. A spare must take over,
 // and keep its visitors when the router returns and when the leader changes.
 func TestSpareTakesOver(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, c := range []struct {
 		name      string
 		published bool

@@ -413,6 +413,7 @@ func (w *testNetwork) configWith(s *streamRuns, withRefuge bool) onelease.Config
 // TestDrain drains a router while visitors send requests continuously. It checks that the router
 // leaves the LeaseSet, that no request is lost, and that the router can return.
 func TestDrain(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		defer w.start(w.config())()
 		w.addRemotes(6)

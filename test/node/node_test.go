@@ -28,6 +28,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestExistingKeys checks that a Destination created by i2pd can move from one node to another,
@@ -483,6 +484,7 @@ func (r *streamRun) failedBefore(at time.Time) bool {
 // a router and a leader. The other tests in this package also check the lines above debug level;
 // see inWorld.
 func TestLogNamesNoRemote(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
 		w.level = slog.LevelDebug
 		runs := &streamRuns{w: w}
@@ -570,6 +572,7 @@ func TestNetDBIsLookedAt(t *testing.T) {
 // publication, whenever the loss occurs. Java I2P publishes its current LeaseSet once a minute, so
 // newer LeaseSets must not be held back by the delay that i2pd needs.
 func TestLostMemberLeavesWhereJavaPublishes(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	var worst time.Duration
 	for _, after := range []time.Duration{0, 30 * time.Second, 105 * time.Second} {
 		inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
@@ -594,6 +597,7 @@ func TestLostMemberLeavesWhereJavaPublishes(t *testing.T) {
 // only if the router's version does not determine its behaviour. With the wrong setting the serving
 // routers publish, and the netDB holds a per-router LeaseSet.
 func TestDontPublishQuirk(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, test := range []struct {
 		profile simnet.Profile
 		quirk   frontend.Quirk

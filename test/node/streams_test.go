@@ -225,6 +225,7 @@ func (w *testNetwork) failRouter(member string, do func()) (removed, recovered t
 // TestRouterRestarts kills and restarts one router, then kills the other, and checks that the
 // restarted router takes over its visitors.
 func TestRouterRestarts(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	inService(t, func(w *testNetwork, finish func() tally.Requests) {
 		if _, recovered := w.failRouter(memberA, w.network.Router(memberA).Kill); recovered > 5*time.Second {
 			t.Errorf("recovery took %v, want at most 5s", recovered)

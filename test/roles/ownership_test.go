@@ -24,6 +24,7 @@ import (
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // An election is a cluster without routers, whose backends only compete for the ownership. Its
@@ -79,6 +80,7 @@ func (c contender) resign() {
 // TestHungLeaderKeepsOwner hangs the leader at random moments. In every other trial the owner also
 // pauses for 0.8 s just when the standby finds a leader again. "make soak-faults" runs all trials.
 func TestHungLeaderKeepsOwner(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, c := range []struct{ balancers, trials int }{{3, 100}, {1, 20}} {
 		t.Run(fmt.Sprint(c.balancers, " balancers"), func(t *testing.T) {
 			if os.Getenv("ONELEASE_SOAK") == "" {
@@ -170,6 +172,7 @@ func TestHandOverToUnfitBackend(t *testing.T) {
 // TestTakeoverWithManyBackends checks that the loss of the owner takes one appointment, and
 // disconnects no other backend.
 func TestTakeoverWithManyBackends(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const backends, takeovers = 30, 6
 	runElection(t, 1, func(t *testing.T, e *election) {
 		all := map[string]contender{}

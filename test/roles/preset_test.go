@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/switches"
 )
 
 var machineNames = []string{"b1", "b2", "b3"}
@@ -53,6 +54,7 @@ func awaitPresetCheck(t *testing.T, c *ct.Cluster, ok bool, text string) {
 // TestPresetChangesNodeByNode moves from the default of release 0.4 to today's. The machines
 // are 200 ms apart at first, which the short preset does not survive.
 func TestPresetChangesNodeByNode(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 		var roundTrip atomic.Int64

@@ -29,6 +29,7 @@ const goroutineResidue = 640
 // TestCapacity holds sessions with idle streams, logs the memory that each uses, and checks that it
 // is freed when they close.
 func TestCapacity(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	sessions, streams, limit := 10, 500, 4*time.Minute
 	if soaking() {
 		sessions, streams, limit = 200, 5000, 10*time.Minute

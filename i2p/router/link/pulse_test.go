@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/liveness"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A rig is a session with a fake router that implements only the router's end of the link protocol.
@@ -148,6 +149,7 @@ func TestNoDoubtWithoutAnswers(t *testing.T) {
 // TestRetransmissionIsNoFailure checks that the router is not suspected after one or two TCP
 // retransmissions of a segment, and is not declared lost after four.
 func TestRetransmissionIsNoFailure(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, roundTrip := range []time.Duration{time.Millisecond, 60 * time.Millisecond, 160 * time.Millisecond, 400 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, roundTrip, false)

@@ -127,6 +127,7 @@ func TestMerged(t *testing.T) {
 
 // TestKills checks that killing a router and then a frontend loses no request.
 func TestKills(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	out, progress, err := runDemo(t, config(30*time.Second, Sticky, killRouter, killFrontend), 0)
 	r := parse(t, out)
 	if err != nil || r.Requests.Lost != 0 || !r.LeaseSet.InNetDB {
@@ -171,6 +172,7 @@ func TestText(t *testing.T) {
 // TestInterrupted interrupts a demo during startup, while it waits for tunnels, and while visitors
 // send requests.
 func TestInterrupted(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, after := range []time.Duration{time.Millisecond, 5 * time.Second, 30 * time.Second} {
 		out, _, err := runDemo(t, config(30*time.Second, Sticky, killRouter, killFrontend), after)
 		if !errors.Is(err, ErrInterrupted) || out != "" {

@@ -94,6 +94,7 @@ func TestPluginKilled(t *testing.T) {
 
 // TestPluginIsNoSite checks that the demo fails at the first response that is not HTTP.
 func TestPluginIsNoSite(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	cfg, out := pluginDemo(t, "", killNone)
 	self := cfg.Plugin
 	cfg.Plugin, cfg.For = filepath.Join(t.TempDir(), "echo"), time.Hour
@@ -125,6 +126,7 @@ func TestPluginHasADirectoryAndItsErrorIsShown(t *testing.T) {
 // TestPluginNotStarted checks that a plugin's startup error ends the demo. One that went on waiting for
 // the plugin would return errNotReady.
 func TestPluginNotStarted(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	cfg, _ := pluginDemo(t, `rooot = "/"`, killNone)
 	if err := Run(t.Context(), cfg); !errors.Is(err, plugin.ErrSettings) || !strings.Contains(err.Error(), "rooot") {
 		t.Errorf("Run with invalid settings: error = %v, want ErrSettings", err)

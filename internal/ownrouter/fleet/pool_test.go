@@ -283,6 +283,7 @@ func TestNewKeysArePublished(t *testing.T) {
 // TestGatewaySet checks that a router is told only gateways that it has named itself, and that any
 // number of routers together use as many gateways as one router knows.
 func TestGatewaySet(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, routers := range []int{1, 3, 5, 16} {
 		runWorld(t, 1, routers, func(w *world) {
 			all := map[i2p.Hash]bool{}

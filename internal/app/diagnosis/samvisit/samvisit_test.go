@@ -18,6 +18,7 @@ import (
 
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/samtest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const (
@@ -58,6 +59,7 @@ func wantSteps(t *testing.T, r Result, last string) {
 
 // TestFetch also checks that each visit has new keys, and leaves no file and no log.
 func TestFetch(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Chdir(t.TempDir())
 	var logged strings.Builder
 	defer log.SetOutput(log.Writer())
@@ -126,6 +128,7 @@ func TestRouterFails(t *testing.T) {
 
 // TestStreamClosesFirst checks the order that i2pd needs.
 func TestStreamClosesFirst(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	closed := make(chan string, 2)
 	samAddr := samtest.Bridge{
@@ -146,6 +149,7 @@ func TestStreamClosesFirst(t *testing.T) {
 }
 
 func TestSiteFails(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for response, step := range map[string]string{"": Reply, page[:len(page)-1]: Page, "SSH-2.0-x\r\n": Page} {
 		r := Fetch(t.Context(), samtest.Bridge{Dial: site(sends(response))}.Start(t), address, 0)
@@ -158,6 +162,7 @@ func TestSiteFails(t *testing.T) {
 
 // TestSilence checks that each step can be abandoned while the router or the site does not answer.
 func TestSilence(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	commands := map[string]string{Hello: "HELLO", Tunnels: "SESSION", Lookup: "NAMING", Stream: "STREAM"}
 	for _, step := range []string{Hello, Tunnels, Lookup, Stream, Reply} {

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // startOffline runs the site "shop" on an Onelease router that never connects.
@@ -34,6 +35,7 @@ func startOffline(t *testing.T) *Process {
 
 // TestPrivacyWaitsForConfirmation checks that a trial leaves a site public, since no revert could undo privacy.
 func TestPrivacyWaitsForConfirmation(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, more := range map[string]string{"in place": "", "with a restart": "max-streams = 7,"} {
 		t.Run(name, func(t *testing.T) {
 			h := &startOffline(t).revisions

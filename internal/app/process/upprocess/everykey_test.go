@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A siteKey is a key of a site with a value, and says where that takes effect.
@@ -161,6 +162,7 @@ func TestEveryKeyIsListed(t *testing.T) {
 
 // TestEveryKeyTakesEffect writes each key into a file, starts the process, and finds the value in the running site.
 func TestEveryKeyTakesEffect(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	_, network := clustertest.NewLoopbackNetwork(t)
 	for group, all := range siteKeys(t) {
 		for mode, inCluster := range map[string]bool{"alone": false, "cluster": true} {
