@@ -37,6 +37,7 @@ import (
 // keep.
 func copyOf(t *testing.T, name string) string {
 	t.Helper()
+	switches.SkipUnlessLong(t) // most callers start nodes, for each release
 	dir := filepath.Join(t.TempDir(), filepath.Base(name))
 	from := filepath.Join("testdata", name)
 	err := filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
