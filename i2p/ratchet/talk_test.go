@@ -56,7 +56,10 @@ func (n *network) deliver(t *rapid.T, to, i int) {
 
 // TestTalk checks that messages may arrive in any order. If few enough are lost, each is opened
 // exactly once, across key changes in both directions.
-func TestTalk(t *testing.T) { rapid.Check(t, exchangeRandomly) }
+func TestTalk(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	rapid.Check(t, exchangeRandomly)
+}
 
 func FuzzTalk(f *testing.F) { f.Fuzz(rapid.MakeFuzz(exchangeRandomly)) }
 
