@@ -71,7 +71,7 @@ test: ## The quick tests, without the packages that take longest to build; needs
 
 # This runs the command that a newcomer types, so it has Go's default flags. Compiling first is only faster.
 test-quick: ## A plain "go test ./...", the slow tests and those of the tools; needs only Go
-	GOGC=400 go list -export -test ./... >/dev/null
+	GOGC=400 go list -buildvcs=false -export -test ./... >/dev/null
 	go clean -testcache
 	go test $(TESTFLAGS) ./...
 	$(SLOW) GOGC=400 go test $(QUICK) $(TESTFLAGS) $$($(TESTLOG) select slow .)

@@ -26,7 +26,7 @@ func TestImports(t *testing.T) {
 		{"package balancer/cluster", []string{"./balancer/cluster"},
 			[]string{"onelease/frontend", "onelease/backend", "sam3", "i2pkeys", "spf13/cobra", "onelease/cmd"}},
 	} {
-		out, err := exec.Command("go", append([]string{"list", "-deps"}, test.packages...)...).Output()
+		out, err := exec.Command("go", append([]string{"list", "-buildvcs=false", "-deps"}, test.packages...)...).Output()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func TestFacade(t *testing.T) {
 // TestOneIssuer checks that the program calls ledger.Issue in exactly one place.
 func TestOneIssuer(t *testing.T) {
 	const files = `{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
-	out, err := exec.Command("go", "list", "-deps", "-f", files, "./cmd/onelease").Output()
+	out, err := exec.Command("go", "list", "-buildvcs=false", "-deps", "-f", files, "./cmd/onelease").Output()
 	if err != nil {
 		t.Fatal(err)
 	}

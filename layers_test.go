@@ -47,7 +47,7 @@ func TestLayers(t *testing.T) {
 		}
 		return strings.CutPrefix(pkg, module+"/")
 	}
-	out := testkit.Must(exec.Command("go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...").Output())
+	out := testkit.Must(exec.Command("go", "list", "-buildvcs=false", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...").Output())
 	checked := 0
 	for line := range strings.Lines(string(out)) {
 		fields := strings.Fields(line)

@@ -10,7 +10,7 @@ import (
 // its database, or the other roles. gRPC and go-plugin are linked for Serve. The SAM bridge is not
 // checked, because it hosts its own Destinations instead of serving one Host.
 func TestImports(t *testing.T) {
-	out, err := exec.Command("go", "list", "-deps", ".", "../plugins/echo/...", "../plugins/proxy/...", "../plugins/site/...", "../examples/plugin-counter").Output()
+	out, err := exec.Command("go", "list", "-buildvcs=false", "-deps", ".", "../plugins/echo/...", "../plugins/proxy/...", "../plugins/site/...", "../examples/plugin-counter").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
