@@ -21,7 +21,9 @@ export_release() {
 	mkdir "$tmp/$1"
 	git archive "$commit" | tar -x -C "$tmp/$1"
 	rm -rf "$tmp/$1/cmd" "$tmp/$1/examples" # programs cannot import them
-	(cd "$tmp/$1" && "$apidiff" -m -w "$tmp/$1.api" "$module")
+	# Only the types matter, so the compiler need not optimise.
+	local flags="${GOFLAGS:-} '-gcflags=$module/...=-N -l -dwarf=false'"
+	(cd "$tmp/$1" && GOFLAGS=$flags "$apidiff" -m -w "$tmp/$1.api" "$module")
 }
 
 "$apidiff" -m -w "$tmp/new" "$module"
