@@ -65,8 +65,8 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 	return nil
 }
 
-// allowInterrupts lets the commands that start from now on receive SIGINT. A script's background
-// job, such as "go test &", ignores that signal. Children inherit that, but not a handler.
+// allowInterrupts lets the commands that start from now on receive SIGINT. A test binary that a
+// script starts in the background ignores that signal. Children inherit that, but not a handler.
 func allowInterrupts() {
 	if signal.Ignored(os.Interrupt) {
 		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
