@@ -1,6 +1,9 @@
 package plugin
 
-import "slices"
+import (
+	"net"
+	"slices"
+)
 
 // hold keeps the ports of stopping instances open until release is called, so that new streams wait for the
 // next instance.
@@ -81,13 +84,35 @@ func (t *portTable) drop(match func(*port) bool) (dropped []*port) {
 	return dropped
 }
 
-// dropLocked removes a port and resets its waiting streams. The caller closes it without the lock.
+// dropLocked removes a port and passes its waiting streams on. The caller closes it without the lock.
 func (t *portTable) dropLocked(p *port) {
 	delete(t.ports, p.portKey)
 	for _, w := range t.waitingAtLocked(p) {
 		t.takeLocked(w)
-		go reset(w.stream)
+		if w.checks != nil {
+			go reset(w.stream)
+			continue
+		}
+		t.passOnLocked(w.stream)
 	}
+}
+
+// passOnLocked gives the stream of a closed port to the plugin's port 0, as the Node does with later ones. Without
+// that port it resets the stream.
+func (t *portTable) passOnLocked(stream net.Conn) {
+	p := t.ports[anyStreamPort]
+	if p == nil {
+		go reset(stream)
+		return
+	}
+	go func() {
+		select {
+		case p.streams.slots <- struct{}{}:
+			t.enqueue(p, stream)
+		case <-p.streams.closed:
+			reset(stream)
+		}
+	}()
 }
 
 // close closes the port on the Node.

@@ -37,6 +37,9 @@ type portKey struct {
 	number uint16
 }
 
+// anyStreamPort gets the streams of all ports that are not open.
+var anyStreamPort = portKey{backend.ProtocolStreaming, 0}
+
 // A port is a port that is open on the Node. It serves the newest instance that has it open.
 type port struct {
 	portKey

@@ -44,6 +44,10 @@ func (s *Supervisor) tryAlone(ctx context.Context, next *spec, a attempt) (*inst
 
 	a.alone = true
 	i, err := s.try(ctx, next, a)
+	hasReplaced := err == nil && a.old != nil
+	if hasReplaced && slices.Contains(s.ports.openedBy(i), anyStreamPort) {
+		s.ports.reap() // the trial has waited for the other ports, and port 0 can serve their visitors
+	}
 	if err == nil || a.old == nil || s.serveCtx.Err() != nil {
 		return i, err
 	}

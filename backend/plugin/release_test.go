@@ -18,6 +18,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -34,7 +35,11 @@ func webApp(kind, version string) backend.Service {
 		return http.StatusOK
 	}
 	openDB := sync.OnceValue(func() *bbolt.DB { return testkit.Must(bbolt.Open(filepath.Join(dir, "db"), 0o600, nil)) })
-	web := backend.HTTP(webPort, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	port := uint16(webPort)
+	if version == "anyport" {
+		port = 0
+	}
+	web := backend.HTTP(port, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if kind != "web" {
 			openDB()
 		}
@@ -55,6 +60,9 @@ func webApp(kind, version string) backend.Service {
 	case "locksfirst":
 		return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 			openDB()
+			for version == "anyport" && !userfile.Exists(filepath.Join(dir, "proceed")) {
+				time.Sleep(10 * time.Millisecond)
+			}
 			return web.Serve(ctx, node)
 		})
 	case "foreign": // like a plugin in another language, it reports nothing
@@ -163,6 +171,35 @@ func TestUpgradeWithALockedDatabase(t *testing.T) {
 				t.Errorf("mode of the plugin's directory = %o, want 700", mode)
 			}
 		})
+	}
+}
+
+// TestReleaseMovesToPort0 checks that a visitor who has waited at the old port during the pause is served.
+func TestReleaseMovesToPort0(t *testing.T) {
+	t.Parallel()
+	p, dir := install(t, "locksfirst-1"), t.TempDir()
+	r := start(t, Config{Path: p.path, Dir: dir, Probation: 100 * time.Millisecond}, func(s *Supervisor) { s.timing.portGrace = 500 * time.Millisecond })
+	r.untilRunning()
+	r.node.await(t, webPort).Close()
+	p.put("locksfirst-anyport")
+	reloaded := make(chan error, 1)
+	go func() { reloaded <- r.sup.Reload(t.Context()) }()
+
+	testkit.Until(t, "the new version runs", func() bool {
+		running := r.sup.Stats().Instances
+		return len(running) == 1 && running[0].State == Candidate
+	})
+	visitor := r.node.await(t, webPort)
+	defer visitor.Close()
+	testkit.Until(t, "the visitor waits", func() bool { return r.sup.Stats().Waiting > 0 })
+	testkit.WriteFile(t, filepath.Join(dir, "data", "proceed"), "", 0o600)
+	io.WriteString(visitor, "GET / HTTP/1.0\r\n\r\n")
+	if response, err := io.ReadAll(visitor); !strings.HasSuffix(string(response), "anyport") {
+		t.Errorf("response after the pause = %q, %v; want the new version's page", response, err)
+	}
+	testkit.Check(t, <-reloaded)
+	if ports := r.sup.Stats().Ports; ports != 1 {
+		t.Errorf("open ports after the release = %d, want 1", ports)
 	}
 }
 

@@ -74,7 +74,7 @@ func (t *portTable) enqueue(p *port, stream net.Conn) {
 	defer t.mu.Unlock()
 	if t.ports[p.portKey] != p {
 		<-p.streams.slots
-		go reset(stream)
+		t.passOnLocked(stream)
 		return
 	}
 	t.addLocked(&incoming{port: p, stream: stream})
