@@ -2,6 +2,7 @@ package faults
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -218,6 +219,24 @@ func TestLiveCopyFollowsCommands(t *testing.T) {
 	})
 }
 
+// TestFormerOwnerKnowsItsRouters checks that a handover does not make the status blame the routers.
+func TestFormerOwnerKnowsItsRouters(t *testing.T) {
+	runNotes(t, "http", func(c *notesCluster) {
+		time.Sleep(10 * time.Second)
+		chosen := make(chan error, 1)
+		go func() { chosen <- c.m2.Choose(c.site) }()
+		for range 100 {
+			if status := c.m1.Status(); strings.Contains(status, "no router has responded") {
+				c.t.Errorf("status of the former owner blames its routers:\n%s", status)
+				break
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+		testkit.Check(c.t, <-chosen)
+		c.expectMove(c.m2, mt.Ordered, 5*time.Second)
+	})
+}
+
 // TestListBindsEveryMachine stops the only listed machine, whose file alone has the list.
 func TestListBindsEveryMachine(t *testing.T) {
 	runWorld(t, func(t *testing.T, w *mt.World) {
@@ -230,6 +249,7 @@ func TestListBindsEveryMachine(t *testing.T) {
 
 		m1.Stop()
 		time.Sleep(80 * time.Second)
+		m2.AwaitStatus("no machine owns the Destination; the last was m1")
 		testkit.Check(t, m2.Restart())
 		testkit.Check(t, m3.Restart())
 		time.Sleep(80 * time.Second)

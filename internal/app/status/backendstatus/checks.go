@@ -26,7 +26,8 @@ func CheckMachine(s *admin.Snapshot, parts onelease.Status) { check(s, parts, "m
 // check implements Check. noun is what the texts call a backend.
 func check(s *admin.Snapshot, parts onelease.Status, noun string) {
 	if own := parts.Own; own != nil {
-		checkOwner(s, own, noun)
+		isVacant := own.LeaderErr == nil && parts.Leader.GetLeader() && parts.Leader.GetOwner() == ""
+		checkOwner(s, own, noun, isVacant)
 		if own.StandsBy && own.LeaderErr == nil && parts.Leader != nil {
 			s.NeedReachable(parts.Leader.GetUnreachable())
 		}
@@ -41,8 +42,8 @@ func check(s *admin.Snapshot, parts onelease.Status, noun string) {
 }
 
 // checkOwner adds the checks of a backend on Onelease routers. The backend is ready if it is a
-// standby for another backend, or if it can serve new visitors.
-func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus, noun string) {
+// standby for another backend, or if it can serve new visitors. isVacant means that the leader knows no owner.
+func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus, noun string, isVacant bool) {
 	this := "this " + noun
 	if own.StandsBy {
 		state := "is a standby"
@@ -52,7 +53,11 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus, noun string) {
 				state = "is attached to it"
 			}
 		}
-		s.Need("owner", own.Owner != "", noun+" "+own.Owner+" owns the Destination, this one "+state, "no leader has named the owner yet")
+		if isVacant && own.Owner != "" {
+			s.Advise("owner", false, "", "no "+noun+" owns the Destination; the last was "+own.Owner)
+		} else {
+			s.Need("owner", own.Owner != "", noun+" "+own.Owner+" owns the Destination, this one "+state, "no leader has named the owner yet")
+		}
 		unfit := fmt.Sprint(own.Unfit)
 		if own.LeaderErr != nil {
 			unfit = leaderProblem(own.LeaderErr)

@@ -35,10 +35,10 @@ func TestChecks(t *testing.T) {
 		{"one link of two", func(s *admin.Snapshot) { CheckFrontends(s, links) }, 200, "[!] all-frontends: 1 of 2 up; router-2 is waiting: refused\n"},
 		{"no link", func(s *admin.Snapshot) { CheckFrontends(s, links[1:]) }, 503, "[-] frontends: 0 of 1 up"},
 		{"unreachable owner", func(s *admin.Snapshot) {
-			checkOwner(s, &onelease.OwnStatus{Unreachable: errors.New("no lease"), Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}, "backend")
+			checkOwner(s, &onelease.OwnStatus{Unreachable: errors.New("no lease"), Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}, "backend", false)
 		}, 503, "[-] reachable: no lease\n[!] serving a: the router has no tunnels"},
 		{"suspected router", func(s *admin.Snapshot) {
-			checkOwner(s, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Suspected: true}}}, "backend")
+			checkOwner(s, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Suspected: true}}}, "backend", false)
 		}, 200, "[!] serving a: the router is connected but unresponsive"},
 		{"overload", func(s *admin.Snapshot) {
 			checkOverload(s, streaming.Stats{Overloaded: true}, routerAtLoad(0.1))
