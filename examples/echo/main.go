@@ -42,7 +42,7 @@ func run(ctx context.Context, args []string) error {
 	config := onelease.Config{OwnRouter: true, Network: "network.toml"}
 	switch len(args) {
 	case 0:
-		config.Dir = "site"
+		config.Dir = "echo-site"
 		config.Service = backend.ServiceFunc(shout)
 	case 2:
 		config.Dir = "visitor"

@@ -73,6 +73,9 @@ func (t *tour) instructions(proxy string, leader *machine) string {
 	fmt.Fprintf(&b, "  Site         http://%s/\n", t.site.address())
 	fmt.Fprintf(&b, "  HTTP proxy   %s\n", proxy)
 	fmt.Fprintf(&b, "  SAM port     %s, datagrams at %s\n", t.network.samAddr(), t.network.bridge.UDPAddr())
+	if t.network.samAddr() != usualSAM {
+		fmt.Fprintf(&b, "               (7656 is taken, but the library sam3 opens its streams there)\n")
+	}
 	fmt.Fprintf(&b, "  Status page  http://%s/\n", other.adminAddr)
 	fmt.Fprintf(&b, "  Logs         %s\n", t.dir.join("*.log"))
 	fmt.Fprintf(&b, "\nIn another terminal, visit the site:\n  curl -x http://%s http://%s/\n", proxy, t.site.address())

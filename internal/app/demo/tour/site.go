@@ -32,6 +32,15 @@ const (
 	partInterval = 50 * time.Millisecond
 )
 
+// definitionFormat has hints for a user who deploys another plugin.
+const definitionFormat = `# For a plugin with data, let only one machine serve:
+# one-at-a-time = ["west"]
+
+[[service]]
+%s
+# settings = { title = "My site" }
+`
+
 // ServeIfPlugin runs the demo's plugin and exits, if a machine has started this process as that.
 func ServeIfPlugin() {
 	if len(os.Args) < 2 || os.Getenv(pluginwire.CookieKey) == "" {
@@ -95,7 +104,7 @@ func (s *site) define(version string) (definition string, err error) {
 	if err != nil {
 		return "", err
 	}
-	definition = "[[service]]\n" + service + "\n"
+	definition = fmt.Sprintf(definitionFormat, service)
 	return definition, s.dir.write(definitionFile, definition)
 }
 
