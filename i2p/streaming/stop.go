@@ -172,8 +172,12 @@ func (st *Stream) cut(err error) {
 // isInServiceLocked reports whether a service is using the stream. One that a browser has only opened in
 // advance does not count, unless the service has kept it until the limit.
 func (st *Stream) isInServiceLocked() bool {
-	if !st.awaited.Load() || st.appClosed {
+	if st.appClosed {
 		return false
+	}
+	if !st.awaited.Load() { // nothing asks the program to close it, so only an unanswered request is a sign of use
+		isIncoming := st.syn != synKey{}
+		return isIncoming && st.wasRead && !st.served
 	}
 	return st.served || st.wasRead || st.stack.isPastLimit()
 }

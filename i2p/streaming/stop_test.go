@@ -23,6 +23,26 @@ func TestStopCountsResetsAtTheLimit(t *testing.T) {
 	}
 }
 
+func TestStopCountsUnansweredRequest(t *testing.T) {
+	for isAnswered, want := range map[bool]int{false: 1, true: 0} {
+		bubble(t, Config{}, func(t *testing.T, _ *wire, a, b *end) {
+			visitor, served := connect(t, a, b)
+			served.awaited.Store(false) // as from Node.Listen
+			visitor.Write([]byte("request"))
+			served.Read(make([]byte, 10))
+			if isAnswered {
+				served.Write([]byte("page"))
+			}
+			b.GracefulStop().SetLimit(time.Minute)
+			b.GracefulStop().Deliver()
+			b.Close()
+			if got := b.GracefulStop().Cuts().Total(); got != want {
+				t.Errorf("cuts with answered = %v: got %d, want %d", isAnswered, got, want)
+			}
+		})
+	}
+}
+
 // TestStopOutlastsPause also has a stream that was idle before, which is no silence.
 func TestStopOutlastsPause(t *testing.T) {
 	for limit, pause := range map[time.Duration]time.Duration{30 * time.Second: 6 * time.Second, 5 * time.Minute: 25 * time.Second} {
