@@ -26,7 +26,7 @@ import (
 
 const (
 	// stepTimeout only detects a hang: on an idle computer no step takes a tenth of it.
-	stepTimeout  = 4 * time.Minute
+	stepTimeout  = 8 * time.Minute
 	pollInterval = 200 * time.Millisecond
 )
 
