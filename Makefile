@@ -1,6 +1,6 @@
 # Onelease. `make help` lists the targets.
 
-# Each set of flags compiles every package again, so there are only two besides the defaults of test-quick:
+# Each set of flags compiles every package again, so there are only two:
 # $(RACE) for test-race, and $(PROGRAM) for all other tests and for programs, as packaging/build.sh
 # and tests build them (test/programs). It omits the debugger's data, which no program keeps.
 # The race detector leaves out the arithmetic of cryptography, which shares nothing and would take
@@ -69,12 +69,11 @@ test: ## The quick tests, without the packages that take longest to build; needs
 		$(EARLY) $(addprefix ./test/,docs embedded packaging programs) $$($(WITH_TESTS) | grep -v -e /test/ -e /internal/app/process/)
 	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
 
-# This runs the command that a newcomer types, so it has Go's default flags. Compiling first is only faster.
+# This runs the command that a newcomer types. Only the compiler's flags differ: see DESIGN.md.
 test-quick: ## A plain "go test ./...", the slow tests and those of the tools; needs only Go
-	GOGC=400 go list -buildvcs=false -export -test ./... >/dev/null
 	go clean -testcache
-	go test $(TESTFLAGS) ./...
-	$(SLOW) GOGC=400 go test $(QUICK) $(TESTFLAGS) $$($(TESTLOG) select slow .)
+	$(PROGRAM) go test $(TESTFLAGS) ./...
+	$(SLOW) $(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $$($(TESTLOG) select slow .)
 	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
 
 # The compiler and the linker collect garbage only near this limit. The tests run with Go's defaults, as programs do.
@@ -109,7 +108,7 @@ test-cross: cross
 # The user cannot add to root's build cache, which the later stages need, so root compiles first.
 .PHONY: test-quick-as-user
 test-quick-as-user: ## test-quick as a user without root, whose umask is 002; needs root
-	$(COMPILER_GC) $(PROGRAM) go list -export ./... >/dev/null
+	$(COMPILER_GC) $(PROGRAM) go list -export -test ./... >/dev/null
 	$(COMPILER_GC) $(PROGRAM) go -C tools list -export -test ./... >/dev/null
 	ONELEASE_TEST=tools test/asuser.sh make test-quick TESTFLAGS='$(TESTFLAGS)'
 
