@@ -334,10 +334,17 @@ func (r *pluginRun) send(m *pluginpb.FromPlugin) error {
 	return r.stream.Send(m)
 }
 
+// useDirectory returns the state directory, and notifies the host that the service has data.
+func (r *pluginRun) useDirectory() string {
+	m := &pluginpb.FromPlugin_UsesDirectory{UsesDirectory: &pluginpb.UsesDirectory{}}
+	_ = r.send(&pluginpb.FromPlugin{Message: m}) // the service must be able to save after the host has exited
+	return os.Getenv("STATE_DIRECTORY")
+}
+
 // serve runs the service until it returns, and then waits for its streams.
 func (r *pluginRun) serve(service Service) error {
 	var ctx context.Context
-	ctx, r.cancel = context.WithCancelCause(plugindata.With(context.Background(), os.Getenv("STATE_DIRECTORY")))
+	ctx, r.cancel = context.WithCancelCause(plugindata.WithFunc(context.Background(), sync.OnceValue(r.useDirectory)))
 	go r.receive()
 	done := make(chan error, 1)
 	go func() { done <- service.Serve(ctx, r.node) }()

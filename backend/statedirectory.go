@@ -11,6 +11,9 @@ import (
 // StateDirectory returns a private directory for the files of the Service whose Serve has got ctx, and creates it if
 // necessary. A plugin also finds it in $STATE_DIRECTORY. It fails if Onelease has no directory itself. Nothing
 // replicates the files to other machines.
+//
+// A plugin that has called it has data, even while the directory is empty: a release stops its process before the
+// next one starts. So call it at the start, even if the service saves only when it stops.
 func StateDirectory(ctx context.Context) (string, error) {
 	dir := plugindata.From(ctx)
 	if dir == "" {

@@ -57,6 +57,8 @@ func (i *instance) receive() error {
 			if m.Working.GetActive() {
 				endWork = backend.BeginWork(i.s.node)
 			}
+		case *pluginpb.FromPlugin_UsesDirectory:
+			i.noteUsesDirectory()
 		case *pluginpb.FromPlugin_Updated:
 			i.noteUpdated(m.Updated)
 		case *pluginpb.FromPlugin_Requests:

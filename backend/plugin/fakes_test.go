@@ -39,6 +39,9 @@ func TestMain(m *testing.M) {
 	if kind == "notes" {
 		backend.Serve(notesApp(f.version))
 	}
+	if kind == "saver" {
+		backend.Serve(saverApp(f.version))
+	}
 	if kind == "serial" {
 		backend.Serve(serialApp())
 	}

@@ -50,6 +50,8 @@ type instance struct {
 	responses       atomic.Uint64 // requests that the plugin has reported as finished
 	suspected, hung atomic.Bool   // see hang.go
 
+	usesDirectory, keepsFiles atomic.Bool // see exitfiles.go
+
 	confinement atomic.Pointer[confinement] // never nil
 	lackedPath  atomic.Pointer[string]      // see watchView
 	outdated    chan struct{}               // see watchView
@@ -64,9 +66,11 @@ type instance struct {
 	cleanedUp chan struct{} // closed when the streams have finished too
 	err       error         // nil if the service finished normally
 
-	mu      sync.Mutex
-	process *process // nil until the process has started
-	state   State
+	mu        sync.Mutex
+	process   *process // nil until the process has started
+	state     State
+	hasExited bool
+	exitFuncs []func() // see atExit
 }
 
 // newInstance prepares an instance for spec. The instance holds a reference to spec until it has
@@ -166,7 +170,7 @@ func (i *instance) shutDown(err error) {
 	i.cancel(cause)
 	i.log.Log(context.Background(), i.exitLogLevel(), "plugin exited", i.exitAttrs()...)
 	i.s.recordExit(i)
-	close(i.done)
+	i.markDone()
 	go i.cleanUp()
 }
 

@@ -113,7 +113,7 @@ func (i *instance) discard(err error) {
 	if !errors.Is(err, errStopped) {
 		i.s.recordExit(i)
 	}
-	close(i.done)
+	i.markDone()
 	i.cleanUp()
 }
 

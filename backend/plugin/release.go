@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/quantity"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -43,7 +44,7 @@ func (s *Supervisor) tryAlone(ctx context.Context, next *spec, a attempt) (*inst
 	s.stopInstances()
 
 	a.alone = true
-	i, err := s.try(ctx, next, a)
+	i, err := s.tryAfterStop(ctx, next, a)
 	hasReplaced := err == nil && a.old != nil
 	if hasReplaced && slices.Contains(s.ports.openedBy(i), anyStreamPort) {
 		s.ports.reap() // the trial has waited for the other ports, and port 0 can serve their visitors
@@ -60,6 +61,22 @@ func (s *Supervisor) tryAlone(ctx context.Context, next *spec, a attempt) (*inst
 	}
 	s.activate(i)
 	return i, err
+}
+
+// tryAfterStop is like try, but also copies data that has appeared only with the old process's exit.
+func (s *Supervisor) tryAfterStop(ctx context.Context, next *spec, a attempt) (_ *instance, err error) {
+	if a.copy == nil && s.needsCopy(next) {
+		a.copy, err = s.planCopy(next)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return s.try(ctx, next, a)
+}
+
+// needsCopy reports whether a release of next begins with a copy of the data.
+func (s *Supervisor) needsCopy(next *spec) bool {
+	return !next.unmanagedData && plugindata.Dir(s.cfg.Dir).HasData()
 }
 
 // planCopy prepares the copy of the data for a release of next, while the old version still serves.
@@ -189,12 +206,16 @@ func (i *instance) stop() {
 
 // stopInstances stops all instances, including those that still drain.
 func (s *Supervisor) stopInstances() {
-	s.mu.Lock()
-	all := slices.Clone(s.instances)
-	s.mu.Unlock()
-	for _, i := range all {
+	for _, i := range s.liveInstances() {
 		i.stop()
 	}
+}
+
+// liveInstances returns the instances that have not exited, the oldest first.
+func (s *Supervisor) liveInstances() []*instance {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(s.instances), func(i *instance) bool { return syncutil.IsClosed(i.done) })
 }
 
 func (i *instance) killAndWait() {
@@ -226,13 +247,16 @@ func (s *Supervisor) claimDir() error {
 			s.claim = claim
 			return nil
 		}
+		other := stored.(*dirUser)
 		if !s.data().HasData() {
+			for _, i := range other.liveInstances() {
+				i.keepFilesAtExit()
+			}
 			dirUsers.Store(s.cfg.Dir, claim)
 			s.claim = claim
 			return nil
 		}
 
-		other := stored.(*dirUser)
 		select {
 		case <-other.stopping:
 		case <-time.After(2 * aloneDrainLimit):

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-
-	"github.com/onelease/onelease/internal/lib/plugindata"
 )
 
 // The old instance drains only after the last phase of a reload, so a failure in any leaves it serving:
@@ -132,7 +130,7 @@ func (s *Supervisor) applySource(ctx context.Context, r reload, old *instance) (
 // replace carries out an attempt, and takes over the reference to next. It returns the instance that serves
 // afterwards, also with an error.
 func (s *Supervisor) replace(ctx context.Context, next *spec, a attempt) (i *instance, err error) {
-	if !next.unmanagedData && plugindata.Dir(s.cfg.Dir).HasData() {
+	if s.needsCopy(next) {
 		a.copy, err = s.planCopy(next)
 	}
 	switch {

@@ -132,6 +132,9 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance) error {
 			}
 		case <-ctx.Done():
 			s.log.Info("draining plugin", "limit", s.cfg.DrainLimit)
+			if len(s.data().ExpectedCopies()) > 0 { // its predecessor may save after it
+				i.keepFilesAtExit()
+			}
 			i.drain(s.cfg.DrainLimit)
 			<-i.done
 			return nil

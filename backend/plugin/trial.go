@@ -86,7 +86,7 @@ func (s *Supervisor) tryBeside(ctx context.Context, next *spec, a attempt) (*ins
 	}
 	if a.old != nil {
 		s.log.Info("plugin replaced; draining the old process", "pid", i.pid(), "old_pid", a.old.pid(), "limit", s.cfg.DrainLimit)
-		a.old.drain(s.cfg.DrainLimit)
+		a.old.drainBeside()
 	}
 	return i, nil
 }
@@ -119,7 +119,7 @@ func (s *Supervisor) try(ctx context.Context, next *spec, a attempt) (*instance,
 	case a.alone:
 		i.stop()
 	default:
-		i.drain(s.cfg.DrainLimit)
+		i.drainBeside()
 	}
 	if err != nil {
 		return nil, err

@@ -389,6 +389,7 @@ type FromPlugin struct {
 	//	*FromPlugin_Updated
 	//	*FromPlugin_Requests
 	//	*FromPlugin_Working
+	//	*FromPlugin_UsesDirectory
 	Message       isFromPlugin_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -503,6 +504,15 @@ func (x *FromPlugin) GetWorking() *Working {
 	return nil
 }
 
+func (x *FromPlugin) GetUsesDirectory() *UsesDirectory {
+	if x != nil {
+		if x, ok := x.Message.(*FromPlugin_UsesDirectory); ok {
+			return x.UsesDirectory
+		}
+	}
+	return nil
+}
+
 type isFromPlugin_Message interface {
 	isFromPlugin_Message()
 }
@@ -539,6 +549,10 @@ type FromPlugin_Working struct {
 	Working *Working `protobuf:"bytes,18,opt,name=working,proto3,oneof"`
 }
 
+type FromPlugin_UsesDirectory struct {
+	UsesDirectory *UsesDirectory `protobuf:"bytes,19,opt,name=uses_directory,json=usesDirectory,proto3,oneof"`
+}
+
 func (*FromPlugin_Ready) isFromPlugin_Message() {}
 
 func (*FromPlugin_Open) isFromPlugin_Message() {}
@@ -554,6 +568,8 @@ func (*FromPlugin_Updated) isFromPlugin_Message() {}
 func (*FromPlugin_Requests) isFromPlugin_Message() {}
 
 func (*FromPlugin_Working) isFromPlugin_Message() {}
+
+func (*FromPlugin_UsesDirectory) isFromPlugin_Message() {}
 
 // Start holds everything that a service needs to start.
 type Start struct {
@@ -804,6 +820,44 @@ func (x *Working) GetActive() bool {
 	return false
 }
 
+// UsesDirectory reports that the plugin keeps data in $STATE_DIRECTORY, even if that is still empty. The host then
+// stops this process before it starts the next one. It is optional, and releases up to 0.8 ignore it.
+type UsesDirectory struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UsesDirectory) Reset() {
+	*x = UsesDirectory{}
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UsesDirectory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UsesDirectory) ProtoMessage() {}
+
+func (x *UsesDirectory) ProtoReflect() protoreflect.Message {
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UsesDirectory.ProtoReflect.Descriptor instead.
+func (*UsesDirectory) Descriptor() ([]byte, []int) {
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
+}
+
 // Health reports whether the service can serve visitors. It is optional.
 type Health struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -819,7 +873,7 @@ type Health struct {
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -831,7 +885,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[7]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -844,7 +898,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{7}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Health) GetError() string {
@@ -880,7 +934,7 @@ type Ready struct {
 
 func (x *Ready) Reset() {
 	*x = Ready{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +946,7 @@ func (x *Ready) String() string {
 func (*Ready) ProtoMessage() {}
 
 func (x *Ready) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[8]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +959,7 @@ func (x *Ready) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ready.ProtoReflect.Descriptor instead.
 func (*Ready) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{8}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Ready) GetTakesUpdates() bool {
@@ -927,7 +981,7 @@ type Update struct {
 
 func (x *Update) Reset() {
 	*x = Update{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -939,7 +993,7 @@ func (x *Update) String() string {
 func (*Update) ProtoMessage() {}
 
 func (x *Update) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[9]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -952,7 +1006,7 @@ func (x *Update) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Update.ProtoReflect.Descriptor instead.
 func (*Update) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{9}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Update) GetId() uint64 {
@@ -981,7 +1035,7 @@ type Updated struct {
 
 func (x *Updated) Reset() {
 	*x = Updated{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -993,7 +1047,7 @@ func (x *Updated) String() string {
 func (*Updated) ProtoMessage() {}
 
 func (x *Updated) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[10]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1006,7 +1060,7 @@ func (x *Updated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Updated.ProtoReflect.Descriptor instead.
 func (*Updated) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{10}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Updated) GetId() uint64 {
@@ -1033,7 +1087,7 @@ type Requests struct {
 
 func (x *Requests) Reset() {
 	*x = Requests{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1045,7 +1099,7 @@ func (x *Requests) String() string {
 func (*Requests) ProtoMessage() {}
 
 func (x *Requests) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[11]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1058,7 +1112,7 @@ func (x *Requests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requests.ProtoReflect.Descriptor instead.
 func (*Requests) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{11}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Requests) GetRequests() []*Request {
@@ -1079,7 +1133,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1091,7 +1145,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[12]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1104,7 +1158,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{12}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Request) GetStatus() uint32 {
@@ -1137,7 +1191,7 @@ type Open struct {
 
 func (x *Open) Reset() {
 	*x = Open{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1149,7 +1203,7 @@ func (x *Open) String() string {
 func (*Open) ProtoMessage() {}
 
 func (x *Open) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[13]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1162,7 +1216,7 @@ func (x *Open) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Open.ProtoReflect.Descriptor instead.
 func (*Open) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{13}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Open) GetId() uint64 {
@@ -1199,7 +1253,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1211,7 +1265,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[14]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1224,7 +1278,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{14}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Opened) GetId() uint64 {
@@ -1258,7 +1312,7 @@ type Close struct {
 
 func (x *Close) Reset() {
 	*x = Close{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1270,7 +1324,7 @@ func (x *Close) String() string {
 func (*Close) ProtoMessage() {}
 
 func (x *Close) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[15]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1283,7 +1337,7 @@ func (x *Close) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Close.ProtoReflect.Descriptor instead.
 func (*Close) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{15}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Close) GetId() uint64 {
@@ -1307,7 +1361,7 @@ type Incoming struct {
 
 func (x *Incoming) Reset() {
 	*x = Incoming{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1319,7 +1373,7 @@ func (x *Incoming) String() string {
 func (*Incoming) ProtoMessage() {}
 
 func (x *Incoming) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[16]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1332,7 +1386,7 @@ func (x *Incoming) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Incoming.ProtoReflect.Descriptor instead.
 func (*Incoming) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{16}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Incoming) GetListener() uint64 {
@@ -1362,7 +1416,7 @@ type Lookup struct {
 
 func (x *Lookup) Reset() {
 	*x = Lookup{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1428,7 @@ func (x *Lookup) String() string {
 func (*Lookup) ProtoMessage() {}
 
 func (x *Lookup) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[17]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1441,7 @@ func (x *Lookup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lookup.ProtoReflect.Descriptor instead.
 func (*Lookup) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{17}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Lookup) GetId() uint64 {
@@ -1417,7 +1471,7 @@ type LookedUp struct {
 
 func (x *LookedUp) Reset() {
 	*x = LookedUp{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1429,7 +1483,7 @@ func (x *LookedUp) String() string {
 func (*LookedUp) ProtoMessage() {}
 
 func (x *LookedUp) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[18]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1442,7 +1496,7 @@ func (x *LookedUp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LookedUp.ProtoReflect.Descriptor instead.
 func (*LookedUp) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{18}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *LookedUp) GetId() uint64 {
@@ -1486,7 +1540,7 @@ type Drain struct {
 
 func (x *Drain) Reset() {
 	*x = Drain{}
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[19]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1498,7 +1552,7 @@ func (x *Drain) String() string {
 func (*Drain) ProtoMessage() {}
 
 func (x *Drain) ProtoReflect() protoreflect.Message {
-	mi := &file_backend_pluginpb_plugin_proto_msgTypes[19]
+	mi := &file_backend_pluginpb_plugin_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1511,7 +1565,7 @@ func (x *Drain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drain.ProtoReflect.Descriptor instead.
 func (*Drain) Descriptor() ([]byte, []int) {
-	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{19}
+	return file_backend_pluginpb_plugin_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Drain) GetLimitMs() int64 {
@@ -1546,7 +1600,7 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x05drain\x18\x05 \x01(\v2\x19.onelease.plugin.v1.DrainH\x00R\x05drain\x12.\n" +
 	"\x04duty\x18\x06 \x01(\v2\x18.onelease.plugin.v1.DutyH\x00R\x04duty\x124\n" +
 	"\x06update\x18\x10 \x01(\v2\x1a.onelease.plugin.v1.UpdateH\x00R\x06updateB\t\n" +
-	"\amessage\"\xc7\x03\n" +
+	"\amessage\"\x93\x04\n" +
 	"\n" +
 	"FromPlugin\x121\n" +
 	"\x05ready\x18\x01 \x01(\v2\x19.onelease.plugin.v1.ReadyH\x00R\x05ready\x12.\n" +
@@ -1556,7 +1610,8 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x06health\x18\x05 \x01(\v2\x1a.onelease.plugin.v1.HealthH\x00R\x06health\x127\n" +
 	"\aupdated\x18\x10 \x01(\v2\x1b.onelease.plugin.v1.UpdatedH\x00R\aupdated\x12:\n" +
 	"\brequests\x18\x11 \x01(\v2\x1c.onelease.plugin.v1.RequestsH\x00R\brequests\x127\n" +
-	"\aworking\x18\x12 \x01(\v2\x1b.onelease.plugin.v1.WorkingH\x00R\aworkingB\t\n" +
+	"\aworking\x18\x12 \x01(\v2\x1b.onelease.plugin.v1.WorkingH\x00R\aworking\x12J\n" +
+	"\x0euses_directory\x18\x13 \x01(\v2!.onelease.plugin.v1.UsesDirectoryH\x00R\rusesDirectoryB\t\n" +
 	"\amessage\"\xf0\x01\n" +
 	"\x05Start\x12 \n" +
 	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1f\n" +
@@ -1578,7 +1633,8 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"oneAtATime\x12\x18\n" +
 	"\aaddress\x18\x06 \x01(\tR\aaddress\"!\n" +
 	"\aWorking\x12\x16\n" +
-	"\x06active\x18\x01 \x01(\bR\x06active\"Q\n" +
+	"\x06active\x18\x01 \x01(\bR\x06active\"\x0f\n" +
+	"\rUsesDirectory\"Q\n" +
 	"\x06Health\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x12\n" +
 	"\x04busy\x18\x02 \x01(\bR\x04busy\x12\x1d\n" +
@@ -1653,7 +1709,7 @@ func file_backend_pluginpb_plugin_proto_rawDescGZIP() []byte {
 }
 
 var file_backend_pluginpb_plugin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_backend_pluginpb_plugin_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(ErrorCode)(0),          // 0: onelease.plugin.v1.ErrorCode
 	(*DescribeRequest)(nil), // 1: onelease.plugin.v1.DescribeRequest
@@ -1663,49 +1719,51 @@ var file_backend_pluginpb_plugin_proto_goTypes = []any{
 	(*Start)(nil),           // 5: onelease.plugin.v1.Start
 	(*Duty)(nil),            // 6: onelease.plugin.v1.Duty
 	(*Working)(nil),         // 7: onelease.plugin.v1.Working
-	(*Health)(nil),          // 8: onelease.plugin.v1.Health
-	(*Ready)(nil),           // 9: onelease.plugin.v1.Ready
-	(*Update)(nil),          // 10: onelease.plugin.v1.Update
-	(*Updated)(nil),         // 11: onelease.plugin.v1.Updated
-	(*Requests)(nil),        // 12: onelease.plugin.v1.Requests
-	(*Request)(nil),         // 13: onelease.plugin.v1.Request
-	(*Open)(nil),            // 14: onelease.plugin.v1.Open
-	(*Opened)(nil),          // 15: onelease.plugin.v1.Opened
-	(*Close)(nil),           // 16: onelease.plugin.v1.Close
-	(*Incoming)(nil),        // 17: onelease.plugin.v1.Incoming
-	(*Lookup)(nil),          // 18: onelease.plugin.v1.Lookup
-	(*LookedUp)(nil),        // 19: onelease.plugin.v1.LookedUp
-	(*Drain)(nil),           // 20: onelease.plugin.v1.Drain
+	(*UsesDirectory)(nil),   // 8: onelease.plugin.v1.UsesDirectory
+	(*Health)(nil),          // 9: onelease.plugin.v1.Health
+	(*Ready)(nil),           // 10: onelease.plugin.v1.Ready
+	(*Update)(nil),          // 11: onelease.plugin.v1.Update
+	(*Updated)(nil),         // 12: onelease.plugin.v1.Updated
+	(*Requests)(nil),        // 13: onelease.plugin.v1.Requests
+	(*Request)(nil),         // 14: onelease.plugin.v1.Request
+	(*Open)(nil),            // 15: onelease.plugin.v1.Open
+	(*Opened)(nil),          // 16: onelease.plugin.v1.Opened
+	(*Close)(nil),           // 17: onelease.plugin.v1.Close
+	(*Incoming)(nil),        // 18: onelease.plugin.v1.Incoming
+	(*Lookup)(nil),          // 19: onelease.plugin.v1.Lookup
+	(*LookedUp)(nil),        // 20: onelease.plugin.v1.LookedUp
+	(*Drain)(nil),           // 21: onelease.plugin.v1.Drain
 }
 var file_backend_pluginpb_plugin_proto_depIdxs = []int32{
 	5,  // 0: onelease.plugin.v1.ToPlugin.start:type_name -> onelease.plugin.v1.Start
-	15, // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
-	17, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
-	19, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
-	20, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
+	16, // 1: onelease.plugin.v1.ToPlugin.opened:type_name -> onelease.plugin.v1.Opened
+	18, // 2: onelease.plugin.v1.ToPlugin.incoming:type_name -> onelease.plugin.v1.Incoming
+	20, // 3: onelease.plugin.v1.ToPlugin.looked_up:type_name -> onelease.plugin.v1.LookedUp
+	21, // 4: onelease.plugin.v1.ToPlugin.drain:type_name -> onelease.plugin.v1.Drain
 	6,  // 5: onelease.plugin.v1.ToPlugin.duty:type_name -> onelease.plugin.v1.Duty
-	10, // 6: onelease.plugin.v1.ToPlugin.update:type_name -> onelease.plugin.v1.Update
-	9,  // 7: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
-	14, // 8: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
-	16, // 9: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
-	18, // 10: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
-	8,  // 11: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
-	11, // 12: onelease.plugin.v1.FromPlugin.updated:type_name -> onelease.plugin.v1.Updated
-	12, // 13: onelease.plugin.v1.FromPlugin.requests:type_name -> onelease.plugin.v1.Requests
+	11, // 6: onelease.plugin.v1.ToPlugin.update:type_name -> onelease.plugin.v1.Update
+	10, // 7: onelease.plugin.v1.FromPlugin.ready:type_name -> onelease.plugin.v1.Ready
+	15, // 8: onelease.plugin.v1.FromPlugin.open:type_name -> onelease.plugin.v1.Open
+	17, // 9: onelease.plugin.v1.FromPlugin.close:type_name -> onelease.plugin.v1.Close
+	19, // 10: onelease.plugin.v1.FromPlugin.lookup:type_name -> onelease.plugin.v1.Lookup
+	9,  // 11: onelease.plugin.v1.FromPlugin.health:type_name -> onelease.plugin.v1.Health
+	12, // 12: onelease.plugin.v1.FromPlugin.updated:type_name -> onelease.plugin.v1.Updated
+	13, // 13: onelease.plugin.v1.FromPlugin.requests:type_name -> onelease.plugin.v1.Requests
 	7,  // 14: onelease.plugin.v1.FromPlugin.working:type_name -> onelease.plugin.v1.Working
-	6,  // 15: onelease.plugin.v1.Start.duty:type_name -> onelease.plugin.v1.Duty
-	13, // 16: onelease.plugin.v1.Requests.requests:type_name -> onelease.plugin.v1.Request
-	0,  // 17: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
-	0,  // 18: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
-	1,  // 19: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
-	3,  // 20: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
-	2,  // 21: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
-	4,  // 22: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
-	21, // [21:23] is the sub-list for method output_type
-	19, // [19:21] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	8,  // 15: onelease.plugin.v1.FromPlugin.uses_directory:type_name -> onelease.plugin.v1.UsesDirectory
+	6,  // 16: onelease.plugin.v1.Start.duty:type_name -> onelease.plugin.v1.Duty
+	14, // 17: onelease.plugin.v1.Requests.requests:type_name -> onelease.plugin.v1.Request
+	0,  // 18: onelease.plugin.v1.Opened.code:type_name -> onelease.plugin.v1.ErrorCode
+	0,  // 19: onelease.plugin.v1.LookedUp.code:type_name -> onelease.plugin.v1.ErrorCode
+	1,  // 20: onelease.plugin.v1.Plugin.Describe:input_type -> onelease.plugin.v1.DescribeRequest
+	3,  // 21: onelease.plugin.v1.Plugin.Run:input_type -> onelease.plugin.v1.ToPlugin
+	2,  // 22: onelease.plugin.v1.Plugin.Describe:output_type -> onelease.plugin.v1.Description
+	4,  // 23: onelease.plugin.v1.Plugin.Run:output_type -> onelease.plugin.v1.FromPlugin
+	22, // [22:24] is the sub-list for method output_type
+	20, // [20:22] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_backend_pluginpb_plugin_proto_init() }
@@ -1731,6 +1789,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 		(*FromPlugin_Updated)(nil),
 		(*FromPlugin_Requests)(nil),
 		(*FromPlugin_Working)(nil),
+		(*FromPlugin_UsesDirectory)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -1738,7 +1797,7 @@ func file_backend_pluginpb_plugin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_backend_pluginpb_plugin_proto_rawDesc), len(file_backend_pluginpb_plugin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -151,6 +151,8 @@ type ReloadResult struct {
 	// Version is the version that the new process reports, and SHA256 its program's checksum in
 	// hexadecimal.
 	Version, SHA256 string
+	// Copies names the copies of the plugin's data for the operator, if the reload has changed them.
+	Copies string
 }
 
 // ReloadPlugin makes a backend of the named Destination reload a service, with the program and settings
@@ -158,7 +160,13 @@ type ReloadResult struct {
 // must be an operator's connection to the leader.
 func (c *Conn) ReloadPlugin(ctx context.Context, destination, backend, service string) (ReloadResult, error) {
 	r, err := reloadpb.NewReloadsClient(c.conn).Reload(ctx, &reloadpb.ReloadRequest{Destination: destination, Backend: backend, Service: service})
-	return ReloadResult{r.GetAbsent(), graphicText(r.GetError(), 2000), graphicText(r.GetVersion(), 64), graphicText(r.GetSha256(), 64)}, plainError(err)
+	return ReloadResult{
+		Absent:  r.GetAbsent(),
+		Error:   graphicText(r.GetError(), 2000),
+		Version: graphicText(r.GetVersion(), 64),
+		SHA256:  graphicText(r.GetSha256(), 64),
+		Copies:  graphicText(r.GetCopies(), 4000),
+	}, plainError(err)
 }
 
 // PluginPrograms returns the checksums of the program that a backend's service runs, and of the one that a

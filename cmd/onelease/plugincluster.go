@@ -35,6 +35,7 @@ type rolloutStep struct {
 	Version     string `json:"version"`
 	SHA256      string `json:"sha256"`
 	Error       string `json:"error"`
+	Copies      string `json:"copies,omitempty"`
 }
 
 // The results of a rolloutStep.
@@ -140,6 +141,7 @@ func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service strin
 		return err
 	})
 	s.Version, s.SHA256, s.Error = r.Version, r.SHA256, r.Error
+	s.Copies = r.Copies
 	switch {
 	case err != nil:
 		s.Result, s.Error = stepFailed, err.Error()
@@ -164,6 +166,9 @@ func (s rolloutStep) text(w io.Writer, service string) {
 		stepSpared:   "skipped, runs the earlier version",
 		stepDown:     "skipped, is down",
 	}[s.Result])
+	if s.Copies != "" {
+		fmt.Fprintf(w, "backend %s: %s\n", s.label(), s.Copies)
+	}
 }
 
 // with returns the steps with the given result.

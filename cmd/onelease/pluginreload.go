@@ -76,9 +76,11 @@ func replaceCommand(verb reload.Verb, request func(ctx context.Context, control,
 			return reloadCluster(cmd, &accessFlags{dir: access.dir, timeout: access.timeout}, asJSON, verb, args[0])
 		}
 		return access.withControl(cmd, func(ctx context.Context, control string) error {
-			if !asJSON.on {
-				defer nameNewCopies(ctx, cmd.OutOrStdout(), control)()
+			notes := cmd.OutOrStdout()
+			if asJSON.on {
+				notes = cmd.ErrOrStderr()
 			}
+			defer nameNewCopies(ctx, notes, control)()
 			status, err := request(ctx, control, args[0])
 			if err != nil {
 				return err

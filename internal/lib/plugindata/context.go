@@ -23,11 +23,18 @@ type contextKey struct{}
 
 // With returns the context of a service that has the given state directory.
 func With(ctx context.Context, stateDirectory string) context.Context {
+	return WithFunc(ctx, func() string { return stateDirectory })
+}
+
+// WithFunc is like With, but calls a function whenever the service asks for the directory.
+func WithFunc(ctx context.Context, stateDirectory func() string) context.Context {
 	return context.WithValue(ctx, contextKey{}, stateDirectory)
 }
 
 // From returns the directory that was passed to With, or "".
 func From(ctx context.Context) string {
-	dir, _ := ctx.Value(contextKey{}).(string)
-	return dir
+	if stateDirectory, ok := ctx.Value(contextKey{}).(func() string); ok {
+		return stateDirectory()
+	}
+	return ""
 }

@@ -42,8 +42,8 @@ func (d Dir) Plan(hidden []string) (*Plan, error) {
 	if d.has(nextName) {
 		target, _ := os.Readlink(d.path(nextName))
 		p.From = d.path(filepath.Base(target))
-		if !slices.Contains(slices.Concat(d.Kept(), d.Displaced()), p.From) {
-			return nil, fmt.Errorf("%s is no link to one of the copies beside it, whose names begin with data.before- or data.displaced-: correct or remove it", d.path(nextName))
+		if !slices.Contains(d.copies(), p.From) {
+			return nil, fmt.Errorf("%s is no link to one of the copies beside it, whose names begin with data.before-, data.displaced- or data.at-exit-: correct or remove it", d.path(nextName))
 		}
 		extra += dircopy.Scan(p.From).Bytes
 	}

@@ -37,6 +37,7 @@ const (
 	partialPrefix   = "data.partial" // being written or removed
 	keptPrefix      = "data.before-release-"
 	displacedPrefix = "data.displaced-"
+	exitPrefix      = "data.at-exit-" // see ExpectExit
 	// anyKeptPrefix also matches the copies that release 0.7 has left to the operator, which are never removed.
 	anyKeptPrefix = "data.before-"
 	timeLayout    = "20060102T150405.000Z"
@@ -59,8 +60,8 @@ func (d Dir) Data() string {
 	return d.path(dataName)
 }
 
-// HasData reports whether there is anything in the state directory, or will be after Restore or Begin.
-func (d Dir) HasData() bool {
+// HasFiles reports whether there is anything in the state directory, or will be after Restore or Begin.
+func (d Dir) HasFiles() bool {
 	if isPending := d.has(undoName) || d.has(nextName); isPending || !d.has(dataName) {
 		return isPending
 	}
@@ -73,11 +74,11 @@ func (d Dir) HasData() bool {
 	return len(names) > 0
 }
 
-// InSite returns the state directories in a site's directory that have data.
+// InSite returns the state directories in a site's directory that have files.
 func InSite(siteDir string) (paths []string) {
 	entries, _ := os.ReadDir(ServicesDir(siteDir)) // only plugins create it
 	for _, entry := range entries {
-		if d := Of(siteDir, entry.Name()); d.HasData() {
+		if d := Of(siteDir, entry.Name()); d.HasFiles() {
 			paths = append(paths, d.Data())
 		}
 	}
@@ -105,10 +106,10 @@ func timeOf(path, prefix string) time.Time {
 	return t
 }
 
-// newPath returns an unused path that sorts last, even if the clock has been set back.
-func (d Dir) newPath(prefix string) string {
+// newPath returns an unused path that sorts last, also after the reserved ones, and even if the clock has been set back.
+func (d Dir) newPath(prefix string, reserved ...string) string {
 	t := time.Now().UTC()
-	for _, path := range d.dated(prefix) {
+	for _, path := range append(d.dated(prefix), reserved...) {
 		if next := timeOf(path, prefix).Add(time.Millisecond); next.After(t) {
 			t = next
 		}
@@ -129,6 +130,9 @@ func (d Dir) Next() string {
 
 // Displaced returns the directories that restores have displaced, the oldest first.
 func (d Dir) Displaced() []string { return d.list(displacedPrefix) }
+
+// copies returns all copies that the operator can return to.
+func (d Dir) copies() []string { return slices.Concat(d.Kept(), d.Displaced(), d.ExitCopies()) }
 
 // discard removes copies, so that a crash cannot leave a part of one under its name. Entries that cannot be removed, such as
 // the files of another user, stay without blocking anything.

@@ -98,7 +98,10 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 			}
 		}
 		f.printUsage(out, services, address)
-		reloadChanges(ctx, out, files, func() error { return process.Reload(ctx, site) })
+		reloadChanges(ctx, out, files, func() error {
+			defer printNewCopies(out, process, process.DataCopies())
+			return process.Reload(ctx, site)
+		})
 		return nil
 	})
 	return group.Wait()
@@ -177,6 +180,15 @@ func reloadChanges(ctx context.Context, out io.Writer, files *watcher, reload fu
 			fmt.Fprintf(out, "Not reloaded: %v\n", err)
 		default:
 			fmt.Fprintln(out, "Reloaded.")
+		}
+	}
+}
+
+// printNewCopies names the copies of the plugin's data, if they differ from those before.
+func printNewCopies(out io.Writer, process *upprocess.Process, before []string) {
+	for _, line := range process.DataCopies() {
+		if !slices.Contains(before, line) {
+			fmt.Fprintln(out, line)
 		}
 	}
 }

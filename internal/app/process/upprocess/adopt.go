@@ -48,6 +48,9 @@ func (h *host) Adopt(ctx context.Context, r *revision.Installed, how rollout.Ter
 
 	h.Withhold(nil)
 	h.awaited.Store(how.OnTrial || len(h.Sites()) == 0) // a revert restarts the sites that a trial has stopped
+	if !how.OnTrial {
+		h.awaitExits(ctx)
+	}
 	return nil
 }
 

@@ -2,6 +2,7 @@ package upprocess
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -85,6 +86,18 @@ func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Sit
 		}
 	}
 }
+
+// awaitExits calls serviceset.AwaitExits for all sites.
+func (p *Process) awaitExits(ctx context.Context) {
+	var sets []*serviceset.Set
+	for _, s := range p.Sites() {
+		sets = append(sets, s.set)
+	}
+	serviceset.AwaitExits(ctx, sets...)
+}
+
+// DataCopies names the copies of plugins' data, in a line for each service.
+func (p *Process) DataCopies() []string { return p.revisions.Data().Copies }
 
 // checkRelease refuses a site of a revision whose plugins could not be released.
 func checkRelease(cfg SiteConfig) error {

@@ -79,6 +79,7 @@ func (p *Process) Reload(ctx context.Context, next Config) error {
 	if err := p.keepFirstKeys(&next); err != nil {
 		return err
 	}
+	defer p.awaitExits(ctx)
 	if err := p.reload(ctx, &next, serviceset.Terms{}); err != nil {
 		return err
 	}

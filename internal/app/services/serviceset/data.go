@@ -1,16 +1,19 @@
 package serviceset
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/quantity"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -154,6 +157,21 @@ func (u *unit) pause() string {
 	return ""
 }
 
+// exitTimeout is how long a command waits for the processes that it has replaced.
+const exitTimeout = 2 * time.Second
+
+// AwaitExits waits briefly for replaced processes, so that a command can say whether they have left files.
+func AwaitExits(ctx context.Context, sets ...*Set) {
+	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
+	defer cancel()
+	for slices.ContainsFunc(sets, (*Set).expectsCopy) && retry.Sleep(ctx, startPollInterval) {
+	}
+}
+
+func (set *Set) expectsCopy() bool {
+	return slices.ContainsFunc(set.current(), func(u *unit) bool { return len(set.dirOf(u.Name).ExpectedCopies()) > 0 })
+}
+
 // DescribeData returns a line for each plugin that is paused, and the texts of checkData.
 func (set *Set) DescribeData() (pauses, copies []string) {
 	for _, u := range set.current() {
@@ -187,6 +205,12 @@ func (set *Set) checkData(s *admin.Snapshot) {
 		}
 		if displaced := dir.Displaced(); len(displaced) > 0 {
 			parts = append(parts, "files that restores have displaced: "+strings.Join(displaced, ", "))
+		}
+		if left := dir.ExitCopies(); len(left) > 0 {
+			parts = append(parts, "files from the exit of a replaced process, which its successor may not have read (docs/plugin-data.md shows how to return to them): "+strings.Join(left, ", "))
+		}
+		if expected := dir.ExpectedCopies(); len(expected) > 0 {
+			parts = append(parts, "a replaced process is still stopping, and any files that it leaves will be kept in "+strings.Join(expected, ", "))
 		}
 		if text := strings.Join(parts, "; "); text != "" {
 			s.Advise("data "+name, !isUnused && dir.Next() == "", text, text)

@@ -81,6 +81,7 @@ func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result
 	var status ServiceStatus
 	var err error
 	result := &reloadpb.Result{}
+	_, before := set.DescribeData()
 	switch verb, name := reload.ParseOrder(order); verb {
 	case reload.Rollback:
 		status, err = set.RollBack(ctx, name)
@@ -91,6 +92,10 @@ func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result
 	default:
 		status, err = set.ReloadNamed(ctx, name)
 	}
+
+	_, copies := set.DescribeData()
+	copies = slices.DeleteFunc(copies, func(line string) bool { return slices.Contains(before, line) })
+	result.Copies = strings.ToValidUTF8(strings.Join(copies, "; "), "?")
 
 	running := slices.IndexFunc(status.Instances, func(i InstanceStatus) bool { return i.State == string(plugin.Running) })
 	switch {

@@ -1,0 +1,62 @@
+package plugin
+
+import "github.com/onelease/onelease/internal/lib/plugindata"
+
+// A plugin may keep its data in memory, and save it only when it stops. If it has asked for its directory, it is
+// released like any plugin with data. Otherwise it overlaps with its successor, and its files are kept in a copy.
+
+// noteUsesDirectory makes the plugin count as having data until this process has exited.
+func (i *instance) noteUsesDirectory() {
+	if !i.usesDirectory.Swap(true) {
+		i.atExit(plugindata.Dir(i.s.cfg.Dir).Use())
+	}
+}
+
+// drainBeside drains an instance while another one uses its directory.
+func (i *instance) drainBeside() {
+	i.keepFilesAtExit()
+	i.drain(i.s.cfg.DrainLimit)
+}
+
+// keepFilesAtExit copies the files that the process leaves, before another process overwrites them.
+func (i *instance) keepFilesAtExit() {
+	dir := i.s.data()
+	if dir == "" || i.keepsFiles.Swap(true) {
+		return
+	}
+	exited := dir.ExpectExit()
+	i.atExit(func() {
+		switch path, err := exited(); {
+		case err != nil:
+			i.log.Error("cannot keep the files of a replaced process", "pid", i.pid(), "err", err)
+		case path != "":
+			i.log.Warn("files of a replaced process kept; the running one may not have read them", "pid", i.pid(), "dir", path)
+		}
+	})
+}
+
+// atExit calls f once the process has exited, and before i.done is closed. If it is too late for that, it calls f
+// immediately.
+func (i *instance) atExit(f func()) {
+	i.mu.Lock()
+	hasExited := i.hasExited
+	if !hasExited {
+		i.exitFuncs = append(i.exitFuncs, f)
+	}
+	i.mu.Unlock()
+	if hasExited {
+		f()
+	}
+}
+
+// markDone calls the functions of atExit, and closes i.done.
+func (i *instance) markDone() {
+	i.mu.Lock()
+	i.hasExited = true
+	funcs := i.exitFuncs
+	i.mu.Unlock()
+	for _, f := range funcs {
+		f()
+	}
+	close(i.done)
+}

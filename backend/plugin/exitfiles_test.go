@@ -1,0 +1,118 @@
+package plugin
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
+)
+
+// saverApp returns a plugin that appends each query to its page, and saves that only when it stops. Only the version
+// "asks" calls backend.StateDirectory.
+func saverApp(version string) backend.Service {
+	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		dir := os.Getenv("STATE_DIRECTORY")
+		if version == "asks" {
+			dir = testkit.Must(backend.StateDirectory(ctx))
+		}
+		var mu sync.Mutex
+		notes, _ := os.ReadFile(dir + "/notes")
+		defer func() {
+			mu.Lock()
+			defer mu.Unlock()
+			os.WriteFile(dir+"/notes", notes, 0o600)
+		}()
+		return backend.HTTP(webPort, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			mu.Lock()
+			notes = append(notes, r.URL.RawQuery...)
+			w.Write(notes)
+			mu.Unlock()
+			if r.URL.Path == "/download" {
+				w.(http.Flusher).Flush()
+				<-r.Context().Done()
+			}
+		})).Serve(ctx, node)
+	})
+}
+
+func notesIn(copies []string) (notes []string) {
+	for _, dir := range copies {
+		content, _ := os.ReadFile(filepath.Join(dir, "notes"))
+		notes = append(notes, string(content))
+	}
+	return notes
+}
+
+func TestAskingForTheDirectoryMeansData(t *testing.T) {
+	t.Parallel()
+	dir := plugindata.Dir(t.TempDir())
+	r := startWeb(t, Config{Path: install(t, "saver-asks").path, Dir: string(dir)})
+	r.get("/?a")
+	if !dir.HasData() || dir.HasFiles() {
+		t.Errorf("HasData = %v, HasFiles = %v; want data in an empty directory", dir.HasData(), dir.HasFiles())
+	}
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	r.expectPage("after the first release", "a")
+	if got := notesIn(dir.Kept()); !slices.Equal(got, []string{"a"}) {
+		t.Errorf("notes in the copies = %q, want a", got)
+	}
+
+	r.stop()
+	testkit.Check(t, os.Remove(dir.Data()+"/notes"))
+	if dir.HasData() {
+		t.Error("HasData = true without a process or a file")
+	}
+}
+
+// TestFilesLeftAtExitAreKept releases a plugin whose old process exits only after Reload has returned.
+func TestFilesLeftAtExitAreKept(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	dir := plugindata.Dir(t.TempDir())
+	r := startWeb(t, Config{Path: install(t, "saver-silent").path, Dir: string(dir)})
+	download := r.node.await(t, webPort)
+	defer download.Close()
+	io.WriteString(download, "GET /download?a HTTP/1.0\r\n\r\n")
+	testkit.Must(download.Read(make([]byte, 100)))
+
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	announced := dir.ExpectedCopies()
+	r.get("/?b")
+	download.Close()
+	r.untilLogged("files of a replaced process kept")
+	if got := notesIn(announced); !slices.Equal(got, []string{"a"}) {
+		t.Fatalf("notes in the announced copies = %q, want a", got)
+	}
+
+	for range 3 {
+		testkit.Check(t, r.sup.Reload(t.Context()))
+	}
+	testkit.Check(t, os.Symlink(announced[0], filepath.Join(string(dir), "data.next")))
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	r.expectPage("after the return to the copy", "a")
+}
+
+func TestNoPauseAndNoCopyWithoutData(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	for kind, unmanaged := range map[string]bool{"web-1": false, "saver-asks": true, "saver-silent": true} {
+		dir := t.TempDir()
+		r := startWeb(t, Config{Path: install(t, kind).path, Dir: dir, UnmanagedData: unmanaged})
+		testkit.Check(t, r.sup.Reload(t.Context()))
+		r.stop()
+		copies, _ := filepath.Glob(dir + "/data.*")
+		if paused := strings.Contains(r.logs.String(), "stopping it before"); paused || len(copies) > 0 {
+			t.Errorf("%s: paused = %v, copies = %q; want neither", kind, paused, copies)
+		}
+	}
+}
