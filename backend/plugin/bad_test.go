@@ -35,6 +35,7 @@ func TestADoneServiceEndsServe(t *testing.T) {
 }
 
 func TestALogThatFloods(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	r := start(t, Config{Path: program(t, "floods")}, fast)
 	n := startNeighbour(t, r.node)
 	c := r.node.await(t, echoPort)
@@ -196,6 +197,7 @@ func TestAPluginThatBreaksTheProtocol(t *testing.T) {
 // TestTheLogTellsWhatBreaksTheProtocol checks that the log gives the reason for closing a plugin's
 // connection.
 func TestTheLogTellsWhatBreaksTheProtocol(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for kind, want := range map[string]string{"breaks": "preface does not begin", "misspeaks": "datagram: not the plugin protocol"} {
 		r := start(t, Config{Path: program(t, kind)}, fast)
 		r.untilLogged("level=WARN msg=\"plugin violated the protocol")

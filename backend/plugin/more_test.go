@@ -208,6 +208,7 @@ func TestDescribeGivesATemporaryStateDirectory(t *testing.T) {
 }
 
 func TestDefaultLoggerKeepsItsLevel(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	start(t, Config{Path: program(t, "eager"), Dir: t.TempDir()}).untilLogged(`level=ERROR msg="disk full"`)
 }

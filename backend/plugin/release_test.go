@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const webPort = 8080
@@ -154,6 +155,7 @@ func TestPluginHealthFollowsResponses(t *testing.T) {
 }
 
 func TestUpgradeWithALockedDatabase(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for _, kind := range []string{"locksfirst", "lockslate"} {
 		t.Run(kind, func(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestViewIsRenewedOnlyWhenNeeded(t *testing.T) {
@@ -131,6 +132,7 @@ func TestSearchedDirectoryKeepsTheConfinement(t *testing.T) {
 }
 
 func TestReplacedFileIsReported(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	c, key := besideKey(t, "serial")
 	cert := testkit.WriteFile(t, key+".pem", "old ", 0o400)
@@ -151,6 +153,7 @@ func TestReplacedFileIsReported(t *testing.T) {
 }
 
 func TestOnlyDeniedFilesMentionTheConfinement(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	c, key := besideKey(t, "serial")
 	c.Name, c.Dir, c.UnmanagedData = "site", t.TempDir(), true
@@ -185,6 +188,7 @@ func TestKnownCausesOutweighTheLog(t *testing.T) {
 }
 
 func TestEnvironment(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	c := Config{Name: "site", Path: smallProgram(t, "serial"), Env: []string{"TOKEN=first-secret", "PATH=/opt/bin"}}
 	r := start(t, c)

@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // unlock unlocks n, using the first balancer's certificate.
@@ -50,6 +51,7 @@ func (r *rig) lockAll() {
 // TestLocked checks that locked balancers vote and report why they do not serve, and that one leads
 // and serves once it is unlocked.
 func TestLocked(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := newRig(t)
 	r.secret = nil

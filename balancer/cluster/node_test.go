@@ -277,6 +277,7 @@ func TestBackAfterTheMembersChanged(t *testing.T) {
 // frontends continue with each new leader, that no router loses its session, and that LeaseSets
 // stay in order. TestNextLeaderSignsPromptly, in test/roles, checks in virtual time how long that takes.
 func TestLeaderChanges(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	s := newSite(t)
 	before := max(s.term("a"), s.term("b"))
 	conn := s.rig.leader()

@@ -73,6 +73,7 @@ func (s *site) wantRefused(command, id, wantText string) {
 
 // TestFollowerIsMissed checks that the leader reports how long a follower has been unreachable.
 func TestFollowerIsMissed(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	s := newSite(t)
 	s.addrs["b2"] = testkit.ReserveAddr(t)

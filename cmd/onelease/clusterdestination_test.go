@@ -111,6 +111,7 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 }
 
 func TestDestinationCommands(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	s := newSite(t)
 	blogKeys := s.nodeDir("blog.dat")

@@ -5,11 +5,13 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestLockedFollowers checks that status, doctor and members report balancers that could not sign
 // if the leader failed, and that status warns about two voters.
 func TestLockedFollowers(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	s := newSite(t)
 	for _, name := range []string{"b2", "b3"} {

@@ -61,6 +61,7 @@ var demoVariables = regexp.MustCompile(`\S+\.b32\.i2p|east|north|west| *\d+(\.\d
 
 // TestDemo checks that the demo prints what the README shows, on one screen, and that its JSON agrees.
 func TestDemo(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	cmd, temp := demoProgram(t, "--json")
 	var steps strings.Builder

@@ -10,11 +10,13 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestDoctorExaminesServices checks each way of naming a service to doctor: flags, a file, and the
 // directory of a running process.
 func TestDoctorExaminesServices(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/server-status" {

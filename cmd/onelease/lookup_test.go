@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/app/diagnosis/lookup"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // routerOn starts a network with zzz.i2p in its address book, and returns the loopback I2CP address
@@ -78,6 +79,7 @@ func TestLookup(t *testing.T) {
 }
 
 func TestLookupNothing(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	i2pd, _ := routerOn(t, simnet.I2PD258)
 	for _, name := range []string{"nobody.i2p", goldenB32} {

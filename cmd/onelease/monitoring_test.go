@@ -109,6 +109,7 @@ func TestMonitoringOnStockRouters(t *testing.T) {
 // TestBackendBeforeStockFrontends checks that a backend without --frontend attaches to the
 // frontends of stock routers, even if it was started first.
 func TestBackendBeforeStockFrontends(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	w := &pageWorld{site: newSite(t), network: embedded.Start(embedded.Config{Profile: simnet.I2PD245}), pages: map[string]watchedPage{}}
 	t.Cleanup(w.network.Close)

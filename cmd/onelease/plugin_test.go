@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestPlugins checks adding, listing, verifying and removing plugins.
 func TestPlugins(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	dir, settings := filepath.Join(t.TempDir(), "plugins"), filepath.Join(t.TempDir(), "site.toml")
 	testkit.WriteFile(t, settings, "root = \"/srv\"\n", 0o644)
@@ -80,6 +82,7 @@ func checkVerify(t *testing.T, dir string, v addedView) {
 
 // TestPluginBadInput checks that errors name the mistake and that nothing is registered.
 func TestPluginBadInput(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	dir, good := filepath.Join(t.TempDir(), "plugins"), sitePlugin(t, "1.0")
 	script := filepath.Join(t.TempDir(), "script")

@@ -92,6 +92,7 @@ func TestDemoSAM(t *testing.T) {
 // TestSAM checks a bridge that is configured by a file, authenticates users, and reaches its
 // routers over I2CP.
 func TestSAM(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	network := embedded.Start(embedded.Config{Names: []string{"zzz.i2p"}})
 	defer network.Close()

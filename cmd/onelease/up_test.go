@@ -109,6 +109,7 @@ func (w *upWorld) status() upprocess.Status {
 // TestUp checks the life cycle of a site with generated keys: startup, status, a drain, the loss of
 // a router, and a restart at the same address.
 func TestUp(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	w := newUpWorld(t)
 	args := append(w.routers, "--site", page(t, "hello"))

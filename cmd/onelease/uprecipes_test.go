@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // keepVisiting fetches pages until the test ends. The returned function waits for three more.
@@ -138,6 +139,7 @@ func TestWitness(t *testing.T) {
 
 // TestClonedEdge gives two machines edges with one identity.
 func TestClonedEdge(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	table := fmt.Sprintf("[[own-router]]\nname = \"a\"\nedge = %q\n", idleEdge(t, "XR"))
 	one, two := newUpMachine(t, table, "page"), newUpMachine(t, table, "page")

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func startNetwork(t testing.TB) *privatenet.Network {
@@ -41,6 +42,7 @@ func join(t testing.TB, n *privatenet.Network, name string, c router.Config) *ro
 // TestNetwork checks that tunnels of two and three hops carry messages of every size, and that a
 // LeaseSet published through them can be found in the netDB.
 func TestNetwork(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	network := startNetwork(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()

@@ -176,6 +176,7 @@ func TestDatagramsOnTheControlConnection(t *testing.T) {
 
 // TestDatagramsOfOldVersions checks that datagrams have no ports before SAM 3.2.
 func TestDatagramsOfOldVersions(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	w := newWorld(t, withPackets)
 	old := func(words string) *client {
 		c := w.connect()

@@ -146,6 +146,7 @@ func TestQuotas(t *testing.T) {
 // not answer a PING. The bridge keeps a connection that has a session and has never used PING, and
 // closes the others.
 func TestPings(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	inWorld(t, nil, func(w *world) {
 		idle, responsive := w.hello(), w.hello()
 		idle.roundTrip("PING", "PONG")

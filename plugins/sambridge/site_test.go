@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A siteWorld is a world whose bridge has a Site, and a session "visitor" with other keys.
@@ -256,6 +257,7 @@ func TestSiteNamesUnusedOptions(t *testing.T) {
 }
 
 func TestSiteAppliesSessionLimits(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for options, want := range map[string]uint64{
 		"i2cp.enableAccessList=true i2cp.accessList=VISITOR":                 3,
 		"i2cp.enableAccessList=true i2cp.accessList=" + i2p.Hash{1}.Base32(): 0,

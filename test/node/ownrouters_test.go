@@ -22,6 +22,7 @@ import (
 	sitepkg "github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // startProgram starts a Node without a Service. stop closes it and checks that nothing had
@@ -96,6 +97,7 @@ func visit(t *testing.T, site, visitor onelease.Config) i2p.Destination {
 // TestOwnRouters checks that a visitor can load a site when each embeds its own router, and that
 // the site keeps its address across a restart.
 func TestOwnRouters(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // keysIn returns the keys of one of the sites that release 0.5 has recorded.
@@ -32,6 +33,7 @@ func restoredCopyOf(t *testing.T, name string) string {
 
 // TestProtections checks that the blocks and clients of release 0.5 hold, although no setting names them.
 func TestProtections(t *testing.T) {
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name      string

@@ -15,10 +15,12 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestInterruptedWork opens what failed releases, a full disk and crashes have left.
 func TestInterruptedWork(t *testing.T) {
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	program := programs.Build(t, "plugins/echo/cmd/echo")
 	for _, release := range releases.Since("0.8") {

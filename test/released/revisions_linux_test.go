@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // eachWithRevisions runs a parallel subtest for each release that stores revisions, and the data and
@@ -82,6 +83,7 @@ func runNotes(t *testing.T, dir, program string) (notesData, *upprocess.Process)
 
 // TestPluginVersions checks that a plugin keeps its data and its rollback, and that both stored versions run.
 func TestPluginVersions(t *testing.T) {
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	program := programs.Build(t, "plugins/echo/cmd/echo")
 	eachWithRevisions(t, func(t *testing.T, release string) { testPluginVersions(t, release, program) })
@@ -124,6 +126,7 @@ func restoredWhole(t *testing.T, name string) string {
 // TestRevisions checks that directories and whole backups serve their revision at the recorded addresses, with
 // all protections, and that the directories can return to the revision before it.
 func TestRevisions(t *testing.T) {
+	switches.SkipUnlessLong(t)
 	t.Parallel()
 	program := programs.Build(t, "plugins/echo/cmd/echo")
 	eachWithRevisions(t, func(t *testing.T, release string) {

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A client is a Destination that uses a router through a link.
@@ -160,6 +161,7 @@ func TestTakenOver(t *testing.T) {
 // TestLink checks that all messages of proposal 140 work, and that tunnels outlive the client, so
 // that the same lease reaches it after a restart.
 func TestLink(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	socket := serveRouter(ctx, t)

@@ -112,6 +112,7 @@ func TestPluginIsNoSite(t *testing.T) {
 }
 
 func TestPluginHasADirectoryAndItsErrorIsShown(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	cfg, _ := pluginDemo(t, "", killNone)
 	self := cfg.Plugin

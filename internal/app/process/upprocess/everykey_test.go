@@ -203,6 +203,7 @@ func TestEveryKeyTakesEffect(t *testing.T) {
 
 // TestEveryKeyOfALinkedProgram is like TestEveryKeyTakesEffect, for the settings that package machine accepts.
 func TestEveryKeyOfALinkedProgram(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	network, _ := clustertest.NewLoopbackNetwork(t)
 	keys := slices.DeleteFunc(siteKeys(t)["common"], func(key siteKey) bool { return key.name == "service" })
 	var s SiteConfig
