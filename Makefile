@@ -120,7 +120,7 @@ test-privileged test-released-pages: test-%:
 
 .PHONY: test-promises
 test-promises: ## Programs and stored data of the releases; see also apidiff
-	$(LONG) $(PROGRAM) go test -vet=off -count=1 $(TESTFLAGS) ./test/released/...
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -parallel 8 $(TESTFLAGS) ./test/released/...
 
 # The packages whose goroutines share state, and those that run them as whole machines.
 CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... internal/site internal/lib/... \
