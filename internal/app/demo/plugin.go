@@ -144,7 +144,8 @@ func (r *run) completePluginReport() {
 	for _, s := range r.world.plugins {
 		r.report.Plugin.Restarts += s.Stats().Restarts
 	}
-	if r.report.Plugin.Restarts > r.pluginKills() {
+	// A restart counts only after its delay, so without kills the exit itself is the evidence.
+	if kills := r.pluginKills(); kills == 0 || r.report.Plugin.Restarts > kills {
 		r.report.Plugin.failure = r.world.pluginFailure()
 	}
 	r.report.Plugin.Responses = r.world.probes.responses()
