@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/lib/longhaul"
 	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/statedir"
@@ -75,6 +76,7 @@ The command ends with a list of what the backup lacks.`,
 			if _, err := backupfile.Read(args[0]); err != nil {
 				return err
 			}
+			warnIfReadable(cmd, args[0])
 			return describeBackup(cmd.OutOrStdout(), file)
 		},
 	}
@@ -143,6 +145,14 @@ func describeBackup(w io.Writer, file *backupfile.File) error {
 	return err
 }
 
+// warnIfReadable reports a new file with secrets on a file system that cannot keep it private, such as exFAT.
+func warnIfReadable(cmd *cobra.Command, path string) {
+	info, err := statedir.Use(path, os.Stat)
+	if err == nil && !userfile.IsPrivate(path, info) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: other users may be able to read %s, since its file system keeps no permissions.\n", path)
+	}
+}
+
 // writeNew atomically creates a file that must not exist yet.
 func writeNew(path string, write func(io.Writer) error) error {
 	// Only the file itself gets the operator's rights, because write reads the state directory.
@@ -168,8 +178,7 @@ func writeNew(path string, write func(io.Writer) error) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return err
 	}
-	// Link does not replace a file that another process has created in the meantime.
-	return asOperator(func() error { return os.Link(f.Name(), path) })
+	return asOperator(func() error { return atomicfile.Publish(f.Name(), path) })
 }
 
 // restoreFlags holds the flags of the restore command.

@@ -163,6 +163,7 @@ func addDestination(ctx context.Context, cmd *cobra.Command, leader *cluster.Con
 		if err := i2p.WriteKeyFile(newFile, keys, i2p.KeyBinary); err != nil {
 			return err
 		}
+		warnIfReadable(cmd, newFile)
 	}
 	defer noteStateVersion(ctx, cmd, leader)()
 	pending, err := leader.Add(ctx, name, keys)

@@ -311,6 +311,7 @@ func (f *generateFlags) run(cmd *cobra.Command, path string) error {
 	if err := i2p.WriteKeyFile(path, keys, format); err != nil {
 		return err
 	}
+	warnIfReadable(cmd, path)
 	if f.json.on {
 		return f.json.show(cmd, keyViewOf(path, keys, format))
 	}
@@ -462,6 +463,7 @@ the two would overwrite each other's LeaseSets.`,
 			if err := checkExposed(args[0]); err != nil {
 				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v\n", err)
 			}
+			warnIfReadable(cmd, args[1])
 			return asJSON.show(cmd, keyViewOf(args[1], keys, form))
 		},
 	}
@@ -527,6 +529,7 @@ removed, and writes the format dat by default. Encrypted keys need their passphr
 			if err != nil {
 				return err
 			}
+			warnIfReadable(cmd, output)
 			return asJSON.show(cmd, keyViewOf(output, keys, form))
 		},
 	}
@@ -652,6 +655,7 @@ automatically.`,
 			if err := i2p.WriteKeyFile(args[1], keys, form); err != nil {
 				return err
 			}
+			warnIfReadable(cmd, args[1])
 			return f.json.show(cmd, keyViewOf(args[1], keys, form))
 		},
 	}

@@ -36,11 +36,39 @@ func create(path string, content []byte, mode fs.FileMode) error {
 		return err
 	}
 	defer os.Remove(staged)
-	// Unlike Rename, Link fails if the target exists.
-	if err := os.Link(staged, path); err != nil {
+	if err := Publish(staged, path); err != nil {
 		return err
 	}
 	return Sync(filepath.Dir(path))
+}
+
+// Publish gives a complete, synced file its name in the same directory. It fails with fs.ErrExist if that name is
+// taken. The caller removes the staged name, which may remain.
+func Publish(staged, path string) error {
+	err := os.Link(staged, path) // unlike Rename, it fails if the target exists
+	if isUnsupported(err) {
+		return renameToNew(staged, path)
+	}
+	return err
+}
+
+// isUnsupported reports whether an operation on this process's own new file has failed because the file system lacks
+// links or modes, as exFAT does.
+func isUnsupported(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, errors.ErrUnsupported)
+}
+
+// renameToNew reserves path, so that it replaces no other file. A crash can leave an empty file there.
+func renameToNew(staged, path string) error {
+	reserved, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	reserved.Close()
+	if err := os.Rename(staged, path); err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	return nil
 }
 
 // Replace atomically creates or replaces a file with the given content and mode.
@@ -101,11 +129,19 @@ func stage(path string, content []byte, mode fs.FileMode, prepare func(*os.File)
 	if err == nil && prepare != nil {
 		err = prepare(f)
 	}
-	err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close())
+	err = errors.Join(err, setMode(f, mode), f.Sync(), f.Close())
 	if err != nil {
 		return "", errors.Join(err, os.Remove(f.Name()))
 	}
 	return f.Name(), nil
+}
+
+// setMode sets the mode of a staged file, if the file system has modes.
+func setMode(f *os.File, mode fs.FileMode) error {
+	if err := f.Chmod(mode); !isUnsupported(err) {
+		return err
+	}
+	return nil
 }
 
 // Sync flushes the content of a file, or the entries of a directory, to disk.
