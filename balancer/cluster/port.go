@@ -53,12 +53,18 @@ type port struct {
 	log             *slog.Logger
 	raft, grpc      *queue
 	forward         func(net.Conn, tls.ConnectionState) // see Config.Forward
+	observer        foreignCallObserver                 // may be nil
 	unauthenticated accept.Limiter
 	handshakes      sync.WaitGroup
 	closed          chan struct{}
 
 	mu    sync.Mutex
 	conns map[net.Conn]client // all open connections; nil when closed
+}
+
+// A foreignCallObserver is a listener that wants to know when a member of another cluster calls, as a machine's does.
+type foreignCallObserver interface {
+	ObserveForeignCall(from net.Addr)
 }
 
 // A client is the other end of a connection.
@@ -77,6 +83,7 @@ func newPort(ln net.Listener, creds *pki.Reloader, forward func(net.Conn, tls.Co
 		raft: newQueue(ln.Addr()), grpc: newQueue(ln.Addr()),
 		closed: make(chan struct{}), conns: map[net.Conn]client{},
 	}
+	p.observer, _ = ln.(foreignCallObserver)
 	p.handshakes.Go(p.accept)
 	return p
 }
@@ -121,6 +128,9 @@ func (p *port) dispatch(raw net.Conn) error {
 	ctx, cancel := context.WithTimeout(context.Background(), handshakeTimeout)
 	defer cancel()
 	if err := conn.HandshakeContext(ctx); err != nil {
+		if p.observer != nil && isForeignCall(conn.ConnectionState(), err) {
+			p.observer.ObserveForeignCall(raw.RemoteAddr())
+		}
 		return err
 	}
 	state := conn.ConnectionState()
@@ -141,6 +151,15 @@ func (p *port) dispatch(raw net.Conn) error {
 		return nil
 	}
 	return fmt.Errorf("%v may not use protocol %q", id, state.NegotiatedProtocol)
+}
+
+// isForeignCall reports whether a handshake has failed because a member of another cluster refused this one's
+// certificate. Calls by gRPC do not count, since a browser or a port scanner also speaks HTTP/2.
+func isForeignCall(state tls.ConnectionState, err error) bool {
+	isMember := state.NegotiatedProtocol == alpnRaft || state.NegotiatedProtocol == dialer.ForwardProtocol
+	op, ok := errors.AsType[*net.OpError](err)
+	isAlert := ok && op.Op == "remote error" // crypto/tls exports no type for a peer's alert
+	return isMember && isAlert
 }
 
 // track records an open connection, unless the port is closed.

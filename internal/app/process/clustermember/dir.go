@@ -74,7 +74,7 @@ func newName() string {
 func (m *Machine) prepareDir(ctx context.Context) error {
 	dir, staging := m.cfg.Dir, filepath.Join(m.cfg.Dir, stagingName)
 	if userfile.Exists(filepath.Join(dir, nodedir.FileName)) {
-		return m.removeLeftovers()
+		return nil
 	}
 	// A complete join has used up a token. A conversion is repeated unless it has begun to move its
 	// files, because the site may have run without a cluster since.
@@ -87,8 +87,11 @@ func (m *Machine) prepareDir(ctx context.Context) error {
 			return err
 		}
 		stage := m.stageConversion
-		if m.cfg.Token != nil {
+		switch {
+		case m.cfg.Token != nil:
 			stage = m.stageJoin
+		case m.cfg.mayBeReinstalled():
+			stage = m.stageProvisional
 		}
 		if err := stage(ctx, staging); err != nil {
 			return errors.Join(err, os.RemoveAll(staging))
@@ -97,7 +100,7 @@ func (m *Machine) prepareDir(ctx context.Context) error {
 	if err := commit(staging, dir); err != nil {
 		return fmt.Errorf("move the cluster's files into %s: %w", dir, err)
 	}
-	return m.removeLeftovers()
+	return nil
 }
 
 // checkNeverMember refuses the directory of a machine that has lost its node.json, which would otherwise begin a second
@@ -113,24 +116,33 @@ func checkNeverMember(dir string) error {
 	return nil
 }
 
-// commit moves the files from staging to dir. The Raft state goes first, because from then on a
-// single balancer refuses dir. node.json goes last, because it marks dir as complete.
+// stagedNames returns the names of the staged files, in the order in which they must move. The Raft state goes first,
+// because from then on a single balancer refuses the directory. node.json goes last, because it marks that as complete.
+func stagedNames(staging string) ([]string, error) {
+	entries, err := os.ReadDir(staging)
+	if err != nil {
+		return nil, err
+	}
+	names := []string{raftName}
+	for _, entry := range entries {
+		if name := entry.Name(); name != raftName && name != nodedir.FileName && name != provisionalName {
+			names = append(names, name)
+		}
+	}
+	return append(names, nodedir.FileName), nil
+}
+
+// commit moves the files from staging to dir.
 func commit(staging, dir string) error {
 	info, err := nodedir.Read(staging)
 	if err != nil {
 		return err
 	}
-	entries, err := os.ReadDir(staging)
+	names, err := stagedNames(staging)
 	if err != nil {
 		return err
 	}
-	names := []string{raftName}
-	for _, entry := range entries {
-		if name := entry.Name(); name != raftName && name != nodedir.FileName {
-			names = append(names, name)
-		}
-	}
-	for _, name := range append(names, nodedir.FileName) {
+	for _, name := range names {
 		to := filepath.Join(dir, name)
 		if name == site.KeysFile {
 			to = filepath.Join(firstSiteDir(dir, info), name)

@@ -4,6 +4,7 @@
 // that directory, by converting a single process's, by joining a cluster, or from a backup.
 //
 //	m, err := clustermember.Start(clustermember.Config{Dir: dir, Address: "10.0.0.1:7660", Sites: sites, Routers: routers})
+//	err = m.ConfirmFounding(ctx)
 //	b, err := m.StartBackend(ctx, sites[0], spec)
 //	defer m.Close()
 //
@@ -97,6 +98,9 @@ type Machine struct {
 	joined bool // this start has used the token
 	node   *cluster.Node
 
+	startedAt   time.Time // when the balancer began to answer calls
+	mustDiscard bool      // ConfirmFounding has refused the provisional cluster
+
 	// membersMu is held while a member's directory is created or removed. It is acquired before mu.
 	membersMu syncutil.Mutex
 	// copiesMu serializes tendKeyCopies. It is acquired after membersMu.
@@ -143,6 +147,11 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	if err := m.prepareDir(ctx); err != nil {
 		return nil, err
 	}
+	if !m.isProvisional() {
+		if err := m.removeLeftovers(); err != nil {
+			return nil, err
+		}
+	}
 	if err := m.load(); err != nil {
 		return nil, err
 	}
@@ -158,6 +167,7 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	if err != nil {
 		return nil, err
 	}
+	m.startedAt = time.Now()
 	if err := m.node.Unlock(m.first); err != nil {
 		return nil, err
 	}
@@ -249,6 +259,10 @@ func (m *Machine) Close() (err error) {
 	}
 	if m.port != nil {
 		m.port.close()
+	}
+	if m.mustDiscard {
+		m.mustDiscard = false
+		err = errors.Join(err, m.discardProvisional())
 	}
 	if m.lock != nil {
 		err = errors.Join(err, m.lock.Close())

@@ -198,6 +198,20 @@ func (c *Config) machineSites(sites []*Site) (all []clustermember.Site) {
 	return all
 }
 
+// startFrontends starts a machine's first frontends, and confirms a cluster that it has just founded. Onelease
+// routers build their tunnels meanwhile, since they publish nothing without a backend.
+func (p *Process) startFrontends(ctx context.Context, change *routerChange) error {
+	if !p.cfg.hasOwnRouters() {
+		if err := p.machine.ConfirmFounding(ctx); err != nil {
+			return err
+		}
+	}
+	if err := p.changeFrontends(change); err != nil {
+		return err
+	}
+	return p.machine.ConfirmFounding(ctx)
+}
+
 // changeFrontends stops and starts the frontends of a machine's routers.
 func (p *Process) changeFrontends(change *routerChange) (err error) {
 	for _, r := range change.remove {

@@ -138,7 +138,7 @@ func (p *Process) open(ctx context.Context) error {
 		return err
 	}
 	if p.machine != nil {
-		if err := p.changeFrontends(change); err != nil {
+		if err := p.startFrontends(ctx, change); err != nil {
 			return err
 		}
 	}
