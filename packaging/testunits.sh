@@ -105,6 +105,65 @@ confined() {
 	chmod 755 /prober
 	probes backend k1 "$b32"
 	probes up site "$1"
+	named_files "$1"
+}
+
+# named_files ADDRESS: the tables of plugins.md are true, with their literal paths.
+named_files() {
+	cat >/saver <<-'X'
+		#!/bin/sh
+		try() { sh -c "$1" >/dev/null 2>&1 && printf y || printf n; }
+		{
+			printf '%s ' "$FILE"
+			try 'echo post >>"$FILE" && cp "$FILE" "$FILE-journal" && mv "$FILE-journal" "$FILE"'
+			try 'cat "$FILE"'
+			try 'cat /var/lib/onelease/site/destination.dat'
+		} >"$STATE_DIRECTORY/index.html"
+		exec /site
+	X
+	chmod 755 /saver
+	[ -L /var/lock ] || ln -s /run/lock /var/lock # as on every Debian
+	install -d -m 755 /home /home/ann
+	install -d -o onelease /home/ann/blog
+	install -m 644 /etc/hosts /etc/onelease/motd.txt
+	install -m 444 -o onelease /etc/hosts /home/ann/blog/motd.txt
+	install -m 600 -o onelease /etc/onelease/up-site.toml /home/ann/blog/up.toml
+
+	follows_table "$1" 'Under the packaged unit:' /etc/onelease/up-site.toml
+	edit onelease-up@site ProtectHome=no ProtectSystem=no ExecStart= 'ExecStart=/usr/bin/onelease up --config /home/ann/blog/up.toml'
+	systemctl restart onelease-up@site
+	follows_table "$1" 'configuration in /home/ann/blog:' /home/ann/blog/up.toml
+	edit onelease-up@site
+	systemctl restart onelease-up@site
+	await "the site after the tables" served "$1"
+}
+
+# follows_table ADDRESS INTRODUCTION CONFIG: runs each row of the table after that text.
+follows_table() {
+	local before rows row path want
+	before=$(cat "$3")
+	rows=$(sed -n "\\,$2\$,,/^[A-Z]/p" /usr/share/doc/onelease/docs/plugins.md | grep '^| /')
+	while read -r row; do
+		path=$(grep -oE '^\| [^ ,]+' <<<"$row" | cut -c3-)
+		case $row in # whether the plugin saves the file, reads it, and reads the key
+		*'confined, and saves'*) want=yyn ;;
+		*'saves, but runs unconfined'*) want=yyy ;;
+		*'confined, and can read it'*) want=nyn ;;
+		*'confined, and cannot use it'*) want=nnn ;;
+		*) fail "unknown result in plugins.md: $row" ;;
+		esac
+		{
+			grep -v '^service = ' <<<"$before"
+			echo "service = [{ path = '/saver', unmanaged-data = true, env = { FILE = '$path' }, settings = { root = '/var/lib/onelease/site/services/saver/data' } }]"
+		} >"$3"
+		systemctl reload onelease-up@site
+		await "$row" has_page "$1" "$path $want"
+		echo "true: $row"
+	done <<<"$rows"
+	echo "$before" >"$3"
+	systemctl reload onelease-up@site
+	await "the site after a table" served "$1"
+	rm -r /var/lib/onelease/site/services/saver
 }
 
 # probes ROLE NAME ADDRESS: the same plugin reads all files once it is unconfined, so only Landlock hides them.
@@ -277,6 +336,6 @@ inside) inside ;;
 	export faulty
 	build_faulty onelease cmd/onelease
 	build_faulty site plugins/site/cmd/site
-	outside 420 1.0
+	outside 540 1.0
 	;;
 esac

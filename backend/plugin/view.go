@@ -70,9 +70,28 @@ func (s *Supervisor) confinementOf(spec *spec, socketDir string) *confinement {
 	return c
 }
 
+// prepareConfinement is like confinementOf, but also creates the directories that the confined plugin could not.
+func (i *instance) prepareConfinement() (*confinement, error) {
+	c := i.s.confinementOf(i.spec, i.dir)
+	if c.view == nil {
+		return c, nil
+	}
+	made, err := c.view.MakeDirs()
+	if err != nil {
+		return nil, fmt.Errorf("create a directory that the plugin's settings name: %w", err)
+	}
+	if made {
+		c = i.s.confinementOf(i.spec, i.dir)
+	}
+	return c, nil
+}
+
 // confine sets the instance's confinement, and returns the function that starts cmd.
 func (i *instance) confine(cmd *exec.Cmd) (start func() error, err error) {
-	c := i.s.confinementOf(i.spec, i.dir)
+	c, err := i.prepareConfinement()
+	if err != nil {
+		return nil, err
+	}
 	i.confinement.Store(c)
 	if c.conflict != "" {
 		i.log.Warn("plugin's settings conflict with its confinement", "problem", c.conflict)

@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/protocol/secretfile"
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
@@ -241,7 +241,7 @@ func TestUpBehindEdges(t *testing.T) {
 		"--router", "a="+w.a.Dir, "--edge-address", w.a.Config.Addresses[0].String())
 	next.awaitLog("replaced site stopped publishing")
 	w.awaitPage(keys, "new")
-	if cache := filepath.Join(dir, "router-a"); !secretfile.IsStateDir(cache) {
+	if cache := filepath.Join(dir, "router-a"); !statemark.IsStateDir(cache) {
 		t.Errorf("IsStateDir = false for a router's directory with %v", ct.Must(os.ReadDir(cache)))
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/internal/protocol/secretfile"
 )
 
@@ -90,7 +91,7 @@ func inStateDir(root, name string) bool {
 	if err != nil {
 		return true
 	}
-	for !secretfile.IsStateDir(dir) {
+	for !statemark.IsStateDir(dir) {
 		if dir == top || dir == filepath.Dir(dir) {
 			return false
 		}

@@ -27,8 +27,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/secretfile"
 )
 
 // Service serves one directory. Root must be set. In Go, a zero MaxAge selects the default, and -1
@@ -121,7 +121,7 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	if err := s.Check(); err != nil {
 		return err
 	}
-	if secretfile.IsStateDir(s.Root) {
+	if statemark.IsStateDir(s.Root) {
 		return fmt.Errorf("site: setting root: %q holds keys and state, so none of its files can be served: move the site's files to a directory of their own", s.Root)
 	}
 

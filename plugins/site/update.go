@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/protocol/secretfile"
 )
 
 // running maps each running server to the Service that started it. A Service cannot hold that itself,
@@ -57,7 +57,7 @@ func (s *Service) PrepareUpdate(next backend.Service) (apply func()) {
 	if !ok || to.Port != s.Port {
 		return nil
 	}
-	if to.Check() != nil || secretfile.IsStateDir(to.Root) {
+	if to.Check() != nil || statemark.IsStateDir(to.Root) {
 		return nil
 	}
 

@@ -28,6 +28,10 @@ type View struct {
 	split map[string]fs.FileInfo
 	// granted has the paths that the named ones need, and unsavable those named paths that cannot be saved.
 	granted, unsavable []string
+	// likelyURLs are named paths that cannot be saved either, but probably name no file.
+	likelyURLs []string
+	// missingDirs are the directories for MakeDirs.
+	missingDirs []string
 }
 
 // NewView returns a View of everything but the hidden files and directories. The shown paths are exceptions
@@ -146,7 +150,9 @@ func (v *View) Lacks(paths []string) string {
 }
 
 // Covers reports whether v has all that next has for its named paths.
-func (v *View) Covers(next *View) bool { return v.Lacks(next.granted) == "" }
+func (v *View) Covers(next *View) bool {
+	return len(next.missingDirs) == 0 && v.Lacks(next.granted) == ""
+}
 
 // Splits reports whether the program cannot create files in a directory.
 func (v *View) Splits(dir string) bool {

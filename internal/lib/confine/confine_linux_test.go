@@ -187,7 +187,7 @@ func TestPathsIn(t *testing.T) {
 func TestNamedFilesAreSavedOrReported(t *testing.T) {
 	dir := t.TempDir()
 	secrets := []string{"home/up.toml", "lib/site/key", "lib/site/sites/blog/key", "lib/keys/key", "lib/other/key"}
-	for _, name := range append(secrets, "lib/site/lock", "lib/other/lock", "home/count", "home/app/db", "lib/forum/db", "lib/empty/x") {
+	for _, name := range append(secrets, "lock", "lib/site/crashes/lock", "lib/other/node.key", "home/count", "home/app/db", "lib/forum/db", "lib/empty/x") {
 		testkit.WriteFile(t, filepath.Join(dir, name), "content", 0o600)
 	}
 	testkit.WriteFile(t, dir+"/home/read-only", "content", 0o400)
@@ -202,8 +202,9 @@ func TestNamedFilesAreSavedOrReported(t *testing.T) {
 	const saved, reported, ignored = "saved", "reported", "ignored"
 	for name, want := range map[string]string{
 		"home/app/db": saved, "home/app/new": saved, "lib/forum/db": saved, "lib/empty/new": saved, "home/link/db": saved,
+		"home/future/db": saved, "lib/future/db": saved,
 
-		"home/count": reported, "home/new": reported, "home/new/db": reported, "home": reported, "home/up.toml": reported,
+		"home/count": reported, "home/new": reported, "lib/site/new/db": reported, "home": reported, "home/up.toml": reported,
 		"lib/db": reported, "lib/keys/db": reported, "lib/site/db": reported, "lib/site/sites/db": reported, "lib/other/db": reported,
 
 		"home/read-only": ignored, "home/loop": ignored, "/": ignored, "/feed/all": ignored, "/dev/stdout": ignored, "/proc/self/cwd": ignored,
@@ -217,9 +218,13 @@ func TestNamedFilesAreSavedOrReported(t *testing.T) {
 		if conflict := v.Conflict(true); strings.Contains(conflict, "save "+path+" ") != (want == reported) {
 			t.Errorf("%s: Conflict = %q, want it %s", name, conflict, want)
 		}
+		if made := testkit.Must(v.MakeDirs()); made != strings.Contains(name, "future") {
+			t.Errorf("%s: MakeDirs = %v, want a directory only where the path lacks its own", name, made)
+		}
 		if !Supported() {
 			continue
 		}
+		v = NewView(hidden, nil, []string{path})
 		if want == saved && !succeeds(t, v, dir, fmt.Sprintf("echo a >>%[1]s; : >%[1]s-wal; mv %[1]s-wal %[1]s", path)) {
 			t.Errorf("%s cannot be written, journalled and replaced", name)
 		}
@@ -229,12 +234,37 @@ func TestNamedFilesAreSavedOrReported(t *testing.T) {
 	}
 }
 
+// TestURLEndsNoConfinement has the paths of root, who could save in any frozen directory.
+func TestURLEndsNoConfinement(t *testing.T) {
+	for _, c := range []struct {
+		name, dir string
+		isURL     bool
+	}{
+		{"/home", "/home", true},
+		{"/home/latest-news", "/home", true},
+		{"/home/latest-news/index.html", "/home", true},
+		{"/media/avatars", "/media", true},
+		{"/var/posts.db", "/var", false},
+		{"/etc/passwd", "/etc", false}, // it exists, so the program may have saved it
+		{"/tmp/count", "/tmp", false},
+	} {
+		v := new(View)
+		v.noteFrozen(c.name, c.dir)
+		if loses := v.LosesWrites(nil); loses == c.isURL || len(v.missingDirs) > 0 {
+			t.Errorf("%s: LosesWrites = %v with the new directories %q, want %v and none", c.name, loses, v.missingDirs, !c.isURL)
+		}
+		if warning := v.Conflict(c.isURL); !strings.Contains(warning, c.name) {
+			t.Errorf("%s: Conflict = %q, want the path in it", c.name, warning)
+		}
+	}
+}
+
 // TestFileInFutureDataIsNoConflict has the plan of a first deployment, on a machine with a relative directory.
 func TestFileInFutureDataIsNoConflict(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	testkit.Check(t, os.Mkdir("site", 0o700))
-	testkit.Check(t, os.WriteFile("site/lock", nil, 0o600))
+	testkit.Check(t, os.WriteFile("site/ledger.bin", nil, 0o600))
 	for file, wantConflict := range map[string]bool{"site/app/data/count": false, "site/count": true} {
 		v := NewView([]string{"site"}, []string{"site/app/data", ""}, []string{filepath.Join(dir, file)})
 		if conflict := v.Conflict(false); (conflict != "") != wantConflict {

@@ -1,6 +1,7 @@
 package confine
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -10,6 +11,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/onelease/onelease/internal/lib/statemark"
 )
 
 // A program may save the files that its settings name. To create, replace or journal a file, it needs the directory.
@@ -74,9 +77,57 @@ func (v *View) showNamed(named []string) {
 	}
 	for _, name := range named {
 		if dir := dirs[name]; dir != "" && !v.allows(dir) {
-			v.unsavable = append(v.unsavable, name)
+			v.noteFrozen(name, dir)
 		}
 	}
+}
+
+// noteFrozen records a named path whose nearest existing directory is one that the program cannot change.
+func (v *View) noteFrozen(name, dir string) {
+	missing := firstMissingDir(name)
+	switch {
+	case isLikelyURL(name, dir):
+		v.likelyURLs = append(v.likelyURLs, name)
+	case missing != "" && !belongsToNode(dir):
+		v.missingDirs = append(v.missingDirs, missing)
+	default:
+		v.unsavable = append(v.unsavable, name)
+	}
+}
+
+var (
+	// systemDirs are the directories in which only an administrator adds entries.
+	systemDirs = []string{"/etc", "/home", "/media", "/run", "/usr", "/var"}
+	// pageExtensions end the path of a page, rather than that of a file that a program saves.
+	pageExtensions = []string{"", ".atom", ".css", ".htm", ".html", ".ico", ".jpg", ".js", ".php", ".png", ".rss", ".svg"}
+)
+
+// isLikelyURL reports whether a path, such as /home/news, begins with the directory dir only by chance.
+func isLikelyURL(name, dir string) bool {
+	_, err := os.Lstat(name)
+	isInUse := err == nil && name != dir
+	return !isInUse && slices.Contains(systemDirs, dir) && slices.Contains(pageExtensions, filepath.Ext(name))
+}
+
+// firstMissingDir returns the outermost directory of a path that does not exist, or "".
+func firstMissingDir(name string) (missing string) {
+	for dir := filepath.Dir(name); ; dir = filepath.Dir(dir) {
+		if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+			return missing
+		}
+		missing = dir
+	}
+}
+
+// MakeDirs creates the directories that the named paths need, and that the program could not create itself. It
+// reports whether there were any. Only a new View allows them.
+func (v *View) MakeDirs() (made bool, err error) {
+	for _, dir := range v.missingDirs {
+		if err := os.MkdirAll(dir, 0o777); err != nil { // the umask decides, as it would for the program
+			return false, err
+		}
+	}
+	return len(v.missingDirs) > 0, nil
 }
 
 // savingDir returns the directory that a program needs to save at an existing path. It returns "" if an unconfined
@@ -98,10 +149,8 @@ func savingDir(path string) string {
 // not listed one by one.
 func belongsToNode(dir string) bool {
 	for ; dir != "/"; dir = filepath.Dir(dir) {
-		for _, marker := range []string{"lock", "control.sock"} {
-			if _, err := os.Lstat(filepath.Join(dir, marker)); err == nil {
-				return true
-			}
+		if statemark.IsStateDir(dir) {
+			return true
 		}
 	}
 	return false
@@ -158,7 +207,7 @@ func (v *View) LosesWrites(variables []string) bool {
 // with the remedies, which says whether the plugin stays confined all the same.
 func (v *View) Conflict(staysConfined bool) string {
 	if len(v.unsavable) == 0 {
-		return ""
+		return v.likelyURLsWarning()
 	}
 	paths := strings.Join(v.unsavable, ", ")
 	const move = "move that to an existing directory of its own, outside Onelease's; " +
@@ -168,4 +217,13 @@ func (v *View) Conflict(staysConfined bool) string {
 	}
 	return fmt.Sprintf("the plugin runs unconfined and can read the site's keys, since it must be able to save %s beside Onelease's secrets: %s; "+
 		"or decide with unconfined = true or false", paths, move)
+}
+
+// likelyURLsWarning names the paths that were taken for URLs, since that guess could otherwise lose writes silently.
+func (v *View) likelyURLsWarning() string {
+	if len(v.likelyURLs) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the plugin is confined, and %s is taken for the path of a URL: if the plugin saves there, create it and restart Onelease",
+		strings.Join(v.likelyURLs, ", "))
 }

@@ -12,7 +12,6 @@ import (
 	"bytes"
 	"io"
 	"io/fs"
-	"path/filepath"
 	"regexp"
 	"slices"
 
@@ -136,17 +135,4 @@ func LooksLikePassword(f io.ReaderAt, info fs.FileInfo) bool {
 	content := make([]byte, info.Size())
 	n, _ := f.ReadAt(content, 0)
 	return !bytes.ContainsAny(bytes.Trim(userfile.Text(content[:n]), "\r\n"), "\r\n")
-}
-
-// stateMarkers are file names that identify a state directory. The state directory of "onelease
-// up", of a cluster node, or of a router (including i2pd) contains at least one of these files.
-var stateMarkers = []string{"ledger.bin", "destination.dat", "node.key", "raft.db", "router.keys", "router.access", "restart.key"}
-
-// IsStateDir reports whether dir holds the state of a site, node or router. Everything below it is
-// secret, since even a list of peers identifies a router.
-func IsStateDir(dir string) bool {
-	exists := func(name string) bool { return userfile.Exists(filepath.Join(dir, name)) }
-	// The directory of an embedded router behind an edge may contain only two caches. Both must exist,
-	// because an ordinary site may contain a file with either name.
-	return slices.ContainsFunc(stateMarkers, exists) || (exists("netdb") && exists("peers.json"))
 }
