@@ -11,12 +11,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Space returns the bytes and inodes that this user can still use in a directory, and those of its file system. A total
+// is 0 if it is unknown, as with some FUSE file systems.
+func Space(dir string) (free, total Size) {
+	var stat unix.Statfs_t
+	if unix.Statfs(dir, &stat) != nil {
+		return Size{}, Size{}
+	}
+	free = Size{int64(stat.Bavail) * int64(stat.Bsize), int64(stat.Ffree)}
+	total = Size{int64(stat.Blocks) * int64(stat.Bsize), int64(stat.Files)}
+	return free, total
+}
+
 // Free returns the bytes that this user can still store in a directory, if that is known.
 func Free(dir string) (bytes int64, known bool) {
-	var stat unix.Statfs_t
-	err := unix.Statfs(dir, &stat)
-	reportsSize := stat.Blocks > 0 // some FUSE file systems do not
-	return int64(stat.Bavail) * int64(stat.Bsize), err == nil && reportsSize
+	free, total := Space(dir)
+	return free.Bytes, total.Bytes > 0
 }
 
 func inodeOf(info fs.FileInfo) inode {

@@ -11,6 +11,9 @@ import (
 // Free returns the bytes that this user can still store in a directory, if that is known.
 func Free(string) (bytes int64, known bool) { return 0, false }
 
+// Space returns totals of 0, which mean that they are unknown.
+func Space(string) (free, total Size) { return Size{}, Size{} }
+
 const canSyncFileSystem = false
 
 func inodeOf(info fs.FileInfo) inode {

@@ -15,9 +15,6 @@ import (
 	"github.com/onelease/onelease/internal/lib/dircopy"
 )
 
-// reserve is the space that a copy must leave for the release, and for Onelease's own state.
-const reserve = 64 << 20
-
 // A Plan says how the data is copied for a release.
 type Plan struct {
 	dir Dir
@@ -40,8 +37,7 @@ func (d Dir) Plan(hidden []string) (*Plan, error) {
 	p := &Plan{dir: d, Size: tree.Size, Content: tree.Content, Linked: d.linkedFolders(tree.Links, append(slices.Clone(hidden), data))}
 	extra := int64(reserve)
 	if d.has(nextName) {
-		target, _ := os.Readlink(d.path(nextName))
-		p.From = d.path(filepath.Base(target))
+		p.From = d.nextCopy()
 		if !slices.Contains(d.copies(), p.From) {
 			return nil, fmt.Errorf("%s is no link to one of the copies beside it, whose names begin with data.before-, data.displaced- or data.at-exit-: correct or remove it", d.path(nextName))
 		}

@@ -12,6 +12,7 @@ package plugindata
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -76,13 +77,24 @@ func (d Dir) HasFiles() bool {
 
 // InSite returns the state directories in a site's directory that have files.
 func InSite(siteDir string) (paths []string) {
-	entries, _ := os.ReadDir(ServicesDir(siteDir)) // only plugins create it
-	for _, entry := range entries {
-		if d := Of(siteDir, entry.Name()); d.HasFiles() {
+	for _, d := range allIn(siteDir) {
+		if d.HasFiles() {
 			paths = append(paths, d.Data())
 		}
 	}
 	return paths
+}
+
+// allIn returns the Dirs in a site's directory.
+func allIn(siteDir string) (dirs []Dir) {
+	if siteDir == "" {
+		return nil
+	}
+	entries, _ := os.ReadDir(ServicesDir(siteDir)) // only plugins create it
+	for _, entry := range entries {
+		dirs = append(dirs, Of(siteDir, entry.Name()))
+	}
+	return dirs
 }
 
 // list returns the paths of the entries with a prefix, in the order of their names.
@@ -122,10 +134,16 @@ func (d Dir) Kept() []string { return slices.Concat(d.list(anyKeptPrefix), d.lis
 
 // Next returns the operator's link to the copy that the next release starts from, or "".
 func (d Dir) Next() string {
-	if _, err := os.Readlink(d.path(nextName)); err != nil {
+	if _, err := os.Readlink(d.path(nextName)); err != nil || d == "" {
 		return ""
 	}
 	return d.path(nextName)
+}
+
+// nextCopy returns the path that the link of Next names. Only the last element of its target counts.
+func (d Dir) nextCopy() string {
+	target, _ := os.Readlink(d.path(nextName)) // without a link, the result is no copy
+	return d.path(filepath.Base(target))
 }
 
 // Displaced returns the directories that restores have displaced, the oldest first.
@@ -138,7 +156,10 @@ func (d Dir) copies() []string { return slices.Concat(d.Kept(), d.Displaced(), d
 // the files of another user, stay without blocking anything.
 func (d Dir) discard(paths ...string) (err error) {
 	for _, path := range paths {
-		err = errors.Join(err, atomicfile.Move(path, d.newPath(partialPrefix)))
+		moveErr := atomicfile.Move(path, d.newPath(partialPrefix))
+		if !errors.Is(moveErr, fs.ErrNotExist) { // KeepRoom may have removed it
+			err = errors.Join(err, moveErr)
+		}
 	}
 	for _, path := range d.list(partialPrefix) {
 		_ = dircopy.Remove(path)
@@ -254,5 +275,7 @@ func (d Dir) Keep() (removed []string, err error) {
 
 // withoutNext omits the copy that the operator wants to return to.
 func (d Dir) withoutNext(paths []string) []string {
-	return slices.DeleteFunc(paths, func(path string) bool { return userfile.Same(path, d.path(nextName)) })
+	return slices.DeleteFunc(paths, func(path string) bool {
+		return userfile.Same(path, d.nextCopy()) || userfile.Same(path, d.path(nextName))
+	})
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/mirror"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -127,6 +128,9 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 		return err
 	}
 	d.site.Store(running)
+	cleaning, stopCleaning := context.WithCancel(abort)
+	defer stopCleaning()
+	go plugindata.KeepRoom(cleaning, d.log, func() []string { return []string{d.cfg.Dir} })
 	watcher := admin.Watch(d.Watch)
 	defer watcher.Close()
 	defer d.control.Serve(d.controlHandler(watcher), d.log)()

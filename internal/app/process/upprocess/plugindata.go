@@ -87,6 +87,14 @@ func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Sit
 	}
 }
 
+// storedSiteDirs returns the directories of all sites, including those that were removed.
+func (p *Process) storedSiteDirs() (dirs []string) {
+	for _, name := range storedSites(p.cfg.Dir) {
+		dirs = append(dirs, SiteDir(p.cfg.Dir, name))
+	}
+	return dirs
+}
+
 // awaitExits calls serviceset.AwaitExits for all sites.
 func (p *Process) awaitExits(ctx context.Context) {
 	var sets []*serviceset.Set

@@ -28,6 +28,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/sockets"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -279,6 +280,7 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 	awaitAgent := p.revisions.run(following)
 	var cleaning sync.WaitGroup
 	cleaning.Go(func() { p.removeLeftovers(following) })
+	go plugindata.KeepRoom(following, p.log, p.storedSiteDirs) // a slow deletion must not delay the exit
 
 	for !p.step() {
 		select {
