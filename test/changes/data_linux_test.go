@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"io/fs"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -123,13 +125,24 @@ func (r *run) checkNotConverted(name string, before facts, machines []*machine) 
 	}
 }
 
+// notesOf returns the notes in a directory, or in the memory of the plugin that will save them there.
+func notesOf(dir string) []byte {
+	conn, err := net.Dial("unix", "@"+dir)
+	if err != nil {
+		content, _ := os.ReadFile(filepath.Join(dir, "notes"))
+		return content
+	}
+	defer conn.Close()
+	content, _ := io.ReadAll(conn)
+	return content
+}
+
 // checkNotes fails unless each acknowledged note is served, or lies in a directory that a command has named. It also
 // fails if copies pile up.
 func (r *run) checkNotes(name string) {
 	found := map[string]bool{}
 	collect := func(dir, format string) {
-		content, _ := os.ReadFile(filepath.Join(dir, "notes"))
-		for line := range strings.Lines(string(content)) {
+		for line := range strings.Lines(string(notesOf(dir))) {
 			if own, note, _ := strings.Cut(strings.TrimSpace(line), " "); own == format || format == "" {
 				found[note] = true
 			}

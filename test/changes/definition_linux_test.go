@@ -62,6 +62,8 @@ type service struct {
 	friendsOnly bool
 	// unmanaged gives up a plugin's data.
 	unmanaged bool
+	// savesAtStop makes a plugin keep its notes in memory until it stops.
+	savesAtStop bool
 	// defect is a fault of the service, on the machine defectOn or else on all.
 	defect   fault
 	defectOn string
@@ -168,6 +170,8 @@ type generator struct {
 	texts    int
 	// book is the site that gets the plugin bookName if both definitions have it, and otherwise the first does.
 	book string
+	// bookSavesAtStop is that plugin's savesAtStop.
+	bookSavesAtStop bool
 }
 
 func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }
@@ -203,7 +207,7 @@ func (g *generator) pair() (a, b definition) {
 
 func (g *generator) newBook() service {
 	g.texts++
-	return service{kind: plugin, name: bookName, port: bookPort, text: fmt.Sprint("book-", g.texts), path: "book"}
+	return service{kind: plugin, name: bookName, port: bookPort, text: fmt.Sprint("book-", g.texts), path: "book", savesAtStop: g.bookSavesAtStop}
 }
 
 func (g *generator) site(name string) site {

@@ -8,7 +8,7 @@
 //
 // The plugins convert their data, and a visitor keeps posting notes to them. Each acknowledged note must afterwards be
 // served, or lie in a directory that a command has named. A refused definition must leave no data converted, and no
-// process or service running.
+// process or service running. With every third seed, one plugin saves its notes only when it stops.
 //
 // TestChanges is the quick form, and "make soak-changes" runs TestSoakChanges. To repeat one seed of that:
 //

@@ -37,7 +37,7 @@ func (s scenario) String() string {
 }
 
 func (s scenario) generator() *generator {
-	return &generator{Rand: rand.New(rand.NewPCG(s.seed, 0)), machines: s.machines, command: s.command, book: s.book}
+	return &generator{Rand: rand.New(rand.NewPCG(s.seed, 0)), machines: s.machines, command: s.command, book: s.book, bookSavesAtStop: s.seed%3 == 0}
 }
 
 // A step tries to leave the definition in force for the other one.
@@ -310,9 +310,12 @@ var rejection = regexp.MustCompile(`nothing was changed|was reverted`)
 // apply deploys a definition. If the command cannot know the outcome, the status tells it.
 func (r *run) apply(name string, st step, next definition) outcome {
 	args := []string{"apply", "--yes", "--drop", "accesslist", "--drop", "one-at-a-time", "--drop", "data"}
-	if st.rollback {
+	switch {
+	case st.rollback && next.String() == r.now.String(): // a first rollback that changes nothing is refused
+		args = append(args, "--revision", "0")
+	case st.rollback:
 		args = append(args, "--rollback")
-	} else {
+	default:
 		args = append(args, r.writeDefinition(next))
 	}
 	if (st.fault == "" || st.fault.mayBeAccepted()) && mayLosePage(r.now, next) {

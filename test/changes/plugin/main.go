@@ -1,5 +1,6 @@
 // Command plugin serves one page for the tests of package changes, and stores what visitors post. Each version is a
-// script that runs it with a port, the page's text, a defect, and the machine that has the defect.
+// script that runs it with a port, the page's text, a defect, the machine that has the defect, and whether it saves
+// only at its stop.
 //
 // The text is also the format of its data, which it converts at its start: each note begins with it. The file "formats"
 // has a line for each conversion.
@@ -38,7 +39,13 @@ func main() {
 	if !found || !strings.HasSuffix(home, machine) {
 		defect = ""
 	}
-	convert(text)
+	savesAtStop := os.Args[5] == "true"
+	var unsaved memory
+	store := unsaved.add
+	if !savesAtStop {
+		convert(text)
+		store = func(line string) { appendLine("notes", line) }
+	}
 
 	late := time.AfterFunc(defectTimeout, func() {
 		switch defect {
@@ -52,20 +59,24 @@ func main() {
 	if defect == "plugin does not start" {
 		log.Fatal(defect)
 	}
-	backend.Serve(backend.HTTP(uint16(port), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	service := backend.HTTP(uint16(port), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		noteRequest()
 		switch {
-		case format() != text:
+		case !savesAtStop && format() != text:
 			http.Error(w, "the data has the format "+format(), http.StatusInternalServerError)
 		case r.Method == http.MethodPost:
-			appendLine("notes", text+" "+r.URL.RawQuery)
+			store(text + " " + r.URL.RawQuery)
 			io.WriteString(w, "stored")
 		case defect == "plugin answers 500":
 			http.Error(w, text, http.StatusInternalServerError)
 		default:
 			io.WriteString(w, text)
 		}
-	})))
+	}))
+	if savesAtStop {
+		service = unsaved.around(service, text)
+	}
+	backend.Serve(service)
 }
 
 func check(err error) {
