@@ -103,7 +103,7 @@ func (s *Supervisor) applySource(ctx context.Context, r reload, old *instance) (
 	}
 
 	a := s.newAttempt(ctx, old) // a page may make it open its database, so this comes first
-	if r.inPlace && old != nil && next.sameProgram(old.spec) {
+	if r.inPlace && old != nil && next.sameProgram(old.spec) && !s.returnsToCopy(next) {
 		if applied, err := s.tryInPlace(ctx, next, a); applied {
 			if err == nil {
 				s.source.Store(source)
@@ -125,6 +125,11 @@ func (s *Supervisor) applySource(ctx context.Context, r reload, old *instance) (
 		}
 	}
 	return i, nil
+}
+
+// returnsToCopy reports whether new settings come with a link to older data, which only a new process can use.
+func (s *Supervisor) returnsToCopy(next *spec) bool {
+	return next.settings != s.current.settings && s.data().Next() != ""
 }
 
 // replace carries out an attempt, and takes over the reference to next. It returns the instance that serves

@@ -58,7 +58,11 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, erro
 	defer registered.release()
 	defer target.release()
 
-	if i == nil || i.spec.sum != target.sum {
+	isRunning := i != nil && i.spec.sum == target.sum
+	if err := s.checkLinkUsed(isRunning); err != nil {
+		return i, err
+	}
+	if !isRunning {
 		err = s.withSettings(target, registered.settings, func() (err error) {
 			i, err = s.replace(ctx, target.use(), s.newAttempt(ctx, i))
 			return err
@@ -72,6 +76,18 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, erro
 	}
 	s.confirm()
 	return i, nil
+}
+
+// checkLinkUsed refuses a rollback that would not return to the copy that the operator has chosen.
+func (s *Supervisor) checkLinkUsed(targetIsRunning bool) error {
+	switch link := plugindata.Dir(s.cfg.Dir).Next(); {
+	case link == "":
+	case s.source.Load().UnmanagedData:
+		return fmt.Errorf("with unmanaged-data, a rollback would not use %s: first reload without that setting, or remove the link", link)
+	case targetIsRunning:
+		return fmt.Errorf("the earlier version runs already, so a rollback would not use %s: put the wanted program back and run onelease plugin reload, or remove the link", link)
+	}
+	return nil
 }
 
 // withSettings calls start with the current settings in a stored version, since they may hold a newer

@@ -167,3 +167,23 @@ func TestStreamLimitIsShared(t *testing.T) {
 	echo(t, ours, "another visitor")
 	testkit.Until(t, "a stream of the first visitor to be reset", func() bool { return r.sup.Stats().Traffic.StreamsOpen == limit })
 }
+
+// TestNewSettingsUseALinkedCopy checks that a plugin does not take settings in place while data.next awaits a release.
+func TestNewSettingsUseALinkedCopy(t *testing.T) {
+	t.Parallel()
+	path, dir := install(t, "store").path, t.TempDir()
+	c := storeConfig(path, "", "bad")
+	c.Dir = dir
+	r := start(t, c, fast)
+	r.node.await(t, echoPort).Close()
+	testkit.WriteFile(t, dir+"/data.before-good/db", "", 0o600)
+	testkit.Check(t, os.Symlink("data.before-good", dir+"/data.next"))
+
+	for _, word := range []string{"bad", "good"} {
+		testkit.Check(t, r.sup.UpdateFrom(t.Context(), storeConfig(path, "", word)))
+		_, err := os.Stat(dir + "/data/db")
+		if got, want := err == nil, word == "good"; got != want {
+			t.Errorf("with the word %s, the data has returned = %v, want %v", word, got, want)
+		}
+	}
+}

@@ -41,9 +41,10 @@ plan, and asks. The machines adopt it one at a time, and a failure reverts all o
 has begun, a deployment ends in one revision even if this command is interrupted.
 See docs/deploying.md.
 
-Exit codes: 0 the revision is in force; 1 it was refused or reverted, or the outcome is not
-known; 2 invalid usage, or no consent. With --dry-run: 0 nothing would change; 3 something would;
-1 it would be refused. A dry run starts no service, so the trial may still fail.`,
+Exit codes: 0 the revision is in force; 1 it was refused or reverted, its one-at-a-time does not
+protect the site yet, or the outcome is not known; 2 invalid usage, or no consent. With --dry-run:
+0 nothing would change; 3 something would; 1 it would be refused. A dry run starts no service, so
+the trial may still fail.`,
 		Example: `  onelease apply --show > sites.toml
   onelease apply sites.toml
   onelease apply sites.toml --dir site-1 --yes
@@ -111,7 +112,7 @@ func (f *applyFlags) plan(ctx context.Context, cmd *cobra.Command, client rollou
 	case cmd.Flags().Changed("revision"):
 		return client.PlanReturn(ctx, machine.Record, f.revision)
 	case len(args) == 0: // only --withdraw
-		return client.PlanReturn(ctx, machine.Record, machine.Record.Confirmed.Number)
+		return client.PlanConfirmed(ctx, machine.Record)
 	}
 	return machine.Plan(ctx, args[0])
 }
@@ -144,7 +145,7 @@ func (f *applyFlags) run(ctx context.Context, cmd *cobra.Command, client rollout
 	plan.Describe(out)
 	err = plan.CheckLosses(f.drop)
 	if plan.Empty() && err == nil {
-		return nil
+		return client.Conclude(ctx, plan)
 	}
 	if f.dryRun {
 		return cmp.Or(err, errChanges)
@@ -159,7 +160,9 @@ func (f *applyFlags) run(ctx context.Context, cmd *cobra.Command, client rollout
 	if err := client.Deploy(ctx, plan); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "Done: %v is in force.\n", plan.Trial.Revision)
+	if err := client.Conclude(ctx, plan); err != nil {
+		return err
+	}
 	printAddresses(ctx, out, client.Control)
 	return nil
 }

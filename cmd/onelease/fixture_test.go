@@ -192,6 +192,9 @@ func decode[T any](t *testing.T, text string) (v T) {
 // servePlugin runs the test binary as a plugin. The version is taken from the program name.
 func servePlugin() {
 	_, version, _ := strings.Cut(filepath.Base(os.Args[0]), "-")
+	if version == guestbookVersion {
+		backend.Serve(backend.ServiceFunc(serveGuestbook))
+	}
 	backend.Serve(&siteplugin.Service{}, backend.ServeName("site"), backend.ServeVersion(version))
 }
 

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -44,7 +43,7 @@ func wantInOutput(t *testing.T, output string, texts ...string) {
 	}
 }
 
-// TestReturnToACopy follows the recipe of docs/plugin-data.md.
+// TestReturnToACopy follows the advice for an old version that cannot read the converted data.
 func TestReturnToACopy(t *testing.T) {
 	skipDeployments(t)
 	w, dir := startNotes(t)
@@ -56,13 +55,9 @@ func TestReturnToACopy(t *testing.T) {
 	wantInOutput(t, refused.stderr, "exited before it was ready", "link data.next", "the displaced files are in "+dir)
 	awaitStatus(t, w.dir, "up is ready", kept)
 
-	manual := string(testkit.Must(os.ReadFile("../../docs/plugin-data.md")))
-	recipe := regexp.MustCompile(`(?m)^    cd .*\n    (ln .*)\n    onelease (.*)$`).FindStringSubmatch(manual)
-	link := exec.Command("sh", "-c", regexp.MustCompile(`data\.before\S*`).ReplaceAllString(recipe[1], filepath.Base(kept)))
-	link.Dir = dir
-	testkit.Check(t, link.Run())
+	testkit.Check(t, os.Symlink(filepath.Base(kept), dir+"/data.next"))
 	awaitStatus(t, w.dir, "remove the link "+dir+"/data.next")
-	out = try(t, "", append(strings.Fields(recipe[2]), "--yes", "--dir", w.dir)...).stdout
+	out = try(t, "", "apply", "--rollback", "--yes", "--dir", w.dir).stdout
 	wantInOutput(t, out, "the data returns to the copy "+kept, "Done: revision 1")
 	w.awaitPage("app", "", "1")
 	if left := testkit.Must(filepath.Glob(dir + "/data.before-*/index.html")); len(left) != 2 || string(testkit.Must(os.ReadFile(left[1]))) != "12" {

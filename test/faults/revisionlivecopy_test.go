@@ -1,11 +1,13 @@
 package faults
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 )
@@ -166,5 +168,53 @@ func TestRemovalWaitsForConfirmation(t *testing.T) {
 		}
 		_, err := d.try(0, d.write(proxiedSite("notes", "http://other", ""), ""), "page")
 		testkit.Check(t, err)
+	})
+}
+
+// TestDoneOnlyOnceAListIsInForce lengthens a list while a machine is down, and then removes it.
+func TestDoneOnlyOnceAListIsInForce(t *testing.T) {
+	runDeployer(t, func(t *testing.T, d *deployer) {
+		defining := func(keys, proxy string) string { return d.write(siteWith("notes", "http://notes", keys, proxy), "") }
+		expectWaiting := func(keys, want string) {
+			t.Helper()
+			out, err := d.try(0, defining(keys, ""), "one-at-a-time", "max-requests")
+			if err != nil || strings.Contains(out, "Done") || !strings.Contains(out, want) {
+				t.Fatalf("apply printed %q and returned %v, want %q instead of Done", out, err, want)
+			}
+		}
+		d.apply(0, defining(notesOn("m1"), ""), "Done")
+		d.chosen()
+		d.Machines[2].Stop()
+		time.Sleep(time.Minute)
+		for range 2 {
+			expectWaiting(notesOn("m1", "m2"), "the list in force is still m1:")
+		}
+		d.apply(0, defining(notesOn("m1", "m2"), "max-requests = 99"), "Done")
+
+		testkit.Check(t, d.Machines[2].Start())
+		time.Sleep(time.Minute)
+		d.apply(0, defining(notesOn("m1", "m3")+"\nfailover-delay = '1h'", "max-requests = 99"), "Done")
+		expectWaiting("", "onelease cluster choose --all --destination notes")
+	})
+}
+
+// TestApplyFailsForAnUnboundList loses the majority between the confirmation of a first list and its storage.
+func TestApplyFailsForAnUnboundList(t *testing.T) {
+	runDeployer(t, func(t *testing.T, d *deployer) {
+		first := d.Machines[0]
+		insist(d.World, "lead", first.Lead)
+		file, result := d.write(siteWith("notes", "http://notes", notesOn("m2"), ""), ""), make(chan error, 1)
+		go func() {
+			_, err := d.try(0, file)
+			result <- err
+		}()
+
+		for record := new(rollout.Record); record.Confirmed.Number == 0 && len(result) == 0; {
+			time.Sleep(time.Millisecond)
+			_ = json.Unmarshal(first.Node().Store().State().Deployment.Record, record) // it is empty at first
+		}
+		d.LAN.Hang("m1")
+		d.LAN.Hang("m2")
+		expectError(t, "apply", <-result, "one-at-a-time has not taken effect")
 	})
 }

@@ -38,10 +38,15 @@ func (a Apply) Run(ctx context.Context, dir string) error {
 	}
 
 	plan.Describe(a.Out)
-	if err := plan.CheckLosses(a.Drop); err != nil || plan.Empty() {
+	if err := plan.CheckLosses(a.Drop); err != nil {
 		return err
 	}
-	return client.Deploy(ctx, plan)
+	if !plan.Empty() {
+		if err := client.Deploy(ctx, plan); err != nil {
+			return err
+		}
+	}
+	return client.Conclude(ctx, plan)
 }
 
 // Revision returns the number of the revision that the running machine serves.

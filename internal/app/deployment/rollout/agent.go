@@ -43,12 +43,22 @@ type Host interface {
 	Data() Data
 }
 
-// Data describes the plugins' data on a machine, in lines for the operator.
+// Data describes the plugins' data and the live copies on a machine, in lines for the operator.
 type Data struct {
 	// Pauses says what each plugin that is being released is waiting for.
 	Pauses []string `json:"pauses"`
 	// Copies names the copies of each service's data, and the data that no service uses.
 	Copies []string `json:"copies"`
+	// Links are the paths of the links data.next.
+	Links []string `json:"links,omitempty"`
+	// Unbound describes each one-at-a-time that does not protect its site yet, and Waiting each that the cluster has
+	// yet to relax.
+	Unbound []string `json:"unbound,omitempty"`
+	Waiting []string `json:"waiting,omitempty"`
+	// Silent names the machines that have not responded, in the Data of several.
+	Silent []string `json:"silent,omitempty"`
+	// Programs are the running ones.
+	Programs Programs `json:"-"`
 }
 
 // Terms say how a Host adopts a revision. Unless that is on trial, no failure of a service refuses it.
@@ -72,6 +82,14 @@ type Effects struct {
 	Omitted []string `json:"omitted"`
 	// PausesLiveCopy means that the trial stops a plugin which only this machine serves.
 	PausesLiveCopy bool `json:"pauses_live_copy,omitempty"`
+	// ChangesList means that a running site gets another one-at-a-time or failover-delay.
+	ChangesList bool `json:"changes_list,omitempty"`
+	// UnusedLinks are the Data.Links that no release would use.
+	UnusedLinks []string `json:"unused_links,omitempty"`
+	// Unrestored has the reasons why a return to the revision would not bring an earlier version back.
+	Unrestored []string `json:"unrestored,omitempty"`
+	// Programs are those that would run.
+	Programs Programs `json:"-"`
 }
 
 // A Gain is a new protection that only the machines with the revision apply.

@@ -90,7 +90,12 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 		return err
 	}
 	if g.trial != 0 { // a machine that could not store the confirmation fails here too
-		if err := a.save(func(s *state) { s.Tried = g.trial }); err != nil {
+		running := a.Host.Data().Programs
+		err := a.save(func(s *state) {
+			s.Tried = g.trial
+			s.Programs = s.programsAfter(running)
+		})
+		if err != nil {
 			return err
 		}
 	}

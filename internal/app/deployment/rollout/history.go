@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
@@ -39,25 +38,6 @@ func (a *Agent) history(ctx context.Context, _ struct{}) (all []StoredRevision, 
 func (c Client) History(ctx context.Context) (all []StoredRevision, err error) {
 	err = c.call(ctx, historyPath, nil, &all)
 	return all, err
-}
-
-// PlanRollback is like Plan, for the revision before the confirmed one.
-func (c Client) PlanRollback(ctx context.Context, base Record) (*Plan, error) {
-	earlier, ok := lastOf(base.Earlier)
-	if !ok {
-		return nil, fmt.Errorf("no revision before %v is kept", base.Confirmed)
-	}
-	return c.plan(ctx, base, earlier)
-}
-
-// PlanReturn is like Plan, for a stored revision. Number 0 is the local configuration.
-func (c Client) PlanReturn(ctx context.Context, base Record, number uint64) (*Plan, error) {
-	for _, stored := range base.stored() {
-		if stored.Number == number {
-			return c.plan(ctx, base, stored)
-		}
-	}
-	return nil, fmt.Errorf("revision %d is not stored: see onelease apply --list", number)
 }
 
 // A replaced is a confirmed revision that this machine served until At.

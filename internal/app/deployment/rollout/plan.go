@@ -47,6 +47,7 @@ func (a *Agent) current(ctx context.Context, _ struct{}) (Current, error) {
 
 type checkRequest struct {
 	Digest revision.Digest `json:"digest"`
+	Number uint64          `json:"number"`
 	// Record is the one that the plan is based on.
 	Record Record `json:"record"`
 	// Source has the files, and First adopts them first.
@@ -65,7 +66,9 @@ func (a *Agent) check(ctx context.Context, r checkRequest) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	return a.Host.Check(ctx, installed, r.First == a.name)
+	e, err := a.Host.Check(ctx, installed, r.First == a.name)
+	e.Unrestored = append(a.overwritten(r.Number, e.Programs), e.Unrestored...)
+	return e, err
 }
 
 // A Plan is a deployment that every reachable machine has accepted.
@@ -81,6 +84,7 @@ type Plan struct {
 	Losses []safeguard.Loss `json:"losses"`
 
 	isCanceled bool // a revert is the wanted outcome
+	isReturn   bool // see PlanReturn
 }
 
 type planRequest struct {
@@ -164,7 +168,7 @@ func (p *Plan) chooseMachines(reports []Report) error {
 
 func (a *Agent) checkEverywhere(ctx context.Context, p *Plan, r Record) error {
 	machines := p.Trial.Machines
-	request := checkRequest{Digest: p.Trial.Revision.Digest, Record: r, Source: a.name, First: machines[0]}
+	request := checkRequest{Digest: p.Trial.Revision.Digest, Number: p.Trial.Revision.Number, Record: r, Source: a.name, First: machines[0]}
 	p.Effects = make([]Effects, len(machines))
 	errs := make([]error, len(machines))
 
@@ -260,26 +264,36 @@ func (a *Agent) cancel(ctx context.Context, id uint64) (struct{}, error) {
 func (a *Agent) collectData(ctx context.Context, machines []string) (all Data, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	each := make([]Data, len(machines))
+	each, errs := make([]Data, len(machines)), make([]error, len(machines))
 	var requests sync.WaitGroup
 	for i, name := range machines {
 		if name == a.name {
 			each[i] = a.Host.Data()
 		} else {
-			requests.Go(func() { _ = a.call(ctx, name, dataPath, nil, &each[i]) }) // it may be away, or from release 0.7
+			requests.Go(func() { errs[i] = a.call(ctx, name, dataPath, nil, &each[i]) }) // it may be away, or from release 0.7
 		}
 	}
 	requests.Wait()
 
 	for i, name := range machines {
-		for _, line := range each[i].Pauses {
-			all.Pauses = append(all.Pauses, "On "+name+": "+line)
-		}
-		for _, line := range each[i].Copies {
-			all.Copies = append(all.Copies, "On "+name+": "+line)
+		all.Pauses = appendOn(all.Pauses, name, each[i].Pauses)
+		all.Copies = appendOn(all.Copies, name, each[i].Copies)
+		all.Links = appendOn(all.Links, name, each[i].Links)
+		all.Unbound = appendOn(all.Unbound, name, each[i].Unbound)
+		all.Waiting = append(all.Waiting, each[i].Waiting...)
+		if errs[i] != nil {
+			all.Silent = append(all.Silent, name)
 		}
 	}
 	return all, nil
+}
+
+// appendOn appends a machine's lines, each with its name.
+func appendOn(all []string, machine string, lines []string) []string {
+	for _, line := range lines {
+		all = append(all, "On "+machine+": "+line)
+	}
+	return all
 }
 
 // markUnknown explains an error after which a trial may have begun.

@@ -32,6 +32,8 @@ type state struct {
 	// Replaced are the revisions before Start, the oldest first. Withdrawn is Record.Withdrawn as of Start.
 	Replaced  []replaced `json:"replaced,omitempty"`
 	Withdrawn uint64     `json:"withdrawn,omitempty"`
+	// Programs are those that last ran under each stored revision, by its number.
+	Programs map[uint64]Programs `json:"programs,omitempty"`
 }
 
 func readState(processDir string) (s state, err error) {

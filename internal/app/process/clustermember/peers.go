@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // Machines exchange revisions with an operator's certificate in their own name. A balancer's would not do:
@@ -60,6 +61,12 @@ func (m *Machine) HasSite(name string) bool {
 func (m *Machine) Chosen(name string) string {
 	hash, _ := m.hashOf(name)
 	return m.state().Destination(hash).Choice.Chosen
+}
+
+// Choice returns what the cluster has stored of a site's one-at-a-time.
+func (m *Machine) Choice(name string) ledger.Choice {
+	hash, _ := m.hashOf(name)
+	return m.state().Destination(hash).Choice
 }
 
 func (m *Machine) member(name string) (raftstate.Member, bool) {

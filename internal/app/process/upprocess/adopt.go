@@ -125,6 +125,7 @@ func (h *host) settle(ctx context.Context, next *Config, how rollout.Terms) erro
 			return err
 		}
 	}
+	changedLists := slices.DeleteFunc(slices.Clone(next.sites()), func(cfg SiteConfig) bool { return !h.changesList(cfg) })
 	if err := h.reach(ctx, next, next, serviceset.Terms{Force: true}); err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ func (h *host) settle(ctx context.Context, next *Config, how rollout.Terms) erro
 	}
 	h.recordOwnFile()
 	if how.Confirms {
-		awaitNone(ctx, next.sites(), h.isListPending)
+		h.awaitLists(ctx, next.sites(), changedLists)
 	}
 	return nil
 }
@@ -213,16 +214,6 @@ func (h *host) applyLists(next *Config) {
 	}
 }
 
-// isListPending reports whether a site has one-at-a-time, but this machine still serves it without a permit. The
-// setting binds only once the leader has stored it. Until then the machine accepts writes that the live copy lacks.
-func (h *host) isListPending(cfg SiteConfig) bool {
-	s := h.runningSite(cfg.Name)
-	if s == nil || s.member == nil || len(cfg.OneAtATime) == 0 {
-		return false
-	}
-	return !s.member.Host().Duty().OneAtATime
-}
-
 // withRemedy names the --drop with which an operator accepts a refusal.
 func withRemedy(err error) error {
 	if errors.Is(err, trial.ErrPages) || errors.Is(err, trial.ErrUnhealthy) {
@@ -287,7 +278,15 @@ func (h *host) Data() (d rollout.Data) {
 		for _, line := range copies {
 			d.Copies = append(d.Copies, "site "+s.Name()+": "+line)
 		}
+		d.Links = append(d.Links, s.set.UnusedLinks(nil)...)
+		switch unbound, waiting := h.listState(s.config()); {
+		case unbound != "":
+			d.Unbound = append(d.Unbound, unbound)
+		case waiting != "":
+			d.Waiting = append(d.Waiting, waiting)
+		}
 	}
+	d.Programs = h.unstoredPrograms(h.config.Load(), (*serviceset.Set).RunningProgram)
 	var unused admin.Snapshot
 	h.checkUnusedData(&unused, h.Sites(), h.removedSites())
 	for _, c := range unused.Checks {

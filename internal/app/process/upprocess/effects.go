@@ -40,6 +40,8 @@ func (h *host) Check(ctx context.Context, r *revision.Installed, first bool) (ro
 		h.recordOwnFile() // the operator has followed the advice of checkOwnEdits, and no deployment may follow
 	}
 	e := h.effects(ctx, now, &next)
+	e.ChangesList = slices.ContainsFunc(next.sites(), h.changesList)
+	h.planReturn(ctx, &e, now, &next)
 	for _, cfg := range next.sites() {
 		if err := h.planReleases(&e, cfg); err != nil {
 			return rollout.Effects{}, err

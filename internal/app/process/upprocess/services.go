@@ -1,11 +1,15 @@
 package upprocess
 
 import (
+	"context"
 	"fmt"
+	"net/http"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 
+	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
@@ -109,9 +113,24 @@ func (s *Site) checkDataCopied(predecessor string) error {
 	for _, service := range s.Services() {
 		from := filepath.Join(plugindata.ServicesDir(SiteDir(predecessor, name)), service.Name, "data")
 		to := filepath.Join(plugindata.ServicesDir(s.dir), service.Name, "data")
-		if entries, _ := os.ReadDir(from); len(entries) > 0 && !userfile.Exists(to) {
+		if userfile.Exists(to) {
+			continue
+		}
+		if entries, _ := os.ReadDir(from); len(entries) > 0 {
 			return userfile.Mistake(fmt.Errorf("service %s has data in %s: copy it to %s, or create that directory to start without it", service.Name, from, to))
+		}
+		if service.Builtin == "" && hasUnsavedData(predecessor, path.Join(name, service.Name)) {
+			return userfile.Mistake(fmt.Errorf("service %s may save data in %s when it stops: stop the old process and copy that to %s, or create that directory to start without it", service.Name, from, to))
 		}
 	}
 	return nil
+}
+
+// hasUnsavedData reports whether the process in a directory says that a service has data, although it has no files.
+func hasUnsavedData(processDir, service string) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), retireTimeout)
+	defer cancel()
+	var all []serviceset.Description
+	_ = backendprocess.Command(ctx, backendprocess.ControlPath(processDir), http.MethodGet, "/services", &all) // it may have exited
+	return slices.ContainsFunc(all, func(d serviceset.Description) bool { return d.Name == service && d.HasData })
 }

@@ -63,6 +63,17 @@ func (set *Set) Releases(next []Service) []Service {
 	})
 }
 
+// UnusedLinks returns the running plugins' links data.next that a change to the next services would not use.
+func (set *Set) UnusedLinks(next []Service) (links []string) {
+	for _, u := range set.current() {
+		link := set.dirOf(u.Name).Next()
+		if u.Builtin == "" && link != "" && !hasPlugin(set.Releases(next), u.Name) {
+			links = append(links, link)
+		}
+	}
+	return links
+}
+
 // startsOnFiles reports whether s is a plugin that has files, and would get a new process.
 func (set *Set) startsOnFiles(s Service) bool {
 	if s.Builtin != "" || !set.dirOf(s.Name).HasData() {
@@ -78,8 +89,11 @@ func (set *Set) startsOnFiles(s Service) bool {
 	u.mu.Lock()
 	active := u.activeFingerprint
 	u.mu.Unlock()
-	return strings.TrimPrefix(next, s.Path) != strings.TrimPrefix(active, running.Path) || u.rolledBack() != ""
+	return strings.TrimPrefix(next, s.location()) != strings.TrimPrefix(active, running.location()) || u.rolledBack() != ""
 }
+
+// location returns the beginning of a plugin's fingerprint, which says only where its program is.
+func (s *Service) location() string { return s.Path + s.Plugin + s.Catalog }
 
 func (set *Set) pluginNamed(name string) *unit {
 	for _, u := range set.current() {
@@ -200,6 +214,10 @@ func (set *Set) checkData(s *admin.Snapshot) {
 		if dir.Next() != "" {
 			parts = append(parts, "the next release of the plugin will return to older data: unless you mean that, remove the link "+dir.Next())
 		}
+		lacksRoom := dir.LacksRoom()
+		if lacksRoom {
+			parts = append(parts, "the disk is filling up: make room, since copies that you have not renamed are deleted shortly before it is full, the oldest first")
+		}
 		if kept := dir.Kept(); len(kept) > 0 {
 			parts = append(parts, "copies from before releases: "+strings.Join(kept, ", "))
 		}
@@ -213,7 +231,7 @@ func (set *Set) checkData(s *admin.Snapshot) {
 			parts = append(parts, "a replaced process is still stopping, and any files that it leaves will be kept in "+strings.Join(expected, ", "))
 		}
 		if text := strings.Join(parts, "; "); text != "" {
-			s.Advise("data "+name, !isUnused && dir.Next() == "", text, text)
+			s.Advise("data "+name, !isUnused && !lacksRoom && dir.Next() == "", text, text)
 		}
 	}
 }

@@ -18,6 +18,8 @@ type Description struct {
 	// Settings is TOML. Paths in it are relative to WorkDir.
 	Settings string `json:"settings"`
 	WorkDir  string `json:"work_dir"`
+	// HasData means that a running plugin has files which need care, or has asked for its directory.
+	HasData bool `json:"has_data,omitempty"`
 }
 
 // Describe returns the Description of a configured service.
@@ -35,6 +37,7 @@ func (set *Set) Describe() (all []Description) {
 	for _, u := range set.current() {
 		s := u.snapshot()
 		d, _ := s.Describe() // if the settings file is missing, Description.Open fails later
+		d.HasData = u.hasData()
 		all = append(all, d)
 	}
 	return all

@@ -120,7 +120,7 @@ func (u *unit) checkVersion(s *admin.Snapshot, stats plugin.Stats) {
 		return
 	}
 
-	entry, ok := u.registered()
+	entry, ok := u.set.registered(u.snapshot())
 	isRegistered := func(i plugin.InstanceStats) bool { return strings.EqualFold(i.SHA256, entry.SHA256) }
 	if ok && len(stats.Instances) > 0 && !slices.ContainsFunc(stats.Instances, isRegistered) {
 		s.Advise(name, false, "", fmt.Sprintf("the registered version (SHA-256 %.16s) is not running: reload it, or add another", entry.SHA256))
@@ -128,15 +128,37 @@ func (u *unit) checkVersion(s *admin.Snapshot, stats plugin.Stats) {
 }
 
 // registered returns the plugin's entry in the catalog, if it has one.
-func (u *unit) registered() (catalog.Entry, bool) {
-	name := u.snapshot().Plugin
-	if name == "" {
+func (set *Set) registered(s Service) (catalog.Entry, bool) {
+	if s.Plugin == "" {
 		return catalog.Entry{}, false
 	}
-	plugins, err := catalog.Open(cmp.Or(u.snapshot().Catalog, u.set.config.Plugins))
+	plugins, err := catalog.Open(cmp.Or(s.Catalog, set.config.Plugins))
 	if err != nil {
 		return catalog.Entry{}, false
 	}
-	entry, err := plugins.Info(name)
+	entry, err := plugins.Info(s.Plugin)
 	return entry, err == nil
+}
+
+// ConfiguredProgram returns the checksum of the program that s names, or "".
+func (set *Set) ConfiguredProgram(s Service) string {
+	if entry, ok := set.registered(s); ok {
+		return strings.ToLower(entry.SHA256)
+	}
+	sum, _ := catalog.Sum(s.Path) // a Change reports the error
+	return sum
+}
+
+// RunningProgram returns the checksum of the program that runs under the name of s, or "".
+func (set *Set) RunningProgram(s Service) string {
+	u := set.pluginNamed(s.Name)
+	if u == nil {
+		return ""
+	}
+	for _, i := range u.plugin.Stats().Instances {
+		if i.State == plugin.Running {
+			return strings.ToLower(i.SHA256)
+		}
+	}
+	return ""
 }
