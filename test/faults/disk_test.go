@@ -155,6 +155,29 @@ func TestHungDiskReturns(t *testing.T) {
 	})
 }
 
+// TestHungDiskAwaitsFailoverDelay stalls the live copy's disk for less than that setting, and then for longer.
+func TestHungDiskAwaitsFailoverDelay(t *testing.T) {
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		site := w.NewSite("notes", "m1", "m2", "m3")
+		c := &notesCluster{World: w, t: t, site: site, m1: w.NewMachine(site), m2: w.NewMachine(site), m3: w.NewMachine(site)}
+		for _, m := range w.Machines {
+			m.File.Table(site).Settings = `failover-delay = "4m"`
+		}
+		w.StartAll()
+		c.visitor = w.NewVisitor()
+		c.visitor.Await(site, "m1", time.Minute)
+
+		c.m1.StallDisk(3 * time.Minute) // as the leader
+		time.Sleep(4 * time.Minute)
+		c.expectHolders("m1")
+
+		c.m1.StallDisk(forGood) // as a follower
+		time.Sleep(3*time.Minute + 30*time.Second)
+		c.expectHolders("m1")
+		c.expectMove(c.m2, mt.DiskHung, time.Minute)
+	})
+}
+
 // TestHungDiskWithoutSubstitute checks that a machine goes on serving a site that no other may serve.
 func TestHungDiskWithoutSubstitute(t *testing.T) {
 	runWorld(t, func(t *testing.T, w *mt.World) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/lib/beat"
+	"github.com/onelease/onelease/internal/lib/disk"
 )
 
 // A machine whose disk hangs disconnects its backends, and the cluster replaces them as it would after a crash. Its
@@ -20,9 +21,16 @@ var errWithdrawn = errors.New("this machine's disk hangs, so other machines serv
 func (m *Machine) watchWithdrawal(ctx context.Context) {
 	for beat.Sleep(ctx, maintainInterval) {
 		for _, b := range m.runningBackends() {
-			b.gate.setShut(m.Store().Withdrawn() && b.hasSubstitute())
+			b.gate.setShut(m.Store().Withdrawn() && b.hasSubstitute() && !b.keepsLiveCopy())
 		}
 	}
+}
+
+// keepsLiveCopy reports whether this machine has the live copy, and its disk has not hung for failover-delay yet.
+func (b *Backend) keepsLiveCopy() bool {
+	m := b.machine
+	choice := m.state().Destination(b.dest.Hash()).Choice
+	return choice.Chosen == m.Name() && disk.Waited(m.cfg.Dir) < choice.FailoverDelay
 }
 
 // hasSubstitute reports whether another machine may serve the site, and is not known to be down.
