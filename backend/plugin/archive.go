@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 )
 
 // An archive keeps the last two confirmed versions of a plugin, with their settings. It is a catalog of its
@@ -30,7 +31,7 @@ func (c *Config) archive() archive {
 	if c.Dir == "" {
 		return archive{}
 	}
-	return archive{filepath.Join(c.Dir, "versions"), c}
+	return archive{plugindata.Dir(c.Dir).Versions(), c}
 }
 
 // open returns an entry, or nil if it is missing or unreadable. The caller must release it.

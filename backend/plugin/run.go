@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/trial"
+	"github.com/onelease/onelease/internal/ownrouter/fence"
 )
 
 // A backoff computes the delay before the next start.
@@ -131,6 +132,10 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance) error {
 				return errDied
 			}
 		case <-ctx.Done():
+			if errors.Is(context.Cause(ctx), fence.ErrDataAwaited) {
+				i.killAndWait()
+				return nil
+			}
 			s.log.Info("draining plugin", "limit", s.cfg.DrainLimit)
 			if len(s.data().ExpectedCopies()) > 0 { // its predecessor may save after it
 				i.keepFilesAtExit()

@@ -168,6 +168,9 @@ func (s service) Join(ctx context.Context, r *clusterpb.JoinRequest) (*clusterpb
 	if _, err := n.store.Apply(ctx, ledger.UseInvite(invite.ID, time.Now())); err != nil {
 		return nil, inviteError(err)
 	}
+	if err := n.noteNewDirectory(id); err != nil {
+		return nil, err
+	}
 	if err := n.liftBan(ctx, id); err != nil {
 		return nil, err
 	}

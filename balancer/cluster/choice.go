@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -78,6 +79,47 @@ func (o *owners) storeChoice(old, next ledger.Choice) error {
 	return nil
 }
 
+// loseDirectory records that the named backend's directory is gone, if that had the live copy.
+func (o *owners) loseDirectory(name string) error {
+	o.stepMu.Lock()
+	defer o.stepMu.Unlock()
+	o.mu.Lock()
+	old := o.choiceLocked()
+	if l := o.conns[name]; l != nil && old.Chosen == name {
+		o.dropLocked(l)
+	}
+	o.mu.Unlock()
+	if old.Chosen != name || old.Lost {
+		return nil
+	}
+
+	o.dest.log.Warn("live copy's directory has left the cluster", "backend", name)
+	next := old
+	next.Lost = true
+	return o.storeChoice(old, next)
+}
+
+// noteNewDirectory is called before a node joins. Its name may be that of a live copy which nobody has removed, as
+// after a recovery.
+func (n *Node) noteNewDirectory(id pki.Identity) error {
+	for _, d := range n.destinations() {
+		mayServe := id.Role == pki.Balancer || id == d.backendIdentity(id.Name)
+		if !mayServe || d.owners.isConnected(id.Name) {
+			continue
+		}
+		if err := d.owners.loseDirectory(id.Name); err != nil {
+			return grpcError(err)
+		}
+	}
+	return nil
+}
+
+func (o *owners) isConnected(name string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.conns[name] != nil
+}
+
 // describeChoiceLocked adds the choice to the leader's status.
 func (o *owners) describeChoiceLocked(s *controlpb.Status, last ownership) {
 	if !o.choiceLocked().Exclusive() {
@@ -90,11 +132,19 @@ func (o *owners) describeChoiceLocked(s *controlpb.Status, last ownership) {
 	s.Choice = &controlpb.Choice{
 		Chosen: c.Chosen, Awaited: c.Awaited, Failing: chosen != nil && chosen.Failed > 0, Unstored: c.Revision == 0,
 		MovedFrom: c.MovedFrom, MoveReason: c.MoveReason, MovedAt: int64(c.MovedAt),
+		Lost: c.Lost, StandIn: c.StandIn,
+	}
+	if c.Counted {
+		s.Choice.DataDirectories = &c.DataDirectories
 	}
 
 	p := o.permitLocked()
 	permitted := p.granted == last && p.recall == 0 && e.Now.Before(p.endsAt)
 	switch {
+	case e.AwaitsData():
+		s.Unreachable = fmt.Sprintf("waiting for the data that %s had: copy it to the directory that a machine's status names, and run \"onelease cluster choose\" for that machine", c.Chosen)
+	case c.Lost:
+		s.Unreachable = fmt.Sprintf("%s had the live copy, and has left the cluster: add a machine of that name, or run \"onelease cluster choose\"", c.Chosen)
 	case permitted && !c.Awaited:
 	case e.Best() == nil:
 		s.Unreachable = fmt.Sprintf("one-at-a-time lists %s, but none of them is connected, upgraded and in service", cmp.Or(strings.Join(c.Machines, ", "), c.Chosen))
@@ -118,6 +168,9 @@ func (o *owners) mayServe(name string) bool {
 // the backends' next heartbeats, which may be after onelease apply or reload has returned.
 const listTimeout = 5 * time.Second
 
+// resumeTimeout is how long Choose waits for the plugins that the loss of the live copy had stopped.
+const resumeTimeout = 5 * time.Second
+
 // Choose implements nodepb.NodesServer. It returns once the backend has been appointed.
 func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*nodepb.ChooseReply, error) {
 	d, err := s.node.lookupAsLeader(ctx, r.GetDestination())
@@ -131,10 +184,17 @@ func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*node
 	name := r.GetBackend()
 	defer d.owners.withdrawRequest(name)
 	listDeadline := time.Now().Add(listTimeout)
+	wasLost := d.issued().Choice.Lost
+	var appointedAt time.Time
 	for {
 		reply, err := d.owners.request(name, listDeadline)
-		if err != nil || reply != nil {
-			return reply, err
+		if err != nil {
+			return nil, err
+		}
+		appointedAt = trueSince(reply != nil, appointedAt, time.Now())
+		isResuming := wasLost && reply.GetServiceError() != "" && time.Since(appointedAt) < resumeTimeout
+		if reply != nil && !isResuming {
+			return reply, nil
 		}
 		if !retry.Sleep(ctx, recheckInterval) {
 			return nil, grpcError(ctx.Err())
@@ -160,12 +220,19 @@ func (o *owners) request(name string, listDeadline time.Time) (*nodepb.ChooseRep
 		objection = "the backend is not connected; the connected ones are " + strings.Join(slices.Sorted(maps.Keys(o.conns)), ", ")
 	case l.stopping():
 		objection = "the backend is stopping"
+	case e.Choice.Lost && e.Find(name).Unexamined: // its plugins must start again, to read the data
+		return nil, nil
+	case e.Choice.Lost:
+		e.Requested = name
+		objection = cmp.Or(e.Objection(e.Find(name)), l.health.GetRoutersError())
 	case name == e.Choice.Chosen && name == e.Owner && e.Exclusive:
 		return &nodepb.ChooseReply{ServiceError: l.health.GetServiceError()}, nil
 	case !e.IsListed(name) && e.Now.Before(listDeadline):
 		return nil, nil
 	case !e.IsListed(name) && slices.Contains(l.health.GetPreference(), name):
 		objection = "the cluster's one-at-a-time does not list it yet, although its own does: see docs/applications.md#change-the-list"
+	case !e.IsListed(name) && e.Choice.Chosen != "" && e.Find(e.Choice.Chosen) == nil:
+		objection = fmt.Sprintf("one-at-a-time does not list it; if %s is lost for good, first run \"onelease cluster remove %[1]s\"", e.Choice.Chosen)
 	default:
 		objection = cmp.Or(e.Objection(e.Find(name)), l.health.GetRoutersError())
 	}

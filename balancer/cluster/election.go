@@ -72,6 +72,11 @@ func (l *backendConn) candidate(last ownership, now time.Time) *election.Candida
 		OnProbation:    now.Before(l.probationUntil),
 		BetterSince:    l.betterSince,
 		Recovering:     l.recovering,
+		Unexamined:     h.GetSuccession() == controlpb.Health_SUCCESSION_PENDING,
+		LacksData:      h.GetSuccession() == controlpb.Health_SUCCESSION_BY_COMMAND,
+	}
+	if h != nil {
+		c.DataDirectories = h.DataDirectories
 	}
 	if h.GetServiceError() != "" {
 		c.Busy = int(h.GetBusyServices())

@@ -106,6 +106,9 @@ func (n *Node) admitMachine(ctx context.Context, ca *pki.CA, r *clusterpb.JoinRe
 	if err != nil {
 		return nil, inviteError(err)
 	}
+	if err := n.noteNewDirectory(id); err != nil {
+		return nil, err
+	}
 	if err := n.liftBan(ctx, id); err != nil {
 		return nil, err
 	}

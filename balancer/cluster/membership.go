@@ -266,6 +266,9 @@ func (d *destination) removeBackend(ctx context.Context, name string, force bool
 	if err := d.node.revokeIdentity(ctx, d.backendIdentity(name)); err != nil {
 		return err
 	}
+	if err := d.owners.loseDirectory(name); err != nil {
+		return err
+	}
 	if _, err := d.store.Apply(ctx, ledger.RemoveDelegation(d.hash, name)); err != nil {
 		return err
 	}

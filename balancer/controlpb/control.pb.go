@@ -76,6 +76,59 @@ func (ConnState) EnumDescriptor() ([]byte, []int) {
 	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{0}
 }
 
+// Succession says whether a backend can take the place of a live copy that is lost.
+type Health_Succession int32
+
+const (
+	Health_SUCCESSION_UNSPECIFIED Health_Succession = 0 // it cannot tell, as in earlier releases
+	Health_SUCCESSION_PENDING     Health_Succession = 1 // it knows of no loss, or is still stopping its plugins
+	Health_SUCCESSION_BY_COMMAND  Health_Succession = 2 // it may lack the data
+	Health_SUCCESSION_AUTOMATIC   Health_Succession = 3
+)
+
+// Enum value maps for Health_Succession.
+var (
+	Health_Succession_name = map[int32]string{
+		0: "SUCCESSION_UNSPECIFIED",
+		1: "SUCCESSION_PENDING",
+		2: "SUCCESSION_BY_COMMAND",
+		3: "SUCCESSION_AUTOMATIC",
+	}
+	Health_Succession_value = map[string]int32{
+		"SUCCESSION_UNSPECIFIED": 0,
+		"SUCCESSION_PENDING":     1,
+		"SUCCESSION_BY_COMMAND":  2,
+		"SUCCESSION_AUTOMATIC":   3,
+	}
+)
+
+func (x Health_Succession) Enum() *Health_Succession {
+	p := new(Health_Succession)
+	*p = x
+	return p
+}
+
+func (x Health_Succession) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Health_Succession) Descriptor() protoreflect.EnumDescriptor {
+	return file_balancer_controlpb_control_proto_enumTypes[1].Descriptor()
+}
+
+func (Health_Succession) Type() protoreflect.EnumType {
+	return &file_balancer_controlpb_control_proto_enumTypes[1]
+}
+
+func (x Health_Succession) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Health_Succession.Descriptor instead.
+func (Health_Succession) EnumDescriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27, 0}
+}
+
 type RouterRequest_Method int32
 
 const (
@@ -124,11 +177,11 @@ func (x RouterRequest_Method) String() string {
 }
 
 func (RouterRequest_Method) Descriptor() protoreflect.EnumDescriptor {
-	return file_balancer_controlpb_control_proto_enumTypes[1].Descriptor()
+	return file_balancer_controlpb_control_proto_enumTypes[2].Descriptor()
 }
 
 func (RouterRequest_Method) Type() protoreflect.EnumType {
-	return &file_balancer_controlpb_control_proto_enumTypes[1]
+	return &file_balancer_controlpb_control_proto_enumTypes[2]
 }
 
 func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
@@ -2197,12 +2250,15 @@ type Choice struct {
 	Awaited bool                   `protobuf:"varint,2,opt,name=awaited,proto3" json:"awaited,omitempty"` // that backend is absent, and is expected to return
 	Failing bool                   `protobuf:"varint,3,opt,name=failing,proto3" json:"failing,omitempty"` // one of its services has failed, so the other backends must check theirs
 	// The last move: the backend that was chosen before, the reason, and the Unix time in seconds.
-	MovedFrom     string `protobuf:"bytes,4,opt,name=moved_from,json=movedFrom,proto3" json:"moved_from,omitempty"`
-	MoveReason    string `protobuf:"bytes,5,opt,name=move_reason,json=moveReason,proto3" json:"move_reason,omitempty"`
-	MovedAt       int64  `protobuf:"varint,6,opt,name=moved_at,json=movedAt,proto3" json:"moved_at,omitempty"`
-	Unstored      bool   `protobuf:"varint,7,opt,name=unstored,proto3" json:"unstored,omitempty"` // only the leader knows this, because a balancer cannot read state version 8
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MovedFrom       string  `protobuf:"bytes,4,opt,name=moved_from,json=movedFrom,proto3" json:"moved_from,omitempty"`
+	MoveReason      string  `protobuf:"bytes,5,opt,name=move_reason,json=moveReason,proto3" json:"move_reason,omitempty"`
+	MovedAt         int64   `protobuf:"varint,6,opt,name=moved_at,json=movedAt,proto3" json:"moved_at,omitempty"`
+	Unstored        bool    `protobuf:"varint,7,opt,name=unstored,proto3" json:"unstored,omitempty"`                                             // only the leader knows this, because a balancer cannot read state version 8
+	Lost            bool    `protobuf:"varint,8,opt,name=lost,proto3" json:"lost,omitempty"`                                                     // the chosen backend's directory is gone, and no other has taken its place
+	StandIn         bool    `protobuf:"varint,9,opt,name=stand_in,json=standIn,proto3" json:"stand_in,omitempty"`                                // a command has chosen a backend that the machines' own lists lack
+	DataDirectories *uint32 `protobuf:"varint,10,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // how many services of the live copy have data; unset if that is unknown
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Choice) Reset() {
@@ -2282,6 +2338,27 @@ func (x *Choice) GetUnstored() bool {
 		return x.Unstored
 	}
 	return false
+}
+
+func (x *Choice) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
+func (x *Choice) GetStandIn() bool {
+	if x != nil {
+		return x.StandIn
+	}
+	return false
+}
+
+func (x *Choice) GetDataDirectories() uint32 {
+	if x != nil && x.DataDirectories != nil {
+		return *x.DataDirectories
+	}
+	return 0
 }
 
 // BackendStatus is one backend of a cluster.
@@ -2391,6 +2468,8 @@ type Health struct {
 	BusyServices    uint32                 `protobuf:"varint,9,opt,name=busy_services,json=busyServices,proto3" json:"busy_services,omitempty"`             // how many of failed_services may merely be busy
 	FailoverDelayMs uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
 	Paused          bool                   `protobuf:"varint,11,opt,name=paused,proto3" json:"paused,omitempty"`                                            // all of failed_services are only paused for a release
+	Succession      Health_Succession      `protobuf:"varint,12,opt,name=succession,proto3,enum=onelease.control.v1.Health_Succession" json:"succession,omitempty"`
+	DataDirectories *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // from the chosen backend: how many of its services have data
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2500,6 +2579,20 @@ func (x *Health) GetPaused() bool {
 		return x.Paused
 	}
 	return false
+}
+
+func (x *Health) GetSuccession() Health_Succession {
+	if x != nil {
+		return x.Succession
+	}
+	return Health_SUCCESSION_UNSPECIFIED
+}
+
+func (x *Health) GetDataDirectories() uint32 {
+	if x != nil && x.DataDirectories != nil {
+		return *x.DataDirectories
+	}
+	return 0
 }
 
 // Share is a backend as the owner sees it.
@@ -4868,7 +4961,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"preference\x12'\n" +
 	"\x0fprivate_address\x18\x15 \x01(\tR\x0eprivateAddress\x123\n" +
 	"\x06choice\x18\x16 \x01(\v2\x1b.onelease.control.v1.ChoiceR\x06choice\x12\x16\n" +
-	"\x06paused\x18\x17 \x01(\bR\x06paused\"\xcb\x01\n" +
+	"\x06paused\x18\x17 \x01(\bR\x06paused\"\xbf\x02\n" +
 	"\x06Choice\x12\x16\n" +
 	"\x06chosen\x18\x01 \x01(\tR\x06chosen\x12\x18\n" +
 	"\aawaited\x18\x02 \x01(\bR\aawaited\x12\x18\n" +
@@ -4878,7 +4971,12 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\vmove_reason\x18\x05 \x01(\tR\n" +
 	"moveReason\x12\x19\n" +
 	"\bmoved_at\x18\x06 \x01(\x03R\amovedAt\x12\x1a\n" +
-	"\bunstored\x18\a \x01(\bR\bunstored\"\xda\x01\n" +
+	"\bunstored\x18\a \x01(\bR\bunstored\x12\x12\n" +
+	"\x04lost\x18\b \x01(\bR\x04lost\x12\x19\n" +
+	"\bstand_in\x18\t \x01(\bR\astandIn\x12.\n" +
+	"\x10data_directories\x18\n" +
+	" \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01B\x13\n" +
+	"\x11_data_directories\"\xda\x01\n" +
 	"\rBackendStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x12\x18\n" +
@@ -4886,7 +4984,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\x8b\x03\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\x8f\x05\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
@@ -4901,7 +4999,18 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\rbusy_services\x18\t \x01(\rR\fbusyServices\x12*\n" +
 	"\x11failover_delay_ms\x18\n" +
 	" \x01(\x04R\x0ffailoverDelayMs\x12\x16\n" +
-	"\x06paused\x18\v \x01(\bR\x06paused\"\x9b\x01\n" +
+	"\x06paused\x18\v \x01(\bR\x06paused\x12F\n" +
+	"\n" +
+	"succession\x18\f \x01(\x0e2&.onelease.control.v1.Health.SuccessionR\n" +
+	"succession\x12.\n" +
+	"\x10data_directories\x18\r \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01\"u\n" +
+	"\n" +
+	"Succession\x12\x1a\n" +
+	"\x16SUCCESSION_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12SUCCESSION_PENDING\x10\x01\x12\x19\n" +
+	"\x15SUCCESSION_BY_COMMAND\x10\x02\x12\x18\n" +
+	"\x14SUCCESSION_AUTOMATIC\x10\x03B\x13\n" +
+	"\x11_data_directories\"\x9b\x01\n" +
 	"\x05Share\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x18\n" +
@@ -5117,145 +5226,147 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 	return file_balancer_controlpb_control_proto_rawDescData
 }
 
-var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_balancer_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
-	(RouterRequest_Method)(0),  // 1: onelease.control.v1.RouterRequest.Method
-	(*FrontendMessage)(nil),    // 2: onelease.control.v1.FrontendMessage
-	(*BalancerMessage)(nil),    // 3: onelease.control.v1.BalancerMessage
-	(*Destinations)(nil),       // 4: onelease.control.v1.Destinations
-	(*Hello)(nil),              // 5: onelease.control.v1.Hello
-	(*Welcome)(nil),            // 6: onelease.control.v1.Welcome
-	(*Redirect)(nil),           // 7: onelease.control.v1.Redirect
-	(*SessionRequest)(nil),     // 8: onelease.control.v1.SessionRequest
-	(*Drain)(nil),              // 9: onelease.control.v1.Drain
-	(*Session)(nil),            // 10: onelease.control.v1.Session
-	(*Pool)(nil),               // 11: onelease.control.v1.Pool
-	(*Lease)(nil),              // 12: onelease.control.v1.Lease
-	(*Install)(nil),            // 13: onelease.control.v1.Install
-	(*Reserve)(nil),            // 14: onelease.control.v1.Reserve
-	(*PrivateKey)(nil),         // 15: onelease.control.v1.PrivateKey
-	(*Installed)(nil),          // 16: onelease.control.v1.Installed
-	(*Heartbeat)(nil),          // 17: onelease.control.v1.Heartbeat
-	(*AttachedBackends)(nil),   // 18: onelease.control.v1.AttachedBackends
-	(*DelegateRequest)(nil),    // 19: onelease.control.v1.DelegateRequest
-	(*DelegateReply)(nil),      // 20: onelease.control.v1.DelegateReply
-	(*Probe)(nil),              // 21: onelease.control.v1.Probe
-	(*ProbeReply)(nil),         // 22: onelease.control.v1.ProbeReply
-	(*Look)(nil),               // 23: onelease.control.v1.Look
-	(*LookReply)(nil),          // 24: onelease.control.v1.LookReply
-	(*StatusRequest)(nil),      // 25: onelease.control.v1.StatusRequest
-	(*Status)(nil),             // 26: onelease.control.v1.Status
-	(*Choice)(nil),             // 27: onelease.control.v1.Choice
-	(*BackendStatus)(nil),      // 28: onelease.control.v1.BackendStatus
-	(*Health)(nil),             // 29: onelease.control.v1.Health
-	(*Share)(nil),              // 30: onelease.control.v1.Share
-	(*Publication)(nil),        // 31: onelease.control.v1.Publication
-	(*NetDB)(nil),              // 32: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),     // 33: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),     // 34: onelease.control.v1.LeaseSetStatus
-	(*Revocations)(nil),        // 35: onelease.control.v1.Revocations
-	(*Revocation)(nil),         // 36: onelease.control.v1.Revocation
-	(*FromRouter)(nil),         // 37: onelease.control.v1.FromRouter
-	(*ToRouter)(nil),           // 38: onelease.control.v1.ToRouter
-	(*RouterOrders)(nil),       // 39: onelease.control.v1.RouterOrders
-	(*TunnelOrders)(nil),       // 40: onelease.control.v1.TunnelOrders
-	(*SuppliedTunnel)(nil),     // 41: onelease.control.v1.SuppliedTunnel
-	(*RouterReport)(nil),       // 42: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 43: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 44: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 45: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 46: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 47: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 48: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 49: onelease.control.v1.OwnerOrders
-	(*Renew)(nil),              // 50: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 51: onelease.control.v1.Renewed
-	(*Destinations_Entry)(nil), // 52: onelease.control.v1.Destinations.Entry
-	(*TunnelOrders_Order)(nil), // 53: onelease.control.v1.TunnelOrders.Order
-	(*TunnelSpec_Side)(nil),    // 54: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 55: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 56: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 57: onelease.control.v1.OwnerOrders.Route
+	(Health_Succession)(0),     // 1: onelease.control.v1.Health.Succession
+	(RouterRequest_Method)(0),  // 2: onelease.control.v1.RouterRequest.Method
+	(*FrontendMessage)(nil),    // 3: onelease.control.v1.FrontendMessage
+	(*BalancerMessage)(nil),    // 4: onelease.control.v1.BalancerMessage
+	(*Destinations)(nil),       // 5: onelease.control.v1.Destinations
+	(*Hello)(nil),              // 6: onelease.control.v1.Hello
+	(*Welcome)(nil),            // 7: onelease.control.v1.Welcome
+	(*Redirect)(nil),           // 8: onelease.control.v1.Redirect
+	(*SessionRequest)(nil),     // 9: onelease.control.v1.SessionRequest
+	(*Drain)(nil),              // 10: onelease.control.v1.Drain
+	(*Session)(nil),            // 11: onelease.control.v1.Session
+	(*Pool)(nil),               // 12: onelease.control.v1.Pool
+	(*Lease)(nil),              // 13: onelease.control.v1.Lease
+	(*Install)(nil),            // 14: onelease.control.v1.Install
+	(*Reserve)(nil),            // 15: onelease.control.v1.Reserve
+	(*PrivateKey)(nil),         // 16: onelease.control.v1.PrivateKey
+	(*Installed)(nil),          // 17: onelease.control.v1.Installed
+	(*Heartbeat)(nil),          // 18: onelease.control.v1.Heartbeat
+	(*AttachedBackends)(nil),   // 19: onelease.control.v1.AttachedBackends
+	(*DelegateRequest)(nil),    // 20: onelease.control.v1.DelegateRequest
+	(*DelegateReply)(nil),      // 21: onelease.control.v1.DelegateReply
+	(*Probe)(nil),              // 22: onelease.control.v1.Probe
+	(*ProbeReply)(nil),         // 23: onelease.control.v1.ProbeReply
+	(*Look)(nil),               // 24: onelease.control.v1.Look
+	(*LookReply)(nil),          // 25: onelease.control.v1.LookReply
+	(*StatusRequest)(nil),      // 26: onelease.control.v1.StatusRequest
+	(*Status)(nil),             // 27: onelease.control.v1.Status
+	(*Choice)(nil),             // 28: onelease.control.v1.Choice
+	(*BackendStatus)(nil),      // 29: onelease.control.v1.BackendStatus
+	(*Health)(nil),             // 30: onelease.control.v1.Health
+	(*Share)(nil),              // 31: onelease.control.v1.Share
+	(*Publication)(nil),        // 32: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 33: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 34: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 35: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 36: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 37: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 38: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 39: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 40: onelease.control.v1.RouterOrders
+	(*TunnelOrders)(nil),       // 41: onelease.control.v1.TunnelOrders
+	(*SuppliedTunnel)(nil),     // 42: onelease.control.v1.SuppliedTunnel
+	(*RouterReport)(nil),       // 43: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 44: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 45: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 46: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 47: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 48: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 49: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 50: onelease.control.v1.OwnerOrders
+	(*Renew)(nil),              // 51: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 52: onelease.control.v1.Renewed
+	(*Destinations_Entry)(nil), // 53: onelease.control.v1.Destinations.Entry
+	(*TunnelOrders_Order)(nil), // 54: onelease.control.v1.TunnelOrders.Order
+	(*TunnelSpec_Side)(nil),    // 55: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 56: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 57: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 58: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
-	5,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
-	8,  // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
-	11, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
-	16, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
-	17, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	22, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
-	24, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	37, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
-	6,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
-	7,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
-	10, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
-	13, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
-	21, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
-	9,  // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
-	17, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	23, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	38, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
-	35, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
-	4,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
-	52, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
-	12, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
-	15, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
-	14, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
-	18, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
-	28, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
-	7,  // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	33, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	34, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	31, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	32, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
-	28, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
-	27, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
-	29, // 32: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
-	30, // 33: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
-	12, // 34: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	34, // 35: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	43, // 36: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
-	36, // 37: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	42, // 38: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	45, // 39: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
-	39, // 40: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	44, // 41: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
-	34, // 42: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	40, // 43: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
-	53, // 44: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
-	12, // 45: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
-	0,  // 46: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	12, // 47: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	43, // 48: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	41, // 49: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
-	54, // 50: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	54, // 51: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	1,  // 52: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	13, // 53: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	55, // 54: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	55, // 55: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	48, // 56: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	37, // 57: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	50, // 58: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	49, // 59: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	38, // 60: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	51, // 61: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	56, // 62: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	57, // 63: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	0,  // 64: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	2,  // 65: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	19, // 66: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	25, // 67: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	3,  // 68: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	20, // 69: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	26, // 70: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	68, // [68:71] is the sub-list for method output_type
-	65, // [65:68] is the sub-list for method input_type
-	65, // [65:65] is the sub-list for extension type_name
-	65, // [65:65] is the sub-list for extension extendee
-	0,  // [0:65] is the sub-list for field type_name
+	6,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
+	9,  // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
+	12, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
+	17, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
+	18, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	23, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
+	25, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
+	38, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	7,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
+	8,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
+	11, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
+	14, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
+	22, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
+	10, // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
+	18, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	24, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
+	39, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	36, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	5,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
+	53, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
+	13, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
+	16, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
+	15, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
+	19, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
+	29, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
+	8,  // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
+	34, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	35, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	32, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	33, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	29, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
+	28, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
+	30, // 32: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
+	31, // 33: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
+	1,  // 34: onelease.control.v1.Health.succession:type_name -> onelease.control.v1.Health.Succession
+	13, // 35: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	35, // 36: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	44, // 37: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	37, // 38: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	43, // 39: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	46, // 40: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	40, // 41: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	45, // 42: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	35, // 43: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	41, // 44: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
+	54, // 45: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
+	13, // 46: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
+	0,  // 47: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	13, // 48: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	44, // 49: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	42, // 50: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
+	55, // 51: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	55, // 52: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	2,  // 53: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	14, // 54: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	56, // 55: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	56, // 56: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	49, // 57: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	38, // 58: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	51, // 59: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	50, // 60: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	39, // 61: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	52, // 62: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	57, // 63: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	58, // 64: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	0,  // 65: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	3,  // 66: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	20, // 67: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	26, // 68: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	4,  // 69: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	21, // 70: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	27, // 71: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	69, // [69:72] is the sub-list for method output_type
+	66, // [66:69] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -5286,12 +5397,14 @@ func file_balancer_controlpb_control_proto_init() {
 		(*BalancerMessage_Revocations)(nil),
 		(*BalancerMessage_Destinations)(nil),
 	}
+	file_balancer_controlpb_control_proto_msgTypes[25].OneofWrappers = []any{}
+	file_balancer_controlpb_control_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
-			NumEnums:      2,
+			NumEnums:      3,
 			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,

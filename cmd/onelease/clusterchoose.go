@@ -21,6 +21,9 @@ machine first resets its streams, and gets up to 8 s to finish its requests. One
 data: bring the application on MACHINE up to date first. If its services fail for failover-delay,
 the site moves to a healthy machine again.
 
+After a removal or a restore, a site whose plugins had data waits for this command. Copy the data
+to the directory that MACHINE's status names, and choose it. It need not be in the list then.
+
 The cluster remembers one-at-a-time. To end it, start every machine without that setting, and
 then use --all.
 

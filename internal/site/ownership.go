@@ -32,6 +32,9 @@ type candidate struct {
 
 	localPlanner atomic.Pointer[fleet.Fleet] // see planLocally
 	probeErr     atomic.Pointer[error]       // see keepProbing
+
+	guard fence.DataGuard                  // nil without Spec.GuardData
+	data  atomic.Pointer[fence.DataReport] // see followLiveCopy
 }
 
 func newCandidate(o *ownPath) (_ *candidate, err error) {
@@ -40,6 +43,10 @@ func newCandidate(o *ownPath) (_ *candidate, err error) {
 	c.tenure.Fence = fence.New()
 	o.site.spec.Backend.Fence = c.tenure.Fence
 	c.probeErr.Store(&errNotProbed)
+	if o.site.spec.GuardData != nil {
+		c.guard = o.site.spec.GuardData()
+		c.data.Store(new(fence.DataReport))
+	}
 	config := ownership.Config{
 		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Standby: o.site.spec.Cluster.Standby,
 		Begin: c.takeOver, Merge: o.endpoint.Merge, End: c.releaseOwnership, Dir: m.Dir, Health: c.health, Logger: o.site.log,
@@ -69,6 +76,9 @@ func (s *Spec) sharedTunnelsLost() bool {
 func (c *candidate) start() {
 	ctx := c.running.ctx
 	c.running.Go(func() { c.keepProbing(ctx) })
+	if c.guard != nil {
+		c.running.Go(func() { c.followLiveCopy(ctx) })
+	}
 	c.running.Go(func() {
 		select {
 		case <-c.leaving:

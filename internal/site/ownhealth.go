@@ -53,6 +53,7 @@ func (c *candidate) health() *controlpb.Health {
 			h.BusyServices++
 		}
 	}
+	c.addDataReport(h)
 	if c.sharing != nil {
 		h.Sam, h.Shares = c.sharing.address, c.shares()
 	}

@@ -28,6 +28,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/reload"
+	"github.com/onelease/onelease/internal/ownrouter/fence"
 	"github.com/onelease/onelease/internal/protocol/addressbook"
 	"github.com/onelease/onelease/internal/protocol/blind"
 )
@@ -74,6 +75,8 @@ type Spec struct {
 	DrainLimit time.Duration
 	// ReloadPlugin carries out "onelease plugin reload --cluster". It may be nil.
 	ReloadPlugin reload.Func
+	// GuardData is called before the services start, if the backend could get a live copy. It may be nil.
+	GuardData func() fence.DataGuard
 
 	// A Hosting sets these.
 	store *solo.Store

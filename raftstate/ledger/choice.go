@@ -3,7 +3,10 @@ package ledger
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -31,6 +34,14 @@ type Choice struct {
 	// MovedAt is in seconds since 1970.
 	MovedFrom, MoveReason string
 	MovedAt               uint32
+
+	// Lost means that the chosen backend's directory is gone, so that a backend of that name is another one.
+	Lost bool
+	// StandIn means that a command has replaced a lost backend with one that the machines' own lists lack.
+	StandIn bool
+	// DataDirectories is the number of the live copy's services that have data, if Counted is true.
+	DataDirectories uint32
+	Counted         bool
 }
 
 // Exclusive reports whether only one backend may serve at a time.
@@ -93,14 +104,53 @@ func (c Choice) toPB() *statepb.Choice {
 	return &statepb.Choice{
 		Revision: c.Revision, Machines: c.Machines, Chosen: c.Chosen, Awaited: c.Awaited,
 		FailoverDelayMs: uint64(c.FailoverDelay.Milliseconds()),
-		MovedFrom:       c.MovedFrom, MoveReason: c.MoveReason, MovedUnix: c.MovedAt,
+		MovedFrom:       c.MovedFrom, MoveReason: c.storedReason(), MovedUnix: c.MovedAt,
 	}
 }
 
 func choiceFromPB(pb *statepb.Choice) Choice {
-	return Choice{
+	c := Choice{
 		Revision: pb.GetRevision(), Machines: slices.Clone(pb.GetMachines()), Chosen: pb.GetChosen(), Awaited: pb.GetAwaited(),
 		FailoverDelay: time.Duration(pb.GetFailoverDelayMs()) * time.Millisecond,
-		MovedFrom:     pb.GetMovedFrom(), MoveReason: pb.GetMoveReason(), MovedAt: pb.GetMovedUnix(),
+		MovedFrom:     pb.GetMovedFrom(), MovedAt: pb.GetMovedUnix(),
 	}
+	c.parseReason(pb.GetMoveReason())
+	return c
+}
+
+// The fields that version 8 lacks are stored as suffixes of MoveReason. A balancer of release 0.8 would drop a new
+// field, and refuse a new version. It keeps these bytes, until it moves the live copy and so outdates them.
+const (
+	countFormat   = " [data directories: %d]"
+	standInSuffix = " [stand-in]"
+	lostSuffix    = " [lost]"
+)
+
+var countSuffix = regexp.MustCompile(` \[data directories: (0|[1-9]\d{0,8})\]$`)
+
+func (c Choice) storedReason() string {
+	stored := c.MoveReason
+	if c.Counted {
+		stored += fmt.Sprintf(countFormat, c.DataDirectories)
+	}
+	if c.StandIn {
+		stored += standInSuffix
+	}
+	if c.Lost {
+		stored += lostSuffix
+	}
+	return stored
+}
+
+// parseReason is the inverse of storedReason.
+func (c *Choice) parseReason(stored string) {
+	stored, c.Lost = strings.CutSuffix(stored, lostSuffix)
+	stored, c.StandIn = strings.CutSuffix(stored, standInSuffix)
+	if match := countSuffix.FindStringSubmatch(stored); match != nil {
+		count, _ := strconv.Atoi(match[1]) // nine digits fit
+		c.DataDirectories = uint32(count)
+		c.Counted = true
+		stored = strings.TrimSuffix(stored, match[0])
+	}
+	c.MoveReason = stored
 }

@@ -16,6 +16,7 @@ func TestChoiceFollowsTheDestination(t *testing.T) {
 	moved := ledger.Choice{
 		Revision: 2, Machines: []string{"m2"}, Chosen: "m2", Awaited: true, FailoverDelay: time.Hour,
 		MovedFrom: "m1", MoveReason: "m1 was drained", MovedAt: 7,
+		Lost: true, StandIn: true, DataDirectories: 2, Counted: true,
 	}
 	shared := applyAll(t, ledger.AddDestination(shop, "shop"))
 	backup := applyAll(t, ledger.AddDestination(shop, "shop"), ledger.PutChoice(shop, first), ledger.DrainBackend("m2", true))
@@ -46,6 +47,21 @@ func TestChoiceFollowsTheDestination(t *testing.T) {
 		}
 		if got := after.Destination(shop).Choice; !reflect.DeepEqual(got, moved) || after.Version < ledger.ChoiceVersion {
 			t.Errorf("after %s: %+v in version %d, want %+v in version %d", name, got, after.Version, moved, ledger.ChoiceVersion)
+		}
+	}
+}
+
+// Release 0.8 stores a reason as it is, so its replicas diverge unless this release keeps the same bytes.
+func TestChoiceKeepsAnyReason(t *testing.T) {
+	shop := i2p.Hash{2}
+	for _, reason := range []string{
+		"", "m1 was drained", " [lost]", " [lost] [lost]", " [lost] [stand-in]", "m1 was drained [data directories: 0] [stand-in] [lost]",
+		" [data directories: 01]", " [data directories: 99999999999]", " [data directories: 1] [data directories: 2]",
+	} {
+		s := applyAll(t, ledger.AddDestination(shop, "shop"), ledger.PutChoice(shop, ledger.Choice{Revision: 1, MoveReason: reason}))
+		again := ledger.PutChoice(shop, s.Destination(shop).Choice)
+		if got := again.GetPutChoice().GetChoice().GetMoveReason(); got != reason || again.GetVersion() != 8 {
+			t.Errorf("stored reason = %q in version %d, want %q in version 8", got, again.GetVersion(), reason)
 		}
 	}
 }

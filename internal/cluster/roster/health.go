@@ -29,6 +29,9 @@ func RouterProblem(s *controlpb.Status, f *controlpb.FrontendStatus) string {
 // BackendProblem returns why an attached backend cannot serve visitors, or "".
 func BackendProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
 	health := b.GetHealth()
+	if health.GetSuccession() == controlpb.Health_SUCCESSION_BY_COMMAND { // the site lacks its data, which is no fault of a machine
+		return routersProblem(s, b)
+	}
 	if problem := cmp.Or(routersProblem(s, b), health.GetServiceError()); problem != "" || health.GetSam() == "" || health.GetStopping() || b.GetName() == s.GetOwner() {
 		return problem
 	}

@@ -8,6 +8,8 @@ import (
 // LinkedName is the name of a linked program's service.
 const LinkedName = "program"
 
+const versionsName = "versions"
+
 // ServicesDir returns the directory that holds the Dir of each of a site's services.
 func ServicesDir(siteDir string) string { return filepath.Join(siteDir, "services") }
 
@@ -18,6 +20,12 @@ func Of(siteDir, service string) Dir {
 	}
 	return Dir(filepath.Join(ServicesDir(siteDir), service))
 }
+
+// Versions returns the directory that has a plugin's confirmed programs.
+func (d Dir) Versions() string { return d.path(versionsName) }
+
+// HasRun reports whether a plugin has ever started in d.
+func (d Dir) HasRun() bool { return d.has(versionsName) }
 
 type contextKey struct{}
 

@@ -75,6 +75,12 @@ type Candidate struct {
 	// Recovering means that it has returned from an outage of its own, and has not met the Incumbent
 	// since.
 	Recovering bool
+
+	// Unexamined means that it has not yet reacted to the loss of the live copy, and LacksData that it has, and
+	// needs a command to take its place.
+	Unexamined, LacksData bool
+	// DataDirectories is the number of its services that have data, or nil.
+	DataDirectories *uint32
 }
 
 // CanServe reports whether visitors would be served if c were the owner.
@@ -174,8 +180,12 @@ func (e *Election) Objection(c *Candidate) string {
 		return ""
 	case !c.TakesPermits:
 		return "the backend runs an earlier release"
+	case e.Choice.Lost && c.Name == e.Requested:
+		return ""
 	case !e.IsListed(c.Name):
 		return "one-at-a-time does not list it"
+	case e.mayLackData(c):
+		return "the backend may lack the data"
 	}
 	return ""
 }

@@ -23,7 +23,7 @@ const (
 // resort.
 func (e *Election) decideExclusive() Result {
 	name := e.Choice.Chosen
-	chosen, requested := e.Find(name), e.Find(e.Requested)
+	chosen, requested := e.holder(), e.Find(e.Requested)
 	switch {
 	case requested != nil && requested != chosen:
 		return appoint(requested, ReplaceByCommand)
@@ -123,7 +123,7 @@ func (e *Election) restoreOwnership(chosen *Candidate) Result {
 // ChoiceAfter returns the Choice that must be stored before r takes effect.
 func (e *Election) ChoiceAfter(r Result) ledger.Choice {
 	c := e.Choice
-	chosen := e.Find(c.Chosen)
+	chosen := e.holder()
 	moves := r.Next != "" && r.Next != c.Chosen && r.Decision != LendSessions
 	switch {
 	case !c.Exclusive():
@@ -140,5 +140,5 @@ func (e *Election) ChoiceAfter(r Result) ledger.Choice {
 	case chosen != nil && chosen.Permitted && !chosen.Stopping: // until then it may stop without a word
 		c.Awaited = false
 	}
-	return c
+	return e.withData(c, r)
 }

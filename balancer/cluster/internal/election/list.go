@@ -31,6 +31,7 @@ func (e *Election) Configured() ledger.Choice {
 	case e.isAgreed(proposer, configured):
 		choice.Machines = proposer.List
 		choice.FailoverDelay = 0
+		choice.StandIn = false
 	case len(choice.Machines) == 0:
 		choice.Machines = proposer.List
 		if choice.Chosen != "" && !slices.Contains(proposer.List, choice.Chosen) {
@@ -57,7 +58,13 @@ func (e *Election) isAgreed(proposer *Candidate, configured []*Candidate) bool {
 	if slices.ContainsFunc(configured, func(c *Candidate) bool { return !slices.Equal(c.List, proposer.List) }) {
 		return false
 	}
-	chosen := e.Find(e.Choice.Chosen)
+	if e.AwaitsData() { // no list can move a live copy that nobody has
+		return true
+	}
+	if e.Choice.StandIn && !e.Choice.Lost { // a list that lacks it is from before the loss
+		return slices.Contains(proposer.List, e.Choice.Chosen)
+	}
+	chosen := e.holder()
 	if chosen == nil { // Known lacks it after its removal, but also after a rename of the site or a restore
 		return e.Choice.Chosen == "" || e.hasLasted(e.Candidates[0].Since, e.returnTimeout())
 	}

@@ -119,6 +119,7 @@ func (d *Daemon) Address() string { return d.b32 }
 func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer d.set.Close()
 	d.spec.Backends[0].Service, d.spec.ReloadPlugin = d.set, d.set.ReloadPlugin
+	d.spec.GuardData = d.set.GuardData
 	d.set.SetSurroundings(d.surroundings())
 	d.set.SetSecrets(d.secrets)
 	running, err := site.Start(d.spec)

@@ -305,6 +305,7 @@ func forgetLostNodes(state *ledger.State) {
 		maps.DeleteFunc(d.Frontends, serving)
 		d.Delegations, d.Merged, d.Own = nil, ledger.Record{}, nil
 		d.LastPublished = afterExit(d.LastPublished)
+		d.Choice.Lost = d.Choice.Chosen != ""
 		state.Destinations[hash] = d
 	}
 }

@@ -69,6 +69,13 @@ func (m *Machine) Choice(name string) ledger.Choice {
 	return m.state().Destination(hash).Choice
 }
 
+// HasLostData reports whether the directory of the named site's live copy is gone, and may have had data.
+func (m *Machine) HasLostData(name string) bool {
+	choice := m.Choice(name)
+	hadNoData := choice.Counted && choice.DataDirectories == 0
+	return choice.Lost && !hadNoData
+}
+
 func (m *Machine) member(name string) (raftstate.Member, bool) {
 	members, _ := m.Store().Members() // none until this balancer is a member
 	i := slices.IndexFunc(members, func(member raftstate.Member) bool { return member.ID == name })

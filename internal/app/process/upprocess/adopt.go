@@ -251,8 +251,11 @@ func (h *host) Health() error {
 func (h *host) checkLists(next *Config) error {
 	for _, cfg := range next.sites() {
 		chosen := h.chosenFor(cfg.Called())
-		if chosen != "" && len(cfg.OneAtATime) > 0 && !slices.Contains(cfg.OneAtATime, chosen) {
-			return fmt.Errorf("site %s: one-at-a-time lacks %s, which has the live copy: keep it in the list until onelease cluster choose has moved that", cfg.Called(), chosen)
+		if chosen == "" || h.machine.HasLostData(cfg.Called()) {
+			continue
+		}
+		if len(cfg.OneAtATime) > 0 && !slices.Contains(cfg.OneAtATime, chosen) {
+			return fmt.Errorf("site %s: one-at-a-time lacks %s, which has the live copy: list it until onelease cluster choose has moved that", cfg.Called(), chosen)
 		}
 	}
 	return nil

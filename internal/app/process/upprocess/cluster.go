@@ -236,6 +236,7 @@ func (p *Process) startInCluster(ctx context.Context, s *Site) (err error) {
 	}
 	spec := p.cfg.siteSpec(s)
 	spec.Backends, spec.ReloadPlugin = []site.Backend{{Service: backend.ServiceFunc(s.serve)}}, s.set.ReloadPlugin
+	spec.GuardData = s.set.GuardData
 	spec.Logger, spec.DrainLimit = s.log, time.Duration(s.drainLimit)
 	spec.Balancer.Policy, spec.AllowShorterTunnels = balancer.Policy{Hops: int(config.Tunnels.Hops)}, true
 	spec.Cluster = &site.Cluster{OneAtATime: s.cfg.OneAtATime, FailoverDelay: time.Duration(s.cfg.FailoverDelay), Weight: s.cfg.Weight, Standby: s.cfg.Standby}

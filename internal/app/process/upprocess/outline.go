@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/onelease/onelease/internal/app/deployment/revision"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/pelletier/go-toml/v2"
 )
@@ -39,6 +40,22 @@ func (c Config) Expecting(m *revision.Manifest) (Config, error) {
 	}
 	c.merged = c.merge(&revision.Installed{Manifest: m}, d, sites)
 	return c, nil
+}
+
+// DataDirectories returns the state directories of a revision's plugins in a machine's directory, by site. It omits
+// those with unmanaged-data.
+func DataDirectories(dir string, m *revision.Manifest) (map[string][]string, error) {
+	_, sites, err := new(Default()).outline(m)
+	paths := map[string][]string{}
+	for _, s := range sites {
+		paths[s.Called()] = nil
+		for _, service := range s.Services {
+			if service.Builtin == "" && !service.UnmanagedData {
+				paths[s.Called()] = append(paths[s.Called()], plugindata.Of(SiteDir(dir, s.Name), service.Name).Data())
+			}
+		}
+	}
+	return paths, err
 }
 
 // WithoutSites returns a machine's file for one that gets its sites from a revision. It names only the sites

@@ -108,6 +108,15 @@ func (v *View) Snapshot() *admin.Snapshot {
 	return snap
 }
 
+// AllServices returns the services of all sites.
+func (s Status) AllServices() []serviceset.ServiceStatus {
+	services := slices.Clone(s.Backend.Services)
+	for _, other := range s.Sites[min(1, len(s.Sites)):] {
+		services = append(services, other.Backend.Services...)
+	}
+	return services
+}
+
 // A state is a Node's status at one moment, plus the fields that only its Site knows.
 type state struct {
 	onelease.Status
@@ -391,6 +400,9 @@ func (p *progress) log(st *state) {
 	}
 	if p.site.member != nil { // the other machines' routers serve too
 		members = max(members, st.Leader.GetMerged().GetRouters())
+	}
+	if st.Leader.GetChoice().GetLost() {
+		return
 	}
 	m := st.Leader.GetMerged()
 	if m == nil || st.StoreErr != nil || (st.Own != nil && st.Own.Unreachable != nil) {

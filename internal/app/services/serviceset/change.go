@@ -85,6 +85,9 @@ func (c *Change) Prepare(ctx context.Context) error {
 	case len(c.added)+len(c.outgoing())+len(c.updates) == 0:
 		return nil
 	}
+	if err := c.checkHeld(); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(g.ctx, func() { cancel(errStopping) })()

@@ -87,6 +87,9 @@ func (u *unit) portNumbers() (all []uint16) {
 
 // Health returns why the service cannot serve visitors, or nil.
 func (u *unit) Health() error {
+	if err := u.awaitedData(); err != nil {
+		return err
+	}
 	if err := u.startErr.Load(); err != nil {
 		return *err
 	}

@@ -28,9 +28,12 @@ const startRetryInterval = 5 * time.Second
 
 // serveUnit runs a service. A plugin's supervisor restarts it by itself.
 func (set *Set) serveUnit(ctx context.Context, u *unit, node backend.Node) error {
+	if u.plugin != nil {
+		return u.servePlugin(ctx, node)
+	}
 	for {
 		err := u.impl.Serve(ctx, node)
-		retries := set.config.OnFailure != Stop && u.plugin == nil
+		retries := set.config.OnFailure != Stop
 		if err == nil || ctx.Err() != nil || !retries {
 			return err
 		}

@@ -53,6 +53,7 @@ type Set struct {
 	formerRoots  func(port uint16) []string // see SetFormerRoots
 	secrets      func() []string            // see SetSecrets
 	withheld     atomic.Pointer[error]      // see Withhold
+	guard        dataGuard                  // see GuardData
 	serving      chan struct{}              // closed when Serve has started the services
 
 	// changeMu is held while services are started, replaced or removed. It is acquired before mu.
@@ -149,8 +150,15 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	g.ctx, g.cancel = context.WithCancelCause(ctx)
 	defer g.cancel(nil)
 	set.changeMu.Lock()
-	set.group = g
 	set.ports.init(node)
+	set.changeMu.Unlock()
+	if !set.linked {
+		go set.reportHealth(g.ctx, node)
+	}
+	set.guard.awaitLeader(g.ctx)
+
+	set.changeMu.Lock()
+	set.group = g
 	set.restoreUnused()
 	for _, u := range set.current() {
 		set.start(u)
@@ -158,9 +166,6 @@ func (set *Set) Serve(ctx context.Context, node backend.Node) error {
 	go set.awaitFirstPorts(g.ctx, set.current())
 	set.changeMu.Unlock()
 	close(set.serving)
-	if !set.linked {
-		go set.reportHealth(g.ctx, node)
-	}
 	for !set.stopIfIdle() {
 		<-g.exited
 	}

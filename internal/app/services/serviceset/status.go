@@ -34,6 +34,8 @@ type ServiceStatus struct {
 	Error string `json:"error"`
 	// Paused means that a release has stopped the service, and that its visitors wait.
 	Paused bool `json:"paused,omitempty"`
+	// AwaitsData means that the site's live copy is lost. Error then says where to put its data.
+	AwaitsData bool `json:"awaits_data,omitempty"`
 
 	builtin string // which built-in service it is
 }
@@ -73,6 +75,7 @@ type Traffic struct {
 
 func (u *unit) status() ServiceStatus {
 	s := ServiceStatus{Name: u.Name, Kind: u.kind(), Instances: []InstanceStatus{}, builtin: u.Builtin}
+	s.AwaitsData = u.awaitedData() != nil
 	if u.linkedHealth != nil {
 		s.builtin = "linked"
 	}
@@ -89,6 +92,9 @@ func (u *unit) status() ServiceStatus {
 		s.LastExit = &ExitStatus{At: last.At.UTC(), Reason: last.Reason, Lines: last.Lines, Planned: last.Planned}
 	}
 	s.Error = u.pause()
+	if err := u.awaitedData(); err != nil {
+		s.Error = err.Error()
+	}
 	s.Paused = errors.Is(u.plugin.Health(), healthcheck.ErrPaused)
 	for _, i := range stats.Instances {
 		s.Instances = append(s.Instances, statusOfInstance(i))

@@ -236,6 +236,9 @@ func (u *unit) Exited() error {
 	if syncutil.IsClosed(u.done) {
 		return u.err
 	}
+	if err := u.awaitedData(); err != nil {
+		return err
+	}
 	if err := u.startErr.Load(); err != nil {
 		return *err
 	}

@@ -48,6 +48,8 @@ type unit struct {
 	process atomic.Pointer[trial.Service] // see unitNode.Enter
 	waiting atomic.Pointer[func() int]    // see unitNode.WatchQueue
 
+	hold atomic.Pointer[context.CancelCauseFunc] // stops a running plugin; see servePlugin
+
 	// Set.start sets these. err is the result once done is closed.
 	stop context.CancelCauseFunc
 	done chan struct{}

@@ -17,7 +17,7 @@ func checkChoice(snap *admin.Snapshot, s *controlpb.Status) {
 		return
 	}
 	text, problems := describeChoice(s), listProblems(s)
-	serves := s.GetOwner() != "" && !s.GetChoice().GetAwaited()
+	serves := s.GetOwner() != "" && !s.GetChoice().GetAwaited() && !s.GetChoice().GetLost()
 	snap.Advise("chosen", serves && len(problems) == 0, text, strings.Join(append([]string{text}, problems...), "; "))
 }
 
@@ -26,6 +26,8 @@ func describeChoice(s *controlpb.Status) (text string) {
 	c := s.GetChoice()
 	chosen := cmp.Or(c.GetChosen(), s.GetOwner())
 	switch {
+	case c.GetLost():
+		return "no machine serves: the live copy was in a directory of " + chosen + " that the cluster no longer has"
 	case c.GetAwaited():
 		text = "no machine serves until " + chosen + " returns, or another is chosen"
 	case s.GetOwner() == "":
@@ -64,6 +66,8 @@ func listProblems(s *controlpb.Status) (problems []string) {
 	switch {
 	case !configured:
 		problems = append(problems, `no connected machine has one-at-a-time, which stays in force: set it again, or end it with "onelease cluster choose --all"`)
+	case s.GetChoice().GetStandIn():
+		problems = append(problems, "one-at-a-time does not list "+s.GetChoice().GetChosen()+" yet: put it in place of the lost machine, on all machines")
 	case len(differing) > 0:
 		problems = append(problems, "one-at-a-time differs on "+strings.Join(differing, ", ")+": give all machines the same list, and remove those that are gone")
 	}
