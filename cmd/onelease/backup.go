@@ -200,6 +200,9 @@ everything was lost. Make sure that the lost machines never return. Then run "on
 "onelease balancer" with that directory. Restore first asks the backup's machines, and refuses
 while one of them runs: to replace a machine, remove it there, and join again.
 
+No backup has the data of plugins. Restore prints the directories that it leaves empty, and the
+clients that each private site admits.
+
 A cluster begins again with one balancer, which has the name and address of the one that made
 the backup unless you give others. Invite the other machines and balancers again. Frontends and
 backends that have survived keep their certificates.
@@ -265,6 +268,7 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (er
 		dir += " --follow-revisions"
 	}
 	if clustermember.IsSingle(backup) {
+		printRestoreNotes(out, file.Notes(r))
 		_, err = fmt.Fprintf(out, "Restored the backup of %s. Next, with %s:\n  onelease up --dir %s\n", created, needs, dir)
 		return err
 	}
@@ -273,6 +277,7 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (er
 	if r.NewCA {
 		fmt.Fprintln(out, "The backup lacks the cluster's CA, so there is a new one: all other nodes must join again.")
 	}
+	printRestoreNotes(out, file.Notes(r))
 	switch {
 	case backup.Origin.GetFirstSite() != "" || file.Manifest != nil:
 		_, err = fmt.Fprintf(out, "Next, with %s:\n  onelease up --dir %s --cluster %s%s\n", needs, dir, r.Address, secretArgs)
@@ -282,6 +287,12 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (er
 		_, err = fmt.Fprintf(out, "Next:\n  onelease balancer --dir %s%s\n", dir, f.secret.args())
 	}
 	return err
+}
+
+func printRestoreNotes(w io.Writer, notes []string) {
+	for _, note := range notes {
+		fmt.Fprintln(w, "Note:", note)
+	}
 }
 
 // readBackupSecrets returns what the flags offer to open a backup, or else asks for its passphrase.

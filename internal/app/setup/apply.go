@@ -263,6 +263,9 @@ func (r *run) awaitServed(ctx context.Context) error {
 		if obstacle == nil {
 			return r.showAddresses(ctx)
 		}
+		if r.committed && !isEdgeCheck(*obstacle) && r.showAwaitedData(ctx) {
+			return nil
+		}
 		if !shown[obstacle.Name] {
 			shown[obstacle.Name] = true
 			fmt.Fprintf(r.out, "waiting for %s: %s\n", obstacle.Name, obstacle.Text)
@@ -278,6 +281,21 @@ func (r *run) awaitServed(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// showAwaitedData prints the services that only the operator can make ready, and reports whether there are any.
+func (r *run) showAwaitedData(ctx context.Context) (found bool) {
+	status, err := r.host.status(ctx, r.socket)
+	if err != nil {
+		return false
+	}
+	for _, s := range status.AllServices() {
+		if s.AwaitsData {
+			fmt.Fprintf(r.out, "Started, but service %s is not served yet: %s\n", s.Name, s.Error)
+			found = true
+		}
+	}
+	return found
 }
 
 func isEdgeCheck(c admin.Check) bool { return strings.HasPrefix(c.Name, "edge ") }

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
@@ -132,6 +133,22 @@ func TestInterruptedSetupLeavesNoState(t *testing.T) {
 		wantError(t, testkit.Must(m.Plan(ctx, Options{Cluster: "10.0.0.1:7660"})).Apply(ctx, io.Discard), "are restored")
 		if userfile.Exists(m.path(stateDir)) {
 			t.Error("the cluster's directory outlives the rollback")
+		}
+	})
+}
+
+func TestSetupDoesNotWaitForData(t *testing.T) {
+	onMachine(t, func(m *machine) {
+		testkit.Check(t, testkit.Must(m.Plan(m.t.Context(), Options{})).Apply(m.t.Context(), io.Discard))
+		m.checks = []admin.Check{{Name: "reachable"}}
+		m.status = func(context.Context, string) (s upprocess.Status, err error) {
+			s.Backend.Services = []serviceset.ServiceStatus{{Name: "notes", AwaitsData: true, Error: "put it in /data"}}
+			return s, nil
+		}
+		var shown strings.Builder
+		testkit.Check(t, testkit.Must(m.Plan(m.t.Context(), Options{})).Apply(m.t.Context(), &shown))
+		if text := shown.String(); !strings.Contains(text, "put it in /data") || strings.Contains(text, "Serving") {
+			t.Errorf("setup printed:\n%s\nwant where to put the data, and no address", text)
 		}
 	})
 }

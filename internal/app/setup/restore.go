@@ -69,6 +69,9 @@ func (p *Plan) planRestore(o Options, text string) (string, error) {
 	for _, omitted := range r.Omitted {
 		p.notef("the backup lacks %s", omitted)
 	}
+	for _, note := range r.Notes(into) {
+		p.notef("%s", note)
+	}
 	isEncrypted := into.Secret != nil || len(r.Backup.Origin.GetSealedKeys()) > 0
 	if !isEncrypted || cfg.PassphraseFile != "" {
 		return text, nil

@@ -110,11 +110,7 @@ func (f *File) addSites(ctx context.Context, client rollout.Client, machine depl
 // noteOtherVersions names each plugin that does not run its configured program, as after a rollback.
 func (f *File) noteOtherVersions(ctx context.Context, control string) {
 	status, _ := upprocess.Ask(ctx, control) // the backup is worth having without this note
-	services := status.Backend.Services
-	for _, other := range status.Sites[min(1, len(status.Sites)):] {
-		services = append(services, other.Backend.Services...)
-	}
-	for _, s := range services {
+	for _, s := range status.AllServices() {
 		if len(s.Instances) == 0 || s.Instances[0].SHA256 == "" {
 			continue
 		}

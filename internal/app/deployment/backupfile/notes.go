@@ -1,0 +1,90 @@
+package backupfile
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/process/clustermember"
+	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/cluster/privacy"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// Notes describes the data directories that a restore leaves empty, and the clients that it admits. Prepare must have
+// accepted r.
+func (f *File) Notes(r *clustermember.Restoration) (notes []string) {
+	state := f.Backup.State
+	for _, hash := range append([]i2p.Hash{r.Keys.Destination.Hash()}, state.Added()...) {
+		d := state.Destination(hash)
+		site := cmp.Or(d.Name, f.Backup.Origin.GetFirstSite(), upprocess.MainSite)
+		for _, note := range append(f.dataNotes(r, site, d.Choice), f.clientNotes(r.Keys, hash)...) {
+			notes = append(notes, "site "+site+": "+note)
+		}
+	}
+	return notes
+}
+
+func (f *File) dataNotes(r *clustermember.Restoration, site string, choice ledger.Choice) (notes []string) {
+	var defined map[string][]string
+	if f.Manifest != nil {
+		defined, _ = upprocess.DataDirectories(r.Dir, f.Manifest) // the start reports an invalid definition
+	}
+	dirs, isDefined := defined[site]
+	for _, dir := range dirs {
+		notes = append(notes, dir+" is empty: if its plugin had data, copy that there before the start")
+	}
+
+	runsServices := clustermember.IsSingle(f.Backup) || f.Backup.Origin.GetFirstSite() != "" // a balancer alone has none
+	if !runsServices {
+		return notes
+	}
+	if !isDefined {
+		siteDir := r.Dir
+		if site != upprocess.MainSite {
+			siteDir = upprocess.SiteDir(r.Dir, site)
+		}
+		notes = append(notes, "if it had a plugin with data, copy that to "+plugindata.Of(siteDir, "NAME").Data()+" before the start")
+	}
+	if choice.Chosen != "" {
+		const format = `%s had the live copy; to serve it here, start, and once the data is in place run "onelease cluster choose %s --destination %s --dir %s"`
+		notes = append(notes, fmt.Sprintf(format, choice.Chosen, r.Name, site, userfile.Quote(r.Dir)))
+	}
+	return notes
+}
+
+func (f *File) clientNotes(first *i2p.Keys, hash i2p.Hash) []string {
+	settings, err := f.privacyOf(first, hash)
+	switch {
+	case err != nil:
+		return []string{"cannot read its clients: " + err.Error()}
+	case settings.Auth == "" || !settings.Auth.HasClients():
+		return nil
+	case len(settings.Clients) == 0:
+		return []string{"it is private, and admits no client"}
+	}
+	var names []string
+	for _, c := range settings.Clients {
+		names = append(names, c.Name)
+	}
+	return []string{"it admits the clients " + strings.Join(names, ", ") + `: repeat each "onelease client revoke" since the backup`}
+}
+
+func (f *File) privacyOf(first *i2p.Keys, hash i2p.Hash) (privacy.Settings, error) {
+	state := f.Backup.State
+	switch {
+	case !state.Destination(hash).Private():
+		return privacy.Settings{}, nil
+	case hash == first.Destination.Hash():
+		return privacy.Read(first, state)
+	}
+	keys, err := sealedkeys.Open(first, hash, f.Backup.SealedKeys[hash])
+	if err != nil {
+		return privacy.Settings{}, err
+	}
+	return privacy.Read(keys, state)
+}
