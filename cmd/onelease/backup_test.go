@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -45,6 +46,35 @@ func TestRestoreSingle(t *testing.T) {
 	w.awaitPages(home, "home")
 	w.awaitPages(blog, "blog")
 	awaitStatus(t, m.dir, "drain b")
+}
+
+// TestRestoreNamesDataAndClients also checks that a single machine starts without its data.
+func TestRestoreNamesDataAndClients(t *testing.T) {
+	w := newEdgeWorld(t)
+	m := newUpMachine(t, edgeTable("a", w.a), "")
+	const sites = `[[site]]
+name = "app"
+service = [{ name = "notes", path = %[1]q }]
+[[site]]
+name = "club"
+private = "x25519"
+service = [{ name = "cache", path = %[1]q, unmanaged-data = true }]
+`
+	m.follow(fmt.Sprintf(sites, sitePlugin(t, journalVersion)))
+	for _, name := range []string{"alice", "bob"} {
+		do(t, "client", "add", name, "--site", "club", "--dir", m.dir)
+	}
+	backup, passphrase := filepath.Join(t.TempDir(), "backup"), secretFile(t, "a passphrase for the backup")
+	do(t, "backup", backup, "--dir", m.dir, "--passphrase-file", passphrase)
+	m.lose()
+
+	out := do(t, "restore", backup, "--dir", m.dir, "--passphrase-file", passphrase)
+	wantInOutput(t, out, filepath.Join(m.dir, "sites/app/services/notes/data")+" is empty", "site club: it admits the clients alice, bob")
+	if notes := strings.Count(out, "Note:"); notes != 2 {
+		t.Errorf("restore printed %d notes, want 2:\n%s", notes, out)
+	}
+	m.follow("")
+	w.keepJournal(destinationIn(m.dir, "sites", "app"))()
 }
 
 // TestRestoreMachines follows docs/cluster.md after all machines of a cluster were lost.

@@ -195,6 +195,9 @@ func servePlugin() {
 	if version == guestbookVersion {
 		backend.Serve(backend.ServiceFunc(serveGuestbook))
 	}
+	if version == journalVersion {
+		backend.Serve(backend.ServiceFunc(serveJournal))
+	}
 	backend.Serve(&siteplugin.Service{}, backend.ServeName("site"), backend.ServeVersion(version))
 }
 

@@ -79,7 +79,7 @@ func TestMoveData(t *testing.T) {
 	w.awaitPages(app, "saved")
 }
 
-// TestRestoreLiveCopies follows docs/cluster.md after the loss of two machines that had a live copy each.
+// TestRestoreLiveCopies follows the recipe of release 0.8, which has no choice, after the loss of two machines that had a live copy each.
 func TestRestoreLiveCopies(t *testing.T) {
 	w := newEdgeWorld(t)
 	east, west := newUpMachine(t, edgeTable("edge", w.a), ""), newUpMachine(t, edgeTable("edge", w.b), "")

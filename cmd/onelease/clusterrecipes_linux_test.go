@@ -1,0 +1,308 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/test/switches"
+)
+
+// A manualRecipe has the remaining commands of a passage of docs/cluster.md.
+type manualRecipe struct {
+	t        *testing.T
+	commands []string
+}
+
+var manualCommand = regexp.MustCompile("(?m)^    (\\w.*)$|`(onelease [^`]*)`")
+
+// readClusterRecipe returns the commands between two texts. The test must take all of them.
+func readClusterRecipe(t *testing.T, from, to string) *manualRecipe {
+	_, text, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../docs/cluster.md"))), from)
+	text, _, found := strings.Cut(text, to)
+	if !found {
+		t.Fatalf("docs/cluster.md has no passage from %q to %q", from, to)
+	}
+	r := &manualRecipe{t: t}
+	for _, match := range manualCommand.FindAllStringSubmatch(text, -1) {
+		r.commands = append(r.commands, match[1]+match[2])
+	}
+	t.Cleanup(func() {
+		if len(r.commands) > 0 && !t.Failed() {
+			t.Errorf("the test has not run %q", r.commands)
+		}
+	})
+	return r
+}
+
+// next returns the words of the next command, after replacing pairs of an example and its value.
+func (r *manualRecipe) next(pairs ...string) []string {
+	r.t.Helper()
+	if len(r.commands) == 0 {
+		r.t.Fatal("the recipe has no further command")
+	}
+	command := r.commands[0]
+	r.commands = r.commands[1:]
+	return strings.Fields(strings.NewReplacer(pairs...).Replace(command))
+}
+
+// nextOn is like next for the arguments of a command of onelease on a machine.
+func (r *manualRecipe) nextOn(m *upMachine, pairs ...string) []string {
+	return r.next(append(pairs, "--dir site", "--dir "+m.dir)...)[1:]
+}
+
+// start runs the next command, which is onelease up, with the machine's own directory and router, and the deployed services.
+func (r *manualRecipe) start(m *upMachine, dir string, pairs ...string) {
+	m.follow("", r.next(append(pairs, "onelease up --dir "+dir+" --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080", "")...)...)
+}
+
+// A journalCluster has three machines, and two sites with a journal each, to which visitors keep writing. east has both live
+// copies. The plugin of app creates a file at its start, and that of wiki only at the first write.
+type journalCluster struct {
+	*edgeWorld
+	east, west, north *upMachine
+	edges             int
+	awaitWrites       map[string]func()
+}
+
+var journalSites = []string{"app", "wiki"}
+
+func newJournalCluster(t *testing.T, list string) *journalCluster {
+	c := &journalCluster{edgeWorld: newEdgeWorld(t), awaitWrites: map[string]func(){}}
+	c.east = c.newMachine()
+	blog := siteTable("blog", page(t, "blog"))
+	c.east.follow(blog, "--cluster", c.east.address, "--name", "east")
+	c.west, c.north = c.join("west", c.east), c.join("north", c.east)
+	awaitStatus(t, c.east.dir, "voters: 3")
+
+	lazy := sitePlugin(t, journalVersion)
+	eager := testkit.TempFile(t, "notes", "#!/bin/sh\ntouch \"$STATE_DIRECTORY/journal\"\nexec "+lazy+"\n", 0o755)
+	const site = "[[site]]\nname = %q\none-at-a-time = %s\nservice = [{ name = 'notes', path = %q }]\n"
+	do(t, c.east.applying(blog+fmt.Sprintf(site, "app", list, eager)+fmt.Sprintf(site, "wiki", list, lazy))...)
+	for _, name := range journalSites {
+		awaitCommand(t, 0, []string{"east serves alone"}, "status", "--dir", c.east.dir, "--site", name)
+		c.awaitWrites[name] = c.keepJournal(destinationIn(c.east.dir, "sites", name))
+	}
+	c.expectServed()
+	return c
+}
+
+func (c *journalCluster) newMachine() *upMachine {
+	c.edges++
+	return newUpMachine(c.T, edgeTable("edge", edgetest.Start(c.T, c.network.Network, fmt.Sprint("edge-", c.edges))), "")
+}
+
+func (c *journalCluster) join(name string, via *upMachine) *upMachine {
+	m := c.newMachine()
+	m.follow("", "--cluster", m.address, "--name", name, "--join", via.invite(1))
+	return m
+}
+
+func (c *journalCluster) restart(m *upMachine) {
+	m.process.stop()
+	m.follow("", "--cluster", m.address)
+}
+
+func (c *journalCluster) expectServed() {
+	c.Helper()
+	for _, await := range c.awaitWrites {
+		await()
+	}
+}
+
+func journalDir(m *upMachine, site string) string {
+	return filepath.Join(m.dir, "sites", site, "services/notes/data")
+}
+
+// expectAwaited checks that a machine's status names its directories, and still does once a wrong choice would have been made.
+func (c *journalCluster) expectAwaited(m *upMachine) {
+	c.Helper()
+	texts := []string{"up is NOT READY", "waiting for the data that east had", journalDir(m, "app"), journalDir(m, "wiki")}
+	awaitStatus(c.T, m.dir, texts...)
+	time.Sleep(15 * time.Second) // longer than a permit
+	awaitStatus(c.T, m.dir, texts...)
+}
+
+// bringBack copies the data of the first east, which has stopped, and chooses a machine.
+func (c *journalCluster) bringBack(m *upMachine, name string) {
+	c.Helper()
+	c.expectAwaited(m)
+	for _, site := range journalSites {
+		r := readClusterRecipe(c.T, "### Bring back a live copy", "\n## ")
+		for len(r.commands) > 1 {
+			words := r.next("saved", journalDir(c.east, site), "app", site)
+			command := exec.Command(words[0], words[1:]...)
+			command.Dir = filepath.Dir(m.dir)
+			if out, err := command.CombinedOutput(); err != nil {
+				c.Fatalf("%s: %v\n%s", words, err, out)
+			}
+		}
+		awaitCommand(c.T, 0, nil, r.nextOn(m, "east", name, "app", site)...)
+	}
+	c.expectServed()
+}
+
+// TestRecipesKeepData follows each recipe of docs/cluster.md. The visitors fail it if they miss an acknowledged write.
+func TestRecipesKeepData(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	t.Parallel()
+	const one, several = `["east"]`, "[\"east\", \"west\"]\nfailover-delay = '1h'"
+	for name, recipe := range map[string]struct {
+		list   string
+		follow func(*journalCluster)
+	}{
+		"reboot and addresses":  {one, (*journalCluster).rebootAndChangeAddresses},
+		"replace":               {one, (*journalCluster).replaceAndShrink},
+		"failed disk":           {one, (*journalCluster).repairDisk},
+		"majority":              {one, (*journalCluster).loseMajority},
+		"restore":               {several, (*journalCluster).restoreBackup},
+		"copy before the start": {one, (*journalCluster).copyBeforeTheStart},
+		"forgotten removal":     {one, (*journalCluster).forgetTheRemoval},
+	} {
+		t.Run(name, func(t *testing.T) { recipe.follow(newJournalCluster(t, recipe.list)) })
+	}
+}
+
+func (c *journalCluster) rebootAndChangeAddresses() {
+	// A new cluster would wait for eleven minutes, for the sake of idle visitors.
+	wait := readClusterRecipe(c.T, "| reboot |", "\n").nextOn(c.east)
+	fails(c.T, exitFailed, []string{"no machine may be rebooted yet"}, "", append(wait, "--timeout", "2s")...)
+	c.restart(c.east)
+	c.expectServed()
+
+	readClusterRecipe(c.T, "| change an address |", "\n")
+	c.east.address = testkit.ReserveAddr(c.T)
+	c.restart(c.east)
+	c.expectServed()
+
+	machines := map[string]*upMachine{"east": c.east, "west": c.west, "north": c.north}
+	var members []string
+	for name, m := range machines {
+		m.process.stop()
+		m.address = testkit.ReserveAddr(c.T)
+		members = append(members, "--member", name+"="+m.address)
+	}
+	for _, m := range machines {
+		do(c.T, append(readClusterRecipe(c.T, "| change most addresses together |", "\n").nextOn(m), members...)...)
+	}
+	for _, m := range machines {
+		m.follow("", "--cluster", m.address)
+	}
+	c.expectServed()
+}
+
+func (c *journalCluster) replaceAndShrink() {
+	remove := func(name string, m, via *upMachine) {
+		awaitCommand(c.T, 0, nil, readClusterRecipe(c.T, "| replace a machine |", "\n").nextOn(via, "NAME", name)...)
+		m.process.kill()
+	}
+	remove("east", c.east, c.west)
+	south := c.join("south", c.west)
+	c.expectAwaited(south)
+	c.applyList(south, "south") // which must not choose it
+	c.bringBack(south, "south")
+
+	readClusterRecipe(c.T, "| shrink to one |", "\n")
+	remove("west", c.west, south)
+	remove("north", c.north, south)
+	c.expectServed()
+}
+
+func (c *journalCluster) applyList(m *upMachine, name string) {
+	definition := do(c.T, "apply", "--show", "--dir", m.dir)
+	do(c.T, m.applying(regexp.MustCompile(`\[.east.\]`).ReplaceAllString(definition, `["`+name+`"]`))...)
+}
+
+func (c *journalCluster) repairDisk() {
+	c.east.process.kill()
+	r := readClusterRecipe(c.T, "Repair the disk, and", "\n### ")
+	awaitCommand(c.T, 0, nil, r.nextOn(c.west)...)
+	token := secretFile(c.T, do(c.T, r.nextOn(c.west, "> token", "")...))
+	repaired := c.newMachine()
+	r.start(repaired, "site-new", "10.0.0.1:7660", repaired.address, "token", token)
+	c.expectAwaited(repaired)
+
+	testkit.WriteFile(c.T, filepath.Join(journalDir(repaired, "app"), "journal"), "", 0o600) // a reboot interrupts the copy
+	c.restart(repaired)
+	c.bringBack(repaired, "east")
+	c.restart(repaired)
+	c.expectServed()
+}
+
+// copyBeforeTheStart needs no choice, and neither does a plugin without data.
+func (c *journalCluster) copyBeforeTheStart() {
+	const site = "[[site]]\nname = 'plain'\none-at-a-time = ['east']\nservice = [{ name = 'plain', path = %q, settings = { root = %q } }]\n"
+	do(c.T, c.east.applying(do(c.T, "apply", "--show", "--dir", c.east.dir)+fmt.Sprintf(site, sitePlugin(c.T, "1.0"), page(c.T, "plain")))...)
+	plain := destinationIn(c.east.dir, "sites", "plain")
+	c.awaitPages(plain, "plain")
+	c.expectServed()
+
+	c.east.process.kill()
+	awaitCommand(c.T, 0, nil, "cluster", "remove", "east", "--dir", c.west.dir)
+	m := c.newMachine()
+	for _, site := range journalSites {
+		testkit.Check(c.T, os.MkdirAll(journalDir(m, site), 0o700))
+		testkit.Check(c.T, os.CopyFS(journalDir(m, site), os.DirFS(journalDir(c.east, site))))
+	}
+	m.follow("", "--cluster", m.address, "--name", "east", "--join", c.west.invite(1))
+	c.expectServed()
+	c.awaitPages(plain, "plain")
+}
+
+func (c *journalCluster) forgetTheRemoval() {
+	c.recoverWest()
+	c.bringBack(c.join("east", c.west), "east")
+}
+
+func (c *journalCluster) recoverWest() {
+	c.east.process.kill()
+	c.north.process.kill()
+	c.west.process.stop()
+	do(c.T, readClusterRecipe(c.T, "### Lose the majority", "\n3. ").nextOn(c.west)...)
+	c.west.follow("", "--cluster", c.west.address)
+}
+
+func (c *journalCluster) loseMajority() {
+	c.recoverWest()
+	for _, name := range []string{"east", "north"} {
+		awaitCommand(c.T, 0, nil, readClusterRecipe(c.T, "It is now a cluster of one.", "\n### ").nextOn(c.west, "NAME", name)...)
+	}
+	c.join("east", c.west) // which is listed, but must not get the live copy, now or later
+	c.bringBack(c.west, "west")
+
+	awaitStatus(c.T, c.west.dir, "up is ready", "one-at-a-time does not list west yet")
+	c.restart(c.west)
+	c.expectServed()
+	c.applyList(c.west, "west")
+	c.expectServed()
+}
+
+func (c *journalCluster) restoreBackup() {
+	backup := filepath.Join(c.TempDir(), "site.backup")
+	do(c.T, readClusterRecipe(c.T, "## Back up and restore", "    ...").nextOn(c.east, "site.backup", backup)...)
+	keys := filepath.Join(c.TempDir(), "site.dat")
+	do(c.T, "key", "export", "--site", "blog", "--dir", c.east.dir, "--output", keys)
+	for _, m := range []*upMachine{c.west, c.north, c.east} {
+		m.process.kill()
+	}
+
+	restored := c.newMachine()
+	r := readClusterRecipe(c.T, "By hand, restore", "\n## ")
+	out := do(c.T, r.nextOn(restored, "site.backup", backup, "restored", restored.dir, "site.dat", keys, "10.0.0.4:7660", restored.address)...)
+	wantInOutput(c.T, out, journalDir(restored, "app")+" is empty", journalDir(restored, "wiki")+" is empty", "east had the live copy")
+	r.start(restored, "restored", "10.0.0.4:7660", restored.address)
+
+	name := regexp.MustCompile(`is named (\w+)`).FindStringSubmatch(out)[1]
+	for _, other := range slices.DeleteFunc([]string{"east", "west"}, func(listed string) bool { return listed == name }) {
+		c.join(other, restored)
+	}
+	c.bringBack(restored, name)
+}
