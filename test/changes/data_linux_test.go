@@ -21,9 +21,10 @@ const writeInterval = 400 * time.Millisecond
 
 // A ledger holds the notes that plugins have acknowledged.
 type ledger struct {
-	mu    sync.Mutex
-	sent  int
-	notes []string
+	mu   sync.Mutex
+	sent int
+	// notes has for each note the memory of the process that holds it, or "" if it was written to a file.
+	notes map[string]string
 }
 
 func (l *ledger) next() string {
@@ -33,10 +34,13 @@ func (l *ledger) next() string {
 	return fmt.Sprint("note-", l.sent)
 }
 
-func (l *ledger) add(note string) {
+func (l *ledger) add(note, memory string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.notes = append(l.notes, note)
+	if l.notes == nil {
+		l.notes = map[string]string{}
+	}
+	l.notes[note] = memory
 }
 
 // keepWriting has a visitor post to each port on which either definition has a plugin, until stop is called. It returns
@@ -62,8 +66,9 @@ func (r *run) keepWriting(next definition) (stop func()) {
 				for ; ctx.Err() == nil; time.Sleep(writeInterval) {
 					note := r.ledger.next()
 					ctx, cancel := context.WithTimeout(ctx, visitTimeout)
-					if page, _ := request(ctx, visitor, http.MethodPost, addresses[s.name], port, "/?"+note); page == "200 stored" {
-						r.ledger.add(note)
+					page, _ := request(ctx, visitor, http.MethodPost, addresses[s.name], port, "/?"+note)
+					if memory, ok := strings.CutPrefix(page, "200 stored"); ok {
+						r.ledger.add(note, memory)
 						noteStored()
 					}
 					cancel()
@@ -174,11 +179,22 @@ func (r *run) checkNotes(name string) {
 			}
 		}
 	}
-	for _, note := range r.ledger.notes {
-		if !found[note] {
+	for note, memory := range r.ledger.notes {
+		switch {
+		case found[note]:
+		case r.wasKilledUnsaved(memory):
+			delete(r.ledger.notes, note)
+		default:
 			r.t.Fatalf("after %s, %s is neither served nor in a directory that a command has named", name, note)
 		}
 	}
+}
+
+// wasKilledUnsaved reports whether a plugin's memory was lost with a machine that this step has killed. Nothing can
+// save those notes.
+func (r *run) wasKilledUnsaved(memory string) bool {
+	hasSaved := func(m *machine) bool { return strings.Contains(m.log.String(), "saved what was"+memory) }
+	return memory != "" && r.restarts > 0 && !slices.ContainsFunc(r.deployment.machines, hasSaved)
 }
 
 // survivors describes the processes and services that run although the definition in force lacks them.

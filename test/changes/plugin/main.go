@@ -41,10 +41,11 @@ func main() {
 	}
 	savesAtStop := os.Args[5] == "true"
 	var unsaved memory
-	store := unsaved.add
+	store, receipt := unsaved.add, "stored"+inMemory
 	if !savesAtStop {
 		convert(text)
 		store = func(line string) { appendLine("notes", line) }
+		receipt = "stored"
 	}
 
 	late := time.AfterFunc(defectTimeout, func() {
@@ -66,7 +67,7 @@ func main() {
 			http.Error(w, "the data has the format "+format(), http.StatusInternalServerError)
 		case r.Method == http.MethodPost:
 			store(text + " " + r.URL.RawQuery)
-			io.WriteString(w, "stored")
+			io.WriteString(w, receipt)
 		case defect == "plugin answers 500":
 			http.Error(w, text, http.StatusInternalServerError)
 		default:

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
+	"log"
 	"net"
 	"os"
 	"path/filepath"
@@ -12,6 +14,9 @@ import (
 
 	"github.com/onelease/onelease/backend"
 )
+
+// inMemory identifies this process in its receipts, and in the log once it has saved.
+var inMemory = " in memory " + rand.Text()
 
 // A memory holds the notes of a plugin that writes no file until it stops.
 type memory struct {
@@ -44,6 +49,7 @@ func (m *memory) around(service backend.Service, format string) backend.Service 
 
 		err = service.Serve(ctx, node)
 		check(os.WriteFile(filepath.Join(dir, "notes"), m.content(), 0o600))
+		log.Print("saved what was", inMemory)
 		return err
 	})
 }
