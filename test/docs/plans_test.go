@@ -140,8 +140,6 @@ var plans = map[string]Plan{
 			{Of: "onelease balancer", Not: "it runs on another machine, as in TestWitness"},
 			{Of: "onelease cluster remove east", Not: "it needs another machine, as in TestEachDamagedFileHasARemedy"},
 			{Of: "mv site/sites", Not: "it needs a lost machine, as in TestRecipesKeepData"},
-			{Of: "cp -a saved", Not: "it needs a lost machine, as in TestRecipesKeepData"},
-			{Of: "chown -R", Not: "it needs a lost machine, as in TestRecipesKeepData"},
 			{Of: "onelease cluster choose east", Not: "it needs a lost machine, as in TestRecipesKeepData"},
 			{Of: "onelease restore", Stop: []string{"onelease up"}},
 		},

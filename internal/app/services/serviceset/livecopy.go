@@ -35,7 +35,7 @@ const holdPollInterval = 50 * time.Millisecond
 type dataGuard struct {
 	set      *Set
 	informed chan struct{}          // closed once Follow has been called; nil without GuardData
-	command  atomic.Pointer[string] // what ends the hold; nil unless the plugins are held
+	command  atomic.Pointer[string] // fence.LiveCopy.Command; nil unless the plugins are held
 
 	// Only Follow changes these.
 	brought   int         // the directories that had data before any service started
