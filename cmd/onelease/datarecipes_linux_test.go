@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -236,6 +237,27 @@ func TestDataRecipesWithoutACopy(t *testing.T) {
 	g.expect("next", false)
 	if strings.Contains(g.printed, "data.before-") {
 		t.Errorf("a command has named a copy, want none:\n%s", g.printed)
+	}
+}
+
+func TestFullDiskDeletesACopy(t *testing.T) {
+	skipDeployments(t)
+	w := sitesOnStockRouters(t)
+	w.follow(siteTable("blog", page(t, "blog")))
+	disk := filepath.Join(w.dir, "sites/blog/services/notes")
+	testkit.Check(t, os.MkdirAll(disk, 0o700))
+	if err := syscall.Mount("test", disk, "tmpfs", 0, "size=66m"); err != nil {
+		t.Skip("needs root:", err)
+	}
+	defer syscall.Unmount(disk, syscall.MNT_DETACH)
+
+	kept := disk + "/data.before-release-20270104T091500.000Z"
+	testkit.WriteFile(t, kept+"/db", "old", 0o600)
+	awaitStatus(t, w.dir, "up is ready", "the disk is filling up", kept)
+	testkit.WriteFile(t, disk+"/data/db", strings.Repeat("x", 3<<20), 0o600)
+	w.process.awaitLog("deleted because the disk is nearly full")
+	if _, err := os.Stat(kept); err == nil {
+		t.Errorf("%s exists, want it deleted", kept)
 	}
 }
 

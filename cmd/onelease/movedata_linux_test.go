@@ -16,7 +16,7 @@ import (
 // recipeStep matches a command of docs/plugin-data.md, and the machine that runs it.
 var recipeStep = regexp.MustCompile(`(?m)^    (.*?) +# on (\w+)$`)
 
-// TestMoveData follows the recipe of docs/plugin-data.md.
+// TestMoveData follows the recipe of docs/plugin-data.md, while a visitor keeps writing.
 func TestMoveData(t *testing.T) {
 	w := newEdgeWorld(t)
 	blog := page(t, "blog")
@@ -35,23 +35,22 @@ func TestMoveData(t *testing.T) {
 	start("north", "--join", token)
 	awaitStatus(t, east.dir, "3 of 3 up")
 
-	// The plugin serves the directory that it starts in.
-	program := scriptPlugin(t, "notes", "[ -e index.html ] || printf empty >index.html")
+	program := guestbookPlugin(t, "good", false)
 	deploy := func(keys string) {
 		t.Helper()
-		const site = "[[site]]\nname = 'app'\n%s\nservice = [{ path = %q, settings = { root = '/proc/self/cwd' } }]\n"
-		do(t, east.applying(siteTable("blog", blog)+fmt.Sprintf(site, keys, program))...)
+		const site = "[[site]]\nname = 'app'\n%s\nservice = [{ path = %q }]\n"
+		out := do(t, east.applying(siteTable("blog", blog)+fmt.Sprintf(site, keys, program))...)
+		wantInOutput(t, out, "Done: ")
 		for _, m := range machines {
 			awaitStatus(t, m.dir, "up is ready", "1 more failure")
 		}
 	}
 	const serviceDir = "sites/app/services/notes"
 	deploy(`one-at-a-time = ["east"]`)
-	app := destinationIn(east.dir, "sites", "app")
-	testkit.WriteFile(t, filepath.Join(east.dir, serviceDir, "data/index.html"), "saved", 0o644)
-	w.awaitPages(app, "saved")
+	awaitWrites := w.keepJournal(destinationIn(east.dir, "sites", "app"))
+	awaitWrites()
 
-	deploy("one-at-a-time = [\"east\", \"west\"]\nfailover-delay = \"1h\"")
+	deploy(fromDataPage(t, `'(one-at-a-time = .*?)' and`) + "\n" + fromDataPage(t, `and '(failover-delay = .*?)'`))
 	for _, step := range recipeStep.FindAllStringSubmatch(string(testkit.Must(os.ReadFile("../../docs/plugin-data.md"))), -1) {
 		command, name := step[1], step[2]
 		switch m := machines[name]; {
@@ -73,10 +72,12 @@ func TestMoveData(t *testing.T) {
 		}
 	}
 	awaitStatus(t, east.dir, "up is ready", "3 of 3 voters are up")
+	awaitWrites()
 
-	deploy(`one-at-a-time = ["west"]`)
+	deploy(fromDataPage(t, `Finally apply '(.*?)'`))
 	testkit.Check(t, os.RemoveAll(filepath.Join(east.dir, serviceDir, "data")))
-	w.awaitPages(app, "saved")
+	testkit.Check(t, os.RemoveAll(filepath.Join(west.dir, serviceDir, "old")))
+	awaitWrites()
 }
 
 // TestRestoreLiveCopies follows the recipe of release 0.8, which has no choice, after the loss of two machines that had a live copy each.
