@@ -252,7 +252,7 @@ func TestFullDiskDeletesACopy(t *testing.T) {
 	defer syscall.Unmount(disk, syscall.MNT_DETACH)
 
 	kept := disk + "/data.before-release-20270104T091500.000Z"
-	testkit.WriteFile(t, kept+"/db", "old", 0o600)
+	testkit.WriteFile(t, kept+"/db", strings.Repeat("x", 1<<20), 0o600)
 	awaitStatus(t, w.dir, "up is ready", "the disk is filling up", kept)
 	testkit.WriteFile(t, disk+"/data/db", strings.Repeat("x", 3<<20), 0o600)
 	w.process.awaitLog("deleted because the disk is nearly full")

@@ -20,28 +20,36 @@ const (
 	// in inodes.
 	reserve     = 64 << 20
 	fileReserve = 256
+	// A copy below these sizes stays, since its deletion would lose data and gain hardly any room.
+	minGain     = 1 << 20
+	minFileGain = 32
 	// roomInterval is the interval at which KeepRoom checks the disks.
 	roomInterval = time.Second
 )
 
 // isNearlyFull reports whether copies must give way.
 func (d Dir) isNearlyFull() bool {
-	return d.hasLessThan(func(_, reserve int64) int64 { return reserve })
+	lacksBytes, lacksFiles := d.hasLessThan(theReserve)
+	return lacksBytes || lacksFiles
 }
+
+func theReserve(_, reserve int64) int64 { return reserve }
 
 // LacksRoom reports whether there are copies on a disk that is filling up. That is so with less than a fifth of the disk
 // free, but at the earliest with 32 times the reserve, and at the latest with twice the reserve.
 func (d Dir) LacksRoom() bool {
 	limit := func(total, reserve int64) int64 { return min(max(total/5, 2*reserve), 32*reserve) }
-	return len(d.copies()) > 0 && d.hasLessThan(limit)
+	lacksBytes, lacksFiles := d.hasLessThan(limit)
+	isFilling := lacksBytes || lacksFiles
+	return isFilling && len(d.copies()) > 0
 }
 
 // hasLessThan reports whether the disk's free bytes or inodes are below a limit.
-func (d Dir) hasLessThan(limit func(total, reserve int64) int64) bool {
+func (d Dir) hasLessThan(limit func(total, reserve int64) int64) (lacksBytes, lacksFiles bool) {
 	free, total := dircopy.Space(string(d))
-	lacksBytes := total.Bytes > 0 && free.Bytes < limit(total.Bytes, reserve)
-	lacksFiles := total.Files > 0 && free.Files < limit(total.Files, fileReserve)
-	return lacksBytes || lacksFiles
+	lacksBytes = total.Bytes > 0 && free.Bytes < limit(total.Bytes, reserve)
+	lacksFiles = total.Files > 0 && free.Files < limit(total.Files, fileReserve)
+	return lacksBytes, lacksFiles
 }
 
 // A datedCopy is a copy that still has the name which Onelease gave it.
@@ -63,6 +71,15 @@ func (d Dir) expendable() (copies []datedCopy) {
 		}
 	}
 	return copies
+}
+
+// isInTheWay reports whether the disk is nearly full, and the removal of the copy would help.
+func (c datedCopy) isInTheWay() bool {
+	lacksBytes, lacksFiles := c.dir.hasLessThan(theReserve)
+	if lacksBytes && dircopy.Scan(c.path).Bytes >= minGain {
+		return true
+	}
+	return lacksFiles && dircopy.Scan(c.path).Files >= minFileGain
 }
 
 // remove is like Dir.discard, but spares the partial copy of a running release.
@@ -105,7 +122,7 @@ func giveWay(siteDirs []string, report func(path string, err error)) {
 
 	for _, c := range copies {
 		// A removal takes time, during which the operator may have renamed or linked the next copy.
-		if c.dir.isNearlyFull() && slices.Contains(c.dir.expendable(), c) {
+		if c.isInTheWay() && slices.Contains(c.dir.expendable(), c) {
 			report(c.path, c.remove())
 		}
 	}

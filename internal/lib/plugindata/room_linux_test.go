@@ -44,6 +44,8 @@ func TestCopiesGiveWayToLiveData(t *testing.T) {
 		Of(otherDisk, "app").addCopy(t, keptPrefix+day(1)),
 	}
 	testkit.Check(t, os.Symlink(protected[0], a.path(nextName)))
+	a.write(t, exitPrefix+day(1)+"/db", "too small to make room")
+	protected = append(protected, a.path(exitPrefix+day(1)))
 	const usedMiB = 24
 
 	synctest.Test(t, func(t *testing.T) {
