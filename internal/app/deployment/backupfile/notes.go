@@ -3,6 +3,7 @@ package backupfile
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
@@ -50,7 +51,12 @@ func (f *File) dataNotes(r *clustermember.Restoration, site string, choice ledge
 		}
 		notes = append(notes, "if it had a plugin with data, copy that to "+plugindata.Of(siteDir, "NAME").Data()+" before the start")
 	}
-	if choice.Chosen != "" {
+	hadNoData := choice.Counted && choice.DataDirectories == 0
+	if hadNoData {
+		notes = append(notes, "no plugin had data at the time of the backup, so the site does not wait for any: put newer data in place before the start")
+	}
+	needsNoChoice := hadNoData && slices.Contains(choice.Machines, r.Name)
+	if choice.Chosen != "" && !needsNoChoice {
 		const format = `%s had the live copy; to serve it here, start, and once the data is in place run "onelease cluster choose %s --destination %s --dir %s"`
 		notes = append(notes, fmt.Sprintf(format, choice.Chosen, r.Name, site, userfile.Quote(r.Dir)))
 	}

@@ -49,9 +49,32 @@ func (set *Set) GuardData() fence.DataGuard {
 	g := &set.guard
 	g.set = set
 	g.informed = make(chan struct{})
-	g.brought = len(plugindata.InSite(set.config.Dir))
+	for _, data := range plugindata.InSite(set.config.Dir) {
+		if containsFile(data, maxSearchDepth) {
+			g.brought++
+		}
+	}
 	g.isMarked = userfile.Exists(g.markPath())
 	return g
+}
+
+// maxSearchDepth ends a loop of links.
+const maxSearchDepth = 12
+
+// containsFile reports whether a directory has more than empty folders, such as a new volume's lost+found.
+func containsFile(dir string, depth int) bool {
+	entries, _ := os.ReadDir(dir) // the plugin could not read it either
+	return depth > 0 && slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
+		path := filepath.Join(dir, entry.Name())
+		info, err := os.Stat(path)
+		if err != nil {
+			return false
+		}
+		if info.IsDir() {
+			return containsFile(path, depth-1)
+		}
+		return info.Mode().IsRegular()
+	})
 }
 
 func (g *dataGuard) markPath() string { return filepath.Join(g.set.config.Dir, notLiveFile) }
@@ -200,9 +223,9 @@ func (u *unit) serveUntilHeld(ctx context.Context, node backend.Node) error {
 	return err
 }
 
-// checkHeld refuses to try a plugin that may not run.
+// checkHeld refuses to try a plugin that may not run, or to remove it: the site would stay down.
 func (c *Change) checkHeld() error {
-	for _, u := range append(c.reloaded(), c.added...) {
+	for _, u := range append(c.outgoing(), c.added...) {
 		if err := u.awaitedData(); err != nil && !c.terms.Force {
 			return fmt.Errorf("service %s: %w", u.Name, err)
 		}

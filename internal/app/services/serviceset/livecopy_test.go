@@ -36,6 +36,8 @@ func (s *guardedSite) do(step string) {
 		s.set.guard.Follow(fence.LiveCopy{Place: place})
 	case step == "start":
 		s.start()
+	case step == "mount":
+		testkit.Check(s.t, os.MkdirAll(filepath.Join(plugindata.Of(s.dir, "a").Data(), "lost+found"), 0o700))
 	case step == "unmanage":
 		for _, u := range s.set.units {
 			u.UnmanagedData = true
@@ -59,6 +61,8 @@ func TestWhoLacksTheLostData(t *testing.T) {
 		"plugins without data":        {[]string{"start"}, none, false, false},
 		"unmanaged, without a count":  {[]string{"start", "unmanage"}, nil, false, false},
 		"copied before the start":     {[]string{"a", "start"}, one, false, true},
+		"new volume":                  {[]string{"mount", "start"}, one, true, true},
+		"copied to a new volume":      {[]string{"mount", "a", "start"}, one, false, true},
 		"one of two copied":           {[]string{"a", "start"}, two, true, true},
 		"rebooted during the copy":    {[]string{"start", "lost", "a", "start"}, one, true, true},
 		"rebooted unlisted standby":   {[]string{"start", "a", "unlisted", "start"}, one, true, true},
@@ -94,4 +98,16 @@ func TestOnlyAFormerLiveCopySavesAtALoss(t *testing.T) {
 			t.Errorf("%s: %+v with the cause %v, want a stop in progress that saves: %v", first, report, cause, saves)
 		}
 	}
+}
+
+func TestHeldPluginIsNotRemoved(t *testing.T) {
+	s := &guardedSite{t: t, dir: t.TempDir()}
+	s.start()
+	removal := &Change{set: s.set, prev: s.set.units}
+	s.do("lost")
+	if err := removal.checkHeld(); !errors.Is(err, fence.ErrDataAwaited) {
+		t.Errorf("removal while the data is awaited: %v, want ErrDataAwaited", err)
+	}
+	s.do("chosen")
+	testkit.Check(t, removal.checkHeld())
 }
