@@ -242,7 +242,7 @@ func TestURLEndsNoConfinement(t *testing.T) {
 	}{
 		{"/home", "/home", true},
 		{"/home/latest-news", "/home", true},
-		{"/home/latest-news/index.html", "/home", true},
+		{"/home/index.html", "/home", true},
 		{"/media/avatars", "/media", true},
 		{"/var/posts.db", "/var", false},
 		{"/etc/passwd", "/etc", false}, // it exists, so the program may have saved it
@@ -256,6 +256,13 @@ func TestURLEndsNoConfinement(t *testing.T) {
 		if warning := v.Conflict(c.isURL); !strings.Contains(warning, c.name) {
 			t.Errorf("%s: Conflict = %q, want the path in it", c.name, warning)
 		}
+	}
+
+	// This may be either. With its directory the program stays confined, and can save.
+	v := new(View)
+	v.noteFrozen("/home/our-guestbook/entries", "/home")
+	if v.LosesWrites(nil) || len(v.missingDirs) != 1 {
+		t.Errorf("a deeper path has the conflict %q and the new directories %q, want only a directory", v.Conflict(true), v.missingDirs)
 	}
 }
 

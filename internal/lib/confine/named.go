@@ -86,10 +86,10 @@ func (v *View) showNamed(named []string) {
 func (v *View) noteFrozen(name, dir string) {
 	missing := firstMissingDir(name)
 	switch {
-	case isLikelyURL(name, dir):
-		v.likelyURLs = append(v.likelyURLs, name)
 	case missing != "" && !belongsToNode(dir):
 		v.missingDirs = append(v.missingDirs, missing)
+	case isLikelyURL(name, dir):
+		v.likelyURLs = append(v.likelyURLs, name)
 	default:
 		v.unsavable = append(v.unsavable, name)
 	}
