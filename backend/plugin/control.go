@@ -191,6 +191,9 @@ func (i *instance) Health() error {
 
 // healthError returns the value for InstanceStats.Problem.
 func (i *instance) healthError() string {
+	if i.lacksData.Load() {
+		return errDataReplaced.Error()
+	}
 	if err := i.Health(); err != nil {
 		return i.mentionConfinement(err).Error()
 	}
@@ -200,6 +203,9 @@ func (i *instance) healthError() string {
 // Health returns why the plugin cannot serve new visitors, or nil.
 func (s *Supervisor) Health() error {
 	if i := s.running(); i != nil {
+		if i.lacksData.Load() {
+			return errDataReplaced
+		}
 		err := i.Health()
 		if err != nil && i.awaitsRestart() {
 			return healthcheck.MarkBusy(err)

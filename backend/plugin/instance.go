@@ -54,6 +54,7 @@ type instance struct {
 
 	confinement atomic.Pointer[confinement] // never nil
 	lackedPath  atomic.Pointer[string]      // see watchView
+	lacksData   atomic.Bool                 // see watchView
 	outdated    chan struct{}               // see watchView
 	tempDir     string                      // the process's $TMPDIR, if it needs one
 

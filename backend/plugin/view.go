@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -28,6 +29,8 @@ import (
 var (
 	// errOutdatedView is no failure of the plugin.
 	errOutdatedView = errors.New("plugin needs a new view of the file system")
+	// errDataReplaced causes no restart, since the operator may still be copying.
+	errDataReplaced = errors.New("the data directory was replaced while the plugin ran, so it cannot use it: restart Onelease once the data is complete")
 	// errConfined is added to the failure of a confined plugin that was denied a file.
 	errConfined = errors.New("the plugin is confined: if it lacks a file, put that file's absolute path in its settings")
 )
@@ -167,7 +170,9 @@ var resolverFiles = []string{"/etc/resolv.conf", "/etc/hosts"}
 // watchView closes i.outdated once the instance should be restarted for a new view. It lists no directory.
 func (i *instance) watchView(ctx context.Context) {
 	c := i.confinement.Load()
+	data := i.s.resolvedData()
 	for c.view != nil && retry.Sleep(ctx, i.s.timing.view) {
+		i.lacksData.Store(c.view.Lacks(data) != "")
 		i.lackedPath.Store(new(c.view.Lacks(c.named)))
 		if reason := i.reasonForNewView(c.view); reason != "" {
 			i.log.Info("restarting plugin for a new view of the file system", "reason", reason)
@@ -175,6 +180,21 @@ func (i *instance) watchView(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// resolvedData returns the absolute path of the state directory without links, if there is one.
+func (s *Supervisor) resolvedData() []string {
+	if s.cfg.Dir == "" {
+		return nil
+	}
+	path, err := filepath.Abs(plugindata.Dir(s.cfg.Dir).Data())
+	if err == nil {
+		path, err = filepath.EvalSymlinks(path)
+	}
+	if err != nil {
+		return nil
+	}
+	return []string{path}
 }
 
 // reasonForNewView returns "" unless the view has a new secret, or the plugin seems to lack a file. A restart ends

@@ -152,6 +152,28 @@ func TestReplacedFileIsReported(t *testing.T) {
 	}
 }
 
+func TestReplacedDataDirectoryIsReported(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	c, _ := besideKey(t, "serial")
+	c.Name, c.Dir = "site", t.TempDir()
+	r := start(t, c, watchOften)
+	r.node.await(t, webPort).Close()
+	pid := r.untilRunning()
+
+	data := filepath.Join(c.Dir, "data")
+	testkit.Check(t, os.Rename(data, data+".unused"))
+	notes := testkit.WriteFile(t, filepath.Join(data, "notes"), "restored ", 0o600)
+	testkit.Until(t, "the directory is reported", func() bool { return r.sup.Health() == errDataReplaced || !confine.Supported() })
+	if r.pid() != pid {
+		t.Error("the plugin was restarted while the data may have been incomplete")
+	}
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	if got, err := r.get("/file?"+notes), r.sup.Health(); got != "restored ok" || err != nil {
+		t.Errorf("a new process reads %q and has the health %v, want the restored file and nil", got, err)
+	}
+}
+
 func TestOnlyDeniedFilesMentionTheConfinement(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
