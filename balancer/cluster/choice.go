@@ -144,7 +144,7 @@ func (o *owners) describeChoiceLocked(s *controlpb.Status, last ownership) {
 	case e.AwaitsData():
 		s.Unreachable = fmt.Sprintf("waiting for the data that %s had: copy it to the directory that a machine's status names, and run \"onelease cluster choose\" for that machine", c.Chosen)
 	case c.Lost:
-		s.Unreachable = fmt.Sprintf("%s had the live copy, and has left the cluster: add a machine of that name, or run \"onelease cluster choose\"", c.Chosen)
+		s.Unreachable = fmt.Sprintf("%s had the live copy, and has left the cluster: put any data that it had on a machine, and run \"onelease cluster choose\" for that one", c.Chosen)
 	case permitted && !c.Awaited:
 	case e.Best() == nil:
 		s.Unreachable = fmt.Sprintf("one-at-a-time lists %s, but none of them is connected, upgraded and in service", cmp.Or(strings.Join(c.Machines, ", "), c.Chosen))

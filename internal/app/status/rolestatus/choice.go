@@ -67,7 +67,7 @@ func listProblems(s *controlpb.Status) (problems []string) {
 	case !configured:
 		problems = append(problems, `no connected machine has one-at-a-time, which stays in force: set it again, or end it with "onelease cluster choose --all"`)
 	case s.GetChoice().GetStandIn():
-		problems = append(problems, "one-at-a-time does not list "+s.GetChoice().GetChosen()+" yet: put it in place of the lost machine, on all machines")
+		problems = append(problems, s.GetChoice().GetChosen()+" stands in for a lost machine: put it in that one's place in one-at-a-time, on all machines")
 	case len(differing) > 0:
 		problems = append(problems, "one-at-a-time differs on "+strings.Join(differing, ", ")+": give all machines the same list, and remove those that are gone")
 	}
