@@ -278,7 +278,7 @@ func (c *journalCluster) loseMajority() {
 	c.join("east", c.west) // which is listed, but must not get the live copy, now or later
 	c.bringBack(c.west, "west")
 
-	awaitStatus(c.T, c.west.dir, "up is ready", "one-at-a-time does not list west yet")
+	awaitStatus(c.T, c.west.dir, "up is ready", "west stands in for a lost machine")
 	c.restart(c.west)
 	c.expectServed()
 	c.applyList(c.west, "west")
