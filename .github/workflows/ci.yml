@@ -19,7 +19,7 @@ jobs:
       image: golang:1.26-bookworm # .ci/install needs Debian
       options: --privileged --init # the tests create namespaces and mounts
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the tests compare with earlier releases
           persist-credentials: false
@@ -30,7 +30,7 @@ jobs:
     runs-on: ubuntu-latest
     container: golang:1.26-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: go install golang.org/x/vuln/cmd/govulncheck@latest
