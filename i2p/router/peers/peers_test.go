@@ -282,7 +282,7 @@ func BenchmarkChoose(b *testing.B) {
 }
 
 func TestOutdatedPeersAreNoHopsOnThePublicNetwork(t *testing.T) {
-	for version, want := range map[string]bool{"0.9.57": false, "0.9.58": true} {
+	for version, want := range map[string]bool{"0.9.61": false, "0.9.62": true} {
 		w := newWorld(t, 3, i2p.Mapping{"router.version": version})
 		w.config.Strict = true
 		if _, err := w.Choose(Request{Length: 1}); (err == nil) != want {

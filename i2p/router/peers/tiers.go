@@ -37,7 +37,7 @@ type peer struct {
 	// slow peers claim little bandwidth or moderate congestion. Like i2pd, we keep them out of the
 	// tunnels of Destinations.
 	slow bool
-	// outdated peers are older than 0.9.58, and i2pd 2.59 no longer connects to them.
+	// outdated peers are older than 0.9.62, through which the specification builds no tunnels.
 	outdated bool
 }
 
@@ -51,7 +51,7 @@ func newPeer(ri *i2p.RouterInfo, ssu2 bool) *peer {
 	caps := ri.Options["caps"]
 	return &peer{
 		Addresses: traits.Of(ri), info: ri, hash: ri.Hash(), bandwidth: strings.LastIndexAny(bandwidthClasses, caps),
-		slow: !strings.ContainsAny(caps, "OPX") || strings.Contains(caps, "D"), outdated: !traits.VersionAtLeast(ri, 0, 9, 58),
+		slow: !strings.ContainsAny(caps, "OPX") || strings.Contains(caps, "D"), outdated: !traits.VersionAtLeast(ri, 0, 9, 62),
 	}
 }
 
