@@ -44,7 +44,7 @@ var examples = map[string]example{
 	"examples/hello/main.go": {keys: generatedKeys, then: []string{samBridge, samVisit}, Plan: Plan{Notes: []Note{samGetsPage}}},
 	"examples/visit/main.go": {keys: generatedKeys},
 	"examples/echo/main.go": {
-		keys: generatedKeys, then: []string{samBridge, samVisit + " sam"},
+		keys: "echo-site/destination.dat", then: []string{samBridge, samVisit + " sam"},
 		Plan: Plan{Notes: []Note{{Of: "samvisit", Again: true, Prints: "SAM"}}},
 	},
 	"examples/plugin-counter/main.go": {
