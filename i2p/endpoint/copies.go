@@ -17,19 +17,43 @@ import (
 const (
 	// earliestRenewal is above the 90 s by which a renewed lease, which keeps working, can be withdrawn early.
 	earliestRenewal = 100 * time.Second
+	// javaOveruse is how long after its end Java I2P may still use a lease.
+	javaOveruse = time.Minute
 	// pathLifetime is how long i2pd keeps choosing the lease that it used last.
 	pathLifetime = 2 * time.Minute
 )
 
-// A cause is the reason for a round of notices.
+// A cause is the reason for a round of notices. The more serious ones are greater.
 type cause int
 
 const (
 	// leasesWithdrawn means that single tunnels have failed, or were renewed early. It happens all the time.
 	leasesWithdrawn cause = iota
-	// routesChanged means that a router is lost or leaving, or that another process has served the peers.
+	// routesChanged means that a router is leaving, or that another process has served the peers, and
+	// that all leases were kept.
 	routesChanged
+	// routerLost means that a router's leases are dead, or soon will be.
+	routerLost
 )
+
+// margin returns how long before its end a lease must be gone to count as dead.
+func (c cause) margin() time.Duration {
+	switch c {
+	case leasesWithdrawn:
+		return earliestRenewal
+	case routesChanged:
+		return earlyWithdrawalMargin
+	}
+	return -javaOveruse
+}
+
+// routeChangeCause returns the cause of the notices about a router that is leaving, or about a new process.
+func (e *Endpoint) routeChangeCause() cause {
+	if e.leaseRecord.hasWithdrawn(e.listed(), time.Now()) {
+		return routerLost
+	}
+	return routesChanged
+}
 
 // needsNotice reports whether an idle peer would wait because of its copy of our LeaseSet.
 func (p *Peer) needsNotice(c cause, affected func(route) bool, listed []i2p.Lease, now time.Time) bool {
@@ -38,20 +62,21 @@ func (p *Peer) needsNotice(c cause, affected func(route) bool, listed []i2p.Leas
 	if p.ourLeases == nil { // its copy is unknown
 		return true
 	}
-	held, margin := *p.ourLeases, earliestRenewal
-	if c == routesChanged {
-		margin = earlyWithdrawalMargin
-	}
-	isDead := func(l i2p.Lease) bool { return l.End.Sub(now) > margin && !slices.ContainsFunc(listed, l.SameTunnel) }
+	held, isDead := *p.ourLeases, withdrawnFrom(listed, now.Add(c.margin()))
 
 	switch {
 	case !slices.ContainsFunc(held, isDead):
 		return false
-	case c == routesChanged, p.inheritedLeases:
+	case c != leasesWithdrawn, p.inheritedLeases:
 		return true
 	}
 	isCurrentPath := func(r route) bool { return now.Sub(r.usedAt) < pathLifetime && affected(r) }
 	return slices.ContainsFunc(p.routes, isCurrentPath) || dependsOnDead(held, isDead)
+}
+
+// withdrawnFrom returns a function that reports whether a lease is not listed, although it ends after t.
+func withdrawnFrom(listed []i2p.Lease, t time.Time) func(i2p.Lease) bool {
+	return func(l i2p.Lease) bool { return l.End.After(t) && !slices.ContainsFunc(listed, l.SameTunnel) }
 }
 
 // forgetCopy records that the peer's copy of our LeaseSet is unknown.
@@ -112,13 +137,20 @@ func (r *leaseRecord) load(record []byte, now time.Time) *[]i2p.Lease {
 	return &leases
 }
 
-// add records the leases of a new LeaseSet.
-func (r *leaseRecord) add(sessions *ratchet.Sessions, listed []i2p.Lease, now time.Time) {
+// hasWithdrawn reports whether the record has an unexpired lease that is not listed.
+func (r *leaseRecord) hasWithdrawn(listed []i2p.Lease, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := slices.Clone(listed)
+	return slices.ContainsFunc(r.leases, withdrawnFrom(listed, now))
+}
+
+// add records the leases of a new LeaseSet. It forgets the earlier ones that end within the margin.
+func (r *leaseRecord) add(sessions *ratchet.Sessions, listed []i2p.Lease, margin time.Duration, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all, isWithdrawn := slices.Clone(listed), withdrawnFrom(listed, now.Add(margin))
 	for _, l := range r.leases {
-		if l.End.Sub(now) > earlyWithdrawalMargin && !slices.ContainsFunc(listed, l.SameTunnel) {
+		if isWithdrawn(l) {
 			all = append(all, l)
 		}
 	}

@@ -66,6 +66,7 @@ type party struct {
 	keys  *i2p.Keys
 	flags uint16
 	store *memoryStore
+	owner uint64 // see ratchet.Config.Owner
 	// lastTunnel is the tunnel of another party that it has last sent to.
 	lastTunnel atomic.Uint32
 
@@ -87,7 +88,7 @@ func (p *party) hash() i2p.Hash { return p.keys.Destination.Hash() }
 
 func (p *party) start() {
 	key := testkit.Must(p.keys.EpochKey(endpoint.KeyEpoch))
-	p.Endpoint = endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{Key: key, Store: p.store}))})
+	p.Endpoint = endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{Key: key, Store: p.store, Owner: p.owner}))})
 	p.net.mu.Lock()
 	defer p.net.mu.Unlock()
 	p.link = p.Connect("a", p)
@@ -98,6 +99,9 @@ func (p *party) restart() {
 	synctest.Wait()
 	p.link.Cancel()
 	p.store = &memoryStore{values: testkit.Must(p.store.Take())}
+	if p.owner != 0 {
+		p.owner++
+	}
 	p.start()
 }
 
@@ -171,6 +175,7 @@ func TestNoticesFollowTheCopy(t *testing.T) {
 		leases  ends
 		restart bool // the process is replaced first
 		lose    bool // a router is lost afterwards
+		leave   bool // a router is leaving afterwards
 		quiet   bool // nobody is notified
 		inUse   bool // the lease that the visitor has used is not listed
 	}
@@ -198,11 +203,26 @@ func TestNoticesFollowTheCopy(t *testing.T) {
 		"leases are renewed early": {
 			ends{1: 400, 2: 400, 3: 400, 4: 400, 5: 400}, []change{{at: 312, leases: ends{4: 400, 5: 400, 6: 910, 7: 910, 8: 910}}}, false,
 		},
-		"a router is lost with a lease of the copy": {spread, []change{{at: 150, leases: without(spread, 2), lose: true}}, true},
-		"a router is lost without one":              {spread, []change{{at: 100, leases: without(spread)}, {at: 150, leases: spread, lose: true}}, false},
-		"a restart keeps the leases":                {spread, []change{{at: 150, leases: without(spread), restart: true}}, false},
-		"a restart loses a lease":                   {spread, []change{{at: 150, leases: without(spread, 2), restart: true}}, true},
-		"a lease dies after a restart":              {spread, []change{{at: 100, leases: spread, restart: true}, {at: 150, leases: without(spread, 5)}}, true},
+		"a router is lost with a lease of the copy":   {spread, []change{{at: 150, leases: without(spread, 2), lose: true}}, true},
+		"a router is lost without one":                {spread, []change{{at: 100, leases: without(spread)}, {at: 150, leases: spread, lose: true}}, false},
+		"a router is lost just before its lease ends": {spread, []change{{at: 263, leases: without(spread, 1), lose: true}}, true},
+		"a router is lost just after its lease ends":  {spread, []change{{at: 290, leases: without(spread, 1), lose: true}}, true},
+		"a router is lost long after its lease ends":  {spread, []change{{at: 345, leases: without(spread, 1), lose: true}}, false},
+		"a router leaves with a lease that ends soon": {spread, []change{{at: 263, leases: without(spread, 1), leave: true}}, true},
+		"a router leaves after a renewal": {
+			spread, []change{{at: 260, leases: without(spread, 1)}, {at: 265, leases: without(spread, 1), leave: true}}, false,
+		},
+		"a restart loses a lease that ends soon": {spread, []change{{at: 263, leases: without(spread, 1), restart: true}}, true},
+		"a restart follows a renewal": {
+			spread, []change{{at: 260, leases: without(spread, 1)}, {at: 265, leases: without(spread, 1), restart: true}}, false,
+		},
+		"a restart follows the end of a lease": {spread, []change{{at: 290, leases: without(spread, 1), restart: true}}, false},
+		"a restart interrupts the notices about a lease that ends soon": {
+			spread, []change{{at: 260, leases: without(spread, 1), quiet: true}, {at: 262, leases: without(spread, 1), restart: true}}, true,
+		},
+		"a restart keeps the leases":   {spread, []change{{at: 150, leases: without(spread), restart: true}}, false},
+		"a restart loses a lease":      {spread, []change{{at: 150, leases: without(spread, 2), restart: true}}, true},
+		"a lease dies after a restart": {spread, []change{{at: 100, leases: spread, restart: true}, {at: 150, leases: without(spread, 5)}}, true},
 		"a restart follows a harmless death": {
 			spread, []change{{at: 150, leases: without(spread, 3)}, {at: 200, leases: without(spread, 3), restart: true}}, false,
 		},
@@ -228,7 +248,7 @@ func TestNoticesFollowTheCopy(t *testing.T) {
 						site.restart()
 					}
 					install := site.ReplaceLeaseSet
-					if change.lose || change.quiet {
+					if change.lose || change.leave || change.quiet {
 						install = site.SetLeaseSet
 					}
 					isUsed := func(l i2p.Lease) bool { return change.inUse && l.Tunnel == visitor.lastTunnel.Load() }
@@ -236,12 +256,46 @@ func TestNoticesFollowTheCopy(t *testing.T) {
 					if change.lose {
 						site.Connect("b", site).Close()
 					}
+					if change.leave {
+						site.Connect("b", site).Leave(true)
+					}
 				}
 				time.Sleep(30 * time.Second)
 				if notified := visitor.LeaseSet(site.hash()).Published.After(start); notified != c.notified {
 					n.t.Errorf("visitor was notified = %v, want %v", notified, c.notified)
 				}
 			})
+		})
+	}
+}
+
+// TestNoticeAfterManyTakeovers loses a router after takeovers that kept the leases. The later owners have no
+// message numbers in the idle visitor's session.
+func TestNoticeAfterManyTakeovers(t *testing.T) {
+	for takeovers := range 7 {
+		withLeaseNet(t, func(n *leaseNet) {
+			site, start := n.newParty(0), time.Now()
+			site.owner = 1
+			site.restart()
+			leases := []i2p.Lease{site.lease(1, start.Add(10*time.Minute)), site.lease(2, start.Add(10*time.Minute))}
+			site.list(leases, site.ReplaceLeaseSet)
+			visitor := n.newVisitor(site, 9*time.Minute)
+			for range takeovers {
+				time.Sleep(30 * time.Second)
+				site.restart()
+				site.list(leases, site.ReplaceLeaseSet)
+			}
+			time.Sleep(30 * time.Second)
+			if visitor.LeaseSet(site.hash()).Published.After(start) {
+				n.t.Errorf("%d takeovers have notified the visitor, want no notice", takeovers)
+			}
+
+			site.restart()
+			site.list(leases[:1], site.ReplaceLeaseSet)
+			time.Sleep(30 * time.Second)
+			if got := len(visitor.LeaseSet(site.hash()).Leases); got != 1 {
+				n.t.Errorf("after %d takeovers and a loss the visitor has %d leases, want 1", takeovers, got)
+			}
 		})
 	}
 }

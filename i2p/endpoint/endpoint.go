@@ -238,7 +238,10 @@ func (nopUser) Moved(i2p.Hash, time.Time) {}
 
 // SetLeaseSet sets the Destination's newest LeaseSet, as returned by LeaseSet2.Sign. It is bundled
 // with the next message to each peer.
-func (e *Endpoint) SetLeaseSet(signed []byte) error {
+func (e *Endpoint) SetLeaseSet(signed []byte) error { return e.setLeaseSet(signed, 0) }
+
+// setLeaseSet takes a lease for renewed if it is withdrawn within the margin of its end.
+func (e *Endpoint) setLeaseSet(signed []byte, margin time.Duration) error {
 	sessions := e.sessions.Load()
 	if sessions == nil {
 		return ErrNoRouter
@@ -255,21 +258,24 @@ func (e *Endpoint) SetLeaseSet(signed []byte) error {
 	}
 	e.leaseSetExpiry.Store(ls.Expires.Unix())
 	e.listedLeases.Store(&ls.Leases)
-	e.leaseRecord.add(sessions, ls.Leases, time.Now())
+	e.leaseRecord.add(sessions, ls.Leases, margin, time.Now())
 	const noticeOverhead = 100
 	e.noticeCost.Store(int64(capacity.Cost(len(signed) + noticeOverhead)))
 	e.readyOnce.Do(func() { close(e.ready) })
 	if e.announceNext.Swap(false) {
-		e.notifyAll(routesChanged, func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() })
+		e.notifyAll(e.routeChangeCause(), func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() })
 	}
 	return nil
 }
 
 // ReplaceLeaseSet is like SetLeaseSet but also notifies peers if tunnels were withdrawn early.
 func (e *Endpoint) ReplaceLeaseSet(signed []byte) error {
-	oldLeases, announced := e.listedLeases.Load(), e.announceNext.Load()
-	err := e.SetLeaseSet(signed)
-	if err == nil && oldLeases != nil && !announced {
+	if e.announceNext.Load() {
+		return e.SetLeaseSet(signed)
+	}
+	oldLeases := e.listedLeases.Load()
+	err := e.setLeaseSet(signed, earlyWithdrawalMargin)
+	if err == nil && oldLeases != nil {
 		e.leasesChanged(*oldLeases, e.listed())
 	}
 	return err
@@ -320,7 +326,7 @@ type Link struct {
 // SetLeaseSet a LeaseSet without the router's tunnels.
 func (l *Link) Leave(on bool) {
 	if l.leaving.Swap(on) != on && on {
-		l.endpoint.notifyAll(routesChanged, l.carries)
+		l.endpoint.notifyAll(l.endpoint.routeChangeCause(), l.carries)
 	}
 }
 

@@ -25,12 +25,13 @@ const (
 	// may have inbound tunnels well before an outbound one.
 	unsentTimeout = 3 * time.Minute
 	// earlyWithdrawalMargin is how long before its expiry a lease must be withdrawn to count as
-	// failed. Routers stop using a lease about then.
+	// failed. i2pd stops using a lease about then.
 	earlyWithdrawalMargin = 45 * time.Second
 )
 
 // A notice is a message that makes one peer stop using some of our tunnels.
 type notice struct {
+	cause          cause
 	lostAt         time.Time
 	affected       bool // data in flight may be lost
 	idle           bool // the peer has no stream
@@ -49,7 +50,7 @@ type notice struct {
 // caller should first pass SetLeaseSet a LeaseSet without the router's tunnels.
 func (l *Link) Close() {
 	if l.remove() {
-		l.endpoint.notifyAll(routesChanged, l.carries)
+		l.endpoint.notifyAll(routerLost, l.carries)
 	}
 }
 
@@ -75,8 +76,9 @@ func (l *Link) carries(r route) bool { return r.link == l }
 // leasesChanged notifies peers if a lease was withdrawn early.
 func (e *Endpoint) leasesChanged(oldLeases, newLeases []i2p.Lease) {
 	var failed []uint32
+	hasFailed := withdrawnFrom(newLeases, time.Now().Add(earlyWithdrawalMargin))
 	for _, lease := range oldLeases {
-		if time.Until(lease.End) > earlyWithdrawalMargin && !slices.ContainsFunc(newLeases, lease.SameTunnel) {
+		if hasFailed(lease) {
 			failed = append(failed, lease.Tunnel)
 		}
 	}
@@ -90,7 +92,7 @@ func (e *Endpoint) leasesChanged(oldLeases, newLeases []i2p.Lease) {
 func (e *Endpoint) notifyAll(c cause, affected func(route) bool) {
 	now, listed := time.Now(), e.listed()
 	for _, p := range e.allPeers() {
-		n := notice{lostAt: now, affected: p.uses(affected)}
+		n := notice{cause: c, lostAt: now, affected: p.uses(affected)}
 		switch {
 		case e.active(p):
 			n.maxRetransmits, n.priority = activeRetransmits, n.choosePriority(affectedActive, otherActive)
@@ -124,7 +126,7 @@ func (p *Peer) notify(n notice) {
 		p.mu.Unlock()
 		return
 	}
-	err := p.sealLocked(&p.path, n.detour, ratchet.Options{LeaseSet: n.suspect == nil, Idle: n.idle}, p.receivedAt.Before(n.sentAt), now)
+	err := p.sendNoticeLocked(n, now)
 	p.mu.Unlock()
 	e.drops.count(err)
 	if n.affected {
@@ -148,6 +150,18 @@ func (p *Peer) notify(n notice) {
 			e.sendNotices()
 		}
 	})
+}
+
+// sendNoticeLocked transmits a notice once. The loss of a router justifies a handshake even with an idle
+// peer, if this process has no message numbers left in its session.
+func (p *Peer) sendNoticeLocked(n notice, now time.Time) error {
+	options := ratchet.Options{LeaseSet: n.suspect == nil, Idle: n.idle}
+	err := p.sealLocked(&p.path, n.detour, options, p.receivedAt.Before(n.sentAt), now)
+	if n.idle && n.cause == routerLost && errors.Is(err, ratchet.ErrUnanswered) {
+		options.Idle = false
+		return p.sealLocked(&p.path, n.detour, options, false, now)
+	}
+	return err
 }
 
 // isUnsent reports whether err means that no router could send a message.

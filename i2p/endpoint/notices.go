@@ -49,6 +49,7 @@ func (q *noticeQueue) push(p *Peer, n notice) {
 	}
 	if queued {
 		n.affected, n.priority = n.affected || old.affected, min(n.priority, old.priority)
+		n.cause = max(n.cause, old.cause)
 	}
 	if !queued || n.priority < old.priority {
 		q.order[n.priority] = append(q.order[n.priority], p)

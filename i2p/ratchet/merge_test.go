@@ -152,6 +152,41 @@ func TestIdlePeerGetsHandshakeOnlyIfStranded(t *testing.T) {
 	})
 }
 
+// TestSuccessorNotifiesIdlePeer lets a visitor load a large page and two small ones, which are not stored,
+// and then rest. Each successor must continue its session, with message numbers of its own.
+func TestSuccessorNotifiesIdlePeer(t *testing.T) {
+	for _, rest := range []time.Duration{time.Minute, 3 * time.Minute, 9 * time.Minute} {
+		t.Run(rest.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				likeJava := Config{InDoubt: func() bool { return true }} // it starts no handshake after a pause
+				visitor, site := newSide(t, likeJava), newSide(t, Config{Store: NewCopyStore(nil), Owner: 1})
+				time.Sleep(time.Minute)
+				visitor.dial(t, site)
+				tags := map[uint64]bool{}
+				converse(t, visitor, site, 300, tags)
+				for range 2 {
+					time.Sleep(3 * time.Minute)
+					converse(t, visitor, site, 3, tags)
+				}
+				time.Sleep(rest)
+
+				copied := valuesOf(site)
+				for successor := range lastShare - creatorShare {
+					site.takeOver(t, copied)
+					notice, err := site.session.Seal(nil, nil, Options{LeaseSet: true, Idle: true})
+					if err != nil {
+						t.Fatalf("Seal of the notice of successor %d: %v", successor, err)
+					}
+					if !visitor.Expects(notice) { // it expects no tag twice
+						t.Fatalf("the notice of successor %d does not continue the visitor's session", successor)
+					}
+					visitor.open(t, notice)
+				}
+			})
+		})
+	}
+}
+
 // TestSuccessorCompletesRenewal gives the same reply to a process and to its successors.
 func TestSuccessorCompletesRenewal(t *testing.T) {
 	for _, how := range []string{"file", "copy", "merge"} {

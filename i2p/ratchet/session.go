@@ -138,7 +138,8 @@ type Options struct {
 	// starts a new handshake, unless one was started within the last few round trips.
 	Renew bool
 	// Idle means that the peer awaits nothing. The message then starts a handshake only if all leases that
-	// the peer knows are gone. If it needs one otherwise, Seal returns ErrUnanswered.
+	// the peer knows are gone. Otherwise it continues the session, and Seal returns ErrUnanswered if
+	// this process cannot.
 	Idle bool
 	// Padding, if not 0, is the number of bytes of padding in a message of an established session.
 	Padding uint16
@@ -255,11 +256,11 @@ func (x *Session) Seal(b []byte, cloves []Clove, o Options) ([]byte, error) {
 			return x.sealReply(x.nextResponder(now), b, cloves, o, now)
 		}
 		if p == nil {
-			if !x.usable(now) && !x.mayStartHandshake(o) {
-				return nil, ErrUnanswered
-			}
-			if !x.usable(now) || x.renewalDue(now, len(cloves) > 0, o) {
+			if x.startsHandshake(now, len(cloves) > 0, o) {
 				return x.sealNewSession(b, cloves, o, now)
+			}
+			if x.pair == nil || x.pair.exhausted() {
+				return nil, ErrUnanswered
 			}
 			if err := x.requestKeys(); err != nil {
 				return nil, err
@@ -286,10 +287,17 @@ func (x *Session) usable(now time.Time) bool {
 	return now.Sub(p.sentAt) <= sendLifetime || now.Sub(p.receivedAt) < silenceTimeout
 }
 
-// renewalDue reports whether a message should start a handshake although the current pair is usable.
+// startsHandshake reports whether a message should start a handshake. One that may not uses the current pair,
+// however old that seems: a successor does not know when its predecessor last sent a message.
+func (x *Session) startsHandshake(now time.Time, data bool, o Options) bool {
+	isNeeded := !x.usable(now) || x.renewalDue(now, data, o)
+	return isNeeded && x.mayStartHandshake(o)
+}
+
+// renewalDue reports whether a handshake is due although the current pair is usable.
 func (x *Session) renewalDue(now time.Time, data bool, o Options) bool {
 	due := x.stale(now, data, o) && now.Sub(x.handshakeAt) > x.timeout(renewInterval, 2)
-	return due && !x.sessions.inDoubt() && x.mayStartHandshake(o)
+	return due && !x.sessions.inDoubt()
 }
 
 // stale reports whether the peer may have forgotten the pair, or our position in it. Silence alone
