@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/admintest"
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
@@ -311,6 +312,9 @@ func (m *Machine) Status() string {
 	}
 	return strings.Join(lines, "\n")
 }
+
+// Metrics returns the lines of the machine's route /metrics.
+func (m *Machine) Metrics() []string { return admintest.Lines(m.w.t, m.process.Load().Watch()) }
 
 // Report is "onelease report".
 func (m *Machine) Report() (report admin.BugReport) {

@@ -42,6 +42,7 @@ func (s *Site) memberSnapshot(st *state) *admin.Snapshot {
 			}
 		}
 		rolestatus.MeasureLeader(snap, st.Leader)
+		rolestatus.MeasureOwner(snap, st.Leader)
 	}
 	checkRouters(snap, st.Frontends)
 	err := s.member.CheckTunnels()
@@ -63,6 +64,7 @@ func (p *Process) addCluster(snap *admin.Snapshot, now time.Time) *rolestatus.Ov
 	node := p.machine.Node()
 	overview := rolestatus.AddCluster(snap, node.Nodes(), now)
 	overview.MarkSelf(node.Name())
+	admin.MeasureIf(snap, "onelease_balancer_leads", overview.Leader == node.Name())
 	dropConsequences(snap, overview)
 	requireMajority(snap)
 	switch err := node.Store().DiskError(); {

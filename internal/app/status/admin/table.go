@@ -80,7 +80,7 @@ var balancerMetrics = []Metric{
 	gauge("onelease_balancer_issued_term", "Term of the last LeaseSet issued."),
 	gauge("onelease_balancer_key_epoch", "Rotation number of the encryption key."),
 	gauge("onelease_balancer_backend_up", "1 while the backend can serve (leader only).", "backend"),
-	gauge("onelease_balancer_backend_owner", "1 for the owner (leader only).", "backend"),
+	gauge("onelease_balancer_backend_owner", "1 for the owner (leader, and each machine of up --cluster).", "backend"),
 }
 
 // leaderMetrics are reported only by the leader.

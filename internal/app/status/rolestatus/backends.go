@@ -78,6 +78,13 @@ func checkBackends(snap *admin.Snapshot, s *controlpb.Status) {
 func measureBackends(snap *admin.Snapshot, s *controlpb.Status) {
 	for _, b := range backendsOf(s) {
 		admin.MeasureUp(snap, "onelease_balancer_backend_up", b.Works(), b.Paused, b.Name)
-		admin.MeasureIf(snap, "onelease_balancer_backend_owner", b.Owner, b.Name)
+	}
+	MeasureOwner(snap, s)
+}
+
+// MeasureOwner adds the metric that shows which backend is the owner, according to the leader's status.
+func MeasureOwner(snap *admin.Snapshot, s *controlpb.Status) {
+	for _, b := range s.GetBackends() {
+		admin.MeasureIf(snap, "onelease_balancer_backend_owner", b.GetName() == s.GetOwner(), b.GetName())
 	}
 }
