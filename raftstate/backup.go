@@ -292,7 +292,7 @@ func (c *Config) writeRestored(f *files, b *Backup, members raft.Configuration) 
 	now := time.Now()
 	state := b.State.RestoredAlone(now)
 	for id, invite := range b.State.Invites {
-		if invite.SecretDigest == [32]byte{} { // it admits nobody, and records the removal of a node
+		if invite.SecretDigest == [32]byte{} { // it admits nobody: see ledger.InviteKind
 			state.Invites[id] = invite
 		}
 	}

@@ -216,7 +216,7 @@ func (n *Node) joinReply(ctx context.Context, ca *pki.CA, id pki.Identity, csr [
 // or the secret is wrong.
 func (n *Node) checkInvite(ca *pki.CA, r *clusterpb.JoinRequest) (invite ledger.Invite, id pki.Identity, err error) {
 	invite, ok := n.store.State().Invites[r.GetInvite()]
-	if !ok || isMark(invite.ID) {
+	if !ok || invite.Kind() != ledger.KindInvitation {
 		return invite, id, inviteError(ledger.ErrUnknownInvite)
 	}
 	roles := []pki.Role{pki.Role(invite.Role)}

@@ -154,11 +154,12 @@ func (s service) Restore(stream grpc.ClientStreamingServer[clusterpb.Chunk, clus
 	return stream.SendAndClose(&clusterpb.RestoreReply{Generation: generation})
 }
 
-// marks returns the invitation entries that record removed nodes (see markPrefix) and deferred votes. A restore
+// marks returns the invitation entries that record removed nodes and deferred votes. A restore
 // drops them along with all other invitations.
 func (n *Node) marks() (marks []ledger.Invite) {
-	for id, invite := range n.store.State().Invites {
-		if isMark(id) || isDeferral(id) {
+	for _, invite := range n.store.State().Invites {
+		switch invite.Kind() {
+		case ledger.KindRemoval, ledger.KindBan, ledger.KindDeferral:
 			marks = append(marks, invite)
 		}
 	}

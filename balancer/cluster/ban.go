@@ -16,22 +16,18 @@ import (
 // A mark refuses only earlier certificates, but a machine issues its own: when they have expired, for a
 // new router or site, and for each command. A removed machine therefore also gets a ban, which refuses
 // all certificates with its name until that name joins with a token.
-//
-// A ban is stored as a balancer's mark that never expires. It needs no state version, and earlier
-// releases keep it through restores.
-
-const banSuffix = "-machine"
 
 func (n *Node) balancerIdentity(name string) pki.Identity {
 	return pki.Identity{Cluster: n.info.Cluster, Role: pki.Balancer, Name: name}
 }
 
-func (n *Node) banID(machine string) string { return markID(n.balancerIdentity(machine)) + banSuffix }
+func (n *Node) banRecord(machine string) ledger.Invite {
+	return ledger.Ban(n.balancerIdentity(machine).String(), machine)
+}
 
 // ban records the removal of a machine. It takes effect once the machine's balancer is not a member.
 func (n *Node) ban(ctx context.Context, machine string) error {
-	record := ledger.Invite{ID: n.banID(machine), Role: ledger.RoleBalancer, Name: machine, Expires: math.MaxUint32}
-	_, err := n.store.Apply(ctx, ledger.PutInvite(record, time.Now()))
+	_, err := n.store.Apply(ctx, ledger.PutInvite(n.banRecord(machine), time.Now()))
 	if errors.Is(err, ledger.ErrVersion) {
 		return nil // removeBalancer warns of that
 	}
@@ -42,7 +38,7 @@ func (n *Node) ban(ctx context.Context, machine string) error {
 func (n *Node) lacksBan(machine string) bool {
 	invites := n.store.State().Invites
 	_, marked := invites[markID(n.balancerIdentity(machine))]
-	_, banned := invites[n.banID(machine)]
+	_, banned := invites[n.banRecord(machine).ID]
 	return marked && !banned
 }
 
@@ -62,7 +58,7 @@ func (n *Node) banOf(id pki.Identity) string {
 
 	invites := n.store.State().Invites
 	for i, machine := range candidates {
-		ban, banned := invites[n.banID(machine)]
+		ban, banned := invites[n.banRecord(machine).ID]
 		if banned && !slices.ContainsFunc(candidates[:i+1], n.isMember) {
 			return ban.ID
 		}

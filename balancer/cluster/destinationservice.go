@@ -171,10 +171,10 @@ func (s service) RemoveDestination(ctx context.Context, r *clusterpb.RemoveDesti
 // setErasure records whether the machines delete their key files once the Destination is removed.
 func (n *Node) setErasure(ctx context.Context, hash i2p.Hash, erase bool) (err error) {
 	if sealedkeys.IsErased(n.store.State(), hash) { // by an earlier removal
-		_, err = n.store.Apply(ctx, ledger.RemoveInvite(sealedkeys.ErasureID(hash)))
+		_, err = n.store.Apply(ctx, ledger.RemoveInvite(ledger.Erasure(hash, time.Now()).ID))
 	}
 	if err == nil && erase {
-		_, err = n.store.Apply(ctx, ledger.PutInvite(sealedkeys.Erasure(hash, time.Now()), time.Now()))
+		_, err = n.store.Apply(ctx, ledger.PutInvite(ledger.Erasure(hash, time.Now()), time.Now()))
 	}
 	return err
 }

@@ -2,15 +2,12 @@ package cluster
 
 import (
 	"context"
-	"crypto/sha256"
 	"crypto/x509"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -276,24 +273,16 @@ func (d *destination) removeBackend(ctx context.Context, name string, force bool
 }
 
 // Certificates are valid for a year, and no list of them is kept. A removed node therefore gets a
-// mark in the replicated state: an unusable invitation that is kept for a year. Certificates of
+// mark in the replicated state: a ledger.Removal, which is kept for a year. Certificates of
 // that identity issued before the mark are refused. The node may join again with a newer one.
 //
 // A mark does not stop a hostile balancer, which has had the CA's key and the Destination's keys.
 // Only a new cluster with a new Destination does.
 
-const markPrefix = "removed-"
-
 // errRemoved means that a valid certificate is refused because of a mark.
 var errRemoved = revoke.ErrRemoved
 
-func markID(id pki.Identity) string {
-	sum := sha256.Sum256([]byte(id.String()))
-	return markPrefix + hex.EncodeToString(sum[:16])
-}
-
-// isMark reports whether the ID belongs to a mark rather than an invitation.
-func isMark(invite string) bool { return strings.HasPrefix(invite, markPrefix) }
+func markID(id pki.Identity) string { return ledger.Removal(id.String()).ID }
 
 // markTime returns the time of a mark. Earlier certificates are refused.
 func markTime(mark ledger.Invite) time.Time {
@@ -310,9 +299,10 @@ func (n *Node) mark(ctx context.Context, id pki.Identity) error {
 	}
 	// Certificates are dated in whole seconds, so the mark is dated at the next second.
 	until := now.Truncate(time.Second).Add(time.Second + pki.DefaultLife)
-	_, err = n.store.Apply(ctx, ledger.PutInvite(ledger.Invite{
-		ID: markID(id), Role: ledgerRole(id.Role), Name: id.Name, Expires: uint32(until.Unix()), Destination: scopeHash(id),
-	}, now))
+	mark := ledger.Removal(id.String())
+	mark.Role, mark.Name, mark.Destination = ledgerRole(id.Role), id.Name, scopeHash(id)
+	mark.Expires = uint32(until.Unix())
+	_, err = n.store.Apply(ctx, ledger.PutInvite(mark, now))
 	return err
 }
 
@@ -366,11 +356,12 @@ func (n *Node) isMarked(id pki.Identity, cert *x509.Certificate) bool {
 func (n *Node) revocations(only *destination) *controlpb.Revocations {
 	all, invites := &controlpb.Revocations{}, n.store.State().Invites
 	for _, id := range slices.Sorted(maps.Keys(invites)) {
-		if strings.HasSuffix(id, banSuffix) {
-			all.Nodes = append(all.Nodes, n.bannedBackends(invites[id].Name, only)...)
-			continue
-		}
-		if mark := invites[id]; isMark(id) && (only == nil || mark.Role != ledger.RoleBackend || scopeOf(mark) == only.scope()) {
+		mark := invites[id]
+		isInScope := only == nil || mark.Role != ledger.RoleBackend || scopeOf(mark) == only.scope()
+		switch {
+		case mark.Kind() == ledger.KindBan:
+			all.Nodes = append(all.Nodes, n.bannedBackends(mark.Name, only)...)
+		case mark.Kind() == ledger.KindRemoval && isInScope:
 			mark.Name = pki.Identity{Name: mark.Name, Destination: scopeOf(mark)}.FullName()
 			if id == markID(pki.Identity{Cluster: n.info.Cluster, Role: pki.Guest, Name: mark.Name}) {
 				mark.Role = string(pki.Guest)

@@ -2,12 +2,9 @@ package cluster
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -235,25 +232,13 @@ func (n *Node) voterNames() (names []string) {
 
 func (n *Node) isVoter(name string) bool { return slices.Contains(n.voterNames(), name) }
 
-// A deferral is stored as an invitation that admits nobody, as a mark is. It needs no state version.
-
-const deferralPrefix = "deferred-"
-
-func deferralID(name string) string {
-	sum := sha256.Sum256([]byte(name))
-	return deferralPrefix + hex.EncodeToString(sum[:16])
-}
-
-func isDeferral(invite string) bool { return strings.HasPrefix(invite, deferralPrefix) }
-
 func isDeferred(state *ledger.State, name string) bool {
-	_, deferred := state.Invites[deferralID(name)]
+	_, deferred := state.Invites[ledger.Deferral(name).ID]
 	return deferred
 }
 
 func (n *Node) recordDeferral(ctx context.Context, name string) error {
-	record := ledger.Invite{ID: deferralID(name), Role: ledger.RoleBalancer, Name: name, Expires: math.MaxUint32}
-	_, err := n.store.Apply(ctx, ledger.PutInvite(record, time.Now()))
+	_, err := n.store.Apply(ctx, ledger.PutInvite(ledger.Deferral(name), time.Now()))
 	if errors.Is(err, ledger.ErrVersion) {
 		return nil // a balancer of the first release remains, and all keep their votes
 	}
@@ -264,7 +249,7 @@ func (n *Node) removeDeferral(ctx context.Context, name string) error {
 	if !isDeferred(n.store.State(), name) {
 		return nil
 	}
-	_, err := n.store.Apply(ctx, ledger.RemoveInvite(deferralID(name)))
+	_, err := n.store.Apply(ctx, ledger.RemoveInvite(ledger.Deferral(name).ID))
 	return err
 }
 
@@ -276,7 +261,7 @@ func (n *Node) pruneDeferrals(ctx context.Context) error {
 	}
 	for invite := range maps.Values(n.store.State().Invites) {
 		waits := func(m raftstate.Member) bool { return m.ID == invite.Name && !m.Voter }
-		if !isDeferral(invite.ID) || slices.ContainsFunc(members, waits) {
+		if invite.Kind() != ledger.KindDeferral || slices.ContainsFunc(members, waits) {
 			continue
 		}
 		if err := n.removeDeferral(ctx, invite.Name); err != nil {

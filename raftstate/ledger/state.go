@@ -180,7 +180,7 @@ type Delegation struct {
 	Expires uint32
 }
 
-// An Invite lets one node join.
+// An Invite lets one node join, unless its Kind is that of a record which admits nobody.
 type Invite struct {
 	// ID is 1 to 64 characters of a-z 0-9 . - _
 	ID string
