@@ -248,6 +248,16 @@ func (i *instance) status() string {
 	return i.process.status()
 }
 
+// exitCode returns the exit code of the process, or -1 if it has not started, still runs, or was killed by a signal.
+func (i *instance) exitCode() int {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.process == nil {
+		return -1
+	}
+	return i.process.exitCode()
+}
+
 // exit returns the Exit for Stats. The process must have exited.
 func (i *instance) exit() Exit {
 	reason := i.status()

@@ -150,7 +150,7 @@ func (i *instance) startError(err error) error {
 		return fmt.Errorf("%s: %s: build it with a compatible version of Onelease: %w", path, shorten(err.Error(), 200), ErrVersion)
 	}
 	i.awaitExitBriefly()
-	if strings.HasPrefix(i.status(), "exit status") && i.status() != "exit status 0" { // it may well be a plugin
+	if i.exitCode() > 0 { // it may well be a plugin
 		return userfile.Mark(i.exitedEarly(), ErrNotPlugin)
 	}
 	if last := i.logs.last(); len(last) > 0 {

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // maxHandshake bounds the first line of a plugin, in bytes.
@@ -172,6 +174,14 @@ func (p *process) quit() {
 }
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
+
+// exitCode returns the exit code, or -1 if the process still runs, or was killed by a signal.
+func (p *process) exitCode() int {
+	if !syncutil.IsClosed(p.exited) {
+		return -1
+	}
+	return p.cmd.ProcessState.ExitCode()
+}
 
 // status describes how the process exited, or returns "still running".
 func (p *process) status() string {

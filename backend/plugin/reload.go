@@ -184,4 +184,5 @@ func (s *Supervisor) keep(reason error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rolledBack = reason.Error()
+	s.refusals++
 }

@@ -34,6 +34,8 @@ type Stats struct {
 	// RolledBack is why the version of the last Reload is not in use, or empty if it is. The Config
 	// may then still name a version that does not work.
 	RolledBack string
+	// Refusals counts the reloads that have set RolledBack.
+	Refusals uint64
 	// Ports counts open ports, and Waiting the streams that no process has accepted yet.
 	Ports, Waiting int
 	// Unaccepted counts streams that were reset because no plugin accepted them in time.

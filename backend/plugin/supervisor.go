@@ -73,6 +73,7 @@ type Supervisor struct {
 	restarts   uint64
 	reloaded   uint64
 	rolledBack string
+	refusals   uint64
 	nextStart  time.Time
 	lastExit   Exit
 }
@@ -198,7 +199,7 @@ func (s *Supervisor) Stats() Stats {
 	defer s.mu.Unlock()
 	stats := Stats{
 		Name: s.cfg.Name, Restarts: s.restarts, Reloads: s.reloaded, NextStart: s.nextStart,
-		LastExit: s.lastExit, RolledBack: s.rolledBack, Traffic: s.past, LogSuppressed: s.logLimit.totalSuppressed(),
+		LastExit: s.lastExit, RolledBack: s.rolledBack, Refusals: s.refusals, Traffic: s.past, LogSuppressed: s.logLimit.totalSuppressed(),
 	}
 	for _, i := range slices.Backward(s.instances) {
 		traffic := i.traffic.snapshot()

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
-// This file has what the machine at which a command runs does for it.
+// This file plans a deployment, on the machine where the command runs.
 
 var errUnknownOutcome = errors.New("the machines finish or revert the deployment by themselves: onelease status shows the result")
 
@@ -83,6 +83,7 @@ type Plan struct {
 	// Losses are those of no single machine.
 	Losses []safeguard.Loss `json:"losses"`
 
+	bystanders int  // the number of machines that take no part
 	isCanceled bool // a revert is the wanted outcome
 	isReturn   bool // see PlanReturn
 }
@@ -157,6 +158,8 @@ func (p *Plan) chooseMachines(reports []Report) error {
 		}
 	}
 
+	p.bystanders = len(reports) - len(p.Trial.Machines)
+
 	switch {
 	case len(p.Trial.Machines) == 0:
 		return errors.New("no running machine follows revisions: add follow-revisions = true to the top of each machine's file, and restart it")
@@ -191,7 +194,7 @@ func (a *Agent) checkEverywhere(ctx context.Context, p *Plan, r Record) error {
 	}
 
 	for _, reason := range p.Effects[0].Omitted {
-		if !slices.ContainsFunc(p.Effects, func(e Effects) bool { return !slices.Contains(e.Omitted, reason) }) && !p.hasBystanders() {
+		if p.isOmittedEverywhere(reason) && p.bystanders == 0 {
 			return fmt.Errorf("no machine would serve a site: %s", reason)
 		}
 	}
@@ -233,8 +236,15 @@ func (p *Plan) checkGains(reports []Report) {
 	}
 }
 
-// hasBystanders reports whether chooseMachines has left out a machine.
-func (p *Plan) hasBystanders() bool { return len(p.Notes) > 0 }
+// isOmittedEverywhere reports whether each machine that takes part omits a site for that reason.
+func (p *Plan) isOmittedEverywhere(reason string) bool {
+	for _, e := range p.Effects {
+		if !slices.Contains(e.Omitted, reason) {
+			return false
+		}
+	}
+	return true
+}
 
 // start passes a planned trial to the leader.
 func (a *Agent) start(ctx context.Context, t Trial) (struct{}, error) {

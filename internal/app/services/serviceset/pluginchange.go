@@ -42,7 +42,7 @@ func (r *pluginChange) launch() {
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancelCause(context.Background())
 	r.hadProcess, r.wasRolledBack = r.unit.hasProcess(), r.unit.rolledBack() != ""
-	r.unit.obsoleteRefusal.Store(nil)
+	r.unit.obsoleteRefusal.Store(0)
 	r.unit.change.Store(r)
 	r.unit.setSettings(&r.to)
 	go func() {
@@ -101,7 +101,7 @@ func (r *pluginChange) refuse(reason error) error {
 	<-r.done
 	r.unit.setSettings(&r.from)
 	if r.unit.isAsConfigured() && !r.wasRolledBack {
-		r.unit.obsoleteRefusal.Store(new(r.unit.plugin.Stats().RolledBack))
+		r.unit.obsoleteRefusal.Store(r.unit.plugin.Stats().Refusals)
 	}
 	if r.hadProcess && r.err != nil && !r.unit.hasProcess() {
 		return userfile.Mark(fmt.Errorf("service %s: %w", r.unit.Name, r.err), ErrDown)
@@ -126,9 +126,9 @@ func (u *unit) rolledBack() string {
 	if u.plugin == nil {
 		return ""
 	}
-	reason := u.plugin.Stats().RolledBack
-	if obsolete := u.obsoleteRefusal.Load(); obsolete != nil && *obsolete == reason {
+	stats := u.plugin.Stats()
+	if stats.Refusals == u.obsoleteRefusal.Load() {
 		return ""
 	}
-	return reason
+	return stats.RolledBack
 }

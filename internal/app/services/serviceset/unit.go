@@ -39,7 +39,7 @@ type unit struct {
 	inheritsPorts   bool // a service that leaves has a working home page
 	isPreview       bool // see Change.startPreviews
 	change          atomic.Pointer[pluginChange]
-	obsoleteRefusal atomic.Pointer[string] // see rolledBack
+	obsoleteRefusal atomic.Uint64 // its number in plugin.Stats.Refusals, or 0; see rolledBack
 
 	placeholder    bool                  // see Set.newPlaceholder
 	startErr       atomic.Pointer[error] // set while a start is to be retried
