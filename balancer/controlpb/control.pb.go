@@ -3681,6 +3681,7 @@ type RouterReport struct {
 	AllowDirect   bool                   `protobuf:"varint,12,opt,name=allow_direct,json=allowDirect,proto3" json:"allow_direct,omitempty"` // the operator has confirmed that it may serve without an edge beside routers with one
 	Supplies      bool                   `protobuf:"varint,13,opt,name=supplies,proto3" json:"supplies,omitempty"`                          // RouterOrders.supply is in effect
 	Supplied      []*SuppliedTunnel      `protobuf:"bytes,14,rep,name=supplied,proto3" json:"supplied,omitempty"`
+	Stopping      bool                   `protobuf:"varint,15,opt,name=stopping,proto3" json:"stopping,omitempty"` // the frontend's machine has begun a graceful stop
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3811,6 +3812,13 @@ func (x *RouterReport) GetSupplied() []*SuppliedTunnel {
 		return x.Supplied
 	}
 	return nil
+}
+
+func (x *RouterReport) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
+	}
+	return false
 }
 
 type TunnelSpec struct {
@@ -4654,8 +4662,9 @@ type OwnerReport_Route struct {
 	State         ConnState              `protobuf:"varint,3,opt,name=state,proto3,enum=onelease.control.v1.ConnState" json:"state,omitempty"`
 	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	Suspected     bool                   `protobuf:"varint,5,opt,name=suspected,proto3" json:"suspected,omitempty"`
-	Drained       bool                   `protobuf:"varint,6,opt,name=drained,proto3" json:"drained,omitempty"`   // for as long as this backend is the owner
-	Unlisted      bool                   `protobuf:"varint,7,opt,name=unlisted,proto3" json:"unlisted,omitempty"` // the drain is fast
+	Drained       bool                   `protobuf:"varint,6,opt,name=drained,proto3" json:"drained,omitempty"`                      // for as long as this backend is the owner
+	Unlisted      bool                   `protobuf:"varint,7,opt,name=unlisted,proto3" json:"unlisted,omitempty"`                    // the drain is fast
+	AwaitedMs     int64                  `protobuf:"varint,8,opt,name=awaited_ms,json=awaitedMs,proto3" json:"awaited_ms,omitempty"` // what remains of the last order of that name, for the next leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4739,11 +4748,19 @@ func (x *OwnerReport_Route) GetUnlisted() bool {
 	return false
 }
 
+func (x *OwnerReport_Route) GetAwaitedMs() int64 {
+	if x != nil {
+		return x.AwaitedMs
+	}
+	return 0
+}
+
 type OwnerOrders_Route struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Leaving       bool                   `protobuf:"varint,3,opt,name=leaving,proto3" json:"leaving,omitempty"` // replies should take other routers
+	Leaving       bool                   `protobuf:"varint,3,opt,name=leaving,proto3" json:"leaving,omitempty"`                      // replies should take other routers
+	AwaitedMs     int64                  `protobuf:"varint,4,opt,name=awaited_ms,json=awaitedMs,proto3" json:"awaited_ms,omitempty"` // if positive, the router may be restarting, and keeps its leases for that long
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4797,6 +4814,13 @@ func (x *OwnerOrders_Route) GetLeaving() bool {
 		return x.Leaving
 	}
 	return false
+}
+
+func (x *OwnerOrders_Route) GetAwaitedMs() int64 {
+	if x != nil {
+		return x.AwaitedMs
+	}
+	return 0
 }
 
 var File_balancer_controlpb_control_proto protoreflect.FileDescriptor
@@ -5114,7 +5138,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bgateways\x18\x03 \x03(\fR\bgateways\"X\n" +
 	"\x0eSuppliedTunnel\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x120\n" +
-	"\x05lease\x18\x02 \x01(\v2\x1a.onelease.control.v1.LeaseR\x05lease\"\xe4\x03\n" +
+	"\x05lease\x18\x02 \x01(\v2\x1a.onelease.control.v1.LeaseR\x05lease\"\x80\x04\n" +
 	"\fRouterReport\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.onelease.control.v1.ConnStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
@@ -5130,7 +5154,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x04edge\x18\v \x01(\bR\x04edge\x12!\n" +
 	"\fallow_direct\x18\f \x01(\bR\vallowDirect\x12\x1a\n" +
 	"\bsupplies\x18\r \x01(\bR\bsupplies\x12?\n" +
-	"\bsupplied\x18\x0e \x03(\v2#.onelease.control.v1.SuppliedTunnelR\bsupplied\"\xe6\x01\n" +
+	"\bsupplied\x18\x0e \x03(\v2#.onelease.control.v1.SuppliedTunnelR\bsupplied\x12\x1a\n" +
+	"\bstopping\x18\x0f \x01(\bR\bstopping\"\xe6\x01\n" +
 	"\n" +
 	"TunnelSpec\x12>\n" +
 	"\ainbound\x18\x01 \x01(\v2$.onelease.control.v1.TunnelSpec.SideR\ainbound\x12@\n" +
@@ -5177,12 +5202,12 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bdetached\x18\x01 \x01(\bR\bdetached\x128\n" +
 	"\x06orders\x18\x02 \x01(\v2 .onelease.control.v1.OwnerOrdersR\x06orders\x125\n" +
 	"\x06router\x18\x03 \x01(\v2\x1d.onelease.control.v1.ToRouterR\x06router\x126\n" +
-	"\arenewed\x18\x04 \x01(\v2\x1c.onelease.control.v1.RenewedR\arenewed\"\x81\x03\n" +
+	"\arenewed\x18\x04 \x01(\v2\x1c.onelease.control.v1.RenewedR\arenewed\"\xa0\x03\n" +
 	"\vOwnerReport\x12>\n" +
 	"\x06routes\x18\x01 \x03(\v2&.onelease.control.v1.OwnerReport.RouteR\x06routes\x12\x1b\n" +
 	"\tkey_types\x18\x02 \x03(\rR\bkeyTypes\x12\x18\n" +
 	"\apublish\x18\x03 \x01(\bR\apublish\x12#\n" +
-	"\rwas_reachable\x18\x04 \x01(\bR\fwasReachable\x1a\xd5\x01\n" +
+	"\rwas_reachable\x18\x04 \x01(\bR\fwasReachable\x1a\xf4\x01\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x124\n" +
@@ -5190,14 +5215,18 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05error\x18\x04 \x01(\tR\x05error\x12\x1c\n" +
 	"\tsuspected\x18\x05 \x01(\bR\tsuspected\x12\x18\n" +
 	"\adrained\x18\x06 \x01(\bR\adrained\x12\x1a\n" +
-	"\bunlisted\x18\a \x01(\bR\bunlisted\"\xbb\x01\n" +
+	"\bunlisted\x18\a \x01(\bR\bunlisted\x12\x1d\n" +
+	"\n" +
+	"awaited_ms\x18\b \x01(\x03R\tawaitedMs\"\xda\x01\n" +
 	"\vOwnerOrders\x12>\n" +
 	"\x06routes\x18\x01 \x03(\v2&.onelease.control.v1.OwnerOrders.RouteR\x06routes\x12\x1b\n" +
-	"\tlease_set\x18\x02 \x01(\fR\bleaseSet\x1aO\n" +
+	"\tlease_set\x18\x02 \x01(\fR\bleaseSet\x1an\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
-	"\aleaving\x18\x03 \x01(\bR\aleaving\"/\n" +
+	"\aleaving\x18\x03 \x01(\bR\aleaving\x12\x1d\n" +
+	"\n" +
+	"awaited_ms\x18\x04 \x01(\x03R\tawaitedMs\"/\n" +
 	"\x05Renew\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06detour\x18\x02 \x01(\bR\x06detour\"G\n" +

@@ -66,6 +66,7 @@ type Driver struct {
 	log         *slog.Logger
 	wake        chan struct{}
 	session     atomic.Pointer[session] // nil while the router is down
+	stopping    atomic.Bool             // see WithStop
 	lastWarning time.Time               // time of the last warning; used only by Run
 
 	reportMu syncutil.Mutex // keeps reports in order; taken before mu
@@ -159,6 +160,7 @@ func (d *Driver) await(ctx context.Context, check func() error) error {
 // Run maintains a session on the router until ctx is canceled. It waits for the first orders from a
 // leader, and keeps running without a leader after that.
 func (d *Driver) Run(ctx context.Context) {
+	defer d.watchStop(ctx)()
 	_ = d.await(ctx, func() error {
 		if d.orders == nil {
 			return errConnecting
@@ -303,7 +305,7 @@ func (d *Driver) report() {
 	status, leader := d.status, d.leader
 	r := &controlpb.RouterReport{
 		Address: d.config.Address, Spec: ctlwire.SpecMessage(status.Spec), Share: d.orders.GetShare(), Rhythm: d.orders.GetRhythm(),
-		Edge: d.edges.routerHasEdge, AllowDirect: d.config.AllowDirect,
+		Edge: d.edges.routerHasEdge, AllowDirect: d.config.AllowDirect, Stopping: d.stopping.Load(),
 	}
 	d.mu.Unlock()
 	if s := d.session.Load(); s != nil {

@@ -128,8 +128,10 @@ func (f *Fleet) Step() time.Duration {
 		if remaining := time.Until(r.graceUntil); r.conn == nil && remaining > 0 {
 			delay = min(delay, remaining)
 		}
-		if remaining := time.Until(r.stallsAt); remaining > 0 {
-			delay = min(delay, remaining)
+		for _, deadline := range []time.Time{r.stallsAt, r.awaitedUntil} {
+			if remaining := time.Until(deadline); remaining > 0 {
+				delay = min(delay, remaining)
+			}
 		}
 		f.surveyLocked(r)
 		f.sampleLocked(r)

@@ -182,6 +182,9 @@ func (o *Owner) handleReportLocked(report *controlpb.OwnerReport) {
 		if err != nil || (hosted && r.conn != nil && !r.conn.hosted) {
 			continue
 		}
+		if !f.pool.started && r.awaitedUntil.IsZero() {
+			r.inheritWait(route)
+		}
 		if r.setRoute(route, f.config.Now()); hosted || (r.report == nil && r.address == "") { // a frontend's own report overrides it
 			r.address = route.GetAddress()
 		}
@@ -238,8 +241,9 @@ func (f *Fleet) orderOwnerLocked() {
 	}
 	orders := &controlpb.OwnerOrders{LeaseSet: o.leaseSet}
 	for _, r := range f.routers {
+		isOut := !r.inService() && r.duty != dutyStopping
 		orders.Routes = append(orders.Routes, &controlpb.OwnerOrders_Route{
-			Name: r.name, Address: r.address, Leaving: !r.inService() && r.ownerConnected(),
+			Name: r.name, Address: r.address, Leaving: isOut && r.ownerConnected(), AwaitedMs: r.awaitedMs(),
 		})
 	}
 	if !proto.Equal(orders, o.orders) {

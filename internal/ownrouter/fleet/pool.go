@@ -174,7 +174,7 @@ func (f *Fleet) advanceLocked(now time.Time) {
 		}
 	}
 	if starting { // unless something has failed, the previous leader has published these leases
-		failed := func(r *router) bool { return !r.usable() && !r.drained }
+		failed := func(r *router) bool { return !r.usable() && !r.drained && !r.awaited() }
 		f.plan.Presume(p.inherited && !slices.ContainsFunc(f.routers, failed))
 	}
 	for i := range p.lanes {
@@ -203,13 +203,18 @@ func (f *Fleet) advanceLocked(now time.Time) {
 	}
 }
 
-// connectWaitLocked returns how much longer a new Fleet waits for routers that are connecting.
-func (f *Fleet) connectWaitLocked() time.Duration {
-	connecting := func(r *router) bool { return r.usable() && !r.ready() }
-	if !slices.ContainsFunc(f.routers, connecting) {
-		return 0
+// connectWaitLocked returns how much longer a new Fleet waits for routers that are connecting or restarting.
+func (f *Fleet) connectWaitLocked() (wait time.Duration) {
+	for _, r := range f.routers {
+		switch {
+		case r.ready():
+		case r.awaited():
+			wait = max(wait, time.Until(r.awaitedUntil))
+		case r.usable():
+			wait = max(wait, connectGrace-time.Since(f.startTime))
+		}
 	}
-	return connectGrace - time.Since(f.startTime)
+	return wait
 }
 
 // dropStaleNext gives up a lane's next slot if that is stale. A lane that needed it gets another.

@@ -35,6 +35,7 @@ type router struct {
 	suspected      atomic.Bool
 	suspectedSince time.Time // zero unless suspected
 	stallsAt       time.Time // when a suspected router is stalled; zero if it need not be
+	awaitedUntil   time.Time // see stop.go
 	hasEdge        bool      // it was behind an edge when last seen
 
 	contact       contact
@@ -143,7 +144,7 @@ func (f *Fleet) AttachRouter(name string, grace time.Duration, deliver func(*con
 }
 
 func (f *Fleet) connectLocked(r *router, grace time.Duration, send func(*controlpb.ToRouter)) *Router {
-	if !r.present() && r.report != nil {
+	if !r.present() && !r.awaited() && r.report != nil {
 		r.report, r.leases, r.tunnels = nil, nil, nil // outdated
 	}
 	r.conn.detachLocked()
@@ -214,6 +215,7 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 	if len(report.GetHash()) == i2p.HashSize {
 		r.hash = report.GetHash()
 	}
+	r.noteStop(report)
 	r.report, r.leases, r.address = report, leases, report.GetAddress()
 	f.config.Clock(r.name, report.GetClockMs())
 	switch replaceDeadline := f.config.Now().Add(leaseReplaceTimeout); {

@@ -10,9 +10,9 @@ import "time"
 // unlisted.
 const stallTimeout = 4 * time.Second
 
-// works reports whether the router can serve visitors now.
+// works reports whether the router can serve visitors now, and will go on doing so.
 func (r *router) works() bool {
-	return r.up() && r.ownerConnected() && !r.suspected.Load() && r.report.GetSends()
+	return r.up() && r.ownerConnected() && !r.suspected.Load() && r.report.GetSends() && !r.stopping()
 }
 
 // updateStallTime starts or cancels the stall timeout. replaceable means that some router works.

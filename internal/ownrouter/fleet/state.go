@@ -22,7 +22,8 @@ import (
 //	contactOwner ------------------------> contactBoth
 //
 // Every state returns to contactNone when the frontend or the owner reports the router as down, when
-// the frontend has been detached for longer than its grace, and when the router is removed.
+// the frontend has been detached for longer than its grace, and when the router is removed. For a router
+// that is awaited, the first two take effect when the wait ends.
 type contact uint8
 
 const (
@@ -49,15 +50,22 @@ func (r *router) reached() bool { return r.contact&contactOwner != 0 }
 //	            while another router works   v   | responds again, or no other router works
 //	                                       dutyStalled
 //
+//	            its machine stops, while
+//	            another router works                  restartTimeout
+//	dutyServing -----------------------> dutyStopping --------------> dutyStalled, or dutyLost if it is down
+//	            <-----------------------
+//	                it has restarted
+//
 // The drawing shows the usual transitions. The duty is recomputed each time, so any other can
-// happen too: see Fleet.dutyLocked for the precedence.
+// happen too: see Fleet.assignDutiesLocked for the precedence.
 type duty uint8
 
 const (
-	dutyLost    duty = iota // its leases are unlisted as dead
-	dutyServing             // it carries replies, and gets new leases once it is ready
-	dutyDrained             // it keeps its leases until they expire, and gets no new ones
-	dutyStalled             // its leases are unlisted, but keep receiving
+	dutyLost     duty = iota // its leases are unlisted as dead
+	dutyServing              // it carries replies, and gets new leases once it is ready
+	dutyDrained              // it keeps its leases until they expire, and gets no new ones
+	dutyStalled              // its leases are unlisted, but keep receiving
+	dutyStopping             // it keeps its leases while it is awaited, and gets no new ones
 )
 
 func (r *router) inService() bool { return r.duty == dutyServing }
@@ -65,6 +73,9 @@ func (r *router) inService() bool { return r.duty == dutyServing }
 // updateContactLocked applies the reports of a router's frontend and of the owner.
 func (f *Fleet) updateContactLocked(r *router, now time.Time) {
 	if !r.usable() {
+		if r.awaited() {
+			return
+		}
 		if f.mayHaveLeasesLocked(r, now) {
 			r.displaced = true
 		}
@@ -98,8 +109,10 @@ func (f *Fleet) assignDutiesLocked() {
 	for _, r := range f.routers {
 		r.drained = r.route.GetDrained() || f.config.Drained(r.name)
 		r.updateStallTime(replaceable, now)
+		r.noteReturn()
+		r.duty = r.dutyUnlessDrained(replaceable, now)
 	}
-	available := func(r *router) bool { return r.usable() && !r.drained && !r.stallExpired(now) }
+	available := func(r *router) bool { return !r.drained && (r.duty == dutyServing || r.duty == dutyStopping) }
 	recovered := func(r *router) bool { return available(r) && len(r.leases) > 0 }
 	switch {
 	case len(f.routers) > 0 && !slices.ContainsFunc(f.routers, available):
@@ -108,18 +121,23 @@ func (f *Fleet) assignDutiesLocked() {
 		f.useDrained = false
 	}
 	for _, r := range f.routers {
-		r.duty = f.dutyLocked(r, now)
+		if r.duty == dutyServing && r.drained && !f.useDrained {
+			r.duty = dutyDrained
+		}
 	}
 }
 
-func (f *Fleet) dutyLocked(r *router, now time.Time) duty {
+// dutyUnlessDrained returns the duty that follows from a router's health. replaceable means that some router works.
+func (r *router) dutyUnlessDrained(replaceable bool, now time.Time) duty {
 	switch {
 	case r.stallExpired(now):
 		return dutyStalled
+	case r.awaited() && (replaceable || !r.usable()):
+		return dutyStopping
 	case !r.usable():
 		return dutyLost
-	case r.drained && !f.useDrained:
-		return dutyDrained
+	case r.stopping() && replaceable:
+		return dutyStalled
 	}
 	return dutyServing
 }

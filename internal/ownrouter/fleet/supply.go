@@ -88,7 +88,7 @@ func (f *Fleet) candidatesLocked() []*router {
 // and its lease. The router is nil if there is none.
 func (s *slot) delivered() (*router, i2p.Lease) {
 	for _, b := range s.builds { // the home router is first
-		if lease, built := b.router.supplied(s.id()); built && b.router.reached() {
+		if lease, built := b.router.supplied(s.id()); built && b.router.reached() && b.router.duty != dutyStopping {
 			return b.router, lease
 		}
 	}
@@ -106,7 +106,7 @@ func (s *slot) inProgress() bool {
 
 // void reports whether a build can no longer yield the slot's tunnel.
 func (s *slot) void(b build) bool {
-	if !b.router.ready() || !b.router.supplies {
+	if !b.router.ready() || !b.router.supplies || b.router.duty == dutyStopping {
 		return true
 	}
 	_, built := b.router.supplied(s.id())

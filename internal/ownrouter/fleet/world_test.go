@@ -69,6 +69,7 @@ type fakeRouter struct {
 	refusing, lying, down bool
 	slow                  bool // it answers no request
 	suspected             bool // the owner reports it as unresponsive
+	stopping              bool // its machine has begun a stop
 }
 
 const buildTime = 100 * time.Millisecond
@@ -233,6 +234,7 @@ func (w *world) reportLocked(r *fakeRouter) {
 	if r.down {
 		report.State = ctlwire.Down
 	}
+	report.Stopping = r.stopping
 	if err := r.conn.Handle(&controlpb.FromRouter{Report: report}); err != nil {
 		w.t.Error(err)
 	}

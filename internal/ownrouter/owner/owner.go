@@ -163,7 +163,7 @@ func (o *Owner) reportLocked() *controlpb.OwnerReport {
 	for _, r := range o.routes {
 		report.Routes = append(report.Routes, &controlpb.OwnerReport_Route{
 			Name: r.Name, Address: r.address, State: r.state, Error: ctlwire.Text(r.Err), Suspected: r.Suspected, Drained: r.Drained,
-			Unlisted: r.unlisted,
+			Unlisted: r.unlisted, AwaitedMs: r.awaitedMsLocked(),
 		})
 	}
 	return report
@@ -235,11 +235,13 @@ func (o *Owner) setRoutesLocked(ordered []*controlpb.OwnerOrders_Route) (moves [
 	for _, m := range ordered {
 		r := o.routes[m.GetName()]
 		if r == nil {
-			if m.GetAddress() != "" && o.config.Dial != nil {
-				o.addLocked(m.GetName(), m.GetAddress()).connect()
+			if m.GetAddress() == "" || o.config.Dial == nil {
+				continue
 			}
-			continue
+			r = o.addLocked(m.GetName(), m.GetAddress())
+			r.connect()
 		}
+		r.setAwaitedLocked(time.Duration(m.GetAwaitedMs()) * time.Millisecond)
 		if l, leaving := r.link.Load(), m.GetLeaving(); l != nil && leaving == r.leftAt.IsZero() {
 			r.leftAt = (time.Time{})
 			if leaving {

@@ -48,6 +48,9 @@ type route struct {
 	state    controlpb.ConnState
 	unlisted bool      // the drain is fast
 	leftAt   time.Time // when replies were moved to other routers; zero if they were not
+	// awaitedUntil is when the leader stops waiting for the router's restart. It is zero unless the
+	// leader's last orders had such a wait.
+	awaitedUntil time.Time
 }
 
 func (o *Owner) addLocked(name, address string) *route {
@@ -109,19 +112,36 @@ func (r *route) Health(sends, suspected bool) {
 	}
 }
 
+// setAwaitedLocked records how much longer the leader waits for the router's restart. If the wait has
+// ended in vain, the next LeaseSet lacks the router's leases, and visitors must learn that.
+func (r *route) setAwaitedLocked(remaining time.Duration) {
+	wasAwaited := !r.awaitedUntil.IsZero()
+	if remaining > 0 {
+		r.awaitedUntil = time.Now().Add(remaining)
+		return
+	}
+	r.awaitedUntil = time.Time{}
+	if wasAwaited && r.link.Load() == nil {
+		r.owner.config.Endpoint.AnnounceNext()
+	}
+}
+
+func (r *route) awaitedMsLocked() int64 { return max(0, time.Until(r.awaitedUntil).Milliseconds()) }
+
 func (r *route) Down(err error) {
 	o, l := r.owner, r.link.Swap(nil)
-	var newlyDown, notify bool
+	var newlyDown, notify, isAwaited bool
 	o.update(func() {
 		newlyDown = r.state != ctlwire.Down && o.routes[r.Name] == r && o.ctx.Err() == nil
 		// The leader may have learned of the loss first, in which case visitors were already
 		// notified.
 		notify = l != nil && o.ctx.Err() == nil && time.Since(r.leftAt) > renewTimeout
+		isAwaited = !r.awaitedUntil.IsZero()
 		r.state, r.Err, r.Sends, r.Suspected = ctlwire.Down, err, false, false
 		if l != nil {
 			r.Losses++
 		}
-		if notify {
+		if notify && !isAwaited {
 			o.pendingLosses++
 		}
 	})
@@ -132,6 +152,11 @@ func (r *route) Down(err error) {
 		if l != nil {
 			l.Cancel()
 		}
+		return
+	}
+	if isAwaited { // its leases stay, so only the replies must move
+		l.Leave(true)
+		l.Cancel()
 		return
 	}
 	if _, err := o.renew(false); err != nil {

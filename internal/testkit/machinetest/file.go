@@ -23,6 +23,8 @@ type File struct {
 	Router, Edge string
 	// FollowRevisions is the setting of that name.
 	FollowRevisions bool
+	// DrainLimit is the setting of that name. It is short by default.
+	DrainLimit string
 	// Tables are the sites. A main site must be the first.
 	Tables []*Table
 }
@@ -82,7 +84,8 @@ func (t *Table) write(text *strings.Builder) {
 // readFile writes the machine's file, and reads it as the command does.
 func (m *Machine) readFile() (upprocess.Config, error) {
 	var text strings.Builder
-	fmt.Fprintf(&text, "dir = %q\ncluster = %q\ndrain-limit = \"10s\"\n", m.Dir, m.Address())
+	fmt.Fprintf(&text, "dir = %q\ncluster = %q\n", m.Dir, m.Address())
+	writeString(&text, "drain-limit", cmp.Or(m.File.DrainLimit, "10s"))
 	fmt.Fprintln(&text, "follow-revisions =", m.File.FollowRevisions)
 	writeString(&text, "name", m.File.Name)
 	writeString(&text, "join", m.tokenFile)

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/internal/app/demo/simvisitor"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/retry"
@@ -25,6 +26,7 @@ import (
 type Visitor struct {
 	*onelease.Hosted // nil for a public visitor
 	host             *backend.Host
+	endpoint         *endpoint.Endpoint // only of a public visitor
 	w                *World
 }
 
@@ -47,14 +49,19 @@ func (w *World) NewClient(key blind.Key) *Visitor {
 func (w *World) newVisitor(options i2p.Mapping) *Visitor {
 	options["inbound.quantity"] = "2"
 	hosted := testkit.Must(w.hosting.Open(w.t.Context(), onelease.Opening{Options: options}))
-	return &Visitor{hosted, hosted.Host(), w}
+	return &Visitor{Hosted: hosted, host: hosted.Host(), w: w}
 }
 
 // NewPublicVisitor is like NewVisitor, with a path of the given profile. It can only fetch pages.
 func (w *World) NewPublicVisitor(profile netprofile.Profile, seed uint64) *Visitor {
 	v := testkit.Must(simvisitor.Start(w.t.Context(), w.visitorsRouter, simvisitor.Config{Tunnels: 1, Length: 1, Wire: profile.NewWire(seed)}))
 	w.t.Cleanup(v.Close)
-	return &Visitor{host: v.Host, w: w}
+	return &Visitor{host: v.Host, endpoint: v.Endpoint, w: w}
+}
+
+// LeaseSet returns a public visitor's copy of a site's LeaseSet, or nil.
+func (v *Visitor) LeaseSet(s *Site) *i2p.LeaseSet2 {
+	return v.endpoint.LeaseSet(s.Keys.Destination.Hash())
 }
 
 // machineDetail matches the names of machines, and the addresses of their applications.

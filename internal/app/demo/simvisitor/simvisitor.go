@@ -28,7 +28,8 @@ type Config struct {
 // A Visitor is a Destination that dials through its Host.
 type Visitor struct {
 	*backend.Host
-	Pool *router.Pool
+	Pool     *router.Pool
+	Endpoint *endpoint.Endpoint
 
 	wire    *netprofile.Wire
 	stop    context.CancelFunc
@@ -54,7 +55,7 @@ func Start(ctx context.Context, r *router.Router, c Config) (*Visitor, error) {
 	//lint:ignore SA1019 a visitor needs no balancer
 	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
 
-	v := &Visitor{Host: host, wire: c.Wire}
+	v := &Visitor{Host: host, Endpoint: ep, wire: c.Wire}
 	tunnels := cmp.Or(c.Tunnels, 3)
 	link := ep.Connect("visitor", wiredRouter{v})
 	v.Pool = r.NewPool(router.PoolConfig{

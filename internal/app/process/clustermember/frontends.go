@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/renew"
+	"github.com/onelease/onelease/internal/ownrouter/driver"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -71,7 +72,7 @@ func (m *Machine) StartFrontend(r site.Router) (err error) {
 	f.stop = stop
 	f.running.Go(func() { member.Maintain(ctx, m.log) })
 	f.running.Go(func() {
-		if err := f.Run(ctx); err != nil && ctx.Err() == nil {
+		if err := f.Run(driver.WithStop(ctx, m.stopping)); err != nil && ctx.Err() == nil {
 			m.log.Error("frontend stopped", "router", r.Name, "err", err)
 		}
 	})

@@ -101,6 +101,9 @@ type Machine struct {
 	startedAt   time.Time // when the balancer began to answer calls
 	mustDiscard bool      // ConfirmFounding has refused the provisional cluster
 
+	stopping  context.Context // canceled by BeginStop
+	beginStop context.CancelFunc
+
 	// membersMu is held while a member's directory is created or removed. It is acquired before mu.
 	membersMu syncutil.Mutex
 	// copiesMu serializes tendKeyCopies. It is acquired after membersMu.
@@ -129,6 +132,7 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 		cfg: cfg, log: cmp.Or(cfg.Logger, slog.Default()), stop: func() {},
 		generated: map[string]bool{}, frontends: map[string]*Frontend{}, backends: map[string]*Backend{}, refused: map[string]error{},
 	}
+	m.stopping, m.beginStop = context.WithCancel(context.Background())
 	m.Configure(cfg.Routers, cfg.Sites)
 	defer func() {
 		if err != nil {
@@ -245,6 +249,10 @@ func (m *Machine) Generated(site string) bool {
 
 // state returns the local copy of the replicated state.
 func (m *Machine) state() *ledger.State { return m.node.Store().State() }
+
+// BeginStop notifies the leader that the machine is about to be closed, so that its routers get no new leases.
+// They keep carrying visitors.
+func (m *Machine) BeginStop() { m.beginStop() }
 
 // Close stops the frontends and then the balancer, which first transfers the leadership. The caller
 // must have closed the backends.

@@ -270,6 +270,9 @@ func (p *Process) Run(ctx, abort context.Context) (err error) {
 			p.log.Info("sites draining", "limit", p.cfg.DrainLimit.String(), "hint", "interrupt again to exit immediately")
 		})()
 	}
+	if p.machine != nil {
+		defer context.AfterFunc(ctx, p.machine.BeginStop)()
+	}
 	for _, s := range p.Sites() {
 		p.launch(s)
 	}
