@@ -19,6 +19,9 @@ import (
 // pollInterval is how often the state of a router process is polled.
 const pollInterval = 100 * time.Millisecond
 
+// identityAttempts is how often makeIdentity runs a router before it gives up.
+const identityAttempts = 3
+
 // errNotYet is returned by a poll when nothing is wrong, but the router needs more time.
 var errNotYet = errors.New("not yet")
 
@@ -45,18 +48,31 @@ func (n *Network) forEachRouter(do func(*Router) error) error {
 	return group.Wait()
 }
 
-// makeIdentity runs the router until its router.info is final. i2pd rewrites that file during
-// startup, and opens its I2CP server only afterwards.
+// makeIdentity gives the router its keys and a router.info. i2pd rewrites that file in place, so killing
+// it can leave the file empty. Its next run then writes a new one.
 func (r *Router) makeIdentity(ctx context.Context) error {
+	for range identityAttempts {
+		if err := r.runUntilListening(ctx); err != nil {
+			return err
+		}
+		info, err := r.RouterInfo()
+		if err != nil {
+			return err
+		}
+		if len(info) > 0 {
+			return r.markReachable()
+		}
+	}
+	return fmt.Errorf("%s left an empty router.info in %d runs", r, identityAttempts)
+}
+
+// runUntilListening runs the router until it opens its I2CP server, which it does after writing its router.info.
+func (r *Router) runUntilListening(ctx context.Context) error {
 	if err := r.Start(); err != nil {
 		return err
 	}
-	err := r.Await(ctx, "generate its keys", func() error { return checkDialable(ctx, r.I2CPAddr()) })
-	r.Kill()
-	if err != nil {
-		return err
-	}
-	return r.markReachable()
+	defer r.Kill()
+	return r.Await(ctx, "generate its keys", func() error { return checkDialable(ctx, r.I2CPAddr()) })
 }
 
 // checkDialable returns nil if the TCP address accepts connections.
