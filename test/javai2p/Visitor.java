@@ -27,9 +27,22 @@ import net.i2p.data.PrivateKey;
  * line, the Destination or its b32 address; bytes after it are passed on, both ways. If its
  * LeaseSet is published, streams to it get back the bytes that they bring. In that line, a b33
  * address may be followed by a space and a client key.
+ *
+ * <p>The system property "sessions" is the number of such clients in the process.
  */
 public class Visitor {
+    /** Spreads the sessions' first tunnel builds, of which a router makes only a few at a time. */
+    private static final int SESSION_INTERVAL_MS = 1500;
+
     public static void main(String[] args) throws Exception {
+        for (int i = 1; i < Integer.getInteger("sessions", 1); i++) {
+            start(() -> runSession(args));
+            Thread.sleep(SESSION_INTERVAL_MS);
+        }
+        runSession(args);
+    }
+
+    private static void runSession(String[] args) throws Exception {
         Properties options = new Properties();
         for (int i = 2; i < args.length; i++) {
             String[] option = args[i].split("=", 2);
@@ -50,9 +63,8 @@ public class Visitor {
                 }
             });
         }
-        System.out.println("destination " + manager.getSession().getMyDestination().toBase64());
         ServerSocket server = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
-        System.out.println("port " + server.getLocalPort());
+        System.out.println("session " + manager.getSession().getMyDestination().toBase64() + " " + server.getLocalPort());
         while (true) {
             Socket client = server.accept();
             start(() -> serve(manager, client));

@@ -40,6 +40,7 @@ type Config struct {
 	Throttles    bool          // limits builds per neighbour and checks addresses, as in the public network
 	Settings     string        // extra lines for router.config, which override the defaults
 	Log          string        // extra lines for logger.config
+	Dir          string        // keeps the routers' files, in java0, java1 and so on; by default they are temporary
 	ReadyTimeout time.Duration // default 4 minutes
 }
 
@@ -102,7 +103,7 @@ func Start(tb testing.TB, net Network, cfg Config) []*Router {
 	var routers []*Router
 	var group errgroup.Group
 	for i := range max(1, cfg.Routers) {
-		r := newRouter(tb, java, i, cfg.addr(tb, i))
+		r := newRouter(java, i, cfg.addr(tb, i), cfg.dir(tb, i))
 		if i < len(cfg.Hosts) {
 			r.host = cfg.Hosts[i]
 		}
@@ -127,11 +128,17 @@ func (c Config) addr(tb testing.TB, index int) netip.Addr {
 	return i2pd.NewAddr(tb)
 }
 
+func (c Config) dir(tb testing.TB, index int) string {
+	if c.Dir == "" {
+		return tb.TempDir()
+	}
+	return filepath.Join(c.Dir, "java"+strconv.Itoa(index))
+}
+
 // newRouter assigns a router its addresses. The I2CP server listens on a loopback address that
 // shares its last three bytes with the public address. The transport port depends on the address
 // too, because Java I2P assumes that routers with the same port have one operator.
-func newRouter(tb testing.TB, java javaInstallation, index int, addr netip.Addr) *Router {
-	dir := tb.TempDir()
+func newRouter(java javaInstallation, index int, addr netip.Addr, dir string) *Router {
 	local := addr.As4()
 	local[0] = 127
 	return &Router{

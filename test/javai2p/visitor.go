@@ -1,15 +1,14 @@
 package javai2p
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -46,11 +45,20 @@ func (v *Visitor) Destination() string { return v.destination }
 // OpenVisitor starts a Visitor with a session on this router. It is killed when the test ends.
 func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 	tb.Helper()
-	dir := tb.TempDir()
+	return r.OpenVisitors(tb, 1, o)[0]
+}
+
+// OpenVisitors is like OpenVisitor for n Visitors, which share a process and its output file.
+func (r *Router) OpenVisitors(tb testing.TB, n int, o VisitorOptions) []*Visitor {
+	tb.Helper()
+	dir, err := os.MkdirTemp(r.dir, "visitor-")
+	if err != nil {
+		tb.Fatal(err)
+	}
 	out := filepath.Join(dir, "visitor.out")
-	v := &Visitor{Process: i2pd.NewProcess("visitor of "+r.String(), out), host: r.host, out: out}
+	p := i2pd.NewProcess("visitor of "+r.String(), out)
 	lookupTimeout := fmt.Sprint("-DlookupTimeout=", cmp.Or(o.LookupTimeout, 10*time.Second).Milliseconds())
-	cmd := r.java.command([]string{"-Di2p.dir.base=" + dir, "-Di2p.dir.config=" + dir, lookupTimeout}, "Visitor",
+	cmd := r.java.command([]string{"-Di2p.dir.base=" + dir, "-Di2p.dir.config=" + dir, lookupTimeout, fmt.Sprint("-Dsessions=", n)}, "Visitor",
 		r.i2cp.Addr().String(), fmt.Sprint(r.i2cp.Port()),
 		fmt.Sprint("inbound.length=", max(1, o.Hops)), fmt.Sprint("outbound.length=", max(1, o.Hops)),
 		"inbound.quantity=2", "outbound.quantity=2",
@@ -59,46 +67,48 @@ func (r *Router) OpenVisitor(tb testing.TB, o VisitorOptions) *Visitor {
 		"i2p.streaming.connectDelay=1000",
 	)
 	cmd.Dir = dir
-	if err := r.host.Do(func() error { return v.Launch(cmd) }); err != nil {
+	if err := r.host.Do(func() error { return p.Launch(cmd) }); err != nil {
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
-		if err := v.Crash(); err != nil {
-			tb.Errorf("%s exited unexpectedly: %v", v, err)
+		if err := p.Crash(); err != nil {
+			tb.Errorf("%s exited unexpectedly: %v", p, err)
 		}
-		v.Kill()
+		p.Kill()
 		if tb.Failed() {
-			tb.Logf("%s, last output:\n%s", v, strings.Join(v.LastWords(20), "\n"))
+			tb.Logf("%s, last output:\n%s", p, strings.Join(p.LastWords(20), "\n"))
 		}
 	})
 	ctx, cancel := context.WithTimeout(tb.Context(), defaultReadyTimeout)
 	defer cancel()
-	if err := v.Await(ctx, "open its session", func() error { return v.readAddr(out) }); err != nil {
+	var visitors []*Visitor
+	err = p.Await(ctx, "open its sessions", func() (err error) {
+		visitors, err = r.readVisitors(p, out)
+		if err == nil && len(visitors) < n {
+			err = fmt.Errorf("%d of %d are open", len(visitors), n)
+		}
+		return err
+	})
+	if err != nil {
 		tb.Fatal(err)
 	}
-	return v
+	return visitors
 }
 
-// errNotYet is returned by a poll when nothing is wrong, but the process needs more time.
-var errNotYet = errors.New("not yet")
-
-// readAddr parses the Visitor's Destination and port from its output file.
-func (v *Visitor) readAddr(out string) error {
+// readVisitors returns a Visitor for each session that a process has announced in its output file.
+func (r *Router) readVisitors(p *i2pd.Process, out string) (visitors []*Visitor, err error) {
 	output, err := os.ReadFile(out)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for line := range bytes.Lines(output) {
-		if destination, ok := strings.CutPrefix(string(line), "destination "); ok {
-			v.destination = strings.TrimSpace(destination)
-		}
-		if port, ok := strings.CutPrefix(string(line), "port "); ok && strings.HasSuffix(port, "\n") {
-			v.addr = "127.0.0.1:" + strings.TrimSpace(port)
-			return nil
-		}
+	for _, session := range sessionLine.FindAllStringSubmatch(string(output), -1) {
+		visitors = append(visitors, &Visitor{Process: p, host: r.host, out: out, destination: session[1], addr: "127.0.0.1:" + session[2]})
 	}
-	return errNotYet
+	return visitors, nil
 }
+
+// sessionLine matches a complete line with a session's Destination and port.
+var sessionLine = regexp.MustCompile(`(?m)^session (\S+) (\d+)\n`)
 
 // Dial opens a stream to a b32 address or a base64 Destination. A port suffix is ignored. A b33 address
 // may be followed by a space and a client key. Dial returns before the peer has responded, and a later failure closes the connection.
