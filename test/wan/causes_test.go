@@ -101,43 +101,37 @@ func (e evidence) logged(texts ...string) bool {
 	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(e.log, text) })
 }
 
-// lastMessage returns the outbound tunnel and the lease of the last message to the site. Only Java I2P logs them.
-func (e evidence) lastMessage() (tunnel string, lease uint32, ok bool) {
-	all := regexp.MustCompile(`Sending msg out (\d+) to `+regexp.QuoteMeta(e.site)+` at (\d+)`).FindAllStringSubmatch(e.log, -1)
+// lastLease returns the lease of the last message to the site. Only Java I2P logs it.
+func (e evidence) lastLease() (lease uint32, ok bool) {
+	all := regexp.MustCompile(`Sending msg out \d+ to `+regexp.QuoteMeta(e.site)+` at (\d+)`).FindAllStringSubmatch(e.log, -1)
 	if all == nil {
-		return "", 0, false
+		return 0, false
 	}
-	last := all[len(all)-1]
-	id, err := strconv.ParseUint(last[2], 10, 32)
-	return last[1], uint32(id), err == nil
+	id, err := strconv.ParseUint(all[len(all)-1][1], 10, 32)
+	return uint32(id), err == nil
 }
 
 func (e evidence) usedWithdrawnLease() bool {
-	_, lease, ok := e.lastMessage()
+	lease, ok := e.lastLease()
 	return ok && e.leases != nil && !slices.Contains(e.leases, lease)
 }
+
+// failedInboundTest matches Java I2P's log. Its tests of outbound tunnels prove nothing: most fail although the
+// tunnel works, because the router cannot decrypt the reply.
+var failedInboundTest = regexp.MustCompile(`Tunnel test #\d+ failed in \d+ms: IB client `)
 
 // ownTunnelFailed reports whether the visitor's router has found a fault in a tunnel that the request needed.
 func (e evidence) ownTunnelFailed(arrived bool) bool {
 	if e.logged("Streaming: No outbound tunnels in the pool", "Destination: No inbound tunnels for LeaseSet") {
 		return true
 	}
-	tunnel, _, ok := e.lastMessage()
-	if !ok {
-		return false
-	}
-	needed := `OB client .* me\.` + tunnel + `-->`
-	if arrived {
-		needed += `|IB client `
-	}
-	return regexp.MustCompile(`Tunnel test #\d+ failed in \d+ms: (` + needed + `)`).MatchString(e.log)
+	return arrived && failedInboundTest.MatchString(e.log)
 }
 
 func TestCauses(t *testing.T) {
 	const (
 		sent           = "Sending msg out 11 to site.b32.i2p at 22 on [Hash: A]\n"
 		outboundFailed = "Tunnel test #7 failed in 20476ms: OB client j-qg: GW Lqz5 me.11-->VltN\n"
-		otherFailed    = "Tunnel test #7 failed in 20476ms: OB client j-qg: GW Lqz5 me.110-->VltN\n"
 		inboundFailed  = "Tunnel test #8 failed in 21148ms: IB client j-qg: GW 78Ho EC:5.6-->Lqz5 6.me\n"
 	)
 	begin := time.Now()
@@ -161,8 +155,7 @@ func TestCauses(t *testing.T) {
 		{"withdrawn lease", evidence{java: true, parts: stuck, log: sent, leases: []uint32{23}}, deadLease},
 		{"listed lease", evidence{java: true, parts: stuck, log: sent, leases: []uint32{22}}, lostRequest},
 		{"no LeaseSet to compare", evidence{java: true, parts: stuck, log: sent}, lostRequest},
-		{"its outbound tunnel", evidence{java: true, parts: stuck, log: sent + outboundFailed}, visitorsTunnel},
-		{"an unused outbound tunnel", evidence{java: true, parts: stuck, log: sent + otherFailed}, lostRequest},
+		{"an outbound test is no evidence", evidence{java: true, parts: stuck, log: sent + outboundFailed}, lostRequest},
 		{"an inbound tunnel", evidence{java: true, parts: stuck, log: sent + inboundFailed, requested: arrived}, visitorsTunnel},
 		{"an inbound tunnel loses no request", evidence{java: true, parts: stuck, log: sent + inboundFailed}, lostRequest},
 		{"no response", evidence{parts: stuck, requested: arrived}, lostResponse},
