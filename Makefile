@@ -326,6 +326,11 @@ bench-crowd: build routers ## Crowds on limited lines at a server tunnel, one ma
 	$(PROGRAM) go build -o bin/visitors ./test/crowd/visitors
 	python3 -B test/crowd/bench.py $(ARGS)
 
+.PHONY: bench-failover
+bench-failover: routers ## Power cuts and reboots of one of three machines, beside classic multihoming: an hour; flags in ARGS, see go doc ./test/wan
+	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkFailover$$' -benchtime 1x ./test/wan \
+		-args -events standard -logs /var/tmp/failover-$$(date +%Y%m%d-%H%M%S) $(ARGS)
+
 .PHONY: bench-disturbances
 bench-disturbances: routers ## Pauses, cuts, restarts and wrong clocks, beside a server tunnel on the same i2pd; flags in ARGS, see go doc ./test/wan
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkDisturbances$$' -benchtime 1x ./test/wan -args -layouts all $(ARGS)

@@ -156,7 +156,7 @@ func (c *comparison) addVisitors(names []string) {
 		}
 	}
 	if slices.Contains(names, visitorsPhase) {
-		c.stations = c.newStations(*routersFlag)
+		c.stations = c.newStations(*routersFlag, 1)
 	}
 	if c.javaBrowsers != nil || c.stations != nil {
 		c.browser = c.newBrowser()

@@ -47,6 +47,14 @@ const (
 	rowHeight  = 22
 )
 
+const oneleaseColour, controlColour = "#1f6feb", "#80868b"
+
+// svgHeader begins a chart. Its background is white, so that it is legible on a dark page too.
+func svgHeader(height int) string {
+	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="13">`+"\n", chartWidth, height) +
+		`<rect width="100%" height="100%" fill="white"/>` + "\n"
+}
+
 // chart draws the times of complete pages with an empty cache as SVG, with a panel for each kind of visitor.
 // A bar reaches the 95th percentile, and its dark part the median.
 func (t *totals) chart() string {
@@ -62,8 +70,7 @@ func (t *totals) chart() string {
 
 	panelHeight := (len(t.sites) + 2) * rowHeight
 	var svg strings.Builder
-	fmt.Fprintf(&svg, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="13">`+"\n", chartWidth, 2*panelHeight)
-	svg.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
+	svg.WriteString(svgHeader(2 * panelHeight))
 	for n, router := range routers {
 		fmt.Fprintf(&svg, `<g transform="translate(%d %d)">`+"\n", labelWidth, n*panelHeight+rowHeight)
 		fmt.Fprintf(&svg, `<text x="%d" font-weight="bold">Visitors on %s: median and 95th percentile of complete pages</text>`+"\n", 10-labelWidth, router)
@@ -80,9 +87,9 @@ func (t *totals) chart() string {
 
 // bar draws the sorted times of a site's complete pages. The scale is in pixels per second.
 func bar(s *site, y int, scale float64, times []float64, requested int) string {
-	colour := "#1f6feb"
+	colour := oneleaseColour
 	if s.control {
-		colour = "#80868b"
+		colour = controlColour
 	}
 	median, high := quantile(times, 0.5), quantile(times, 0.95)
 	return fmt.Sprintf(`<text x="-8" y="%d" text-anchor="end">%s</text>`, y, cmp.Or(siteTitles[s.name], s.name)) +

@@ -16,31 +16,40 @@ import (
 // machineRouter names the only router of each machine in a cluster.
 const machineRouter = "edge"
 
-// addMachines gives s its machines, each with an edge, "onelease up --cluster" and a web server.
-// They are as far from each other as the routers of a far site are from their server.
+// addMachines gives s its machines, which all serve its origin.
 func (w *testNetwork) addMachines(s *site, program, keyFile string) {
-	for i := range s.machines() {
-		label := string(rune('a' + i))
-		name, host := s.name+"-"+label, w.newHost(edgeLink)
-		go http.Serve(w.listen(host, originAddr), &s.origin)
-		edge, dir := w.newEdge(name, host)
-		args := []string{
-			"up", "--dir", w.path(name + "/state"), "--keys", keyFile, "--proxy", "http://" + originAddr, "--admin", adminAddr,
-			"--router", machineRouter + "=" + dir, "--cluster", host.Addr.String() + ":7660", "--name", label,
-			"--network", w.path(edgeNetwork),
-		}
-		if i > 0 {
-			args = append(args, "--join", w.path(s.name+"/token"))
-		}
-		for j, other := range s.routers {
-			w.net.Connect(host, other.host, farLink(i+j-1))
-		}
-		machine := w.newOnelease(name, host, program, args...)
-		machine.edge = edge
-		s.routers = append(s.routers, machine)
+	s.program = program
+	for range s.machines() {
+		w.addMachine(s, &s.origin, "--keys", keyFile, "--proxy", "http://"+originAddr)
 	}
-	s.server, s.program = s.routers[0], program
 }
+
+// addMachine gives s another machine with an edge, "onelease up --cluster" and a web server. siteArgs say what it serves.
+// The machines are as far from each other as the routers of a far site are from their server.
+func (w *testNetwork) addMachine(s *site, origin http.Handler, siteArgs ...string) *node {
+	i := len(s.routers)
+	name, host := s.name+"-"+machineLabel(i), w.newHost(edgeLink)
+	go http.Serve(w.listen(host, originAddr), origin)
+	edge, dir := w.newEdge(name, host)
+	args := []string{
+		"up", "--dir", w.path(name + "/state"), "--admin", adminAddr, "--router", machineRouter + "=" + dir,
+		"--cluster", host.Addr.String() + ":7660", "--name", machineLabel(i), "--network", w.path(edgeNetwork),
+	}
+	if i > 0 {
+		args = append(args, "--join", w.path(s.name+"/token"))
+	}
+	for j, other := range s.routers {
+		w.net.Connect(host, other.host, farLink(i+j-1))
+	}
+	machine := w.newOnelease(name, host, s.program, append(args, siteArgs...)...)
+	machine.edge = edge
+	s.routers = append(s.routers, machine)
+	s.server = s.routers[0]
+	return machine
+}
+
+// machineLabel returns the name that the i-th machine has in its cluster.
+func machineLabel(i int) string { return string(rune('a' + i)) }
 
 // farLink returns the link to the i-th router of a far site.
 func farLink(i int) netem.Link {

@@ -3,12 +3,26 @@
 //
 // TestWAN is the short functional run that is part of "make test-i2pd". TestLongRun, run by
 // "make test-longrun", lets three sites live for 70 minutes; it takes -logs, -program, -seed and -lifetime.
+// BenchmarkFailover, run by "make bench-failover", compares a cluster with classic multihoming when a machine goes away.
 // BenchmarkWAN, run by "make bench-wan", compares Onelease with an i2pd server tunnel. BenchmarkDisturbances,
 // run by "make bench-disturbances", does so after pauses, cuts, restarts and wrong clocks. DESIGN.md describes the methods,
 // and docs/performance.md has the results. All need root, ip and /dev/net/tun, and the public profile gcc. Each router runs in a network namespace,
 // and package netem forwards packets between them; nothing leaves the machine.
 //
-// Pass flags in the make variable ARGS. BenchmarkWAN takes these:
+// Pass flags in the make variable ARGS. BenchmarkFailover takes -program, -seed and these:
+//
+//	-events    events of three machines, separated by commas: none, cut-owner, cut-other, reboot-owner, reboot-other.
+//	           A space starts another three. The default, standard, has nine power cuts, five reboots and one none
+//	-pairs     Onelease sites, and classic ones, on each three machines; default 1. More need more than two cores
+//	-ageing    how long hops restart in turn before the first visit; default 5m
+//	-rest      longest rest of an idle visitor before an event; default 8m. Below that, new visitors may be known ones
+//	-window    how long visitors arrive after a machine has gone; default 2m30s
+//	-patience  wait after which a visitor gives up; default 3m
+//	-logs      a new directory for the samples, the logs, the tables failover.md and the plot failover.svg;
+//	           by default /var/tmp/failover-DATE-TIME
+//	-report    the -logs of an earlier run: measures nothing, and makes its tables and its plot again
+//
+// BenchmarkWAN takes these:
 //
 //	-profiles      networks to measure in: public (the default), 1 (delay), 2 (and slow hops), 3 (and churn)
 //	-sites         sites beside i2pd, separated by commas; a space starts another run: i2pd-gzip, machine, cluster,

@@ -24,8 +24,8 @@ import (
 // visitorsPhase is the phase in which many visitors each load the whole page from every site.
 const visitorsPhase = "visitors"
 
-// A station is a router with one Destination, on which visitors take turns. It loads one page at a time,
-// so its logs of that time are about that page.
+// A station is a Destination on a visitors' router. In the phase visitors it has that router to itself, and loads one
+// page at a time, so its logs of that time are about that page.
 type station struct {
 	*visitor
 	router string // i2pdRouter or javaRouter
@@ -36,30 +36,34 @@ type station struct {
 // proxyLookupTimeout is how long Java I2P's HTTP proxy waits for a lookup. Each dead floodfill takes about 3 s of it.
 const proxyLookupTimeout = 20 * time.Second
 
-// javaStationLog makes Java I2P log the tunnels of each message promptly.
+// javaStationLog makes Java I2P promptly log the tunnels of each message, and each LeaseSet that a site sends it.
 const javaStationLog = `logger.record.net.i2p.router.message.OutboundClientMessageOneShotJob=DEBUG
+logger.record.net.i2p.router.tunnel.InboundMessageDistributor=INFO
+logger.dateFormat=HH:mm:ss.SSS
 logger.flushInterval=1
 logger.dropDuplicates=false
 logger.dropOnOverflow=false
 logger.logFileSize=1g
 `
 
-// newStations starts n stations on i2pd and n on Java I2P. In the public profile they use only NTCP2,
-// because SSU2 would react to their detours.
-func (w *testNetwork) newStations(n int) (stations []*station) {
-	newHost, args := w.net.Add, []string(nil)
-	java := javai2p.Config{Routers: n, Log: javaStationLog, ReadyTimeout: 2 * startTimeout}
+// newStations starts n routers with i2pd and n with Java I2P, and returns a station for each of their Destinations.
+// In the public profile they use only NTCP2, because SSU2 would react to their detours.
+func (w *testNetwork) newStations(n, destinations int) (stations []*station) {
+	newHost, args := w.net.Add, []string{"--loglevel=info"}
+	java := javai2p.Config{Routers: n, Dir: w.dir, Log: javaStationLog, ReadyTimeout: 2 * startTimeout}
 	if w.profile == public {
-		newHost, args = w.net.AddDistant, []string{"--ssu2.enabled=false"}
+		newHost, args = w.net.AddDistant, append(args, "--ssu2.enabled=false")
 		java.Settings = "i2np.udp.enable=false\ni2np.ntcp.nodelay=true\n"
 	}
 	var javaHosts []*netem.Host
 	for i := range n {
 		host, err := newHost(edgeLink)
 		w.check(err)
-		router, visitors := w.newProxyRouterOn(host, fmt.Sprintf("i2pd%d-proxy", i), 1, args...)
+		router, visitors := w.newProxyRouterOn(host, fmt.Sprintf("i2pd%d-proxy", i), destinations, args...)
 		w.check(router.start())
-		stations = append(stations, &station{visitors[0], i2pdRouter, host, []string{filepath.Join(router.router.Dir(), "i2pd.log")}})
+		for _, v := range visitors {
+			stations = append(stations, &station{v, i2pdRouter, host, []string{filepath.Join(router.router.Dir(), "i2pd.log")}})
+		}
 
 		host, err = newHost(edgeLink)
 		w.check(err)
@@ -67,10 +71,13 @@ func (w *testNetwork) newStations(n int) (stations []*station) {
 		java.Hosts, java.Addrs = append(java.Hosts, host), append(java.Addrs, host.Addr)
 	}
 	for i, router := range javai2p.Start(w.tb, w, java) {
-		client := router.OpenVisitor(w.tb, javai2p.VisitorOptions{Hops: netprofile.HopsPerTunnel, LookupTimeout: proxyLookupTimeout})
+		clients := router.OpenVisitors(w.tb, destinations, javai2p.VisitorOptions{Hops: netprofile.HopsPerTunnel, LookupTimeout: proxyLookupTimeout})
 		logs := testkit.Must(filepath.Glob(filepath.Join(router.Dir(), "logs", "*"))) // each start has its own
-		v := &visitor{name: fmt.Sprint("java", i), client: client.HTTPClient(), java: client}
-		stations = append(stations, &station{v, javaRouter, javaHosts[i], append(logs, client.OutputPath())})
+		logs = append(logs, clients[0].OutputPath())
+		for j, client := range clients {
+			v := &visitor{name: fmt.Sprintf("java%d-client%d", i, j), client: client.HTTPClient(), java: client}
+			stations = append(stations, &station{v, javaRouter, javaHosts[i], logs})
+		}
 	}
 	return stations
 }
@@ -168,20 +175,10 @@ func (t *trial) recordCause(s *station, e evidence) {
 
 // newestLeases returns the tunnel IDs in the site's LeaseSet that expires last at any floodfill.
 func (t *trial) newestLeases() (ids []uint32) {
-	ctx, cancel := context.WithTimeout(t.tb.Context(), pageTimeout)
-	defer cancel()
 	hash := testkit.Must(i2p.ParseBase32(t.site.b32))
 	var newest webconsole.LeaseSet
-	for _, hop := range t.relays {
-		if !slices.Contains(t.floodfills, hop.router) {
-			continue
-		}
-		var text strings.Builder
-		if get(ctx, hop.localClient(), "http://"+hop.router.HTTPAddr()+"/?page=leasesets", &text) != nil {
-			continue // churn has killed it
-		}
-		page, err := webconsole.Parse(text.String(), time.UTC)
-		if stored := page.LeaseSets[hash]; err == nil && stored.Expires.After(newest.Expires) {
+	for _, page := range t.readFloodfills() {
+		if stored := page.LeaseSets[hash]; stored.Expires.After(newest.Expires) {
 			newest = stored
 		}
 	}
@@ -189,6 +186,25 @@ func (t *trial) newestLeases() (ids []uint32) {
 		ids = append(ids, lease.TunnelID)
 	}
 	return ids
+}
+
+// readFloodfills returns the LeaseSets of each floodfill that responds.
+func (w *testNetwork) readFloodfills() (pages []webconsole.Page) {
+	ctx, cancel := context.WithTimeout(w.tb.Context(), pageTimeout)
+	defer cancel()
+	for _, hop := range w.relays {
+		if !slices.Contains(w.floodfills, hop.router) {
+			continue
+		}
+		var text strings.Builder
+		if get(ctx, hop.localClient(), "http://"+hop.router.HTTPAddr()+"/?page=leasesets", &text) != nil {
+			continue // churn has killed it
+		}
+		if page, err := webconsole.Parse(text.String(), time.UTC); err == nil {
+			pages = append(pages, page)
+		}
+	}
+	return pages
 }
 
 // refusals returns the number of streams that the site has refused.

@@ -1,0 +1,131 @@
+//go:build linux
+
+package wan
+
+import (
+	"bytes"
+	"encoding/xml"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// interruptedRun returns the results of two power cuts and a reboot, read from a file that ends within a fourth event.
+func interruptedRun(t *testing.T) *failoverResults {
+	at := func(seconds int) time.Time { return time.Unix(int64(3600+seconds), 0) }
+	var file bytes.Buffer
+	w := &sampleWriter{to: &file}
+	write := func(s failoverSample) {
+		if err := w.write(s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const onelease, classic = false, true
+	for _, r := range []struct {
+		event       string
+		classic     bool
+		role        role
+		start, wait int
+		ok          bool
+		machine     string
+	}{
+		{"t0.0", onelease, newRole, 0, 2, true, "b"},
+		{"t0.0", onelease, idleRole, 10, 15, true, "b"},
+		{"t0.0", onelease, idleRole, 20, 31, true, "b"},
+		{"t0.0", onelease, idleRole, 30, 180, false, ""},
+		{"t0.0", onelease, browsingRole, -80, 70, true, "b"}, // before the event
+		{"t0.0", onelease, browsingRole, -1, 40, true, "b"},  // already loading
+		{"t0.0", onelease, warmUpRole, 1, 100, true, "b"},
+		{"t0.0", classic, idleRole, 5, 180, false, ""},
+		{"t0.0", onelease, downloadRole, -50, 70, false, "a"},
+		{"t0.0", onelease, downloadRole, -50, 140, true, "b"},
+		{"t0.0", onelease, downloadRole, -50, 90, false, "c"},
+		{"t0.0", onelease, downloadRole, -50, 10, false, "c"}, // broke before the event
+		{"t0.0", onelease, downloadRole, -20, 30, false, ""},  // never began
+		{"t0.0", classic, downloadRole, -50, 230, false, "a"},
+		{"t1.0", onelease, newRole, 3, 4, true, "c"},
+		{"t1.0", onelease, downloadRole, -50, 140, true, "c"},
+		{"t1.0", classic, newRole, 3, 6, true, "c"},
+		{"t0.1", onelease, idleRole, 99, 3, true, "b"},
+		{"t0.1", onelease, idleRole, 100, 21, true, "b"},
+		{"t1.1", onelease, newRole, 3, 180, false, ""},
+	} {
+		sample := requestSample{
+			Event: r.event, Site: "site", SiteAddress: "ssssssssss", Classic: r.classic, Visitor: "visitor", Router: javaRouter,
+			Role: r.role, Start: at(r.start), End: at(r.start + r.wait), OK: r.ok, Machine: r.machine,
+		}
+		if r.ok {
+			sample.Address = "vvvvvvvvvv"
+		}
+		write(failoverSample{Request: &sample})
+	}
+	for _, e := range []eventSample{
+		{Name: "t0.0", eventKind: eventKinds["cut-owner"], Victim: "a", Start: at(0), Off: at(0), Late: 0.03},
+		{Name: "t1.0", eventKind: eventKinds["cut-other"], Victim: "b", Start: at(0), Off: at(0)},
+		{Name: "t0.1", eventKind: eventKinds["reboot-owner"], Victim: "c", Start: at(0), Off: at(100)},
+	} {
+		write(failoverSample{Event: &e})
+	}
+	file.WriteString(`{"event":{"name":"t1.1",`)
+
+	path := filepath.Join(t.TempDir(), samplesFile)
+	if err := os.WriteFile(path, file.Bytes(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return testkit.Must(readFailoverResults(path))
+}
+
+func TestFailoverTables(t *testing.T) {
+	results := interruptedRun(t)
+	tables := results.markdown()
+	for _, want := range []string{
+		"are left out: t1.1.",
+		"| **all** | 5 / 2 | 15.0 / never | 40.0 / 50.0 | 40.0 / 50.0 | 20.0 / 50.0 | 1 / 1 |",
+		"| range over the events | 1 to 4 / 1 to 1 | 4.0 to 23.0 / 6.0 to never | 0.0 to 50.0 / 0.0 to 100.0 |",
+		"| idle, Java I2P | 3 / 1 | 31.0 / never | 66.7 / 100.0 | 66.7 / 100.0 | 33.3 / 100.0 | 1 / 1 |",
+		"| idle, i2pd | - / - |",
+		"| power cut of another machine | 1 / 1 | 4.0 / 6.0 |",
+		"| *already loading; not part of all* | 1 / - | 40.0 / - |",
+		"| during the stop | 1 / - | 3.0 / - |",
+		"| after the stop | 1 / - | 21.0 / - |",
+		"| power cut | 1 of 1 / 1 of 1 | 100 to 100 / 100 to 100 | 1 of 3 / 0 of 0 | 0 to 50 / - |",
+		"| 3.00 **(too many)** |",
+		"| t0.0 | site ssssssss | visitor vvvvvvvv | idle | none | 01:00:30 | 30 | **gave up** |",
+	} {
+		if !strings.Contains(tables, want) {
+			t.Errorf("the tables lack %q:\n%s", want, tables)
+		}
+	}
+
+	var traced []string
+	for _, cells := range results.traceTable()[1:] {
+		traced = append(traced, cells[len(cells)-2])
+	}
+	if want := []string{"31 s, from b", "**gave up**", "40 s, from b", "**broke** on c"}; !slices.Equal(traced, want) {
+		t.Errorf("traced results = %q, want %q", traced, want)
+	}
+}
+
+func TestFailoverPlot(t *testing.T) {
+	var svg struct {
+		Curves []struct {
+			Points string `xml:"points,attr"`
+		} `xml:"g>polyline"`
+		Labels []string `xml:"g>text"`
+	}
+	if err := xml.Unmarshal([]byte(interruptedRun(t).plot()), &svg); err != nil || len(svg.Curves) != 3 {
+		t.Fatalf("the plot has %d curves and the error %v, want 3 and none", len(svg.Curves), err)
+	}
+	// Half of the classic requests never end.
+	if got := svg.Curves[0].Points; !strings.HasPrefix(got, "0.0,0.0 ") || !strings.HasSuffix(got, " 300.0,110.0") {
+		t.Errorf("the classic curve = %q, want it to fall from the top left to half the height", got)
+	}
+	if want := "Onelease: 20.0 % over 60 s"; !slices.Contains(svg.Labels, want) {
+		t.Errorf("labels = %q, want %q among them", svg.Labels, want)
+	}
+}

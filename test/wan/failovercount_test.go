@@ -1,0 +1,83 @@
+//go:build linux
+
+package wan
+
+import "slices"
+
+// This file has the arithmetic of the failover report.
+
+// A selector chooses among the requests of an event.
+type selector func(eventSample, requestSample) bool
+
+// isCounted selects the pages that were requested from the event's start on. The headline figures are about these.
+func isCounted(e eventSample, r requestSample) bool { return isPage(r) && !r.Start.Before(e.Start) }
+
+// isInterruptedPage selects the pages that were loading at the event's start.
+func isInterruptedPage(e eventSample, r requestSample) bool { return isPage(r) && wasOpen(e, r) }
+
+func isPage(r requestSample) bool { return r.Role != downloadRole && r.Role != warmUpRole }
+
+func wasOpen(e eventSample, r requestSample) bool {
+	return r.Start.Before(e.Start) && r.End.After(e.Start)
+}
+
+// isOpenDownload selects the downloads that a machine was serving at the event's start.
+func isOpenDownload(e eventSample, r requestSample) bool {
+	return r.Role == downloadRole && r.Machine != "" && wasOpen(e, r)
+}
+
+func isVictimsDownload(e eventSample, r requestSample) bool {
+	return isOpenDownload(e, r) && r.Machine == e.Victim
+}
+
+func isSurvivorsDownload(e eventSample, r requestSample) bool {
+	return isOpenDownload(e, r) && r.Machine != e.Victim
+}
+
+// A waitList has the sorted waits of some requests, in seconds. A request that has failed waits for never.
+type waitList []float64
+
+// waitsOf returns the waits of the selected requests, at the classic sites or at Onelease's.
+func waitsOf(events []eventResult, selects selector, classic bool) (waits waitList) {
+	for _, e := range events {
+		for _, r := range e.requests {
+			if r.Classic == classic && selects(e.eventSample, r) {
+				waits = append(waits, r.wait())
+			}
+		}
+	}
+	slices.Sort(waits)
+	return waits
+}
+
+func (w waitList) countOver(seconds float64) int {
+	if first := slices.IndexFunc(w, func(wait float64) bool { return wait > seconds }); first >= 0 {
+		return len(w) - first
+	}
+	return 0
+}
+
+// percentOver includes the requests that have failed.
+func (w waitList) percentOver(seconds float64) float64 {
+	return 100 * float64(w.countOver(seconds)) / float64(len(w))
+}
+
+func (w waitList) failed() int { return w.countOver(never - 1) }
+
+// median is never if half of the requests have failed.
+func (w waitList) median() float64 {
+	if 2*w.failed() >= len(w) {
+		return never
+	}
+	return quantile(w, 0.5)
+}
+
+// figuresByEvent returns a figure of each event that has any of the selected requests.
+func figuresByEvent(events []eventResult, selects selector, classic bool, figure func(waitList) float64) (figures []float64) {
+	for _, e := range events {
+		if waits := waitsOf([]eventResult{e}, selects, classic); len(waits) > 0 {
+			figures = append(figures, figure(waits))
+		}
+	}
+	return figures
+}

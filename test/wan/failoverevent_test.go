@@ -1,0 +1,180 @@
+//go:build linux
+
+package wan
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// eventLead is how long before an event browsing and downloads begin.
+	eventLead = 90 * time.Second
+	// surveyLead is how long before an event the victim is chosen.
+	surveyLead = 10 * time.Second
+	// rebootTime is how long a rebooting machine is off.
+	rebootTime = time.Minute
+)
+
+// A failoverEvent is one event of a trio, and the visits around it:
+//
+//	restBegan ---- idle visitors' first pages ----> start --- the stop ---> off --- window ---> last arrival
+//	                    |--- eventLead: browsing and downloads begin ---|
+//
+// Only a reboot has a stop. Its machine returns after rebootTime, and that of a power cut when the last visitor has left.
+type failoverEvent struct {
+	*trio
+	eventKind
+	name       string
+	number     int // within its trio
+	restBegan  time.Time
+	start, off *moment
+}
+
+func (t *trio) newEvent(number int, kind eventKind) *failoverEvent {
+	name := fmt.Sprint(t.cluster.name, ".", number)
+	return &failoverEvent{trio: t, eventKind: kind, name: name, number: number, restBegan: time.Now(), start: newMoment(), off: newMoment()}
+}
+
+// run measures the event. An error leaves all machines running, so the next event can follow.
+func (e *failoverEvent) run(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var visits sync.WaitGroup
+	defer visits.Wait()
+	defer cancel()
+	e.startVisits(ctx, &visits)
+
+	sample, victim, err := e.prepare(ctx)
+	if err != nil {
+		return fmt.Errorf("%s is skipped: %w", e.name, err)
+	}
+	e.start.sleepUntil(ctx, 0)
+	load := newReport()
+	stopWatching := load.watchLoad(e.net)
+	sample.Start = time.Now()
+	e.announce("%s: %s", e.name, sample.title())
+	e.takeAway(victim)
+	sample.Off = time.Now()
+	e.off.set(sample.Off)
+
+	if e.Action == reboot {
+		e.announce("%s: stopped after %.0f s", e.name, sample.stopSeconds())
+		visits.Go(func() {
+			time.Sleep(rebootTime)
+			e.logError(e.powerOn(victim))
+		})
+	}
+	e.off.sleepUntil(ctx, *windowFlag)
+	stopWatching()
+	sample.Late = float64(load.traffic.Late) / float64(max(1, load.traffic.Packets))
+	sample.Load = medianOf(load.loads)
+	e.keepMetrics(ctx, "after")
+	visits.Wait()
+	e.logError(e.samples.write(failoverSample{Event: &sample}))
+	e.announce("%s: finished; %.1f %% of packets late, load average %.1f", e.name, 100*sample.Late, sample.Load)
+
+	if e.Action == powerCut {
+		return e.powerOn(victim)
+	}
+	return nil
+}
+
+// prepare lets the idle visitors rest, fixes the event's start, and chooses the victim.
+func (e *failoverEvent) prepare(ctx context.Context) (sample eventSample, victim *node, err error) {
+	sleep(ctx, *restFlag-eventLead)
+	if e.Action == reboot {
+		began := time.Now()
+		if _, err := e.command(ctx, e.cluster.server, "status", "--wait-reboot"); err != nil {
+			return sample, nil, err
+		}
+		e.announce("%s: status --wait-reboot returned after %.0f s", e.name, time.Since(began).Seconds())
+	}
+	e.start.set(time.Now().Add(eventLead))
+
+	e.start.sleepUntil(ctx, -surveyLead)
+	sample = eventSample{Name: e.name, eventKind: e.eventKind}
+	for _, s := range e.sites {
+		status, err := e.keepStatus(ctx, s)
+		if err != nil {
+			return sample, nil, err
+		}
+		sample.Leader = status.Leader
+		sample.Owners = append(sample.Owners, status.Owner)
+	}
+	e.keepMetrics(ctx, "before")
+	if e.Action == noAction {
+		return sample, nil, nil
+	}
+	i, err := e.chooseVictim(sample.Owners)
+	if err != nil {
+		return sample, nil, err
+	}
+	sample.Victim = machineLabel(i)
+	return sample, e.cluster.routers[i], nil
+}
+
+// chooseVictim returns the index of a machine, given the owner of each site.
+func (e *failoverEvent) chooseVictim(owners []string) (int, error) {
+	machines := rand.Perm(len(e.cluster.routers))
+	owner := slices.IndexFunc(machines, func(i int) bool { return machineLabel(i) == owners[0] })
+	if owner < 0 {
+		return 0, fmt.Errorf("the owner of %s is %q, want a machine", e.sites[0].name, owners[0])
+	}
+	if e.OfOwner {
+		return machines[owner], nil
+	}
+	owned := map[string]int{}
+	for _, label := range owners {
+		owned[label]++
+	}
+	return slices.MinFunc(machines, func(a, b int) int { return cmp.Compare(owned[machineLabel(a)], owned[machineLabel(b)]) }), nil
+}
+
+// takeAway returns when the victim is off.
+func (e *failoverEvent) takeAway(victim *node) {
+	switch e.Action {
+	case reboot:
+		shutDown(victim)
+		powerOff(victim)
+	case powerCut:
+		powerOff(victim)
+	}
+}
+
+// A moment is a time that visitors can wait for before it is known.
+type moment struct {
+	known chan struct{} // closed when at is set
+	at    time.Time
+}
+
+func newMoment() *moment { return &moment{known: make(chan struct{})} }
+
+func (m *moment) set(at time.Time) {
+	m.at = at
+	close(m.known)
+}
+
+// sleepUntil waits until the moment plus offset, and reports false if ctx is canceled first.
+func (m *moment) sleepUntil(ctx context.Context, offset time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-m.known:
+		return sleep(ctx, time.Until(m.at.Add(offset)))
+	}
+}
+
+// hasPassed reports whether the moment plus offset is known, and in the past.
+func (m *moment) hasPassed(offset time.Duration) bool {
+	select {
+	case <-m.known:
+		return time.Since(m.at) > offset
+	default:
+		return false
+	}
+}

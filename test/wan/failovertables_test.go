@@ -1,0 +1,218 @@
+//go:build linux
+
+package wan
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// tracedWait is the wait in seconds above which the report lists a visitor of Onelease.
+const tracedWait = 30
+
+var actionTitles = map[action]string{powerCut: "After a power cut", reboot: "During and after a reboot", noAction: "Without an event"}
+
+// A waitColumn is a figure of some requests.
+type waitColumn struct {
+	title  string
+	format string
+	figure func(waitList) float64
+}
+
+var (
+	requestsColumn = waitColumn{"requests", "%.0f", func(w waitList) float64 { return float64(len(w)) }}
+	gaveUpColumn   = waitColumn{"gave up", "%.0f", func(w waitList) float64 { return float64(w.failed()) }}
+	brokenColumn   = waitColumn{"broken, %", "%.0f", func(w waitList) float64 { return w.percentOver(never - 1) }}
+	waitColumns    = []waitColumn{requestsColumn, {"median, s", "%.1f", waitList.median}, overColumn(15), overColumn(30), overColumn(60), gaveUpColumn}
+)
+
+func overColumn(seconds float64) waitColumn {
+	return waitColumn{fmt.Sprintf("over %.0f s, %%", seconds), "%.1f", func(w waitList) float64 { return w.percentOver(seconds) }}
+}
+
+func (c waitColumn) text(figure float64) string {
+	if figure == never {
+		return "never"
+	}
+	return fmt.Sprintf(c.format, figure)
+}
+
+// cell returns the figure of all the events' selected requests together.
+func (c waitColumn) cell(events []eventResult, selects selector) string {
+	return sideBySide(func(classic bool) string {
+		waits := waitsOf(events, selects, classic)
+		if len(waits) == 0 {
+			return "-"
+		}
+		return c.text(c.figure(waits))
+	})
+}
+
+// rangeCell returns the lowest and the highest figure of a single event.
+func (c waitColumn) rangeCell(events []eventResult, selects selector) string {
+	return sideBySide(func(classic bool) string {
+		figures := figuresByEvent(events, selects, classic, c.figure)
+		if len(figures) == 0 {
+			return "-"
+		}
+		return c.text(slices.Min(figures)) + " to " + c.text(slices.Max(figures))
+	})
+}
+
+// brokenCell returns how many of the selected downloads broke.
+func brokenCell(events []eventResult, selects selector) string {
+	return sideBySide(func(classic bool) string {
+		downloads := waitsOf(events, selects, classic)
+		return fmt.Sprintf("%d of %d", downloads.failed(), len(downloads))
+	})
+}
+
+func sideBySide(text func(classic bool) string) string { return text(false) + " / " + text(true) }
+
+// markdown returns all tables.
+func (r *failoverResults) markdown() string {
+	var b strings.Builder
+	b.WriteString("A cell with two parts has **Onelease / classic multihoming**.\n")
+	if len(r.unfinished) > 0 {
+		fmt.Fprintf(&b, "These events have not finished, and are left out: %s.\n", strings.Join(r.unfinished, ", "))
+	}
+	for _, a := range []action{powerCut, reboot, noAction} {
+		if events := r.eventsWith(a); len(events) > 0 {
+			writeTable(&b, fmt.Sprintf("%s (events: %d)", actionTitles[a], len(events)), waitTable(a, events))
+		}
+	}
+	writeTable(&b, "Broken downloads", r.downloadTable())
+	writeTable(&b, "Events", r.eventTable())
+	writeTable(&b, fmt.Sprintf("Onelease's waits over %d s, and its downloads that broke on a surviving machine", tracedWait), r.traceTable())
+	return b.String()
+}
+
+// writeTable writes a heading and a table whose first row has the titles.
+func writeTable(b *strings.Builder, heading string, rows [][]string) {
+	fmt.Fprintf(b, "\n### %s\n\n", heading)
+	for i, cells := range rows {
+		fmt.Fprintf(b, "| %s |\n", strings.Join(cells, " | "))
+		if i == 0 {
+			b.WriteString(strings.Repeat("|---", len(cells)) + "|\n")
+		}
+	}
+}
+
+func waitTable(a action, events []eventResult) (rows [][]string) {
+	addRow := func(title string, cell func(waitColumn) string) {
+		cells := []string{title}
+		for _, c := range waitColumns {
+			cells = append(cells, cell(c))
+		}
+		rows = append(rows, cells)
+	}
+	addPart := func(title string, isPart selector) {
+		selects := func(e eventSample, r requestSample) bool { return isCounted(e, r) && isPart(e, r) }
+		addRow(title, func(c waitColumn) string { return c.cell(events, selects) })
+	}
+
+	addRow("visitors", func(c waitColumn) string { return c.title })
+	addRow("**all**", func(c waitColumn) string { return c.cell(events, isCounted) })
+	addRow("range over the events", func(c waitColumn) string { return c.rangeCell(events, isCounted) })
+	for _, role := range []role{browsingRole, idleRole, newRole} {
+		for _, router := range []string{i2pdRouter, javaRouter} {
+			addPart(fmt.Sprintf("%s, %s", role, router), func(_ eventSample, r requestSample) bool { return r.Role == role && r.Router == router })
+		}
+	}
+	if a == noAction {
+		return rows
+	}
+	addPart(string(a)+" of the owner", func(e eventSample, _ requestSample) bool { return e.OfOwner })
+	addPart(string(a)+" of another machine", func(e eventSample, _ requestSample) bool { return !e.OfOwner })
+	if a == reboot {
+		addPart("during the stop", func(e eventSample, r requestSample) bool { return r.Start.Before(e.Off) })
+		addPart("after the stop", func(e eventSample, r requestSample) bool { return !r.Start.Before(e.Off) })
+	}
+	addRow("*already loading; not part of all*", func(c waitColumn) string { return c.cell(events, isInterruptedPage) })
+	return rows
+}
+
+func (r *failoverResults) downloadTable() [][]string {
+	rows := [][]string{{"event", "on the lost machine", "range over the events, %", "on surviving machines", "range over the events, %"}}
+	for _, a := range []action{powerCut, reboot, noAction} {
+		events := r.eventsWith(a)
+		rows = append(rows, []string{
+			string(a),
+			brokenCell(events, isVictimsDownload), brokenColumn.rangeCell(events, isVictimsDownload),
+			brokenCell(events, isSurvivorsDownload), brokenColumn.rangeCell(events, isSurvivorsDownload),
+		})
+	}
+	return rows
+}
+
+func (r *failoverResults) eventTable() [][]string {
+	rows := [][]string{{
+		"event", "what", "start, UTC", "leader", "owners", "stop, s", "requests", "over 30 s, %", "over 60 s, %", "gave up",
+		"broken on survivors", "late packets, %", "load average",
+	}}
+	for _, e := range r.events {
+		one := []eventResult{e}
+		late := fmt.Sprintf("%.2f", 100*e.Late)
+		if e.Late > maxLate {
+			late += " **(too many)**"
+		}
+		rows = append(rows, []string{
+			e.Name, e.title(), clockTime(e.Start), e.Leader, strings.Join(e.Owners, ", "), fmt.Sprintf("%.0f", e.stopSeconds()),
+			requestsColumn.cell(one, isCounted), overColumn(30).cell(one, isCounted), overColumn(60).cell(one, isCounted),
+			gaveUpColumn.cell(one, isCounted), brokenCell(one, isSurvivorsDownload), late, fmt.Sprintf("%.1f", e.Load),
+		})
+	}
+	return rows
+}
+
+// needsTrace selects Onelease's slow pages, and the downloads that should have survived.
+func needsTrace(e eventSample, r requestSample) bool {
+	switch {
+	case r.Classic:
+		return false
+	case isSurvivorsDownload(e, r):
+		return !r.OK
+	case isCounted(e, r), isInterruptedPage(e, r):
+		return r.wait() > tracedWait
+	}
+	return false
+}
+
+func (r *failoverResults) traceTable() [][]string {
+	rows := [][]string{{"event", "site", "visitor", "role", "previous page", "start, UTC", "after the event's start, s", "result", "failed attempts"}}
+	for _, e := range r.events {
+		for _, request := range e.requests {
+			if !needsTrace(e.eventSample, request) {
+				continue
+			}
+			rows = append(rows, []string{
+				e.Name, fmt.Sprintf("%s %.8s", request.Site, request.SiteAddress), fmt.Sprintf("%s %.8s", request.Visitor, r.addresses[request.Visitor]),
+				string(request.Role), describeLastPage(request), clockTime(request.Start), fmt.Sprintf("%.0f", request.Start.Sub(e.Start).Seconds()),
+				describeResult(request), cmp.Or(strings.Join(request.Failures, "; "), "none"),
+			})
+		}
+	}
+	return rows
+}
+
+func describeLastPage(r requestSample) string {
+	if r.LastPage.IsZero() {
+		return "none"
+	}
+	return clockTime(r.LastPage) + " from " + r.LastMachine
+}
+
+func describeResult(r requestSample) string {
+	switch {
+	case r.OK:
+		return fmt.Sprintf("%.0f s, from %s", r.wait(), r.Machine)
+	case r.Role == downloadRole:
+		return "**broke** on " + r.Machine
+	}
+	return "**gave up**"
+}
+
+func clockTime(t time.Time) string { return t.UTC().Format(time.TimeOnly) }
