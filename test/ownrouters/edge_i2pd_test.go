@@ -22,7 +22,8 @@ import (
 	"github.com/onelease/onelease/test/programs"
 )
 
-// TestBehindEdges serves a browser from three routers, each behind an unmodified i2pd. It kills,
+// TestBehindEdges serves a browser from three routers, each behind an unmodified i2pd. One of those
+// uses post-quantum NTCP2, as i2pd does by default since 2.60. The test kills,
 // suspends and disconnects an edge, each time during a download. It then examines the network's
 // logs and the routers' captured packets, to check that the routers contacted only their edges and
 // that their identities stayed secret.
@@ -36,7 +37,8 @@ func TestBehindEdges(t *testing.T) {
 		cfg.Args[i] = []string{"--loglevel=debug"}
 	}
 	w := &testNetwork{t: t, program: programs.Build(t, "cmd/onelease"), net: i2pd.Start(t, cfg)}
-	edges := []*edge{w.newEdge("a", i2pd.Newest), w.newEdge("b", oldestEdge), w.newEdge("c", i2pd.Newest)}
+	edges := []*edge{w.newEdge("a", i2pd.Newest), w.newEdge("b", oldestEdge), w.newEdge("c", i2pd.Newest, "--ntcp2.version=4")}
+	testkit.Within(t, time.Minute, "edge c offers post-quantum NTCP2", edges[2].offersPostQuantum)
 	i2pd.Namespace(0).Shell(t, "nft add table ip visitor; nft add chain ip visitor edges '{ type filter hook input priority 0; }'")
 	web := httptest.NewServer(handler)
 	t.Cleanup(web.Close)

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -42,11 +43,11 @@ type edge struct {
 
 var edgeCount atomic.Int32
 
-// newEdge starts an edge of the given version, and the router behind it.
-func (w *testNetwork) newEdge(name, version string) *edge {
+// newEdge starts an edge of the given version, with further arguments, and the router behind it.
+func (w *testNetwork) newEdge(name, version string, args ...string) *edge {
 	t, number := w.t, edgeCount.Add(1)
 	e := &edge{name: name, ns: i2pd.NewNamespace(t), Router: i2pd.NewRouter(t, i2pd.RouterConfig{
-		Version: version, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Args: []string{"--loglevel=debug", "--reservedrange"},
+		Version: version, Dir: t.TempDir(), Addr: i2pd.NewAddr(t), Args: append(args, "--loglevel=debug", "--reservedrange"),
 	})}
 	testkit.Must(e.MakeIdentity(t.Context()))
 	testkit.Check(t, e.Learn(testkit.Must(w.net.RouterInfos())))
@@ -74,6 +75,12 @@ func (w *testNetwork) newEdge(name, version string) *edge {
 		}
 	})
 	return e
+}
+
+// offersPostQuantum reports whether the edge publishes an NTCP2 address with ML-KEM.
+func (e *edge) offersPostQuantum() bool {
+	info := testkit.Must(i2p.ParseRouterInfo(testkit.Must(e.RouterInfo())))
+	return slices.ContainsFunc(info.Addresses, func(a i2p.RouterAddress) bool { return a.Style == "NTCP2" && a.Options["pq"] != "" })
 }
 
 // cut drops all packets between the edge and the other routers, until reconnect is called.
