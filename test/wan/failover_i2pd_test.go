@@ -29,14 +29,17 @@ var (
 )
 
 const (
+	// failoverHops exceeds benchmarkHops. A pool takes each hop from a random quarter of its peers, and among the
+	// pools of fifteen machines some would otherwise have too few.
+	failoverHops = 44
 	// failoverRouters is the number of visitors' routers of each kind.
 	failoverRouters = 3
 	// trioStartInterval spreads the machines' starts, which would otherwise compete for the CPU.
 	trioStartInterval = 15 * time.Second
 	// trioInterval staggers the trios' events, around which most requests are sent.
 	trioInterval = time.Minute
-	// ageingInterval is the time between two hops' restarts, each of which breaks a tenth of all tunnels.
-	ageingInterval = 20 * time.Second
+	// ageingInterval is the time between two hops' restarts, each of which breaks 7 % of all tunnels.
+	ageingInterval = 12 * time.Second
 	// ageingSettleTime is how long routers get to replace the tunnels that the last restart has broken.
 	ageingSettleTime = 40 * time.Second
 )
@@ -66,7 +69,7 @@ func BenchmarkFailover(b *testing.B) {
 		program = programs.Build(b, "cmd/onelease")
 	}
 
-	cfg := worldConfig{dir: *logsFlag, program: program, profile: public, hops: benchmarkHops, publicRules: true, seed: *seedFlag}
+	cfg := worldConfig{dir: *logsFlag, program: program, profile: public, hops: failoverHops, publicRules: true, seed: *seedFlag}
 	newFailoverRun(newWorld(b, cfg), plans).run()
 	reportFailover(b, *logsFlag)
 }
