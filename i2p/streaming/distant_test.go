@@ -2,9 +2,12 @@ package streaming
 
 import (
 	"encoding/binary"
+	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,16 +20,23 @@ import (
 // The page of a browser: the HTML, and then its parts on six connections.
 const htmlSize, partSize, parts, browserPage = 20_000, 12_700, 17, htmlSize + parts*partSize
 
+const browserStreams = 6
+
+var errPart = errors.New("the page lacks a part")
+
 func (tn *town) browse(v *end) error {
 	if err := tn.fetch(v, htmlSize, 2*time.Minute); err != nil {
 		return err
 	}
 	var connections errgroup.Group
-	connections.SetLimit(6)
+	connections.SetLimit(browserStreams)
 	for range parts {
 		connections.Go(func() error { return tn.fetch(v, partSize, 2*time.Minute) })
 	}
-	return connections.Wait()
+	if err := connections.Wait(); err != nil {
+		return fmt.Errorf("%w: %w", errPart, err)
+	}
+	return nil
 }
 
 // TestPagesAreWhole has so many streams that about 30 lose one of their first two packets. One in 1,200 streams
@@ -70,6 +80,40 @@ func TestSlowAndDistantVisitors(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestQueuedStreamIsNotTimedOut has a tunnel so slow that the last of six files waits for longer than its timeout.
+func TestQueuedStreamIsNotTimedOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, start := newPlain(t, netprofile.Profile{RoundTrip: time.Second, Rate: 15_000}, Limits{}, 0), time.Now()
+		p.arrive(parts)
+		time.Sleep(time.Minute)
+		if got := p.count(start, time.Now()); got.unfinished > 0 {
+			t.Errorf("got %v; want a whole page", got)
+		}
+		if got := p.site.Stats().Retransmits; got > 0 {
+			t.Errorf("retransmissions on a path without loss = %d, want 0", got)
+		}
+	})
+}
+
+// TestOvertakenStreamTimesOut loses a whole response, while a download keeps the same path busy.
+func TestOvertakenStreamTimesOut(t *testing.T) {
+	runTown(t, townConfig{}, func(t *testing.T, tn *town) {
+		const roundTrip = time.Second
+		v := tn.newVisitor()
+		tn.wire.set(func() { v.profile = netprofile.Profile{RoundTrip: roundTrip, Rate: 50_000} })
+		tn.get(v, 2<<20, false)
+		time.Sleep(5 * time.Second)
+
+		download, lostUntil := tn.site.streamsWith(v.remote.Hash)[0], time.Now().Add(2*roundTrip)
+		tn.wire.set(func() {
+			tn.wire.drop = func(from *end, p *Packet) bool {
+				return from == tn.site && p.ReceiveID != download.id && time.Now().Before(lostUntil)
+			}
+		})
+		testkit.Check(t, tn.fetch(v, 100, initialRTO+3*roundTrip))
+	})
 }
 
 // TestNextStreamInheritsTheTimeout leaves a pause in which the visitor has no stream.

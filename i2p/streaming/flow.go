@@ -64,6 +64,9 @@ type flow struct {
 	saturatedRounds     int
 	measuredAt          time.Duration // end of the last round
 
+	// newestAcked is when the newest of the acked packets was sent, and advancedAt is when it was acked.
+	newestAcked, advancedAt time.Duration
+
 	stalls    int // see stallMemory
 	stalledAt time.Duration
 
@@ -214,6 +217,9 @@ func (f *flow) recordAck(now, oldest time.Duration, d delivery, packets, bytes i
 	}
 	first := f.base == 0
 	f.lastAck = now
+	if d.rtt > 0 && d.sentAt >= f.newestAcked {
+		f.newestAcked, f.advancedAt = d.sentAt, now
+	}
 	f.acked += packets
 	if f.starting() {
 		f.threshold = float64(min(tagWindow(f.acked), maxFastStart))
@@ -341,6 +347,17 @@ func (f *flow) othersProgress(st *Stream, now time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.lastAck > st.lastAck && now-f.lastAck <= f.srtt
+}
+
+// queueMovedAt returns when a packet ahead of g was last acked. It returns 0 if g cannot be queued behind
+// that packet, because a later one has been acked, or because g is the trial of another path.
+func (f *flow) queueMovedAt(g *segment) time.Duration {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.newestAcked > g.sentAt || f.untriedLocked() {
+		return 0
+	}
+	return f.advancedAt
 }
 
 func (f *flow) noteSilence(now time.Duration) {

@@ -524,12 +524,22 @@ func (st *Stream) onTimer() {
 		st.detectLostLocked(now)
 	}
 	if reached(st.due.retry, now) && st.inFlight > 0 {
-		st.due.retry = max(st.due.retry, st.queue.at(0).sentAt+st.stack.crowd.minTimeout())
+		st.postponeRetryLocked()
 	}
 	if reached(st.due.retry, now) {
 		st.retransmitLocked(now)
 	}
 	st.outputLocked(now)
+}
+
+// postponeRetryLocked extends the timeout while the oldest packet is probably still queued, behind
+// a crowd or behind the peer's other streams.
+func (st *Stream) postponeRetryLocked() {
+	oldest := st.queue.at(0)
+	st.due.retry = max(st.due.retry, oldest.sentAt+st.stack.crowd.minTimeout())
+	if movedAt := st.flow.queueMovedAt(oldest); movedAt != 0 {
+		st.due.retry = max(st.due.retry, movedAt+st.timing.timeout())
+	}
 }
 
 // setRetryLocked sets the time of the next retransmission.
