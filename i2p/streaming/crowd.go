@@ -23,13 +23,11 @@ const (
 	pagesPerDownload = 4
 	// messageLifetime is how long routers keep a message queued. A stream's timeout may be much longer.
 	messageLifetime = 8 * time.Second
-	// maxShed is the number of refused SYNs that are remembered.
-	maxShed = 4096
 	// overloadMemory is how long Stats.Overloaded lasts after the last evidence.
 	overloadMemory = 5 * time.Second
 )
 
-// A backlogLimit is the backlog above which new streams are refused: the time to send it, and the number
+// A backlogLimit is the backlog above which new visits are refused: the time to send it, and the number
 // of peers that it must have. One or two peers thus cannot lock the others out.
 type backlogLimit struct {
 	delay time.Duration
@@ -294,26 +292,7 @@ func (c *crowd) minTimeout() time.Duration {
 	return min(initialRTO+2*c.window.current.mean, maxRTO)
 }
 
-// sheds reports whether a SYN is refused because of an overload. A refusal is final, since the peer may have
-// retransmitted the SYN before the reset has arrived. The response would then be sent to nobody.
-func (s *Stack) sheds(syn synKey, newcomer bool) bool {
-	if s.cfg.Limits.NoLoadShedding {
-		return false
-	}
-	refuses := s.crowd.refuses(newcomer, s.now())
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if _, isRepeated := s.shed.Get(syn); isRepeated {
-		return true
-	}
-	if refuses {
-		s.shed.Put(syn, struct{}{})
-		s.counters.shed.Add(1)
-	}
-	return refuses
-}
-
-// refuses reports whether a new stream would wait too long, and records that.
+// refuses reports whether a new visit would wait too long, and records that.
 func (c *crowd) refuses(newcomer bool, now time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -254,6 +254,7 @@ type Stack struct {
 	limiter   admission.Limiter
 	meters    lru.Cache[i2p.Hash, *meter]
 	shed      lru.Cache[synKey, struct{}]
+	overload  period        // of SYNs that have met too long a backlog
 	fullUntil time.Duration // see Stats.Full
 
 	nextPortWarning time.Duration // see logClosedPort
@@ -514,12 +515,15 @@ type endedStream struct {
 }
 
 // linger removes the ended stream st from the open streams. It also prunes streams that ended long
-// ago, so no timer is needed.
+// ago, so no timer is needed. The caller holds the stream's lock.
 func (s *Stack) linger(st *Stream, now time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.streams[st.id] != st {
 		return
+	}
+	if st.mayBeFile(now) {
+		st.meter.visit.last = max(st.meter.visit.last, st.lastAck)
 	}
 	s.closeLocked(st)
 	s.ended.push(endedStream{st, now})

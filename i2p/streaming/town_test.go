@@ -152,6 +152,18 @@ func (tn *town) regulars(n int) (all []*end) {
 	return all
 }
 
+// settleIn brings each machine a small request every second for two minutes, from which it learns its usual
+// round trips. Until then it assumes a slow day, and notices a full line late.
+func (tn *town) settleIn() {
+	for range 120 {
+		for range tn.machines {
+			tn.get(tn.newVisitor(), 100, false)
+		}
+		time.Sleep(time.Second)
+	}
+	tn.running.Wait()
+}
+
 // capacity returns the pages per second that would fill the line, if they had no overhead.
 func (tn *town) capacity() float64 { return float64(tn.wire.rate) / meanPage }
 

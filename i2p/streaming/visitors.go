@@ -69,6 +69,7 @@ type meter struct {
 	current, previous Usage
 
 	census censusEntry
+	visit  period // the latest; guarded by the Stack's lock
 }
 
 func (m *meter) add(u Usage, now time.Duration) {
