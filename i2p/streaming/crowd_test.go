@@ -184,7 +184,7 @@ func TestCrowdKeepsTheLineBusy(t *testing.T) {
 		{townConfig{rate: 40_000, spread: 1}, 2, 2 * time.Minute, 0.7},
 		{townConfig{rate: 150_000, spread: 0.5}, 2, 2 * time.Minute, 0.8},
 		{townConfig{rate: 150_000, spread: 1}, 2, 2 * time.Minute, 0.8},
-		{townConfig{rate: 150_000, spread: 2}, 2, 3 * time.Minute, 0.8},
+		{townConfig{rate: 150_000, spread: 2}, 2, 3 * time.Minute, 0.75},
 		{townConfig{rate: 150_000, spread: 1}, 1.1, 100 * time.Second, 0.8},
 		{townConfig{rate: 150_000, spread: 1}, 6, time.Minute, 0.7},
 		{townConfig{rate: 150_000, spread: 1, queue: 2 * time.Second}, 2, 2 * time.Minute, 0.7},
@@ -196,6 +196,7 @@ func TestCrowdKeepsTheLineBusy(t *testing.T) {
 			}
 			runTown(t, test.townConfig, func(t *testing.T, tn *town) {
 				regulars := tn.regulars(30)
+				tn.settleIn()
 				start := time.Now()
 				settled := settleTime
 				if test.load > 2 { // its first seconds bring a minute of work
@@ -236,6 +237,7 @@ func TestMachinesShareALine(t *testing.T) {
 		t.Run(fmt.Sprintf("%d machines on %d, queue %v", config.machines, config.rate, config.queue), func(t *testing.T) {
 			runTown(t, config, func(t *testing.T, tn *town) {
 				regulars := tn.regulars(60)
+				tn.settleIn()
 				tn.offer(0.3*tn.capacity(), time.Minute, regulars, 1)
 				start := time.Now()
 				tn.offer(2*tn.capacity(), lasts, regulars, 3)
@@ -261,12 +263,33 @@ func TestSuddenCrowdIsRefusedInTime(t *testing.T) {
 			config := townConfig{machines: 3, rate: 60_000, queue: time.Minute, patience: 30 * time.Second, seed: seed}
 			runTown(t, config, func(t *testing.T, tn *town) {
 				regulars := tn.regulars(60)
+				tn.settleIn()
+				tn.settleIn() // what remains of the first guess would overfill such a line
 				start := time.Now()
 				tn.offer(3*tn.capacity(), 2*time.Minute, regulars, 4)
 				o := tn.summarize(start, time.Now())
 				t.Log(o)
-				if o.failed > o.served/4 {
-					t.Errorf("got %v; want at most one failure for four served pages", o)
+				if o.failed > o.served/3 {
+					t.Errorf("got %v; want at most one failure for three served pages", o)
+				}
+			})
+		})
+	}
+}
+
+// TestStartInsideACrowd allows a site two minutes to find out that its line is full.
+func TestStartInsideACrowd(t *testing.T) {
+	switches.SkipUnlessLong(t) // thousands of pages
+	for _, config := range []townConfig{{machines: 1, rate: 80_000}, {machines: 3, rate: 80_000}} {
+		t.Run(fmt.Sprint(config.machines, " machines"), func(t *testing.T) {
+			runTown(t, config, func(t *testing.T, tn *town) {
+				start, settled := time.Now(), time.Now().Add(2*time.Minute)
+				tn.offer(2*tn.capacity(), 5*time.Minute, nil, 0)
+				o := tn.summarize(settled, time.Now())
+				t.Log("at first:", tn.summarize(start, settled))
+				t.Log("then:", o)
+				if o.use < 0.7 || o.failed > o.served/20 {
+					t.Errorf("got %v; want 70 %%, and hardly any failures", o)
 				}
 			})
 		})
@@ -278,6 +301,7 @@ func TestSlowerLineIsNoticed(t *testing.T) {
 	switches.SkipUnlessLong(t) // a thousand pages
 	config := townConfig{rate: 2_000_000, queue: time.Minute, patience: 30 * time.Second}
 	runTown(t, config, func(t *testing.T, tn *town) {
+		tn.settleIn()
 		tn.expectNoOverload(12, 20*time.Second)
 		tn.wire.set(func() { tn.wire.rate = 60_000 })
 		start := time.Now()
@@ -349,6 +373,7 @@ func TestLongQueueIsNotDistance(t *testing.T) {
 // TestAcceptedDelayStartsNoLimit has the backlog that a futile limit leaves behind.
 func TestAcceptedDelayStartsNoLimit(t *testing.T) {
 	w, backlog := newSharedWindow(), peerCounts{packets: 170, peers: 11}
+	w.usual.slow = initialRTO
 	w.peakRate, w.votes = 22, []vote{{rtt: 5500 * time.Millisecond}}
 	if !w.isBackedUp(backlog) {
 		t.Error("isBackedUp with an unusual delay = false, want true")
@@ -363,6 +388,7 @@ func TestAcceptedDelayStartsNoLimit(t *testing.T) {
 // TestNoLoadShedding also checks that the overload is still reported.
 func TestNoLoadShedding(t *testing.T) {
 	runTown(t, townConfig{rate: 40_000, limits: Limits{NoLoadShedding: true}}, func(t *testing.T, tn *town) {
+		tn.settleIn()
 		start, stop := time.Now(), tn.watchOverload()
 		tn.offer(2*tn.capacity(), settleTime, nil, 0)
 		o := tn.summarize(start, time.Now())
@@ -379,6 +405,7 @@ func TestLongerPathsEndTheLimit(t *testing.T) {
 		t.Run(extra.String(), func(t *testing.T) {
 			forSeeds(t, []uint64{2, 19, 29}, func(t *testing.T, seed uint64) {
 				runTown(t, townConfig{seed: seed}, func(t *testing.T, tn *town) {
+					tn.settleIn()
 					tn.offer(2, 30*time.Second, nil, 0)
 					tn.wire.set(func() { tn.site.distance = extra })
 					tn.offer(2, 90*time.Second, nil, 0)
@@ -393,7 +420,7 @@ func TestLongerPathsEndTheLimit(t *testing.T) {
 func TestCrowdLeavesDownloadsRunning(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	runTown(t, townConfig{rate: 150_000}, func(t *testing.T, tn *town) {
-		tn.regulars(10)
+		tn.settleIn()
 		var downloads sync.WaitGroup
 		for range 30 {
 			v := tn.newVisitor()

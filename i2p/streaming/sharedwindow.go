@@ -25,14 +25,14 @@ const (
 	releaseDelay = 10 * time.Second
 	// A limit is futile while the delay stays, although the mean rate is below futileShare of its earlier
 	// value. After a quiet time, the peak rate divided by quietDivisor stands for that value.
-	futileShare  = 0.85
+	futileShare  = 0.7
 	quietDivisor = 3
-	// The lowest delay under a limit is remembered for lowestMemory. By chance, it is below the usual one by about
-	// the factor lowestBias.
+	// The lowest mean delay under a limit is remembered for lowestMemory. The slowest quarter of the peers usually
+	// takes lowestBias times as long.
 	lowestMemory = 5 * time.Minute
-	lowestBias   = 1.25
+	lowestBias   = 1.6
 	// meanTime is the time constant of the mean rate.
-	meanTime = time.Minute
+	meanTime = 30 * time.Second
 
 	// The guard applies while more than guardPeers peers have pages in flight. If as many wait behind it,
 	// their pages need guardDelay at the peak rate, and the acks are late, there is a bottleneck.
@@ -40,19 +40,17 @@ const (
 	guardDelay = 6 * time.Second
 
 	// The usual delays are means over memoryPeriods, so that a queue that grows slowly does not become usual.
-	// They start from what initialRTO assumes, with the weight of priorPeriods, because the first peers
-	// to ack are the fastest.
+	// Their first values have the weight of priorPeriods, because the first peers to ack are the fastest.
 	memoryPeriods = 600
-	priorPeriods  = 60
+	priorPeriods  = 20
 	// priorResent is the usual share of retransmissions at first. Distant peers cause that many without any loss.
 	priorResent = 0.1
 
-	// The peak rate approaches a lower rate over peakPeriods. Behind a queue, it approaches any rate over queuedPeriods.
-	peakPeriods   = 60
-	queuedPeriods = 30
+	// The peak rate approaches a lower rate over peakPeriods.
+	peakPeriods = 60
 
-	// Behind a bottleneck, the window approaches the ideal over shrinkPeriods. Otherwise it grows by
-	// probeGrowth in each period.
+	// Behind a bottleneck, the window approaches the ideal over shrinkPeriods, and the peak rate the current
+	// one. Otherwise the window grows by probeGrowth in each period.
 	shrinkPeriods   = 8
 	probeGrowth     = 1.03
 	minSharedWindow = 8 // packets
@@ -96,7 +94,7 @@ func countVotes(votes []vote) (t tally) {
 type sharedWindow struct {
 	limited   bool
 	packets   float64       // the size
-	limitedAt time.Duration // when the last limit began
+	changedAt time.Duration // when a limit last began or ended
 	waitedAt  time.Duration // when a stream last had to wait
 	refusedAt time.Duration // when a stream was last refused
 	fullAt    time.Duration // when streams last waited behind a bottleneck
@@ -122,8 +120,14 @@ type sharedWindow struct {
 	usefulAt    time.Duration // when the limit was last not futile
 }
 
+// newSharedWindow assumes a free line on a slow day: the guard holds many pages, and only long round trips
+// begin a limit. That limit is sized for an ordinary day, so that it drains a real queue.
 func newSharedWindow() sharedWindow {
-	return sharedWindow{usual: tally{mean: initialRTO - targetDelay, slow: initialRTO, resent: priorResent}, learned: priorPeriods}
+	return sharedWindow{
+		packets: votingPeers * maxPeerBacklog,
+		usual:   tally{mean: initialRTO - targetDelay, slow: 2 * initialRTO, resent: priorResent},
+		learned: priorPeriods,
+	}
 }
 
 // burst returns how many packets of a page are sent together, even if that exceeds the window.
@@ -138,7 +142,7 @@ func (w *sharedWindow) onAck(v vote, packets int, backlog peerCounts, now time.D
 	if v.firstSentAt > w.newestAcked {
 		w.newestAcked, w.advancedAt = v.firstSentAt, now
 	}
-	if v.firstSentAt >= w.limitedAt { // earlier packets do not show the limit's effect
+	if v.firstSentAt >= w.changedAt { // earlier packets do not show the change's effect
 		w.addVote(v)
 	}
 	if now-w.countedAt < votePeriod {
@@ -147,11 +151,7 @@ func (w *sharedWindow) onAck(v vote, packets int, backlog peerCounts, now time.D
 
 	w.current = countVotes(w.votes)
 	rate := w.acked.Rate(time.Now())
-	if w.limited && !w.hasRoom() { // behind a queue, a peak is only a burst of acks
-		w.peakRate += (rate - w.peakRate) / queuedPeriods
-	} else {
-		w.peakRate = max(rate, w.peakRate+(rate-w.peakRate)/peakPeriods)
-	}
+	w.updatePeak(rate)
 	streamsWait := w.waitedAt >= w.countedAt
 	if w.limited {
 		w.adjust(streamsWait, now)
@@ -159,6 +159,18 @@ func (w *sharedWindow) onAck(v vote, packets int, backlog peerCounts, now time.D
 		w.watch(rate, streamsWait, backlog, now)
 	}
 	w.countedAt = now
+}
+
+// updatePeak moves peakRate towards the current rate. Behind a queue, a peak is only a burst of acks.
+func (w *sharedWindow) updatePeak(rate float64) {
+	switch {
+	case w.limited && w.isLikely():
+		w.peakRate += (rate - w.peakRate) / shrinkPeriods
+	case w.limited && !w.hasRoom(): // a smaller window would never collect the missing votes
+		w.peakRate += (max(rate, w.limitedRate) - w.peakRate) / shrinkPeriods
+	default:
+		w.peakRate = max(rate, w.peakRate+(rate-w.peakRate)/peakPeriods)
+	}
 }
 
 // addToMean updates meanRate. The first packets of a Stack are averaged over its age.
@@ -179,8 +191,13 @@ func (w *sharedWindow) addVote(v vote) {
 
 // isLikely and isCertain are the two degrees of evidence for a bottleneck. Only the stronger one starts a
 // limit. However much peers differ, chance hardly ever makes nearly all slower than the slow ones usually are.
-func (w *sharedWindow) isLikely() bool  { return w.exceeds(w.usual.mean) }
 func (w *sharedWindow) isCertain() bool { return w.exceeds(max(w.usual.mean, w.usual.slow)) }
+
+func (w *sharedWindow) isLikely() bool {
+	// On longer paths a few peers are still fast. They would keep a false limit just too mild to prove futile.
+	staysLate := w.limited && w.current.mean > w.distance()*3/2+targetDelay
+	return staysLate || w.exceeds(w.usual.mean)
+}
 
 // hasRoom reports whether the votes show that there is no bottleneck.
 func (w *sharedWindow) hasRoom() bool { return w.current.mean > 0 && !w.isLikely() }
@@ -209,8 +226,8 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts,
 		w.peakRate = rate
 		w.meanRate = min(w.meanRate, 2*rate) // if the paths are only longer, the limit must still prove futile
 	}
-	w.limited, w.limitedAt, w.waitedAt, w.usefulAt = true, now, now, now
-	w.packets, w.votes = w.ideal(), w.votes[:0]
+	w.change(true, w.ideal(), now)
+	w.waitedAt, w.usefulAt = now, now
 	w.limitedRate = max(w.meanRate, w.peakRate/quietDivisor)
 }
 
@@ -236,7 +253,7 @@ func (w *sharedWindow) fillsGuard() bool {
 	for _, v := range w.votes {
 		sum += v.rtt
 	}
-	late := max(w.usual.mean*3/2, w.usual.slow) // after acceptDelay, the usual mean is still too low
+	late := w.distance() * 3 / 2
 	return sum > time.Duration(len(w.votes))*late
 }
 
@@ -252,7 +269,9 @@ func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 	w.recordLowest(now)
 	// Behind a queue the window lowers the delay, and not the rate. The peak rate cannot show that: the peaks
 	// of several machines add up to more than their common line carries.
-	mayBeDistance := w.isLikely() && w.current.fast < messageLifetime
+	// A very long delay is taken for a queue, until the limit has had the time to drain any.
+	mayBeDraining := w.current.fast >= messageLifetime && now-w.changedAt < 3*meanTime
+	mayBeDistance := w.isLikely() && !mayBeDraining
 	isFutile := mayBeDistance && w.meanRate < futileShare*w.limitedRate
 	if !isFutile {
 		w.usefulAt = now
@@ -286,14 +305,20 @@ func (w *sharedWindow) recordLowest(now time.Duration) {
 // of other machines on the same line. They would give way to a more tolerant one, and then outbid it in turn.
 func (w *sharedWindow) acceptDelay() {
 	w.usual.mean = max(w.usual.mean, w.lowest.fast-targetDelay)
-	w.usual.slow = max(w.usual.slow, time.Duration(lowestBias*float64(w.lowest.mean)))
+	w.usual.slow = time.Duration(lowestBias * float64(w.lowest.mean))
 	w.usual.resent = w.current.resent
 	w.learned = priorPeriods
 }
 
 func (w *sharedWindow) release(now time.Duration) {
-	w.limited, w.packets = false, w.ceiling()
+	w.change(false, w.ceiling(), now)
 	w.clearAt = now
+}
+
+// change begins or ends a limit, and starts a new vote on the result.
+func (w *sharedWindow) change(limited bool, packets float64, now time.Duration) {
+	w.limited, w.packets, w.changedAt = limited, packets, now
+	w.votes = w.votes[:0]
 }
 
 // ideal returns what the paths carry without a queue, plus a short queue. As in TCP Vegas, its constant part
@@ -305,5 +330,9 @@ func (w *sharedWindow) ideal() float64 {
 // ceiling returns twice what the paths carry without a queue, which lets the rate double in each round trip.
 // On short paths it allows for a busy machine.
 func (w *sharedWindow) ceiling() float64 {
-	return 2 * w.peakRate * max(w.usual.mean, time.Second).Seconds()
+	return 2 * w.peakRate * max(w.distance(), time.Second).Seconds()
 }
+
+// distance returns the longest mean round trip that the paths may have without a queue. It exceeds the usual
+// mean while that is a cautious guess, as it is at first and after acceptDelay.
+func (w *sharedWindow) distance() time.Duration { return max(w.usual.mean, w.usual.slow*3/4) }
