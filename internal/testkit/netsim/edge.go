@@ -25,7 +25,7 @@ const (
 	// edgePerNeighbour is an edge's limit on transit tunnels per neighbour. It is too high to be
 	// reached, since i2pd has no such limit. (i2pd 2.59, TransitTunnel.cpp: HandleShortTransitTunnelBuildMsg.)
 	edgePerNeighbour = 100_000
-	// edgeBandwidth, in bytes per second, is also too high to be reached. Only Edge.Line limits the traffic.
+	// edgeBandwidth, in bytes per second, is also too high to be reached. Only Edge.Line and SetTunnelRate limit the traffic.
 	edgeBandwidth = 1 << 30
 	// An edge handles maxBuildBurst build requests of a connection, and drops further ones until none has
 	// arrived for buildPause. (i2pd 2.59, I2NPProtocol.cpp: I2NPMessagesHandler::PutNextMessage.)
@@ -57,6 +57,9 @@ type Edge struct {
 	identities map[i2p.Hash]time.Time
 	netDbSaved time.Time
 	bursts     map[i2p.Hash]burst // by sender
+
+	tunnelRate      int // bytes per second; see SetTunnelRate
+	tunnelBusyUntil map[tunnelEntry]time.Time
 	edgeFaults
 }
 
@@ -69,6 +72,7 @@ func (n *Network) NewMachineBehindEdge(firewalled bool) *Machine {
 	n.mu.Lock()
 	p := n.newPeerLocked(-len(n.peers)-1, 0, time.Now())
 	e := &Edge{peer: p, dir: m.Config.Edge, lastUsed: map[i2p.Hash]time.Time{}, identities: map[i2p.Hash]time.Time{}, bursts: map[i2p.Hash]burst{}}
+	e.tunnelBusyUntil = map[tunnelEntry]time.Time{}
 	e.startedAt.Store(new(time.Now()))
 	m.Edge, p.edge, p.crowd, p.floodfill = e, e, false, false
 	p.caps, p.ipv4, p.delay = "XR", m.address, localDelay
@@ -102,6 +106,7 @@ func (e *Edge) save() {
 	e.write("router.info", e.peer.info(time.Now()).Bytes())
 	maps.DeleteFunc(e.lastUsed, func(_ i2p.Hash, at time.Time) bool { return time.Since(at) > idleTimeout })
 	maps.DeleteFunc(e.bursts, func(_ i2p.Hash, b burst) bool { return time.Since(b.lastAt) > buildPause })
+	maps.DeleteFunc(e.tunnelBusyUntil, func(_ tunnelEntry, until time.Time) bool { return time.Now().After(until) })
 	if e.netDbEmpty || time.Since(e.netDbSaved) < netDbInterval {
 		return
 	}

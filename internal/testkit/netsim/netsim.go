@@ -274,7 +274,12 @@ func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Durat
 			n.dropped(loss, from, to, m)
 			return
 		}
-		delay += extra
+		wait, ok := queueInTunnelLocked(sender, p, m)
+		if !ok {
+			n.dropped("tunnel is full", from, to, m)
+			return
+		}
+		delay += extra + wait
 	}
 	deliver := func() { time.AfterFunc(delay, func() { p.receive(from, m) }) }
 	if sender != nil && sender.edge != nil {

@@ -123,16 +123,16 @@ func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
 const fullRouterLoad = 0.8
 
 // checkOverload warns of a crowd. Streams measure only delay, which does not show what is full. A
-// bandwidth limit is named because it is our own.
+// bandwidth limit is named because it is our own. Otherwise the tunnels are the likeliest limit.
 func checkOverload(s *admin.Snapshot, streams streaming.Stats, own *onelease.OwnStatus) {
 	if !streams.Overloaded {
 		return
 	}
-	cause := "the streams cannot tell whether a line, the tunnels or the CPU is full"
+	advice := "unless a line or the CPU is full, raise --tunnels and --leases, or add a machine"
 	if names := fullRouters(own); len(names) > 0 {
-		cause = "the bandwidth limit of " + strings.Join(names, ", ") + " is reached"
+		advice = "the bandwidth limit of " + strings.Join(names, ", ") + " is reached: raise the bandwidth of the router or its edge, or add a machine"
 	}
-	s.Advise("overload", false, "", "the site is overloaded, so pages wait and new visitors may be refused; "+cause+`: see "Sizing" in docs/performance.md`)
+	s.Advise("overload", false, "", "the site is overloaded, so pages wait and new visitors may be refused; "+advice+`; see "Sizing" in docs/performance.md`)
 }
 
 func fullRouters(own *onelease.OwnStatus) (names []string) {

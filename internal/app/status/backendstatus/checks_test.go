@@ -42,10 +42,10 @@ func TestChecks(t *testing.T) {
 		}, 200, "[!] serving a: the router is connected but unresponsive"},
 		{"overload", func(s *admin.Snapshot) {
 			checkOverload(s, streaming.Stats{Overloaded: true}, routerAtLoad(0.1))
-		}, 200, "[!] overload: the site is overloaded, so pages wait and new visitors may be refused; the streams cannot tell"},
+		}, 200, "[!] overload: the site is overloaded, so pages wait and new visitors may be refused; unless a line or the CPU is full, raise --tunnels and --leases, or add a machine"},
 		{"overload at a limit", func(s *admin.Snapshot) {
 			checkOverload(s, streaming.Stats{Overloaded: true}, routerAtLoad(0.95))
-		}, 200, "the bandwidth limit of router a is reached"},
+		}, 200, "the bandwidth limit of router a is reached: raise the bandwidth of the router or its edge"},
 		{"master key", func(s *admin.Snapshot) { checkSigning(s, backend.Stats{}, nil, soon) }, 200, "[+] signing: with the master key\n"},
 		{"valid delegation", func(s *admin.Snapshot) {
 			checkSigning(s, backend.Stats{SignsUntil: soon.Add(time.Hour)}, nil, soon)
