@@ -322,7 +322,7 @@ bench-wan-short: ## The sites behind edges beside i2pd, in two networks of profi
 	$(MAKE) bench-wan ARGS='-profiles 1 -seeds 2 -sites edge,edge-far,cluster -others=false -strangers 0 -transfers 1 -phases pages,down1:2,down8,up1 $(ARGS)'
 
 .PHONY: bench-crowd
-bench-crowd: build routers ## Crowds on limited lines at a server tunnel, one machine and a cluster: 20 minutes; ARGS=--help lists the flags
+bench-crowd: build routers ## Crowds on limited lines at a server tunnel, one machine and a cluster: 35 minutes; ARGS=--help lists the flags
 	$(PROGRAM) go build -o bin/visitors ./test/crowd/visitors
 	python3 -B test/crowd/bench.py $(ARGS)
 
@@ -330,6 +330,11 @@ bench-crowd: build routers ## Crowds on limited lines at a server tunnel, one ma
 bench-failover: routers ## Power cuts and reboots of one of three machines, beside classic multihoming: an hour; flags in ARGS, see go doc ./test/wan
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkFailover$$' -benchtime 1x ./test/wan \
 		-args -events standard -logs /var/tmp/failover-$$(date +%Y%m%d-%H%M%S) $(ARGS)
+
+.PHONY: bench-capacity
+bench-capacity: ## Pages a second of one and three machines behind limited edges, beside classic multihoming: 20 minutes
+	$(MAKE) bench-crowd ARGS='--classic 3 --private-link --line 128 --bandwidth 128 --no-costs \
+		--files 1 --page 27.5 --patience 30 --returning 0.25 --loads 0.3 0.6 0.9 --seconds 60 $(ARGS)'
 
 .PHONY: bench-disturbances
 bench-disturbances: routers ## Pauses, cuts, restarts and wrong clocks, beside a server tunnel on the same i2pd; flags in ARGS, see go doc ./test/wan

@@ -32,7 +32,7 @@ def draw(curves: Mapping[str, Sequence[tuple[float, float]]]) -> str:
     for x in range(0, max_x + 1, max(max_x // 8, 1)):
         parts.append(text(at(x, 0)[0], HEIGHT - MARGIN + 18, x))
     parts.append(text(WIDTH / 2, HEIGHT - 10, "pages requested per second"))
-    parts.append(text(10, 30, "complete pages per second", "start"))
+    parts.append(text(10, 30, "whole pages per second", "start"))
     for n, (name, curve) in enumerate(curves.items()):
         colour = COLOURS[n % len(COLOURS)]
         parts += [line([(0, 0), *curve], colour, 3), text(MARGIN + 10, MARGIN + 18 * (n + 1), name, "start", colour)]

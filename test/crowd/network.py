@@ -1,4 +1,4 @@
-"""A private network of real i2pd routers, in which every host has one line for its I2P and its cluster traffic.
+"""A private network of real i2pd routers, in which every host has a line that can be limited.
 
 Everything runs in new network and PID namespaces, with network ID 99 and no route out, and ends with the process.
 """
@@ -34,7 +34,6 @@ nat = false
 ipv6 = false
 log = file
 loglevel = warn
-bandwidth = X
 share = 100
 limits.transittunnels = 1000000
 reseed.threshold = 0
@@ -121,8 +120,9 @@ def delay_line(name: str, table: int, seconds: float) -> None:
 class Host:
     """A network namespace with a public address in a /16 of its own, an address in a VPN, and an i2pd."""
 
-    def __init__(self, network: Network, name: str, settings: str = "", hidden: bool = True, tunnels: str = "") -> None:
-        self.network, n = network, next(network.numbers)
+    def __init__(self, network: Network, name: str, settings: str, hidden: bool = True, tunnels: str = "") -> None:
+        self.network, self.number = network, next(network.numbers)
+        n = self.number
         self.name, self.dir, self.line = name, network.dir / name, f"line{n}"
         self.ip, self.vpn, self.port = f"45.{n}.0.2", f"10.9.{n}.2", 20000 + n
         self.edge_dir = self.dir / "i2pd"
@@ -149,7 +149,7 @@ class Host:
         self.sh("mount -n -t tmpfs none /run; mount -n -t tmpfs none /dev/shm; mkdir /run/onelease")
         self.sh("""nft 'table ip t {
             counter sent {}
-            chain o { type filter hook output priority 0; oif lo accept; counter name sent; }
+            chain o { type filter hook output priority 0; oif eth0 counter name sent; }
         }'""")
 
         paths = f"logfile = {self.edge_dir}/log\ntunnelsdir = {self.edge_dir}/none\n"
@@ -166,7 +166,9 @@ class Host:
     def spawn(self, command: Sequence[object], log: str) -> subprocess.Popen[bytes]:
         with open(self.dir / log, "ab") as out:
             env = {**os.environ, "RUNTIME_DIRECTORY": "/run/onelease"}
-            self.processes.append(subprocess.Popen([*self.enter, *map(str, command)], stdout=out, stderr=out, env=env))
+            # Linux divides the CPU among sessions. In a single one, all hosts of a busy computer would stall together.
+            words = [*self.enter, *map(str, command)]
+            self.processes.append(subprocess.Popen(words, stdout=out, stderr=out, env=env, start_new_session=True))
         return self.processes[-1]
 
     def start_i2pd(self) -> None:
@@ -200,8 +202,20 @@ class Host:
         """Limits what the host sends per second."""
         sh(f"tc qdisc replace dev {self.line} root tbf rate {kilobytes * 8}kbit burst 8k latency 300ms")
 
+    def add_private_link(self) -> None:
+        """Gives the VPN a connection of its own, so that the line carries only the traffic of i2pd."""
+        n = self.number
+        sh(f"""ip -b - <<E
+            link add private{n} up type veth peer name eth1 netns {self.processes[0].pid}
+            address add 10.10.{n}.1/24 dev private{n}
+            route replace {self.vpn} dev private{n}\nE""")
+        self.sh(f"""ip -b - <<E
+            address add 10.10.{n}.2/24 dev eth1
+            link set eth1 up
+            route replace 10.9.0.0/16 via 10.10.{n}.1 src {self.vpn}\nE""")
+
     def sent(self) -> float:
-        """Returns the bytes that the host has sent, with their headers."""
+        """Returns the bytes that the host has sent on its line, with their headers."""
         listed = json.loads(self.sh("nft -j list counters"))["nftables"]
         return float(sum(entry["counter"]["bytes"] for entry in listed if "counter" in entry))
 
@@ -222,7 +236,7 @@ class Network:
         sh("ip rule add to 10.9.0.0/16 table 2 priority 2")
 
         def new_hop(n: int) -> Host:
-            return Host(self, f"hop{n}", "floodfill = true\n" * (n < FLOODFILLS), hidden=False)
+            return Host(self, f"hop{n}", "bandwidth = X\n" + "floodfill = true\n" * (n < FLOODFILLS), hidden=False)
 
         self.hops = each(new_hop, range(HOPS))
         self.infos = [(hop.edge_dir / "router.info").read_bytes() for hop in self.hops]

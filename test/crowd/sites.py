@@ -1,4 +1,4 @@
-"""The sites of the benchmark: a server tunnel, one machine, or a cluster."""
+"""The sites of the benchmark: a server tunnel, classic multihoming, one machine, or a cluster."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import base64
 import dataclasses
 import hashlib
 import re
+import shutil
 import signal
 import subprocess
 import sys
@@ -50,21 +51,45 @@ class Usage:
         return Usage(self.cpu - times * other.cpu, [a - times * b for a, b in zip(self.sent, other.sent, strict=True)])
 
 
-class Site:
-    """Machines with an edge and a web server each. With a count of 0, one i2pd serves it through a server tunnel."""
+@dataclasses.dataclass
+class Layout:
+    """How a site is built."""
 
-    def __init__(self, network: Network, count: int, program: str) -> None:
-        self.name = {0: "server tunnel", 1: "one machine"}.get(count, f"cluster of {count}")
+    count: int  # of machines
+    stock: bool  # each i2pd has a server tunnel with the same key file, and Onelease does not run
+    bandwidth: str  # that setting of each i2pd
+    private_link: bool  # the cluster's traffic does not pass the lines
+
+    def name(self) -> str:
+        if self.stock:
+            return "server tunnel" if self.count == 1 else f"classic multihoming on {self.count}"
+        return "one machine" if self.count == 1 else f"cluster of {self.count}"
+
+
+class Site:
+    """Machines with an i2pd and a web server each."""
+
+    def __init__(self, network: Network, layout: Layout, program: str) -> None:
+        self.name = layout.name()
         self.program = program
         self.onelease: list[subprocess.Popen[bytes]] = []
-        tunnels = SERVER_TUNNEL if count == 0 else ""
-        self.machines = each(lambda i: Host(network, f"of{count}-{i + 1}", tunnels=tunnels), range(max(count, 1)))
-        for m in self.machines:
+
+        def new_machine(i: int) -> Host:
+            name = f"{'stock' if layout.stock else 'of'}{layout.count}-{i + 1}"
+            m = Host(network, name, f"bandwidth = {layout.bandwidth}\n", tunnels=SERVER_TUNNEL * layout.stock)
+            if layout.private_link:
+                m.add_private_link()
             m.spawn([sys.executable, "-c", WEB], "web.log")
+            return m
+
+        self.machines = each(new_machine, range(layout.count))
+        first = self.machines[0]
+        if layout.stock:
+            for m in self.machines[1:]:
+                shutil.copy(first.edge_dir / "site.dat", m.edge_dir)
         each(Host.start_i2pd, self.machines)
 
-        first = self.machines[0]
-        if count == 0:
+        if layout.stock:
             digest = hashlib.sha256((first.edge_dir / "site.dat").read_bytes()[:391]).digest()
             self.address = base64.b32encode(digest).decode().lower().rstrip("=") + ".b32.i2p"
             return

@@ -2,16 +2,16 @@
 //
 // Each has its own keys and encrypted session, and publishes no LeaseSet. Like i2pd's HTTP proxy, it sends its request in
 // the SYN, repeats that after 9 s, and acks several times per round trip. Its distance, speed, losses and pauses are drawn from
-// the public profile. Each line of the standard input is a burst, and each line of the output its pages.
+// the public profile. Like a browser, it fetches a page's HTML first, and then the other files on six streams.
+//
+// Each line of the standard input is a burst, and each line of the output its pages.
 package main
 
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"encoding/json"
 	"flag"
-	"fmt"
 	"log"
 	"log/slog"
 	"math/rand/v2"
@@ -31,12 +31,15 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 const (
 	resendDelay = 9 * time.Second
-	ackDelay    = 100 * time.Millisecond
+	// lookupInterval is how often the site's LeaseSet is looked up for the visitors that need it next.
+	lookupInterval = 2 * time.Second
+	lookupTimeout  = 20 * time.Second
 	// numbersPerSite lets each site have other Destinations on the same paths. bench.py has it too.
 	numbersPerSite = 1_000_000
 )
@@ -44,18 +47,23 @@ const (
 // A burst is a list of requests, which start at a fixed rate whether or not earlier ones have been answered.
 type burst struct {
 	Site        string
-	Requests    [][2]int // the visitor's number, and the page's size
+	Requests    []request
 	PerSecond   float64
-	Patience    float64
-	PostQuantum bool // for visitors that do not exist yet
+	Patience    float64 // seconds for a whole page
+	PostQuantum bool    // for visitors that do not exist yet
+}
+
+// A request is one visitor's wish for a page.
+type request struct {
+	Visitor int
+	Sizes   []int // of the page's files; the first is the HTML
 }
 
 // A page is the outcome of a request. Times are in seconds.
 type page struct {
-	Size  int
-	Start float64
-	Took  float64
-	Error string
+	Start  float64
+	Took   float64
+	Errors []string // for each file that was requested; empty if it has arrived
 }
 
 type crowd struct {
@@ -65,7 +73,7 @@ type crowd struct {
 	visitors map[int]*visitor
 
 	mu     sync.RWMutex
-	active []*visitor // those with a request, or one that has just ended
+	active []*visitor // once for each stream that is open, or has just ended
 }
 
 type visitor struct {
@@ -112,31 +120,49 @@ func main() {
 }
 
 func (c *crowd) run(b burst) []page {
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	hash := must(i2p.ParseBase32(b.Site))
-	site, err := c.pool.FindLeaseSet(ctx, hash)
-	if err != nil {
-		return slices.Repeat([]page{{Error: "no LeaseSet"}}, len(b.Requests))
+	if err := c.lookUp(ctx, hash); err != nil {
+		return slices.Repeat([]page{{Errors: []string{"no LeaseSet"}}}, len(b.Requests))
 	}
-	c.site.Store(site)
-	for _, request := range b.Requests {
-		if c.visitors[request[0]] == nil {
-			c.visitors[request[0]] = c.newVisitor(request[0], b.PostQuantum)
+	go c.followLeaseSet(ctx, hash)
+	for _, r := range b.Requests {
+		if c.visitors[r.Visitor] == nil {
+			c.visitors[r.Visitor] = c.newVisitor(r.Visitor, b.PostQuantum)
 		}
 	}
 
 	pages, begun := make([]page, len(b.Requests)), time.Now()
 	var running sync.WaitGroup
-	for i, request := range b.Requests {
+	for i, r := range b.Requests {
 		time.Sleep(time.Until(begun.Add(seconds(float64(i) / b.PerSecond))))
 		running.Go(func() {
-			pages[i] = page{Size: request[1], Start: time.Since(begun).Seconds()}
-			c.visitors[request[0]].get(hash, &pages[i], seconds(b.Patience))
+			start := time.Now()
+			problems := c.visitors[r.Visitor].loadPage(hash, r.Sizes, start.Add(seconds(b.Patience)))
+			pages[i] = page{Start: start.Sub(begun).Seconds(), Took: time.Since(start).Seconds(), Errors: problems}
 		})
 	}
 	running.Wait()
 	return pages
+}
+
+func (c *crowd) lookUp(ctx context.Context, hash i2p.Hash) error {
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	site, err := c.pool.FindLeaseSet(ctx, hash)
+	if err == nil {
+		c.site.Store(site)
+	}
+	return err
+}
+
+// followLeaseSet lets new visitors find what the netDB holds now. With classic multihoming, that decides
+// which machine serves them.
+func (c *crowd) followLeaseSet(ctx context.Context, hash i2p.Hash) {
+	for retry.Sleep(ctx, lookupInterval) {
+		_ = c.lookUp(ctx, hash) // the previous LeaseSet stays in use
+	}
 }
 
 // newVisitor returns a visitor whose path depends only on its number, less any multiple of numbersPerSite.
@@ -210,12 +236,13 @@ func (v *visitor) Receive(in endpoint.Packet) {
 func (*visitor) Active(i2p.Hash) bool      { return false }
 func (*visitor) Moved(i2p.Hash, time.Time) {}
 
-// renewLeaseSet signs a LeaseSet if the visitor has none with three of the pool's current tunnels.
+// renewLeaseSet signs a LeaseSet if the visitor has none with three of the pool's current tunnels. The pool replaces
+// them all at about the same time, and only in their last half minute, so even those must be listed.
 func (v *visitor) renewLeaseSet() {
 	v.leaseMu.Lock()
 	defer v.leaseMu.Unlock()
 	now := time.Now()
-	current := slices.DeleteFunc(v.pool.Leases(), func(l i2p.Lease) bool { return l.End.Sub(now) < time.Minute })
+	current := v.pool.Leases()
 	gone := func(l i2p.Lease) bool { return !slices.ContainsFunc(current, l.SameTunnel) }
 	isCurrent := len(v.leases) > 0 && !slices.ContainsFunc(v.leases, gone)
 	if isCurrent || len(current) == 0 || now.Sub(v.published) < 2*time.Second {
@@ -231,6 +258,7 @@ func (v *visitor) renewLeaseSet() {
 }
 
 func (v *visitor) send(site i2p.Hash, p streaming.Packet) {
+	v.renewLeaseSet()
 	p.ResendDelay = byte(resendDelay.Seconds())
 	data := p.AppendTo(nil)
 	if p.Flags&(streaming.FlagSync|streaming.FlagClose|streaming.FlagReset) != 0 {
@@ -238,90 +266,4 @@ func (v *visitor) send(site i2p.Hash, p streaming.Packet) {
 	}
 	_ = v.endpoint.Deliver(site, payload.Payload{Protocol: 6, ToPort: 80, Data: data}) // like a loss
 	v.endpoint.ExpectSilence(site)
-}
-
-// get requests a page, and returns when it is complete. The stream is closed in the background.
-func (v *visitor) get(site i2p.Hash, result *page, patience time.Duration) {
-	v.renewLeaseSet()
-	v.mu.Lock()
-	v.active = append(v.active, v)
-	v.mu.Unlock()
-	done := make(chan page, 1)
-	go func() {
-		v.stream(site, *result, patience, done)
-		time.Sleep(2 * time.Second)
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		i := slices.Index(v.active, v)
-		v.active = slices.Concat(v.active[:i], v.active[i+1:])
-	}()
-	*result = <-done
-}
-
-func (v *visitor) stream(site i2p.Hash, result page, patience time.Duration, done chan<- page) {
-	id, packets, begun := rand.Uint32()|1, make(chan streaming.Packet, 256), time.Now()
-	v.streams.Store(id, packets)
-	defer v.streams.Delete(id)
-	finish := func(problem string) {
-		if done != nil {
-			result.Took, result.Error = time.Since(begun).Seconds(), problem
-			done <- result
-			done = nil
-		}
-	}
-	syn := streaming.Packet{
-		ReceiveID: id, NACKs: site[:], MaxSize: 1812, Flags: streaming.FlagSync | streaming.FlagFrom | streaming.FlagMaxSize | streaming.FlagNoAck,
-		Payload: fmt.Appendf(nil, "GET /%d HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", result.Size, site.Base32()),
-	}
-	v.send(site, syn)
-
-	ack, received, next := streaming.Packet{ReceiveID: id}, map[uint32]streaming.Packet{}, uint32(0)
-	var response []byte
-	var ackDue <-chan time.Time
-	resend, timeout := time.Tick(resendDelay), time.After(patience)
-	for {
-		select {
-		case <-resend:
-			if ack.SendID == 0 {
-				v.send(site, syn)
-			}
-		case <-timeout:
-			finish("timeout")
-			v.send(site, streaming.Packet{SendID: ack.SendID, ReceiveID: id, Flags: streaming.FlagReset})
-			return
-		case <-ackDue:
-			ackDue, ack.NACKs = nil, nil
-			for n := next; n < ack.AckThrough && ack.NACKCount() < streaming.MaxNACKs; n++ {
-				if _, ok := received[n]; !ok {
-					ack.NACKs = binary.BigEndian.AppendUint32(ack.NACKs, n)
-				}
-			}
-			v.send(site, ack)
-		case p := <-packets:
-			if p.Flags&streaming.FlagReset != 0 {
-				finish("reset")
-				return
-			}
-			if p.Seq == 0 && p.Flags&streaming.FlagSync == 0 {
-				continue
-			}
-			received[p.Seq], ack.SendID, ack.AckThrough = p, p.ReceiveID, max(ack.AckThrough, p.Seq)
-			if ackDue == nil {
-				ackDue = time.After(ackDelay)
-			}
-			for p, ok := received[next]; ok; p, ok = received[next] {
-				response, next = append(response, p.Payload...), next+1
-				if head, body, ok := bytes.Cut(response, []byte("\r\n\r\n")); ok && !bytes.HasPrefix(head, []byte("HTTP/1.1 200")) {
-					finish(fmt.Sprintf("%.12s", head))
-				} else if ok && len(body) >= result.Size {
-					finish("")
-				}
-				if p.Flags&streaming.FlagClose != 0 {
-					finish("closed early")
-					v.send(site, streaming.Packet{SendID: ack.SendID, ReceiveID: id, Seq: 1, AckThrough: p.Seq, Flags: streaming.FlagClose})
-					return
-				}
-			}
-		}
-	}
 }
