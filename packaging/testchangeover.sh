@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Upgrades and downgrades of a machine behind a NAT that release 0.6 has set up, also by way of 0.7, and then the commands of
-# docs/first-trial.md. It uses the machines of testedge.sh, which reads this file, and needs the git history.
+# docs/going-public.md. It uses the machines of testedge.sh, which reads this file, and needs the git history.
 #
 # shellcheck disable=SC2154,SC2034 # testboot.sh sets here and tmp, and testedge.sh reads b32
 
@@ -168,7 +168,7 @@ first_trial() {
 	while read -r -u 3 line; do
 		echo "--- after $SECONDS s, on east: $line"
 		on east type_in "${line//| sudo /| }" || fail "\"$line\" failed on east"
-	done 3< <(commands docs/first-trial.md)
+	done 3< <(commands docs/going-public.md)
 	on east test -s report.json || fail "the trial has no report"
 	on east type_in 'sudo onelease setup --undo'
 }

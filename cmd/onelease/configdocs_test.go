@@ -67,7 +67,7 @@ func docsTables(t *testing.T) string {
 	const header = "\n### %s\n\n| key | type | meaning |\n|---|---|---|\n"
 	var b strings.Builder
 	var shared []string
-	for _, name := range roleNames() {
+	for _, name := range docsOrder() {
 		fmt.Fprintf(&b, header, name)
 		for _, row := range rows[name] {
 			if uses[row] < len(rows) {
@@ -79,6 +79,13 @@ func docsTables(t *testing.T) string {
 	}
 	fmt.Fprintf(&b, header+"%s", "All roles", strings.Join(shared, ""))
 	return b.String()
+}
+
+// docsOrder returns the roles' names, with the recommended one first.
+func docsOrder() []string {
+	const recommended = "up"
+	others := slices.DeleteFunc(roleNames(), func(name string) bool { return name == recommended })
+	return append([]string{recommended}, others...)
 }
 
 // docsRows returns a row for each key, including those of nested tables. A nested key that repeats

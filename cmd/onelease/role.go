@@ -34,7 +34,7 @@ type role struct {
 	check func(config any) error
 }
 
-// roles lists all roles, in the order of the configuration reference.
+// roles lists all roles.
 var roles = []role{
 	{
 		"balancer", "a cluster member that plans and signs LeaseSets",

@@ -7,7 +7,7 @@ It needs Debian's python3-grpcio. Try it on a private network:
     echo hello | curl -sN -m 5 -p -x 127.0.0.1:4444 telnet://plugin.i2p | head -1
     HELLO
 
-A plugin without TLS is deployed through the catalog (docs/plugins.md), on each machine:
+A plugin without TLS is deployed through the catalog (docs/other-modes/catalog.md), on each machine:
 
     onelease plugin add examples/plugin-python/shout.py --name shout --no-tls
 

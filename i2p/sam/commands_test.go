@@ -81,7 +81,7 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-var update = flag.Bool("update", false, "write the generated tables of docs/sam.md and docs/sam-extension.md")
+var update = flag.Bool("update", false, "write the generated tables of docs/sam-protocol.md and docs/sam-extension.md")
 
 // block matches a generated part of a page that is otherwise written by hand.
 var block = regexp.MustCompile(`(?s)(<!-- generated: ([a-z]+); see make generate -->\n).*?(<!-- end -->)`)
@@ -98,7 +98,7 @@ var blocks = map[string]func() string{
 // TestDocs compares the pages with the table; -update writes them.
 func TestDocs(t *testing.T) {
 	used := map[string]bool{}
-	for _, page := range []string{"../../docs/sam.md", "../../docs/sam-extension.md"} {
+	for _, page := range []string{"../../docs/sam-protocol.md", "../../docs/sam-extension.md"} {
 		old, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

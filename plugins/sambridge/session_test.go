@@ -454,7 +454,7 @@ func (w *world) checkSurvives(echo io.ReadWriter, killed string) {
 		}
 		return time.Since(start)
 	}
-	// Stock routers keep a session for its first two minutes: see docs/sam.md.
+	// Stock routers keep a session for its first two minutes: see docs/sam-protocol.md.
 	for range 15 {
 		roundTrip("still there")
 		time.Sleep(10 * time.Second)

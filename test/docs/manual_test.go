@@ -13,6 +13,7 @@ var referencePages = []string{
 	"docs/metrics.md",
 	"docs/sam.md",
 	"docs/sam-extension.md",
+	"docs/sam-protocol.md",
 	"docs/troubleshooting.md",
 }
 

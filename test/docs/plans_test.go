@@ -95,11 +95,17 @@ var plans = map[string]Plan{
 			{Of: "make ", Each: true, Not: "one of these targets runs this test"},
 		},
 	},
-	"docs/setup.md": {Notes: []Note{
-		{Of: "sudo", Each: true, Not: "packaging/testedge.sh runs it"},
-		{Of: "scp", Each: true, Not: "packaging/testedge.sh copies the file"},
-	}},
-	"docs/first-trial.md": {Notes: []Note{
+	"docs/setup.md": {
+		Given: concat(edge, oldTunnel),
+		Web:   "127.0.0.1:8080",
+		Notes: []Note{
+			{Of: "sudo", Each: true, Not: "packaging/testedge.sh runs it"},
+			{Of: "scp", Each: true, Not: "packaging/testedge.sh copies the file"},
+			{Of: "onelease status", Prints: "up is ready"},
+			{Of: "curl -x", Prints: WebPage, Again: true},
+		},
+	},
+	"docs/going-public.md": {Notes: []Note{
 		{Of: "sudo", Each: true, Not: "packaging/testedge.sh runs it"},
 		{Of: "echo", Each: true, Not: "packaging/testedge.sh runs it"},
 	}},
@@ -186,12 +192,7 @@ var plans = map[string]Plan{
 		},
 	},
 	"docs/other-modes/separate-routers.md": {Given: concat(edge, []string{"mkdir -p /var/lib/onelease"})},
-	"docs/restarts.md": {Notes: []Note{
-		{Of: "sudo systemctl", Not: "packaging/testedge.sh restarts the unit"},
-		{Of: "Restart=", Not: "configuration, covered by packaging/testunits.sh"},
-		{Of: "RuntimeDirectory=", Not: "lines of the packaged units"},
-	}},
-	"docs/private-sites.md": {Given: edge, Web: "127.0.0.1:8080"},
+	"docs/private-sites.md":                {Given: edge, Web: "127.0.0.1:8080"},
 	"docs/metrics.md": {
 		Given: edge,
 		Notes: []Note{
@@ -202,13 +203,13 @@ var plans = map[string]Plan{
 			}},
 		},
 	},
-	"docs/routers.md": {Notes: []Note{
+	"docs/upgrading.md": {Notes: []Note{
+		{Of: "sudo", Each: true, Not: "it needs the package and a cluster under systemd, as in packaging/testedge.sh"},
 		{Of: "onelease drain", Not: drainWaits},
 		{Of: "onelease undrain", Not: "it follows the drain; docs/quickstart.md runs it"},
-		{Of: "onelease up", Not: "it needs a live site to replace, as in TestUpReplaces"},
 	}},
-	"docs/upgrading.md":  {Notes: []Note{{Of: "sudo", Each: true, Not: "it needs the package and a cluster under systemd, as in packaging/testedge.sh"}}},
-	"docs/web-server.md": {Web: "127.0.0.1:8080"},
+	"docs/other-modes/moving.md": {Notes: []Note{{Of: "onelease up", Not: "it needs a live site to replace, as in TestUpReplaces"}}},
+	"docs/web-server.md":         {Web: "127.0.0.1:8080"},
 	"docs/other-modes/direct.md": {Notes: []Note{
 		{Of: "onelease up", Each: true, Not: joinsPublic},
 		{Of: "onelease router", Each: true, Not: joinsPublic},
@@ -222,20 +223,16 @@ var plans = map[string]Plan{
 		{Of: "sudo", Each: true, Not: "packaging/testunits.sh runs the units"},
 		{Of: "own-router = ", Not: "configuration, covered by packaging/testedge.sh"},
 		{Of: "[Service]", Not: "configuration, covered by packaging/testedge.sh"},
+		{Of: "Restart=", Not: "lines of the packaged units, covered by packaging/testunits.sh"},
 		{Of: "podman", Each: true, Not: "packaging/testimage.sh runs the image"},
 	}},
 	"docs/plugin-protocol.md": {Notes: []Note{
 		{Of: "ONELEASE_PLUGIN=", Not: "the environment of a plugin"},
 		{Of: "1|1|unix|", Not: "output of a plugin"},
 	}},
-	"docs/plugins.md": {
+	"docs/plugins.md": {Notes: []Note{{Of: "sudo onelease apply", Not: "packaging/testmonth.sh runs it"}}},
+	"docs/other-modes/catalog.md": {
 		Given: concat(edge, []string{"mkdir -p /etc/onelease", buildSite, "cp site site-1.3", siteSettings("/etc/onelease/site.toml")}),
-		Notes: []Note{{Of: "sudo onelease apply", Not: "packaging/testmonth.sh runs it"}},
-	},
-	"docs/migration.md": {
-		Given: concat(edge, oldTunnel),
-		Web:   "127.0.0.1:8080",
-		Notes: []Note{{Of: "curl -x", Prints: WebPage, Again: true}},
 	},
 	"docs/other-modes/i2cp.md": {
 		Given: concat([]string{simnet + " --http-proxy 127.0.0.1:4444", "mkdir -p /var/lib/i2pd"}, oldTunnel),

@@ -181,7 +181,7 @@ func TestHostingAgain(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.Close()
-			time.Sleep(2 * time.Second) // let both ends see the close; see docs/sam.md
+			time.Sleep(2 * time.Second) // let both ends see the close; see docs/sam-protocol.md
 			if err := d.Close(); err != nil {
 				t.Error(err)
 			}

@@ -1,4 +1,4 @@
-// Package protections tests the table of docs/protections.md, on "onelease up" processes behind simulated
+// Package protections tests the table in sitestate's DESIGN.md, on "onelease up" processes behind simulated
 // edges and in virtual time. The rows of "onelease setup" are in internal/app/setup.
 package protections
 

@@ -79,7 +79,7 @@ func choosing(chosen string) func(*machine) {
 	}
 }
 
-// A handoverCase is one cell of the rows "setup" and "undo" in docs/protections.md.
+// A handoverCase is one cell of the rows "setup" and "undo" in sitestate's DESIGN.md.
 type handoverCase struct {
 	name    string
 	options string // of the tunnel, at the first setup

@@ -4,7 +4,7 @@
 //	stored, err := sitestate.Find(dir, keys.Destination.Hash())
 //	err = stored.AddTo(ctx, leader, keys)
 //
-// docs/protections.md lists the paths that a site can take. DESIGN.md gives the reasons.
+// DESIGN.md lists the paths that a site can take, and gives the reasons.
 package sitestate
 
 import (
