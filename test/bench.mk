@@ -1,0 +1,53 @@
+# The benchmarks. The Makefile includes this file. docs/performance.md has their results.
+
+.PHONY: bench
+bench: ## Merge and sign, packets per second against a bare loop, raft commits, plugins
+	$(LONG) go test -run '^$$' -bench . -benchmem ./balancer ./raftstate ./backend/plugin ./frontend/guest ./i2p/... ./internal/protocol/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
+
+.PHONY: bench-apply
+bench-apply: ## Time and memory of onelease apply on three machines, up to 100,000 files and 1 GB
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 1h -v -run '^TestSoakApplyAtScale$$' ./cmd/onelease
+
+.PHONY: bench-pause
+bench-pause: ## The pause of a plugin's release with 1 GB and with 100,000 files, beside cp -a
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 1h -v -run '^TestSoakPause$$' ./cmd/onelease
+
+.PHONY: bench-i2pd
+bench-i2pd: routers ## Packets per second and round trips through real i2pd routers
+	ONELEASE_TEST=long,i2pd go test -run "^$$$$" -bench . -timeout 30m ./test/...
+
+.PHONY: bench-ssu2
+bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about three minutes; needs nftables
+	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -run '^$$' -bench '^BenchmarkSSU2$$' -benchtime 1x ./test/transports
+
+.PHONY: bench-wan
+bench-wan: routers ## Pages for the public network's visitors, beside server tunnels: an hour; flags in ARGS, see docs/performance.md
+	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles public $(ARGS)
+
+.PHONY: bench-wan-short
+bench-wan-short: ## The sites behind edges beside i2pd, in two networks of profile 1: 15 minutes
+	$(MAKE) bench-wan ARGS='-profiles 1 -seeds 2 -sites edge,edge-far,cluster -others=false -strangers 0 -transfers 1 -phases pages,down1:2,down8,up1 $(ARGS)'
+
+.PHONY: bench-crowd
+bench-crowd: build routers ## Crowds on limited lines at a server tunnel, one machine and a cluster: 35 minutes; ARGS=--help lists the flags
+	$(PROGRAM) go build -o bin/visitors ./test/crowd/visitors
+	python3 -B test/crowd/bench.py $(ARGS)
+
+.PHONY: bench-failover
+bench-failover: routers ## Power cuts and reboots of one of three machines, beside classic multihoming: an hour; flags in ARGS, see go doc ./test/wan
+	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkFailover$$' -benchtime 1x ./test/wan \
+		-args -events standard -logs /var/tmp/failover-$$(date +%Y%m%d-%H%M%S) $(ARGS)
+
+.PHONY: bench-capacity
+bench-capacity: ## Pages a second of one and three machines behind limited edges, beside classic multihoming: 20 minutes
+	$(MAKE) bench-crowd ARGS='--classic 3 --private-link --line 128 --bandwidth 128 --no-costs \
+		--files 1 --page 27.5 --patience 30 --returning 0.25 --loads 0.3 0.6 0.9 --seconds 60 $(ARGS)'
+
+.PHONY: bench-disturbances
+bench-disturbances: routers ## Pauses, cuts, restarts and wrong clocks, beside a server tunnel on the same i2pd; flags in ARGS, see go doc ./test/wan
+	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkDisturbances$$' -benchtime 1x ./test/wan -args -layouts all $(ARGS)
+
+.PHONY: bench-observer
+bench-observer: ## Can an observer count a site's routers? ARGS='-sites 12 -routers 3 -dump FILE' is shorter, and keeps the LeaseSets
+	$(PROGRAM) go test -vet=off -c -o bin/observer.test ./test/observer
+	$(LONG) GOGC=400 bin/observer.test -test.run '^TestSoakInvisibility$$' -sites 48 $(ARGS)

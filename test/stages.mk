@@ -1,0 +1,213 @@
+# The stages of .ci/run and "make test-release", and the tests that belong to no stage. The Makefile includes this file.
+# test/README.md says which of them a change needs.
+
+# Stage NAME is the target test-NAME. tools/testlog/stages.go assigns each test to one.
+CI_STAGES := quick privileged promises concurrent edges changes
+# This one runs on a virtual clock, so it can take the processor time that the others leave.
+CI_BACKGROUND_STAGE := long
+I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
+
+# The release check has three phases. Each runs its lanes concurrently, and a lane its stages one at a time.
+# The race detector slows the tests of whole clusters so much that further networks of real routers would starve them.
+RACE_LANE := race
+LONGRUN_LANE := longrun
+# The lanes of the second phase mostly wait for clocks.
+WHOLE_LANE := whole page samclients
+CHANGES_LANE := all-changes upgrade
+UNITS_LANE := edge-units units i2pd-protocols released-pages
+ROUTERS_LANE := i2pd-own i2pd-machines i2pd-clients
+# The third phase needs an idle machine.
+LAST_LANE := samconform i2pd-restarts
+# These do not depend on real time, and take the processor time that the first two phases leave.
+BACKGROUND_LANE := simulations scale cross
+RELEASE_STAGES := $(RACE_LANE) $(LONGRUN_LANE) $(WHOLE_LANE) $(CHANGES_LANE) $(UNITS_LANE) $(ROUTERS_LANE) $(LAST_LANE) $(BACKGROUND_LANE)
+# These test I2CP routers and separate processes.
+OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
+STAGES := $(RELEASE_STAGES)
+
+.PHONY: test-other-modes test-upgrade test-all-changes test-cross
+test-other-modes: ## The stages of I2CP routers and separate processes, for a release that changes their code; needs root
+	$(MAKE) test-release STAGES='$(OTHER_MODE_STAGES)'
+test-upgrade: soak-upgrade
+test-all-changes: soak-changes
+test-cross: cross
+
+# This runs the command that a newcomer types. Only the compiler's flags differ: see DESIGN.md.
+.PHONY: test-quick
+test-quick: ## A plain "go test ./...", the slow tests and those of the tools; needs only Go
+	go clean -testcache
+	$(PROGRAM) go test $(TESTFLAGS) ./...
+	$(SLOW) $(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $$($(TESTLOG) select slow .)
+	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
+
+# The user cannot add to root's build cache, which the later stages need, so root compiles first.
+.PHONY: test-quick-as-user
+test-quick-as-user: ## test-quick as a user without root, whose umask is 002; needs root
+	$(COMPILER_GC) $(PROGRAM) go list -export -test ./... >/dev/null
+	$(COMPILER_GC) $(PROGRAM) go -C tools list -export -test ./... >/dev/null
+	ONELEASE_TEST=tools test/asuser.sh make test-quick TESTFLAGS='$(TESTFLAGS)'
+
+.PHONY: test-privileged test-released-pages
+test-privileged: ## The quick tests that need root, and the tutorial as an ordinary user
+test-released-pages: ## The plugins, tutorials and deployment pages of the releases since 0.6 with today's program; needs root and the git history
+test-privileged test-released-pages: test-%:
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select $* .)
+
+.PHONY: test-promises
+test-promises: ## Programs and stored data of the releases; see also apidiff
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -parallel 8 $(TESTFLAGS) ./test/released/...
+
+# The packages whose goroutines share state, and those that run them as whole machines.
+CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... internal/site internal/lib/... \
+	internal/ownrouter/... internal/app/process/backendprocess internal/app/process/clustermember internal/app/process/upprocess \
+	i2p/endpoint i2p/i2cp i2p/ratchet i2p/router/... i2p/sam i2p/streaming)
+
+# With the race detector these take too long for .ci/run. test-race runs them.
+SLOW_WITH_RACE := TestSlowPeersSlowNobodyElse TestLongerPathsEndTheLimit TestCrowdLeavesDownloadsRunning TestCrowdKeepsTheLineBusy
+SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefusesNobody TestSuddenCrowdIsRefusedInTime TestBurstOnAFreeLineIsServed
+SLOW_WITH_RACE += TestBusyPluginIsNotRestarted TestOnlyPluginsWithDataPause TestSameAsDirect
+SLOW_WITH_RACE += TestColdStarts TestEdgeFailures TestChangedPoolKeepsLeases TestTunnelsAvoidOtherEdges TestTunnelsPassTheEdge
+SLOW_WITH_RACE += TestLeasesStaySpread TestPlannedChanges TestScheduleIgnoresRouters TestFloodfillsKeepTheLeaseSet
+
+.PHONY: test-concurrent
+test-concurrent: ## The quick and slow tests of concurrent code with the race detector; needs a C compiler
+	$(SLOW) GOGC=400 $(RACE) go test -vet=off -count=1 -p 3 $(DEFAULT_GC) -skip '^($(subst $() ,|,$(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
+
+.PHONY: test-whole
+test-whole: ## The long tests that have no other stage, without the race detector; needs root for some
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole .)
+
+# The suite's routers are in its own process, and count as lost if that lags by 2 s.
+.PHONY: test-samconform
+test-samconform: ## The SAM suite against the bridge and the service sam, with and without the race detector; needs an idle machine
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select samconform .)
+	$(LONG) $(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
+
+# With the race detector each of these needs both cores, or its nodes take each other for lost.
+ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle)
+
+# Simulations are limited by the processor, so they run without the race detector.
+SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
+# test/node takes long, so it starts first.
+.PHONY: test-race tests
+test-race: ## The tests with the race detector that test-concurrent and test-samconform leave out; needs a C compiler, and root for some
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
+		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW_WITH_RACE)))$$" $(CONCURRENT)
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
+		./test/node $$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes ./test/samconform $(ALONE_WITH_RACE))")
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
+tests: test-concurrent test-race test-samconform
+
+.PHONY: test-long test-simulations
+test-long: ## Faults, overload and hours of a simulated network, on a virtual clock
+test-simulations: ## The simulations that take too long for test-long
+test-long test-simulations: test-%:
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) $$($(TESTLOG) select $* .)
+
+.PHONY: test-scale
+test-scale: ## A hundred machines, and the traffic of thirty machines and of ten sites, on a virtual clock; needs 5 GB
+	$(LONG) ONELEASE_SCALE=100 $(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) -run '^TestScale' ./test/faults
+
+.PHONY: test-roles
+test-roles: ## Faults among separate balancers, frontends and backends, on a virtual clock
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 25m $(TESTFLAGS) ./test/roles
+
+.PHONY: test-changes
+test-changes: ## Reloads and revisions with faults and crashes, compared with fresh starts
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 15m $(TESTFLAGS) ./test/changes
+
+.PHONY: soak-changes
+soak-changes: ## The same with 100 seeds
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^TestSoakChanges$$' ./test/changes
+
+.PHONY: soak-faults
+soak-faults: ## 200 seeds of faults in a whole cluster, all faults of disks, and 100 hung leaders, on a virtual clock
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|HungDisk.*|SlowDisks.*|EachDamagedFile.*|RestoreWaits.*|DamageCosts.*|DeploymentFaults|NoElectionsAtAnyDistance|LeadingMachineIsLost|HungLeaderKeepsOwner)$$' ./test/faults ./test/roles ./test/protections
+
+.PHONY: soak-disturbances
+soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edges, on a virtual clock
+	ONELEASE_SOAK=1 GOGC=400 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestDisturbances$$' ./test/simulated
+
+.PHONY: soak-upgrade
+soak-upgrade: ## Running clusters of the releases since 0.2, upgraded node by node under traffic; needs the git history
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 7 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
+
+# Without the race detector: with it the tests take the processor time that dozens of stock routers
+# beside them need. The same code runs with it in "test-race", on simulated routers.
+I2PD := ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -ldflags=-w -count=1 -p 1 -parallel 4 -timeout 60m -v
+
+.PHONY: test-i2pd
+test-i2pd: ## The stages with real routers, i2pd and Java I2P, which it installs if it may; RUN=REGEXP selects tests
+	$(MAKE) -k -j1 test-edges $(I2PD_STAGES:%=test-%)
+
+# Tests that need real routers are in files named *i2pd_test.go; package test/i2pd makes sure.
+.PHONY: test-edges $(I2PD_STAGES:%=test-%)
+test-edges $(I2PD_STAGES:%=test-%): test-%: routers
+	tests=$$($(TESTLOG) select $* '$(value RUN)') && { [ -z "$$tests" ] || $(I2PD) $$tests; }
+
+.PHONY: test-longrun
+test-longrun: routers ## A cluster, one machine and a server tunnel for 70 minutes among real routers that come and go; flags in ARGS
+	$(I2PD) -timeout 100m -run '^TestLongRun$$' ./test/wan -args $(ARGS)
+
+.PHONY: routers
+routers: # for tests: the machine's i2pd, those of other Debian releases, Java I2P, NetworkManager
+	go mod download # tests build programs where no network is
+	go -C examples/board mod download
+	test/i2pd/install.sh
+	test/i2pd/versions.sh
+	test/javai2p/install.sh
+	test/networkmanager/install.sh
+
+.PHONY: test-routers
+test-routers: routers ## Sites on i2pd and on Java I2P, visited from both: losses, drains, restarts; a table of seconds after half an hour
+	ONELEASE_TEST=long,i2pd go test -count=1 -timeout 10m -v ./test/javai2p
+	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 go test -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock
+
+.PHONY: test-samclients
+test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node, Python
+	ONELEASE_TEST=long,clients,tools $(PROGRAM) go test -vet=off -count=1 -timeout 10m -v ./test/samclients
+
+.PHONY: test-page
+test-page: ## The admin pages, and a login through the proxy, in a headless Chromium: needs chromium, node and npm
+	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -run '^(TestPage|TestLoginInABrowser)$$' -v ./cmd/onelease ./test/visitors
+
+.PHONY: test-units
+test-units: ## The package's units under a systemd of their own; a cluster upgraded while visitors fetch; needs root
+	packaging/testunits.sh
+	packaging/testupgrade.sh
+
+.PHONY: test-edge-units test-setup test-changeover
+test-edge-units: ## test-setup, test-changeover, test-month and test-board, on machines with systemd and Debian's i2pd; needs root
+	$(MAKE) -k -j2 -O test-board test-setup test-month test-changeover
+
+test-setup: routers ## The commands of docs/setup.md on three machines; needs root
+	packaging/testedge.sh
+
+test-changeover: routers ## Upgrades from 0.6 and 0.7 behind a NAT; needs root
+	SCENARIO=changeover packaging/testedge.sh
+
+.PHONY: test-month
+test-month: routers ## The tasks of docs/deploying.md and a restore on those machines, under traffic; needs root
+	SCENARIO=month packaging/testedge.sh
+
+.PHONY: test-board
+test-board: routers ## The commands of docs/replicated-database.md on those machines, each of which then loses power; needs root
+	SCENARIO=board packaging/testedge.sh
+
+.PHONY: test-package
+test-package: ## The package, built twice and installed into a root of its own, and test-units; needs root
+	packaging/test.sh
+	$(MAKE) test-units
+
+.PHONY: test-image
+test-image: ## The image of the Containerfile, built and run by podman, which must be installed; needs root
+	packaging/testimage.sh
+
+.PHONY: soak
+soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds
+	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -skip '^TestObserver$$' -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
+		$$(go list ./test/... | grep -v /test/simulated)
+
+.PHONY: soak-simulated
+soak-simulated: ## Seven days of the simulated network
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v ./test/simulated
