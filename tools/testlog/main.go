@@ -1,6 +1,7 @@
 // Command testlog assigns the tests to the stages of .ci/run and "make test-release", and reads the output
 // of "go test -v" on standard input. It runs in the directory tools.
 //
+//	testlog stage TEST|DIR   print the commands that run a test, or the tests in a directory of the repository
 //	testlog brief            print the output, without the details of packages that passed
 //	testlog failures         print the last messages of each failed test
 //	testlog check STAGE      fail if one of the stage's tests was skipped, or did not run
@@ -32,7 +33,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: testlog brief|failures, or testlog check|retries|select|names|covers STAGE")
+var errUsage = errors.New("usage: testlog stage TEST|DIR, testlog brief|failures, or testlog check|retries|select|names|covers STAGE")
 
 func run(args []string) error {
 	switch {
@@ -49,6 +50,8 @@ func run(args []string) error {
 		return err
 	}
 	switch command, stage := args[0], args[1]; command {
+	case "stage":
+		return printCommands(os.Stdout, tests, args[1])
 	case "check":
 		return checkStage(os.Stdin, tests, stage)
 	case "retries":

@@ -15,10 +15,34 @@ import (
 	"strings"
 )
 
-// owners assigns each test to the stage in which it must pass. The first pattern that matches "FILE TEST"
-// applies. Without a match, a test that can be skipped or shortened belongs to the stage whole, and any other to
-// quick. Other stages may run the test too, or skip it.
-var owners = []struct {
+// The first of these rules that applies decides the stage in which a test must pass. Other stages may run the test
+// too, or skip it.
+//
+//  1. An exception matches it.
+//  2. Its folder, or one above, is in folderStages.
+//  3. It needs real routers, as the name of its file shows: i2pd-protocols.
+//  4. It can be skipped or shortened: whole.
+//  5. Otherwise: quick.
+
+// folderStages has the folders whose tests share a stage. A new test that takes long belongs in one of them.
+var folderStages = map[string]string{
+	"test/changes":     "changes",
+	"test/clients":     "i2pd-clients",
+	"test/faults":      "simulations",
+	"test/observer":    "simulations",
+	"test/overload":    "simulations",
+	"test/ownrouters":  "i2pd-own",
+	"test/protections": "simulations",
+	"test/released":    "promises",
+	"test/roles":       "roles",
+	"test/samclients":  "samclients",
+	"test/simulated":   "simulations",
+	"test/stock":       "i2pd-stock",
+	"tools":            quick,
+}
+
+// exceptions has the tests whose folder cannot decide their stage. The first pattern that matches "FILE TEST" applies.
+var exceptions = []struct {
 	stage   string
 	pattern *regexp.Regexp
 }{
@@ -29,33 +53,27 @@ var owners = []struct {
 	{"longrun", regexp.MustCompile(`^test/wan/.* TestLongRun$`)},
 	{"edges", regexp.MustCompile(` TestLiveCopyKeepsItsNotes$`)},
 	{"i2pd-machines", regexp.MustCompile(`^test/ownrouters/(applications|board|machines|samservice)_i2pd_test.go`)},
-	{"i2pd-own", regexp.MustCompile(`^test/ownrouters/.*i2pd_test.go`)},
 	// Over I2CP, a router that is starved for two seconds counts as lost. TestMainJob allows no loss.
 	{"i2pd-mainjob", regexp.MustCompile(`^test/stock/.* TestMainJob$`)},
 	{"i2pd-restarts", regexp.MustCompile(` TestRestartTargets$`)}, // it measures time, so it runs alone
 	// These mostly wait.
 	{"i2pd-patient", regexp.MustCompile(`^test/stock/.* Test(Routers|StreamsSurvive|SAMBridgeSurvives|Hosting|Operator|TenMinutes)$`)},
-	{"i2pd-stock", regexp.MustCompile(`^test/stock/.*i2pd_test.go`)},
-	{"i2pd-clients", regexp.MustCompile(`^test/clients/`)},
-	{"i2pd-protocols", regexp.MustCompile(`i2pd_test.go`)},
+	{withRouters, regexp.MustCompile(`^test/observer/.*i2pd_test.go`)},
 
 	{"released-pages", regexp.MustCompile(` TestReleasedPages$`)},
 	// The stage quick runs without root.
 	{"privileged", regexp.MustCompile(`/(statedir|plugindata)_linux_test\.go | Test(Tutorial|RootActsAsTheOwner|KeyFileOnReadOnlyMount)$`)},
 
 	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage$| TestLoginInABrowser$`)},
-	{"samclients", regexp.MustCompile(`^test/samclients/`)},
 	{"samconform", regexp.MustCompile(`^test/samconform/.* Test(Onelease|Service)$`)},
 	{"scale", regexp.MustCompile(`^test/faults/.* TestScale`)},
 	// .ci/run has time for the seeded faults, and for some simulations of each other kind.
 	{"long", regexp.MustCompile(`^test/faults/(seeded|distance)_test\.go `)},
 	{"long", regexp.MustCompile(`^test/faults/.* Test(IdleClusterRefusesNobody|MostDistantVisitor|LiveCopyLeaves(DeadMachine|Minority))$`)},
 	{"long", regexp.MustCompile(`^test/protections/protections_test\.go `)},
-	{"simulations", regexp.MustCompile(`^test/(faults|simulated|observer|overload|protections)/`)},
-	{"changes", regexp.MustCompile(`^test/changes/`)},
-	{"roles", regexp.MustCompile(`^test/roles/`)},
-	{"promises", regexp.MustCompile(`^test/released/`)},
-	{quick, regexp.MustCompile(`^tools/`)},
+	// The stage race repeats the tests of whole, and these compute for too long.
+	{"simulations", regexp.MustCompile(`^i2p/streaming/.* Test(StartOnAnyDay|FalseLimitEndsOnAnyDay|StartWithPagesOfManyFiles|` +
+		`StartInsideACrowd|CrowdGetsWholePages|BusyVisitorGainsNoLastingPriority)$`)},
 }
 
 const (
@@ -65,6 +83,8 @@ const (
 	slow = "slow"
 	// whole is the stage that runs the long tests, without the race detector.
 	whole = "whole"
+	// withRouters is the stage of the tests with real routers that have no other stage.
+	withRouters = "i2pd-protocols"
 	// soak stands for the measurements that take hours. They have their own targets.
 	soak = "soak"
 
@@ -155,11 +175,20 @@ func findTests(tree fs.FS) (tests []test, err error) {
 	return tests, err
 }
 
+// ownerOf returns a test's stage, or "" if its source must decide between whole and quick.
 func ownerOf(file, name string) string {
-	for _, o := range owners {
-		if o.pattern.MatchString(file + " " + name) {
-			return o.stage
+	for _, e := range exceptions {
+		if e.pattern.MatchString(file + " " + name) {
+			return e.stage
 		}
+	}
+	for dir := path.Dir(file); dir != "."; dir = path.Dir(dir) {
+		if stage, ok := folderStages[dir]; ok {
+			return stage
+		}
+	}
+	if strings.HasSuffix(file, "i2pd_test.go") {
+		return withRouters
 	}
 	return ""
 }
@@ -190,6 +219,32 @@ func printSelection(w io.Writer, tests []test, stage, pattern string) error {
 		return nil
 	}
 	_, err = fmt.Fprintf(w, "-run ^(%s)$ %s\n", strings.Join(names, "|"), strings.Join(packages, " "))
+	return err
+}
+
+// printCommands prints the commands that run a test, or the tests in a directory and below it.
+func printCommands(w io.Writer, tests []test, nameOrDir string) error {
+	dir := path.Clean(nameOrDir)
+	counts := map[string]int{} // by stage
+	for _, t := range tests {
+		if t.name == nameOrDir || strings.HasPrefix(t.dir+"/", dir+"/") {
+			counts[t.stage]++
+		}
+	}
+	if len(counts) == 0 {
+		return fmt.Errorf("found no test for %q: give a test's name, or a directory relative to the repository's root", nameOrDir)
+	}
+
+	var lines strings.Builder
+	for _, stage := range slices.Sorted(maps.Keys(counts)) {
+		if stage != soak {
+			fmt.Fprintf(&lines, "make test-%s # tests: %d\n", stage, counts[stage])
+		}
+	}
+	if counts[soak] > 0 {
+		fmt.Fprintf(&lines, "# tests that need ONELEASE_SOAK=1, and belong to no stage: %d\n", counts[soak])
+	}
+	_, err := io.WriteString(w, lines.String())
 	return err
 }
 

@@ -129,3 +129,34 @@ func TestPrintSelection(t *testing.T) {
 		t.Errorf("printSelection = %q, %v; want %q", got.String(), err, want)
 	}
 }
+
+func TestOwnerOf(t *testing.T) {
+	for _, c := range []struct{ file, name, want string }{
+		{"test/faults/a_test.go", "TestX", "simulations"},
+		{"test/faults/below/a_test.go", "TestX", "simulations"},
+		{"test/faults/a_test.go", "TestScaleX", "scale"},
+		{"test/faultsandmore/a_test.go", "TestX", ""},
+		{"test/stock/a_i2pd_test.go", "TestX", "i2pd-stock"},
+		{"test/observer/a_i2pd_test.go", "TestX", withRouters},
+		{"a/a_i2pd_test.go", "TestX", withRouters},
+		{"a_test.go", "TestX", ""},
+	} {
+		if got := ownerOf(c.file, c.name); got != c.want {
+			t.Errorf("ownerOf(%q, %q) = %q, want %q", c.file, c.name, got, c.want)
+		}
+	}
+}
+
+func TestPrintCommands(t *testing.T) {
+	for nameOrDir, want := range map[string]string{
+		"TestY":   "make test-i2pd-protocols # tests: 1\n",
+		"./a/":    "make test-whole # tests: 1\n# tests that need ONELEASE_SOAK=1, and belong to no stage: 1\n",
+		"unknown": "",
+	} {
+		var got strings.Builder
+		err := printCommands(&got, sampleTests(t), nameOrDir)
+		if wantErr := want == ""; got.String() != want || (err != nil) != wantErr {
+			t.Errorf("printCommands(%q) = %q, %v; want %q, and an error = %v", nameOrDir, got.String(), err, want, wantErr)
+		}
+	}
+}
