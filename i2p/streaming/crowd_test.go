@@ -264,7 +264,7 @@ func TestSuddenCrowdIsRefusedInTime(t *testing.T) {
 			runTown(t, config, func(t *testing.T, tn *town) {
 				regulars := tn.regulars(60)
 				tn.settleIn()
-				tn.settleIn() // what remains of the first guess would overfill such a line
+				tn.settleIn() // the rest of the first guess would overfill such a line
 				start := time.Now()
 				tn.offer(3*tn.capacity(), 2*time.Minute, regulars, 4)
 				o := tn.summarize(start, time.Now())
@@ -375,12 +375,12 @@ func TestAcceptedDelayStartsNoLimit(t *testing.T) {
 	w, backlog := newSharedWindow(), peerCounts{packets: 170, peers: 11}
 	w.usual.slow = initialRTO
 	w.peakRate, w.votes = 22, []vote{{rtt: 5500 * time.Millisecond}}
-	if !w.isBackedUp(backlog) {
+	if !w.isBackedUp(backlog, 0) {
 		t.Error("isBackedUp with an unusual delay = false, want true")
 	}
 	w.lowest = tally{fast: 3800 * time.Millisecond, mean: 5 * time.Second}
 	w.acceptDelay()
-	if w.isBackedUp(backlog) {
+	if w.isBackedUp(backlog, 0) {
 		t.Error("isBackedUp with an accepted delay = true, want false")
 	}
 }

@@ -97,6 +97,7 @@ type sharedWindow struct {
 	changedAt time.Duration // when a limit last began or ended
 	waitedAt  time.Duration // when a stream last had to wait
 	refusedAt time.Duration // when a stream was last refused
+	shortAt   time.Duration // when the backlog behind the guard was last not long
 	fullAt    time.Duration // when streams last waited behind a bottleneck
 
 	votes     []vote // oldest first
@@ -215,7 +216,10 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts,
 	hasFallen := rate < w.peakRate/2
 	isSlowerLine := hasFallen && w.isQueueGrowing(rate, now)
 	isVoted := w.isCertain() && (!hasFallen || isSlowerLine)
-	if !isVoted && !w.isBackedUp(backlog) {
+	if !w.isLong(backlog) {
+		w.shortAt = now
+	}
+	if !isVoted && !w.isBackedUp(backlog, now) {
 		w.clearAt = now
 	}
 	if now-w.clearAt < limitDelay {
@@ -240,10 +244,16 @@ func (w *sharedWindow) isQueueGrowing(rate float64, now time.Duration) bool {
 	return isMoving && isNewestLate && w.sent.Rate(time.Now()) > rate*3/2
 }
 
-// isBackedUp reports whether a queue makes a crowd's pages wait for long behind the guard.
-func (w *sharedWindow) isBackedUp(backlog peerCounts) bool {
-	isLong := float64(backlog.packets) > w.peakRate*guardDelay.Seconds()
-	return backlog.peers > guardPeers && isLong && w.fillsGuard()
+// isLong reports whether a crowd's pages wait for long behind the guard.
+func (w *sharedWindow) isLong(backlog peerCounts) bool {
+	return backlog.peers > guardPeers && float64(backlog.packets) > w.peakRate*guardDelay.Seconds()
+}
+
+// isBackedUp reports whether a bottleneck causes a long backlog. One with a short queue delays no ack, but
+// keeps the rate from growing.
+func (w *sharedWindow) isBackedUp(backlog peerCounts, now time.Duration) bool {
+	isStuck := now-w.shortAt > releaseDelay && w.meanRate > futileShare*w.peakRate
+	return w.isLong(backlog) && (isStuck || w.fillsGuard())
 }
 
 // fillsGuard reports whether the peers, however few, are as late on average as a queue that fills the guard
@@ -312,7 +322,7 @@ func (w *sharedWindow) acceptDelay() {
 
 func (w *sharedWindow) release(now time.Duration) {
 	w.change(false, w.ceiling(), now)
-	w.clearAt = now
+	w.clearAt, w.shortAt = now, now
 }
 
 // change begins or ends a limit, and starts a new vote on the result.

@@ -95,6 +95,22 @@ func TestCrowdGetsWholePages(t *testing.T) {
 	}
 }
 
+// TestCrowdBehindAShortQueueIsRefused has a line that drops packets instead of delaying them. Its ordinary traffic
+// has made losses and long round trips seem usual, so only the backlog shows the crowd.
+func TestCrowdBehindAShortQueueIsRefused(t *testing.T) {
+	switches.SkipUnlessLong(t) // thousands of files
+	runTown(t, townConfig{rate: 150_000, queue: 300 * time.Millisecond}, func(t *testing.T, tn *town) {
+		regulars := tn.regulars(200)
+		next := func(i int) *end { return regulars[i] }
+		capacity := float64(tn.wire.rate) / browserPage
+		tn.offerVisits(capacity/2, 60, next)
+		time.Sleep(2 * visitPause)
+		if got := tn.offerVisits(2*capacity, len(regulars), next); got.refused < len(regulars)/4 {
+			t.Errorf("got %+v, want at least a quarter of the visits refused", got)
+		}
+	})
+}
+
 // TestBusyVisitorGainsNoLastingPriority has a visitor that opens a stream every second, from before a crowd
 // until its end. The others are known too, and return after long pauses.
 func TestBusyVisitorGainsNoLastingPriority(t *testing.T) {
