@@ -171,6 +171,9 @@ func (st *Stream) checkEndSignedLocked(p *Packet) bool {
 
 // handleLocked handles an authenticated packet.
 func (st *Stream) handleLocked(p *Packet, now time.Duration) {
+	if p.Flags&(FlagClose|FlagReset) != 0 {
+		st.notePeerEndLocked(now)
+	}
 	if p.Flags&FlagReset != 0 {
 		st.stack.counters.resets.Add(1)
 		st.endLocked(ErrReset, now)

@@ -1,7 +1,6 @@
 package streaming
 
 import (
-	"slices"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -48,14 +47,14 @@ func (s *Stack) sheds(syn synKey, newcomer bool) bool {
 	if isFull {
 		s.noteOverloadLocked(now)
 	}
-	visit := &s.meterLocked(syn.remote).visit
+	m := s.meterLocked(syn.remote)
 	switch {
 	case isVisiting: // even if the stream is refused, so that trying again begins no new visit
-		visit.last = now
+		m.visit.last = now
 	case !isFull:
-		*visit = period{first: now, last: now}
+		m.visit, m.abandoned = period{first: now, last: now}, period{}
 	}
-	isExempt := isVisiting && now-max(visit.first, s.overload.first) < maxVisitTime
+	isExempt := isVisiting && now-max(m.visit.first, s.overload.first) < maxVisitTime
 	if !isFull || isExempt {
 		return false
 	}
@@ -71,12 +70,22 @@ func (s *Stack) noteOverloadLocked(now time.Duration) {
 	s.overload.last = now
 }
 
-// isVisiting reports whether a peer's next stream continues a visit.
+// isVisiting reports whether a peer's next stream continues a visit. After the peer has given up all files of a
+// page, as it does for a reload, the next one begins another.
 func (s *Stack) isVisiting(peer i2p.Hash, now time.Duration) bool {
 	s.mu.Lock()
-	wasJustActive := s.meterLocked(peer).visit.lasts(visitPause, now)
+	m := s.meterLocked(peer)
+	wasJustActive, hasGivenUp := m.visit.lasts(visitPause, now), m.abandoned.lasts(visitPause, now)
 	s.mu.Unlock()
-	return wasJustActive || slices.ContainsFunc(s.streamsWith(peer), func(st *Stream) bool { return st.isLoading(now) })
+
+	for _, st := range s.streamsWith(peer) {
+		isPending, isRecent := st.fileState(now)
+		if isPending {
+			return true
+		}
+		wasJustActive = wasJustActive || isRecent
+	}
+	return wasJustActive && !hasGivenUp
 }
 
 // mayBeFile reports whether the stream may carry a file of a page. It needs no lock.
@@ -84,10 +93,24 @@ func (st *Stream) mayBeFile(now time.Duration) bool {
 	return st.dialled == nil && now-st.openedAt < maxFileTime
 }
 
-// isLoading reports whether the peer waits for a file on the stream, or has only just received it.
-func (st *Stream) isLoading(now time.Duration) bool {
+// fileState reports whether the peer waits for a file on the stream, and whether it has just received some of it.
+func (st *Stream) fileState(now time.Duration) (isPending, isRecent bool) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	isPending := !st.served || st.buffered > 0
-	return st.mayBeFile(now) && (isPending || now-st.lastAck < visitPause)
+	if !st.mayBeFile(now) {
+		return false, false
+	}
+	isUnfinished := !st.served || st.buffered > 0
+	return isUnfinished && !st.receiver.closed, now-st.lastAck < visitPause
+}
+
+// notePeerEndLocked records that the peer has given up a file, if it closes or resets the stream before that is sent.
+func (st *Stream) notePeerEndLocked(now time.Duration) {
+	hasUnsentData := st.queue.len() > st.sent && st.queue.at(st.sent).size() > 0
+	if !st.mayBeFile(now) || !hasUnsentData {
+		return
+	}
+	st.stack.mu.Lock()
+	defer st.stack.mu.Unlock()
+	st.meter.abandoned.last = now
 }

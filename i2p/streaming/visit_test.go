@@ -156,11 +156,21 @@ func TestVisitBeginsAndEnds(t *testing.T) {
 		before     func(*overloadedTown, *end) // while there is room
 		wantServed bool
 	}{
-		"a new visitor":         {func(*overloadedTown, *end) {}, false},
-		"the next file":         {func(tn *overloadedTown, v *end) { tn.loadAndWait(v, 0) }, true},
-		"a repeated SYN":        {func(tn *overloadedTown, v *end) { tn.loadAndWait(v, i2pdResendDelay*time.Second) }, true},
-		"the next page":         {func(tn *overloadedTown, v *end) { tn.loadAndWait(v, 2*visitPause) }, false},
-		"beside a slow file":    {func(tn *overloadedTown, v *end) { tn.openAndWait(v, 0, 2*visitPause) }, true},
+		"a new visitor":      {func(*overloadedTown, *end) {}, false},
+		"the next file":      {func(tn *overloadedTown, v *end) { tn.loadAndWait(v, 0) }, true},
+		"a repeated SYN":     {func(tn *overloadedTown, v *end) { tn.loadAndWait(v, i2pdResendDelay*time.Second) }, true},
+		"the next page":      {func(tn *overloadedTown, v *end) { tn.loadAndWait(v, 2*visitPause) }, false},
+		"beside a slow file": {func(tn *overloadedTown, v *end) { tn.openAndWait(v, 0, 2*visitPause) }, true},
+		"a reload":           {func(tn *overloadedTown, v *end) { tn.giveUp(v, (*Stream).Reset) }, false},
+		"a reload on i2pd":   {func(tn *overloadedTown, v *end) { tn.giveUp(v, (*Stream).CloseWrite) }, false},
+		"one of two files is given up": {func(tn *overloadedTown, v *end) {
+			tn.openAndWait(v, 0, 0)
+			tn.giveUp(v, (*Stream).Reset)
+		}, true},
+		"a page after a reload": {func(tn *overloadedTown, v *end) {
+			tn.giveUp(v, (*Stream).Reset)
+			tn.loadAndWait(v, 0)
+		}, true},
 		"beside a long poll":    {func(tn *overloadedTown, v *end) { tn.openAndWait(v, 0, 2*maxFileTime) }, false},
 		"beside an idle stream": {func(tn *overloadedTown, v *end) { tn.openAndWait(v, 100, 2*visitPause) }, false},
 	} {
@@ -229,6 +239,15 @@ func (tn *overloadedTown) openAndWait(v *end, size uint32, d time.Duration) {
 		testkit.Check(tn.t, binary.Write(st, binary.BigEndian, size))
 	}
 	time.Sleep(d)
+}
+
+// giveUp requests a large file, and ends the stream as soon as that begins to arrive.
+func (tn *overloadedTown) giveUp(v *end, abandon func(*Stream) error) {
+	st := testkit.Must(v.Dial(tn.t.Context(), tn.site.remote, 0, 80))
+	testkit.Check(tn.t, binary.Write(st, binary.BigEndian, uint32(10<<20)))
+	testkit.Must(st.Read(make([]byte, 1)))
+	testkit.Check(tn.t, abandon(st))
+	time.Sleep(time.Second)
 }
 
 // isServedInCrowd opens a stream while many peers' pages seem to wait.

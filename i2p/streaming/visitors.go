@@ -69,7 +69,9 @@ type meter struct {
 	current, previous Usage
 
 	census censusEntry
-	visit  period // the latest; guarded by the Stack's lock
+	// The Stack's lock guards these.
+	visit     period // the latest
+	abandoned period // of files that the peer has given up
 }
 
 func (m *meter) add(u Usage, now time.Duration) {

@@ -28,6 +28,7 @@ from sites import Layout, Site, Usage
 OVERHEAD = 1.37  # bytes on the line for each byte of a returning visitor's page
 MIN_REGULARS = 60
 COST_PAGES = 60
+RETURN_PAUSE = 20  # seconds from the end of its patience until a visitor returns, if all regulars could be served
 RECOVERY_TIME = 15  # seconds after a load, at least
 REFUSED = "refused"  # the error of a stream whose first reply is a reset
 NUMBERS_PER_SITE = 1_000_000  # visitors whose numbers differ by this have the same distance and speed
@@ -208,7 +209,7 @@ def measure(site: Site, crowd: Crowd, options: argparse.Namespace) -> list[tuple
     capacity = lines * options.line * 1000 / OVERHEAD / shape.size
     print(f"{site.name}, on lines of {options.line} kB/s; a load of 1 is {capacity:.2f} pages per second")
     # With so many, no visitor returns while its previous page may still be loading.
-    needed = round(max(options.loads) * capacity * options.returning * shape.patience)
+    needed = round(max(options.loads) * capacity * options.returning * (shape.patience + RETURN_PAUSE))
     regulars = crowd.regulars(site, max(needed, MIN_REGULARS))
     if options.costs:
         measure_costs(site, crowd, regulars)
