@@ -65,6 +65,7 @@ CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate mac
 # With the race detector these take too long for .ci/run. test-race runs them.
 SLOW_WITH_RACE := TestSlowPeersSlowNobodyElse TestLongerPathsEndTheLimit TestCrowdLeavesDownloadsRunning TestCrowdKeepsTheLineBusy
 SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefusesNobody TestSuddenCrowdIsRefusedInTime TestBurstOnAFreeLineIsServed
+SLOW_WITH_RACE += TestStartOnASlowDay TestFalseLimitEnds
 SLOW_WITH_RACE += TestBusyPluginIsNotRestarted TestOnlyPluginsWithDataPause TestSameAsDirect
 SLOW_WITH_RACE += TestColdStarts TestEdgeFailures TestChangedPoolKeepsLeases TestTunnelsAvoidOtherEdges TestTunnelsPassTheEdge
 SLOW_WITH_RACE += TestLeasesStaySpread TestPlannedChanges TestScheduleIgnoresRouters TestFloodfillsKeepTheLeaseSet

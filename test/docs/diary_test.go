@@ -24,18 +24,16 @@ const measurements = "docs/performance.md"
 
 var diaryRules = []diaryRule{
 	{
-		name:      "an internal target",
-		pattern:   regexp.MustCompile(`(?i)\b(miss|misses|missed|meet|meets|met) \[?(the|its|our) targets?\b|\btargets? (is|are|of) (at (most|least) )?\d+(\.\d+)?([ ,]|\.( |$))`),
-		remedy:    "state the figure alone",
-		allowedIn: []string{measurements},
-		examples:  []string{"Onelease misses its targets", "it misses [its targets]", "The target is 15 s.", "the target is at most 1.5."},
+		name:     "an internal target",
+		pattern:  regexp.MustCompile(`(?i)\b(miss|misses|missed|meet|meets|met) \[?(the|its|our) targets?\b|\btargets? (is|are|of) (at (most|least) )?\d+(\.\d+)?([ ,]|\.( |$))`),
+		remedy:   "state the figure alone",
+		examples: []string{"Onelease misses its targets", "it misses [its targets]", "The target is 15 s.", "the target is at most 1.5."},
 	},
 	{
-		name:      "a past release",
-		pattern:   regexp.MustCompile(`\b([Rr]eleases?|Onelease|upgrade from) (before |since |up to )?0\.\d+|\b(earlier|older) release (of Onelease|has|had|did)|CHANGELOG\.md#0\d`),
-		remedy:    "move it to CHANGELOG.md",
-		allowedIn: []string{measurements},
-		examples:  []string{"A revision that release 0.6 made", "| Onelease 0.7, one machine |", "Releases before 0.6", "(../CHANGELOG.md#08)"},
+		name:     "a past release",
+		pattern:  regexp.MustCompile(`\b([Rr]eleases?|Onelease|upgrade from) (before |since |up to )?0\.\d+|\b(earlier|older) release (of Onelease|has|had|did)|CHANGELOG\.md#0\d`),
+		remedy:   "move it to CHANGELOG.md",
+		examples: []string{"A revision that release 0.6 made", "| Onelease 0.7, one machine |", "Releases before 0.6", "(../CHANGELOG.md#08)"},
 	},
 	{
 		name:      "a test",
