@@ -241,9 +241,8 @@ func (f *Fleet) orderOwnerLocked() {
 	}
 	orders := &controlpb.OwnerOrders{LeaseSet: o.leaseSet}
 	for _, r := range f.routers {
-		isOut := !r.inService() && r.duty != dutyStopping
 		orders.Routes = append(orders.Routes, &controlpb.OwnerOrders_Route{
-			Name: r.name, Address: r.address, Leaving: isOut && r.ownerConnected(), AwaitedMs: r.awaitedMs(),
+			Name: r.name, Address: r.address, Leaving: !r.inService() && r.ownerConnected(), AwaitedMs: r.awaitedMs(),
 		})
 	}
 	if !proto.Equal(orders, o.orders) {

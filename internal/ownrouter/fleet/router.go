@@ -63,7 +63,8 @@ func (r *router) usable() bool {
 }
 
 func (r *router) serving(now time.Time) bool {
-	return r.up() && r.ownerConnected() && r.duty != dutyStalled && now.Before(r.servingUntil)
+	isUnresponsive := r.duty == dutyStalled && r.suspected.Load()
+	return r.up() && r.ownerConnected() && !isUnresponsive && now.Before(r.servingUntil)
 }
 
 func (f *Fleet) searchLocked(name string) (int, bool) {

@@ -68,7 +68,11 @@ const (
 	dutyStopping             // it keeps its leases while it is awaited, and gets no new ones
 )
 
-func (r *router) inService() bool { return r.duty == dutyServing }
+// inService reports whether the router has lanes. One that may be restarting keeps them, so that no lease moves.
+func (r *router) inService() bool { return r.duty == dutyServing || r.duty == dutyStopping }
+
+// takesLeases reports whether the router's tunnels may become new leases.
+func (r *router) takesLeases() bool { return r.duty != dutyStopping }
 
 // updateContactLocked applies the reports of a router's frontend and of the owner.
 func (f *Fleet) updateContactLocked(r *router, now time.Time) {
@@ -112,7 +116,7 @@ func (f *Fleet) assignDutiesLocked() {
 		r.noteReturn()
 		r.duty = r.dutyUnlessDrained(replaceable, now)
 	}
-	available := func(r *router) bool { return !r.drained && (r.duty == dutyServing || r.duty == dutyStopping) }
+	available := func(r *router) bool { return !r.drained && r.inService() }
 	recovered := func(r *router) bool { return available(r) && len(r.leases) > 0 }
 	switch {
 	case len(f.routers) > 0 && !slices.ContainsFunc(f.routers, available):
@@ -121,7 +125,7 @@ func (f *Fleet) assignDutiesLocked() {
 		f.useDrained = false
 	}
 	for _, r := range f.routers {
-		if r.duty == dutyServing && r.drained && !f.useDrained {
+		if r.inService() && r.drained && !f.useDrained {
 			r.duty = dutyDrained
 		}
 	}

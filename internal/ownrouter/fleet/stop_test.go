@@ -138,3 +138,37 @@ func TestStoppingRouterReplacesLostOne(t *testing.T) {
 		}
 	})
 }
+
+// TestQuickRestartAfterARebootDoesNotShow restarts routers while leases may still move to their homes.
+func TestQuickRestartAfterARebootDoesNotShow(t *testing.T) {
+	runWorld(t, 1, 3, func(w *world) {
+		time.Sleep(3 * time.Minute)
+		w.setDown(1, true)
+		time.Sleep(10 * time.Second)
+		w.setDown(1, false)
+		time.Sleep(30 * time.Second)
+		want := w.last()
+		for i := range w.routers {
+			w.beginStop(i)
+			w.setExited(i, true)
+			time.Sleep(2 * time.Second)
+			w.setExited(i, false)
+			time.Sleep(12 * time.Second)
+		}
+		if got := w.last(); got.Signed != want.Signed {
+			w.t.Errorf("LeaseSet after the restarts = %v, want %v as before", got, want)
+		}
+	})
+}
+
+// TestStoppingRouterStillServes checks the status, which would otherwise report a router without tunnels.
+func TestStoppingRouterStillServes(t *testing.T) {
+	runWorld(t, 1, 3, func(w *world) {
+		time.Sleep(3 * time.Minute)
+		w.beginStop(1)
+		time.Sleep(time.Minute)
+		if got := w.fleet.Status().GetFrontends()[1]; !got.GetServing() || got.GetListed() > 0 {
+			w.t.Errorf("status of a stopping router = %v, want it to serve without listed leases", got)
+		}
+	})
+}

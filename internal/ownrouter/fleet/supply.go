@@ -81,14 +81,15 @@ func (f *Fleet) candidatesLocked() []*router {
 		}
 		return rank
 	}
-	return slices.SortedStableFunc(slices.Values(f.pool.homes), func(a, b *router) int { return cmp.Compare(rank(a), rank(b)) })
+	candidates := slices.DeleteFunc(slices.Clone(f.pool.homes), func(r *router) bool { return !r.takesLeases() })
+	return slices.SortedStableFunc(slices.Values(candidates), func(a, b *router) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
 // delivered returns the preferred router that has built the slot's tunnel and can serve visitors,
 // and its lease. The router is nil if there is none.
 func (s *slot) delivered() (*router, i2p.Lease) {
 	for _, b := range s.builds { // the home router is first
-		if lease, built := b.router.supplied(s.id()); built && b.router.reached() && b.router.duty != dutyStopping {
+		if lease, built := b.router.supplied(s.id()); built && b.router.reached() && b.router.takesLeases() {
 			return b.router, lease
 		}
 	}
@@ -106,7 +107,7 @@ func (s *slot) inProgress() bool {
 
 // void reports whether a build can no longer yield the slot's tunnel.
 func (s *slot) void(b build) bool {
-	if !b.router.ready() || !b.router.supplies || b.router.duty == dutyStopping {
+	if !b.router.ready() || !b.router.supplies || !b.router.takesLeases() {
 		return true
 	}
 	_, built := b.router.supplied(s.id())
@@ -129,7 +130,7 @@ func (f *Fleet) orderLocked(i int, now time.Time) {
 	if r, _ := s.delivered(); r != nil {
 		return
 	}
-	if home := p.home(i); home != nil && home.supplies && !s.orderedFrom(home) {
+	if home := p.home(i); home != nil && home.supplies && home.takesLeases() && !s.orderedFrom(home) {
 		s.builds = slices.Insert(s.builds, 0, f.newBuildLocked(s, home, now))
 		s.backupAt = now.Add(firstBackupDelay)
 	}
