@@ -14,6 +14,7 @@ updates:
       - dependency-name: github.com/hashicorp/go-metrics
       - dependency-name: github.com/pires/go-proxyproto
       - dependency-name: github.com/prometheus/common
+      - dependency-name: github.com/spf13/pflag
   - package-ecosystem: github-actions
     directory: /
     schedule:
