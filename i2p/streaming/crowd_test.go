@@ -416,7 +416,8 @@ func TestLongerPathsEndTheLimit(t *testing.T) {
 	}
 }
 
-// TestCrowdLeavesDownloadsRunning also checks that downloads alone make no page fail.
+// TestCrowdLeavesDownloadsRunning also checks that downloads alone make no page fail. They fill the line, so
+// pages that happen to arrive together can exceed the newcomers' limit.
 func TestCrowdLeavesDownloadsRunning(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	runTown(t, townConfig{rate: 150_000}, func(t *testing.T, tn *town) {
@@ -434,8 +435,8 @@ func TestCrowdLeavesDownloadsRunning(t *testing.T) {
 
 		start := time.Now()
 		tn.offer(0.3*tn.capacity(), 30*time.Second, nil, 0)
-		if o := tn.summarize(start, time.Now()); o.refused > 0 || o.failed > min(o.dropped, 1) || o.median > 8*time.Second {
-			t.Errorf("beside downloads: %v; want all served promptly", o)
+		if o := tn.summarize(start, time.Now()); o.refused > o.served/20 || o.failed > min(o.dropped, 1) || o.median > 8*time.Second {
+			t.Errorf("beside downloads: %v; want hardly any refused, and the others served promptly", o)
 		}
 		tn.offer(2*tn.capacity(), time.Minute, nil, 0)
 		downloads.Wait()

@@ -247,11 +247,14 @@ func TestNoLoadShedding(t *testing.T) {
 }
 
 // TestCrowdIsNoFailure measures only about a hundred pages, and leaves room for chance. With ONELEASE_SOAK
-// it measures ten times as many, and requires the targets.
+// it measures ten times as many, and requires the targets. The site has only just started, so it gets two minutes
+// to find out that its line is full.
 func TestCrowdIsNoFailure(t *testing.T) {
-	rate, settling, measured, chance := crowdLine, 40*time.Second, 40*time.Second, 0.2
+	rate, settling, measured, chance := crowdLine, 2*time.Minute, 40*time.Second, 0.2
+	visitors := 300 // so many that each page is a visit of its own, which may be refused
 	if os.Getenv("ONELEASE_SOAK") != "" {
-		rate, settling, measured, chance = 200_000, time.Minute, 4*time.Minute, 0
+		rate, settling, measured, chance = 200_000, 2*time.Minute, 4*time.Minute, 0
+		visitors = 500
 	}
 	for _, test := range []struct {
 		name       string
@@ -269,7 +272,7 @@ func TestCrowdIsNoFailure(t *testing.T) {
 			runWorld(t, func(t *testing.T, w *mt.World) {
 				site := w.NewSite("notes", test.oneAtATime...)
 				w.StartCluster(len(test.lines), site)
-				c := newCrowd(w, site, crowdSize*len(test.lines), netprofile.Public())
+				c := newCrowd(w, site, visitors, netprofile.Public())
 				defer c.pages.Wait()
 				line := &w.Machines[0].Edge.Line
 				capacity := c.capacity(line, rate)
