@@ -130,7 +130,16 @@ type slowerDay struct {
 	after time.Duration
 }
 
-// expectShortLimits checks that the window is limited for at most two of five minutes.
+// maxLimited returns for how much of five minutes the window may be limited. If the round trips of a quiet
+// site rise only a little, the limit is too mild to prove futile soon.
+func (d slowerDay) maxLimited() time.Duration {
+	if d.after > 0 && d.median <= 4*time.Second && d.perSecond <= 2 {
+		return 4 * time.Minute
+	}
+	return 2 * time.Minute
+}
+
+// expectShortLimits checks that false limits end in time.
 func (d slowerDay) expectShortLimits(t *testing.T, seeds uint64) {
 	for name, v := range variants {
 		t.Run(fmt.Sprintf("%v, after %v, %s", d.day, d.after, name), func(t *testing.T) {
@@ -145,8 +154,8 @@ func (d slowerDay) expectShortLimits(t *testing.T, seeds uint64) {
 				return start
 			})
 			t.Logf("%v; limited for %v at most", got, longest)
-			if longest > 2*time.Minute {
-				t.Errorf("the window was limited for %v, want at most two minutes", longest)
+			if longest > d.maxLimited() {
+				t.Errorf("the window was limited for %v, want at most %v", longest, d.maxLimited())
 			}
 		})
 	}

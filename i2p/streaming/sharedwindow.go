@@ -277,6 +277,9 @@ func (w *sharedWindow) learn() {
 // adjust sizes a limited window, or ends the limit.
 func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 	w.recordLowest(now)
+	if isStarting := now < 2*meanTime; isStarting { // the rate before the limit was only that of the first acks
+		w.limitedRate = max(w.limitedRate, w.meanRate)
+	}
 	// Behind a queue the window lowers the delay, and not the rate. The peak rate cannot show that: the peaks
 	// of several machines add up to more than their common line carries.
 	// A very long delay is taken for a queue, until the limit has had the time to drain any.
