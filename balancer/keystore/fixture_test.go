@@ -31,6 +31,7 @@ func passphrase(t testing.TB, text string) *Secret {
 
 func newIdentityText(t testing.TB) string {
 	t.Helper()
+	//lint:ignore SA1019 operators have such identities, and they must keep working
 	i, err := age.GenerateX25519Identity()
 	if err != nil {
 		t.Fatal(err)

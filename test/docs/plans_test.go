@@ -26,6 +26,7 @@ var cluster = []string{
 
 // newAgeIdentity returns a new age identity.
 func newAgeIdentity() string {
+	//lint:ignore SA1019 operators have such identities, and they must keep working
 	id, err := age.GenerateX25519Identity()
 	if err != nil {
 		panic(err)
