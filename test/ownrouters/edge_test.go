@@ -79,7 +79,10 @@ func (w *testNetwork) newEdge(name, version string, args ...string) *edge {
 
 // offersPostQuantum reports whether the edge publishes an NTCP2 address with ML-KEM.
 func (e *edge) offersPostQuantum() bool {
-	info := testkit.Must(i2p.ParseRouterInfo(testkit.Must(e.RouterInfo())))
+	info, err := i2p.ParseRouterInfo(testkit.Must(e.RouterInfo()))
+	if err != nil { // i2pd is rewriting the file
+		return false
+	}
 	return slices.ContainsFunc(info.Addresses, func(a i2p.RouterAddress) bool { return a.Style == "NTCP2" && a.Options["pq"] != "" })
 }
 
