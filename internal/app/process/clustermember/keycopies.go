@@ -60,6 +60,29 @@ func (m *Machine) keyCopies() (all []keyCopy) {
 	return all
 }
 
+// warnOfPlainKeys names the key files that defeat the machine's passphrase. It omits a file whose keys the cluster
+// has not stored, since that may be the only one.
+func (m *Machine) warnOfPlainKeys() {
+	if m.cfg.Secret == nil {
+		return
+	}
+	var files []string
+	for _, path := range slices.Compact(m.firstKeysPlaces()) {
+		if m.hasFirstKeys(path) {
+			files = append(files, path)
+		}
+	}
+	for _, c := range m.keyCopies() {
+		if c.isMarked() {
+			files = append(files, filepath.Join(c.dir, site.KeysFile))
+		}
+	}
+
+	for _, path := range files {
+		m.log.Warn("key file is not encrypted, although the machine has a passphrase", "file", path, "hint", "move it off this machine")
+	}
+}
+
 // tendKeyCopies marks the copies of the cluster's keys, and deletes those whose Destination has been removed with an
 // erasure. Only the leader can confirm a removal.
 func (m *Machine) tendKeyCopies(ctx context.Context) (err error) {
@@ -108,11 +131,17 @@ func (m *Machine) deleteCopy(c keyCopy) error {
 // LacksFirstKeys reports whether a start would not find the first Destination's keys, if the configuration
 // named only these key files.
 func (m *Machine) LacksFirstKeys(files []string) bool {
-	kept := []string{m.firstKeysFile(), filepath.Join(SiteDir(m.cfg.Dir, MainSite), site.KeysFile)}
-	return m.cfg.Secret == nil && !slices.ContainsFunc(append(kept, files...), func(path string) bool {
-		keys, err := i2p.ReadKeyFile(path)
-		return err == nil && keys.Destination.Hash() == m.first.Destination.Hash()
-	})
+	return m.cfg.Secret == nil && !slices.ContainsFunc(append(m.firstKeysPlaces(), files...), m.hasFirstKeys)
+}
+
+// firstKeysPlaces returns the files in the machine's directory in which a start looks for the first Destination's keys.
+func (m *Machine) firstKeysPlaces() []string {
+	return []string{m.firstKeysFile(), filepath.Join(SiteDir(m.cfg.Dir, MainSite), site.KeysFile)}
+}
+
+func (m *Machine) hasFirstKeys(path string) bool {
+	keys, err := i2p.ReadKeyFile(path)
+	return err == nil && keys.Destination.Hash() == m.first.Destination.Hash()
 }
 
 func (m *Machine) firstKeysFile() string {

@@ -59,6 +59,10 @@ func (m *Machine) firstKeys(sites []Site) (*i2p.Keys, error) {
 	dir, sealedPath := m.cfg.Dir, filepath.Join(m.cfg.Dir, sealedkeys.FirstFile)
 	if m.cfg.Secret != nil && cluster.HasKeys(dir) {
 		keys, err := keystore.Open(sealedPath, m.cfg.Secret)
+		if errors.Is(err, keystore.ErrWrongSecret) { // its own advice is for balancers, which share a passphrase
+			return nil, fmt.Errorf("%w: the %v does not open %s: give the one that this machine first used; if that is lost or the file is damaged, replace the machine",
+				keystore.ErrWrongSecret, m.cfg.Secret, sealedPath)
+		}
 		return keys, explainKeys(err, m.info.Name)
 	}
 	want, err := m.info.ParseDestination()

@@ -179,6 +179,7 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 	m.upkeep.Go(func() { m.maintain(ctx) })
 	m.upkeep.Go(func() { m.watchWithdrawal(ctx) })
 	m.log.Info("machine started", "name", m.info.Name, "addr", m.info.Address)
+	m.warnOfPlainKeys()
 	return m, nil
 }
 
