@@ -68,11 +68,11 @@ func (f *File) addKeys(files []string, secret *keystore.Secret) (err error) {
 	}
 
 	if !f.HasKeys() {
-		return errors.New("cannot read the first site's key file: make the backup as root, or on another machine")
+		return errors.New("cannot read the first site's key file: make the backup as root, or on a machine that has no passphrase")
 	}
 	f.first, err = clustermember.OpenKeys(f.Backup.Origin.GetSealedKeys(), secret)
 	if err != nil {
-		return userfile.Mistake(errors.New("the cluster stores its keys encrypted, and the backup has them in that form: give the cluster's passphrase, or none"))
+		return userfile.Mistake(fmt.Errorf("the leader stores its keys encrypted, and the backup has them in that form: give the passphrase of %s, or none", f.Backup.Node))
 	}
 	return nil
 }
@@ -150,8 +150,10 @@ func (f *File) ExposesSettings() bool {
 
 // Lacks lists what the operator has to keep besides the backup.
 func (f *File) Lacks() (all []string) {
-	if f.HasKeys() {
+	if len(f.Keys) > 0 {
 		all = append(all, "the passphrase, or the --identity-file, that opens its keys")
+	} else if f.HasKeys() { // each machine may have its own passphrase
+		all = append(all, "the passphrase or --identity-file of "+f.Backup.Node+", which opens its keys; the first site's key file does too")
 	} else if first, _, err := i2p.ParseDestination(f.Backup.Origin.GetDestination()); err == nil {
 		all = append(all, "the key file of "+first.Base32()+", without which nothing can be restored; on a machine of onelease up, --passphrase-file includes it")
 	}

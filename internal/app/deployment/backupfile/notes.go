@@ -3,6 +3,7 @@ package backupfile
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -13,12 +14,14 @@ import (
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// Notes describes the data directories that a restore leaves empty, and the clients that it admits. Prepare must have
-// accepted r.
-func (f *File) Notes(r *clustermember.Restoration) (notes []string) {
+// Notes describes the data directories that a restore leaves empty, the clients that it admits, and how it stores the keys.
+// Prepare must have accepted r.
+func (f *File) Notes(r *clustermember.Restoration) []string {
+	notes := f.keyNotes(r)
 	state := f.Backup.State
 	for _, hash := range append([]i2p.Hash{r.Keys.Destination.Hash()}, state.Added()...) {
 		d := state.Destination(hash)
@@ -28,6 +31,21 @@ func (f *File) Notes(r *clustermember.Restoration) (notes []string) {
 		}
 	}
 	return notes
+}
+
+// keyNotes says how a cluster's machine stores its keys, where the operator would expect otherwise: the leader that
+// made the backup decides that, and not the secret that opens the backup.
+func (f *File) keyNotes(r *clustermember.Restoration) []string {
+	isMachine := !clustermember.IsSingle(f.Backup) && f.Backup.Origin.GetFirstSite() != ""
+	switch {
+	case !isMachine || r.Secret != nil:
+		return nil
+	case len(f.Backup.Origin.GetSealedKeys()) > 0:
+		return []string{"the keys stay encrypted, so each start also needs --keys with the same file, or the --passphrase-file of " + f.Backup.Node}
+	case len(f.Keys) > 0:
+		return []string{filepath.Join(r.Dir, site.KeysFile) + " has the keys unencrypted: to encrypt them, start with --passphrase-file, and then move that file off the machine"}
+	}
+	return nil
 }
 
 func (f *File) dataNotes(r *clustermember.Restoration, site string, choice ledger.Choice) (notes []string) {
