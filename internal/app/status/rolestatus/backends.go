@@ -30,7 +30,7 @@ func backendsOf(s *controlpb.Status) []ClusterBackend {
 		v := ClusterBackend{Name: b.GetName(), Owner: b.GetName() == s.GetOwner(), Weight: b.GetWeight(), State: "up", Error: roster.BackendProblem(s, b)}
 		switch {
 		case !b.GetAttached():
-			v.State, v.Error = "down", "not connected to the leader; if it is gone, remove it with onelease cluster remove --role backend"
+			v.State, v.Error = "down", "not connected to the leader; if it is gone, run onelease cluster remove "+v.Name+", with --role backend only for a separate backend"
 		case health.GetStopping():
 			v.State, v.Error = "stopping", ""
 		case v.Error != "":
