@@ -24,6 +24,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
@@ -446,8 +447,16 @@ func (c *Client) handle(l *leaderConn, m *clusterpb.ToBackend) error {
 	return nil
 }
 
+// errSilent means that a balancer was silent for so long that the Client canceled the stream.
+var errSilent = errors.New("no leader responds")
+
 // stripGRPC returns an error with only the message of a gRPC status.
-func stripGRPC(err error) error { return errors.New(status.Convert(err).Message()) }
+func stripGRPC(err error) error {
+	if status.Code(err) == codes.Canceled {
+		return errSilent
+	}
+	return errors.New(status.Convert(err).Message())
+}
 
 func (l *leaderConn) send(m *clusterpb.FromBackend) error {
 	l.sendMu.Lock()

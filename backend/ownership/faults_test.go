@@ -1,6 +1,7 @@
 package ownership_test
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,6 +37,25 @@ func TestDistantOwner(t *testing.T) {
 			t.Error("silent owner was not replaced")
 		}
 		time.Sleep(20 * time.Second) // wait until no dial is in progress
+	})
+}
+
+// TestSilentBalancer checks that the status names a balancer's silence, and not the canceled request.
+func TestSilentBalancer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, balancers := startCluster(t, 1)
+		path := &tcptest.Path{RoundTrip: 20 * time.Millisecond}
+		m := joinWith(ctx, t, balancers, "a", path.Connect)
+		await(ctx, t, "the backend owns the Destination", m.began)
+
+		path.Lose(8)
+		for m.Status().Err == nil && ctx.Err() == nil {
+			time.Sleep(10 * time.Millisecond)
+		}
+		if got, want := fmt.Sprint(m.Status().Err), "no leader responds"; got != want {
+			t.Errorf("Status().Err = %q, want %q", got, want)
+		}
+		time.Sleep(5 * time.Minute) // wait until no dial is in progress
 	})
 }
 

@@ -61,6 +61,8 @@ type contact struct {
 	obeysDrains, drainDone bool
 	// silentAt is when a balancer was last found not to answer Raft.
 	silentAt time.Time
+	// shutOut means that a balancer answers Raft, but cannot connect to this leader.
+	shutOut bool
 	// firsthand means that the node has contacted this balancer in its current leadership.
 	firsthand bool
 	// stream is the node's open Follow stream, or nil.

@@ -285,8 +285,9 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 	case id.Role == ledger.RoleBalancer:
 		m.Problem, m.CannotWrite = c.problem, c.cannotWrite
 		m.AwaitsVote = !m.Voter && (c.awaitsVote || isDeferred(s.state, id.Name))
-		if !attached && s.isShutOut(id.Name, c) {
-			m.Problem = shutOutPrefix + s.address + ": check that this port is open"
+		c.shutOut = !attached && s.isShutOut(id.Name, c)
+		if c.shutOut {
+			m.Problem = "cannot connect to the leader at " + s.address + ": check that this port is open"
 		}
 	case !status.GetLeader(): // the leader is locked, which its Destinations report
 	case id.Role == ledger.RoleFrontend:
@@ -322,8 +323,6 @@ func (s *survey) compareDigest(m *nodepb.Node, id ledger.NodeID, digest string) 
 	m.Settings = uint32(slices.Index(s.digests[id.Destination], digest) + 1)
 }
 
-const shutOutPrefix = "cannot connect to the leader at "
-
 // isShutOut reports whether a balancer that answers Raft cannot connect to this leader, as when the
 // leader's port is closed. Balancers that cannot read the node list never connect.
 func (s *survey) isShutOut(name string, c *contact) bool {
@@ -337,11 +336,15 @@ func (s *survey) isShutOut(name string, c *contact) bool {
 func (l *nodeList) isShutOut() bool {
 	current, _ := l.currentViews()
 	list, shutOut := current.balancer, false
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, b := range roster.OfRole(list, pki.Balancer) {
 		if b.GetName() == list.GetSource() || b.GetState() != nodepb.Node_STATE_UP {
 			continue
 		}
-		if !strings.HasPrefix(b.GetProblem(), shutOutPrefix) {
+		c := l.contacts[ledger.NodeID{Role: ledger.RoleBalancer, Name: b.GetName()}]
+		if c == nil || !c.shutOut {
 			return false
 		}
 		shutOut = true

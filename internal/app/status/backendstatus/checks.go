@@ -1,7 +1,6 @@
 package backendstatus
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -60,7 +59,7 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus, noun string, isVacan
 		}
 		unfit := fmt.Sprint(own.Unfit)
 		if own.LeaderErr != nil {
-			unfit = leaderProblem(own.LeaderErr)
+			unfit = own.LeaderErr.Error()
 		}
 		s.Need("takeover", own.Unfit == nil, this+" could take over", this+" could not take over: "+unfit)
 		if errors.Is(own.Unfit, healthcheck.ErrPaused) {
@@ -68,7 +67,7 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus, noun string, isVacan
 		}
 		return
 	}
-	s.Advise("owner", own.LeaderErr == nil, this+" owns the Destination", "no leader confirms that "+this+" is still the owner: "+leaderProblem(own.LeaderErr))
+	s.Advise("owner", own.LeaderErr == nil, this+" owns the Destination", fmt.Sprintf("no leader confirms that %s is still the owner: %v", this, own.LeaderErr))
 	CheckReachable(s, own)
 	up, down := 0, ""
 	for _, r := range own.Routers {
@@ -81,14 +80,6 @@ func checkOwner(s *admin.Snapshot, own *onelease.OwnStatus, noun string, isVacan
 	text := fmt.Sprintf("%d of %d up", up, len(own.Routers))
 	s.Need("routers", up > 0, text, text+down)
 	s.Advise("all-routers", down == "", text, text+down)
-}
-
-// leaderProblem describes why no leader is connected. A request that timed out names no cause.
-func leaderProblem(err error) string {
-	if text := fmt.Sprint(err); !strings.Contains(text, context.Canceled.Error()) {
-		return text
-	}
-	return "no leader responds"
 }
 
 // CheckReachable adds the check of whether new visitors can be served on Onelease routers, and
