@@ -311,3 +311,15 @@ func TestInitChecksFirst(t *testing.T) {
 		t.Error("second Init changed the directory")
 	}
 }
+
+// TestErrorCodes checks the texts by which all releases recognize an election.
+func TestErrorCodes(t *testing.T) {
+	for got, want := range map[string]string{
+		noLeaderMessage: "no balancer leads now: a majority of those with a vote must be up",
+		redirectSuffix:  ": ask there",
+	} {
+		if got != want {
+			t.Errorf("error code = %q, want %q", got, want)
+		}
+	}
+}

@@ -44,3 +44,10 @@ func TestRetiredSiteEnds(t *testing.T) {
 		return errors.Is(err, fs.ErrNotExist)
 	})
 }
+
+// TestErrorCodes checks the text by which all releases recognize a site that was removed.
+func TestErrorCodes(t *testing.T) {
+	if got, want := errNoSite.Error(), "no such site"; got != want {
+		t.Errorf("error code = %q, want %q", got, want)
+	}
+}
