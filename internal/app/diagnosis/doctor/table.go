@@ -144,7 +144,7 @@ var Table = []Check{
 			"Apply the fix in the report"},
 		{"edge-limited", Warn, "The edge refuses or limits transit, is too slow, congested or unreachable, has a stale router.info or a common port, has reservedrange off or too few open files, or hides ntcp2.keys",
 			"Apply the fix in the report; onelease setup applies the usual settings, and onelease config example i2pd prints them"},
-		{"edge-address", Warn, "The machine has the link address of release 0.7 or earlier, or its link address has lost its filter",
+		{"edge-address", Warn, "The link address is on the interface lo, is the same on all machines, or has lost its filter",
 			"Run systemctl reload-or-restart onelease-edge-address, or onelease setup link-address"},
 		{"edge-exposes", Fail, "The edge is a floodfill, or is set to become one, and has saved RouterInfos that show that it hosted Onelease",
 			"Stop i2pd, and delete the reported files. If it has run as a floodfill, others may have them: also delete router.keys and router.info, for a new identity"},
