@@ -21,7 +21,7 @@ bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about thre
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -run '^$$' -bench '^BenchmarkSSU2$$' -benchtime 1x ./test/transports
 
 .PHONY: bench-wan
-bench-wan: routers ## Pages for the public network's visitors, beside server tunnels: an hour; flags in ARGS, see docs/performance.md
+bench-wan: routers ## Pages for the public network's visitors, beside server tunnels: an hour; flags in ARGS, see go doc ./test/wan
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkWAN$$' -benchtime 1x ./test/wan -args -profiles public $(ARGS)
 
 .PHONY: bench-wan-short

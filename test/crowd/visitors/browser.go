@@ -17,7 +17,7 @@ const (
 	// browserStreams is the number of connections that a browser opens to one port.
 	browserStreams = 6
 	ackDelay       = 100 * time.Millisecond
-	// lingerTime is how long a visitor still receives after a stream has ended.
+	// lingerTime is how long a visitor still receives after a stream has closed.
 	lingerTime = 2 * time.Second
 	// refused is the error of a stream whose first reply is a reset. bench.py has it too.
 	refused = "refused"
