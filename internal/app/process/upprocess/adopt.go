@@ -217,7 +217,7 @@ func (h *host) applyLists(next *Config) {
 // withRemedy names the --drop with which an operator accepts a refusal.
 func withRemedy(err error) error {
 	if errors.Is(err, trial.ErrPages) || errors.Is(err, trial.ErrUnhealthy) {
-		return fmt.Errorf("%w: to accept that, add --drop %s", err, rollout.PageLoss)
+		return fmt.Errorf("%w; to deploy the revision although its page or health check fails, add --drop %s", err, rollout.PageLoss)
 	}
 	return err
 }

@@ -2,14 +2,18 @@ package upprocess
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/lib/trial"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
@@ -71,4 +75,18 @@ func TestOneAtATimeEndsOnlyWithDrop(t *testing.T) {
 	testkit.Check(t, planOf(one, all).CheckLosses([]string{"one-at-a-time"}))
 	testkit.Check(t, planOf(one, one).CheckLosses(nil))
 	testkit.Check(t, planOf(all, one).CheckLosses(nil))
+}
+
+// TestRemedyNamesWhatItAccepts checks the advice after a refusal, whose text may end with a remark on the plugin's data.
+func TestRemedyNamesWhatItAccepts(t *testing.T) {
+	const want = "although its page or health check fails, add --drop page"
+	for _, cause := range []error{trial.ErrPages, trial.ErrUnhealthy} {
+		got := withRemedy(fmt.Errorf("%w; the data was restored", cause))
+		if !errors.Is(got, cause) || !strings.HasSuffix(got.Error(), want) {
+			t.Errorf("withRemedy(%q) = %q, want it to wrap the cause and end with %q", cause, got, want)
+		}
+	}
+	if got := withRemedy(context.Canceled); got != context.Canceled {
+		t.Errorf("withRemedy(%q) = %q, want no advice", context.Canceled, got)
+	}
 }
