@@ -127,7 +127,7 @@ def serve_stream(start, stream):
         if kind == END:
             write_frame(conn, END)
     except OSError as error:
-        # A stream that breaks is nothing special; to close it tells the other end.
+        # A stream that breaks is nothing special; closing it notifies the other end.
         log("debug", "stream broke", error=str(error))
     finally:
         conn.close()
@@ -144,16 +144,16 @@ class Plugin:
         return field(1, "shout") + field(2, "1.0") + field(3, SETTINGS)
 
     def run(self, requests, context):
-        """Yields what the plugin tells; a thread hears what it is told."""
+        """Yields the messages for Onelease, while a thread receives its requests."""
         first = parse(next(requests))
         start = parse(first[1])
         start = {"data_socket": start[2].decode(), "token": start[3], "settings": start.get(4, b"").decode()}
         port = self.port(start["settings"], context)
-        tell = queue.Queue()
-        threading.Thread(target=self.hear, args=(requests, start, tell), daemon=True).start()
+        outgoing = queue.Queue()
+        threading.Thread(target=self.receive, args=(requests, start, outgoing), daemon=True).start()
         yield field(1, b"")  # Ready
         yield field(2, field(1, 1) + field(2, STREAMS) + field(3, port))  # Open
-        while (message := tell.get()) is not None:
+        while (message := outgoing.get()) is not None:
             yield message
         # Now the call ends, and with it the process.
         threading.Timer(1, os._exit, [0]).start()
@@ -170,16 +170,16 @@ class Plugin:
             context.abort(grpc.StatusCode.INVALID_ARGUMENT, "settings of shout: port must be 0 to 65535")
         return port
 
-    def hear(self, requests, start, tell):
+    def receive(self, requests, start, outgoing):
         try:
             for request in requests:
                 for kind, content in parse(request).items():
-                    self.hear_one(kind, parse(content), start, tell)
+                    self.handle(kind, parse(content), start, outgoing)
         except Exception as error:  # Onelease has gone
             log("debug", "the control stream ended", error=repr(error))
         os._exit(0)
 
-    def hear_one(self, kind, message, start, tell):
+    def handle(self, kind, message, start, outgoing):
         if kind == 2 and message.get(2):  # Opened, with an error
             log("error", "no port", error=message[2].decode())
             os._exit(1)
@@ -188,14 +188,14 @@ class Plugin:
             thread.start()
             self.streams = [t for t in self.streams if t.is_alive()] + [thread]
         if kind == 5:  # Drain: close the port, finish the streams, end
-            tell.put(field(3, field(1, 1)))
-            threading.Thread(target=self.finish, args=(message.get(1, 0) / 1000, tell), daemon=True).start()
+            outgoing.put(field(3, field(1, 1)))
+            threading.Thread(target=self.finish, args=(message.get(1, 0) / 1000, outgoing), daemon=True).start()
 
-    def finish(self, limit, tell):
+    def finish(self, limit, outgoing):
         by = time.monotonic() + limit
         for thread in self.streams:
             thread.join(max(0, by - time.monotonic()))
-        tell.put(None)
+        outgoing.put(None)
 
 
 # --- The program
