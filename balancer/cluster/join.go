@@ -206,8 +206,17 @@ func (c *JoinConfig) check() error {
 	return nil
 }
 
+// otherBalancers returns the token's balancers without this node's address, which may be that of the machine that it
+// replaces. A request to that address would wait for this process.
+func (c *JoinConfig) otherBalancers() []string {
+	return slices.DeleteFunc(slices.Clone(c.Token.Balancers), func(addr string) bool { return addr == c.Address })
+}
+
 // redeem requests a certificate from the token's balancers. It retries during an election.
 func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinReply, error) {
+	if len(c.otherBalancers()) == 0 {
+		return nil, fmt.Errorf("the token names no balancer but %s, which is this machine's address: create a new token on a running machine, or give this one another address: %w", c.Address, ErrInvalid)
+	}
 	waitCtx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
@@ -227,7 +236,8 @@ func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinRep
 // whether there may soon be a leader.
 func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, electing bool, err error) {
 	var errs []error
-	addrs := slices.Clone(c.Token.Balancers)
+	addrs := c.otherBalancers()
+	inToken := len(addrs)
 	for i := 0; i < len(addrs); i++ {
 		addr, timeout := addrs[i], requestTimeout
 		if i == len(addrs)-1 {
@@ -240,8 +250,9 @@ func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *cluster
 		if isFinal(err) {
 			return nil, false, plainError(err)
 		}
-		isInToken := i < len(c.Token.Balancers)
-		if leader := redirectOf(err); isInToken && leader != "" && !slices.Contains(addrs, leader) {
+		leader := redirectOf(err)
+		isUntried := leader != "" && leader != c.Address && !slices.Contains(addrs, leader)
+		if i < inToken && isUntried {
 			addrs = append(addrs, leader)
 		}
 		electing = electing || isElecting(err)

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"context"
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -321,5 +323,32 @@ func TestErrorCodes(t *testing.T) {
 		if got != want {
 			t.Errorf("error code = %q, want %q", got, want)
 		}
+	}
+}
+
+// TestJoinSkipsItsOwnAddress checks that a replacement does not ask the address of the balancer that it replaces.
+func TestJoinSkipsItsOwnAddress(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.form(1)
+	const own = "127.0.0.1:1"
+	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		if addr == own {
+			t.Errorf("Join dialed its own address %s", own)
+		}
+		return dialTCP(ctx, addr)
+	}
+	token := r.invite("balancer", "b2")
+	leader := token.Balancers
+
+	token.Balancers = []string{own}
+	err := Join(t.Context(), JoinConfig{Dir: filepath.Join(t.TempDir(), "b2"), Token: token, Address: own, Dial: dial})
+	if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "create a new token") {
+		t.Errorf("Join with only its own address = %v, want ErrInvalid and advice to create a new token", err)
+	}
+
+	token.Balancers = append(token.Balancers, leader...)
+	if err := Join(t.Context(), JoinConfig{Dir: filepath.Join(t.TempDir(), "b2"), Token: token, Address: own, Dial: dial}); err != nil {
+		t.Errorf("Join with its own address and the leader's = %v, want nil", err)
 	}
 }
