@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/lib/beat"
 	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/raftstate"
@@ -23,8 +24,9 @@ import (
 
 // A cutOff describes a balancer that the leader does not reach.
 type cutOff struct {
-	leader string // empty if none was found
-	reason string
+	leader  string // empty if none was found
+	reason  string
+	removed bool // the others refuse this balancer
 }
 
 // addressInterval is the time between two rounds of keepAddresses.
@@ -84,12 +86,16 @@ func (n *Node) announceAddress() error {
 	if n.store.Leader().Self {
 		return n.store.Move(ctx, n.info.Name, n.info.Address)
 	}
-	view := n.askOthers(ctx)
-	if view == nil {
+	view, err := n.askOthers(ctx)
+	if errors.Is(err, revoke.ErrRemoved) {
+		n.cutOff.Store(&cutOff{removed: true})
+		return nil
+	}
+	if err != nil {
 		n.cutOff.Store(n.unannouncedMove())
 		return nil
 	}
-	report := func(reason string) { n.cutOff.Store(&cutOff{view.GetLeader(), reason}) }
+	report := func(reason string) { n.cutOff.Store(&cutOff{leader: view.GetLeader(), reason: reason}) }
 	if disk.Waited(n.cfg.Dir) > 0 {
 		report("cannot be followed until this machine's disk responds")
 		return nil
@@ -126,17 +132,20 @@ func (n *Node) unannouncedMove() *cutOff {
 		`and run "onelease cluster recover" on each, with --member NAME=HOST:PORT for every machine`}
 }
 
-// askOthers returns the members as the leader itself lists them, or nil if no leader responds. The
-// word of a follower is not enough, since it may not have noticed the leader's death yet.
-func (n *Node) askOthers(ctx context.Context) *clusterpb.MembersReply {
+// askOthers returns the members as the leader itself lists them. The word of a follower is not
+// enough, since it may not have noticed the leader's death yet.
+func (n *Node) askOthers(ctx context.Context) (*clusterpb.MembersReply, error) {
 	client := n.client()
 	client.addrs = slices.DeleteFunc(client.addrs, func(addr string) bool { return addr == n.info.Address })
 	if len(client.addrs) == 0 {
-		return nil
+		return nil, ErrNoLeader
 	}
 	view, err := client.Members(ctx)
-	if err != nil || view.GetLeader() == "" || view.GetLeader() != view.GetSelf() {
-		return nil
+	if err != nil {
+		return nil, err
 	}
-	return view
+	if view.GetLeader() == "" || view.GetLeader() != view.GetSelf() {
+		return nil, ErrNoLeader
+	}
+	return view, nil
 }

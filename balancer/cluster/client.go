@@ -22,7 +22,9 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/renew"
+	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A Client sends requests to the balancers of a cluster, with the certificate in a node's
@@ -50,7 +52,8 @@ func NewClient(dir string, balancers ...string) (*Client, error) {
 	if !pinned {
 		balancers = slices.Clone(info.Balancers)
 		if info.Address != "" {
-			balancers = append([]string{info.Address}, balancers...)
+			others := slices.DeleteFunc(balancers, func(addr string) bool { return addr == info.Address })
+			balancers = append([]string{info.Address}, others...)
 		}
 	}
 	if len(balancers) == 0 {
@@ -185,7 +188,11 @@ func plainError(err error) error {
 	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled:
 		return errors.New(trimGRPC(s.Message()))
 	}
-	return fmt.Errorf("%w: %s", ErrRefused, s.Message())
+	refusal := fmt.Errorf("%w: %s", ErrRefused, s.Message())
+	if revoke.IsRemoval(err) {
+		return userfile.Mark(refusal, revoke.ErrRemoved)
+	}
+	return refusal
 }
 
 // trimGRPC removes gRPC's wrapping from the message of a failed connection.

@@ -70,7 +70,7 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 	self := ledger.NodeID{Role: ledger.RoleBalancer, Name: n.info.Name}
 	report := n.report()
 	if c := n.cutOff.Load(); c != nil && list.Leader == "" {
-		list.DistantLeader, list.CutOff = c.leader, c.reason
+		list.DistantLeader, list.CutOff, list.Removed = c.leader, c.reason, c.removed
 	}
 
 	l.mu.Lock()

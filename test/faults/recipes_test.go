@@ -44,6 +44,28 @@ func TestRemovedMachineStaysRemoved(t *testing.T) {
 	})
 }
 
+// TestRemovedMachineSaysSo checks that a machine which runs on after its removal does not advise a recovery, which would
+// split the cluster. A machine that has only lost the others must not claim to be removed.
+func TestRemovedMachineSaysSo(t *testing.T) {
+	const removed, recovery = "this machine was removed from the cluster", "onelease cluster recover"
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		w.StartCluster(4, w.NewSite("web"))
+		m1, m2, m3, m4 := w.Machines[0], w.Machines[1], w.Machines[2], w.Machines[3]
+		testkit.Check(t, m4.Remove())
+		m4.AwaitStatus(removed)
+		if status := m4.Status(); strings.Contains(status, recovery) {
+			t.Errorf("status of a removed machine = %q, want no advice to recover", status)
+		}
+
+		m1.Kill()
+		m2.Kill()
+		m3.AwaitStatus(recovery)
+		if status := m3.Status(); strings.Contains(status, removed) {
+			t.Errorf("status without a majority = %q, want no removal", status)
+		}
+	})
+}
+
 // TestRecipes follows docs/cluster.md under traffic: it reboots a machine, changes an address,
 // replaces a machine, and shrinks the cluster to one.
 func TestRecipes(t *testing.T) {

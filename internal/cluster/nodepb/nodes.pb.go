@@ -429,7 +429,8 @@ type NodeList struct {
 	// it that says why, such as "does not reach this machine".
 	DistantLeader string   `protobuf:"bytes,7,opt,name=distant_leader,json=distantLeader,proto3" json:"distant_leader,omitempty"`
 	CutOff        string   `protobuf:"bytes,8,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
-	Drained       []string `protobuf:"bytes,9,rep,name=drained,proto3" json:"drained,omitempty"` // the names of the drained backends, sorted
+	Drained       []string `protobuf:"bytes,9,rep,name=drained,proto3" json:"drained,omitempty"`   // the names of the drained backends, sorted
+	Removed       bool     `protobuf:"varint,10,opt,name=removed,proto3" json:"removed,omitempty"` // the other balancers refuse the source, because it was removed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -525,6 +526,13 @@ func (x *NodeList) GetDrained() []string {
 		return x.Drained
 	}
 	return nil
+}
+
+func (x *NodeList) GetRemoved() bool {
+	if x != nil {
+		return x.Removed
+	}
+	return false
 }
 
 type Node struct {
@@ -1464,7 +1472,7 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x04list\x18\x03 \x01(\v2\x1b.onelease.nodes.v1.NodeListR\x04list\x12\x1f\n" +
 	"\vlist_change\x18\x04 \x01(\fR\n" +
 	"listChange\"\r\n" +
-	"\vListRequest\"\xdd\x02\n" +
+	"\vListRequest\"\xf7\x02\n" +
 	"\bNodeList\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x1e\n" +
@@ -1476,7 +1484,9 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\fdestinations\x18\x06 \x03(\v2\x1e.onelease.nodes.v1.DestinationR\fdestinations\x12%\n" +
 	"\x0edistant_leader\x18\a \x01(\tR\rdistantLeader\x12\x17\n" +
 	"\acut_off\x18\b \x01(\tR\x06cutOff\x12\x18\n" +
-	"\adrained\x18\t \x03(\tR\adrained\"\xc1\x05\n" +
+	"\adrained\x18\t \x03(\tR\adrained\x12\x18\n" +
+	"\aremoved\x18\n" +
+	" \x01(\bR\aremoved\"\xc1\x05\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/app/webconsole"
+	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
@@ -84,12 +85,14 @@ func (r *run) noLeader(target string, err error) []Result {
 	switch {
 	case errors.Is(err, ErrNotTold), errors.Is(err, ErrRetired):
 		return unknown(checkCluster, target, err.Error())
+	case errors.Is(err, revoke.ErrRemoved):
+		return faultResult("node-removed", target, "the balancers refuse this directory's certificate")
 	case r.cfg.Life == Running && r.cfg.Site != "":
 		return faultResult("site-away", target, err.Error())
 	case r.cfg.Life == Running:
 		return faultResult("no-leader", target, err.Error())
 	}
-	return unknown(checkCluster, target, "no leader responds, as expected while the cluster is stopped: "+err.Error())
+	return unknown(checkCluster, target, "no leader responds, which is a fault unless the cluster is stopped: "+err.Error())
 }
 
 // clusterFaults maps the checks of a cluster's node list to faults.

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/app/diagnosis/visit"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
+	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
 
@@ -77,6 +78,7 @@ var planted = map[string]func(s *setup){
 	"netdb-nothing":        func(s *setup) { s.cfg.Life = Running },
 	"duplicate":            func(s *setup) { s.cfg.Life = Stopped; s.hostedElsewhere() },
 	"no-leader":            func(s *setup) { s.withLeader(errors.New("no leader")); s.cfg.Life = Running; s.cfg.Routers = nil },
+	"node-removed":         func(s *setup) { s.withLeader(revoke.ErrRemoved); s.cfg.Routers = nil },
 	"site-away": func(s *setup) {
 		s.withLeader(errors.New("no site"))
 		s.cfg.Life, s.cfg.Site, s.cfg.Routers = Running, s.t.TempDir(), nil

@@ -52,6 +52,8 @@ func addNodes(snap *admin.Snapshot, list *nodepb.NodeList, now time.Time) *Overv
 func (l nodeList) checkMajority(snap *admin.Snapshot, o *Overview, now time.Time) {
 	problem := ""
 	switch {
+	case l.GetRemoved():
+		problem = "this machine was removed from the cluster: stop it; it can join again with a new token and a new directory"
 	case l.GetDistantLeader() != "":
 		problem = fmt.Sprintf("the other machines have a majority, but their leader %s %s", l.GetDistantLeader(), l.GetCutOff())
 	case o.Leader == "":
