@@ -88,6 +88,9 @@ func TestRestoreMachines(t *testing.T) {
 	backup, keys := filepath.Join(t.TempDir(), "site.backup"), old.keepKeys()
 	do(t, "backup", backup, "--dir", old.dir)
 	old.process.kill()
+	if text := try(t, "", "status", "--dir", old.dir, "--timeout", "1s").stdout; !strings.Contains(text, "is NOT RUNNING") {
+		t.Errorf("status of a killed machine = %q, want NOT RUNNING", text)
+	}
 	fails(t, exitFailed, []string{"only a running one makes a backup"}, "", "backup", backup+"2", "--dir", old.dir)
 	old.lose()
 

@@ -531,7 +531,7 @@ func printJoin(cmd *cobra.Command, cfg cluster.JoinConfig) {
 	case pki.Balancer:
 		next = "onelease balancer --dir " + dir + " --passphrase-file FILE\nGive the first balancer's passphrase, or its --identity-file. Without it this balancer is locked, and cannot sign."
 		if !cluster.HasKeys(cfg.Dir) {
-			next = "onelease balancer --dir " + dir + "\nand, after each start:\n  onelease cluster unlock --dir " + dir + " --keys FILE"
+			next = "onelease balancer --dir " + dir + "\nand, after each start:\n  onelease cluster unlock --dir " + dir + " --keys FILE\nDo not unlock a witness, which votes without the keys."
 		}
 	case pki.Frontend:
 		next = "onelease frontend --dir " + dir + " --router ROUTER --sam HOST:PORT" +

@@ -78,7 +78,7 @@ func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raft
 			next = fmt.Sprintf("onelease up --dir %s --cluster %s    (with its other flags, as before)\n", userfile.Quote(dir), m.Addr) +
 				"Then remove each lost machine with \"onelease cluster remove NAME\", and invite new ones.\n" +
 				"If one of them had a site's live copy, \"onelease status\" then says where to put its data.\n" +
-				"Visitors who were here before may need up to 10 minutes to find the site again."
+				"Visitors who were here before may need up to 11 minutes to find the site again."
 		}
 	}
 	_, err := fmt.Fprintf(w, "Recovered: the members are now %s. Next:\n  %s\n", strings.Join(names, ", "), next)

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/dirlock"
 	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -113,7 +114,8 @@ func (f *statusFlags) run(cmd *cobra.Command, args []string) error {
 		}
 		// A running machine reports its own checks as well as the cluster's, even without a leader.
 		asksMachine := clustermember.Is(dir) && f.access.destination == "" && len(f.access.balancers) == 0
-		running := asksMachine && userfile.Exists(backendprocess.ControlPath(dir))
+		// A killed process leaves its socket behind, but not its lock.
+		running := asksMachine && userfile.Exists(backendprocess.ControlPath(dir)) && !dirlock.IsFree(dir)
 		if err == nil && node.Role != string(pki.Backend) && !running {
 			if f.site != "" {
 				return wrongUse(cmd, errSiteFlag)
