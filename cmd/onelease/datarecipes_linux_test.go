@@ -304,9 +304,12 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 	t.Run("apply", func(t *testing.T) {
 		g := startGuestbook(t, true)
 		g.build("next")
-		g.link(g.apply(""))
+		output := g.apply("")
+		awaitStatus(t, g.dir, "[!] app/data notes: files from the exit")
+		g.link(output)
 		g.apply(fromDataPage(t, `'(env = .*?)'`))
 		g.expect("next", false)
+		awaitStatus(t, g.dir, "[+] app/data notes")
 	})
 	for _, command := range []string{"reload", "plugin reload notes --json"} {
 		t.Run(command[:6], func(t *testing.T) {

@@ -201,8 +201,8 @@ func (set *Set) DescribeData() (pauses, copies []string) {
 	return pauses, copies
 }
 
-// checkData names the copies of each service's data. It warns of data that no service uses, as after a restart with
-// another name.
+// checkData names the copies of each service's data. It warns of data that may not be served: that which no service
+// uses, as after a restart with another name, and that which a replaced process has left.
 func (set *Set) checkData(s *admin.Snapshot) {
 	for _, name := range set.storedNames() {
 		dir := set.dirOf(name)
@@ -224,14 +224,16 @@ func (set *Set) checkData(s *admin.Snapshot) {
 		if displaced := dir.Displaced(); len(displaced) > 0 {
 			parts = append(parts, "files that restores have displaced: "+strings.Join(displaced, ", "))
 		}
-		if left := dir.ExitCopies(); len(left) > 0 {
-			parts = append(parts, "files from the exit of a replaced process, which its successor may not have read (docs/plugin-data.md shows how to return to them): "+strings.Join(left, ", "))
+		left := dir.ExitCopies()
+		if len(left) > 0 {
+			parts = append(parts, "files from the exit of a replaced process, which its successor may not have read (return to them as docs/plugin-data.md shows, or remove them): "+strings.Join(left, ", "))
 		}
 		if expected := dir.ExpectedCopies(); len(expected) > 0 {
 			parts = append(parts, "a replaced process is still stopping, and any files that it leaves will be kept in "+strings.Join(expected, ", "))
 		}
 		if text := strings.Join(parts, "; "); text != "" {
-			s.Advise("data "+name, !isUnused && !lacksRoom && dir.Next() == "", text, text)
+			needsAction := isUnused || lacksRoom || dir.Next() != "" || len(left) > 0
+			s.Advise("data "+name, !needsAction, text, text)
 		}
 	}
 }
