@@ -82,7 +82,7 @@ func ExampleNode_Listen() {
 // This is the main function of a real site. It needs an i2pd that is set up as in docs/edges.md.
 func ExampleRun() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	hello := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintln(w, "Hello, I2P")
 	})

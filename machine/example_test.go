@@ -17,7 +17,7 @@ import (
 // This program runs on three machines, each with an i2pd. The first starts without a TOKEN.
 func ExampleRun() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	hello := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "Hello, I2P") })
 	site := onelease.Config{
 		Dir:     "state",

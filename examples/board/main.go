@@ -90,7 +90,7 @@ func runMachine() error {
 	fmt.Printf("http://%s/\n", m.Address())
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
 	select {
 	case <-ctx.Done():
 	case <-m.Done():

@@ -26,7 +26,7 @@ func hello(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "Hello, I2P
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
+	context.AfterFunc(ctx, stop)                     // a second Ctrl-C exits immediately
 	site := backend.HTTP(0, http.HandlerFunc(hello)) // port 0 serves every port
 	node, err := onelease.Start(onelease.Config{Dir: "site", Service: site, OwnRouter: true, Network: "network.toml"})
 	if err != nil {
