@@ -83,7 +83,8 @@ type Config struct {
 	// of Service. They cannot be combined with a Cluster, where each backend is a Node.
 	Backends []Backend
 	// Patience is the timeout of a stop; 45 s if zero. Within it, streams have 30 s to finish and to
-	// deliver their data, or Patience minus 15 s if that is longer: see backend.TimeToEnd.
+	// deliver their data, or Patience minus 15 s if that is longer: see backend.TimeToEnd. A
+	// Patience below 45 s can leave them less than 30 s.
 	Patience time.Duration
 	// Credentials, if set, sign the service's packets instead of Keys: see backend.Config. Keys still
 	// sign the LeaseSets.

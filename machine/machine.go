@@ -217,6 +217,9 @@ func (m *Machine) Done() <-chan struct{} { return m.done }
 //
 // While no other machine serves, a stop is an outage. Close then waits only for written data, and resets
 // the other streams within 5 s. With Options.OneAtATime it resets all streams within 10 s.
+//
+// Close does not wait for other machines' streams, which this machine's routers may carry. If all machines
+// stop together, downloads therefore usually break.
 func (m *Machine) Close() error {
 	m.stop()
 	<-m.done
