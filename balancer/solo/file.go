@@ -133,8 +133,9 @@ func removeTemporary(dir string) {
 func refuseRaft(dir string) error {
 	for _, name := range []string{ledger.RaftFile, filepath.Join("raft", ledger.RaftFile), filepath.Join("b1", "raft", ledger.RaftFile)} {
 		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
-			return fmt.Errorf("%s has the state of a balancer on raft (%s), which a standalone balancer does not read; keep it, since it may hold the only copy of the Destination's keys, "+
-				"and start with those keys and a new directory, %s: %w",
+			return fmt.Errorf("%s has the state of a balancer on raft (%s), which a standalone balancer does not read; "+
+				"if it is a cluster's machine, start it with onelease up --cluster or package machine; "+
+				"otherwise keep it, since it may hold the only copy of the Destination's keys, and start with those keys and a new directory, %s: %w",
 				dir, name, restartHint, ledger.ErrInvalid)
 		}
 	}
