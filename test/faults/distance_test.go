@@ -99,7 +99,7 @@ func TestNoElectionsAtAnyDistance(t *testing.T) {
 }
 
 // TestLeadingMachineIsLost loses the machine that is both the leader and the owner. It logs the
-// figures of docs/performance.md.
+// figures of balancer/cluster/DESIGN.md.
 func TestLeadingMachineIsLost(t *testing.T) {
 	for _, roundTrip := range roundTrips() {
 		for _, fault := range []string{"killed", "hangs"} {

@@ -1,5 +1,5 @@
 // Package simulated tests real routers in package netsim's model of the public network, on virtual
-// time. ONELEASE_SOAK=1 selects the long forms. docs/performance.md has the results.
+// time. ONELEASE_SOAK=1 selects the long forms. internal/testkit/netsim/DESIGN.md has the results.
 package simulated
 
 import (

@@ -110,7 +110,7 @@ func (x *hostingOnI2PD) checkOffline(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	if d, err := x.hosting.Open(ctx, onelease.Opening{Keys: keys}); !errors.Is(err, onelease.ErrRefused) {
-		t.Errorf("Open with offline-signed keys = %v, %v; want ErrRefused (if this i2pd accepts them, update docs/limits.md)", d, err)
+		t.Errorf("Open with offline-signed keys = %v, %v; want ErrRefused (if this i2pd accepts them, update docs/other-modes/i2cp.md)", d, err)
 	}
 }
 
