@@ -89,13 +89,16 @@ ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle)
 
 # Simulations are limited by the processor, so they run without the race detector.
 SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
-# test/node takes long, so it starts first.
-.PHONY: test-race tests
-test-race: ## The tests with the race detector that test-concurrent and test-samconform leave out; needs a C compiler, and root for some
+# Each part is a target, so that "make -k" runs the others after a failure. test/node takes long, so it starts first.
+.PHONY: test-race race-concurrent race-others race-alone tests
+test-race: race-concurrent race-others race-alone ## The tests with the race detector that test-concurrent and test-samconform leave out; needs a C compiler, and root for some
+race-concurrent:
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
 		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW_WITH_RACE)))$$" $(CONCURRENT)
+race-others:
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
 		./test/node $$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes ./test/samconform $(ALONE_WITH_RACE))")
+race-alone:
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
 tests: test-concurrent test-race test-samconform
 
