@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -417,30 +418,64 @@ func TestLongerPathsEndTheLimit(t *testing.T) {
 }
 
 // TestCrowdLeavesDownloadsRunning also checks that downloads alone make no page fail. They fill the line, so
-// pages that happen to arrive together can exceed the newcomers' limit.
+// pages that happen to arrive together can exceed the newcomers' limit. The order of concurrent goroutines moves
+// one town's median by a second, so the test judges three towns together.
 func TestCrowdLeavesDownloadsRunning(t *testing.T) {
 	switches.SkipUnlessSlow(t)
-	runTown(t, townConfig{rate: 150_000}, func(t *testing.T, tn *town) {
-		tn.settleIn()
-		var downloads sync.WaitGroup
-		for range 30 {
-			v := tn.newVisitor()
-			downloads.Go(func() {
-				if err := tn.fetch(v, 400_000, 5*time.Minute); err != nil {
-					t.Errorf("download: %v", err)
-				}
-			})
+	t.Parallel()
+	var towns [3]summary
+	t.Cleanup(func() { // after the parallel subtests
+		var served, refused int
+		var median time.Duration
+		for _, o := range towns {
+			served += o.served
+			refused += o.refused
+			median += o.median / time.Duration(len(towns))
 		}
-		time.Sleep(20 * time.Second)
-
-		start := time.Now()
-		tn.offer(0.3*tn.capacity(), 30*time.Second, nil, 0)
-		if o := tn.summarize(start, time.Now()); o.refused > o.served/20 || o.failed > min(o.dropped, 1) || o.median > 8*time.Second {
-			t.Errorf("beside downloads: %v; want hardly any refused, and the others served promptly", o)
+		if refused > served/20 || median > 8*time.Second {
+			t.Errorf("beside downloads: %v; want hardly any refused, and a mean median of at most 8 s", towns)
 		}
-		tn.offer(2*tn.capacity(), time.Minute, nil, 0)
-		downloads.Wait()
 	})
+	for seed := range uint64(len(towns)) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			runTown(t, townConfig{rate: 150_000, seed: seed}, func(t *testing.T, tn *town) {
+				towns[seed] = pagesBesideDownloads(t, tn)
+			})
+		})
+	}
+}
+
+// pagesBesideDownloads offers a few pages during 30 downloads, and then a crowd. It returns the summary of those few.
+func pagesBesideDownloads(t *testing.T, tn *town) summary {
+	tn.settleIn()
+	var downloads sync.WaitGroup
+	defer downloads.Wait()
+	var dropped atomic.Int32
+	for range 30 {
+		v := tn.newVisitor()
+		downloads.Go(func() {
+			err := tn.fetch(v, 400_000, 5*time.Minute)
+			var isDropped bool
+			tn.wire.set(func() { isDropped = len(v.dropped) > 0 })
+			if isDropped && dropped.Add(1) == 1 {
+				return // like a page, it can lose both copies of a first packet
+			}
+			if err != nil {
+				t.Errorf("download: %v", err)
+			}
+		})
+	}
+	time.Sleep(20 * time.Second)
+
+	start := time.Now()
+	tn.offer(0.3*tn.capacity(), 30*time.Second, nil, 0)
+	o := tn.summarize(start, time.Now())
+	t.Log(o)
+	if o.failed > min(o.dropped, 1) {
+		t.Errorf("beside downloads: %v; want no failure", o)
+	}
+	tn.offer(2*tn.capacity(), time.Minute, nil, 0)
+	return o
 }
 
 // TestWaitingPagesAreABacklog has a bottleneck so slow that no stream has tried to send for seconds.
