@@ -89,6 +89,9 @@ func TestReleasedPages(t *testing.T) {
 // script on a machine without setup.
 func deployCommands(t *testing.T, page string) (block string) {
 	for _, step := range Steps(page) {
+		if isComment := strings.HasPrefix(step.Command, "#"); isComment {
+			continue
+		}
 		command, ok := strings.CutPrefix(step.Command, "sudo onelease apply ")
 		if !ok {
 			t.Fatalf("line %d of the deployment page is no command that this test knows", step.Line)
