@@ -106,6 +106,9 @@ func (r *run) traffic(ctx context.Context) error {
 	if err := r.awaitStreams(ctx); err != nil {
 		return err
 	}
+	if err := r.awaitPluginRestarts(ctx); err != nil {
+		return err
+	}
 	return r.awaitNetDB(ctx)
 }
 

@@ -136,14 +136,30 @@ func (r *run) pluginKills() (count uint64) {
 	return count
 }
 
+func (w *world) pluginRestarts() (count uint64) {
+	for _, s := range w.plugins {
+		count += s.Stats().Restarts
+	}
+	return count
+}
+
+// awaitPluginRestarts waits until each killed plugin has been restarted. Another backend may have answered meanwhile.
+func (r *run) awaitPluginRestarts(ctx context.Context) error {
+	until := time.Now().Add(pluginStartLimit)
+	for r.world.pluginRestarts() < r.pluginKills() && time.Now().Before(until) {
+		if err := r.watch(ctx, time.Now().Add(pollInterval)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // completePluginReport adds the plugin's restarts and responses to the report.
 func (r *run) completePluginReport() {
 	if r.report.Plugin == nil {
 		return
 	}
-	for _, s := range r.world.plugins {
-		r.report.Plugin.Restarts += s.Stats().Restarts
-	}
+	r.report.Plugin.Restarts = r.world.pluginRestarts()
 	// A restart counts only after its delay, so without kills the exit itself is the evidence.
 	if kills := r.pluginKills(); kills == 0 || r.report.Plugin.Restarts > kills {
 		r.report.Plugin.failure = r.world.pluginFailure()
