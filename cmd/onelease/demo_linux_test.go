@@ -57,7 +57,7 @@ func expectNothingLeft(t *testing.T, temp string) {
 }
 
 // demoVariables matches the parts of the demo's output that differ between runs.
-var demoVariables = regexp.MustCompile(`\S+\.b32\.i2p|east|north|west| *\d+(\.\d)?`)
+var demoVariables = regexp.MustCompile(` \S+\.b32\.i2p|east|north|west| *\d+(\.\d)?`)
 
 // TestDemo checks that the demo prints what the README shows, on one screen, and that its JSON agrees.
 func TestDemo(t *testing.T) {
