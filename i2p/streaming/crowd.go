@@ -21,7 +21,8 @@ const (
 	standingTime = 3 * time.Second
 	// While both wait, pages send up to pagesPerDownload packets for each that downloads send.
 	pagesPerDownload = 4
-	// messageLifetime is how long routers keep a message queued. A stream's timeout may be much longer.
+	// messageLifetime is how long a packet is taken to be queued: its I2NP message expires then. A stream's
+	// timeout may be much longer.
 	messageLifetime = 8 * time.Second
 	// overloadMemory is how long Stats.Overloaded lasts after the last evidence.
 	overloadMemory = 5 * time.Second

@@ -371,6 +371,63 @@ func TestLongQueueIsNotDistance(t *testing.T) {
 	}
 }
 
+// TestQueueOnSomePathsBeginsLimit checks that the limit needs most peers to be late, and a crowd that is sent more
+// than it acks.
+func TestQueueOnSomePathsBeginsLimit(t *testing.T) {
+	for _, test := range []struct {
+		name       string
+		latePeers  int     // of votingPeers
+		sentPerAck float64 // packets
+		wantLimit  bool
+	}{
+		{"most peers are late", 10, 2, true},
+		{"a few peers are late", 6, 2, false},
+		{"the end of a burst", 10, 0, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w, start := newSharedWindow(), time.Now()
+			w.usual = tally{mean: 2 * time.Second, slow: 3 * time.Second}
+			for i := range 100 {
+				time.Sleep(100 * time.Millisecond)
+				now := time.Since(start)
+				v := vote{peer: i2p.Hash{byte(i % votingPeers)}, firstSentAt: now, rtt: 2 * time.Second}
+				if i%votingPeers < test.latePeers {
+					v.rtt = 6 * time.Second
+				}
+				w.waitedAt = now
+				w.sent.Add(time.Now(), test.sentPerAck)
+				w.onAck(v, 1, peerCounts{}, now)
+			}
+			if w.limited != test.wantLimit {
+				t.Errorf("%s: limited = %t, want %t", test.name, w.limited, test.wantLimit)
+			}
+		})
+	}
+}
+
+// TestFewPeersRevealALongQueue has a limit under which too few peers ack for a vote. The window must shrink if they
+// are very late. Otherwise it must stay, so that it collects the missing votes.
+func TestFewPeersRevealALongQueue(t *testing.T) {
+	const peers, earlierRate = 5, 8
+	for rtt, wantShrunk := range map[time.Duration]bool{6 * time.Second: false, 20 * time.Second: true} {
+		synctest.Test(t, func(t *testing.T) {
+			w, start := newSharedWindow(), time.Now()
+			w.peakRate, w.limitedRate = earlierRate, earlierRate
+			w.change(true, w.ideal(), 0)
+			before := w.packets
+			for i := range 80 {
+				time.Sleep(votePeriod)
+				now := time.Since(start)
+				w.waitedAt = now
+				w.onAck(vote{peer: i2p.Hash{byte(i % peers)}, firstSentAt: now, rtt: rtt}, 1, peerCounts{}, now)
+			}
+			if hasShrunk := w.packets < before*2/3; hasShrunk != wantShrunk {
+				t.Errorf("window at a round trip of %v = %.0f packets, after %.0f; want shrunk = %t", rtt, w.packets, before, wantShrunk)
+			}
+		})
+	}
+}
+
 // TestAcceptedDelayStartsNoLimit has the backlog that a futile limit leaves behind.
 func TestAcceptedDelayStartsNoLimit(t *testing.T) {
 	w, backlog := newSharedWindow(), peerCounts{packets: 170, peers: 11}

@@ -27,6 +27,8 @@ const (
 	// value. After a quiet time, the peak rate divided by quietDivisor stands for that value.
 	futileShare  = 0.7
 	quietDivisor = 3
+	// A mean round trip of drainingDelay is taken for a queue at first, and not for distance.
+	drainingDelay = 12 * time.Second
 	// The lowest mean delay under a limit is remembered for lowestMemory. The slowest quarter of the peers usually
 	// takes lowestBias times as long.
 	lowestMemory = 5 * time.Minute
@@ -63,10 +65,10 @@ type vote struct {
 	resent           float64       // the share of retransmissions among the packets of its stream
 }
 
-// A tally summarizes the votes. Only fastPeers round trips are below fast, and a quarter reach slow.
+// A tally summarizes the votes. Only fastPeers round trips are below fast, a majority reach median, and a quarter slow.
 type tally struct {
-	fast, mean, slow time.Duration
-	resent           float64 // the mean
+	fast, median, mean, slow time.Duration
+	resent                   float64 // the mean
 }
 
 // countVotes returns the zero tally for too few votes.
@@ -81,7 +83,7 @@ func countVotes(votes []vote) (t tally) {
 		t.resent += v.resent / votingPeers
 	}
 	slices.Sort(sorted[:])
-	t.fast, t.slow = sorted[fastPeers], sorted[votingPeers*3/4]
+	t.fast, t.median, t.slow = sorted[fastPeers], sorted[votingPeers/2-1], sorted[votingPeers*3/4]
 	return t
 }
 
@@ -152,7 +154,7 @@ func (w *sharedWindow) onAck(v vote, packets int, backlog peerCounts, now time.D
 
 	w.current = countVotes(w.votes)
 	rate := w.acked.Rate(time.Now())
-	w.updatePeak(rate)
+	w.updatePeak(rate, now)
 	streamsWait := w.waitedAt >= w.countedAt
 	if w.limited {
 		w.adjust(streamsWait, now)
@@ -163,9 +165,9 @@ func (w *sharedWindow) onAck(v vote, packets int, backlog peerCounts, now time.D
 }
 
 // updatePeak moves peakRate towards the current rate. Behind a queue, a peak is only a burst of acks.
-func (w *sharedWindow) updatePeak(rate float64) {
+func (w *sharedWindow) updatePeak(rate float64, now time.Duration) {
 	switch {
-	case w.limited && w.isLikely():
+	case w.limited && (w.isLikely() || w.mayBeDraining(now)):
 		w.peakRate += (rate - w.peakRate) / shrinkPeriods
 	case w.limited && !w.hasRoom(): // a smaller window would never collect the missing votes
 		w.peakRate += (max(rate, w.limitedRate) - w.peakRate) / shrinkPeriods
@@ -210,7 +212,7 @@ func (w *sharedWindow) exceeds(rtt time.Duration) bool {
 
 // watch sizes the guard, and limits the window once a bottleneck has lasted.
 func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts, now time.Duration) {
-	if w.hasRoom() && !streamsWait {
+	if w.hasRoom() && !streamsWait && !w.fillsGuard() {
 		w.learn()
 	}
 	hasFallen := rate < w.peakRate/2
@@ -219,7 +221,7 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts,
 	if !w.isLong(backlog) {
 		w.shortAt = now
 	}
-	if !isVoted && !w.isBackedUp(backlog, now) {
+	if !isVoted && !w.isPartlyQueued(rate) && !w.isBackedUp(backlog, now) {
 		w.clearAt = now
 	}
 	if now-w.clearAt < limitDelay {
@@ -244,6 +246,12 @@ func (w *sharedWindow) isQueueGrowing(rate float64, now time.Duration) bool {
 	return isMoving && isNewestLate && w.sent.Rate(time.Now()) > rate*3/2
 }
 
+// isPartlyQueued reports whether most peers are very late, while a crowd's pages are sent faster than the given rate.
+// The others stay fast if the queue is on only some paths, such as those through the edge on the owner's line.
+func (w *sharedWindow) isPartlyQueued(rate float64) bool {
+	return w.current.median > w.distance()*3/2+targetDelay && w.sent.Rate(time.Now()) > rate
+}
+
 // isLong reports whether a crowd's pages wait for long behind the guard.
 func (w *sharedWindow) isLong(backlog peerCounts) bool {
 	return backlog.peers > guardPeers && float64(backlog.packets) > w.peakRate*guardDelay.Seconds()
@@ -258,13 +266,21 @@ func (w *sharedWindow) isBackedUp(backlog peerCounts, now time.Duration) bool {
 
 // fillsGuard reports whether the peers, however few, are as late on average as a queue that fills the guard
 // would make them. Otherwise it is filled by the packets of a few distant peers.
-func (w *sharedWindow) fillsGuard() bool {
+func (w *sharedWindow) fillsGuard() bool { return w.meanVote() > w.distance()*3/2 }
+
+// mayBeDraining reports whether a limit is working off a long queue. A very long delay is taken for one, until
+// the limit has had the time to drain any. A machine of a cluster may hear from only a few peers meanwhile.
+func (w *sharedWindow) mayBeDraining(now time.Duration) bool {
+	return w.meanVote() >= drainingDelay && now-w.changedAt < 3*meanTime
+}
+
+// meanVote returns the mean round trip of the votes, however few, or 0 if there is none.
+func (w *sharedWindow) meanVote() time.Duration {
 	var sum time.Duration
 	for _, v := range w.votes {
 		sum += v.rtt
 	}
-	late := w.distance() * 3 / 2
-	return sum > time.Duration(len(w.votes))*late
+	return sum / time.Duration(max(len(w.votes), 1))
 }
 
 func (w *sharedWindow) learn() {
@@ -282,9 +298,7 @@ func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 	}
 	// Behind a queue the window lowers the delay, and not the rate. The peak rate cannot show that: the peaks
 	// of several machines add up to more than their common line carries.
-	// A very long delay is taken for a queue, until the limit has had the time to drain any.
-	mayBeDraining := w.current.fast >= messageLifetime && now-w.changedAt < 3*meanTime
-	mayBeDistance := w.isLikely() && !mayBeDraining
+	mayBeDistance := w.isLikely() && !w.mayBeDraining(now)
 	isFutile := mayBeDistance && w.meanRate < futileShare*w.limitedRate
 	if !isFutile {
 		w.usefulAt = now
