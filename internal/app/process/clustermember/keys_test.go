@@ -18,6 +18,7 @@ import (
 
 // newSecret returns an identity, which unlike a passphrase opens a file immediately.
 func newSecret(t *testing.T) *keystore.Secret {
+	//lint:ignore SA1019 operators have such identities, and they must keep working
 	identity := testkit.Must(age.GenerateX25519Identity())
 	return testkit.Must(keystore.IdentityFile(testkit.TempFile(t, "identity", identity.String(), 0o600)))
 }
