@@ -154,3 +154,32 @@ func TestSlowPeersLeaveTheFastTier(t *testing.T) {
 		t.Error("a hop of a congested tunnel is still fast")
 	}
 }
+
+// TestSmallNetworkAvoidsSilentPeer tries enough keys that, for some, the peer is alone in its quarter.
+func TestSmallNetworkAvoidsSilentPeer(t *testing.T) {
+	w := newWorld(t, 6, nil)
+	silent := w.routers[0].Hash()
+	uses := func() (tunnels int) {
+		for key := range byte(200) {
+			if slices.Contains(choose(t, w, Request{Length: 3, Key: [32]byte{key}}), silent) {
+				tunnels++
+			}
+		}
+		return tunnels
+	}
+
+	w.Silent([]i2p.Hash{silent})
+	if got := uses(); got > 0 {
+		t.Errorf("%d tunnels have the silent peer, want none", got)
+	}
+	w.clock = w.clock.Add(silentPenalty + time.Second)
+	if uses() == 0 {
+		t.Error("no tunnel has the peer after its penalty has ended")
+	}
+	for _, ri := range w.routers {
+		w.Silent([]i2p.Hash{ri.Hash()})
+	}
+	if uses() == 0 {
+		t.Error("no tunnel has the peer, although all others are silent too")
+	}
+}

@@ -68,8 +68,13 @@ func (p *profile) forgotten(now time.Time) bool { return now.Sub(p.Updated) >= p
 // usable reports whether the peer is free of penalties.
 func (p *profile) usable(now time.Time) bool {
 	accepted, refused := p.counts(now)
-	return p == nil || (!within(p.Unreachable, unreachablePenalty, now) && !within(p.Declined, declinedPenalty, now) &&
-		!within(p.Silent, silentPenalty, now) && (refused < 5 || accepted*4 >= refused))
+	return p == nil || (!p.mayBeGone(now) && !within(p.Declined, declinedPenalty, now) && (refused < 5 || accepted*4 >= refused))
+}
+
+// mayBeGone reports whether the peer has recently failed without a reply. Only a neighbour that we dial can
+// prove unreachable, so silence counts too.
+func (p *profile) mayBeGone(now time.Time) bool {
+	return within(p.Unreachable, unreachablePenalty, now) || within(p.Silent, silentPenalty, now)
 }
 
 // capacity estimates the probability that the peer accepts a tunnel; one half if it was never asked.

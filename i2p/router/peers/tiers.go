@@ -166,7 +166,7 @@ func (t *Table) tiersLocked() tiers {
 			if failed.Add(r.Addresses, 1); !t.config.Strict || failed.Max(r.Addresses) <= usablePerNetwork {
 				next.failed = append(next.failed, r.peer)
 			}
-			if !slow && !within(r.profile.Unreachable, unreachablePenalty, now) {
+			if !slow && !r.profile.mayBeGone(now) {
 				declined = append(declined, r)
 			}
 			continue
@@ -184,7 +184,7 @@ func (t *Table) tiersLocked() tiers {
 			next.usable, reliable = append(next.usable, r.peer), append(reliable, r)
 		}
 	}
-	if !t.config.Strict && len(reliable) < minFast { // a small network needs all its peers
+	if !t.config.Strict && len(reliable) < minFast { // a small network needs all peers that answer
 		slices.SortStableFunc(declined, func(a, b *rankedPeer) int { return a.profile.Declined.Compare(b.profile.Declined) })
 		reserve = append(reserve, declined...)
 		for _, r := range reserve[:min(len(reserve), minFast-len(reliable))] {
