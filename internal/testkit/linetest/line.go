@@ -1,5 +1,5 @@
 // Package linetest models a machine's line to the internet, for tests on a virtual clock. Its connections
-// share the bandwidth equally, as TCP's do, and each has its own queue. It loses nothing.
+// share the bandwidth equally, as TCP's do, and each has its own queue. Only Overflows loses messages.
 //
 //	var line linetest.Line
 //	line.SetRate(125_000)
@@ -63,6 +63,19 @@ func (l *Line) Send(connection any, size int, sent func()) {
 	if len(l.turns) == 1 {
 		l.startLocked()
 	}
+}
+
+// Overflows reports whether more than limit messages wait on a connection. If so, it discards them, except
+// for the oldest, which may be on its way.
+func (l *Line) Overflows(connection any, limit int) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	queue := l.queues[connection]
+	if len(queue) <= limit {
+		return false
+	}
+	l.queues[connection] = queue[:1]
+	return true
 }
 
 func (l *Line) startLocked() {

@@ -27,6 +27,9 @@ const (
 	edgePerNeighbour = 100_000
 	// edgeBandwidth, in bytes per second, is also too high to be reached. Only Edge.Line and SetTunnelRate limit the traffic.
 	edgeBandwidth = 1 << 30
+	// An edge closes a connection on which more than maxEdgeQueue messages wait, and so loses them.
+	// (i2pd 2.59, NTCP2.cpp: PostI2NPMessages.)
+	maxEdgeQueue = 500
 	// An edge handles maxBuildBurst build requests of a connection, and drops further ones until none has
 	// arrived for buildPause. (i2pd 2.59, I2NPProtocol.cpp: I2NPMessagesHandler::PutNextMessage.)
 	maxBuildBurst = 6
