@@ -209,7 +209,7 @@ backends that have survived keep their certificates.
 
 With the directory of a running cluster's node, restore replaces that cluster's state. The
 balancers stay members, and LeaseSet counters never go back. Unused tokens become invalid. A
-backup that lacks a current Destination is refused.`,
+backup that lacks a current site is refused.`,
 		Example: `  onelease restore onelease-2030-01-31.backup --dir site-1 --keys site.dat
   onelease restore onelease-2030-01-31.backup --dir b1 --passphrase-file passphrase --address 10.0.1.1:7660
   onelease restore onelease-2030-01-31.backup --dir b1    # while the cluster runs`,
