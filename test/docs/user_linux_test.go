@@ -89,7 +89,7 @@ func TestReleasedPages(t *testing.T) {
 // script on a machine without setup.
 func deployCommands(t *testing.T, page string) (block string) {
 	for _, step := range Steps(page) {
-		if isComment := strings.HasPrefix(step.Command, "#"); isComment {
+		if isComment := strings.HasPrefix(step.Start(), "#"); isComment {
 			continue
 		}
 		command, ok := strings.CutPrefix(step.Command, "sudo onelease apply ")
