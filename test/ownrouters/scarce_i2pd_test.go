@@ -54,12 +54,17 @@ func TestScarceHops(t *testing.T) {
 	first := n.startSite("first site", edge, n.publicRules())
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute) // long enough for two resets of the throttles
 	defer cancel()
+	start := time.Now()
+	// Java I2P ignores a visitor that keeps looking up a site, so the visitor waits until it is published.
+	if err := first.Ready(ctx); err != nil {
+		t.Fatalf("wait for the first site: %v", err)
+	}
+	t.Logf("ready after %v", time.Since(start).Round(time.Second))
 	v := behindProxy(proxyPort, first.Destination().Base32())
-	took, err := v.awaitPage(ctx)
-	if err != nil {
+	if _, err := v.awaitPage(ctx); err != nil {
 		t.Fatalf("first page: %v", err)
 	}
-	t.Logf("first page after %v and %d builds", took.Round(time.Second), first.builds())
+	t.Logf("first page after %v and %d builds", time.Since(start).Round(time.Second), first.builds())
 	first.checkEdgeNotBlamed(t)
 	testkit.Check(t, first.Close())
 
