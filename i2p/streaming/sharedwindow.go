@@ -321,7 +321,11 @@ func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 	}
 }
 
+// recordLowest ignores a limit's first votes. In a crowd they are all from the fastest peers.
 func (w *sharedWindow) recordLowest(now time.Duration) {
+	if now-w.changedAt < releaseDelay {
+		return
+	}
 	isForgotten := w.lowest.mean == 0 || now-w.lowestAt > lowestMemory
 	if isForgotten || (w.current.mean > 0 && w.current.mean < w.lowest.mean) {
 		w.lowest, w.lowestAt = w.current, now
