@@ -1,5 +1,5 @@
 // Package linetest models a machine's line to the internet, for tests on a virtual clock. Its connections
-// share the bandwidth equally, as TCP's do, and each has its own queue. Only Overflows loses messages.
+// share the bandwidth equally, as TCP's do, and each has its own queue. Only DiscardIfOver loses messages.
 //
 //	var line linetest.Line
 //	line.SetRate(125_000)
@@ -65,9 +65,9 @@ func (l *Line) Send(connection any, size int, sent func()) {
 	}
 }
 
-// Overflows reports whether more than limit messages wait on a connection. If so, it discards them, except
-// for the oldest, which may be on its way.
-func (l *Line) Overflows(connection any, limit int) bool {
+// DiscardIfOver discards a connection's queue if it has more than limit messages, and reports whether it did.
+// The oldest message stays, since it may be on its way.
+func (l *Line) DiscardIfOver(connection any, limit int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	queue := l.queues[connection]

@@ -284,7 +284,7 @@ func (n *Network) sendLocked(from, to i2p.Hash, m i2np.Message, delay time.Durat
 	deliver := func() { time.AfterFunc(delay, func() { p.receive(from, m) }) }
 	if sender != nil && sender.edge != nil {
 		sender.edge.Line.Send(to, len(m.Body), deliver)
-		if sender.edge.Line.Overflows(to, maxEdgeQueue) {
+		if sender.edge.Line.DiscardIfOver(to, maxEdgeQueue) {
 			n.dropped("the edge's queue is full", from, to, m)
 		}
 		return
