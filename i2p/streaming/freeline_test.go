@@ -110,6 +110,7 @@ func TestFalseLimitEnds(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	slowerDay{day: day{median: 8 * time.Second, perSecond: 2}}.expectShortLimits(t, 2)
 	slowerDay{day: day{median: 5 * time.Second, perSecond: 2}, after: 4 * time.Minute}.expectShortLimits(t, 1)
+	slowerDay{day: day{median: 6 * time.Second, perSecond: 20}}.expectShortLimits(t, 2)
 }
 
 func TestFalseLimitEndsOnAnyDay(t *testing.T) {

@@ -30,7 +30,8 @@ const (
 	// A mean round trip of drainingDelay is taken for a queue at first, and not for distance.
 	drainingDelay = 12 * time.Second
 	// The lowest mean delay under a limit is remembered for lowestMemory. The slowest quarter of the peers usually
-	// takes lowestBias times as long.
+	// takes lowestBias times as long. The votes of a limit's first settlingTime do not count.
+	settlingTime = 10 * time.Second
 	lowestMemory = 5 * time.Minute
 	lowestBias   = 1.6
 	// meanTime is the time constant of the mean rate.
@@ -323,7 +324,7 @@ func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 
 // recordLowest ignores a limit's first votes. In a crowd they are all from the fastest peers.
 func (w *sharedWindow) recordLowest(now time.Duration) {
-	if now-w.changedAt < releaseDelay {
+	if now-w.changedAt < settlingTime {
 		return
 	}
 	isForgotten := w.lowest.mean == 0 || now-w.lowestAt > lowestMemory
