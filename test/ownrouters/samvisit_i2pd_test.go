@@ -104,11 +104,11 @@ func (s *site) wantSAMVisits(t *testing.T, samAddr string, faults map[string]str
 				continue
 			}
 			t.Logf("%s %s: %s", r.State, name, r.Found)
-			hasNoTunnels := strings.HasPrefix(r.Found, fmt.Sprint("step ", samvisit.Tunnels, " failed"))
+			mayBeTunnels := r.Fault == "sam-visit-failed" || r.Fault == "sam-unusable"
 			switch {
 			case r.Fault == want && r.State != doctor.Unknown:
 				delete(faults, name)
-			case r.Fault != "sam-visit-failed" && !hasNoTunnels:
+			case !mayBeTunnels:
 				t.Fatalf("result = %+v, want the fault %q", r, want)
 			}
 		}
