@@ -21,6 +21,9 @@ import (
 // (ConnectionPacketHandler.receivePacket, verifyReset). A peer that has closed the stream in the
 // meantime drops both packets.
 //
+// A stream that Onelease cuts, as at a stop or a move to another machine, becomes an orphan too. Its reset
+// may be lost or have the wrong number, and this process may be unable to send another.
+//
 // A peer that has not received a SYN reply retransmits its SYN, and then has a stream with the next
 // process. An earlier duplicate would break that, since i2pd takes our ID from the first packet
 // that it receives. Such a peer is therefore not probed for synRetransmitTimeout.
@@ -44,6 +47,10 @@ type orphan struct {
 	remote                *Remote
 	remoteID              uint32
 	localPort, remotePort uint16
+}
+
+func (st *Stream) asOrphanLocked() *orphan {
+	return &orphan{st.gotReply, st.remote, st.remoteID, st.localPort, st.remotePort}
 }
 
 func (o *orphan) record() []byte {
@@ -92,7 +99,7 @@ func (r *records) opened(st *Stream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.saved)+len(r.changes) < maxRecords {
-		r.changeLocked(st.id, &orphan{st.gotReply, st.remote, st.remoteID, st.localPort, st.remotePort})
+		r.changeLocked(st.id, st.asOrphanLocked())
 	}
 }
 
@@ -169,10 +176,9 @@ const (
 	synRetransmitTimeout = 12 * time.Second
 	// orphanSpacing is the interval between the first duplicates of different orphans.
 	orphanSpacing = 2 * time.Millisecond
-	// resetInterval is the minimum time before a reset is retransmitted with the same number, since
-	// a sending peer has many packets in flight. maxOrphanResets limits the resets per orphan.
-	resetInterval   = 400 * time.Millisecond
-	maxOrphanResets = 8
+	// cutProbeDelay is how long after a cut the first duplicate is sent. By then the acks in flight, whose
+	// numbers are outdated, have arrived.
+	cutProbeDelay = 5 * time.Second
 )
 
 // An orphanReset is the state of resetting one orphan.
@@ -183,9 +189,28 @@ type orphanReset struct {
 	mu         sync.Mutex
 	probesLeft int // probes still to be sent
 	probeDelay time.Duration
-	resets     int
-	resetAt    time.Duration
-	resetSeq   uint32 // sequence number of the last reset
+	resets     lateResets
+}
+
+func newOrphanReset(id uint32, o *orphan) *orphanReset {
+	return &orphanReset{orphan: o, id: id, probesLeft: orphanProbes, probeDelay: orphanProbeDelay}
+}
+
+// mayProbeLocked reports whether the peer can be sent an empty packet 1. That must not take the place of a
+// lost one, or the peer would deliver the data behind it.
+func (st *Stream) mayProbeLocked() bool {
+	mayHaveGap := st.una <= 1 && st.una+uint32(st.sent) > 2
+	return st.state == open && st.gotReply && !mayHaveGap
+}
+
+// keepAsOrphanLocked restores the record of a stream that was just reset, and probes its peer later.
+func (st *Stream) keepAsOrphanLocked() {
+	s, e := st.stack, newOrphanReset(st.id, st.asOrphanLocked())
+	s.records.opened(st)
+	time.AfterFunc(cutProbeDelay, func() {
+		s.addOrphan(e)
+		s.probeOrphan(e)
+	})
 }
 
 // EndOrphans resets the streams that an earlier process has left open, given the records passed to
@@ -204,14 +229,10 @@ func (s *Stack) EndOrphans(saved map[uint32][]byte) {
 			s.records.ended(id)
 			continue
 		}
-		orphans = append(orphans, &orphanReset{orphan: o, id: id, probesLeft: orphanProbes, probeDelay: orphanProbeDelay})
+		orphans = append(orphans, newOrphanReset(id, o))
 	}
-	s.orphansMu.Lock()
-	for _, e := range orphans {
-		s.orphans[e.id] = e
-	}
-	s.orphansMu.Unlock()
 	for i, e := range orphans {
+		s.addOrphan(e)
 		if e.gotReply {
 			time.AfterFunc(time.Duration(i)*orphanSpacing, func() { s.probeOrphan(e) })
 		} else {
@@ -246,6 +267,12 @@ func (s *Stack) refuseOrphan(e *orphanReset) {
 	time.AfterFunc(orphanProbeDelay, func() { s.probeOrphan(e) })
 }
 
+func (s *Stack) addOrphan(e *orphanReset) {
+	s.orphansMu.Lock()
+	defer s.orphansMu.Unlock()
+	s.orphans[e.id] = e
+}
+
 func (s *Stack) forgetOrphan(e *orphanReset) {
 	s.orphansMu.Lock()
 	delete(s.orphans, e.id)
@@ -273,7 +300,7 @@ func (s *Stack) probeOrphan(e *orphanReset) {
 	time.AfterFunc(pause, func() { s.probeOrphan(e) })
 }
 
-// receiveOrphan handles a packet whose ID matches no stream. If it belongs to an orphan, the peer
+// receiveOrphan handles a packet whose ID matches no open stream. If it belongs to an orphan, the peer
 // is sent a reset. It returns false for other packets.
 func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 	s.orphansMu.RLock()
@@ -307,15 +334,12 @@ func (e *orphanReset) needsReset(p *Packet, now time.Duration) (next uint32, nee
 		e.probesLeft = 0
 		return 0, false
 	}
-	next = p.AckThrough + 1
-	if p.NACKCount() > 0 {
-		next = min(next, p.NACK(0))
-	}
-	if p.Flags&FlagNoAck != 0 || e.resets == maxOrphanResets || (next == e.resetSeq && now-e.resetAt < resetInterval) {
+	if p.Flags&FlagNoAck != 0 {
 		return 0, false
 	}
-	e.probesLeft = min(e.probesLeft, resetProbes)
-	e.resets++
-	e.resetSeq, e.resetAt = next, now
-	return next, true
+	next, needed = e.resets.take(p, now)
+	if needed {
+		e.probesLeft = min(e.probesLeft, resetProbes)
+	}
+	return next, needed
 }

@@ -122,8 +122,8 @@ func TestOrphans(t *testing.T) {
 				if left := s.saved(); len(left) > 0 {
 					t.Errorf("%d records remain, want 0", len(left))
 				}
-				if n := s.packets(); n > 3*(orphanProbes+maxOrphanResets) {
-					t.Errorf("resetting three streams took %d packets, want at most %d", n, 3*(orphanProbes+maxOrphanResets))
+				if n := s.packets(); n > 3*(orphanProbes+maxLateReplies) {
+					t.Errorf("resetting three streams took %d packets, want at most %d", n, 3*(orphanProbes+maxLateReplies))
 				}
 			})
 		})

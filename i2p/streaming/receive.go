@@ -152,7 +152,9 @@ func (st *Stream) receiveLocked(p *Packet, in *Inbound) bool {
 	}
 	st.stack.cfg.Link.Heard(st.remote, in.Via)
 	if st.state == ended {
-		st.replyLateLocked(p, now)
+		if !st.stack.receiveOrphan(p, in) {
+			st.replyLateLocked(p, now)
+		}
 		return true
 	}
 	st.notePeerLocked(now)
@@ -176,6 +178,7 @@ func (st *Stream) handleLocked(p *Packet, now time.Duration) {
 	}
 	if p.Flags&FlagReset != 0 {
 		st.stack.counters.resets.Add(1)
+		st.resetByPeer = true
 		st.endLocked(ErrReset, now)
 		return
 	}
@@ -262,22 +265,6 @@ func (st *Stream) processDataLocked(p *Packet, now time.Duration) {
 	case noRoom:
 		st.stack.counters.choked.Add(1)
 		st.ackSoonLocked(now, true)
-	}
-}
-
-// replyLateLocked replies to a packet from a peer that has missed the end of the stream.
-func (st *Stream) replyLateLocked(p *Packet, now time.Duration) {
-	const maxLateReplies = 8
-	if p.Flags&FlagReset != 0 || st.lateReplies >= maxLateReplies {
-		return
-	}
-	switch {
-	case st.err == nil && p.Seq != 0:
-		st.lateReplies++
-		st.sendAckLocked(now)
-	case st.err != nil && st.err != ErrReset && p.Flags&FlagClose == 0 && (p.Seq != 0 || p.Flags&FlagSync != 0):
-		st.lateReplies++
-		st.sendResetLocked(p.AckThrough + 1)
 	}
 }
 

@@ -166,7 +166,11 @@ func (st *Stream) cut(err error) {
 	if st.buffered > 0 || st.isInServiceLocked() {
 		st.countCutLocked()
 	}
+	mayProbe := st.mayProbeLocked()
 	st.abortLocked(err)
+	if mayProbe {
+		st.keepAsOrphanLocked()
+	}
 }
 
 // isInServiceLocked reports whether a service is using the stream. One that a browser has only opened in

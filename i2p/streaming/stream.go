@@ -106,7 +106,9 @@ type Stream struct {
 	bulkAcks                        int           // acks sent after the first promptAckPackets
 	nudgedAt                        time.Duration // time of the first nudge since the peer's last packet
 	nudges, probes                  int
-	lateReplies                     int // replies sent since the stream ended
+	lateAcks                        int // acks sent since the stream ended
+	lateResets                      lateResets
+	resetByPeer                     bool
 }
 
 // dueTimes holds the due times of a stream's pending actions. 0 means never.
