@@ -152,6 +152,21 @@ func TestChoiceFollowsANewList(t *testing.T) {
 	})
 }
 
+// TestSuccessorRepeatsLostResets moves the choice while the old backend reaches no router.
+func TestSuccessorRepeatsLostResets(t *testing.T) {
+	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {
+		r, v := w.newReferee(), w.newVisitor()
+		w.addExclusiveBackend(r, "w1", true, "w1", "w2")
+		w.addExclusiveBackend(r, "w2", true, "w1", "w2")
+		conn := w.openEcho(v)
+
+		w.LAN.Block("w1", "f1")
+		ct.Check(w.choose("w2"))
+		w.awaitChosen("w2", time.Second)
+		w.expectReset(conn, 5*time.Second)
+	})
+}
+
 // TestChoiceMoves checks what moves the choice, and what does not.
 func TestChoiceMoves(t *testing.T) {
 	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {
