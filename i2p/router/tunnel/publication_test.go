@@ -2,6 +2,7 @@ package tunnel
 
 import (
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,6 +47,45 @@ func TestPublication(t *testing.T) {
 		time.Sleep(publishingTimeout + 10*time.Minute)
 		if p.Reserved() != nil {
 			t.Error("the reserved tunnel is still renewed after the pool has stopped publishing")
+		}
+	})
+}
+
+// An unluckyRouter finds no hops for a Destination's ordinary outbound tunnels, until it is lucky.
+type unluckyRouter struct {
+	Router
+	isLucky atomic.Bool
+}
+
+func (u *unluckyRouter) Choose(r Request) ([]Hop, error) {
+	if isOrdinary := !r.Exploratory && !r.Inbound && !r.Listed; isOrdinary && !u.isLucky.Load() {
+		return nil, ErrNoTunnel
+	}
+	return u.Router.Choose(r)
+}
+
+// TestReservedTunnelComesSecond checks that publication takes no hops before visitors have an outbound tunnel.
+func TestReservedTunnelComesSecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var router unluckyRouter
+		n := newNetwork(t, 20, func(i int, cfg *Config) {
+			unlimited(i, cfg)
+			if i == 0 {
+				router.Router, cfg.Router = cfg.Router, &router
+			}
+		}).order[0]
+		n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
+		p := n.tunnels.NewPool(PoolConfig{Supplying: true, Outbound: 3})
+		p.StartPublication()
+		time.Sleep(time.Minute)
+		if p.Reserved() != nil {
+			t.Fatal("the pool's only outbound tunnel is the reserved one")
+		}
+
+		router.isLucky.Store(true)
+		time.Sleep(time.Minute)
+		if p.Reserved() == nil {
+			t.Error("the pool has no reserved tunnel a minute after the others could be built")
 		}
 	})
 }

@@ -127,6 +127,8 @@ func (p *Pool) quantityLocked(s *side) int {
 	switch {
 	case !p.supplying || s == &p.outbound:
 		return s.quantity
+	case s == &p.stores && p.pickLocked(false, nil) == nil:
+		return 0 // where hops are scarce, it would take those of the only tunnel that could serve visitors
 	case s == &p.inbound, s != &p.listed && p.publishingLocked(), s == &p.reserve && len(p.listed.paths) == 0 && len(p.orders) == 0:
 		return 1
 	}
