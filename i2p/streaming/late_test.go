@@ -98,28 +98,6 @@ func TestCutLeavesEndedStreamsAlone(t *testing.T) {
 	})
 }
 
-// TestCutDeliversNothingBehindAGap checks that no probe takes the place of a lost first packet.
-func TestCutDeliversNothingBehindAGap(t *testing.T) {
-	siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
-		download, served := connect(t, visitor, s.end)
-		time.Sleep(time.Second)
-		w.set(func() {
-			w.drop = func(from *end, p *Packet) bool {
-				isFirstData := p.Seq == 1 && len(p.Payload) > 0
-				return from == s.end && (isFirstData || p.Flags&FlagReset != 0)
-			}
-		})
-		testkit.Must(served.Write(make([]byte, 10_000)))
-		time.Sleep(time.Millisecond)
-
-		s.ResetAll()
-		testkit.Check(t, download.SetReadDeadline(time.Now().Add(time.Minute)))
-		if n, _ := io.Copy(io.Discard, download); n > 0 {
-			t.Errorf("the visitor read %d bytes without the first packet, want 0", n)
-		}
-	})
-}
-
 func (st *Stream) oldestUnacked() uint32 {
 	st.mu.Lock()
 	defer st.mu.Unlock()

@@ -15,17 +15,18 @@ import (
 // (Stack.EndOrphans).
 //
 // i2pd accepts a reset only with the next sequence number that it expects, which was lost with the
-// process (libi2pd/Streaming.cpp, HandleNextPacket, ProcessPacket). So the peer is first sent an
-// empty duplicate of a packet that it has certainly received. It answers with an ack, which reveals
-// that number. Java I2P answers in the same way, and accepts a reset with any number
+// process (libi2pd/Streaming.cpp, HandleNextPacket, ProcessPacket). So the peer is first sent a
+// probe: a reset with the number 1. i2pd usually takes that for a duplicate, and answers with an
+// ack, which reveals the number. Java I2P accepts a reset with any number
 // (ConnectionPacketHandler.receivePacket, verifyReset). A peer that has closed the stream in the
-// meantime drops both packets.
+// meantime drops the probe. An empty data packet would not do: if packet 1 was lost, the peer would
+// deliver the data behind it.
 //
 // A stream that Onelease cuts, as at a stop or a move to another machine, becomes an orphan too. Its reset
 // may be lost or have the wrong number, and this process may be unable to send another.
 //
 // A peer that has not received a SYN reply retransmits its SYN, and then has a stream with the next
-// process. An earlier duplicate would break that, since i2pd takes our ID from the first packet
+// process. An earlier probe would break that, since i2pd takes our ID from the first packet
 // that it receives. Such a peer is therefore not probed for synRetransmitTimeout.
 
 const (
@@ -165,18 +166,20 @@ func (r *records) close() {
 }
 
 const (
-	// orphanProbes is how many duplicates the peer of an orphan is sent. The second follows after
+	// orphanProbes is how many probes the peer of an orphan is sent. The second follows after
 	// orphanProbeDelay, and the delay then doubles, so the last is sent after a minute.
 	orphanProbes     = 8
 	orphanProbeDelay = 500 * time.Millisecond
-	// resetProbes is how many duplicates follow a reset, which may have been lost.
+	// maxProbeDelay limits the wait for an answer to the last probe.
+	maxProbeDelay = 32 * time.Second
+	// resetProbes is how many probes follow a reset, which may have been lost.
 	resetProbes = 3
 	// synRetransmitTimeout is how long a peer is given to retransmit an unanswered SYN. i2pd and
 	// Java I2P do so after 9 s.
 	synRetransmitTimeout = 12 * time.Second
-	// orphanSpacing is the interval between the first duplicates of different orphans.
+	// orphanSpacing is the interval between the first probes of different orphans.
 	orphanSpacing = 2 * time.Millisecond
-	// cutProbeDelay is how long after a cut the first duplicate is sent. By then the acks in flight, whose
+	// cutProbeDelay is how long after a cut the first probe is sent. By then the acks in flight, whose
 	// numbers are outdated, have arrived.
 	cutProbeDelay = 5 * time.Second
 )
@@ -194,13 +197,6 @@ type orphanReset struct {
 
 func newOrphanReset(id uint32, o *orphan) *orphanReset {
 	return &orphanReset{orphan: o, id: id, probesLeft: orphanProbes, probeDelay: orphanProbeDelay}
-}
-
-// mayProbeLocked reports whether the peer can be sent an empty packet 1. That must not take the place of a
-// lost one, or the peer would deliver the data behind it.
-func (st *Stream) mayProbeLocked() bool {
-	mayHaveGap := st.una <= 1 && st.una+uint32(st.sent) > 2
-	return st.state == open && st.gotReply && !mayHaveGap
 }
 
 // keepAsOrphanLocked restores the record of a stream that was just reset, and probes its peer later.
@@ -280,8 +276,7 @@ func (s *Stack) forgetOrphan(e *orphanReset) {
 	s.records.ended(e.id)
 }
 
-// probeOrphan sends a duplicate so that the peer acks what it has received, and repeats it with
-// backoff.
+// probeOrphan sends a probe, and repeats it with backoff.
 func (s *Stack) probeOrphan(e *orphanReset) {
 	defer s.recoverPanic("cannot reset orphaned stream")
 	if s.closed.Load() {
@@ -290,13 +285,13 @@ func (s *Stack) probeOrphan(e *orphanReset) {
 	e.mu.Lock()
 	remaining, pause := e.probesLeft, e.probeDelay
 	e.probesLeft--
-	e.probeDelay *= 2
+	e.probeDelay = min(2*e.probeDelay, maxProbeDelay)
 	e.mu.Unlock()
 	if remaining <= 0 {
 		s.forgetOrphan(e)
 		return
 	}
-	s.sendPacket(s.cfg.Link, nil, e.remote, e.localPort, e.remotePort, &Packet{SendID: e.remoteID, ReceiveID: e.id, Seq: 1})
+	s.resetOrphan(e, 1)
 	time.AfterFunc(pause, func() { s.probeOrphan(e) })
 }
 
@@ -310,19 +305,22 @@ func (s *Stack) receiveOrphan(p *Packet, in *Inbound) bool {
 		return false
 	}
 	s.cfg.Link.Heard(e.remote, in.Via)
-	next, needed := e.needsReset(p, s.now())
-	if !needed {
-		return true
+	if next, needed := e.needsReset(p, s.now()); needed {
+		s.resetOrphan(e, next)
 	}
+	return true
+}
+
+// resetOrphan sends a reset with the given sequence number.
+func (s *Stack) resetOrphan(e *orphanReset, seq uint32) {
 	origin, err := s.cfg.Current()
 	if err != nil {
 		s.cfg.Logger.Debug("cannot reset orphaned stream yet", "peer", e.remote.Hash, "err", err)
-		return true
+		return
 	}
 	s.sendPacket(s.cfg.Link, origin, e.remote, e.localPort, e.remotePort, &Packet{
-		SendID: e.remoteID, ReceiveID: e.id, Seq: next, Flags: FlagReset | FlagNoAck,
+		SendID: e.remoteID, ReceiveID: e.id, Seq: seq, Flags: FlagReset | FlagNoAck,
 	})
-	return true
 }
 
 // needsReset reports whether a packet from the peer calls for a reset in reply, and returns the

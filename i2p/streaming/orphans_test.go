@@ -68,16 +68,17 @@ func (s *site) restart() {
 	s.EndOrphans(s.saved())
 }
 
-// loseFirst makes the wire drop, for each stream, the first duplicate packet, the first ack of that
-// duplicate, and the first reset.
+// loseFirst makes the wire drop, for each stream, the first probe, the first ack, and the first reset
+// that answers an ack.
 func (w *wire) loseFirst() {
 	type kind struct {
-		id    uint32 // the receiver's stream ID
-		flags Flags
+		id      uint32 // the receiver's stream ID
+		flags   Flags
+		isProbe bool
 	}
 	lost := map[kind]bool{}
 	w.drop = func(from *end, p *Packet) bool {
-		k := kind{p.SendID, p.Flags & FlagReset}
+		k := kind{p.SendID, p.Flags & FlagReset, p.Seq == 1}
 		if first := !lost[k]; first && len(p.Payload) == 0 {
 			lost[k] = true
 			return true
@@ -181,6 +182,26 @@ func TestOrphansThatJustBegan(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestOrphanDeliversNothingBehindAGap checks that no probe takes the place of a lost first packet.
+func TestOrphanDeliversNothingBehindAGap(t *testing.T) {
+	siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
+		download, served := connect(t, visitor, s.end)
+		time.Sleep(time.Second)
+		w.set(func() {
+			w.drop = func(from *end, p *Packet) bool { return from != visitor && p.Seq == 1 && len(p.Payload) > 0 }
+		})
+		testkit.Must(served.Write(make([]byte, 10_000)))
+		time.Sleep(time.Millisecond)
+
+		s.restart()
+		n, err := io.Copy(io.Discard, download)
+		wantError(t, err, ErrReset)
+		if n > 0 {
+			t.Errorf("the visitor read %d bytes without the first packet, want 0", n)
+		}
+	})
 }
 
 // TestRecords checks that a stream that has ended leaves no record, and that a stream that is reset

@@ -166,9 +166,9 @@ func (st *Stream) cut(err error) {
 	if st.buffered > 0 || st.isInServiceLocked() {
 		st.countCutLocked()
 	}
-	mayProbe := st.mayProbeLocked()
+	wasEstablished := st.state == open && st.gotReply
 	st.abortLocked(err)
-	if mayProbe {
+	if wasEstablished {
 		st.keepAsOrphanLocked()
 	}
 }

@@ -175,6 +175,7 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 
 // accepts reports whether i2pd would accept the packet. It is false for a reset whose sequence
 // number is too low or too high, and for the packets of a stream that i2pd would have dropped.
+// Like any duplicate, a reset with too low a number is acked.
 func (e *end) accepts(packet []byte) bool {
 	var p Packet
 	if p.Parse(packet) != nil {
@@ -187,6 +188,9 @@ func (e *end) accepts(packet []byte) bool {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if p.Flags&FlagReset != 0 {
+		if isDuplicate := p.Seq > 0 && p.Seq < st.receiver.next; isDuplicate && st.state == open {
+			st.sendAckLocked(e.now())
+		}
 		return p.Seq == st.receiver.next
 	}
 	if st.state == dialling && p.Seq > 0 {
