@@ -159,7 +159,7 @@ func (h *Hub) sweep(now time.Time) {
 	for _, adopter := range h.ports() {
 		if a := adopter.current.Load(); a != nil && a.hub == h {
 			if orphans := h.streams.adopt(attached, now, h.config.OrphanTimeout, a.local.ID(), adopter.user); len(orphans) > 0 {
-				h.config.Log.Info("resetting the streams of a lost backend", "streams", len(orphans))
+				h.config.Log.Info("resetting any streams that are left from an earlier backend", "candidates", len(orphans))
 				adopter.user.EndOrphans(orphans)
 			}
 			return
