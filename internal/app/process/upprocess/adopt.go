@@ -79,7 +79,7 @@ func (h *host) try(ctx context.Context, next *Config, terms serviceset.Terms) er
 	for _, name := range postponed {
 		delete(h.checks, name) // the Change watches the site from now on
 	}
-	return h.reload(ctx, h.attainable(wanted), terms)
+	return h.approach(ctx, wanted, terms)
 }
 
 // releasesData reports whether a running site would release a plugin that has data.
@@ -145,7 +145,7 @@ func (h *host) reach(ctx context.Context, next, wanted *Config, terms serviceset
 		h.applyLists(wanted)
 	}
 	starts := h.planStarts(ctx, wanted, terms)
-	if err := h.reload(ctx, h.attainable(wanted), terms); err != nil {
+	if err := h.approach(ctx, wanted, terms); err != nil {
 		return err
 	}
 	h.config.Store(next)

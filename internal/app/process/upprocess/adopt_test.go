@@ -19,12 +19,14 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// startOffline runs the site "shop" on an Onelease router that never connects.
-func startOffline(t *testing.T) *Process {
+// startOffline runs the site "shop", and any others, on an Onelease router that never connects.
+func startOffline(t *testing.T, others ...string) *Process {
 	t.Helper()
 	cfg := Default()
 	cfg.Dir, cfg.FollowRevisions, cfg.Logger = t.TempDir(), true, slog.New(slog.DiscardHandler)
-	cfg.Sites = []SiteConfig{{Name: "shop", Services: []serviceset.Service{{Builtin: "echo"}}}}
+	for _, name := range append([]string{"shop"}, others...) {
+		cfg.Sites = append(cfg.Sites, SiteConfig{Name: name, Services: []serviceset.Service{{Builtin: "echo"}}})
+	}
 	router := t.TempDir()
 	cfg.OwnRouters = []OwnRouter{{Name: "a", Access: filepath.Join(router, "access")}}
 	testkit.Must(link.KeepAccess(cfg.OwnRouters[0].Access, link.Unix+filepath.Join(router, "s")))
@@ -37,17 +39,43 @@ func startOffline(t *testing.T) *Process {
 	return p
 }
 
+// install returns a revision with a definition of the named sites.
+func install(t *testing.T, definition string, sites ...string) *revision.Installed {
+	t.Helper()
+	bundle := revision.NewBundle(definition)
+	bundle.Sites = sites
+	digest, store := testkit.Must(bundle.Seal()), revision.NewStore(t.TempDir())
+	testkit.Check(t, store.Fetch(t.Context(), digest, bundle.Send))
+	return testkit.Must(store.Install(t.Context(), digest))
+}
+
+// TestSitesRestartTogether checks that a site which stops while another is being started gets its new settings too.
+func TestSitesRestartTogether(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	names := []string{"shop", "a", "b", "c", "d", "e", "f", "g"}
+	h := &startOffline(t, names[1:]...).revisions
+	for limit := 1; limit <= 10; limit++ {
+		var definition strings.Builder
+		for _, name := range names {
+			fmt.Fprintf(&definition, "[[site]]\nname = %q\nmax-streams = %d\nservice = [{ builtin = 'echo' }]\n", name, limit)
+		}
+		testkit.Check(t, h.Adopt(t.Context(), install(t, definition.String(), names...), rollout.Terms{Confirms: true}))
+
+		for _, name := range names {
+			if got := h.runningSite(name).config().MaxStreams; got != limit {
+				t.Fatalf("site %s has max-streams %d after the revision, want %d", name, got, limit)
+			}
+		}
+	}
+}
+
 // TestPrivacyWaitsForConfirmation checks that a trial leaves a site public, since no revert could undo privacy.
 func TestPrivacyWaitsForConfirmation(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	for name, more := range map[string]string{"in place": "", "with a restart": "max-streams = 7,"} {
 		t.Run(name, func(t *testing.T) {
 			h := &startOffline(t).revisions
-			bundle := revision.NewBundle(`site = [{ name = "shop", private = "psk", ` + more + ` service = [{ builtin = "echo" }] }]`)
-			bundle.Sites = []string{"shop"}
-			digest, store := testkit.Must(bundle.Seal()), revision.NewStore(t.TempDir())
-			testkit.Check(t, store.Fetch(t.Context(), digest, bundle.Send))
-			installed := testkit.Must(store.Install(t.Context(), digest))
+			installed := install(t, `site = [{ name = "shop", private = "psk", `+more+` service = [{ builtin = "echo" }] }]`, "shop")
 
 			testkit.Check(t, h.Adopt(t.Context(), installed, rollout.Terms{OnTrial: true}))
 			if got := h.authOf(t.Context(), h.runningSite("shop")); got != "" {

@@ -27,10 +27,14 @@ var errStopping = errors.New("the process is stopping")
 type reload struct {
 	terms     serviceset.Terms
 	postponed []string // as in host
-	routers   *routerChange
-	next      []*Site
-	added     []*Site
-	kept      []keptSite
+	// defersRestarts lets a running site keep the settings that only a restart could change. A site may stop at any
+	// time, so the step that decides whether it is kept or started also decides that.
+	defersRestarts bool
+
+	routers *routerChange
+	next    []*Site
+	added   []*Site
+	kept    []keptSite
 }
 
 type keptSite struct {
@@ -80,7 +84,7 @@ func (p *Process) Reload(ctx context.Context, next Config) error {
 		return err
 	}
 	defer p.awaitExits(ctx)
-	if err := p.reload(ctx, &next, serviceset.Terms{}); err != nil {
+	if err := p.reload(ctx, &reload{postponed: h.postponed}, &next); err != nil {
 		return err
 	}
 
@@ -92,8 +96,7 @@ func (p *Process) Reload(ctx context.Context, next Config) error {
 
 // reload makes the process match a valid Config. With Terms.Strict, changes of services stay in Site.open. The
 // caller must hold p.changeMu.
-func (p *Process) reload(ctx context.Context, next *Config, terms serviceset.Terms) (err error) {
-	r := &reload{terms: terms, postponed: p.revisions.postponed}
+func (p *Process) reload(ctx context.Context, r *reload, next *Config) (err error) {
 	if err = p.plan(r, next); err == nil {
 		err = p.prepare(ctx, r)
 	}
@@ -147,6 +150,9 @@ func (r *reload) add(next *Config, cfg SiteConfig) error {
 }
 
 func (r *reload) keep(s *Site, cfg SiteConfig) error {
+	if r.defersRestarts && s.retirement.status() == nil {
+		cfg = s.attainable(cfg)
+	}
 	keys := fixedKeys(s.cfg, cfg)
 	if cfg.deployed {
 		keys = restartKeys(s.cfg, cfg)

@@ -82,23 +82,22 @@ func (p *Process) drainingSite(name string) *Site {
 	return nil
 }
 
-// attainable returns what a reload can make of wanted now. Running sites get only their new services, so that these
-// pass their trial while the old ones can still take over.
-func (h *host) attainable(wanted *Config) *Config {
-	now := wanted.mapSites(func(cfg SiteConfig) SiteConfig {
-		s := h.runningSite(cfg.Name)
-		if s == nil {
-			return cfg
-		}
-		kept := s.config()
-		kept.deployed = cfg.deployed
-		if !s.set.NeedsRestart(cfg.Services) {
-			kept.Services = cfg.Services
-		}
-		return kept
-	})
+// approach is a reload that leaves out what needs a restart, and the sites that are still draining.
+func (h *host) approach(ctx context.Context, wanted *Config, terms serviceset.Terms) error {
+	now := wanted.mapSites(func(cfg SiteConfig) SiteConfig { return cfg })
 	now.merged.sites = slices.DeleteFunc(now.merged.sites, func(cfg SiteConfig) bool { return h.drainingSite(cfg.Name) != nil })
-	return now
+	return h.reload(ctx, &reload{terms: terms, postponed: h.postponed, defersRestarts: true}, now)
+}
+
+// attainable returns what a running site can take of wanted. It gets only its new services, so that these pass their
+// trial while the old ones can still take over.
+func (s *Site) attainable(wanted SiteConfig) SiteConfig {
+	kept := s.config()
+	kept.deployed = wanted.deployed
+	if !s.set.NeedsRestart(wanted.Services) {
+		kept.Services = wanted.Services
+	}
+	return kept
 }
 
 // runStarts stops the old sites, and starts each again as soon as it has stopped. It returns at the first failure.
@@ -119,7 +118,7 @@ func (h *host) runStarts(ctx context.Context, starts []start, wanted *Config, te
 					return err
 				}
 				reloadMu.Lock()
-				err = h.reload(ctx, h.attainable(wanted), terms)
+				err = h.approach(ctx, wanted, terms)
 				reloadMu.Unlock()
 			}
 			if err == nil {
