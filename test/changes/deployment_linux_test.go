@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -77,6 +78,18 @@ func (t *transcript) String() string {
 	return t.text.String()
 }
 
+// Subnets are counted, so that no two deployments share one. Their start is random, for other processes of this test.
+var (
+	firstSubnet = rand.IntN(1 << 16)
+	subnetsUsed atomic.Int32
+)
+
+// nextSubnet returns the first three bytes of a loopback address.
+func nextSubnet() string {
+	n := firstSubnet + int(subnetsUsed.Add(1))
+	return fmt.Sprintf("127.%d.%d.", 2+n/256%250, n%256)
+}
+
 // start starts new machines with a definition in their own files. It does not wait until they serve.
 func (w *world) start(t *testing.T, machines int, def definition) *deployment {
 	dir, err := os.MkdirTemp("", "changes") // t.TempDir is too long for sockets
@@ -94,7 +107,7 @@ func (w *world) start(t *testing.T, machines int, def definition) *deployment {
 	for range 32 {
 		d.friends = append(d.friends, testkit.Keys(t))
 	}
-	subnet := fmt.Sprintf("127.%d.%d.", 2+rand.IntN(250), rand.IntN(256))
+	subnet := nextSubnet()
 	for i := range machines {
 		d.machines = append(d.machines, &machine{name: machineName(i), home: filepath.Join(dir, machineName(i)), ip: subnet + strconv.Itoa(i+1)})
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/ownrouter/fence"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -391,7 +392,15 @@ func (r *run) awaitRevision() (number int) {
 func (r *run) reload(st step, next definition) outcome {
 	mustReload := func(m *machine, def definition) {
 		r.configure(m, def)
-		if output, code := r.execute(m, nil, 0, "reload"); code != 0 {
+		output, code := r.execute(m, nil, 0, "reload")
+		// A machine that is killed right after giving up its data may not have told the cluster. If it then drops the
+		// site, the others wait for that data, and reload no such plugin.
+		awaitsData := r.restarts > 0 && strings.Contains(output, fence.ErrDataAwaited.Error())
+		switch {
+		case awaitsData:
+			m.kill()
+			r.awaitProcess(m)
+		case code != 0:
 			r.t.Fatalf("%s refuses a good file: %s", m.name, output)
 		}
 	}
