@@ -15,18 +15,7 @@ import (
 func TestFirstPublicationIsPending(t *testing.T) {
 	for storeErr, want := range map[error]error{nil: nil, errors.New("no floodfill responds"): errUnconfirmed} {
 		synctest.Test(t, func(t *testing.T) {
-			p := New(Config{
-				Sign: func(ls *i2p.LeaseSet2) (*Signed, error) {
-					ls.Published, ls.Expires = time.Now(), lastEnd(ls.Leases)
-					return &Signed{LeaseSet2: ls}, nil
-				},
-				Install: func(*Signed, bool) error { return nil },
-				Find: func(context.Context, i2p.Hash, any, bool) (*i2p.LeaseSet2, any, error) {
-					return nil, "a", context.DeadlineExceeded
-				},
-				Suspected: func(any) bool { return false },
-				Now:       time.Now, Wake: func() {}, Log: slog.New(slog.DiscardHandler),
-			})
+			p := newStoringPlan(slog.DiscardHandler)
 			store := func(ctx context.Context, _ *Signed) error {
 				select {
 				case <-time.After(5 * time.Second):
@@ -34,12 +23,9 @@ func TestFirstPublicationIsPending(t *testing.T) {
 				}
 				return storeErr
 			}
-			list := func(tunnel uint32, seconds int) {
+			list := func(tunnel uint32, seconds time.Duration) {
 				p.Report("a", []i2p.Lease{{Tunnel: tunnel, End: time.Now().Add(9 * time.Minute)}}, store)
-				for range seconds {
-					p.Step(t.Context())
-					time.Sleep(time.Second)
-				}
+				p.stepFor(t.Context(), seconds*time.Second)
 			}
 
 			list(1, 2)

@@ -301,7 +301,7 @@ func (p *Plan) advanceLocked(ctx context.Context, now time.Time) {
 	if unpublished || err != nil || p.current == p.publication.last {
 		return
 	}
-	if wait := p.publication.begin(p.current, urgent, time.Now()); wait > 0 {
+	if wait := p.publication.begin(p.current, urgent, time.Now(), p.config.Now()); wait > 0 {
 		p.scheduleLocked(wait)
 		return
 	}

@@ -19,9 +19,10 @@ const (
 	// backoff, so an attempt that fails quickly has sent nothing.
 	minPublishDelay = 50 * time.Millisecond
 	maxPublishDelay = 2 * time.Second
-	// warnAfter is the number of failures after which a warning is logged. At startup there may be
-	// no tunnel yet.
+	// A warning is logged after warnAfter failures, once they have lasted for warnDelay. At startup there
+	// may be no tunnel yet, and a lost build takes 10 s to notice.
 	warnAfter = 7
+	warnDelay = 30 * time.Second
 	// verifyInterval is how often a lookup checks that the netDB still has the LeaseSet, as in
 	// i2pd.
 	verifyInterval = 100 * time.Second
@@ -51,16 +52,37 @@ type publication struct {
 }
 
 // begin returns how long to wait before publishing ls. If the result is 0, ls is recorded as
-// published.
-func (p *publication) begin(ls *Signed, urgent bool, now time.Time) time.Duration {
+// published. Unlike i2pd, it does not wait if the last LeaseSet would expire meanwhile. date is
+// Config.Now.
+func (p *publication) begin(ls *Signed, urgent bool, now, date time.Time) time.Duration {
 	if ls != p.next {
 		p.next, p.dueAt = ls, now.Add(mimic.PublishIn(p.sentAt, now))
 	}
-	if !urgent && now.Before(p.dueAt) {
-		return p.dueAt.Sub(now)
+	wait := p.dueAt.Sub(now)
+	leavesGap := p.last != nil && p.last.Expires.Before(date.Add(wait))
+	if wait > 0 && !urgent && !leavesGap {
+		return wait
 	}
 	p.last, p.sentAt = ls, now
 	return 0
+}
+
+// A failureStreak counts consecutive failures to publish.
+type failureStreak struct {
+	count  int
+	since  time.Time
+	warned bool
+}
+
+// add counts a failure. It reports true once, when the streak deserves a warning.
+func (s *failureStreak) add() (warn bool) {
+	if s.count == 0 {
+		s.since = time.Now()
+	}
+	s.count++
+	warn = !s.warned && s.count >= warnAfter && time.Since(s.since) >= warnDelay
+	s.warned = s.warned || warn
+	return warn
 }
 
 // publish tries the routers in turn until one publishes the current LeaseSet, and repeats this
@@ -69,7 +91,7 @@ func (p *Plan) publish(ctx context.Context, presumed bool) {
 	if presumed {
 		p.adopt(ctx)
 	}
-	failures := 0
+	var failures failureStreak
 	for ctx.Err() == nil && !p.Retired() {
 		for _, router := range p.responsiveRouters() {
 			now := p.config.Now()
@@ -103,17 +125,17 @@ func (p *Plan) publish(ctx context.Context, presumed bool) {
 				if p.watch(ctx, signed.LeaseSet2, router); ctx.Err() != nil || p.Retired() {
 					return
 				}
-				failures = 0
+				failures = failureStreak{}
 				continue
 			}
 			p.mu.Lock()
 			p.netDB.Err, p.netDB.By, p.netDB.At = err, router, now
 			p.mu.Unlock()
-			if failures++; failures == warnAfter {
+			if failures.add() {
 				p.config.Log.Warn("LeaseSet not published yet, retrying", "err", err)
 			}
 		}
-		retry.Sleep(ctx, min(minPublishDelay<<min(failures, 10), maxPublishDelay))
+		retry.Sleep(ctx, min(minPublishDelay<<min(failures.count, 10), maxPublishDelay))
 	}
 }
 
