@@ -308,6 +308,12 @@ func (c Config) mapSites(change func(SiteConfig) SiteConfig) *Config {
 	return &c
 }
 
+// withoutSites returns c without the sites for which omit reports true.
+func (c Config) withoutSites(omit func(SiteConfig) bool) *Config {
+	c.merged = &merge{revision: c.revision(), sites: slices.DeleteFunc(slices.Clone(c.sites()), omit)}
+	return &c
+}
+
 // runningSite returns the site with a SiteConfig.Name, or nil.
 func (p *Process) runningSite(name string) *Site {
 	for _, s := range p.Sites() {

@@ -84,8 +84,7 @@ func (p *Process) drainingSite(name string) *Site {
 
 // approach is a reload that leaves out what needs a restart, and the sites that are still draining.
 func (h *host) approach(ctx context.Context, wanted *Config, terms serviceset.Terms) error {
-	now := wanted.mapSites(func(cfg SiteConfig) SiteConfig { return cfg })
-	now.merged.sites = slices.DeleteFunc(now.merged.sites, func(cfg SiteConfig) bool { return h.drainingSite(cfg.Name) != nil })
+	now := wanted.withoutSites(func(cfg SiteConfig) bool { return h.drainingSite(cfg.Name) != nil })
 	return h.reload(ctx, &reload{terms: terms, postponed: h.postponed, defersRestarts: true}, now)
 }
 
