@@ -3,7 +3,7 @@ package streaming
 import "time"
 
 const (
-	// maxLateReplies limits the acks, and the resets, that are sent for a stream that has ended.
+	// maxLateReplies limits the acks, and the resets, that are sent after the end of a stream.
 	maxLateReplies = 8
 	// resetInterval is the minimum time before a reset is repeated with the same number, since a peer has many
 	// packets in flight.
