@@ -79,9 +79,15 @@ func (clientOnly) GRPCClient(_ context.Context, _ *plugin.GRPCBroker, c *grpc.Cl
 // startPlugin starts a test service and connects to it, without calling Run.
 func startPlugin(t *testing.T, service string) *fakeHost {
 	t.Helper()
+	return startPluginCommand(t, service, exec.Command(os.Args[0]))
+}
+
+// startPluginCommand is like startPlugin, with a command that runs this program.
+func startPluginCommand(t *testing.T, service string, cmd *exec.Cmd) *fakeHost {
+	t.Helper()
 	dir := t.TempDir()
 	h := &fakeHost{
-		t: t, cmd: exec.Command(os.Args[0]), dest: testkit.Keys(t).Destination, token: pluginwire.Token{1, 2, 3}, log: &logtest.Buffer{},
+		t: t, cmd: cmd, dest: testkit.Keys(t).Destination, token: pluginwire.Token{1, 2, 3}, log: &logtest.Buffer{},
 		runErr: make(chan error, 1), opened: make(chan *pluginpb.Open, 10), closed: make(chan uint64, 10),
 		dials: make(chan *hostDial, 10), packets: make(chan *pluginwire.PacketConn, 10), waiting: make(map[uint64]chan *pluginwire.Conn),
 	}
@@ -341,6 +347,8 @@ func (p *probe) handleCommand(c net.Conn, exit chan<- error) {
 	case "echo":
 		io.Copy(c, in)
 		c.(interface{ CloseWrite() error }).CloseWrite()
+	case "killwait":
+		fmt.Fprint(c, killWait())
 	case "addrs":
 		fmt.Fprint(c, c.LocalAddr(), " ", c.RemoteAddr(), " ", p.node.Destination().Base32())
 	case "dial":

@@ -260,10 +260,16 @@ var _ plugin.GRPCPlugin = grpcPlugin{}
 // how long the service's streams may take to finish after the service has returned by itself.
 const stopTimeout = 5 * time.Second
 
-// killWait is how long the service keeps running after the host has disconnected. Linux kills the plugin of a
+// killWait returns how long the service keeps running after the host has disconnected. Linux kills the plugin of a
 // host that has died, but it may close their connection first. A service that began to save then could be killed
-// with its file truncated.
-const killWait = time.Second
+// with its file truncated. A plugin that a script has started outlives the host, and must save before a restarted
+// host starts its successor.
+func killWait() time.Duration {
+	if diesWithParent {
+		return time.Second
+	}
+	return 0
+}
 
 var errNoHost = errors.New("the program that started this plugin has exited")
 
@@ -385,7 +391,7 @@ func (r *pluginRun) receive() {
 		m, err := r.stream.Recv()
 		if err != nil {
 			r.node.log.Debug("control stream closed", "err", err)
-			time.Sleep(killWait)
+			time.Sleep(killWait())
 			r.stopService(errNoHost, stopTimeout)
 			r.node.streams.reset()
 			return

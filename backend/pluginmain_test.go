@@ -337,12 +337,8 @@ func TestPluginEndsWithItsHost(t *testing.T) {
 	t.Parallel()
 	h, port := startProbe(t, "")
 	h.stream(port)
-	disconnected := time.Now()
 	h.cancel()
 	h.exit()
-	if took := time.Since(disconnected); took < killWait {
-		t.Errorf("the service stopped after %v, want it to wait %v for a kill that would interrupt its saving", took, killWait)
-	}
 	if err := receiveWithin(t, "Run returns", h.runErr); status.Code(err) != codes.Canceled {
 		t.Errorf("Run = %v, want Canceled", err)
 	}
