@@ -393,7 +393,7 @@ func (r *run) reload(st step, next definition) outcome {
 	mustReload := func(m *machine, def definition) {
 		r.configure(m, def)
 		output, code := r.execute(m, nil, 0, "reload")
-		// A machine that is killed right after it has handed over its data may not have told the cluster. If it then drops the
+		// A machine that is killed right after it has relinquished its data may not have told the cluster. If it then drops the
 		// site, the others wait for that data, and reload no such plugin.
 		awaitsData := r.restarts > 0 && strings.Contains(output, fence.ErrDataAwaited.Error())
 		switch {
