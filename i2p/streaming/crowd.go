@@ -21,8 +21,8 @@ const (
 	standingTime = 3 * time.Second
 	// While both wait, pages send up to pagesPerDownload packets for each that downloads send.
 	pagesPerDownload = 4
-	// messageLifetime is how long a packet is taken to be queued: its I2NP message expires then. A stream's
-	// timeout may be much longer.
+	// messageLifetime is how long a packet is taken to be queued, unless the acks show a longer queue: its
+	// I2NP message expires then. A stream's timeout may be much longer.
 	messageLifetime = 8 * time.Second
 	// overloadMemory is how long Stats.Overloaded lasts after the last evidence.
 	overloadMemory = 5 * time.Second
@@ -70,11 +70,12 @@ func (p *peerCounts) add(count *int, packets int) {
 
 // A crowdShare is a stream's part in the crowd. The Stream's lock guards it.
 type crowdShare struct {
-	newcomer bool // the peer had never been served when it opened the stream
-	expected bool // see expectTime
-	held     bool // its next packet waits for the shared window or the Link
-	granted  int  // packets that it may still send in its turn
-	resent   int  // retransmissions of data
+	newcomer bool          // the peer had never been served when it opened the stream
+	expected bool          // see expectTime
+	held     bool          // its next packet waits for the shared window or the Link
+	granted  int           // packets that it may still send in its turn
+	resent   int           // retransmissions of data
+	sentAt   time.Duration // when it last sent data
 	// These are what it has added to the crowd's and the bundle's counts.
 	inFlight, pageInFlight, backlog int
 
@@ -111,8 +112,8 @@ func (st *Stream) isPageLocked() bool { return st.queue.len() <= maxBurstRespons
 
 // voteLocked returns the peer's vote after the ack of g.
 func (st *Stream) voteLocked(g *segment, now time.Duration) vote {
-	v := vote{peer: st.remote.Hash, firstSentAt: g.firstSentAt, rtt: now - g.sentAt}
-	if g.transmissions > 1 && !st.timing.isUsual(v.rtt) { // the ack is probably for the first transmission
+	v := vote{peer: st.remote.Hash, firstSentAt: g.firstSentAt, rtt: now - g.sentAt, isAmbiguous: g.transmissions > 1}
+	if v.isAmbiguous && !st.timing.isUsual(v.rtt) { // the ack is probably for the first transmission
 		v.rtt = now - g.firstSentAt
 	}
 	v.resent = float64(st.share.resent) / float64(st.share.resent+int(st.una)+st.sent)
@@ -203,6 +204,15 @@ func (c *crowd) update(st *Stream) {
 	c.wakeLocked()
 }
 
+// dequeueLocked stops counting the stream's packets against the window, unless they are probably still queued.
+// Otherwise the window would let more packets into a long queue than leave it.
+func (st *Stream) dequeueLocked(now time.Duration) {
+	st.due.dequeued = 0
+	if queuedUntil := st.share.sentAt + st.stack.crowd.minTimeout(); queuedUntil > now {
+		st.due.dequeued = queuedUntil
+	}
+}
+
 // expectResponseLocked makes a new stream count towards the backlog, if there is a crowd.
 func (st *Stream) expectResponseLocked() {
 	if !st.stack.crowd.limiting.Load() {
@@ -283,14 +293,14 @@ func (c *crowd) recordAck(v vote, packets int, now time.Duration) {
 }
 
 // minTimeout returns how long a packet may be in the shared queue. An earlier retransmission would
-// only lengthen it. The queues of single connections are much longer than the mean.
+// only lengthen it.
 func (c *crowd) minTimeout() time.Duration {
 	if !c.limiting.Load() {
 		return 0
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return min(initialRTO+2*c.window.current.mean, maxRTO)
+	return c.window.queueTime()
 }
 
 // refuses reports whether a new visit would wait too long, and records that.

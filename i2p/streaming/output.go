@@ -161,7 +161,7 @@ func (st *Stream) transmitLocked(g *segment, now time.Duration) {
 	g.transmissions++
 	g.sentAt = now
 	if g.flags == 0 {
-		st.due.dequeued = now + messageLifetime
+		st.share.sentAt, st.due.dequeued = now, now+messageLifetime
 	}
 	if g.flags&FlagClose != 0 {
 		st.canWrite.Broadcast() // for Settle
@@ -518,7 +518,7 @@ func (st *Stream) onTimer() {
 		st.probeLocked(now)
 	}
 	if reached(st.due.dequeued, now) {
-		st.due.dequeued = 0
+		st.dequeueLocked(now)
 	}
 	if reached(st.due.loss, now) {
 		st.detectLostLocked(now)

@@ -2,17 +2,12 @@ package streaming
 
 import (
 	"math"
-	"slices"
 	"time"
 
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/protocol/capacity"
 )
 
 const (
-	// Each of the last votingPeers peers has one vote. All but fastPeers must be slow to show a queue.
-	votingPeers = 16
-	fastPeers   = 3
 	// votePeriod is the time between two counts of the votes.
 	votePeriod = 500 * time.Millisecond
 	// targetDelay is the queue that keeps the bottleneck busy.
@@ -57,36 +52,11 @@ const (
 	shrinkPeriods   = 8
 	probeGrowth     = 1.03
 	minSharedWindow = 8 // packets
+
+	// A machine that has fallen behind claims claimPerPeer packets for each waiting peer, and at most maxClaim.
+	claimPerPeer = 1.5
+	maxClaim     = 3 * minSharedWindow
 )
-
-// A vote describes a peer's latest ack.
-type vote struct {
-	peer             i2p.Hash
-	firstSentAt, rtt time.Duration // of the newest packet
-	resent           float64       // the share of retransmissions among the packets of its stream
-}
-
-// A tally summarizes the votes. Only fastPeers round trips are below fast, a majority reach median, and a quarter slow.
-type tally struct {
-	fast, median, mean, slow time.Duration
-	resent                   float64 // the mean
-}
-
-// countVotes returns the zero tally for too few votes.
-func countVotes(votes []vote) (t tally) {
-	if len(votes) < votingPeers {
-		return t
-	}
-	var sorted [votingPeers]time.Duration
-	for i, v := range votes {
-		sorted[i] = v.rtt
-		t.mean += v.rtt / votingPeers
-		t.resent += v.resent / votingPeers
-	}
-	slices.Sort(sorted[:])
-	t.fast, t.median, t.slow = sorted[fastPeers], sorted[votingPeers/2-1], sorted[votingPeers*3/4]
-	return t
-}
 
 // A sharedWindow limits the packets in flight to all peers together. DESIGN.md explains it under "Crowds".
 //
@@ -103,13 +73,16 @@ type sharedWindow struct {
 	shortAt   time.Duration // when the backlog behind the guard was last not long
 	fullAt    time.Duration // when streams last waited behind a bottleneck
 
-	votes     []vote // oldest first
+	votes     ballot // on packets that were sent after changedAt
 	countedAt time.Duration
 	current   tally // zero unless there are votingPeers votes
 	usual     tally // without a bottleneck
 	learned   int   // the weight of usual, in periods
 	lowest    tally // under a limit; see lowestMemory
 	lowestAt  time.Duration
+
+	// roundTrips leaves out retransmitted packets, whose delay may be a timeout. It outlasts a change.
+	roundTrips ballot
 
 	newestAcked time.Duration // when the newest of all acked packets was first sent
 	advancedAt  time.Duration // when it was acked
@@ -146,19 +119,22 @@ func (w *sharedWindow) onAck(v vote, packets int, backlog peerCounts, now time.D
 	if v.firstSentAt > w.newestAcked {
 		w.newestAcked, w.advancedAt = v.firstSentAt, now
 	}
+	if !v.isAmbiguous {
+		w.roundTrips.add(v)
+	}
 	if v.firstSentAt >= w.changedAt { // earlier packets do not show the change's effect
-		w.addVote(v)
+		w.votes.add(v)
 	}
 	if now-w.countedAt < votePeriod {
 		return
 	}
 
-	w.current = countVotes(w.votes)
+	w.current = w.votes.count()
 	rate := w.acked.Rate(time.Now())
 	w.updatePeak(rate, now)
 	streamsWait := w.waitedAt >= w.countedAt
 	if w.limited {
-		w.adjust(streamsWait, now)
+		w.adjust(streamsWait, backlog, now)
 	} else {
 		w.watch(rate, streamsWait, backlog, now)
 	}
@@ -182,15 +158,6 @@ func (w *sharedWindow) addToMean(packets int, now time.Duration) {
 	span := min(max(now, votePeriod), meanTime).Seconds()
 	w.meanRate = w.meanRate*math.Exp(-(now-w.meanAt).Seconds()/span) + float64(packets)/span
 	w.meanAt = now
-}
-
-// addVote replaces the peer's earlier vote, or the oldest one.
-func (w *sharedWindow) addVote(v vote) {
-	w.votes = slices.DeleteFunc(w.votes, func(earlier vote) bool { return earlier.peer == v.peer })
-	if len(w.votes) == votingPeers {
-		w.votes = slices.Delete(w.votes, 0, 1)
-	}
-	w.votes = append(w.votes, v)
 }
 
 // isLikely and isCertain are the two degrees of evidence for a bottleneck. Only the stronger one starts a
@@ -267,21 +234,28 @@ func (w *sharedWindow) isBackedUp(backlog peerCounts, now time.Duration) bool {
 
 // fillsGuard reports whether the peers, however few, are as late on average as a queue that fills the guard
 // would make them. Otherwise it is filled by the packets of a few distant peers.
-func (w *sharedWindow) fillsGuard() bool { return w.meanVote() > w.distance()*3/2 }
+func (w *sharedWindow) fillsGuard() bool { return w.votes.mean() > w.distance()*3/2 }
 
 // mayBeDraining reports whether a limit is working off a long queue. A very long delay is taken for one, until
 // the limit has had the time to drain any. A machine of a cluster may hear from only a few peers meanwhile.
 func (w *sharedWindow) mayBeDraining(now time.Duration) bool {
-	return w.meanVote() >= drainingDelay && now-w.changedAt < 3*meanTime
+	return w.votes.mean() >= drainingDelay && now-w.changedAt < 3*meanTime
 }
 
-// meanVote returns the mean round trip of the votes, however few, or 0 if there is none.
-func (w *sharedWindow) meanVote() time.Duration {
-	var sum time.Duration
-	for _, v := range w.votes {
-		sum += v.rtt
+// outlastsMessages reports whether a queue keeps packets beyond their lifetime. That takes a quarter of the peers,
+// and usual delays that were measured.
+func (w *sharedWindow) outlastsMessages() bool {
+	knowsDistance := w.learned > priorPeriods
+	return knowsDistance && w.roundTrips.count().slow > w.usual.slow+messageLifetime
+}
+
+// queueTime returns how long a packet may be in the shared queue. The queues of single connections are much longer
+// than the mean.
+func (w *sharedWindow) queueTime() time.Duration {
+	if w.outlastsMessages() {
+		return maxKeptRTO
 	}
-	return sum / time.Duration(max(len(w.votes), 1))
+	return min(initialRTO+2*w.current.mean, maxRTO)
 }
 
 func (w *sharedWindow) learn() {
@@ -292,7 +266,7 @@ func (w *sharedWindow) learn() {
 }
 
 // adjust sizes a limited window, or ends the limit.
-func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
+func (w *sharedWindow) adjust(streamsWait bool, backlog peerCounts, now time.Duration) {
 	w.recordLowest(now)
 	if isStarting := now < 2*meanTime; isStarting { // the rate before the limit was only that of the first acks
 		w.limitedRate = max(w.limitedRate, w.meanRate)
@@ -313,7 +287,7 @@ func (w *sharedWindow) adjust(streamsWait bool, now time.Duration) {
 	case now-w.waitedAt > releaseDelay:
 		w.release(now)
 	case !w.hasRoom():
-		w.packets += (w.ideal() - w.packets) / shrinkPeriods
+		w.packets += (w.ideal() + w.catchUp(backlog, now) - w.packets) / shrinkPeriods
 		if streamsWait && w.isLikely() {
 			w.fullAt = now
 		}
@@ -357,6 +331,19 @@ func (w *sharedWindow) change(limited bool, packets float64, now time.Duration) 
 // evens out the shares of machines on one line.
 func (w *sharedWindow) ideal() float64 {
 	return w.peakRate*(w.usual.mean+targetDelay/2).Seconds() + minSharedWindow
+}
+
+// catchUp returns the packets that a machine adds to the ideal if many peers wait, although it refuses new ones.
+// Its share of a common line is then too small. While a limit is new, and behind a long queue, the pages of
+// all machines wait.
+func (w *sharedWindow) catchUp(backlog peerCounts, now time.Duration) float64 {
+	hasSettled := now-w.changedAt >= meanTime && w.roundTrips.mean() <= messageLifetime
+	isRefusing := now-w.refusedAt <= releaseDelay
+	if !hasSettled || !isRefusing {
+		return 0
+	}
+	claim := min(claimPerPeer*float64(backlog.peers), maxClaim)
+	return max(claim-minSharedWindow, 0)
 }
 
 // ceiling returns twice what the paths carry without a queue, which lets the rate double in each round trip.
