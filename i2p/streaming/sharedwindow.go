@@ -93,6 +93,7 @@ type sharedWindow struct {
 	meanRate    float64        // of acked, at meanAt
 	meanAt      time.Duration
 	limitedRate float64       // the rate that the limit must not cut
+	earlierRate float64       // meanRate just before the limit
 	clearAt     time.Duration // when there was last no certain bottleneck
 	usefulAt    time.Duration // when the limit was last not futile
 }
@@ -196,6 +197,7 @@ func (w *sharedWindow) watch(rate float64, streamsWait bool, backlog peerCounts,
 		w.packets = w.ceiling()
 		return
 	}
+	w.earlierRate = w.meanRate
 	if isSlowerLine { // a window for its earlier rates would limit nothing
 		w.peakRate = rate
 		w.meanRate = min(w.meanRate, 2*rate) // if the paths are only longer, the limit must still prove futile
@@ -245,9 +247,11 @@ func (w *sharedWindow) mayBeDraining(now time.Duration) bool {
 // outlastsMessages reports whether a queue keeps packets beyond their lifetime. That takes a quarter of the peers,
 // and usual delays that were measured.
 func (w *sharedWindow) outlastsMessages() bool {
-	knowsDistance := w.learned > priorPeriods
-	return knowsDistance && w.roundTrips.count().slow > w.usual.slow+messageLifetime
+	return w.knowsDistance() && w.roundTrips.count().slow > w.usual.slow+messageLifetime
 }
+
+// knowsDistance reports whether the usual delays were measured. Those of a new Stack, or after acceptDelay, are guesses.
+func (w *sharedWindow) knowsDistance() bool { return w.learned > priorPeriods }
 
 // queueTime returns how long a packet may be in the shared queue. The queues of single connections are much longer
 // than the mean.
@@ -268,9 +272,7 @@ func (w *sharedWindow) learn() {
 // adjust sizes a limited window, or ends the limit.
 func (w *sharedWindow) adjust(streamsWait bool, backlog peerCounts, now time.Duration) {
 	w.recordLowest(now)
-	if isStarting := now < 2*meanTime; isStarting { // the rate before the limit was only that of the first acks
-		w.limitedRate = max(w.limitedRate, w.meanRate)
-	}
+	w.raiseLimitedRate(now)
 	// Behind a queue the window lowers the delay, and not the rate. The peak rate cannot show that: the peaks
 	// of several machines add up to more than their common line carries.
 	mayBeDistance := w.isLikely() && !w.mayBeDraining(now)
@@ -294,6 +296,16 @@ func (w *sharedWindow) adjust(streamsWait bool, backlog peerCounts, now time.Dur
 	case streamsWait:
 		w.packets = min(w.packets*probeGrowth, max(w.ceiling(), w.ideal()))
 	}
+}
+
+// raiseLimitedRate corrects a value that was taken from a Stack's first acks, or from a lull that passed for a slower
+// line. The limit would hardly ever cut such a rate.
+func (w *sharedWindow) raiseLimitedRate(now time.Duration) {
+	carried := w.meanRate
+	if isStarting := now < 2*meanTime; !isStarting {
+		carried = min(carried, w.earlierRate)
+	}
+	w.limitedRate = max(w.limitedRate, carried)
 }
 
 // recordLowest ignores a limit's first votes. In a crowd they are all from the fastest peers.
@@ -335,11 +347,11 @@ func (w *sharedWindow) ideal() float64 {
 
 // catchUp returns the packets that a machine adds to the ideal if many peers wait, although it refuses new ones.
 // Its share of a common line is then too small. While a limit is new, and behind a long queue, the pages of
-// all machines wait.
+// all machines wait. If the ideal is only a guess, a longer queue could make the others' limits seem futile.
 func (w *sharedWindow) catchUp(backlog peerCounts, now time.Duration) float64 {
 	hasSettled := now-w.changedAt >= meanTime && w.roundTrips.mean() <= messageLifetime
 	isRefusing := now-w.refusedAt <= releaseDelay
-	if !hasSettled || !isRefusing {
+	if !hasSettled || !isRefusing || !w.knowsDistance() {
 		return 0
 	}
 	claim := min(claimPerPeer*float64(backlog.peers), maxClaim)

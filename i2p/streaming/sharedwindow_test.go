@@ -87,20 +87,43 @@ func TestOnlyAMachineThatIsBehindCatchesUp(t *testing.T) {
 	const now = time.Hour
 	for _, test := range []struct {
 		name                      string
-		peers                     int
+		peers, learned            int
 		limitAge, refusalAge, rtt time.Duration
 		want                      float64
 	}{
-		{"many peers wait", 12, 2 * time.Minute, time.Second, 5 * time.Second, 10},
-		{"thousands wait", 5000, 2 * time.Minute, time.Second, 5 * time.Second, maxClaim - minSharedWindow},
-		{"the usual backlog", knownLimit.peers, 2 * time.Minute, time.Second, 5 * time.Second, 0},
-		{"a new limit", 12, 20 * time.Second, time.Second, 5 * time.Second, 0},
-		{"no refusals", 12, 2 * time.Minute, time.Minute, 5 * time.Second, 0},
-		{"a long queue", 12, 2 * time.Minute, time.Second, 15 * time.Second, 0},
+		{"many peers wait", 12, memoryPeriods, 2 * time.Minute, time.Second, 5 * time.Second, 10},
+		{"thousands wait", 5000, memoryPeriods, 2 * time.Minute, time.Second, 5 * time.Second, maxClaim - minSharedWindow},
+		{"the usual backlog", knownLimit.peers, memoryPeriods, 2 * time.Minute, time.Second, 5 * time.Second, 0},
+		{"a new limit", 12, memoryPeriods, 20 * time.Second, time.Second, 5 * time.Second, 0},
+		{"no refusals", 12, memoryPeriods, 2 * time.Minute, time.Minute, 5 * time.Second, 0},
+		{"a long queue", 12, memoryPeriods, 2 * time.Minute, time.Second, 15 * time.Second, 0},
+		{"a start inside the crowd", 12, priorPeriods, 2 * time.Minute, time.Second, 5 * time.Second, 0},
 	} {
 		w := sharedWindow{changedAt: now - test.limitAge, refusedAt: now - test.refusalAge, roundTrips: ballot{{rtt: test.rtt}}}
+		w.learned = test.learned
 		if got := w.catchUp(peerCounts{peers: test.peers}, now); got != test.want {
 			t.Errorf("%s: catchUp = %v packets, want %v", test.name, got, test.want)
+		}
+	}
+}
+
+// TestLimitAfterALull checks which rate a limit must not cut, if it began when only a few packets were acked.
+func TestLimitAfterALull(t *testing.T) {
+	const duringLull, beforeLull = 8, 25
+	for _, test := range []struct {
+		name           string
+		now            time.Duration
+		meanRate, want float64
+	}{
+		{"a slower line", time.Hour, 4, duringLull},
+		{"longer paths", time.Hour, 12, 12},
+		{"more than before", time.Hour, 40, beforeLull},
+		{"a new Stack", meanTime, 40, 40},
+	} {
+		w := sharedWindow{limitedRate: duringLull, earlierRate: beforeLull, meanRate: test.meanRate}
+		w.raiseLimitedRate(test.now)
+		if w.limitedRate != test.want {
+			t.Errorf("%s: limitedRate = %v, want %v", test.name, w.limitedRate, test.want)
 		}
 	}
 }
