@@ -212,7 +212,8 @@ func (c *JoinConfig) otherBalancers() []string {
 	return slices.DeleteFunc(slices.Clone(c.Token.Balancers), func(addr string) bool { return addr == c.Address })
 }
 
-// redeem requests a certificate from the token's balancers. It retries during an election.
+// redeem requests a certificate from the token's balancers. It retries during an election, and after a
+// broken connection.
 func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinReply, error) {
 	if len(c.otherBalancers()) == 0 {
 		return nil, fmt.Errorf("the token names no balancer but %s, which is this machine's address: create a new token on a running machine, or give this one another address: %w", c.Address, ErrInvalid)
@@ -220,8 +221,8 @@ func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinRep
 	waitCtx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for {
-		reply, electing, err := c.redeemOnce(ctx, csr)
-		if !electing || waitCtx.Err() != nil {
+		reply, mayRetry, err := c.redeemOnce(ctx, csr)
+		if !mayRetry || waitCtx.Err() != nil {
 			return reply, err
 		}
 		select {
@@ -232,9 +233,9 @@ func (c *JoinConfig) redeem(ctx context.Context, csr []byte) (*clusterpb.JoinRep
 }
 
 // redeemOnce tries each balancer once, until the leader replies. That includes a leader that they name, which may
-// have joined after the token was created; it too must have a certificate of the token's CA. electing reports
-// whether there may soon be a leader.
-func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, electing bool, err error) {
+// have joined after the token was created; it too must have a certificate of the token's CA. mayRetry reports
+// whether a leader may reply soon.
+func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *clusterpb.JoinReply, mayRetry bool, err error) {
 	var errs []error
 	addrs := c.otherBalancers()
 	inToken := len(addrs)
@@ -243,7 +244,8 @@ func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *cluster
 		if i == len(addrs)-1 {
 			timeout = enterTimeout // no other is left to try, and an abandoned request may use up the token
 		}
-		reply, err := c.redeemAt(ctx, addr, csr, timeout)
+		watch := &hangUpWatch{dial: c.Dial}
+		reply, err := c.redeemAt(ctx, addr, watch.Dial, csr, timeout)
 		if err == nil {
 			return reply, false, nil
 		}
@@ -255,17 +257,18 @@ func (c *JoinConfig) redeemOnce(ctx context.Context, csr []byte) (reply *cluster
 		if i < inToken && isUntried {
 			addrs = append(addrs, leader)
 		}
-		electing = electing || isElecting(err)
+		isCutOff := status.Code(err) == codes.Unavailable && watch.hungUp.Load()
+		mayRetry = mayRetry || isElecting(err) || isCutOff
 		errs = append(errs, fmt.Errorf("balancer %s: %w", addr, plainError(err)))
 	}
-	return nil, electing, errors.Join(errs...)
+	return nil, mayRetry, errors.Join(errs...)
 }
 
 // redeemAt requests a certificate from the balancer at addr.
-func (c *JoinConfig) redeemAt(ctx context.Context, addr string, csr []byte, timeout time.Duration) (*clusterpb.JoinReply, error) {
+func (c *JoinConfig) redeemAt(ctx context.Context, addr string, dial DialFunc, csr []byte, timeout time.Duration) (*clusterpb.JoinReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	conn, err := connect(addr, c.Dial, pki.JoinTLS(c.Token))
+	conn, err := connect(addr, dial, pki.JoinTLS(c.Token))
 	if err != nil {
 		return nil, err
 	}

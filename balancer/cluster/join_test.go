@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -207,6 +208,47 @@ func TestJoinInAnElection(t *testing.T) {
 	r.awaitLeader().Kill()
 	if err := Join(t.Context(), JoinConfig{Dir: filepath.Join(t.TempDir(), "f1"), Token: token}); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestJoinAfterAHangUp has a first connection that is closed during its handshake, as between busy machines.
+func TestJoinAfterAHangUp(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.form(1)
+	var dials atomic.Int32
+	dial := func(ctx context.Context, addr string) (net.Conn, error) {
+		if dials.Add(1) > 1 {
+			return dialTCP(ctx, addr)
+		}
+		conn, balancer := net.Pipe()
+		return conn, balancer.Close()
+	}
+	if err := Join(t.Context(), JoinConfig{Dir: filepath.Join(t.TempDir(), "f1"), Token: r.invite("frontend", "f1"), Dial: dial}); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestJoinDoesNotRepeatAMistake checks that a wrong address is reported after one attempt.
+func TestJoinDoesNotRepeatAMistake(t *testing.T) {
+	t.Parallel()
+	r, other := newRig(t), newRig(t)
+	r.form(1)
+	other.form(1)
+	token, otherAddr := r.invite("frontend", "f1"), other.invite("frontend", "f1").Balancers[0]
+	for name, dial := range map[string]DialFunc{
+		"a closed port":   func(context.Context, string) (net.Conn, error) { return nil, errors.New("connection refused") },
+		"another cluster": func(ctx context.Context, _ string) (net.Conn, error) { return dialTCP(ctx, otherAddr) },
+	} {
+		var dials atomic.Int32
+		counted := func(ctx context.Context, addr string) (net.Conn, error) {
+			dials.Add(1)
+			return dial(ctx, addr)
+		}
+		err := Join(t.Context(), JoinConfig{Dir: filepath.Join(t.TempDir(), "f1"), Token: token, Dial: counted})
+		if err == nil || dials.Load() != 1 {
+			t.Errorf("Join at %s = %v after %d connections, want an error after 1", name, err, dials.Load())
+		}
 	}
 }
 
