@@ -55,6 +55,7 @@ type crowd struct {
 	backlog          peerCounts    // of pages that wait for the window or the Link
 	backlogSince     time.Duration // when backlog rose from 0
 	ackedAt          time.Duration
+	jam              jam
 }
 
 // peerCounts sums up the packets of many peers, of which each counts for at most maxPeerBacklog.
@@ -73,11 +74,12 @@ type crowdShare struct {
 	newcomer bool          // the peer had never been served when it opened the stream
 	expected bool          // see expectTime
 	held     bool          // its next packet waits for the shared window or the Link
+	linkFull bool          // it waits for the Link
 	granted  int           // packets that it may still send in its turn
 	resent   int           // retransmissions of data
 	sentAt   time.Duration // when it last sent data
 	// These are what it has added to the crowd's and the bundle's counts.
-	inFlight, pageInFlight, backlog int
+	inFlight, pageInFlight, backlog, jammed int
 
 	queued bool // it has a turn; guarded by the crowd's lock instead
 }
@@ -161,7 +163,7 @@ func (c *crowd) hasRoomLocked() bool {
 // update records the stream's packets in flight and its backlog, and lets others use the room that
 // it has freed.
 func (c *crowd) update(st *Stream) {
-	inFlight, backlog := st.inFlight, 0
+	inFlight, backlog, jammed := st.inFlight, 0, 0
 	if st.due.dequeued == 0 || st.isSilentLocked() || st.choked {
 		inFlight = 0 // its packets have left the queue, and its peer may never ack them
 	}
@@ -170,6 +172,9 @@ func (c *crowd) update(st *Stream) {
 		backlog = expectedPackets
 	case st.share.held && st.isPageLocked() && !st.isSilentLocked():
 		backlog = st.queue.len() - st.sent + st.lost
+		if st.share.linkFull {
+			jammed = min(backlog, 1)
+		}
 	}
 	change := inFlight - st.share.inFlight
 	st.share.inFlight = inFlight
@@ -184,7 +189,8 @@ func (c *crowd) update(st *Stream) {
 	if st.isPageLocked() && st.err == nil {
 		pageInFlight = inFlight
 	}
-	if backlog == st.share.backlog && pageInFlight == st.share.pageInFlight && !c.limiting.Load() {
+	isUnchanged := backlog == st.share.backlog && pageInFlight == st.share.pageInFlight && jammed == st.share.jammed
+	if isUnchanged && !c.limiting.Load() {
 		return
 	}
 
@@ -201,6 +207,11 @@ func (c *crowd) update(st *Stream) {
 	}
 	c.backlog.add(&st.bundle.backlog, backlog-st.share.backlog)
 	st.share.backlog = backlog
+	c.jam.pages += jammed - st.share.jammed
+	st.share.jammed = jammed
+	if c.backlog.peers < newcomerLimit.peers {
+		c.jam.end()
+	}
 	c.wakeLocked()
 }
 
@@ -311,17 +322,22 @@ func (c *crowd) refuses(newcomer bool, now time.Duration) bool {
 	if newcomer {
 		limit = newcomerLimit
 	}
-	if c.backlog.peers < limit.peers || !c.hasStandingBacklogLocked(now) {
-		return false
-	}
-	if float64(c.backlog.packets) <= c.window.acked.Rate(time.Now())*limit.delay.Seconds() {
+	if !c.hasStandingBacklogLocked(now) || !c.backlogExceedsLocked(limit) {
 		return false
 	}
 	c.window.refusedAt = now
 	return true
 }
 
+func (c *crowd) backlogExceedsLocked(limit backlogLimit) bool {
+	sendable := c.window.acked.Rate(time.Now()) * limit.delay.Seconds()
+	return c.backlog.peers >= limit.peers && float64(c.backlog.packets) > sendable
+}
+
 func (c *crowd) hasStandingBacklogLocked(now time.Duration) bool {
+	if c.jam.isOverload(now) {
+		return true
+	}
 	if c.window.limited {
 		streamsWait := len(c.pages) > 0 || now-c.window.waitedAt < newcomerLimit.delay
 		return streamsWait // otherwise it has only expected responses
@@ -335,6 +351,9 @@ func (c *crowd) hasStandingBacklogLocked(now time.Duration) bool {
 func (c *crowd) overloaded(now time.Duration) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.jam.isOverload(now) && c.backlogExceedsLocked(newcomerLimit) {
+		return true
+	}
 	evidenceAt := max(c.window.refusedAt, c.window.fullAt)
 	return evidenceAt != 0 && now-evidenceAt < overloadMemory
 }

@@ -38,7 +38,8 @@ func (st *Stream) outputLocked(now time.Duration) {
 		st.transmitLocked(g, now)
 	}
 	linkIsFull := st.flow.update(st, waits, now)
-	st.share.held = crowded || (waits && linkIsFull)
+	st.share.linkFull = waits && linkIsFull
+	st.share.held = crowded || st.share.linkFull
 	st.stack.crowd.update(st)
 	if st.choked && st.due.retry == 0 && st.queue.len() > 0 {
 		st.setRetryLocked(now) // probes whether the peer still wants a pause

@@ -416,6 +416,7 @@ type Stats struct {
 func (s *Stack) send(link Link, to *Remote, fromPort, toPort uint16, packet []byte) {
 	s.counters.packetsOut.Add(1)
 	if err := link.Send(to, fromPort, toPort, packet); err != nil {
+		s.crowd.noteSendError()
 		s.cfg.Logger.Debug("cannot send streaming packet", "peer", to.Hash, "err", err)
 	}
 }

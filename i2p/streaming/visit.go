@@ -29,13 +29,22 @@ type period struct{ first, last time.Duration }
 // lasts reports whether the latest event is less than gap ago.
 func (p *period) lasts(gap, now time.Duration) bool { return p.last != 0 && now-p.last < gap }
 
+// extend adds an event. After a gap, it begins a new period.
+func (p *period) extend(gap, now time.Duration) {
+	if !p.lasts(gap, now) {
+		p.first = now
+	}
+	p.last = now
+}
+
 // sheds reports whether a SYN is refused because of an overload. A refusal is final, since the peer may have
 // retransmitted the SYN before the reset has arrived. The response would then be sent to nobody.
 func (s *Stack) sheds(syn synKey, newcomer bool) bool {
+	now := s.now()
+	s.crowd.noteArrival(now)
 	if s.cfg.Limits.NoLoadShedding {
 		return false
 	}
-	now := s.now()
 	isFull := s.crowd.refuses(newcomer, now)
 	isVisiting := s.isVisiting(syn.remote, now)
 
@@ -45,7 +54,7 @@ func (s *Stack) sheds(syn synKey, newcomer bool) bool {
 		return true
 	}
 	if isFull {
-		s.noteOverloadLocked(now)
+		s.overload.extend(calmTime, now)
 	}
 	m := s.meterLocked(syn.remote)
 	switch {
@@ -61,13 +70,6 @@ func (s *Stack) sheds(syn synKey, newcomer bool) bool {
 	s.shed.Put(syn, struct{}{})
 	s.counters.shed.Add(1)
 	return true
-}
-
-func (s *Stack) noteOverloadLocked(now time.Duration) {
-	if !s.overload.lasts(calmTime, now) {
-		s.overload.first = now
-	}
-	s.overload.last = now
 }
 
 // isVisiting reports whether a peer's next stream continues a visit. After the peer has given up all files of a
