@@ -106,13 +106,10 @@ func (r *run) traffic(ctx context.Context) error {
 	if err := r.awaitStreams(ctx); err != nil {
 		return err
 	}
-	if err := r.awaitPluginRestarts(ctx); err != nil {
-		return err
-	}
 	return r.awaitNetDB(ctx)
 }
 
-// requests has all visitors send requests while parts are killed.
+// requests has all visitors send requests while parts are killed, and until killed plugins have recovered.
 func (r *run) requests(ctx context.Context) error {
 	requestCtx, stop := context.WithCancel(ctx)
 	var clients sync.WaitGroup
@@ -121,7 +118,10 @@ func (r *run) requests(ctx context.Context) error {
 	}
 	defer clients.Wait()
 	defer stop()
-	return r.killParts(ctx)
+	if err := r.killParts(ctx); err != nil {
+		return err
+	}
+	return r.awaitPlugins(ctx)
 }
 
 // awaitNetDB waits until the leases of killed routers have left the netDB. That can take a while,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -143,15 +144,25 @@ func (w *world) pluginRestarts() (count uint64) {
 	return count
 }
 
-// awaitPluginRestarts waits until each killed plugin has been restarted. Another backend may have answered meanwhile.
-func (r *run) awaitPluginRestarts(ctx context.Context) error {
+// awaitPlugins waits for the outcome of each kill of a plugin.
+func (r *run) awaitPlugins(ctx context.Context) error {
 	until := time.Now().Add(pluginStartLimit)
-	for r.world.pluginRestarts() < r.pluginKills() && time.Now().Before(until) {
+	for r.isPluginRecovering() && time.Now().Before(until) {
 		if err := r.watch(ctx, time.Now().Add(pollInterval)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// isPluginRecovering reports whether a kill still lacks its restart or an answer. Another backend may answer before
+// the restart. A further restart means that the successor has failed.
+func (r *run) isPluginRecovering() bool {
+	restarts, kills := r.world.pluginRestarts(), r.pluginKills()
+	lacksAnswer := slices.ContainsFunc(r.events, func(e *event) bool {
+		return e.report.Kind == killPlugin && e.report.RecoveredMS == nil
+	})
+	return restarts < kills || (restarts == kills && lacksAnswer)
 }
 
 // completePluginReport adds the plugin's restarts and responses to the report.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -28,6 +29,9 @@ func TestMain(m *testing.M) {
 		if filepath.Base(os.Args[0]) == "notes" {
 			backend.Serve(backend.ServiceFunc(failAfterSaving))
 		}
+		if filepath.Base(os.Args[0]) == "slow" {
+			backend.Serve(backend.ServiceFunc(restartSlowly))
+		}
 		backend.Serve(&site.Service{}, backend.ServeName("site"), backend.ServeVersion("1.0"))
 	}
 	os.Exit(m.Run())
@@ -42,6 +46,27 @@ func failAfterSaving(ctx context.Context, _ backend.Node) error {
 		return err
 	}
 	return errors.New("saved, but the database is missing")
+}
+
+// slowRestart outlasts the rest of a pluginDemo after its kill.
+const slowRestart = 2*time.Second + responseTimeout + time.Second
+
+// restartSlowly serves a site, but waits for slowRestart if it has run before.
+func restartSlowly(ctx context.Context, node backend.Node) error {
+	dir, err := backend.StateDirectory(ctx)
+	if err != nil {
+		return err
+	}
+	if err := os.Mkdir(filepath.Join(dir, "started"), 0o700); errors.Is(err, os.ErrExist) {
+		time.Sleep(slowRestart)
+	}
+	ln, err := node.Listen(80)
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { ln.Close() })
+	_ = http.Serve(ln, http.NotFoundHandler()) // it ends when ln is closed
+	return nil
 }
 
 // pluginDemo configures a demo that uses the test binary as its plugin. The demo must run in real
@@ -90,6 +115,24 @@ func TestPluginKilled(t *testing.T) {
 		t.Fatalf("want one plugin kill with a recovery time in %s", out)
 	}
 	t.Logf("a new stream was answered %d ms after the kill", *r.Events[0].RecoveredMS)
+}
+
+// TestPluginRestartsSlowly checks that the visitors keep trying until the successor answers.
+func TestPluginRestartsSlowly(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	cfg, out := pluginDemo(t, "", killPlugin)
+	self := cfg.Plugin
+	cfg.Plugin = filepath.Join(t.TempDir(), "slow")
+	testkit.Check(t, os.Symlink(self, cfg.Plugin))
+	if err := Run(t.Context(), cfg); err != nil {
+		t.Fatalf("Run: %v; output: %s\nprogress:\n%s", err, out, cfg.Progress)
+	}
+	var r Report
+	decode(t, out, &r)
+	if got := time.Duration(*r.Events[0].RecoveredMS) * time.Millisecond; got < slowRestart {
+		t.Errorf("recovery took %v, want at least the restart's %v", got, slowRestart)
+	}
 }
 
 // TestPluginIsNoSite checks that the demo fails at the first response that is not HTTP.
