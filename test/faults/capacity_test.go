@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 	"time"
@@ -19,6 +20,18 @@ type capacityTest struct {
 	machines  int
 	settings  string // of the site
 	perSecond float64
+	// warnsWithin is how long the crowd stays at most, if the measurement has seen no warning.
+	warnsWithin time.Duration
+}
+
+// overloadWarning returns the machine's check "overload", or "" if it does not warn.
+func overloadWarning(m *mt.Machine) string {
+	for line := range strings.Lines(m.Status()) {
+		if strings.Contains(line, "the site is overloaded") {
+			return line
+		}
+	}
+	return ""
 }
 
 // measure returns the pages per second that arrive, and the owner's check "overload", if it has warned.
@@ -40,11 +53,11 @@ func (test capacityTest) measure(t *testing.T) (served float64, warning string) 
 		c.offer(test.perSecond, settling)
 		for range measured / step {
 			served += float64(c.offer(test.perSecond, step).bytes) / meanPage / measured.Seconds()
-			for line := range strings.Lines(w.Machines[0].Status()) {
-				if strings.Contains(line, "the site is overloaded") {
-					warning = line
-				}
-			}
+			warning = cmp.Or(overloadWarning(w.Machines[0]), warning)
+		}
+		for elapsed := settling + measured; warning == "" && elapsed < test.warnsWithin; elapsed += step {
+			c.offer(test.perSecond, step)
+			warning = overloadWarning(w.Machines[0])
 		}
 	})
 	t.Logf("%+v: %.1f pages per second", test, served)
@@ -57,7 +70,8 @@ func TestTunnelsLimitCapacity(t *testing.T) {
 	const offered = 4
 	// minGain leaves room for chance, since one machine serves only about 120 pages. The usual gain is near 3.
 	const minGain = 1.8
-	base, warning := capacityTest{machines: 1, perSecond: offered}.measure(t)
+	// The excess is only about a page a second, so the backlog usually needs a minute to grow long.
+	base, warning := capacityTest{machines: 1, perSecond: offered, warnsWithin: 2 * time.Minute}.measure(t)
 	if base == 0 || base > 0.9*offered {
 		t.Fatalf("one machine serves %.1f of %d pages per second, want its tunnels to be the limit", base, offered)
 	}

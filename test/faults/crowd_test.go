@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -130,7 +129,7 @@ func roles(w *mt.World, site *mt.Site) string {
 
 func reportsOverload(w *mt.World) bool {
 	for _, m := range w.Machines {
-		if strings.Contains(m.Status(), "the site is overloaded") {
+		if overloadWarning(m) != "" {
 			return true
 		}
 	}
