@@ -75,11 +75,15 @@ type journalCluster struct {
 
 var journalSites = []string{"app", "wiki"}
 
-func newJournalCluster(t *testing.T, list string) *journalCluster {
+// newJournalCluster starts a journalCluster. If eastServesFirst is set, the first LeaseSet names only east.
+func newJournalCluster(t *testing.T, list string, eastServesFirst bool) *journalCluster {
 	c := &journalCluster{edgeWorld: newEdgeWorld(t), awaitWrites: map[string]func(){}}
 	c.east = c.newMachine()
 	blog := siteTable("blog", page(t, "blog"))
 	c.east.follow(blog, "--cluster", c.east.address, "--name", "east")
+	if eastServesFirst {
+		awaitStatus(t, c.east.dir, "up is ready")
+	}
 	c.west, c.north = c.join("west", c.east), c.join("north", c.east)
 	awaitStatus(t, c.east.dir, "voters: 3")
 
@@ -156,23 +160,24 @@ func TestRecipesKeepData(t *testing.T) {
 	t.Parallel()
 	const one, several = `["east"]`, "[\"east\", \"west\"]\nfailover-delay = '1h'"
 	for name, recipe := range map[string]struct {
-		list   string
-		follow func(*journalCluster)
+		list            string
+		eastServesFirst bool
+		follow          func(*journalCluster)
 	}{
-		"reboot and addresses":  {one, (*journalCluster).rebootAndChangeAddresses},
-		"replace":               {one, (*journalCluster).replaceAndShrink},
-		"failed disk":           {one, (*journalCluster).repairDisk},
-		"majority":              {one, (*journalCluster).loseMajority},
-		"restore":               {several, (*journalCluster).restoreBackup},
-		"copy before the start": {one, (*journalCluster).copyBeforeTheStart},
-		"forgotten removal":     {one, (*journalCluster).forgetTheRemoval},
+		"reboot and addresses":  {one, true, (*journalCluster).rebootAndChangeAddresses},
+		"replace":               {one, false, (*journalCluster).replaceAndShrink},
+		"failed disk":           {one, false, (*journalCluster).repairDisk},
+		"majority":              {one, false, (*journalCluster).loseMajority},
+		"restore":               {several, false, (*journalCluster).restoreBackup},
+		"copy before the start": {one, false, (*journalCluster).copyBeforeTheStart},
+		"forgotten removal":     {one, false, (*journalCluster).forgetTheRemoval},
 	} {
-		t.Run(name, func(t *testing.T) { recipe.follow(newJournalCluster(t, recipe.list)) })
+		t.Run(name, func(t *testing.T) { recipe.follow(newJournalCluster(t, recipe.list, recipe.eastServesFirst)) })
 	}
 }
 
 func (c *journalCluster) rebootAndChangeAddresses() {
-	// A new cluster would wait for eleven minutes, for the sake of idle visitors.
+	// Idle visitors may hold the first LeaseSet, so the command would wait for eleven minutes.
 	wait := readClusterRecipe(c.T, "| reboot |", "\n").nextOn(c.east)
 	fails(c.T, exitFailed, []string{"no machine may be rebooted yet"}, "", append(wait, "--timeout", "2s")...)
 	c.restart(c.east)
