@@ -69,6 +69,14 @@ func restartSlowly(ctx context.Context, node backend.Node) error {
 	return nil
 }
 
+// pluginNamed returns a path at which the test binary acts as the named plugin; see TestMain.
+func pluginNamed(t *testing.T, name string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), name)
+	testkit.Check(t, os.Symlink(testkit.Must(os.Executable()), path))
+	return path
+}
+
 // pluginDemo configures a demo that uses the test binary as its plugin. The demo must run in real
 // time, because the plugin is a separate process.
 func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.Buffer) {
@@ -122,9 +130,7 @@ func TestPluginRestartsSlowly(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	cfg, out := pluginDemo(t, "", killPlugin)
-	self := cfg.Plugin
-	cfg.Plugin = filepath.Join(t.TempDir(), "slow")
-	testkit.Check(t, os.Symlink(self, cfg.Plugin))
+	cfg.Plugin = pluginNamed(t, "slow")
 	if err := Run(t.Context(), cfg); err != nil {
 		t.Fatalf("Run: %v; output: %s\nprogress:\n%s", err, out, cfg.Progress)
 	}
@@ -139,11 +145,7 @@ func TestPluginRestartsSlowly(t *testing.T) {
 func TestPluginIsNoSite(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	cfg, out := pluginDemo(t, "", killNone)
-	self := cfg.Plugin
-	cfg.Plugin, cfg.For = filepath.Join(t.TempDir(), "echo"), time.Hour
-	if err := os.Symlink(self, cfg.Plugin); err != nil {
-		t.Fatal(err)
-	}
+	cfg.Plugin, cfg.For = pluginNamed(t, "echo"), time.Hour
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
 	if err := Run(ctx, cfg); !errors.Is(err, errNotHTTP) || out.Len() > 0 {
@@ -158,9 +160,7 @@ func TestPluginHasADirectoryAndItsErrorIsShown(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	cfg, _ := pluginDemo(t, "", killNone)
-	self := cfg.Plugin
-	cfg.Plugin = filepath.Join(t.TempDir(), "notes")
-	testkit.Check(t, os.Symlink(self, cfg.Plugin))
+	cfg.Plugin = pluginNamed(t, "notes")
 	err := Run(t.Context(), cfg)
 	if err == nil || !strings.Contains(err.Error(), "saved, but the database is missing") {
 		t.Errorf("Run with a plugin that fails: error = %v, want the plugin's own", err)
