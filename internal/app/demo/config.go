@@ -41,7 +41,7 @@ type Config struct {
 	Tunnels int // inbound tunnels per router
 	// Balancers is the number of balancers. The demo can kill their leaders.
 	Balancers int
-	For       time.Duration // how long visitors send
+	For       time.Duration // how long visitors send; longer while a killed plugin recovers
 	Kill      []string      // parts to kill or drain, in turn
 	// Backends is the number of backends that serve concurrently.
 	Backends int

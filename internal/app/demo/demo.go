@@ -87,8 +87,8 @@ func (r *run) describe() {
 	r.report.LeaseSet.Routers = int(merged.GetRouters())
 }
 
-// traffic has all visitors send requests and download for Config.For, and then waits for the last
-// responses and for the downloads to finish.
+// traffic has all visitors send requests and download for at least Config.For, and then waits for the
+// last responses and for the downloads to finish.
 func (r *run) traffic(ctx context.Context) error {
 	downloading, cancel := context.WithCancel(ctx)
 	var downloads sync.WaitGroup
