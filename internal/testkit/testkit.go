@@ -35,12 +35,13 @@ func Keys(tb testing.TB) *i2p.Keys {
 	return keys
 }
 
-// WriteFile writes a file with the given permissions, creates its directory if necessary, and
-// returns path.
+// WriteFile writes a file with the given permissions, whatever the umask. It creates the file's
+// directory if necessary, and returns path.
 func WriteFile[Content string | []byte](tb testing.TB, path string, content Content, mode os.FileMode) string {
 	tb.Helper()
 	Check(tb, os.MkdirAll(filepath.Dir(path), 0o700))
 	Check(tb, os.WriteFile(path, []byte(content), mode))
+	Check(tb, os.Chmod(path, mode))
 	return path
 }
 
