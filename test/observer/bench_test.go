@@ -14,9 +14,9 @@ import (
 )
 
 var (
-	benchSites   = flag.Int("sites", 0, "sites on each side in TestSoakInvisibility; make bench-observer sets 48")
-	benchRouters = flag.String("routers", "3,5,16", "numbers of routers to compare with one router")
-	benchHours   = flag.Int("hours", 3, "hours for which each site is observed")
+	benchSites   = flag.Int("sites", 0, "sites for each of -routers in TestSoakInvisibility, and half of those on one router; make bench-observer sets 48")
+	benchRouters = flag.String("routers", "3", "numbers of routers to compare with one router, separated by commas")
+	benchHours   = flag.Int("hours", 1, "hours for which each site is observed")
 	benchPeers   = flag.Int("peers", 30_000, "peers in the simulated network")
 	benchDump    = flag.String("dump", "", "`file` to which each site is appended as a line of JSON")
 	benchLoad    = flag.String("load", "", "`file` of an earlier -dump, whose sites are scored too")
@@ -32,7 +32,7 @@ var verdict string
 // one. internal/ownrouter/fleet/DESIGN.md has the results.
 func TestSoakInvisibility(t *testing.T) {
 	if *benchSites == 0 && *benchLoad == "" {
-		t.Skip("takes hours: run make bench-observer")
+		t.Skip("takes half an hour: run make bench-observer")
 	}
 	counts := []int{1, 1} // the second is the control
 	for field := range strings.SplitSeq(*benchRouters, ",") {
@@ -44,14 +44,8 @@ func TestSoakInvisibility(t *testing.T) {
 	}
 	n := newNetworkOf(*benchPeers, time.Duration(*benchHours)*time.Hour)
 	all := loadRecords(t, *benchLoad)
-	for range *benchSites {
-		sites := n.oneleaseSites(t, counts...)
-		dumpRecords(t, *benchDump, sites)
-		for _, r := range sites {
-			r.stored = nil
-		}
-		all = append(all, sites...)
-	}
+	all = append(all, n.runRounds(t, *benchSites, counts)...)
+
 	byRouters := map[int][]*record{}
 	for _, r := range all {
 		byRouters[r.Routers] = append(byRouters[r.Routers], r)
@@ -66,12 +60,16 @@ func TestSoakInvisibility(t *testing.T) {
 
 	fmt.Printf("Steady state: accuracy (95 %% interval)\n%-14s %-7s %-18s %-18s %-18s %s\n", "routers", "sites", "reader, 1 h", "reader, whole", "floodfill, 1 h", "floodfill, whole")
 	printScores("1 and 1", one, control)
+	if distinguishable(one, control) {
+		t.Fatal("the control distinguishes two groups of sites on one router, so no score is valid: check that the sites are independent")
+	}
+
 	var worst score
 	for _, count := range counts[2:] {
 		if len(byRouters[count]) < folds {
 			t.Fatalf("%d sites on %d routers, want at least %d", len(byRouters[count]), count, folds)
 		}
-		for _, s := range printScores(fmt.Sprint("1 and ", count), one, byRouters[count]) {
+		for _, s := range printScores(fmt.Sprint("1 and ", count), byRouters[1], byRouters[count]) {
 			if s.accuracy > worst.accuracy {
 				worst = s
 			}
@@ -83,6 +81,25 @@ func TestSoakInvisibility(t *testing.T) {
 	printCosts(byRouters, counts[1:])
 	n.printStock(byRouters, counts[1:])
 	verdict = fmt.Sprintf("worst score: %v; target: at most %.2f", worst, targetScore)
+}
+
+// runRounds runs a site for each of the numbers of routers in each round, and prints its progress.
+func (n *network) runRounds(t *testing.T, rounds int, routers []int) (all []*record) {
+	fmt.Printf("%d rounds with sites on %v routers, each observed for %v\n", rounds, routers, n.end.Sub(n.start))
+	began := time.Now()
+	for round := 1; round <= rounds; round++ {
+		sites := n.oneleaseSites(t, routers...)
+		dumpRecords(t, *benchDump, sites)
+		for _, r := range sites {
+			r.stored = nil
+		}
+		all = append(all, sites...)
+
+		elapsed := time.Since(began)
+		remaining := elapsed / time.Duration(round) * time.Duration(rounds-round)
+		fmt.Printf("round %d of %d done after %v; about %v remain\n", round, rounds, elapsed.Round(time.Second), remaining.Round(time.Second))
+	}
+	return all
 }
 
 // An observer sees some of the features.
@@ -105,13 +122,21 @@ func group(sites []*record, period func(*record) []sample) (g sampleGroup) {
 	return g
 }
 
-func printScores(title string, a, b []*record) (scores []score) {
-	fmt.Printf("%-14s %-7s", title, fmt.Sprint(len(a), "+", len(b)))
+// allScores returns the scores of each observer, for single hours and for the whole period.
+func allScores(a, b []*record) (scores []score) {
 	for _, sees := range []observer{reader, floodfill} {
 		for _, period := range []func(*record) []sample{hourly, whole} {
 			scores = append(scores, classify(group(a, period), group(b, period), sees))
-			fmt.Printf(" %-18v", scores[len(scores)-1])
 		}
+	}
+	return scores
+}
+
+func printScores(title string, a, b []*record) []score {
+	fmt.Printf("%-14s %-7s", title, fmt.Sprint(len(a), "+", len(b)))
+	scores := allScores(a, b)
+	for _, s := range scores {
+		fmt.Printf(" %-18v", s)
 	}
 	feature, distance := largestDifference(group(a, whole), group(b, whole))
 	fmt.Printf(" largest difference: %q, %.1f standard errors\n", feature, distance)

@@ -3,4 +3,13 @@
 // Onelease sites consist of real routers, frontends and balancers in package netsim. Sites on i2pd and
 // Java I2P are models, written from their sources, that use the same simulated peers. TestRealSite
 // compares the i2pd model with a real i2pd.
+//
+// "make bench-observer" runs TestSoakInvisibility. Pass these flags in the make variable ARGS:
+//
+//	-routers  numbers of routers to compare with one, separated by commas; default 3
+//	-sites    sites for each of those numbers; default 48, and at least 6. Twice as many run on one router
+//	-hours    hours for which each site is observed; default 1
+//	-peers    peers in the simulated network; default 30000
+//	-dump     a file to which each site is appended as a line of JSON
+//	-load     an earlier -dump, whose sites are scored too. With -sites 0, nothing is simulated
 package observer

@@ -40,7 +40,7 @@ func TestControls(t *testing.T) {
 func TestObserver(t *testing.T) {
 	switches.SkipUnlessLong(t) // simulates a network
 	n := newNetwork(2 * time.Hour)
-	stock, sites := n.samples(generateSites(stockSites, n.i2pdSite), time.Hour), n.oneleaseSites(t, 1, 1, 1, 3, 3)
+	stock, sites := n.samples(generateSites(stockSites, n.i2pdSite), time.Hour), n.seededSites(t, 1, 1, 1, 3, 3)
 	t.Run("routers=1", func(t *testing.T) { requireAlike(t, stock, group(sites[:3], hourly)) })
 	t.Run("routers=3", func(t *testing.T) { requireAlike(t, stock, group(sites[3:], hourly)) })
 	// Stores that alternate between routers come from a tunnel that was used in the last five minutes

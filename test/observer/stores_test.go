@@ -13,7 +13,7 @@ import (
 // each takes a random outbound tunnel.
 func TestStoresUseTheReservedTunnel(t *testing.T) {
 	switches.SkipUnlessLong(t) // simulates a network
-	site := newNetworkOf(30_000, 3*time.Hour).oneleaseSites(t, 1)[0]
+	site := newNetworkOf(30_000, 3*time.Hour).seededSites(t, 1)[0]
 	got := site.Whole["Store: same sender"]
 	if t.Logf("%.2f of nearby stores have the same sender", got); got < 0.35 {
 		t.Error("want at least 0.35")
