@@ -1,8 +1,9 @@
 # The benchmarks. The Makefile includes this file. docs/performance.md has their results.
 
 .PHONY: bench
-bench: ## Merge and sign, packets per second against a bare loop, raft commits, plugins
-	$(LONG) go test -run '^$$' -bench . -benchmem ./balancer ./raftstate ./backend/plugin ./frontend/guest ./i2p/... ./internal/protocol/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
+bench: ## Merge and sign, packets per second against a bare loop, raft commits, plugins; flags of go test in ARGS
+	$(LONG) $(PROGRAM) go test -vet=off -run '^$$' -bench . -benchmem $(ARGS) \
+		./balancer ./raftstate ./backend/plugin ./frontend/guest ./i2p/... ./internal/protocol/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
 
 .PHONY: bench-apply
 bench-apply: ## Time and memory of onelease apply on three machines, up to 100,000 files and 1 GB
@@ -13,8 +14,9 @@ bench-pause: ## The pause of a plugin's release with 1 GB and with 100,000 files
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 1h -v -run '^TestSoakPause$$' ./cmd/onelease
 
 .PHONY: bench-i2pd
-bench-i2pd: routers ## Packets per second and round trips through real i2pd routers
-	ONELEASE_TEST=long,i2pd go test -run "^$$$$" -bench . -timeout 30m ./test/...
+bench-i2pd: routers ## Packets per second and round trips through real i2pd routers; flags of go test in ARGS
+	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -run '^$$' -bench . -timeout 30m $(ARGS) \
+		./test/ownrouters ./test/sambridge ./test/stock ./i2p/router/ntcp2
 
 .PHONY: bench-ssu2
 bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about three minutes; needs nftables
@@ -48,6 +50,6 @@ bench-disturbances: routers ## Pauses, cuts, restarts and wrong clocks, beside a
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkDisturbances$$' -benchtime 1x ./test/wan -args -layouts all $(ARGS)
 
 .PHONY: bench-observer
-bench-observer: ## Can an observer count a site's routers? ARGS='-sites 12 -routers 3 -dump FILE' is shorter, and keeps the LeaseSets
+bench-observer: ## Can an observer count a site's routers? Half an hour; flags in ARGS, see go doc ./test/observer
 	$(PROGRAM) go test -vet=off -c -o bin/observer.test ./test/observer
-	$(LONG) GOGC=400 bin/observer.test -test.run '^TestSoakInvisibility$$' -sites 48 $(ARGS)
+	$(LONG) GOMAXPROCS=1 GOGC=400 bin/observer.test -test.run '^TestSoakInvisibility$$' -sites 48 $(ARGS)
