@@ -163,6 +163,10 @@ func (c *crowd) hasRoomLocked() bool {
 // update records the stream's packets in flight and its backlog, and lets others use the room that
 // it has freed.
 func (c *crowd) update(st *Stream) {
+	if st.bundle == nil {
+		return // the Stack has not admitted the stream
+	}
+
 	inFlight, backlog, jammed := st.inFlight, 0, 0
 	if st.due.dequeued == 0 || st.isSilentLocked() || st.choked {
 		inFlight = 0 // its packets have left the queue, and its peer may never ack them
