@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 func TestConfigIsChecked(t *testing.T) {
@@ -320,7 +321,7 @@ type panickingSigner struct {
 
 func (s *panickingSigner) Sign(message []byte) ([]byte, error) {
 	if s.armed.Swap(false) {
-		panic("a bug")
+		panic(panictest.OnPurpose)
 	}
 	return s.Signer.Sign(message)
 }
@@ -334,7 +335,7 @@ func TestFaultsAreContained(t *testing.T) {
 		},
 		"a datagram is delivered": func(r *streamRig, signer *panickingSigner) {
 			signer.armed.Store(false)
-			stop, err := r.host.Tap(Match{Kind: Raw, Protocol: 200}, func(Message) { panic("a bug") })
+			stop, err := r.host.Tap(Match{Kind: Raw, Protocol: 200}, func(Message) { panic(panictest.OnPurpose) })
 			if err != nil {
 				r.t.Fatal(err)
 			}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/fault"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
@@ -201,8 +202,8 @@ func (g guard) logPanic(counter *requestCounter) {
 	default:
 		counter.count(http.StatusInternalServerError)
 		counter.monitor.Suspect() // the response may have begun
-		g.log.Error("HTTP handler panicked, the connection is closed; this is a bug in the handler",
-			"panic", v, "stack", string(debug.Stack()))
+		g.log.Error(fault.HandlerMessage, "panic", v, "stack", string(debug.Stack()))
+		fault.Notify(v)
 	}
 	panic(http.ErrAbortHandler)
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // dial opens a stream from remote to a port of r's Destination.
@@ -257,7 +258,7 @@ func TestHTTPLogsNoRemotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		r := newStreamRig(t, 1, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-		stop := r.serve(HTTP(80, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("oh no") })))
+		stop := r.serve(HTTP(80, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(panictest.OnPurpose) })))
 		remote := r.net.NewRemote(0, false)
 		if resp, err := r.browser(remote).Get("http://x.i2p/"); err == nil {
 			t.Errorf("panicking handler produced response %v, want an error", resp.Status)
@@ -266,7 +267,7 @@ func TestHTTPLogsNoRemotes(t *testing.T) {
 			t.Error(err)
 		}
 		r.stop()
-		if s := log.String(); !strings.Contains(s, "oh no") || strings.Contains(s, ".b32.i2p") {
+		if s := log.String(); !strings.Contains(s, panictest.OnPurpose) || strings.Contains(s, ".b32.i2p") {
 			t.Errorf("log = %s, want the panic and no b32 address", s)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // TestHijackedConnectionsDrain checks that a WebSocket gets as much time as a request, whether or not
@@ -117,7 +118,7 @@ func TestHTTPCountsRequests(t *testing.T) {
 			case "/missing":
 				http.NotFound(w, req)
 			case "/bug":
-				panic("bug")
+				panic(panictest.OnPurpose)
 			}
 		})))()
 		for _, path := range []string{"/", "/slow", "/missing", "/bug"} {

@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 func TestHealthFollowsResponses(t *testing.T) {
 	for name, fault := range map[string]http.HandlerFunc{
 		"status": func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) },
-		"panic":  func(http.ResponseWriter, *http.Request) { panic("bug") },
+		"panic":  func(http.ResponseWriter, *http.Request) { panic(panictest.OnPurpose) },
 		"abort":  func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
 		"hang":   func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
 	} {

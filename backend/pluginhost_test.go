@@ -28,6 +28,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // testService is the environment variable that selects the service when the test binary runs as a
@@ -38,7 +39,7 @@ func TestMain(m *testing.M) {
 	if service := testServices[os.Getenv(testService)]; service != nil {
 		Serve(service(), ServeName("probe"), ServeVersion("1.2"))
 	}
-	os.Exit(m.Run())
+	os.Exit(panictest.Run(m))
 }
 
 // A fakeHost plays the part of Onelease. It starts the test binary as a plugin, and the test acts

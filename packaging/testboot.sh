@@ -118,6 +118,7 @@ outside() {
 	wait "$booted" || wait "$booted" || true # the first one may be cut by a signal
 	[ ! -s "$tmp/result/log" ] || cat "$tmp/result/log"
 	[ -z "${KEEP:-}" ] || cp -r "$tmp/result/." "$KEEP"
+	if grep -rasE 'recovered from a panic|HTTP handler panicked' "$tmp/result"; then fail "a process has recovered from a panic"; fi
 	[ "$(tail -n 1 "$tmp/result/log" 2>/dev/null)" = PASS ] && return
 	echo "--- the last that nodes have logged; KEEP=DIRECTORY keeps all" && tail -n 100 "$tmp/result/nodes"
 	fail "$(basename "$0"): not as it should be"

@@ -67,4 +67,6 @@ read -r -t 5 reply <&3
 [[ $reply == "HELLO REPLY RESULT=OK"* ]] || fail "SAM says $reply"
 pod stop -t 20 sam >/dev/null
 [ "$(pod inspect sam --format '{{.State.ExitCode}}')" = 0 ] || fail "it does not end in order"
+pod logs sam >"$tmp/sam.log" 2>&1
+if grep -E 'recovered from a panic|HTTP handler panicked' "$tmp/sam.log"; then fail "it has recovered from a panic"; fi
 echo "PASS"

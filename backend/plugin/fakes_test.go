@@ -20,13 +20,14 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // TestMain also lets the test binary run as a plugin. It is then invoked through a symlink named
 // after a kind in fakes, optionally followed by a dash and a version.
 func TestMain(m *testing.M) {
 	if os.Getenv(handshake.MagicCookieKey) == "" {
-		os.Exit(m.Run())
+		os.Exit(panictest.Run(m))
 	}
 	kind, version, _ := strings.Cut(filepath.Base(os.Args[0]), "-")
 	f := &fake{version: strings.TrimSuffix(version, ".plugin")}

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/fault"
 )
 
 const (
@@ -72,6 +74,7 @@ func readLine(in *bufio.Reader) (line []byte, cut int, err error) {
 
 // logLine logs a line. It returns false if the rate limit suppressed the line.
 func (l *logs) logLine(line []byte, cut int) bool {
+	fault.NotifyLogged(line)
 	ok, suppressed := l.limit.allow(time.Now())
 	l.logSuppressed(suppressed)
 	if !ok {

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/test/switches"
 )
 
@@ -45,7 +46,7 @@ func webApp(kind, version string) backend.Service {
 			openDB()
 		}
 		if version == "panics" {
-			panic("bug")
+			panic(panictest.OnPurpose)
 		}
 		w.WriteHeader(status())
 		io.WriteString(w, version)

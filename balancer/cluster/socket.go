@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/fault/httpfault"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 )
 
@@ -61,7 +62,7 @@ func (n *Node) serveSocket() {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /pass", n.handleOperatorCert)
 	mux.HandleFunc("POST /unlock", n.handleUnlock)
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second}
+	server := &http.Server{Handler: httpfault.Handler(mux, n.cfg.Logger), ReadHeaderTimeout: 10 * time.Second, ReadTimeout: 10 * time.Second}
 	ln.Guard(server, func(*http.Request) bool { return true })
 	n.running.Go(func() { _ = server.Serve(accept.WithRetry(ln, n.cfg.Logger)) }) // returns when the server closes
 	n.running.Go(func() {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 )
@@ -22,7 +23,7 @@ func TestMain(m *testing.M) {
 		fmt.Println(issueForever(dir))
 		os.Exit(1)
 	}
-	os.Exit(m.Run())
+	os.Exit(panictest.Run(m))
 }
 
 // issueForever commits records, and prints the term and seq of each.

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/app/demo/tour"
 	"github.com/onelease/onelease/internal/lib/release"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // envMain is the environment variable that makes the test binary run main.
@@ -32,7 +33,7 @@ func TestMain(m *testing.M) {
 		main()
 		os.Exit(0)
 	}
-	os.Exit(m.Run())
+	os.Exit(panictest.Run(m))
 }
 
 // program returns a command that runs onelease with args and its own temporary directory.

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/test/switches"
 )
 
@@ -24,7 +25,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
-	m.Run()
+	os.Exit(panictest.Run(m))
 }
 
 // TestSecondSignalEndsStop repeats a signal while the stop waits for a new connection's first request.

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/test/switches"
 )
 
@@ -183,7 +184,7 @@ func TestFaultEndsOneStream(t *testing.T) {
 					w.drop = func(from *end, p *Packet) bool {
 						if from == b && p.ReceiveID == ours.id && !w.cut && !panicked {
 							panicked = true
-							panic("a bug")
+							panic(panictest.OnPurpose)
 						}
 						return false
 					}
@@ -212,7 +213,7 @@ func TestFaultDropsOnePacket(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.set(func() { w.drop = func(*end, *Packet) bool { panic("a bug") } })
+		w.set(func() { w.drop = func(*end, *Packet) bool { panic(panictest.OnPurpose) } })
 		b.Receive(Inbound{Data: ping})
 		w.set(func() { w.drop = nil })
 		if claimed, faults := b.Receive(Inbound{Data: ping}), b.Stats().Faults; !claimed || faults != 1 {

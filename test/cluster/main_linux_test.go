@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // envInside marks the process that runs the tests inside the namespaces.
@@ -21,16 +23,16 @@ const envInside = "ONELEASE_CHILD_INSIDE"
 func runTests(m *testing.M) int {
 	if os.Getenv(envInside) != "" {
 		errNoNamespaces = setUpNamespaces()
-		return m.Run()
+		return panictest.Run(m)
 	}
 	if os.Geteuid() != 0 {
 		errNoNamespaces = errors.New("network namespaces need root")
-		return m.Run()
+		return panictest.Run(m)
 	}
 	code, err := runInside()
 	if err != nil {
 		errNoNamespaces = err
-		return m.Run()
+		return panictest.Run(m)
 	}
 	return code
 }

@@ -2,6 +2,10 @@
 
 package cluster_test
 
-import "testing"
+import (
+	"testing"
 
-func runTests(m *testing.M) int { return m.Run() }
+	"github.com/onelease/onelease/internal/testkit/panictest"
+)
+
+func runTests(m *testing.M) int { return panictest.Run(m) }

@@ -12,6 +12,7 @@ import dataclasses
 import itertools
 import json
 import os
+import re
 import statistics
 import subprocess
 import sys
@@ -34,6 +35,7 @@ REFUSED = "refused"  # the error of a stream whose first reply is a reset
 NUMBERS_PER_SITE = 1_000_000  # visitors whose numbers differ by this have the same distance and speed
 # None of these may be logged because of congestion.
 FAILURE_SIGNS = ["lost connection to the owner", "lost backend", "frontend unavailable", "leads", "owner appointed"]
+RECOVERED_PANIC = "recovered from a panic|HTTP handler panicked"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -231,6 +233,11 @@ def measure(site: Site, crowd: Crowd, options: argparse.Namespace) -> list[tuple
     return curve
 
 
+def recovered_panics(site: Site) -> list[str]:
+    lines = [f"{m.name}: {line}" for m in site.machines for line in site.log(m).splitlines()]
+    return [line for line in lines if re.search(RECOVERED_PANIC, line)]
+
+
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("--program", default="bin/onelease", help="the build to measure")
@@ -275,12 +282,16 @@ def main() -> None:
         network = Network(directory)
         crowd = Crowd(network, options.visitors, options.spread)
         curves = {}
+        panics: list[str] = []
         for layout in layouts(options):
             site = Site(network, layout, os.path.abspath(options.program))
             curves[site.name] = measure(site, crowd, options)
             site.close()
+            panics += recovered_panics(site)
     options.chart.write_text(chart.draw(curves))
     print("drawn in", options.chart)
+    if panics:
+        raise RuntimeError("Onelease recovered from a panic:\n" + "\n".join(panics))
 
 
 if __name__ == "__main__":

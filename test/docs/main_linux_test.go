@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/test/programs"
 )
 
@@ -38,7 +39,7 @@ func TestMain(m *testing.M) {
 		if err := flag.Set("test.parallel", "8"); err != nil { // pages spend most of their time waiting
 			panic(err)
 		}
-		os.Exit(m.Run())
+		os.Exit(panictest.Run(m))
 	}
 	if err := runInSandbox(page); err != nil {
 		fmt.Println("FAIL:", err)

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/lib/fault"
 )
 
 // longRunning matches commands that run until they are stopped.
@@ -60,6 +61,7 @@ func (r *Runner) start(ctx context.Context, command string, note Note) error {
 	go func() {
 		p.err = p.cmd.Wait()
 		p.terminal.close()
+		fault.NotifyLogged([]byte(p.output()))
 		close(p.exited)
 	}()
 	return nil

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/fault"
 )
 
 // run runs a command to completion.
@@ -29,6 +31,7 @@ func (r *Runner) run(ctx context.Context, command string, note Note) error {
 	}
 	err = cmd.Run()
 	terminal.close()
+	fault.NotifyLogged(stderr.Bytes())
 	r.printed = out.String()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && exit.ExitCode() == note.Code && note.Code != 0 {

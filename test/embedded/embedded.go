@@ -24,7 +24,6 @@ package embedded
 import (
 	"cmp"
 	"fmt"
-	"log"
 	"log/slog"
 	"sync"
 	"time"
@@ -68,7 +67,7 @@ type Network struct {
 	publicProfile bool
 	routers       []onelease.Router
 	sites         sync.WaitGroup
-	errorLog      *log.Logger
+	log           *slog.Logger
 }
 
 // Start starts a Network. Close it after the Destinations on it have stopped.
@@ -80,7 +79,7 @@ func Start(cfg Config) *Network {
 	if !cfg.Slow {
 		sim.Tunnels.Opening = firstTunnelDelay
 	}
-	n := &Network{Network: simnet.New(sim), profile: cfg.Profile, publicProfile: cfg.PublicProfile, errorLog: slog.NewLogLogger(sim.Logger.Handler(), slog.LevelDebug)}
+	n := &Network{Network: simnet.New(sim), profile: cfg.Profile, publicProfile: cfg.PublicProfile, log: sim.Logger}
 	for i := range cmp.Or(cfg.Members, 2) {
 		n.add(onelease.Router{Name: fmt.Sprintf("member-%d", i+1), Member: true})
 	}

@@ -3,8 +3,11 @@ package embedded
 import (
 	"fmt"
 	"html"
+	"log/slog"
 	"net/http"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/fault/httpfault"
 )
 
 // addSite starts a remote with a small site and registers it under a host name. The site answers on
@@ -16,7 +19,11 @@ func (n *Network) addSite(host string) {
 	if err != nil {
 		panic(fmt.Sprintf("embedded: %v", err)) // the port cannot be in use on a new remote
 	}
-	site := &http.Server{Handler: page(host), ReadHeaderTimeout: time.Minute, ErrorLog: n.errorLog}
+	site := &http.Server{
+		Handler:           httpfault.Handler(page(host), n.log),
+		ReadHeaderTimeout: time.Minute,
+		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
+	}
 	n.sites.Go(func() { site.Serve(listener) }) // until the remote is closed
 }
 

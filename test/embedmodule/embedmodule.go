@@ -21,6 +21,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/internal/lib/fault"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 )
@@ -161,6 +162,7 @@ func (m *Module) Run(name string, args ...string) string {
 	var log bytes.Buffer
 	cmd.Stderr = &log
 	out, err := cmd.Output()
+	fault.NotifyLogged(log.Bytes())
 	if err != nil {
 		m.t.Fatalf("%s %s: %v\n%s%s", name, strings.Join(args, " "), err, out, log.Bytes())
 	}

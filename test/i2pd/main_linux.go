@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // envInside marks the process that Main started inside the namespaces.
@@ -27,14 +29,14 @@ func Main(m *testing.M) int {
 	switch {
 	case os.Getenv(envInside) != "":
 		setup = enter()
-		return m.Run()
+		return panictest.Run(m)
 	case !enabled():
-		return m.Run()
+		return panictest.Run(m)
 	}
 	code, err := runInside()
 	if err != nil {
 		setup = err
-		return m.Run()
+		return panictest.Run(m)
 	}
 	return code
 }

@@ -6,13 +6,15 @@ import (
 	"errors"
 	"net/netip"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // Main runs a package's tests. Real routers need Linux network namespaces, so the tests that need
 // them cannot run on this platform.
 func Main(m *testing.M) int {
 	setup = errors.New("isolated network namespaces need Linux")
-	return m.Run()
+	return panictest.Run(m)
 }
 
 func addAddress(int, netip.Addr) error { return setup }

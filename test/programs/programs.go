@@ -30,10 +30,13 @@ func Environ() []string {
 }
 
 // Build builds a main package, such as "cmd/onelease", and returns the path of the program.
+// The test fails if the program recovers from a panic.
 func Build(t testing.TB, pkg string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), filepath.Base(pkg))
-	cmd := exec.Command("go", "build", "-buildvcs=false", "-ldflags=-w", "-o", path, "github.com/onelease/onelease/"+pkg)
+	overlay, linkerFlag := watchPanics(t, pkg)
+	cmd := exec.Command("go", "build", "-buildvcs=false", "-overlay", overlay, "-ldflags=-w "+linkerFlag,
+		"-o", path, "github.com/onelease/onelease/"+pkg)
 	cmd.Env = Environ()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", pkg, err, out)

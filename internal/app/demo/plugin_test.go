@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/plugins/site"
 	"github.com/onelease/onelease/test/switches"
@@ -34,7 +35,7 @@ func TestMain(m *testing.M) {
 		}
 		backend.Serve(&site.Service{}, backend.ServeName("site"), backend.ServeVersion("1.0"))
 	}
-	os.Exit(m.Run())
+	os.Exit(panictest.Run(m))
 }
 
 func failAfterSaving(ctx context.Context, _ backend.Node) error {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // socketVariable makes the test binary connect to a socket instead.
@@ -24,7 +25,7 @@ func TestMain(m *testing.M) {
 		testkit.Must(net.Dial("unix", path))
 		return
 	}
-	m.Run()
+	os.Exit(panictest.Run(m))
 }
 
 // succeeds reports whether a shell command does in a View.

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/dirlock"
 	"github.com/onelease/onelease/internal/lib/release"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
 // envExit names the way in which the test binary exits, after it has called Start.
@@ -28,7 +29,7 @@ const private = "secret.i2p\nsecret.Visitor(0x1)\n\t/home/secret/secret.go:1 +0x
 func TestMain(m *testing.M) {
 	how := os.Getenv(envExit)
 	if how == "" {
-		os.Exit(m.Run())
+		os.Exit(panictest.Run(m))
 	}
 	_ = syscall.Setrlimit(syscall.RLIMIT_CORE, new(syscall.Rlimit))
 	stop := testkit.Must(Start(os.Args[1]))

@@ -41,9 +41,9 @@ func (l *Log) Count() uint64 { return l.count.Load() }
 func (l *Log) Note(log *slog.Logger, v any, impact string) {
 	l.count.Add(1)
 	if l.isNew(panicLocation()) {
-		log.Error("recovered from a panic, please report this bug in Onelease; repeats are counted but not logged",
-			"impact", impact, "panic", v, "stack", string(debug.Stack()))
+		log.Error(Message, "impact", impact, "panic", v, "stack", string(debug.Stack()))
 	}
+	Notify(v)
 }
 
 func (l *Log) isNew(pc uintptr) bool {

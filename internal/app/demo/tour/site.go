@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -17,6 +18,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/fault/httpfault"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
@@ -136,7 +138,7 @@ func (s *site) close() {
 
 // serveHTTP serves ln until the returned server is closed.
 func serveHTTP(ln net.Listener, handler http.Handler) *http.Server {
-	server := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}
+	server := &http.Server{Handler: httpfault.Handler(handler, slog.Default()), ReadHeaderTimeout: time.Minute}
 	go server.Serve(ln)
 	return server
 }

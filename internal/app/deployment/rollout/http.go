@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/internal/app/deployment/revision"
+	"github.com/onelease/onelease/internal/lib/fault/httpfault"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
@@ -62,7 +63,11 @@ func (a *Agent) serveMachines(ctx context.Context) {
 	handle(mux, dataPath, func(context.Context, struct{}) (Data, error) { return a.Host.Data(), nil })
 	handle(mux, objectsPath, func(_ context.Context, objects []revision.Digest) (stream, error) { return a.streamOf(objects), nil })
 
-	server := &http.Server{Handler: mux, IdleTimeout: 2 * a.transport.IdleConnTimeout, ErrorLog: slog.NewLogLogger(a.Log.Handler(), slog.LevelWarn)}
+	server := &http.Server{
+		Handler:     httpfault.Handler(mux, a.Log),
+		IdleTimeout: 2 * a.transport.IdleConnTimeout,
+		ErrorLog:    slog.NewLogLogger(a.Log.Handler(), slog.LevelWarn),
+	}
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	_ = server.Serve(a.Cluster.ListenMachines()) // returns when it is closed
 }

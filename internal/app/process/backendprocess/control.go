@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/lib/fault/httpfault"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
@@ -66,7 +67,7 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 	if c == nil {
 		return func() {}
 	}
-	server := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	server := &http.Server{Handler: httpfault.Handler(handler, log), ReadHeaderTimeout: 10 * time.Second}
 	c.ln.Guard(server, needsCookie)
 	done := make(chan struct{})
 	go func() {

@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/demo"
 	"github.com/onelease/onelease/internal/app/demo/simproxy"
+	"github.com/onelease/onelease/internal/lib/fault/httpfault"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -91,7 +93,7 @@ func serveProxy(ctx context.Context, group *errgroup.Group, addr string, dial fu
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: simproxy.New(dial), ReadHeaderTimeout: time.Minute}
+	server := &http.Server{Handler: httpfault.Handler(simproxy.New(dial), slog.Default()), ReadHeaderTimeout: time.Minute}
 	group.Go(func() error { return ignoreIfDone(ctx, server.Serve(ln)) })
 	return nil
 }

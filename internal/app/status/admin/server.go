@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/internal/lib/fault/httpfault"
 )
 
 // Limits of the server. There is no write timeout, because profiles take as long as the client
@@ -44,8 +45,11 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 		return func() {}
 	}
 	server := &http.Server{
-		Handler: guard(w.Handler(), e.token, e.path != ""), ReadHeaderTimeout: readHeaderTimeout, IdleTimeout: idleTimeout,
-		MaxHeaderBytes: maxHeader, ErrorLog: slog.NewLogLogger(e.log.Handler(), slog.LevelDebug),
+		Handler:           httpfault.Handler(guard(w.Handler(), e.token, e.path != ""), e.log),
+		ReadHeaderTimeout: readHeaderTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    maxHeader,
+		ErrorLog:          slog.NewLogLogger(e.log.Handler(), slog.LevelDebug),
 	}
 	done := make(chan struct{})
 	go func() {

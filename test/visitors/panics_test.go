@@ -1,0 +1,10 @@
+package visitors
+
+import (
+	"os"
+	"testing"
+
+	"github.com/onelease/onelease/internal/testkit/panictest"
+)
+
+func TestMain(m *testing.M) { os.Exit(panictest.Run(m)) }
