@@ -43,7 +43,9 @@ on another router counts as broken.
   --balancers 3 --kill leader Another balancer takes over, and no visitor notices.
   --backends 2 --kill backend The busiest backend's streams fail; new ones go to the other.
   --plugin PATH --kill plugin Visitors fetch "/" from the plugin. A kill cuts the requests in
-                              progress; new ones wait for the next process.
+                              progress; new ones wait for the next process. Pages may be slow
+                              or endless. A request fails if it is reset or truncated, or
+                              makes no progress for a minute.
   --policy merged             Visitors know only the published LeaseSet, and stray to
                               routers that cannot decrypt their requests.
   --sam HOST:PORT             Runs a SAM bridge with some small sites instead, until SIGINT or
@@ -139,7 +141,7 @@ func addDemoFlags(cmd *cobra.Command, cfg *demo.Config) {
 	flags.StringVar(&cfg.Settings, "settings", "", "TOML `file` with the plugin's settings")
 	flags.IntVar(&cfg.PluginPort, "plugin-port", 0, "the plugin's I2P port (default 80)")
 	flags.IntVar(&cfg.Tunnels, "tunnels", 3, "inbound tunnels per router")
-	flags.DurationVar(&cfg.For, "for", 30*time.Second, "how long visitors send and download")
+	flags.DurationVar(&cfg.For, "for", 30*time.Second, "how long visitors send and download; the demo then awaits the outcomes")
 	flags.StringArrayVar(&cfg.Kill, "kill", []string{"router", "frontend"}, "`part` to kill in turn: router, frontend, drain, leader, plugin, backend or none; repeatable")
 	flags.DurationVar(&cfg.Age, "age", 3*time.Minute, "age added to visitors' sessions before the first kill")
 	flags.BoolVar(&cfg.Unpublished, "unpublished", false, "visitors publish no LeaseSets")

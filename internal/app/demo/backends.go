@@ -15,6 +15,12 @@ type worker struct {
 	host   *backend.Host
 	killed bool
 	seeds  *seedSet // seeds of the downloads that it has served; unused with a plugin
+
+	plugin *watchedPlugin // or nil
+	// knownRestarts counts the plugin's restarts that a kill explains, or that have been reported.
+	knownRestarts uint64
+	failures      int  // of the plugin, without kills
+	hasFinished   bool // the end of the plugin's service has been reported
 }
 
 // A seedSet is a set of download seeds. It is safe for concurrent use.
@@ -65,6 +71,9 @@ func (w *world) findHosts() {
 
 // newService returns the service of a backend.
 func (w *world) newService(cfg Config, b *worker) (backend.Service, error) {
+	if cfg.site != nil {
+		return cfg.site, nil
+	}
 	if cfg.Plugin == "" {
 		return service{b.seeds}, nil
 	}
@@ -72,8 +81,9 @@ func (w *world) newService(cfg Config, b *worker) (backend.Service, error) {
 	if err != nil {
 		return nil, err
 	}
+	b.plugin = &watchedPlugin{Supervisor: s}
 	w.plugins = append(w.plugins, s)
-	return s, nil
+	return b.plugin, nil
 }
 
 // frontends returns the backends' combined statistics for each frontend. Backends share which

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/status/admin"
 )
@@ -68,6 +69,8 @@ type Config struct {
 	// firstTunnelDelay, if set, is how long routers take to build their first tunnels. It is for
 	// tests that cannot use virtual time.
 	firstTunnelDelay time.Duration
+	// site, if set, is visited like a plugin. Unlike a process, it can run in virtual time.
+	site backend.Service
 }
 
 // Check returns an error for the first invalid setting.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/retry"
@@ -110,18 +111,42 @@ func (r *run) traffic(ctx context.Context) error {
 }
 
 // requests has all visitors send requests while parts are killed, and until killed plugins have recovered.
+// It then waits for the outcome of each request to a plugin, unless that is down for good.
 func (r *run) requests(ctx context.Context) error {
-	requestCtx, stop := context.WithCancel(ctx)
 	var clients sync.WaitGroup
-	for _, c := range r.world.clients {
-		clients.Go(func() { c.sendRequests(requestCtx) })
-	}
 	defer clients.Wait()
-	defer stop()
+	ctx, abort := context.WithCancel(ctx)
+	defer abort()
+	sending, stopSending := context.WithCancel(ctx)
+	defer stopSending()
+
+	var probing atomic.Int64
+	for _, c := range r.world.clients {
+		if c.prober == nil {
+			clients.Go(func() { c.sendRequests(sending) })
+			continue
+		}
+		probing.Add(1)
+		clients.Go(func() {
+			defer probing.Add(-1)
+			c.prober.run(ctx, sending)
+		})
+	}
+
 	if err := r.killParts(ctx); err != nil {
 		return err
 	}
-	return r.awaitPlugins(ctx)
+	if err := r.awaitPlugins(ctx); err != nil {
+		return err
+	}
+
+	stopSending()
+	for probing.Load() > 0 && !r.world.isPluginDown() {
+		if err := r.watch(ctx, time.Now().Add(pollInterval)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // awaitNetDB waits until the leases of killed routers have left the netDB. That can take a while,
@@ -157,6 +182,9 @@ func (r *run) killParts(ctx context.Context) error {
 		if err := r.watch(ctx, at); err != nil {
 			return err
 		}
+		if err := r.awaitPlugins(ctx); err != nil {
+			return err
+		}
 		if i == 0 {
 			r.world.network.AgeSessions(r.cfg.Age)
 		}
@@ -178,6 +206,7 @@ func (r *run) watch(ctx context.Context, until time.Time) error {
 		if err := r.world.probes.check(); err != nil {
 			return err
 		}
+		r.checkPluginExits(now)
 		r.checkEvents(now)
 		r.display.table(r)
 		if !retry.Sleep(ctx, min(pollInterval, until.Sub(now))) {

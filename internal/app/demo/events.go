@@ -18,10 +18,11 @@ const pollInterval = 50 * time.Millisecond
 
 // An event is one kill or drain, and its observed effects.
 type event struct {
-	report EventReport
-	at     time.Time
-	leases []i2p.Lease          // the target's leases, as last reported before the event
-	signed <-chan time.Duration // receives the time until the next leader signed
+	report  EventReport
+	at      time.Time
+	leases  []i2p.Lease          // the target's leases, as last reported before the event
+	signed  <-chan time.Duration // receives the time until the next leader signed
+	restart *restart             // of a killed plugin
 }
 
 // killNext kills the given part. For a router, frontend or drain it chooses a member that is still
@@ -59,6 +60,9 @@ func (r *run) startEvent(kind, target string) *event {
 	e := &event{at: time.Now(), report: EventReport{Kind: kind, Target: target}}
 	e.report.AtMS = e.at.Sub(r.start).Milliseconds()
 	r.events = append(r.events, e)
+	if r.world.probes != nil {
+		r.world.probes.recordEvent(e.at)
+	}
 	return e
 }
 

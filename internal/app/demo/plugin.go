@@ -9,8 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
 )
@@ -24,12 +26,28 @@ const pluginStartLimit = time.Minute
 // maxEarlyRestarts is how often a plugin is restarted while tunnels are built. That takes about 7 s.
 const maxEarlyRestarts = 6
 
+// maxFailures is how often a plugin may fail before the demo stops waiting for its last responses.
+const maxFailures = 6
+
 // newPlugin creates the plugin service configured by --plugin and --settings, with its data in dir.
 func (c Config) newPlugin(dir string) (*plugin.Supervisor, error) {
 	return plugin.New(plugin.Config{
 		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, MustStart: true, Dir: dir,
 		StartLimit: pluginStartLimit, DrainLimit: pluginDrainLimit,
 	})
+}
+
+// A watchedPlugin notices that a plugin's service has finished, which its Stats do not show.
+type watchedPlugin struct {
+	*plugin.Supervisor
+	hasReturned atomic.Bool // without an error
+}
+
+// Serve implements backend.Service.
+func (p *watchedPlugin) Serve(ctx context.Context, node backend.Node) error {
+	err := p.Supervisor.Serve(ctx, node)
+	p.hasReturned.Store(err == nil && ctx.Err() == nil)
+	return err
 }
 
 // pluginName returns the program's file name, if that is a valid plugin name.
@@ -64,11 +82,17 @@ func (w *world) pluginFailure() error {
 	for _, s := range w.plugins {
 		exit := s.Stats().LastExit
 		if !exit.At.IsZero() {
-			lines := append([]string{"the plugin has failed: " + exit.Reason}, exit.Lines...)
-			return errors.New(strings.Join(lines, "\n  "))
+			return exitError(exit)
 		}
 	}
 	return nil
+}
+
+var errServiceFinished = errors.New("the plugin's service has returned without an error, so it is not restarted")
+
+func exitError(exit plugin.Exit) error {
+	lines := append([]string{"the plugin has failed: " + exit.Reason}, exit.Lines...)
+	return errors.New(strings.Join(lines, "\n  "))
 }
 
 // checkPluginStart returns the failure of a plugin that keeps exiting before it has had a visitor.
@@ -94,17 +118,30 @@ func runningPID(s *plugin.Supervisor) int {
 // errNoPlugin means that no plugin process is running.
 var errNoPlugin = errors.New("no plugin process is running, so none can be killed")
 
+// successorTimeout is how long the demo waits for a killed plugin's successor to start and accept a stream.
+const successorTimeout = pluginStartLimit + hangTimeout
+
+// A restart follows a killed plugin until its successor serves.
+type restart struct {
+	worker    *worker
+	killedPID int
+	endOutage func(time.Time)
+
+	runningAt  time.Time // when a successor was first seen to run
+	hasFailed  bool      // a successor has exited; a later one may still serve
+	isComplete bool
+}
+
 // killPlugin sends SIGKILL to the plugin's process. New streams wait until its successor is ready.
 func (r *run) killPlugin() error {
-	pid := 0
-	for _, s := range r.world.plugins {
-		pid = cmp.Or(pid, runningPID(s))
-	}
-	if pid == 0 {
-		return errNoPlugin
+	victim, pid := r.world.runningPlugin()
+	if victim == nil {
+		return errors.Join(errNoPlugin, r.report.Plugin.failure)
 	}
 	e := r.startEvent(killPlugin, fmt.Sprintf("process %d", pid))
-	r.world.tally.Kill(e.at)
+	e.restart = &restart{worker: victim, killedPID: pid, endOutage: r.world.tally.Outage(e.at)}
+	victim.knownRestarts++
+
 	process, err := os.FindProcess(pid)
 	if err == nil {
 		defer process.Release()
@@ -117,8 +154,79 @@ func (r *run) killPlugin() error {
 	return nil
 }
 
-// checkPlugin records the first answer to a request made after the kill.
+// runningPlugin returns the first backend whose plugin runs and that process's ID, or nil.
+func (w *world) runningPlugin() (*worker, int) {
+	for _, b := range w.workers {
+		if pid := runningPID(b.plugin.Supervisor); pid != 0 && !b.killed {
+			return b, pid
+		}
+	}
+	return nil, 0
+}
+
+// checkPluginExits records the exits that no kill explains, and prints the first.
+func (r *run) checkPluginExits(now time.Time) {
+	for _, b := range r.world.workers {
+		if b.plugin == nil || b.killed || b.hasFinished {
+			continue
+		}
+		stats := b.plugin.Stats()
+		b.hasFinished = b.plugin.hasReturned.Load()
+		if stats.Restarts <= b.knownRestarts && !b.hasFinished {
+			continue
+		}
+		b.failures += int(stats.Restarts) - int(b.knownRestarts)
+		b.knownRestarts = stats.Restarts
+
+		failure := exitError(stats.LastExit)
+		if b.hasFinished {
+			failure = errServiceFinished
+		}
+		if r.report.Plugin.failure == nil {
+			r.print(now, failure.Error())
+		}
+		r.report.Plugin.failure = failure
+		for _, e := range r.events {
+			if e.restart != nil && e.restart.worker == b {
+				e.restart.hasFailed = true
+			}
+		}
+	}
+}
+
+// isPluginDown reports whether a plugin has finished, or keeps failing.
+func (w *world) isPluginDown() bool {
+	return slices.ContainsFunc(w.workers, func(b *worker) bool { return b.hasFinished || b.failures >= maxFailures })
+}
+
+// checkRestart ends a plugin's outage once a successor has accepted a stream, or no visitor needs it to.
+// Responses alone prove nothing, since they may come from another backend or from the dying process.
+func (r *run) checkRestart(re *restart) {
+	instances := re.worker.plugin.Stats().Instances
+	successor := slices.IndexFunc(instances, func(i plugin.InstanceStats) bool {
+		return i.State == plugin.Running && i.PID != re.killedPID
+	})
+	if successor < 0 {
+		return
+	}
+
+	now := time.Now()
+	if re.runningAt.IsZero() {
+		re.runningAt = now
+	}
+	_, allServed := r.world.tally.Recovery(re.runningAt)
+	isUnneeded := allServed && !re.hasFailed
+	if instances[successor].Streams > 0 || isUnneeded {
+		re.isComplete = true
+		re.endOutage(now)
+	}
+}
+
+// checkPlugin follows the restart, and records the first answer to a request made after the kill.
 func (r *run) checkPlugin(e *event, now time.Time) {
+	if !e.restart.isComplete {
+		r.checkRestart(e.restart)
+	}
 	if e.report.RecoveredMS != nil {
 		return
 	}
@@ -126,15 +234,6 @@ func (r *run) checkPlugin(e *event, now time.Time) {
 		e.report.RecoveredMS = milliseconds(at.Sub(e.at))
 		r.print(now, fmt.Sprintf("a new stream was answered %d ms after the kill", at.Sub(e.at).Milliseconds()))
 	}
-}
-
-func (r *run) pluginKills() (count uint64) {
-	for _, e := range r.events {
-		if e.report.Kind == killPlugin {
-			count++
-		}
-	}
-	return count
 }
 
 func (w *world) pluginRestarts() (count uint64) {
@@ -146,8 +245,7 @@ func (w *world) pluginRestarts() (count uint64) {
 
 // awaitPlugins waits for the outcome of each kill of a plugin.
 func (r *run) awaitPlugins(ctx context.Context) error {
-	until := time.Now().Add(pluginStartLimit)
-	for r.isPluginRecovering() && time.Now().Before(until) {
+	for slices.ContainsFunc(r.events, (*event).awaitsSuccessor) {
 		if err := r.watch(ctx, time.Now().Add(pollInterval)); err != nil {
 			return err
 		}
@@ -155,14 +253,10 @@ func (r *run) awaitPlugins(ctx context.Context) error {
 	return nil
 }
 
-// isPluginRecovering reports whether a kill still lacks its restart or an answer. Another backend may answer before
-// the restart. A further restart means that the successor has failed.
-func (r *run) isPluginRecovering() bool {
-	restarts, kills := r.world.pluginRestarts(), r.pluginKills()
-	lacksAnswer := slices.ContainsFunc(r.events, func(e *event) bool {
-		return e.report.Kind == killPlugin && e.report.RecoveredMS == nil
-	})
-	return restarts < kills || (restarts == kills && lacksAnswer)
+func (e *event) lacksSuccessor() bool { return e.restart != nil && !e.restart.isComplete }
+
+func (e *event) awaitsSuccessor() bool {
+	return e.lacksSuccessor() && !e.restart.hasFailed && time.Since(e.at) < successorTimeout
 }
 
 // completePluginReport adds the plugin's restarts and responses to the report.
@@ -171,9 +265,10 @@ func (r *run) completePluginReport() {
 		return
 	}
 	r.report.Plugin.Restarts = r.world.pluginRestarts()
+	r.report.Plugin.lacksSuccessor = slices.ContainsFunc(r.events, (*event).lacksSuccessor)
 	// A restart counts only after its delay, so without kills the exit itself is the evidence.
-	if kills := r.pluginKills(); kills == 0 || r.report.Plugin.Restarts > kills {
-		r.report.Plugin.failure = r.world.pluginFailure()
+	if r.cfg.count(killPlugin)+r.cfg.count(killBackend) == 0 {
+		r.report.Plugin.failure = cmp.Or(r.report.Plugin.failure, r.world.pluginFailure())
 	}
 	r.report.Plugin.Responses = r.world.probes.responses()
 }

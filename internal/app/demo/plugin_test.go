@@ -33,6 +33,9 @@ func TestMain(m *testing.M) {
 		if filepath.Base(os.Args[0]) == "slow" {
 			backend.Serve(backend.ServiceFunc(restartSlowly))
 		}
+		if service := restartingPlugins[filepath.Base(os.Args[0])]; service != nil {
+			backend.Serve(service)
+		}
 		backend.Serve(&site.Service{}, backend.ServeName("site"), backend.ServeVersion("1.0"))
 	}
 	os.Exit(panictest.Run(m))

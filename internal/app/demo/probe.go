@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,29 +22,91 @@ import (
 const (
 	// probeInterval is the time between one visitor's requests to a plugin.
 	probeInterval = 250 * time.Millisecond
-	// probeTimeout is how long one request may take. It is somewhat longer than streams wait for a
-	// plugin that is restarting.
-	probeTimeout = 40 * time.Second
-	// maxProbeSize is how much of a response is read, in bytes.
-	maxProbeSize = 8 << 20
+	// maxOpenProbes is how many responses a visitor awaits at a time, as browsers do.
+	maxOpenProbes = 6
+	// hangTimeout is how long a request may make no progress. Onelease allows a plugin the same time.
+	hangTimeout = time.Minute
+	// A response may be endless. It counts as complete once it has maxProbeSize bytes, or has continued
+	// for maxStreamTime.
+	maxProbeSize  = 8 << 20
+	maxStreamTime = 30 * time.Second
 )
 
-// probes records the outcomes of requests to a plugin.
+// A probe is a request in progress.
+type probe struct {
+	visitor int
+	start   time.Time
+	hang    *time.Timer // cancels the request
+}
+
+// probes tracks the requests to a plugin, and records their outcomes.
 type probes struct {
-	mu     sync.Mutex
-	byCode map[string]int
-	// completed holds the start and completion times of the answered requests.
+	mu        sync.Mutex
+	open      []*probe // oldest first
+	lastEvent time.Time
+	byCode    map[string]int
+	// completed holds, for each answered request, when it started and when its response began.
 	completed [][2]time.Time
 	notHTTP   bool // a response was not HTTP
 }
 
 func newProbes() *probes { return &probes{byCode: map[string]int{}} }
 
-func (p *probes) recordResponse(start time.Time, code int) {
+// begin adds a request, which is canceled if it hangs.
+func (p *probes) begin(visitor int, cancel context.CancelFunc) *probe {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.byCode[strconv.Itoa(code)]++
-	p.completed = append(p.completed, [2]time.Time{start, time.Now()})
+	request := &probe{
+		visitor: visitor,
+		start:   time.Now(),
+		hang:    time.AfterFunc(hangTimeout, cancel),
+	}
+	p.open = append(p.open, request)
+	return request
+}
+
+// recordProgress restarts the hangTimeout of a request. It does the same for all later ones, because the
+// plugin may serve them in turn.
+func (p *probes) recordProgress(request *probe) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, waiting := range p.open[slices.Index(p.open, request):] {
+		waiting.hang.Reset(hangTimeout)
+	}
+}
+
+func (p *probes) end(request *probe) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	request.hang.Stop()
+	p.open = slices.DeleteFunc(p.open, func(other *probe) bool { return other == request })
+}
+
+// recordEvent makes room for new requests, so that those which a kill has stranded do not delay the recovery.
+func (p *probes) recordEvent(at time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lastEvent = at
+}
+
+// hasRoom reports whether a visitor may begin another request.
+func (p *probes) hasRoom(visitor int) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	count := 0
+	for _, request := range p.open {
+		if request.visitor == visitor && request.start.After(p.lastEvent) {
+			count++
+		}
+	}
+	return count < maxOpenProbes
+}
+
+func (p *probes) recordResponse(start time.Time, head responseHead) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.byCode[strconv.Itoa(head.code)]++
+	p.completed = append(p.completed, [2]time.Time{start, head.arrived})
 }
 
 // errNotHTTP means that the plugin does not serve a web site.
@@ -100,56 +163,92 @@ type prober struct {
 	probes *probes
 }
 
-// run fetches until ctx is canceled. Requests are sequential until the first is answered, because a
-// visitor that opens two streams at once may start two sessions. Requests in progress at the end
-// get responseTimeout to complete.
-func (p *prober) run(ctx context.Context) {
-	if !retry.Sleep(ctx, rand.N(time.Second)) {
-		return
+// run begins requests until sending is canceled, and returns when each has its outcome or ctx is canceled.
+// The last one begins after sending is canceled, so that a request follows every kill.
+func (p *prober) run(ctx, sending context.Context) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+
+	for pause := rand.N(time.Second); retry.Sleep(sending, pause); pause = probeInterval {
+		if !p.probes.hasRoom(p.number) {
+			continue
+		}
+		ended := make(chan struct{})
+		requests.Go(func() {
+			defer close(ended)
+			p.fetch(ctx)
+		})
+		// A visitor that opens its first two streams concurrently may start two sessions.
+		select {
+		case <-p.served:
+		case <-ended:
+		}
 	}
-	fetchCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
-	defer stop()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(responseTimeout, stop) })()
-	for ctx.Err() == nil && !p.isServed() {
-		p.fetch(fetchCtx)
-	}
-	var wg sync.WaitGroup
-	defer wg.Wait()
-	for retry.Sleep(ctx, probeInterval) {
-		wg.Go(func() { p.fetch(fetchCtx) })
-	}
+	p.fetch(ctx)
 }
 
 // fetch sends one request. It counts as answered when the whole response has arrived, whatever its
 // status.
 func (p *prober) fetch(ctx context.Context) {
-	start := time.Now()
-	number := p.tally.Send(p.number, start)
-	code, err := p.roundTrip(ctx)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	request := p.probes.begin(p.number, cancel)
+	defer p.probes.end(request)
+	number := p.tally.Open(p.number, request.start)
+
+	head, err := p.roundTrip(ctx, func() { p.probes.recordProgress(request) })
 	if err != nil {
+		p.tally.Fail(p.number, number, time.Now())
 		p.probes.recordFailure(err)
 		return
 	}
 	p.tally.Answer(p.number, number)
-	p.probes.recordResponse(start, code)
-	p.servedOnce.Do(func() { close(p.served) })
+	p.probes.recordResponse(request.start, head)
 }
 
-func (p *prober) roundTrip(ctx context.Context) (code int, err error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
+// A responseHead is the status of a response, and the time of its arrival.
+type responseHead struct {
+	code    int
+	arrived time.Time
+}
+
+// roundTrip loads the page, and calls progress whenever a part of it arrives.
+func (p *prober) roundTrip(ctx context.Context, progress func()) (responseHead, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url, nil)
 	if err != nil {
-		return 0, err
+		return responseHead{}, err
 	}
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: p.dial}
+	defer transport.CloseIdleConnections() // cancels a dial in progress
 	response, err := transport.RoundTrip(request)
 	if err != nil {
-		return 0, err
+		return responseHead{}, err
 	}
 	defer response.Body.Close()
-	_, err = io.Copy(io.Discard, io.LimitReader(response.Body, maxProbeSize))
-	return response.StatusCode, err
+
+	head := responseHead{response.StatusCode, time.Now()}
+	progress()
+	return head, readBody(response, progress)
+}
+
+// readBody reads a response until it counts as complete.
+func readBody(response *http.Response, progress func()) error {
+	body := io.LimitReader(response.Body, maxProbeSize)
+	buffer := make([]byte, 8<<10)
+	began := time.Now()
+	for time.Since(began) < maxStreamTime {
+		n, err := body.Read(buffer)
+		if n > 0 {
+			progress()
+		}
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (p *prober) dial(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -161,5 +260,6 @@ func (p *prober) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	if err != nil {
 		return nil, err // avoids returning a nil *streaming.Stream as a net.Conn
 	}
+	p.servedOnce.Do(func() { close(p.served) })
 	return conn, nil
 }

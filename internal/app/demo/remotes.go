@@ -25,7 +25,7 @@ const (
 	requestInterval = 100 * time.Millisecond
 	// firstRetryDelay is the delay before a first request is sent again.
 	firstRetryDelay = 2 * time.Second
-	// responseTimeout is how long a demo waits for the last responses at the end.
+	// responseTimeout is how long a demo waits for the last datagrams at the end.
 	responseTimeout = 3 * time.Second
 	// echoPort is the port on which the service echoes datagrams.
 	echoPort = 7
@@ -40,8 +40,8 @@ type client struct {
 	hash     i2p.Hash
 	download *download
 	prober   *prober // replaces download if a plugin serves
-	// served is closed when the first response has arrived. Further requests and the download wait
-	// for that, because a visitor that sends two first packets at once may start sessions with two
+	// served is closed when the first datagram or stream has had a reply. Further requests and the download
+	// wait for that, because a visitor that sends two first packets at once may start sessions with two
 	// members, and alternate between them.
 	served     chan struct{}
 	servedOnce sync.Once
@@ -69,13 +69,9 @@ func (w *world) newClient(number int, cfg Config) *client {
 	return c
 }
 
-// sendRequests sends requests until ctx is canceled. The regular requests start once the first is
+// sendRequests sends datagrams until ctx is canceled. The regular requests start once the first is
 // answered. Visitors start at random times within a second.
 func (c *client) sendRequests(ctx context.Context) {
-	if c.prober != nil {
-		c.prober.run(ctx)
-		return
-	}
 	if !retry.Sleep(ctx, rand.N(time.Second)) {
 		return
 	}

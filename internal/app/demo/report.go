@@ -21,6 +21,8 @@ var (
 	// ErrBroken means that streams failed that could have continued, or that corrupt data was
 	// received.
 	ErrBroken = errors.New("streams broke")
+
+	errNoSuccessor = errors.New("the killed plugin's successor does not serve")
 )
 
 // A Report is the result of a demo.
@@ -53,7 +55,8 @@ type PluginReport struct {
 	Restarts  uint64         `json:"restarts"`
 	Responses map[string]int `json:"responses"` // by HTTP status
 
-	failure error // set if the plugin has exited without being killed
+	failure        error // set if the plugin has exited without being killed
+	lacksSuccessor bool  // no process has served instead of a killed one
 }
 
 // EventReport describes one kill or drain. Times are in milliseconds, or null if the event did not
@@ -66,7 +69,7 @@ type EventReport struct {
 	LeasesGoneMS *int64 `json:"leases_gone_ms"`
 	// RecoveredMS is the time from the kill until the last visitor sent a request that was
 	// answered. For a leader it is the time until the next one signed its first LeaseSet, and for a
-	// plugin the time until the first response arrived over a stream opened after the kill. For an
+	// plugin the time until the first response began over a stream opened after the kill. For an
 	// Onelease router it is the longest pause of the download after the kill.
 	RecoveredMS *int64 `json:"recovered_ms"`
 	// EmptiedMS is the time from a drain until the target had no visitors and was stopped.
@@ -84,6 +87,9 @@ func (r *Report) verdict() error {
 	if lostRequests && r.Plugin != nil && r.Plugin.failure != nil {
 		return fmt.Errorf("%w: %w", ErrLost, r.Plugin.failure)
 	}
+	if r.Plugin != nil && r.Plugin.lacksSuccessor && r.Plugin.failure != nil {
+		return fmt.Errorf("%w: %w", errNoSuccessor, r.Plugin.failure)
+	}
 	if r.Plugin != nil && r.Requests.Answered == 0 {
 		return fmt.Errorf("the plugin served no visitor: the demo loads web pages from I2P port %d, see --plugin-port: %w", downloadPort, ErrLost)
 	}
@@ -95,6 +101,9 @@ func (r *Report) verdict() error {
 	}
 	if !r.Streams.HashOK {
 		return fmt.Errorf("received corrupt data: %w", ErrBroken)
+	}
+	if r.Plugin != nil && r.Plugin.lacksSuccessor {
+		return fmt.Errorf("%w: it has accepted no stream", errNoSuccessor)
 	}
 	for _, e := range r.Events {
 		if e.Kind == killLeader && e.RecoveredMS == nil {

@@ -119,7 +119,11 @@ func (r *run) line(now time.Time) string {
 
 func (r *run) requestsLine(now time.Time) string {
 	q := r.world.tally.Requests(now, responseTimeout)
-	return fmt.Sprintf("requests: %d sent, %d answered, %d lost, %d cut", q.Sent, q.Answered, q.Lost, q.Cut)
+	line := fmt.Sprintf("requests: %d sent, %d answered, %d lost, %d cut", q.Sent, q.Answered, q.Lost, q.Cut)
+	if r.world.probes != nil {
+		line += fmt.Sprintf(", %d awaited", q.Sent-q.Answered-q.Lost-q.Cut)
+	}
+	return line
 }
 
 // netDB describes the LeaseSet that a floodfill returns.

@@ -131,7 +131,7 @@ func (w *world) view() *upprocess.View {
 
 func (w *world) addClients(cfg Config) {
 	count := cfg.Routers * remotesPerRouter
-	if cfg.Plugin != "" {
+	if cfg.Plugin != "" || cfg.site != nil {
 		w.probes = newProbes()
 	}
 	w.tally = tally.New(count)

@@ -13,7 +13,7 @@ import (
 const RecoverTime = 30 * time.Second
 
 // MaxFlightTime is how long before a kill a request may have been sent and still have been in
-// flight when it happened.
+// flight when it happened. It applies only if the visitor cannot notice a failure, as with datagrams.
 const MaxFlightTime = time.Second
 
 // A Tally counts requests separately for each visitor. It is safe for concurrent use.
@@ -21,6 +21,7 @@ type Tally struct {
 	mu          sync.Mutex
 	remotes     []remoteTally
 	kills       []time.Time
+	outages     []*outage
 	recoverTime time.Duration
 }
 
@@ -28,7 +29,12 @@ type Tally struct {
 type remoteTally struct {
 	sent     []time.Time
 	answered []bool
+	// failedAt has the unanswered requests from Open. The time is zero while a request is in progress.
+	failedAt map[int]time.Time
 }
+
+// An outage lasts from a kill until the part is back. Its end is zero until then.
+type outage struct{ began, ended time.Time }
 
 // New returns a Tally for the given number of visitors, which are numbered from 0.
 func New(remotes int) *Tally {
@@ -46,7 +52,30 @@ func (t *Tally) RecoverWithin(d time.Duration) {
 func (t *Tally) Send(remote int, now time.Time) int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	return t.remotes[remote].add(now)
+}
+
+// Open is like Send, for a request whose failure the visitor notices. It is in progress until Answer or Fail.
+func (t *Tally) Open(remote int, now time.Time) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	r := &t.remotes[remote]
+	if r.failedAt == nil {
+		r.failedAt = map[int]time.Time{}
+	}
+	number := r.add(now)
+	r.failedAt[number] = time.Time{}
+	return number
+}
+
+// Fail records that a request from Open has failed.
+func (t *Tally) Fail(remote, number int, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.remotes[remote].failedAt[number] = now
+}
+
+func (r *remoteTally) add(now time.Time) int {
 	r.sent = append(r.sent, now)
 	r.answered = append(r.answered, false)
 	return len(r.sent) - 1
@@ -59,6 +88,7 @@ func (t *Tally) Answer(remote, number int) {
 	r := &t.remotes[remote]
 	if number >= 0 && number < len(r.sent) {
 		r.answered[number] = true
+		delete(r.failedAt, number)
 	}
 }
 
@@ -67,6 +97,21 @@ func (t *Tally) Kill(now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.kills = append(t.kills, now)
+}
+
+// Outage is like Kill, for a part whose return the caller observes and passes to end. It explains exactly the
+// failures of requests that were in progress meanwhile.
+func (t *Tally) Outage(now time.Time) (end func(time.Time)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	o := &outage{began: now}
+	t.outages = append(t.outages, o)
+
+	return func(now time.Time) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		o.ended = now
+	}
 }
 
 // Requests summarizes the outcomes of the visitors' requests.
@@ -88,6 +133,7 @@ const (
 	Answered Outcome = iota
 	Lost
 	Cut
+	InProgress // see Open
 )
 
 // A Request is one request of a visitor.
@@ -104,12 +150,7 @@ func (t *Tally) All(yield func(Request) bool) {
 	for i := range t.remotes {
 		r := &t.remotes[i]
 		for n, sent := range r.sent {
-			outcome := Lost
-			if r.answered[n] {
-				outcome = Answered
-			} else if t.explainedByKillLocked(r, sent) {
-				outcome = Cut
-			}
+			outcome := t.outcomeLocked(r, n)
 			if !yield(Request{Remote: i, Sent: sent, Outcome: outcome}) {
 				return
 			}
@@ -143,14 +184,43 @@ func (t *Tally) Requests(now time.Time, grace time.Duration) (sum Requests) {
 	return sum
 }
 
+func (t *Tally) outcomeLocked(r *remoteTally, number int) Outcome {
+	if r.answered[number] {
+		return Answered
+	}
+
+	sent := r.sent[number]
+	failed, isNoticed := r.failedAt[number]
+	if !isNoticed {
+		failed = sent.Add(MaxFlightTime)
+	}
+	switch {
+	case failed.IsZero():
+		return InProgress
+	case t.explainedByKillLocked(r, sent, failed), t.explainedByOutageLocked(sent, failed):
+		return Cut
+	}
+	return Lost
+}
+
+func (t *Tally) explainedByOutageLocked(sent, failed time.Time) bool {
+	for _, o := range t.outages {
+		sentBeforeEnd := o.ended.IsZero() || sent.Before(o.ended)
+		if sentBeforeEnd && failed.After(o.began) {
+			return true
+		}
+	}
+	return false
+}
+
 // explainedByKillLocked reports whether a kill explains that a request of r went unanswered.
-func (t *Tally) explainedByKillLocked(r *remoteTally, sent time.Time) bool {
+func (t *Tally) explainedByKillLocked(r *remoteTally, sent, failed time.Time) bool {
 	for _, kill := range t.kills {
 		until := kill.Add(t.recoverTime)
 		if recoveredAt, ok := r.recovered(kill); ok && recoveredAt.Before(until) {
 			until = recoveredAt
 		}
-		if sent.After(kill.Add(-MaxFlightTime)) && sent.Before(until) {
+		if failed.After(kill) && sent.Before(until) {
 			return true
 		}
 	}
