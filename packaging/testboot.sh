@@ -85,6 +85,8 @@ build_package() {
 		tree=$tmp/release-$version
 		mkdir "$tree"
 		git -C "$here/.." archive "$commit" | tar -x -C "$tree" || fail "commit $commit is missing: fetch the whole history"
+		# With its own flags, release 0.6 would compile the standard library and all dependencies again.
+		sed -i 's/^go build -trimpath -ldflags/go build -trimpath -gcflags=all=-dwarf=false -ldflags/' "$tree/packaging/build.sh"
 	fi
 	deb=$(VERSION=$version COMMIT=$commit SOURCE_DATE_EPOCH=1767225600 COMPRESSION=none DIST=$tmp/dist nice "$tree/packaging/build.sh")
 	mv "$deb" "$tmp/packages/$version.deb"
