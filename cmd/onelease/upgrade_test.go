@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/sample"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
@@ -234,7 +235,7 @@ func TestSoakUpgrade(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") == "" {
 		t.Skip("builds the releases, and waits for drains: make soak-upgrade")
 	}
-	for _, release := range releases.Since("0.2") {
+	for _, release := range sample.LastAndOlder(t, releases.Since("0.2")) {
 		t.Run(release.String(), func(t *testing.T) {
 			old := buildRelease(t, release)
 			t.Parallel() // after all builds, which need the processor

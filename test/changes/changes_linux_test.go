@@ -12,14 +12,15 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/testkit/sample"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
 )
 
 var (
 	program    = flag.String("program", "", "absolute `path` of the onelease to test, instead of this tree's")
-	firstSeed  = flag.Uint64("first", 1, "first seed of TestSoakChanges")
-	seeds      = flag.Uint64("seeds", 100, "number of seeds of TestSoakChanges")
+	firstSeed  = flag.Uint64("first", 0, "first seed of TestSoakChanges (default ONELEASE_SEED, or a random one)")
+	seeds      = flag.Uint64("seeds", 0, "number of seeds of TestSoakChanges (default 10)")
 	maxRunning = flag.Int("scenarios", 6, "number of scenarios that run concurrently")
 )
 
@@ -148,8 +149,8 @@ func TestSoakChanges(t *testing.T) {
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(400)) // the routers of all networks run in this process
 	var all []scenario
-	for i := range *seeds {
-		all = append(all, randomScenario(*firstSeed+i))
+	for _, seed := range sample.Seeds(t, *firstSeed, *seeds) {
+		all = append(all, randomScenario(seed))
 	}
 	runAll(t, build(t), all)
 }

@@ -10,9 +10,10 @@
 // served, or lie in a directory that a command has named. A refused definition must leave no data converted, and no
 // process or service running. With every third seed, one plugin saves its notes only when it stops.
 //
-// TestChanges is the quick form, and "make soak-changes" runs TestSoakChanges. To repeat one seed of that:
+// TestChanges is the quick form, and "make soak-changes" runs TestSoakChanges. That prints its ten new seeds, which are
+// consecutive so that both commands run on both sizes. ONELEASE_FULL=1 selects the seeds 1 to 100. To repeat one seed:
 //
-//	ONELEASE_SOAK=1 go test ./test/changes -run TestSoakChanges -first 17 -seeds 1
+//	ONELEASE_SOAK=1 ONELEASE_SEED=17 go test ./test/changes -run TestSoakChanges -seeds 1
 //
 // The flag -program tests another build. With release 0.6, TestChanges finds that a plugin cannot take the port of a
 // built-in service, that a rollback moves the live copy, that a revision which crashes the process is adopted again at each

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/sample"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
 )
@@ -42,6 +43,7 @@ var releasedPlans = map[string]Plan{
 	}},
 	"tutorial-0.7.md": plans[tutorial],
 	"tutorial-0.8.md": plans[tutorial],
+	"tutorial-0.9.md": plans[tutorial],
 	"upgrade.md": {Web: "127.0.0.1:8080", Notes: []Note{
 		{Of: "install today", Stop: []string{"onelease up"}},
 		{Of: "onelease up --config", Stop: []string{"onelease up"}},
@@ -61,7 +63,7 @@ func planOf(page string) Plan {
 func TestReleasedPages(t *testing.T) {
 	needNamespaces(t)
 	today := program(t)
-	for _, release := range releases.Since("0.6") {
+	for _, release := range sample.Last(t, releases.Since("0.6")) {
 		source := t.TempDir()
 		// The user's builds cannot add to the cache, so they are prepared here.
 		prepare := exec.Command("sh", "-ec", `git -C ../.. archive "$0" | tar -x -C "$1"

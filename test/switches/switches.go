@@ -7,6 +7,7 @@
 //
 // If a prerequisite is missing, an enabled test fails and any other is skipped. ONELEASE_SOAK=1
 // implies long, and runs the longest versions of tests. ONELEASE_SEED seeds the randomised ones.
+// With ONELEASE_FULL=1, tests that would choose some releases or seeds use the full sets.
 // Tests set variables that begin with ONELEASE_CHILD for their child processes.
 package switches
 
