@@ -8,14 +8,14 @@ import (
 
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 )
 
 // TestKeyFileBringsProtections moves a private site, and one with blocks, from the directory of
 // "onelease up" into a cluster of separate roles.
 func TestKeyFileBringsProtections(t *testing.T) {
 	t.Parallel()
-	old, dir := t.TempDir(), filepath.Join(t.TempDir(), "b1")
-	testkit.Check(t, os.CopyFS(old, os.DirFS(filepath.Join(releasedDir, "testdata/0.5/private"))))
+	old, dir := goldenfiles.Unpack(t, "0.5/private"), filepath.Join(testkit.SocketDir(t), "b1")
 	keysIn := func(site string) string {
 		path := filepath.Join(old, site, "destination.dat")
 		testkit.Check(t, os.Chmod(path, 0o600))

@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/released/releases"
 )
 
@@ -151,13 +152,16 @@ func addMetrics(all map[string]bool) {
 func TestReleasedFiles(t *testing.T) {
 	t.Parallel()
 	for _, release := range releases.All() {
-		dir := filepath.Join("testdata", release.String(), "config")
-		files, err := os.ReadDir(filepath.Join(releasedDir, dir))
+		dir := goldenfiles.Unpack(t, release.String()+"/config")
+		if release == "0.2" { // its router.toml names ../network
+			dir = filepath.Join(goldenfiles.Unpack(t, "0.2"), "config")
+		}
+		files, err := os.ReadDir(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, file := range files {
-			path := filepath.Join(releasedDir, dir, file.Name())
+			path := filepath.Join(dir, file.Name())
 			name, allKeys := strings.CutPrefix(file.Name(), "all-")
 			r, err := roleOf(name)
 			if err != nil {

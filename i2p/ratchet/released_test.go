@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 )
 
 // TestReleasedStore checks that the session store of release 0.2 decodes, and that each of its
@@ -24,8 +26,7 @@ func TestReleasedStore(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		dir := t.TempDir()
-		check(os.CopyFS(dir, os.DirFS("../../test/released/testdata/0.2/sessions")))
+		dir := goldenfiles.Unpack(t, "0.2/sessions")
 		var recorded struct {
 			At            time.Time
 			Key, LeaseSet []byte

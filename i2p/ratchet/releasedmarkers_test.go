@@ -13,21 +13,21 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 )
 
 // TestReleasedStoreWithMarkers checks that the session stores of the releases with marker files can be
 // decoded, and that each of their sessions and incoming handshakes decrypts the message that was in
 // flight. test/released/record wrote the stores and the messages.
 func TestReleasedStoreWithMarkers(t *testing.T) {
-	for release, fileNumber := range map[string]uint64{"0.3": 1, "0.6": 1, "0.7": 2, "0.8": 2} {
+	for release, fileNumber := range map[string]uint64{"0.3": 1, "0.6": 1, "0.7": 2, "0.8": 2, "0.9": 2} {
 		t.Run(release, func(t *testing.T) { testReleasedStore(t, release, fileNumber) })
 	}
 }
 
 func testReleasedStore(t *testing.T, release string, fileNumber uint64) {
 	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
-		testkit.Check(t, os.CopyFS(dir, os.DirFS("../../test/released/testdata/"+release+"/sessions")))
+		dir := goldenfiles.Unpack(t, release+"/sessions")
 		var recorded struct {
 			At            time.Time
 			Key, LeaseSet []byte

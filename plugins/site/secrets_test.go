@@ -13,11 +13,9 @@ import (
 	"github.com/onelease/onelease/backend/servicetest"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
-
-// releasedDir holds files written by earlier releases.
-const releasedDir = "../../test/released/testdata/"
 
 // checkRefused checks that the response for path is the same as for a missing file.
 func checkRefused(t *testing.T, s Service, path string, header ...string) {
@@ -38,7 +36,7 @@ func TestSecretsAreRecognisedByContent(t *testing.T) {
 		"0.1/config/up.toml", "0.1/config/backend.toml", "0.1/config/balancer.toml", "0.1/config/frontend.toml", "0.1/config/sam.toml",
 		"0.2/config/router.toml", "0.2/router/router.keys", "0.2/router/router.access", "0.2/sessions/sessions.1",
 	} {
-		contents[name] = string(testkit.Must(os.ReadFile(releasedDir + name)))
+		contents[name] = goldenfiles.Read(t, name)
 	}
 	for name, content := range contents {
 		t.Run(name, func(t *testing.T) {
@@ -63,7 +61,7 @@ func TestSecretsAreRecognisedByContent(t *testing.T) {
 
 func TestStateDirectoriesAndPasswordsAreRefused(t *testing.T) {
 	s := Service{Root: t.TempDir(), List: true}
-	testkit.Check(t, os.CopyFS(s.Root+"/state", os.DirFS(releasedDir+"0.2/router")))
+	testkit.Check(t, os.CopyFS(s.Root+"/state", os.DirFS(goldenfiles.Unpack(t, "0.2/router"))))
 	testkit.Check(t, os.Symlink("state/peers.json", s.Root+"/peers.json"))
 	testkit.Check(t, os.Symlink("state", s.Root+"/alias"))
 	testkit.WriteFile(t, s.Root+"/admin-token", "correct horse\n", 0o600)
@@ -82,7 +80,7 @@ func TestOrdinaryFilesAreNoSecrets(t *testing.T) {
 		"robots.txt":         "User-agent: *",
 		"hosts.txt":          "site.i2p=" + destination.Base64() + "\n",
 		"destination.txt":    destination.Base64(),
-		"ca.crt":             string(testkit.Must(os.ReadFile(releasedDir + "0.1/cluster/b1/ca.crt"))),
+		"ca.crt":             goldenfiles.Read(t, "0.1/cluster/b1/ca.crt"),
 		"tutorial.html":      "<pre>\n-----BEGIN PRIVATE KEY-----\n...\n</pre>",
 		"Cargo.toml":         "[package]\nname = \"x\"\n",
 		"LICENSE":            "Permission is granted\nto anybody.\n",

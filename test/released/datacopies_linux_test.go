@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
 )
@@ -84,7 +85,7 @@ func testCopiesOfPluginData(t *testing.T, release, program string) {
 
 // useConfirmedProgram replaces the plugin in dir by its version 2.
 func useConfirmedProgram(t *testing.T, release, dir string) {
-	confirmed := testkit.Must(os.ReadFile("testdata/" + release + "plugin/notes.plugin"))
+	confirmed := goldenfiles.Read(t, release+"plugin/notes.plugin")
 	testkit.Check(t, os.Remove(filepath.Join(dir, "notes.plugin")))
 	testkit.WriteFile(t, filepath.Join(dir, "notes.plugin"), confirmed, 0o500)
 }

@@ -153,7 +153,7 @@ func TestBackupsRestoreIntoNewDirectories(t *testing.T) {
 		released := copyOf(t, name)
 		content := testkit.Must(os.ReadFile(filepath.Join(released, "state.backup")))
 		r := clustermember.Restoration{
-			Dir: filepath.Join(t.TempDir(), "b1"), Address: "127.0.0.1:7660", Secret: secret,
+			Dir: filepath.Join(testkit.SocketDir(t), "b1"), Address: "127.0.0.1:7660", Secret: secret,
 			Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content))),
 			Keys:   testkit.Must(keystore.Open(filepath.Join(released, "b1", "destination.age"), secret)),
 		}

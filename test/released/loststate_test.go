@@ -15,17 +15,28 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestOpenedDirectoriesNeedTheirState opens each state of each release once, and then loses it.
 func TestOpenedDirectoriesNeedTheirState(t *testing.T) {
 	t.Parallel()
-	for _, file := range testkit.Files("testdata") {
+	switches.SkipUnlessLong(t)
+	for _, release := range releases.All() {
+		testOpenedDirectories(t, release.String())
+	}
+}
+
+func testOpenedDirectories(t *testing.T, release string) {
+	root := filepath.Dir(goldenfiles.Unpack(t, release))
+	for _, file := range testkit.Files(root) {
 		name, isRaft := strings.CutSuffix(filepath.ToSlash(file), "/raft/raft.db")
 		open, state, want := openBalancer, "raft", raftstate.ErrNoState
-		switch _, err := nodedir.Read(filepath.Join("testdata", name)); {
+		switch _, err := nodedir.Read(filepath.Join(root, name)); {
 		case filepath.Base(file) == ledger.SoloFile:
 			name, open, state, want = filepath.Dir(file), openSingle, ledger.SoloFile, ledger.ErrCorrupt
 		case !isRaft || err != nil:

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"net"
-	"os"
 	"path/filepath"
 	"testing"
 
@@ -15,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -41,13 +41,18 @@ func runSites(t *testing.T, dir string, inCluster bool, changes ...func(*upproce
 	for _, change := range changes {
 		change(&cfg)
 	}
+	return runProcess(t, cfg), cfg.Listen
+}
+
+// runProcess runs "onelease up" until the test ends.
+func runProcess(t *testing.T, cfg upprocess.Config) *upprocess.Process {
+	t.Helper()
 	process, err := upprocess.Start(cfg)
 	testkit.Check(t, err)
 	result := make(chan error, 1)
 	go func() { result <- process.Run(t.Context(), context.Background()) }()
 	t.Cleanup(func() { testkit.Check(t, <-result) })
-
-	return process, cfg.Listen
+	return process
 }
 
 // runMachine checks that the machine of release 0.4 serves its sites at their recorded addresses. It
@@ -73,10 +78,10 @@ func runMachine(t *testing.T, dir string) cluster.DialFunc {
 // checkTokenJoins joins with the released token, which must yield the first site's keys.
 func checkTokenJoins(t *testing.T, dial cluster.DialFunc) {
 	t.Helper()
-	token := testkit.Must(pki.ParseToken(string(testkit.Must(os.ReadFile("testdata/0.4/node.token")))))
+	token := testkit.Must(pki.ParseToken(goldenfiles.Read(t, "0.4/node.token")))
 	var got *i2p.Keys
 	testkit.Check(t, cluster.Join(t.Context(), cluster.JoinConfig{
-		Dir: t.TempDir(), Token: token, Address: "127.0.0.1:7661", Name: "two", Dial: dial,
+		Dir: testkit.SocketDir(t), Token: token, Address: "127.0.0.1:7661", Name: "two", Dial: dial,
 		StoreKeys: func(keys *i2p.Keys) error {
 			got = keys
 			return nil
@@ -88,7 +93,7 @@ func checkTokenJoins(t *testing.T, dial cluster.DialFunc) {
 }
 
 func machineKeys(t *testing.T) *i2p.Keys {
-	return testkit.Must(i2p.ReadKeyFile("testdata/0.4/machine/destination.dat"))
+	return readKeys(t, "0.4/machine/destination.dat")
 }
 
 // TestMachineDirectory checks that a released machine serves its sites again, and honors its token.
@@ -116,9 +121,9 @@ func TestStateWithNodeList(t *testing.T) {
 // TestBackupWithCA checks that a released backup restores all sites under the cluster's own CA.
 func TestBackupWithCA(t *testing.T) {
 	t.Parallel()
-	content := testkit.Must(os.ReadFile("testdata/0.4/machine.backup"))
+	content := []byte(goldenfiles.Read(t, "0.4/machine.backup"))
 	r := clustermember.Restoration{
-		Dir: filepath.Join(t.TempDir(), "restored"), Keys: machineKeys(t),
+		Dir: filepath.Join(testkit.SocketDir(t), "restored"), Keys: machineKeys(t),
 		Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content))),
 	}
 	testkit.Check(t, r.Run())

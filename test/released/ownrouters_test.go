@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -24,6 +23,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/internal/app/process/routerprocess"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 	"github.com/onelease/onelease/test/released/releases"
@@ -31,9 +31,7 @@ import (
 
 func readJSON[T any](t *testing.T, name string) (v T) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("testdata", name))
-	testkit.Check(t, err)
-	testkit.Check(t, json.Unmarshal(text, &v))
+	testkit.Check(t, json.Unmarshal([]byte(goldenfiles.Read(t, name)), &v))
 	return v
 }
 
@@ -63,9 +61,10 @@ func testRouterDirectory(t *testing.T, release string) {
 	synctest.Test(t, func(t *testing.T) {
 		stored := readJSON[struct{ Status routerprocess.Status }](t, release+"/router-status.json").Status
 		time.Sleep(time.Until(stored.Since) + 10*time.Minute)
-		network, err := router.ReadNetwork("testdata/" + release + "/network/network.toml")
+		networkDir := goldenfiles.Unpack(t, release+"/network")
+		network, err := router.ReadNetwork(filepath.Join(networkDir, "network.toml"))
 		testkit.Check(t, err)
-		if network.ID != 99 || len(network.Routers) != 1 || network.Routers[0] != filepath.FromSlash("testdata/"+release+"/network/routers") {
+		if network.ID != 99 || len(network.Routers) != 1 || network.Routers[0] != filepath.Join(networkDir, "routers") {
 			t.Fatalf("network = %+v, want ID 99 and the release's routers directory", network)
 		}
 		dir := copyOf(t, release+"/router")

@@ -2,7 +2,6 @@ package released_test
 
 import (
 	"bytes"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -15,18 +14,19 @@ import (
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/switches"
 )
 
 // keysIn returns the keys of one of the sites that release 0.5 has recorded.
-func keysIn(siteDir string) *i2p.Keys {
-	return testkit.Must(i2p.ReadKeyFile(filepath.Join("testdata/0.5/up", siteDir, "destination.dat")))
+func keysIn(t *testing.T, siteDir string) *i2p.Keys {
+	return readKeys(t, filepath.Join("0.5/up", siteDir, "destination.dat"))
 }
 
 func restoredCopyOf(t *testing.T, name string) string {
-	content := testkit.Must(os.ReadFile("testdata/" + name))
-	r := clustermember.Restoration{Dir: t.TempDir(), Keys: keysIn(""), Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content)))}
+	content := []byte(goldenfiles.Read(t, name))
+	r := clustermember.Restoration{Dir: testkit.SocketDir(t), Keys: keysIn(t, ""), Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(content)))}
 	testkit.Check(t, r.Run())
 	return r.Dir
 }
@@ -51,7 +51,7 @@ func TestProtections(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			dir, shop := c.open(t, "0.5/"+c.name), keysIn("sites/shop")
+			dir, shop := c.open(t, "0.5/"+c.name), keysIn(t, "sites/shop")
 			settings := testkit.Must(testkit.Must(sitestate.Find(dir, shop.Destination.Hash())).Settings(shop))
 			if got := settings.Reply("").GetClients(); c.auth != "" && !slices.Equal(got, []string{"alice", "carol"}) {
 				t.Errorf("clients = %q, want alice and carol", got)

@@ -1,18 +1,22 @@
 package released_test
 
 import (
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
@@ -23,14 +27,25 @@ func TestInterruptedWork(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
 	program := programs.Build(t, "plugins/echo/cmd/echo")
-	for _, release := range releases.Since("0.8") {
-		for name, test := range map[string]func(t *testing.T, release, program string){
-			"linked folder": testLinkedFolder, "next data": testNextData, "full disk": testFullDisk,
-			"trial": testInterruptedTrial, "lost blocks": testLostBlocks,
-		} {
-			t.Run(release.String()+"/"+name, func(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		since releases.Release
+		test  func(t *testing.T, release, program string)
+	}{
+		{"linked folder", "0.8", testLinkedFolder},
+		{"next data", "0.8", testNextData},
+		{"full disk", "0.8", testFullDisk},
+		{"trial", "0.8", testInterruptedTrial},
+		{"lost blocks", "0.8", testLostBlocks},
+		{"deleted copy", "0.9", testDeletedCopy},
+		{"exit copy", "0.9", testExitCopy},
+		{"incomplete exit copy", "0.9", testIncompleteExitCopy},
+		{"overwritten program", "0.9", testOverwrittenProgram},
+	} {
+		for _, release := range releases.Since(c.since) {
+			t.Run(release.String()+"/"+c.name, func(t *testing.T) {
 				t.Parallel()
-				test(t, release.String()+"/", program)
+				c.test(t, release.String()+"/", program)
 			})
 		}
 	}
@@ -40,7 +55,7 @@ func TestInterruptedWork(t *testing.T) {
 // the recorded folder "uploads" lead to the copy that is returned.
 func pluginWithLinks(t *testing.T, release, name string) (dir, uploads string) {
 	dir, uploads = copyOf(t, release+name), copyOf(t, release+"uploads")
-	for line := range strings.Lines(string(testkit.Must(os.ReadFile("testdata/" + release + "plugin-links.txt")))) {
+	for line := range strings.Lines(goldenfiles.Read(t, release+"plugin-links.txt")) {
 		path, target, _ := strings.Cut(strings.TrimSpace(line), " ")
 		if path, ok := strings.CutPrefix(path, name+"/"); ok {
 			testkit.Check(t, os.Symlink(strings.Replace(target, "/mnt/uploads", uploads, 1), filepath.Join(dir, path)))
@@ -107,7 +122,7 @@ func testInterruptedTrial(t *testing.T, release, program string) {
 		t.Errorf("record = %+v, want revision 3, and an earlier failure that was cut to 1,199 bytes", record)
 	}
 
-	shop := testkit.Must(i2p.ReadKeyFile("testdata/" + release + "up/sites/shop/destination.dat"))
+	shop := readKeys(t, release+"up/sites/shop/destination.dat")
 	if m, _ := process.Member(); !sealedkeys.IsErased(m.Node().Store().State(), shop.Destination.Hash()) {
 		t.Error("the erasure of shop is lost")
 	}
@@ -125,5 +140,90 @@ func testLostBlocks(t *testing.T, release, program string) {
 		if got := len(sites[0].Blocked); got != want {
 			t.Errorf("%s blocks %d visitors, want %d", site, got, want)
 		}
+	}
+}
+
+// testDeletedCopy opens the rest of a copy that was being deleted from a full disk.
+func testDeletedCopy(t *testing.T, release, program string) {
+	dir := copyOf(t, release+"plugin-deleted")
+	partial := onlyMatch(t, dir, "data.partial-data.before-release-*")
+	if kept := plugindata.Of(dir, "notes").Kept(); len(kept) > 0 {
+		t.Errorf("copies = %q, want none", kept)
+	}
+
+	runAndRelease(t, dir, program).wantStart(t, "1\n2\n2\n2\n", "1")
+	if userfile.Exists(partial) {
+		t.Errorf("%s exists after a release, want it removed", partial)
+	}
+}
+
+// onlyMatch returns the one entry beside the plugin's data that matches a pattern.
+func onlyMatch(t *testing.T, dir, pattern string) string {
+	t.Helper()
+	paths := testkit.Must(filepath.Glob(filepath.Join(dir, "services/notes", pattern)))
+	if len(paths) != 1 {
+		t.Fatalf("matches of %s = %q, want one", pattern, paths)
+	}
+	return paths[0]
+}
+
+// runBesideExitCopy starts the plugin, and checks that it gets the files of version 2, and that the status names the copy.
+func runBesideExitCopy(t *testing.T, dir, program, exitCopy string) (notesData, *upprocess.Process) {
+	data, process := runNotes(t, dir, program)
+	testkit.Until(t, "all sites are ready, and the status names "+exitCopy, func() bool {
+		status := process.Watch()
+		return status.Ready() && strings.Contains(fmt.Sprint(status.Checks), exitCopy)
+	})
+	data.wantStart(t, "2\n", "2")
+	return data, process
+}
+
+// testExitCopy returns to the files that version 1 has saved at its exit.
+func testExitCopy(t *testing.T, release, program string) {
+	dir, _ := pluginWithLinks(t, release, "plugin-exit")
+	exitCopy := onlyMatch(t, dir, "data.at-exit-*Z")
+	files := testkit.Files(exitCopy)
+	data, process := runBesideExitCopy(t, dir, program, exitCopy)
+
+	testkit.Check(t, os.Symlink(filepath.Base(exitCopy), string(data)+".next"))
+	testkit.Must(backendprocess.Reload(t.Context(), process.Control(), "notes"))
+	data.wantStart(t, "1\n", "2")
+	if got := testkit.Files(string(data)); !slices.Equal(got, files) {
+		t.Errorf("files after the return = %q, want %q", got, files)
+	}
+}
+
+// testIncompleteExitCopy checks that a release keeps such a copy, which may have files that exist nowhere else.
+func testIncompleteExitCopy(t *testing.T, release, program string) {
+	dir, _ := pluginWithLinks(t, release, "plugin-incomplete")
+	exitCopy := onlyMatch(t, dir, "data.at-exit-*.incomplete")
+	files := testkit.Files(exitCopy)
+	_, process := runBesideExitCopy(t, dir, program, exitCopy)
+
+	testkit.Must(backendprocess.Reload(t.Context(), process.Control(), "notes"))
+	if got := testkit.Files(exitCopy); len(got) == 0 || !slices.Equal(got, files) {
+		t.Errorf("files of the copy after a release = %q, want %q, which must not be empty", got, files)
+	}
+}
+
+// testOverwrittenProgram needs the checksum of the program that ran before the first revision.
+func testOverwrittenProgram(t *testing.T, release, program string) {
+	dir := copyOf(t, release+"plugin-deployed")
+	state := goldenfiles.Read(t, release+"plugin-deployed/revisions/state.json")
+	testkit.WriteFile(t, filepath.Join(dir, "revisions/state.json"), strings.ReplaceAll(state, "/mnt/plugin-deployed", dir), 0o600)
+	_, process := runNotes(t, dir, program, func(cfg *upprocess.Config) { cfg.FollowRevisions = true })
+	testkit.Until(t, "all sites are ready", func() bool { return process.Watch().Ready() })
+
+	client := rollout.Client{Control: process.Control(), Progress: io.Discard}
+	record := testkit.Must(client.Current(t.Context())).Record
+	if _, err := client.PlanRollback(t.Context(), record); err != nil {
+		t.Errorf("PlanRollback with the recorded program = %v, want no error", err)
+	}
+
+	path := filepath.Join(dir, "notes.plugin")
+	testkit.Check(t, os.Remove(path))
+	testkit.WriteFile(t, path, goldenfiles.Read(t, release+"plugin-deployed/notes.plugin")+"# changed\n", 0o500)
+	if _, err := client.PlanRollback(t.Context(), record); err == nil || !strings.Contains(err.Error(), "no longer the earlier program") {
+		t.Errorf("PlanRollback with another program = %v, want a refusal", err)
 	}
 }

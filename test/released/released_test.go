@@ -1,5 +1,5 @@
 // Package released_test checks that the current version can open and keep using the files of all
-// earlier releases. The released programs wrote testdata; see the scripts make-RELEASE.sh.
+// earlier releases. The released programs wrote testdata; see its README.md.
 package released_test
 
 import (
@@ -27,56 +27,42 @@ import (
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/plugins/sambridge"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
 )
 
-// copyOf copies a directory of testdata and restores the original file modes, which git does not
-// keep.
+// copyOf unpacks a golden directory and restores the private file modes, which the archives do not keep.
 func copyOf(t *testing.T, name string) string {
 	t.Helper()
 	switches.SkipUnlessLong(t) // most callers start nodes, for each release
-	dir := filepath.Join(t.TempDir(), filepath.Base(name))
-	from := filepath.Join("testdata", name)
-	err := filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
+	dir := goldenfiles.Unpack(t, name)
+	testkit.Check(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
 			return err
+		case d.IsDir():
+			return os.Chmod(path, 0o700)
+		case filepath.Ext(path) == ".plugin" || d.Name() == "program":
+			return os.Chmod(path, 0o555)
 		}
-		rel, err := filepath.Rel(from, path)
-		if err != nil {
-			return err
-		}
-		to := filepath.Join(dir, rel)
-		if d.IsDir() {
-			return os.Mkdir(to, 0o700)
-		}
-		mode := fs.FileMode(0o600)
-		if filepath.Ext(path) == ".plugin" || d.Name() == "program" {
-			mode = 0o555
-		}
-		content, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		return os.WriteFile(to, content, mode)
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
+		return os.Chmod(path, 0o600)
+	}))
 	return dir
 }
 
-// siteKeys returns the Destination keys of the cluster and of the single balancer.
-func siteKeys(t *testing.T) *i2p.Keys {
+// readKeys reads a golden key file.
+func readKeys(t *testing.T, name string) *i2p.Keys {
 	t.Helper()
-	keys, err := i2p.ReadKeyFile(filepath.Join("testdata", "0.1", "keys", "site.dat"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	keys, err := i2p.ReadKeyFile(goldenfiles.Unpack(t, name))
+	testkit.Check(t, err)
 	return keys
 }
+
+// siteKeys returns the Destination keys of the cluster and of the single balancer.
+func siteKeys(t *testing.T) *i2p.Keys { return readKeys(t, "0.1/keys/site.dat") }
 
 func quiet(t *testing.T) *slog.Logger {
 	return slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError + 1}))

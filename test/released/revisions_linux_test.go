@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
@@ -72,13 +73,15 @@ func (d notesData) wantStart(t *testing.T, before, version string) {
 }
 
 // runNotes runs the recorded plugin in dir.
-func runNotes(t *testing.T, dir, program string) (notesData, *upprocess.Process) {
+func runNotes(t *testing.T, dir, program string, changes ...func(*upprocess.Config)) (notesData, *upprocess.Process) {
 	data := provideProgram(t, dir, program)
-	process, _ := runSites(t, dir, false, func(cfg *upprocess.Config) {
-		path := filepath.Join(dir, "notes.plugin")
-		cfg.Services = []serviceset.Service{{Name: "notes", Path: path, Settings: map[string]any{"port": 7007}}}
-	})
+	process, _ := runSites(t, dir, false, append(changes, serveNotes)...)
 	return data, process
+}
+
+func serveNotes(cfg *upprocess.Config) {
+	path := filepath.Join(cfg.Dir, "notes.plugin")
+	cfg.Services = []serviceset.Service{{Name: "notes", Path: path, Settings: map[string]any{"port": 7007}}}
 }
 
 // TestPluginVersions checks that a plugin keeps its data and its rollback, and that both stored versions run.
@@ -116,10 +119,10 @@ func testPluginVersions(t *testing.T, release, program string) {
 
 // restoredWhole restores a backup with nothing but its passphrase.
 func restoredWhole(t *testing.T, name string) string {
-	passphrase := testkit.Must(os.ReadFile(filepath.Join("testdata", filepath.Dir(name), "passphrase")))
-	path := testkit.WriteFile(t, filepath.Join(t.TempDir(), "passphrase"), string(passphrase), 0o600)
-	r := &clustermember.Restoration{Dir: t.TempDir(), Secret: testkit.Must(keystore.PassphraseFile(path))}
-	testkit.Check(t, testkit.Must(backupfile.Read("testdata/"+name)).Restore(r))
+	passphrase := goldenfiles.Read(t, filepath.Dir(name)+"/passphrase")
+	path := testkit.WriteFile(t, filepath.Join(t.TempDir(), "passphrase"), passphrase, 0o600)
+	r := &clustermember.Restoration{Dir: testkit.SocketDir(t), Secret: testkit.Must(keystore.PassphraseFile(path))}
+	testkit.Check(t, testkit.Must(backupfile.Read(goldenfiles.Unpack(t, name))).Restore(r))
 	return r.Dir
 }
 
@@ -147,7 +150,7 @@ func testRevisions(t *testing.T, release, name, program string) {
 	}
 	dir := open(t, release+name)
 	keysOf := func(siteDir string) *i2p.Keys {
-		return testkit.Must(i2p.ReadKeyFile(filepath.Join("testdata", release, "up", siteDir, "destination.dat")))
+		return readKeys(t, filepath.Join(release, "up", siteDir, "destination.dat"))
 	}
 	main, blog, shop := keysOf("").Destination, keysOf("sites/blog").Destination, keysOf("sites/shop")
 	settings := testkit.Must(testkit.Must(sitestate.Find(dir, shop.Destination.Hash())).Settings(shop))

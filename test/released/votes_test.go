@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/cluster/pki"
@@ -37,6 +38,32 @@ func (n *memoryNetwork) Dial(ctx context.Context, address string) (net.Conn, err
 	return ln.(*memconn.Listener).Dial(ctx)
 }
 
+// A machineNetwork connects recorded machines with each other, and with a private I2P network.
+type machineNetwork struct {
+	t       *testing.T
+	routers *privatenet.Network
+	lan     memoryNetwork
+}
+
+func newMachineNetwork(t *testing.T) *machineNetwork {
+	return &machineNetwork{t: t, routers: privateNetwork(t)}
+}
+
+// config starts a router, and returns the configuration of a machine that serves one site through it.
+func (n *machineNetwork) config(dir, name, address string) upprocess.Config {
+	access, _ := linktest.Serve(n.t.Context(), n.t, n.routers, name)
+	cfg := upprocess.Default()
+	cfg.Dir = dir
+	cfg.Name = name
+	cfg.Cluster = address
+	cfg.Hops = 2
+	cfg.Logger = quiet(n.t)
+	cfg.Environment.TCP = &n.lan
+	cfg.OwnRouters = []upprocess.OwnRouter{{Name: "own", Access: access}}
+	cfg.Services = []serviceset.Service{{Builtin: "echo"}}
+	return cfg
+}
+
 // TestWaitingMembers opens two machines of which one waits for its vote: it has never had one in "joined", and
 // has lost it in "demoted". Both must serve the site, and all must vote once another machine has joined.
 func TestWaitingMembers(t *testing.T) {
@@ -54,20 +81,11 @@ func TestWaitingMembers(t *testing.T) {
 
 func testWaitingMembers(t *testing.T, dir string) {
 	site := testkit.Must(i2p.ReadKeyFile(filepath.Join(dir, "one/destination.dat"))).Destination
-	routers, lan := privateNetwork(t), new(memoryNetwork)
+	network := newMachineNetwork(t)
 	run := func(name, address, token string) *upprocess.Process {
-		access, _ := linktest.Serve(t.Context(), t, routers, name)
-		cfg := upprocess.Default()
-		cfg.Dir, cfg.Hops, cfg.Logger = filepath.Join(dir, name), 2, quiet(t)
-		cfg.Name, cfg.Cluster, cfg.Join, cfg.Environment.TCP = name, address, token, lan
-		cfg.OwnRouters = []upprocess.OwnRouter{{Name: "own", Access: access}}
-		cfg.Services = []serviceset.Service{{Builtin: "echo"}}
-		process, err := upprocess.Start(cfg)
-		testkit.Check(t, err)
-		result := make(chan error, 1)
-		go func() { result <- process.Run(t.Context(), context.Background()) }()
-		t.Cleanup(func() { testkit.Check(t, <-result) })
-		return process
+		cfg := network.config(filepath.Join(dir, name), name, address)
+		cfg.Join = token
+		return runProcess(t, cfg)
 	}
 	one, two := run("one", "127.0.0.1:7660", ""), run("two", "127.0.0.1:7661", "")
 	testkit.Until(t, "both machines are ready", func() bool { return one.Watch().Ready() && two.Watch().Ready() })

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/released/releases"
@@ -238,35 +239,26 @@ func TestOnlyHTTPIsShared(t *testing.T) {
 	}
 }
 
-func releasedDir(release releases.Release) string {
-	return "../../../test/released/testdata/" + release.String() + "/"
-}
-
-// onEachRelease runs a test with the directory of each release that has recorded a machine behind a NAT after
+// onEachRelease runs a test with the number of each release that has recorded a machine behind a NAT after
 // "setup --cluster", and its invitation.
 func onEachRelease(t *testing.T, test func(m *machine, released string)) {
 	for _, release := range releases.Since("0.5") {
-		released := releasedDir(release)
-		t.Run(release.String(), func(t *testing.T) { onMachine(t, func(m *machine) { test(m, released) }) })
+		t.Run(release.String(), func(t *testing.T) { onMachine(t, func(m *machine) { test(m, release.String()) }) })
 	}
 }
 
 // restoreReleased replaces the machine's files by those that a release has left.
 func (m *machine) restoreReleased(released string) {
-	m.root = m.t.TempDir()
-	testkit.Check(m.t, os.CopyFS(m.root, os.DirFS(released+"setup")))
+	m.root = goldenfiles.Unpack(m.t, released+"/setup")
 	m.installPrograms()
-	for line := range strings.Lines(string(testkit.Must(os.ReadFile(released + "setup-links.txt")))) {
+	for line := range strings.Lines(goldenfiles.Read(m.t, released+"/setup-links.txt")) {
 		paths := strings.Fields(line)
 		testkit.Check(m.t, os.Symlink(m.path(paths[1]), m.path(paths[0])))
-	}
-	for _, name := range []string{i2pdConf, i2pdDir, i2pdDir + "/router.info"} {
-		testkit.Check(m.t, os.Chmod(m.path(name), 0o755)) // the umask may have removed bits
 	}
 	m.write(configFile, strings.ReplaceAll(m.read(configFile), `"/`, `"`+m.root+string(filepath.Separator)), 0o640)
 	m.write(keysDropIn, strings.ReplaceAll(m.read(keysDropIn), `"-/`, `"-`+m.root+"/"), 0o644)
 	for _, name := range []string{"/blog.dat", "/wiki.dat"} {
-		testkit.Check(m.t, os.Chmod(m.path(etcDir+name), 0o600)) // git does not keep the mode
+		testkit.Check(m.t, os.Chmod(m.path(etcDir+name), 0o600)) // the archive does not keep the mode
 	}
 	testkit.Check(m.t, ignoreMissing(os.Chmod(m.path(etcDir+"/admin.token"), 0o600)))
 	*m.units[siteUnit] = unitState{active: true, enabled: true}
@@ -292,7 +284,7 @@ func TestReleasedMachine(t *testing.T) {
 
 func TestReleasedInvitation(t *testing.T) {
 	onEachRelease(t, func(m *machine, released string) {
-		content := string(testkit.Must(os.ReadFile(released + "invitation")))
+		content := goldenfiles.Read(m.t, released+"/invitation")
 		m.write("/invitation", strings.ReplaceAll(content, etcDir, m.path(etcDir)), 0o600)
 		testkit.Check(m.t, m.setUp(Options{Cluster: "10.0.0.2:7660", Join: m.path("/invitation"), Share: []string{"wiki"}}))
 		m.wantIn(configFile, `name = "blog"`, "streams-per-minute = 7", `name = "wiki"`, `private = "psk"`)

@@ -106,7 +106,7 @@ func TestClusterTakesATunnelWithDSAKeys(t *testing.T) {
 // TestSetupAfterUndo returns to a cluster with three voters.
 func TestSetupAfterUndo(t *testing.T) {
 	onMachine(t, func(m *machine) {
-		m.restoreReleased(releasedDir("0.5"))
+		m.restoreReleased("0.5")
 		self := testkit.Must(nodedir.Read(m.path(stateDir)))
 		members := []raftstate.Member{{ID: self.Name, Addr: self.Address, Voter: true}, {ID: "b", Addr: "10.0.0.2:7660", Voter: true}, {ID: "c", Addr: "10.0.0.3:7660", Voter: true}}
 		testkit.Check(t, raftstate.Recover(m.path(stateDir+"/"+sitestate.RaftName), self.Name, members))

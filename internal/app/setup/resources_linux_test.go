@@ -46,7 +46,7 @@ func TestReleasedMachineGetsResources(t *testing.T) {
 		func(m *machine) { m.write("/proc/sys/net/netfilter/nf_conntrack_max", "8192\n", 0o644) },
 	} {
 		onMachine(t, func(m *machine) {
-			m.restoreReleased(releasedDir("0.6"))
+			m.restoreReleased("0.6")
 			lack(m)
 			testkit.Check(t, m.setUp(Options{Cluster: "127.0.0.1:7660", Share: []string{"wiki"}}))
 			m.wantIn(resourcesDropIn, trackingSetting)

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // Serve adds a router to the network and serves it until the test ends. It returns the path of the
@@ -20,7 +21,7 @@ func Serve(ctx context.Context, t testing.TB, network *privatenet.Network, name 
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	file = filepath.Join(dir, "router.access")
 	if access, err = link.KeepAccess(file, link.Unix+filepath.Join(dir, "s")); err != nil {
 		t.Fatal(err)

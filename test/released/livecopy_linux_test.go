@@ -1,0 +1,143 @@
+package released_test
+
+import (
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/internal/app/deployment/backupfile"
+	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/cluster/nodepb"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/switches"
+)
+
+// A liveCopy is a recorded cluster whose one-at-a-time lists only the machine two. One plugin has data.
+type liveCopy struct {
+	name, chosen  string
+	lost, standIn bool
+}
+
+// TestLiveCopies opens the machine one and its backup: while two has the live copy, after two was removed, and after
+// a command has chosen one instead.
+func TestLiveCopies(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	t.Parallel()
+	program := programs.Build(t, "plugins/echo/cmd/echo")
+	for _, release := range releases.Since("0.9") {
+		for _, c := range []liveCopy{
+			{name: "counted", chosen: "two"},
+			{name: "lost", chosen: "two", lost: true},
+			{name: "stand-in", chosen: "one", standIn: true},
+		} {
+			c.name = release.String() + "/" + c.name
+			t.Run(c.name, func(t *testing.T) {
+				t.Parallel()
+				c.testDirectory(t, program)
+			})
+			t.Run(c.name+".backup", func(t *testing.T) {
+				t.Parallel()
+				c.testBackup(t, program)
+			})
+		}
+	}
+}
+
+func (c liveCopy) testDirectory(t *testing.T, program string) {
+	dir := copyOf(t, c.name+"/one")
+	data := provideProgram(t, dir, program)
+	starts := data.starts()
+	if starts == "" {
+		t.Fatal("the recorded plugin has no files, want some that could pass for the live copy")
+	}
+
+	process, logs := c.run(t, dir)
+	if c.lost {
+		wantDataAwaited(t, process, logs, dir, starts)
+		return
+	}
+	data.wantStart(t, starts, "1")
+	if c.standIn {
+		testkit.Until(t, "the site is ready", func() bool { return process.Watch().Ready() })
+	}
+}
+
+func (c liveCopy) testBackup(t *testing.T, program string) {
+	file := testkit.Must(backupfile.Read(goldenfiles.Unpack(t, c.name+".backup")))
+	c.checkChoice(t, file.Backup.State)
+
+	dir := restoredWhole(t, c.name+".backup")
+	testkit.WriteFile(t, filepath.Join(dir, "notes.plugin"), goldenfiles.Read(t, c.name+"/one/notes.plugin"), 0o500)
+	c.lost = true // no backup has the data
+	process, logs := c.run(t, dir)
+	awaitLoss(t, logs)
+	provideProgram(t, dir, program)
+	wantDataAwaited(t, process, logs, dir, "")
+}
+
+// run starts the machine one, and checks the choice that it has stored.
+func (c liveCopy) run(t *testing.T, dir string) (*upprocess.Process, *logtest.Buffer) {
+	logs := new(logtest.Buffer)
+	cfg := newMachineNetwork(t).config(dir, "one", machineAddress)
+	cfg.OneAtATime = []string{"two"}
+	cfg.Logger = slog.New(slog.NewTextHandler(logs, nil))
+	serveNotes(&cfg)
+	process := runProcess(t, cfg)
+
+	machine, _ := process.Member()
+	testkit.Until(t, "the machine leads", func() bool {
+		balancer := machine.Node().Balancer()
+		return balancer != nil && balancer.Status().GetLeader()
+	})
+	c.checkChoice(t, machine.Node().Store().State())
+	return process, logs
+}
+
+func (c liveCopy) checkChoice(t *testing.T, state *ledger.State) {
+	t.Helper()
+	site := readKeys(t, c.name+"/one/destination.dat").Destination
+	choice := state.Destination(site.Hash()).Choice
+	if got := (liveCopy{c.name, choice.Chosen, choice.Lost, choice.StandIn}); got != c {
+		t.Errorf("choice = %+v, want %+v", choice, c)
+	}
+	if !choice.Counted || choice.DataDirectories != 1 || strings.Contains(choice.MoveReason, "[") {
+		t.Errorf("choice = %+v, want one data directory, and a reason without suffixes", choice)
+	}
+}
+
+func awaitLoss(t *testing.T, logs *logtest.Buffer) {
+	t.Helper()
+	testkit.Until(t, "the machine reports that it lacks the data", func() bool {
+		return strings.Contains(logs.String(), "waiting for its data")
+	})
+}
+
+// wantDataAwaited checks that the plugin's files do not pass for the lost data, until a command chooses the machine.
+func wantDataAwaited(t *testing.T, process *upprocess.Process, logs *logtest.Buffer, dir, starts string) {
+	t.Helper()
+	awaitLoss(t, logs)
+	data := notesData(filepath.Join(dir, "services/notes/data"))
+	if got := data.starts(); got != starts {
+		t.Errorf("starts of the plugin before the choice = %q, want %q", got, starts)
+	}
+
+	machine, _ := process.Member()
+	operator := testkit.Must(machine.Node().Client().Commander(t.Context()))
+	leader := testkit.Must(operator.AwaitLeader(t.Context()))
+	defer leader.Close()
+	testkit.Until(t, "the machine is chosen", func() bool {
+		_, err := leader.Nodes().Choose(t.Context(), &nodepb.ChooseRequest{Backend: "one"}) // it needs tunnels
+		return err == nil
+	})
+	data.wantStart(t, starts, "1")
+	testkit.Until(t, "the site is ready, and not-live is gone", func() bool {
+		return process.Watch().Ready() && !userfile.Exists(filepath.Join(dir, "not-live"))
+	})
+}

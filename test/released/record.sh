@@ -1,0 +1,521 @@
+#!/bin/bash
+# Records a release in testdata/RELEASE, using that commit's own code on a private network.
+# Needs root, for namespaces. testdata/README.md has the other steps of a release.
+#
+#	test/released/record.sh RELEASE
+set -euo pipefail
+here=$(cd "$(dirname "$0")" && pwd)
+
+# replace FILE PATTERN TEXT edits the release's source, and fails if that lacks the pattern.
+replace() {
+	if ! grep -qE "$2" "$1"; then
+		echo "$1 has no match for '$2': update ${0##*/}" >&2
+		exit 1
+	fi
+	sed -i -E "s/$2/$3/" "$1"
+}
+
+# list_names writes the names that the release has added to those of the earlier ones.
+list_names() {
+	go test -vet=off ./test/released -run '^TestAPI$' -record
+	go test -vet=off ./cmd/onelease -run '^TestReleasedNames$' -record-released
+	for list in api.txt commands.txt; do
+		sort "$here"/testdata/*/"$list" | comm -13 - "test/released/$list" >"result/$list"
+	done
+}
+
+build_programs() {
+	# The only change to the program: certificates and tokens last 70 years, or the tests would expire.
+	replace internal/cluster/pki/ca.go 'caYears = 10' 'caYears = 70'
+	replace internal/cluster/pki/issue.go 'earlier\(now.Add\(lifetime\), ca.cert.NotAfter\)' 'ca.cert.NotAfter'
+	replace balancer/cluster/admission.go 'maxInviteLifetime = .*' 'maxInviteLifetime = 71 * 365 * 24 * time.Hour'
+	replace balancer/cluster/admission.go '\binviteLifetime += time.Hour' 'inviteLifetime = 600000 * time.Hour'
+
+	cp "$here/testdata/record-setup.go.txt" internal/app/setup/record_test.go
+	replace internal/app/setup/setup_linux_test.go 'root: t.TempDir\(\)' 'root: os.Getenv("ROOT")'
+	go test -vet=off -c -o bin/setup.test ./internal/app/setup
+	go build -o bin/ ./cmd/onelease ./test/released/record
+	go build -o bin/echo.plugin ./plugins/echo/cmd/echo
+}
+
+if [ "${1:-}" != --in-namespace ]; then
+	release=${1:?usage: record.sh RELEASE}
+	if ! commit=$("$here/releases/commit.sh" "$release"); then
+		echo "release $release is unknown: add it to releases/releases.txt" >&2
+		exit 1
+	fi
+	if [ -e "$here/testdata/$release" ]; then
+		echo "release $release is already recorded, and its files must not change" >&2
+		exit 1
+	fi
+
+	export LC_ALL=C CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -gcflags=all=-dwarf=false'
+	tree=$(mktemp -d)
+	trap 'rm -rf "$tree"' EXIT
+	git -C "$here/../.." archive "$commit" | tar -x -C "$tree"
+	cd "$tree"
+	mkdir files result
+
+	list_names
+	build_programs
+	unshare --net --mount --pid --fork --mount-proc "$here/${0##*/}" --in-namespace "$tree"
+	tar -c -C files --hard-dereference --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX . | gzip -9n >result/files.tar.gz
+	mv result "$here/testdata/$release"
+	exit
+fi
+
+tree=$2
+PATH=$tree/bin:$PATH
+umask 077
+ip link set lo up
+# The status files name the directory, so it gets a path that is the same everywhere.
+mount --bind "$tree/files" /mnt
+out=/mnt
+cd "$out"
+
+# run NAME COMMAND... starts a command in the background, until stop NAME.
+declare -A pids
+run() {
+	"${@:2}" >"$tree/$1.log" 2>&1 &
+	pids[$1]=$!
+}
+stop() {
+	for name in "$@"; do
+		kill "${pids[$name]}"
+		wait "${pids[$name]}"
+	done
+}
+# await COMMAND... repeats a command until it succeeds.
+await() {
+	for _ in $(seq 240); do
+		if "$@" >/dev/null 2>&1; then return; fi
+		sleep 1
+	done
+	echo "timed out: $*"
+	tail -n 20 "$tree"/*.log
+	exit 1
+}
+
+mkdir network link sessions config
+TMPDIR=$tree run network record network
+await test -e network/network.toml
+run router onelease router --dir router --network network/network.toml --clients 127.0.0.1:7670
+await onelease status --dir router
+onelease status --dir router --json >router-status.json
+record link
+record sessions
+
+# Three sites in one process: the main one, and two with a directory in up/sites.
+cat >"$tree/up.toml" <<-TOML
+	dir = "$out/up"
+	hops = 2
+	service = [{ builtin = "echo" }]
+	own-router = [{ name = "a", access = "$out/router/router.access" }]
+	site = [{ name = "blog", service = [{ builtin = "echo" }] }, { name = "shop", service = [{ builtin = "echo" }] }]
+TOML
+run up onelease up --config "$tree/up.toml"
+await onelease status --dir up
+onelease status --dir up --json >up-status.json
+stop up
+
+# plugin FILE VERSION writes a plugin that notes each start in its data. A program is too large to record, so
+# the script runs one that provide has put there.
+plugin() {
+	cat >"$1.new" <<-SCRIPT
+		#!/bin/sh
+		cd "\$STATE_DIRECTORY" || exit
+		echo $2 >>starts
+		exec ./program
+	SCRIPT
+	chmod 500 "$1.new"
+	mv -f "$1.new" "$1"
+}
+provide() {
+	mkdir -p "$1/services/notes/data"
+	ln -s "$tree/bin/echo.plugin" "$1/services/notes/data/program"
+}
+
+# run_plugin DIR [FLAG...] runs the plugin DIR/notes.plugin.
+run_plugin() {
+	sed '0,/^service = .*/s||service = [{ name = "notes", path = "'"$out/$1"'/notes.plugin", settings = { port = 7007 } }]|' "$tree/up.toml" >"$tree/plugin.toml"
+	run plugin onelease up --config "$tree/plugin.toml" --dir "$1" "${@:2}"
+	await onelease status --dir "$1"
+}
+
+# A plugin with two confirmed versions, and the same after a rollback.
+cp -a up plugin
+provide plugin
+plugin plugin/notes.plugin 1
+run_plugin plugin
+await grep -q confirmed plugin/services/notes/versions/catalog.toml
+plugin plugin/notes.plugin 2
+onelease plugin reload notes --dir plugin
+await grep -q earlier plugin/services/notes/versions/catalog.toml
+stop plugin
+cp -a plugin plugin-withdrawn
+run_plugin plugin-withdrawn
+onelease plugin rollback notes --dir plugin-withdrawn
+stop plugin
+
+# begin_release DIR releases version 3, which changes the data, and opens no port. It fails after refuse_release DIR.
+printf '#!/bin/sh\nuntil rm refuse 2>/dev/null; do sleep 0.1; done\nexit 1\n' >"$tree/bin/migrate"
+chmod +x "$tree/bin/migrate"
+begin_release() {
+	run_plugin "$1"
+	plugin "$1/notes.plugin" 3
+	ln -sf "$tree/bin/migrate" "$1/services/notes/data/program"
+	run reload onelease plugin reload notes --dir "$1"
+	await grep -q 3 "$1/services/notes/data/starts"
+}
+refuse_release() {
+	touch "$1/services/notes/data/refuse"
+	if wait "${pids[reload]}"; then exit 1; fi
+}
+# mend_copy DIR lets version 2 run again after a refusal.
+mend_copy() { ln -sf "$tree/bin/echo.plugin" "$1/services/notes/data.undo/program"; }
+# crash NAME [CLIENT] kills a process, which leaves its cookies, and the command that waits for it.
+crash() {
+	local name victims=()
+	for name in "$@"; do victims+=("${pids[$name]}"); done
+	kill -KILL "${victims[@]}"
+	wait "${victims[@]}" || true
+}
+
+# small_disk DIR OPTIONS moves the plugin's directory to a file system with those limits, until leave_small_disk DIR.
+small_disk() {
+	mv "$1/services/notes" "$tree/notes"
+	mkdir "$1/services/notes"
+	mount -t tmpfs -o "$2,mode=700" none "$1/services/notes"
+	cp -a "$tree/notes/." "$1/services/notes"
+	rm -r "$tree/notes"
+}
+leave_small_disk() {
+	cp -a "$1/services/notes" "$tree/notes"
+	umount --recursive "$1/services/notes"
+	mv -T "$tree/notes" "$1/services/notes"
+}
+
+# data.undo: the process dies during that release.
+cp -a plugin plugin-undo
+begin_release plugin-undo
+crash plugin reload
+test -d plugin-undo/services/notes/data.undo
+
+# .onelease-linked-0 and its origin: the same, with data that links to a folder.
+cp -a plugin plugin-linked
+mkdir uploads
+echo original >uploads/picture
+ln -s "$out/uploads" plugin-linked/services/notes/data/uploads
+begin_release plugin-linked
+echo converted >uploads/picture
+crash plugin reload
+test -L plugin-linked/services/notes/data.undo/.onelease-linked-0.origin
+
+# data.displaced-TIME: the release is refused. data.next: the operator wants the next one to start from what it left.
+cp -a plugin plugin-next
+begin_release plugin-next
+mend_copy plugin-next
+refuse_release plugin-next
+stop plugin
+(cd plugin-next/services/notes && test -d data.displaced-* && ln -s data.displaced-* data.next)
+
+# .onelease-displaced-*: the data is a mounted folder, and there is no room beside it for what the release has left.
+# data.partialTIME: a file of the copy cannot be removed.
+cp -a plugin full
+notes=full/services/notes
+mount -t tmpfs -o nr_inodes=100,mode=700 none $notes
+mkdir $notes/data $notes/filler
+mount -t tmpfs -o mode=700 none $notes/data
+cp -a plugin/services/notes/. $notes
+begin_release full
+mend_copy full
+mount --bind $notes/data.undo/starts $notes/data.undo/starts
+touch $notes/filler/{1..100} 2>/dev/null || true
+rm $notes/filler/1 # leaves room for an empty data.displaced-TIME
+refuse_release full
+rm -r $notes/filler
+stop plugin
+cp -a full plugin-full
+umount --recursive $notes
+rm -r full
+test -d plugin-full/services/notes/data.partial*
+grep -q 3 plugin-full/services/notes/data/.onelease-displaced-*/starts
+
+# data.trial: version 3 has had visitors, but the process cannot confirm it.
+cp -a plugin plugin-trial
+run_plugin plugin-trial
+plugin plugin-trial/notes.plugin 3
+mount --bind -o ro plugin-trial/services/notes/versions{,}
+onelease plugin reload notes --dir plugin-trial
+stop plugin
+umount plugin-trial/services/notes/versions
+test -d plugin-trial/services/notes/data.trial
+
+# data.before-release-TIME: that process starts again with version 2.
+cp -a plugin-trial plugin-kept
+plugin plugin-kept/notes.plugin 2
+run_plugin plugin-kept
+stop plugin
+test ! -e plugin-kept/services/notes/data.trial
+
+# data.partial-NAME: a large copy is deleted from a nearly full disk, but one of its files cannot be removed.
+cp -a plugin plugin-deleted
+small_disk plugin-deleted size=32m
+copy=$(echo plugin-deleted/services/notes/data.before-release-*)
+head -c 4M /dev/zero >"$copy/large"
+mount --bind "$copy/starts" "$copy/starts"
+run_plugin plugin-deleted
+await test ! -e "$copy"
+stop plugin
+leave_small_disk plugin-deleted
+test -f plugin-deleted/services/notes/data.partial-data.before-release-*/starts
+
+# late_plugin FILE VERSION writes a plugin that does not ask for its directory, and saves 60 files there at its exit.
+late_plugin() {
+	cat >"$1.new" <<-SCRIPT
+		#!/bin/sh
+		trap : TERM
+		$tree/bin/echo.plugin
+		cd "\$STATE_DIRECTORY" || exit
+		echo $2 >starts
+		seq 59 | xargs touch
+	SCRIPT
+	chmod 500 "$1.new"
+	mv -f "$1.new" "$1"
+}
+# release_late_plugin DIR releases version 2 of that plugin, beside version 1.
+release_late_plugin() {
+	late_plugin "$1/notes.plugin" 1
+	run_plugin "$1"
+	late_plugin "$1/notes.plugin" 2
+	onelease plugin reload notes --dir "$1"
+	await grep -q 'files of a replaced process' "$tree/plugin.log"
+	stop plugin
+}
+
+# data.at-exit-TIME has the files of version 1.
+cp -a up plugin-exit
+release_late_plugin plugin-exit
+grep -qx 1 plugin-exit/services/notes/data.at-exit-*Z/starts
+
+# data.at-exit-TIME.incomplete: the disk has room for only some of them.
+cp -a up plugin-incomplete
+mkdir -p plugin-incomplete/services/notes
+small_disk plugin-incomplete nr_inodes=100
+release_late_plugin plugin-incomplete
+leave_small_disk plugin-incomplete
+test -d plugin-incomplete/services/notes/data.at-exit-*.incomplete
+
+# "programs" in revisions/state.json: a first revision replaces the plugin of the machine's own file.
+cp -a plugin plugin-deployed
+run_plugin plugin-deployed --follow-revisions
+plugin "$tree/notes.plugin" 3
+grep -E '^(service|site) ' "$tree/plugin.toml" | sed "s|$out/plugin-deployed/||" >"$tree/sites.toml"
+onelease apply "$tree/sites.toml" --dir plugin-deployed --yes
+stop plugin
+grep -q '"programs"' plugin-deployed/revisions/state.json
+
+# deploy DIR NUMBER [SETTING] deploys a page and a plugin that both have that number.
+deploy() {
+	mkdir -p "$tree/definition/www/docs"
+	echo "page $2" >"$tree/definition/www/index.html"
+	echo "unchanged" >"$tree/definition/www/docs/kept.txt"
+	plugin "$tree/definition/notes" "$2"
+	cat >"$tree/definition/sites.toml" <<-TOML
+		no-load-shedding = true
+		service = [
+		  { builtin = "site", settings = { root = "www" } },
+		  { name = "notes", path = "notes", settings = { port = 7007 }, env = { LANG = "C.UTF-8" }, unconfined = false },
+		]
+		[[site]]
+		name = "blog"
+		service = [{ builtin = "echo" }]
+		${3:-}
+		[[site]]
+		name = "shop"
+		private = "psk"
+		service = [{ builtin = "echo" }]
+	TOML
+	apply "$1"
+}
+apply() { onelease apply "$tree/definition/sites.toml" --dir "$1" --yes; }
+# protect DIR blocks a visitor of blog, and leaves shop with the clients alice and carol, and an emptied list of blocks.
+protect() {
+	local visitor=ukeu3k5oycgaauneqgtnvselmt4yemvoilkln7jpvamvfx7dnkdq.b32.i2p
+	onelease block $visitor --dir "$1" --site blog
+	onelease block $visitor --dir "$1" --site shop
+	onelease unblock $visitor --dir "$1" --site shop
+	for name in alice bob carol; do onelease client add $name --dir "$1" --site shop >/dev/null; done
+	onelease client revoke bob --dir "$1" --site shop
+}
+echo "a passphrase for tests" >passphrase
+
+# Two revisions without a cluster, and a whole backup.
+cp -a up single
+provide single
+run single onelease up --config "$tree/up.toml" --dir single --follow-revisions
+await onelease status --dir single
+deploy single 1
+deploy single 2
+protect single
+onelease backup single.backup --dir single --passphrase-file passphrase
+stop single
+
+# The same on a machine of a cluster, where blog has one live copy: state version 8.
+is_chosen() { onelease status --dir machine-v8 --json | grep -q 'one serves alone'; }
+cp -a up machine-v8
+provide machine-v8
+run machine onelease up --config "$tree/up.toml" --dir machine-v8 --follow-revisions --cluster 127.0.0.1:7660 --name one
+await onelease status --dir machine-v8
+deploy machine-v8 1 'one-at-a-time = ["one", "two"]'
+deploy machine-v8 2 'one-at-a-time = ["one", "two"]'
+protect machine-v8
+await is_chosen
+onelease backup machine-v8.backup --dir machine-v8 --passphrase-file passphrase
+stop machine
+
+# That machine then erases the keys of shop, reverts a revision with a long failure, and dies during the trial of another.
+# on_trial COMMANDS writes a plugin that passes the check on a copy of its data, but runs COMMANDS on the real data.
+on_trial() {
+	plugin "$tree/definition/notes" 3
+	sed -i "2a if [ \"\$PWD\" = $out/machine-trial/services/notes/data ]; then $1; fi" "$tree/definition/notes"
+}
+cp -a machine-v8 machine-trial
+run machine onelease up --config "$tree/up.toml" --dir machine-trial --follow-revisions --cluster 127.0.0.1:7660 --name one
+await onelease status --dir machine-trial
+head -n -4 "$tree/definition/sites.toml" >"$tree/without-shop.toml"
+mv "$tree/without-shop.toml" "$tree/definition/sites.toml"
+apply machine-trial
+await onelease cluster destination remove shop --dir machine-trial --yes
+on_trial 'seq -f %0200g 20 >\&2; exit 1'
+if apply machine-trial; then exit 1; fi
+await onelease status --dir machine-trial
+on_trial 'touch waiting; exec sleep 600'
+run apply onelease apply "$tree/definition/sites.toml" --dir machine-trial --yes
+await test -e machine-trial/services/notes/data/waiting
+crash machine apply
+
+find plugin* single machine-* -name program -type l -delete
+find plugin* -type l -printf '%p %l\n' -delete >plugin-links.txt # the tests adapt the targets
+
+# A machine behind a NAT after "setup --cluster", and its invitation. Its unit runs on a router without an edge.
+mkdir setup
+ROOT=$out/setup setup.test -test.run '^TestRecordSetup$'
+sed "s|^edge = .*|access = \"$out/router/router.access\"|" setup/etc/onelease/up-site.toml >"$tree/unit.toml"
+run unit onelease up --config "$tree/unit.toml"
+await onelease client revoke bob --dir setup/var/lib/onelease/site --site wiki
+ROOT=$out/setup setup.test -test.run '^TestRecordInvitation$'
+stop unit router
+find setup -type l -printf '/%P %l\n' -delete >setup-links.txt # the tests adapt the targets
+rm -r setup/run
+grep -rlF "$out/setup" setup/etc setup-links.txt invitation | xargs sed -i "s|$out/setup||g"
+
+# start_machine CLUSTER NAME ADDRESS FLAG... starts a machine with one site. The recorded router must have stopped,
+# or it would know more routers than its status.
+start_machine() {
+	run "$2" onelease up --dir "$1/$2" --name "$2" --cluster "$3" --router own --network network/network.toml --hops 2 "${@:4}"
+}
+run_machine() {
+	start_machine "$@" --echo
+	await onelease status --dir "$1/$2"
+}
+invite() { onelease cluster invite --dir "$1/one" --role node >"$tree/token"; }
+has_voters() { [ "$(onelease cluster members --dir "$1/one" --json | grep -c '"voter": true')" = "$2" ]; }
+
+# The two ways to wait for a vote. In "joined", two has never voted. In "demoted", it has lost its vote
+# with the removal of a third machine.
+mkdir joined
+run_machine joined one 127.0.0.1:7660
+invite joined
+run_machine joined two 127.0.0.1:7661 --join "$tree/token"
+stop two one
+test -e joined/two/awaits-vote
+cp -a joined demoted
+run_machine demoted one 127.0.0.1:7660
+run_machine demoted two 127.0.0.1:7661
+invite demoted
+run_machine demoted three 127.0.0.1:7662 --join "$tree/token"
+await has_voters demoted 3
+await test ! -e demoted/two/awaits-vote
+stop three
+onelease cluster remove three --dir demoted/one
+await has_voters demoted 1
+stop two one
+rm -r demoted/three
+
+# new-cluster/provisional: the second machine of "joined" is reinstalled with the site's keys, founds a cluster,
+# and dies before it has confirmed that.
+mkdir -p reinstalled/two
+cp joined/one/destination.dat reinstalled/two
+start_machine reinstalled two 127.0.0.1:7661 --echo
+await bash -c ': </dev/tcp/127.0.0.1/7661'
+await test -e reinstalled/two/node.json
+crash two
+test -s reinstalled/two/new-cluster/provisional
+
+# The choice of a live copy, each time with a backup. Only two is listed, so one has the mark not-live.
+# In "counted" two has the data, in "lost" it has been removed, and in "stand-in" a command has chosen one.
+start_notes() {
+	cat >"$tree/$2.toml" <<-TOML
+		one-at-a-time = ["two"]
+		service = [{ name = "notes", path = "$out/$1/$2/notes.plugin", settings = { port = 7007 } }]
+	TOML
+	start_machine "$@" --config "$tree/$2.toml"
+}
+# save_choice CLUSTER SUFFIX waits until the stored choice has that suffix, and makes a backup.
+save_choice() {
+	await grep -qF "$2" "$1/one/raft/raft.db"
+	await onelease backup "$1.backup" --dir "$1/one" --passphrase-file passphrase
+}
+for name in one two; do
+	provide counted/$name
+	plugin counted/$name/notes.plugin 1
+done
+start_notes counted one 127.0.0.1:7660
+await invite counted
+start_notes counted two 127.0.0.1:7661 --join "$tree/token"
+await onelease status --dir counted/two
+await test -e counted/one/not-live
+save_choice counted '[data directories: 1]'
+stop two one
+rm -r counted/two
+
+cp -a counted lost
+start_notes lost one 127.0.0.1:7660
+await onelease cluster remove two --dir lost/one
+save_choice lost '[lost]'
+stop one
+test -e lost/one/not-live
+
+cp -a lost stand-in
+start_notes stand-in one 127.0.0.1:7660
+await onelease cluster choose one --dir stand-in/one
+await onelease status --dir stand-in/one
+save_choice stand-in '[stand-in]'
+stop one network
+find counted lost stand-in -name program -type l -delete
+
+for role in balancer frontend backend sam up router; do
+	onelease config example $role | sed -E 's/^#([a-z[])/\1/' >config/all-$role.toml
+done
+cat >config/up.toml <<-'TOML'
+	dir = "state"
+	cluster = "10.0.0.2:7660"
+	listen = "0.0.0.0:7660"
+	join = "token"
+	name = "two"
+	preset = "lan"
+	private = "x25519"
+	one-at-a-time = ["one", "two"]
+	failover-delay = "2m"
+	follow-revisions = true
+	hops = 2
+	[[own-router]]
+	name = "a"
+	access = "router.access"
+	[[service]]
+	builtin = "echo"
+TOML
+onelease config check config/up.toml
+
+find . -type s -delete
