@@ -493,7 +493,11 @@ func BenchmarkMergeAndSign(b *testing.B) {
 		pools = append(pools, poolOf(router, i2p.MaxLeases, 5*time.Minute))
 	}
 	for turn := 0; b.Loop(); turn++ {
-		d := pendingLeaseSet{leases: chooseLeases(pools, epochStart, minLeaseLifetime, turn), lifetime: leader.policy.MergedLife}
+		d := pendingLeaseSet{
+			leases:   chooseLeases(pools, epochStart, minLeaseLifetime, turn),
+			lifetime: leader.policy.MergedLife,
+			types:    leader.typesOf(false),
+		}
 		built, _, err := leader.build([]pendingLeaseSet{d}, epochStart)
 		if err != nil {
 			b.Fatal(err)
