@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 )
@@ -69,7 +70,7 @@ func BenchmarkWAN(b *testing.B) {
 	if program == "" {
 		program = programs.Build(b, "cmd/onelease")
 	}
-	logs := cmp.Or(*logsFlag, b.TempDir()) // a sub-benchmark's TempDir would be too long for socket paths
+	logs := cmp.Or(*logsFlag, testkit.SocketDir(b))
 	for name := range strings.SplitSeq(*profilesFlag, ",") {
 		p := slices.Index(profileNames, name)
 		if p < 0 {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 )
@@ -47,7 +48,7 @@ func BenchmarkDisturbances(b *testing.B) {
 	if program == "" {
 		program = programs.Build(b, "cmd/onelease")
 	}
-	logs, r := cmp.Or(*logsFlag, b.TempDir()), newReport()
+	logs, r := cmp.Or(*logsFlag, testkit.SocketDir(b)), newReport()
 	for i, tracks := range waves {
 		name := fmt.Sprint("wave", i+1)
 		fmt.Printf("%s wave %d of %d: %d sites\n", time.Now().Format(time.TimeOnly), i+1, len(waves), len(tracks))
