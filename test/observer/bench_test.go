@@ -32,7 +32,7 @@ var verdict string
 // one. internal/ownrouter/fleet/DESIGN.md has the results.
 func TestSoakInvisibility(t *testing.T) {
 	if *benchSites == 0 && *benchLoad == "" {
-		t.Skip("takes half an hour: run make bench-observer")
+		t.Skip("takes 20 minutes: run make bench-observer")
 	}
 	counts := []int{1, 1} // the second is the control
 	for field := range strings.SplitSeq(*benchRouters, ",") {

@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// permutations limits the false alarms of distinguishable to one in permutations+1.
+// permutations limits the false alarms of distinguishable to about one in permutations+1.
 const permutations = 199
 
 // distinguishable is a permutation test. It reports whether an observer scores higher on two groups
