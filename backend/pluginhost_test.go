@@ -86,13 +86,13 @@ func startPlugin(t *testing.T, service string) *fakeHost {
 // startPluginCommand is like startPlugin, with a command that runs this program.
 func startPluginCommand(t *testing.T, service string, cmd *exec.Cmd) *fakeHost {
 	t.Helper()
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	h := &fakeHost{
 		t: t, cmd: cmd, dest: testkit.Keys(t).Destination, token: pluginwire.Token{1, 2, 3}, log: &logtest.Buffer{},
 		runErr: make(chan error, 1), opened: make(chan *pluginpb.Open, 10), closed: make(chan uint64, 10),
 		dials: make(chan *hostDial, 10), packets: make(chan *pluginwire.PacketConn, 10), waiting: make(map[uint64]chan *pluginwire.Conn),
 	}
-	h.cmd.Env = append(os.Environ(), testService+"="+service)
+	h.cmd.Env = append(os.Environ(), testService+"="+service, "TMPDIR="+dir)
 	h.client = plugin.NewClient(&plugin.ClientConfig{
 		HandshakeConfig: plugin.HandshakeConfig{
 			ProtocolVersion: pluginwire.ProtocolVersion, MagicCookieKey: pluginwire.CookieKey, MagicCookieValue: pluginwire.Cookie,

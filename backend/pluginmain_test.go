@@ -349,7 +349,7 @@ func TestPluginEndsWithItsHost(t *testing.T) {
 func TestPluginEndsWithItsParent(t *testing.T) {
 	t.Parallel()
 	cmd := exec.Command("/bin/sh", "-c", `"$0" & read line`, os.Args[0])
-	cmd.Env = append(os.Environ(), testService+"=probe", pluginwire.CookieKey+"="+pluginwire.Cookie, "TMPDIR="+t.TempDir())
+	cmd.Env = append(os.Environ(), testService+"=probe", pluginwire.CookieKey+"="+pluginwire.Cookie, "TMPDIR="+testkit.SocketDir(t))
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -361,6 +361,8 @@ func TestPluginEndsWithItsParent(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+	// The shell keeps the pipe open even if the plugin fails.
+	testkit.Check(t, out.(*os.File).SetReadDeadline(time.Now().Add(testkit.HangLimit)))
 	lines := bufio.NewReader(out)
 	if line, err := lines.ReadString('\n'); err != nil || !strings.HasPrefix(line, "1|1|unix|") {
 		t.Errorf("first line = %q, %v; want the plugin handshake", line, err)

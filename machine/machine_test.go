@@ -46,7 +46,7 @@ func newProgram(t *testing.T, name string, routers ...onelease.Router) *program 
 	})
 	return &program{
 		t: t, options: machine.Options{Address: testkit.ReserveAddr(t), Name: name},
-		site: onelease.Config{Dir: t.TempDir(), Routers: routers, Service: ct.Page(name), Patience: 20 * time.Second, Logger: slog.New(slog.NewTextHandler(log, nil))},
+		site: onelease.Config{Dir: testkit.SocketDir(t), Routers: routers, Service: ct.Page(name), Patience: 20 * time.Second, Logger: slog.New(slog.NewTextHandler(log, nil))},
 	}
 }
 
@@ -258,7 +258,7 @@ func TestDirectoryIsChecked(t *testing.T) {
 	testkit.Check(t, p.Close())
 	refuses("Options.Name west: this machine is east", func(p *program) { p.options.Name = "west" })
 
-	p.site.Dir = filepath.Join(t.TempDir(), "new")
+	p.site.Dir = filepath.Join(testkit.SocketDir(t), "new")
 	refuses("Options.Token: ", func(p *program) { p.options.Token = "a damaged token" })
 }
 

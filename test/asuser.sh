@@ -1,14 +1,28 @@
 #!/usr/bin/env bash
-# Usage: asuser.sh [--with PROGRAM]... COMMAND...
+# Usage: asuser.sh [--strict] [--with PROGRAM]... COMMAND...
 #
 # Runs a command as an ordinary developer would: without root, with a group of the user's own and the umask 002, and in
 # a copy of the current directory below the home directory. Each PROGRAM is copied into the user's PATH.
 #
+# With --strict, the machine is less convenient: the umask is 077, TMPDIR has 80 characters, and the only network is
+# the loopback interface without IPv6.
+#
 # It needs root. The user exists only in a mount namespace. It sees the caller's Go caches, but cannot change them,
 # and downloads nothing.
 set -euo pipefail
-if [ "${1:-}" != --inside ]; then exec unshare --mount "$0" --inside "$@"; fi
-shift
+case ${1:-} in
+--inside) shift ;;
+--strict) exec unshare --mount --net "$0" --inside "$@" ;;
+*) exec unshare --mount "$0" --inside "$@" ;;
+esac
+
+strict=false
+if [ "$1" = --strict ]; then
+	strict=true
+	shift
+	ip link set lo up
+	if [ -d /proc/sys/net/ipv6 ]; then echo 1 >/proc/sys/net/ipv6/conf/all/disable_ipv6; fi
+fi
 
 user=developer id=61000
 home=/home/$user
@@ -45,4 +59,13 @@ cd $home/onelease
 umask 002
 unset TMPDIR GOROOT GOPATH GOCACHE GOMODCACHE GOENV XDG_CACHE_HOME XDG_CONFIG_HOME XDG_RUNTIME_DIR
 export HOME=$home USER=$user LOGNAME=$user GOPROXY=off PATH=$home/bin:$home/sdk/bin:/usr/local/bin:/usr/bin:/bin
-exec setpriv --reuid $id --regid $id --clear-groups --pdeathsig keep "$@"
+command=(setpriv --reuid "$id" --regid "$id" --clear-groups --pdeathsig keep "$@")
+if ! $strict; then exec "${command[@]}"; fi
+
+umask 077
+chmod -R go= .
+TMPDIR=$(mktemp -d "/tmp/$(printf 'X%.0s' {1..75})")
+export TMPDIR
+trap 'rm -rf "$TMPDIR"' EXIT
+chown $id:$id "$TMPDIR"
+"${command[@]}"

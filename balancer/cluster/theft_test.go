@@ -24,13 +24,14 @@ import (
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // copyDir copies a balancer's directory, as a thief would.
 func copyDir(t *testing.T, from string) (dir string) {
 	t.Helper()
-	dir = filepath.Join(t.TempDir(), "copy")
+	dir = filepath.Join(testkit.SocketDir(t), "copy")
 	err := filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
 		to := filepath.Join(dir, strings.TrimPrefix(path, from))
 		switch {

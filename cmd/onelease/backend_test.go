@@ -93,14 +93,14 @@ func TestBackendDrains(t *testing.T) {
 	if n, err := large(); n != 8<<20 || err != nil {
 		t.Errorf("download = %d bytes, %v; want 8 MiB", n, err)
 	}
-	if got := code(t, b.cmd.Wait()); got != 0 {
+	if got := code(t, waitOrKill(b.cmd)); got != 0 {
 		t.Errorf("exit code = %d, want 0; log:\n%s", got, b.log())
 	}
 
 	b = d.backend(append(run, "--drain-limit", "1s")...)
 	_ = d.startDownload("/large.bin") // the rest is never read
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "exited with open streams, after 1s") {
+	if got := code(t, waitOrKill(b.cmd)); got != exitFailed || !strings.Contains(b.log(), "exited with open streams, after 1s") {
 		t.Errorf("exit code at the drain limit = %d, want a failure that reports open streams; log:\n%s", got, b.log())
 	}
 
@@ -110,7 +110,7 @@ func TestBackendDrains(t *testing.T) {
 	b.cmd.Process.Signal(syscall.SIGTERM)
 	b.awaitLog("backend draining")
 	b.cmd.Process.Signal(syscall.SIGTERM)
-	if got := code(t, b.cmd.Wait()); got != exitFailed || !strings.Contains(b.log(), "exited with open streams") {
+	if got := code(t, waitOrKill(b.cmd)); got != exitFailed || !strings.Contains(b.log(), "exited with open streams") {
 		t.Errorf("exit code after the second signal = %d, want a failure that reports open streams; log:\n%s", got, b.log())
 	}
 	testkit.Until(t, "the plugin has exited", func() bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) })
@@ -221,7 +221,7 @@ func TestBackendsShare(t *testing.T) {
 	if n, err := large(); n != 8<<20 || err != nil {
 		t.Errorf("download = %d bytes, %v; want 8 MiB", n, err)
 	}
-	if got := code(t, b.cmd.Wait()); got != 0 {
+	if got := code(t, waitOrKill(b.cmd)); got != 0 {
 		t.Errorf("exit code = %d, want 0; log:\n%s", got, b.log())
 	}
 	backends[other[served]].stop()

@@ -100,7 +100,7 @@ func TestBackendsServeTogether(t *testing.T) {
 	if n, err := io.Copy(io.Discard, download); n != size || err != nil {
 		t.Errorf("download = %d bytes, %v; want 2 MiB", n, err)
 	}
-	if got := code(t, two.cmd.Wait()); got != 0 {
+	if got := code(t, waitOrKill(two.cmd)); got != 0 {
 		t.Errorf("exit code = %d, want 0", got)
 	}
 }

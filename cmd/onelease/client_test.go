@@ -61,7 +61,7 @@ func TestPrivateSite(t *testing.T) {
 	first.process.stop()
 	second.process.stop()
 
-	second.dir = filepath.Join(t.TempDir(), "site")
+	second.dir = filepath.Join(testkit.SocketDir(t), "site")
 	do(t, "restore", backup, "--dir", second.dir, "--keys", keys)
 	fails(t, exitUsage, []string{"needs Onelease routers"}, "", "up", "--dir", second.dir, "--keys", keys, "--echo", "--router", "a=127.0.0.1:1")
 	testkit.WriteFile(t, filepath.Join(second.content, "index.html"), "cluster", 0o644)

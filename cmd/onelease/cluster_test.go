@@ -138,7 +138,7 @@ func TestOperator(t *testing.T) {
 // TestUnlock checks that a balancer without stored keys does not lead until it is unlocked.
 func TestUnlock(t *testing.T) {
 	t.Parallel()
-	dir, addr, keys := filepath.Join(t.TempDir(), "b1"), testkit.ReserveAddr(t), keyFile(t)
+	dir, addr, keys := filepath.Join(testkit.SocketDir(t), "b1"), testkit.ReserveAddr(t), keyFile(t)
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keys, "--no-stored-keys")
 	b := start(t, "balancer", "--dir", dir)
 	b.awaitLog("onelease cluster unlock")
@@ -158,7 +158,7 @@ func TestUnlock(t *testing.T) {
 func TestCopiedDirectory(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	dir := filepath.Join(t.TempDir(), "copy")
+	dir := filepath.Join(testkit.SocketDir(t), "copy")
 	for _, name := range []string{"node.json", "node.crt", "node.key", "ca.crt", "ca.key.sealed", "destination.age"} {
 		content, err := os.ReadFile(filepath.Join(s.nodeDir("b1"), name))
 		if err == nil {
@@ -180,7 +180,7 @@ func TestCopiedDirectory(t *testing.T) {
 func TestPassphrase(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
-	dir, addr := filepath.Join(t.TempDir(), "b1"), testkit.ReserveAddr(t)
+	dir, addr := filepath.Join(testkit.SocketDir(t), "b1"), testkit.ReserveAddr(t)
 	do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", addr, "--keys", keyFile(t), "--passphrase-file", secretFile(t, "correct horse\n"))
 	fails(t, exitUsage, []string{"wrong secret", "does not open", "cluster init"}, "", "balancer", "--dir", dir, "--passphrase-file", secretFile(t, "battery staple\n"))
 	b := start(t, "balancer", "--dir", dir, "--passphrase-file", secretFile(t, "correct horse\n"))

@@ -83,5 +83,5 @@ func TestStalledLogStopsNothing(t *testing.T) {
 		return try(t, "", "cluster", "invite", "--dir", s.nodeDir("b1"), "--role", "operator", "--name", "alice").code == 0
 	})
 	testkit.Check(t, cmd.Process.Signal(os.Interrupt))
-	testkit.Check(t, cmd.Wait())
+	testkit.Check(t, waitOrKill(cmd))
 }

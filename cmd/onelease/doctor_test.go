@@ -130,7 +130,7 @@ func TestDoctorConfig(t *testing.T) {
 // TestDoctorControl checks that doctor queries the control socket named in the site's file.
 func TestDoctorControl(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	control, err := backendprocess.OpenControl(filepath.Join(dir, "c"))
 	if err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ func TestDoctorExaminesServices(t *testing.T) {
 		io.WriteString(w, "uptime")
 	}))
 	defer target.Close()
-	root, router := t.TempDir(), testkit.ReserveAddr(t)
+	root, router := testkit.SocketDir(t), testkit.ReserveAddr(t)
 	state := filepath.Join(root, "s")
 	config := testkit.WriteFile(t, filepath.Join(root, "up.toml"), `dir = "s"
 [[router]]

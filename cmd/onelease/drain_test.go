@@ -42,7 +42,7 @@ func TestDrainedOver(t *testing.T) {
 
 // TestDrainedOfSites checks that the drain progress counts the router's visitors across all sites.
 func TestDrainedOfSites(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "c")
+	socket := filepath.Join(testkit.SocketDir(t), "c")
 	control, err := backendprocess.OpenControl(socket)
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestDrainedOfSites(t *testing.T) {
 // responding.
 func TestDrainWaitsForNoHungProcess(t *testing.T) {
 	t.Parallel()
-	socket := filepath.Join(t.TempDir(), "c")
+	socket := filepath.Join(testkit.SocketDir(t), "c")
 	ln, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
@@ -111,7 +111,7 @@ func TestDrainCluster(t *testing.T) {
 	if got := do(t, "undrain", "member-1", "--dir", d.nodeDir("b1")); got != "Router member-1 is in service.\n" {
 		t.Errorf("undrain output = %s, want member-1 in service", got)
 	}
-	if got := code(t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
+	if got := code(t, waitOrKill(p.cmd)); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
 		t.Errorf("exit code of drain --wait after undrain = %d, want a failure with errUndrained; log:\n%s", got, p.log())
 	}
 	if got := do(t, "status", "--dir", d.nodeDir("b1")); !strings.Contains(got, "\nLeader       b1 ") || !strings.Contains(got, "\nmember-1 ") {

@@ -112,7 +112,7 @@ func awaitStatus(t *testing.T, dir string, texts ...string) (status string) {
 func TestRouterStatusBehindEdge(t *testing.T) {
 	t.Parallel()
 	for flags, limit := range map[string]string{"": "of 8192", "--bandwidth 256": "of 256"} {
-		dir := t.TempDir()
+		dir := testkit.SocketDir(t)
 		p := start(t, append([]string{"router", "--dir", dir, "--edge", idleEdge(t, "LR")}, strings.Fields(flags)...)...)
 		p.awaitLog("set bandwidth = X")
 		status := awaitStatus(t, dir, "set bandwidth = X", "systemctl start i2pd", limit)
@@ -129,7 +129,7 @@ func TestRouterStatusBehindEdge(t *testing.T) {
 
 func TestDoctorFindsTheRunningEdges(t *testing.T) {
 	t.Parallel()
-	dir, edge := t.TempDir(), idleEdge(t, "XR")
+	dir, edge := testkit.SocketDir(t), idleEdge(t, "XR")
 	start(t, "up", "--dir", dir, "--echo", "--router", "a="+edge)
 	awaitStatus(t, dir, "systemctl start i2pd")
 	out := try(t, "", "doctor", "--quick", "--dir", dir).stdout
@@ -155,7 +155,7 @@ func TestEdgeInHomeDirectory(t *testing.T) {
 	edge := idleEdge(t, "XR")
 	cmd := program(t, "doctor", "--quick", "--router", "a=~/"+filepath.Base(edge))
 	cmd.Env = append(cmd.Env, "HOME="+filepath.Dir(edge))
-	out, _ := cmd.CombinedOutput() // the edge is stopped, so a check fails
+	out, _ := combinedOutput(cmd) // the edge is stopped, so a check fails
 	if !strings.Contains(string(out), "edge "+edge) {
 		t.Errorf("doctor printed:\n%s\nwant the checks of %s", out, edge)
 	}
@@ -163,7 +163,7 @@ func TestEdgeInHomeDirectory(t *testing.T) {
 
 func TestDoctorNamesAnEdgeThatItCannotFind(t *testing.T) {
 	t.Parallel()
-	dir, edge, moved := t.TempDir(), idleEdge(t, "XR"), filepath.Join(t.TempDir(), "moved")
+	dir, edge, moved := testkit.SocketDir(t), idleEdge(t, "XR"), filepath.Join(testkit.SocketDir(t), "moved")
 	start(t, "up", "--dir", dir, "--echo", "--router", "a="+edge)
 	awaitStatus(t, dir, "systemctl start i2pd")
 	testkit.Check(t, os.Rename(edge, moved))
@@ -211,7 +211,7 @@ func (w *edgeWorld) awaitPage(keys, want string) {
 // TestUpBehindEdges adds, drains and removes edges, and then moves the site to another process.
 func TestUpBehindEdges(t *testing.T) {
 	w := newEdgeWorld(t)
-	dir, keys, file := t.TempDir(), keyFile(t), filepath.Join(t.TempDir(), "up.toml")
+	dir, keys, file := testkit.SocketDir(t), keyFile(t), filepath.Join(testkit.SocketDir(t), "up.toml")
 	configure := func(edges map[string]*edgetest.Edge) {
 		text := ""
 		for name, e := range edges {
@@ -237,7 +237,7 @@ func TestUpBehindEdges(t *testing.T) {
 	up.awaitLog("router removed")
 	w.awaitPage(keys, "old")
 
-	next := start(t, "up", "--dir", t.TempDir(), "--keys", keys, "--site", page(t, "new"), "--replaces", dir,
+	next := start(t, "up", "--dir", testkit.SocketDir(t), "--keys", keys, "--site", page(t, "new"), "--replaces", dir,
 		"--router", "a="+w.a.Dir, "--edge-address", w.a.Config.Addresses[0].String())
 	next.awaitLog("replaced site stopped publishing")
 	w.awaitPage(keys, "new")
@@ -250,7 +250,7 @@ func TestUpBehindEdges(t *testing.T) {
 // site's other router, which is behind an edge, has never responded.
 func TestDirectRouterByAccessFile(t *testing.T) {
 	w := newEdgeWorld(t)
-	routerDir, dir, keys := t.TempDir(), t.TempDir(), keyFile(t)
+	routerDir, dir, keys := testkit.SocketDir(t), testkit.SocketDir(t), keyFile(t)
 	edge := start(t, "router", "--dir", routerDir, "--edge", w.a.Dir)
 	edge.awaitLog("router started")
 	edge.stop()
@@ -313,7 +313,7 @@ func TestClusterBehindEdges(t *testing.T) {
 
 func TestSAMAndNodeBehindEdges(t *testing.T) {
 	w := newEdgeWorld(t)
-	socket := "unix:" + filepath.Join(t.TempDir(), "sam.sock")
+	socket := "unix:" + filepath.Join(testkit.SocketDir(t), "sam.sock")
 	args := []string{"sam", "--listen", testkit.ReserveAddr(t), "--udp", "none", "--admin", socket, "--router", "a=" + w.a.Dir, "--router", "b=" + w.b.Dir}
 	bridge := start(t, args...)
 	ct.Await(t, "the bridge to be ready behind both edges", func() bool {

@@ -39,7 +39,7 @@ func TestBackupAndKeysOnExFAT(t *testing.T) {
 		{"backup", backup, "--dir", w.dir},
 		{"key", "export", "--site", "main", "--dir", w.dir, "--output", keys},
 	} {
-		out, err := program(t, args...).CombinedOutput()
+		out, err := combinedOutput(program(t, args...))
 		if err != nil || !strings.Contains(string(out), "other users may be able to read") {
 			t.Fatalf("%q returned %v, want success and a warning:\n%s", args, err, out)
 		}

@@ -33,8 +33,13 @@ type runResult struct {
 	code           int
 }
 
-// runInProcess runs a command in the test's process, as main does.
+// runInProcess runs a command in the test's process, as main does. It stops a command that runs for
+// longer than testkit.HangLimit, such as a server that should have refused to start.
 func runInProcess(ctx context.Context, stdin string, args ...string) runResult {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	limit := time.AfterFunc(testkit.HangLimit, cancel)
+
 	var out, stderr logtest.Buffer
 	cmd := root()
 	cmd.SetArgs(args)
@@ -45,6 +50,10 @@ func runInProcess(ctx context.Context, stdin string, args ...string) runResult {
 	if err != nil {
 		fmt.Fprintln(&stderr, "onelease:", err)
 		code = exitCode(err)
+	}
+	if !limit.Stop() {
+		fmt.Fprintln(&stderr, "the test stopped the command after", testkit.HangLimit)
+		code = -1 // as for a killed process
 	}
 	return runResult{out.String(), stderr.String(), code}
 }
@@ -61,8 +70,28 @@ func try(t *testing.T, stdin string, args ...string) runResult {
 	var out, stderr bytes.Buffer
 	cmd := program(t, args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
-	err := cmd.Run()
+	testkit.Check(t, cmd.Start())
+	err := waitOrKill(cmd)
 	return runResult{out.String(), stderr.String(), code(t, err)}
+}
+
+// waitOrKill is like cmd.Wait, but kills a process that has not exited after testkit.HangLimit.
+func waitOrKill(cmd *exec.Cmd) error {
+	limit := time.AfterFunc(testkit.HangLimit, func() { cmd.Process.Kill() })
+	defer limit.Stop()
+	return cmd.Wait()
+}
+
+// combinedOutput is like cmd.CombinedOutput, with the limit of waitOrKill.
+func combinedOutput(cmd *exec.Cmd) ([]byte, error) {
+	var output bytes.Buffer
+	cmd.Stdout = &output
+	cmd.Stderr = &output
+	if err := cmd.Start(); err != nil {
+		return nil, err
+	}
+	err := waitOrKill(cmd)
+	return output.Bytes(), err
 }
 
 // do runs a command that must succeed, and returns its stdout.
@@ -140,7 +169,7 @@ func (d *process) kill() {
 func (d *process) stop() {
 	d.t.Helper()
 	d.cmd.Process.Signal(syscall.SIGTERM)
-	if got := code(d.t, d.cmd.Wait()); got != 0 {
+	if got := code(d.t, waitOrKill(d.cmd)); got != 0 {
 		d.t.Errorf("exit code after SIGTERM = %d, want 0; log:\n%s", got, d.log())
 	}
 }
@@ -308,9 +337,7 @@ func page(t *testing.T, text string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, content := range map[string][]byte{"index.html": []byte(text), "large.bin": make([]byte, 8<<20)} {
-		if err := os.WriteFile(filepath.Join(dir, name), content, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testkit.WriteFile(t, filepath.Join(dir, name), content, 0o644)
 	}
 	return dir
 }
@@ -341,7 +368,7 @@ type site struct {
 func newSite(t *testing.T) *site {
 	t.Helper()
 	s := &site{
-		t: t, dir: t.TempDir(), keys: keyFile(t), identity: identityFile(t),
+		t: t, dir: testkit.SocketDir(t), keys: keyFile(t), identity: identityFile(t),
 		addrs: map[string]string{"b1": testkit.ReserveAddr(t)}, running: map[string]*process{},
 	}
 	do(t, "cluster", "init", "--dir", s.nodeDir("b1"), "--name", "b1", "--address", s.addrs["b1"], "--keys", s.keys, "--identity-file", s.identity)

@@ -49,7 +49,7 @@ func TestProposal140(t *testing.T) {
 	waiting.awaitLog("A fast drain shows in the LeaseSet")
 	waiting.awaitLog("a is draining: idle visitors may use its leases for another ")
 	a.stop()
-	if err := waiting.cmd.Wait(); err != nil {
+	if err := waitOrKill(waiting.cmd); err != nil {
 		t.Errorf("drain --wait after the frontend stopped: %v, want success; log:\n%s", err, waiting.log())
 	}
 	s.cluster("remove", "a", "--role", "frontend")

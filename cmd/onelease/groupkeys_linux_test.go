@@ -28,7 +28,7 @@ func TestKeyFileOfSecretsGroup(t *testing.T) {
 		testkit.Check(t, os.Chmod(keys, c.mode))
 		cmd := initWithKeys(t, keys)
 		cmd.Env = append(cmd.Environ(), userfile.GroupVariable+"="+c.group)
-		if out, err := cmd.CombinedOutput(); code(t, err) != c.want {
+		if out, err := combinedOutput(cmd); code(t, err) != c.want {
 			t.Errorf("mode %04o, group %q: %v, want exit code %d\n%s", c.mode, c.group, err, c.want, out)
 		}
 	}
@@ -46,7 +46,7 @@ func TestKeyFileOnReadOnlyMount(t *testing.T) {
 		args := []string{"--mount", "sh", "-ec", `mount --bind -o ro "$0" "$0"; exec "$@"`, filepath.Dir(keys), inner.Path}
 		cmd := exec.CommandContext(t.Context(), "unshare", append(args, inner.Args[1:]...)...)
 		cmd.Env = inner.Env
-		if out, err := cmd.CombinedOutput(); code(t, err) != want {
+		if out, err := combinedOutput(cmd); code(t, err) != want {
 			t.Errorf("mode %04o: %v, want exit code %d\n%s", mode, err, want, out)
 		}
 	}

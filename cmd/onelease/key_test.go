@@ -67,7 +67,7 @@ func TestVanityInterrupted(t *testing.T) {
 	d := start(t, "key", "generate", filepath.Join(dir, "site.dat"), "--vanity", "aaaaaaaa")
 	d.awaitLog("on average.\n")
 	d.cmd.Process.Signal(os.Interrupt)
-	if got := code(t, d.cmd.Wait()); got != exitFailed || !strings.Contains(d.log(), "interrupted: nothing was written") {
+	if got := code(t, waitOrKill(d.cmd)); got != exitFailed || !strings.Contains(d.log(), "interrupted: nothing was written") {
 		t.Errorf("exit code after SIGINT = %d, want a failure that reports the interruption; log:\n%s", got, d.log())
 	}
 	if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {

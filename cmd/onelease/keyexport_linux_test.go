@@ -73,7 +73,7 @@ func TestKeysOfSites(t *testing.T) {
 		remove := startOnTerminal(t, terminal, "cluster", "destination", "remove", "shop", "--dir", m.dir)
 		remove.awaitLog("[y/N]")
 		fmt.Fprintln(user, answer)
-		err := remove.cmd.Wait()
+		err := waitOrKill(remove.cmd)
 		isKept := testkit.Mentions(do(t, "cluster", "destination", "list", "--dir", m.dir), "shop")
 		if isKept != (answer == "n") || isKept != (err != nil) {
 			t.Errorf("after the answer %q: kept = %v, result = %v", answer, isKept, err)

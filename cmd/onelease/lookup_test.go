@@ -223,7 +223,7 @@ func TestLookupBadInput(t *testing.T) {
 			}
 		}
 	}
-	if r := runInProcess(t.Context(), "", "lookup", "zzz.i2p", "--dir", t.TempDir()); r.code != exitFailed || !strings.Contains(r.stderr, "not the directory of a node") {
+	if r := runInProcess(t.Context(), "", "lookup", "zzz.i2p", "--dir", testkit.SocketDir(t)); r.code != exitFailed || !strings.Contains(r.stderr, "not the directory of a node") {
 		t.Errorf("lookup with an empty directory = %+v, want an error about the node directory", r)
 	}
 }

@@ -302,7 +302,7 @@ func TestBadInput(t *testing.T) {
 		fails(t, test.code, test.want, test.stdin, strings.Fields(args)...)
 	}
 	// This needs a separate process, because the test's process may have that descriptor open.
-	out, err := program(t, "balancer", "--dir", s.nodeDir("b1"), "--passphrase-fd", "99").CombinedOutput()
+	out, err := combinedOutput(program(t, "balancer", "--dir", s.nodeDir("b1"), "--passphrase-fd", "99"))
 	if code(t, err) != exitUsage || !strings.Contains(string(out), "99< FILE") {
 		t.Errorf("--passphrase-fd with a closed descriptor: %v, want a usage error; output: %s", err, out)
 	}
@@ -324,9 +324,7 @@ func readableCopy(t *testing.T, path string) string {
 		t.Fatal(err)
 	}
 	open := filepath.Join(t.TempDir(), "open.dat")
-	if err := os.WriteFile(open, keys, 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testkit.WriteFile(t, open, keys, 0o644)
 	return open
 }
 

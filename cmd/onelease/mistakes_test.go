@@ -13,7 +13,7 @@ import (
 func TestMistakes(t *testing.T) {
 	t.Parallel()
 	pem := secretFile(t, "-----BEGIN PRIVATE KEY-----\nMC4CAQAwBQYDK2VwBCIEIGFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFh\n-----END PRIVATE KEY-----\n")
-	nowhere, empty := filepath.Join(t.TempDir(), "nowhere"), t.TempDir()
+	nowhere, empty := filepath.Join(testkit.SocketDir(t), "nowhere"), testkit.SocketDir(t)
 	sites := testkit.TempFile(t, "sites.toml", "service = [{ builtin = 'echo' }]", 0o644)
 	app := testkit.TempFile(t, "app", "", 0o755)
 	for _, c := range []struct {
@@ -30,7 +30,7 @@ func TestMistakes(t *testing.T) {
 		{exitUsage, []string{"did you mean --config " + sites}, []string{"up", sites}},
 		{exitUsage, []string{"did you mean --plugin " + app}, []string{"simnet", app}},
 		{exitUsage, []string{"has no host", "127.0.0.1:7680"}, []string{"status", "--admin", ":7680"}},
-		{exitUsage, []string{"takes the file of a token"}, []string{"up", "--dir", t.TempDir(), "--router", "a=127.0.0.1:1", "--echo", "--cluster", testkit.ReserveAddr(t), "--join", "127.0.0.1:7662"}},
+		{exitUsage, []string{"takes the file of a token"}, []string{"up", "--dir", testkit.SocketDir(t), "--router", "a=127.0.0.1:1", "--echo", "--cluster", testkit.ReserveAddr(t), "--join", "127.0.0.1:7662"}},
 		{exitUsage, []string{"apply --dry-run " + sites}, []string{"config", "check", sites}},
 		{exitUsage, []string{"--role node for a machine"}, []string{"cluster", "invite", "--dir", empty}},
 		{exitUsage, []string{"--role node for a machine"}, []string{"cluster", "invite", "--dir", empty, "--role", "machine"}},

@@ -122,7 +122,7 @@ func TestRootActsAsTheOwner(t *testing.T) {
 			running := start(t, "balancer", "--dir", dir)
 			running.awaitLog("balancer started")
 			running.stop()
-		} else if out, err := program(t, append(args, "--dir", dir)...).CombinedOutput(); err != nil {
+		} else if out, err := combinedOutput(program(t, append(args, "--dir", dir)...)); err != nil {
 			t.Fatalf("%s: %v: %s", args, err, out)
 		}
 		testkit.Check(t, filepath.Walk(dir, func(path string, info fs.FileInfo, err error) error {

@@ -89,7 +89,7 @@ func TestPrompt(t *testing.T) {
 // contains text.
 func (d *process) wantFailure(text string) {
 	d.t.Helper()
-	if got := code(d.t, d.cmd.Wait()); got != exitFailed || !strings.Contains(d.log(), text) {
+	if got := code(d.t, waitOrKill(d.cmd)); got != exitFailed || !strings.Contains(d.log(), text) {
 		d.t.Errorf("exit code %d, want %d and %q: %s", got, exitFailed, text, d.log())
 	}
 }

@@ -18,7 +18,7 @@ import (
 func TestReportNamesCrashAndService(t *testing.T) {
 	w := newEdgeWorld(t)
 	config := filepath.Join(t.TempDir(), "up.toml")
-	dir := filepath.Join(t.TempDir(), "site")
+	dir := filepath.Join(testkit.SocketDir(t), "site")
 	service := "[[service]]\nname = \"diary\"\nbuiltin = \"proxy\"\nsettings = { target = \"http://" + testkit.ReserveAddr(t) + "\" }\n"
 	testkit.WriteFile(t, config, edgeTable("edge", w.a)+service, 0o644)
 	run := func() *process {
@@ -47,7 +47,7 @@ func TestReportNamesCrashAndService(t *testing.T) {
 
 	first := run()
 	testkit.Check(t, first.cmd.Process.Signal(syscall.SIGSEGV))
-	_ = first.cmd.Wait() // the report shows how it exited
+	_ = waitOrKill(first.cmd) // the report shows how it exited
 	check(false)
 	run()
 	if r := check(true); !slices.Equal(r.FailingServices, []string{"proxy"}) {
@@ -57,7 +57,7 @@ func TestReportNamesCrashAndService(t *testing.T) {
 
 func TestReportSaysWhyNothingStarts(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	busy := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
 	defer busy.Close()
 	for settings, want := range map[string]string{

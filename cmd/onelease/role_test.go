@@ -2,7 +2,6 @@ package main
 
 import (
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -16,7 +15,7 @@ import (
 // stops, and that the status includes a reload error. packaging/testunits.sh tests against systemd
 // itself.
 func TestServiceManager(t *testing.T) {
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	socket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "s"), Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)
@@ -27,9 +26,7 @@ func TestServiceManager(t *testing.T) {
 	file := filepath.Join(dir, "sam.toml")
 	text := "listen = [\"127.0.0.1:0\"]\nudp = \"none\"\n[[router]]\nname = \"a\"\naddress = \"" + testkit.ReserveAddr(t) + "\"\n"
 	write := func(text string) {
-		if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testkit.WriteFile(t, file, []byte(text), 0o644)
 	}
 	// awaitNotification waits for a datagram containing first, and checks that it also contains
 	// more. It skips STATUS datagrams that arrive earlier.

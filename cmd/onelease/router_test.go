@@ -58,7 +58,7 @@ func TestZeroedFiles(t *testing.T) {
 	t.Parallel()
 	network, zeros := secretFile(t, "id = 99\n"), strings.Repeat("\x00", 679)
 	for _, name := range []string{"router.keys", "router.access", "site.dat"} {
-		dir := t.TempDir()
+		dir := testkit.SocketDir(t)
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte(zeros), 0o600); err != nil {
 			t.Fatal(err)
@@ -81,7 +81,7 @@ func TestZeroedFiles(t *testing.T) {
 func TestOwnRouterStatus(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	inDir := func(name string) string { return filepath.Join(dir, name) }
 	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
 	if err != nil {

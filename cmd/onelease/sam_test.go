@@ -84,7 +84,7 @@ func TestDemoSAM(t *testing.T) {
 	stream.wantReply("STREAM CONNECT ID=it DESTINATION=zzz.i2p", "STREAM STATUS RESULT=OK")
 	stream.wantReply("GET / HTTP/1.0\n", "HTTP/1.0 200 OK")
 	p.cmd.Process.Signal(syscall.SIGINT)
-	if got := code(t, p.cmd.Wait()); got != 0 || p.log() != "" {
+	if got := code(t, waitOrKill(p.cmd)); got != 0 || p.log() != "" {
 		t.Errorf("exit code = %d, want 0 and an empty log; log:\n%s", got, p.log())
 	}
 }

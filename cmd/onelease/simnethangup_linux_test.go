@@ -24,7 +24,7 @@ func TestSimnetCleansUpAfterHangup(t *testing.T) {
 	output.awaitLog("HTTP proxy at 127.0.0.1:")
 
 	testkit.Check(t, cmd.Process.Signal(syscall.SIGHUP))
-	if err := cmd.Wait(); err != nil {
+	if err := waitOrKill(cmd); err != nil {
 		t.Errorf("exit after SIGHUP: %v, want success; log:\n%s", err, simnet.log())
 	}
 	if left := testkit.Must(os.ReadDir(temp)); len(left) > 0 {

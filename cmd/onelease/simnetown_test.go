@@ -28,7 +28,7 @@ func TestSimnetLatency(t *testing.T) {
 // testSimnetDelay checks that with the given flags a page takes at least latency.
 func testSimnetDelay(t *testing.T, latency time.Duration, flags ...string) {
 	t.Parallel()
-	dir, proxy, keys := t.TempDir(), testkit.ReserveAddr(t), keyFile(t)
+	dir, proxy, keys := testkit.SocketDir(t), testkit.ReserveAddr(t), keyFile(t)
 	network, config := filepath.Join(dir, "network.toml"), filepath.Join(dir, "up.toml")
 	simnet := start(t, append([]string{"simnet", "--network", network, "--http-proxy", proxy}, flags...)...)
 	testkit.Until(t, "simnet has written the network file", func() bool { _, err := os.Stat(network); return err == nil })

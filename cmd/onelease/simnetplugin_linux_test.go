@@ -18,7 +18,7 @@ import (
 // TestSimnetReloadsAPlugin follows a developer through a broken build, a good one, and a second run.
 func TestSimnetReloadsAPlugin(t *testing.T) {
 	skipDeployments(t)
-	dir, proxy := filepath.Join(t.TempDir(), "site"), testkit.ReserveAddr(t)
+	dir, proxy := filepath.Join(testkit.SocketDir(t), "site"), testkit.ReserveAddr(t)
 	data := filepath.Join(dir, "simnet-services/app/data")
 	settings := testkit.TempFile(t, "settings.toml", "root = "+strconv.Quote(data), 0o644)
 	app := scriptPlugin(t, "app", writesNote)

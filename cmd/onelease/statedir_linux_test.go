@@ -45,7 +45,7 @@ func (f foreignTree) symlink(target, path string) error {
 
 // asRoot runs a command in a process of its own, since it changes its IDs.
 func (f foreignTree) asRoot(args ...string) (string, error) {
-	out, err := program(f.t, args...).CombinedOutput()
+	out, err := combinedOutput(program(f.t, args...))
 	return string(out), err
 }
 

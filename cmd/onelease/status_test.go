@@ -15,7 +15,7 @@ import (
 // without a token.
 func TestAdminRefused(t *testing.T) {
 	t.Parallel()
-	short := secretFile(t, "short\n")
+	short := testkit.WriteFile(t, filepath.Join(testkit.SocketDir(t), "secret"), "short\n", 0o600)
 	for _, c := range []struct {
 		code int
 		want []string
@@ -27,7 +27,7 @@ func TestAdminRefused(t *testing.T) {
 		{exitUsage, []string{"want host:port"}, []string{"status", "--admin", "7680"}},
 		{exitFailed, []string{"no node responds"}, []string{"status", "--admin", testkit.ReserveAddr(t)}},
 		{exitFailed, []string{"openssl rand"}, []string{"status", "--admin", testkit.ReserveAddr(t), "--token-file", short}},
-		{exitFailed, []string{"no node responds"}, []string{"status", "--dir", t.TempDir()}},
+		{exitFailed, []string{"no node responds"}, []string{"status", "--dir", testkit.SocketDir(t)}},
 		{exitUsage, []string{"not a loopback address", "--admin-token-file"}, []string{"sam", "--router", "a=127.0.0.1:1", "--listen", "127.0.0.1:0", "--udp", "none", "--admin", "0.0.0.0:0"}},
 		{exitUsage, []string{"not a loopback address", "--admin-token-file"}, []string{"backend", "--keys", keyFile(t), "--frontend", "a=127.0.0.1:1", "--builtin", "echo", "--admin", ":7680"}},
 		{exitUsage, []string{"file exists and is not a socket"}, []string{"sam", "--router", "a=127.0.0.1:1", "--listen", "127.0.0.1:0", "--udp", "none", "--admin", "unix:" + filepath.Clean(short)}},

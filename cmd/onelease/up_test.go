@@ -34,7 +34,7 @@ type upWorld struct {
 // i2cp.dontPublishLeaseSet.
 func newUpWorld(t *testing.T) *upWorld {
 	t.Helper()
-	w := &upWorld{t: t, network: embedded.Start(embedded.Config{}), dir: filepath.Join(t.TempDir(), "site-1")}
+	w := &upWorld{t: t, network: embedded.Start(embedded.Config{}), dir: filepath.Join(testkit.SocketDir(t), "site-1")}
 	t.Cleanup(w.network.Close)
 	for _, r := range []struct{ flag, name, roles string }{{"a", "member-1", "member"}, {"b", "member-2", "member"}, {"c", "publisher", "publisher"}} {
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -134,7 +134,7 @@ func TestUp(t *testing.T) {
 	w.wantDoctor(v.Destination)
 	second := append([]string{"up", "--dir", w.dir}, args...)
 	fails(t, exitFailed, []string{"another process uses the control socket", "another directory"}, "", second...)
-	fails(t, exitFailed, []string{"stop the program that has it open"}, "", append(second, "--control", filepath.Join(t.TempDir(), "c"))...)
+	fails(t, exitFailed, []string{"stop the program that has it open"}, "", append(second, "--control", filepath.Join(testkit.SocketDir(t), "c"))...)
 
 	// Drain a router, and undrain it.
 	if got := do(t, "drain", "a", "--dir", w.dir); got != "Router a is draining.\n" {
@@ -211,7 +211,7 @@ func (w *upWorld) wantDrained(names ...string) {
 		p := start(w.t, "drain", name, "--dir", w.dir, "--wait")
 		p.awaitLog(name + " is draining: 1 visitor left, closing in ")
 		do(w.t, "undrain", name, "--dir", w.dir)
-		if got := code(w.t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
+		if got := code(w.t, waitOrKill(p.cmd)); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
 			w.t.Errorf("exit code of drain --wait after undrain = %d, want a failure with errUndrained; log:\n%s", got, p.log())
 		}
 	}
@@ -305,11 +305,11 @@ func TestUpDrains(t *testing.T) {
 	w.startDownload(v.Destination)
 	p.cmd.Process.Signal(syscall.SIGTERM)
 	p.awaitLog("no other machine serves new visitors")
-	if got := code(t, p.cmd.Wait()); got != 0 {
+	if got := code(t, waitOrKill(p.cmd)); got != 0 {
 		t.Errorf("exit code = %d, want 0; log:\n%s", got, p.log())
 	}
 	for _, c := range []struct{ limit, wantLog string }{{"1s", "exited with open streams, after 1s"}, {"1m", "exited with open streams"}} {
-		w.dir = t.TempDir() // a new Destination gets its first tunnels immediately
+		w.dir = testkit.SocketDir(t) // a new Destination gets its first tunnels immediately
 		p, v := w.up(append(args, "--drain-limit", c.limit)...)
 		_ = w.startDownload(v.Destination) // the rest is never read
 		p.cmd.Process.Signal(syscall.SIGTERM)
@@ -317,7 +317,7 @@ func TestUpDrains(t *testing.T) {
 		if c.limit == "1m" {
 			p.cmd.Process.Signal(syscall.SIGTERM)
 		}
-		if got := code(t, p.cmd.Wait()); got != exitFailed || !strings.Contains(p.log(), c.wantLog) {
+		if got := code(t, waitOrKill(p.cmd)); got != exitFailed || !strings.Contains(p.log(), c.wantLog) {
 			t.Errorf("exit code = %d with a drain limit of %s, want a failure that reports open streams; log:\n%s", got, c.limit, p.log())
 		}
 	}
@@ -326,7 +326,7 @@ func TestUpDrains(t *testing.T) {
 // TestUpRefused checks that errors name the mistake and that nothing is started.
 func TestUpRefused(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	keys, open := keyFile(t), filepath.Join(dir, "open.dat")
 	text, err := os.ReadFile(keys)
 	if err != nil {

@@ -31,7 +31,7 @@ type upMachine struct {
 
 // newUpMachine prepares a machine with the given router tables, whose main site serves text.
 func newUpMachine(t *testing.T, routers, text string) *upMachine {
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	m := &upMachine{address: testkit.ReserveAddr(t), content: page(t, text), sitesWorld: &sitesWorld{
 		upWorld: &upWorld{t: t, dir: filepath.Join(dir, "site")}, file: filepath.Join(dir, "up.toml"), tables: routers,
 	}}
@@ -246,23 +246,23 @@ func TestUpClusterOnStockRouters(t *testing.T) {
 
 func TestUpClusterRefused(t *testing.T) {
 	t.Parallel()
-	existing := t.TempDir()
+	existing := testkit.SocketDir(t)
 	testkit.Check(t, i2p.WriteKeyFile(filepath.Join(existing, onelease.KeysFile), testkit.Keys(t), i2p.KeyBinary))
-	converted := filepath.Join(t.TempDir(), "site")
+	converted := filepath.Join(testkit.SocketDir(t), "site")
 	address := testkit.ReserveAddr(t)
 	p := start(t, "up", "--dir", converted, "--echo", "--router", "a=127.0.0.1:1", "--cluster", address, "--name", "east")
 	p.awaitLog("machine started")
 	frontendToken := secretFile(t, do(t, "cluster", "invite", "--dir", converted, "--role", "frontend", "--name", "f"))
 	nodeToken := strings.TrimSpace(do(t, "cluster", "invite", "--dir", converted, "--role", "node"))
 	p.stop()
-	other := filepath.Join(t.TempDir(), "site")
+	other := filepath.Join(testkit.SocketDir(t), "site")
 	p = start(t, "up", "--dir", other, "--echo", "--router", "a=127.0.0.1:1", "--cluster", address)
 	p.awaitLog("machine started")
 	p.kill()
-	if out, _ := program(t, "cluster", "join", nodeToken).CombinedOutput(); !strings.Contains(string(out), "(a join token)") {
+	if out, _ := combinedOutput(program(t, "cluster", "join", nodeToken)); !strings.Contains(string(out), "(a join token)") {
 		t.Errorf("a token as an argument printed %.60q, want an error without it", out)
 	}
-	paths := strings.NewReplacer("NEW", filepath.Join(t.TempDir(), "new"), "EXISTING", existing, "CONVERTED", converted, "ADDRESS", address,
+	paths := strings.NewReplacer("NEW", filepath.Join(testkit.SocketDir(t), "new"), "EXISTING", existing, "CONVERTED", converted, "ADDRESS", address,
 		"JUNK", secretFile(t, "junk"), "FRONTEND", frontendToken, "OTHER", other, "LITERAL", nodeToken, "NODE", secretFile(t, nodeToken))
 	const up = "up --echo --router a=127.0.0.1:1 --dir "
 	for command, want := range map[string]string{

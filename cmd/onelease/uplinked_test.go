@@ -20,7 +20,7 @@ func TestLinkedMachine(t *testing.T) {
 		return strings.Replace(siteTable("chat", page(t, text)), "[[site.service]]", "one-at-a-time = [\"linked\", \"up\"]\n[[site.service]]", 1)
 	}
 	successor, up := newUpMachine(t, edgeTable("a", w.a)+chat("successor"), ""), newUpMachine(t, edgeTable("b", w.b)+chat("up"), "")
-	dir, admin := successor.dir, "unix:"+filepath.Join(t.TempDir(), "admin.sock")
+	dir, admin := successor.dir, "unix:"+filepath.Join(testkit.SocketDir(t), "admin.sock")
 	linked, err := machine.Start(
 		onelease.Config{Dir: dir, Routers: []onelease.Router{{Name: "a", Edge: w.a.Dir}}, Service: ct.Page("linked"), Logger: slog.New(slog.DiscardHandler)},
 		machine.Options{Address: successor.address, Name: "linked", Site: "chat", OneAtATime: []string{"linked", "up"}, Admin: admin})

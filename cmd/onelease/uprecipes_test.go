@@ -115,7 +115,7 @@ func TestWitness(t *testing.T) {
 	awaitCommand(t, 0, []string{"only east votes", "west will vote"}, "status", "--dir", west.dir, "--check")
 	fails(t, exitFailed, []string{"needs a cluster with three voters"}, "", "status", "--dir", west.dir, "--wait-reboot")
 
-	dir := filepath.Join(t.TempDir(), "witness")
+	dir := filepath.Join(testkit.SocketDir(t), "witness")
 	token := testkit.TempFile(t, "token", do(t, "cluster", "invite", "--dir", east.dir, "--role", "balancer", "--name", "witness"), 0o600)
 	do(t, "cluster", "join", "--dir", dir, "--token-file", token, "--address", testkit.ReserveAddr(t))
 	start(t, "balancer", "--dir", dir)

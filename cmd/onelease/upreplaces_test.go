@@ -33,7 +33,7 @@ func TestUpReplaces(t *testing.T) {
 		go func() { _ = router.ServeI2CP(ln) }() // returns when the listener closes
 		routers = append(routers, "--router", name+"="+ln.Addr().String()+","+roles)
 	}
-	w.dir = filepath.Join(t.TempDir(), "site-2")
+	w.dir = filepath.Join(testkit.SocketDir(t), "site-2")
 	args := append(routers, "--site", page(t, "new"), "--replaces", before)
 	next, v2 := w.up(args...)
 	if v2.Destination != v.Destination || v2.MadeKeys != "" {

@@ -64,7 +64,7 @@ func sitesOnOneleaseRouters(t *testing.T) *sitesWorld {
 	}
 	extra := network.NewRouter()
 	return &sitesWorld{
-		upWorld: &upWorld{t: t, dir: filepath.Join(t.TempDir(), "up")}, dial: visitor.Host().DialContext,
+		upWorld: &upWorld{t: t, dir: filepath.Join(testkit.SocketDir(t), "up")}, dial: visitor.Host().DialContext,
 		tables:  fmt.Sprintf("[[own-router]]\nname = \"a\"\nnetwork = %q\n", file),
 		extra:   fmt.Sprintf("[[own-router]]\nname = \"d\"\naccess = %q\n", extra.AccessFile(t)),
 		tunnels: func(string) i2p.TunnelSpec { return extra.Spec() },
@@ -261,7 +261,7 @@ func testUpSites(t *testing.T, w *sitesWorld) {
 	}
 	stream.Close()
 	w.process.cmd.Process.Signal(syscall.SIGTERM)
-	w.process.cmd.Wait()
+	waitOrKill(w.process.cmd)
 	if log := w.process.log(); testkit.Mentions(log, "panic") || strings.Contains(log, "panicked") || strings.Contains(log, "site stopped") {
 		t.Errorf("log reports a panic or a stopped site:\n%s", log)
 	}
@@ -307,7 +307,7 @@ func TestUpSitesReplace(t *testing.T) {
 	testkit.WriteFile(t, w.file, w.tables+site("stays")+site("moves"), 0o644)
 	_, old := w.up("--config", w.file)
 	before := *w.upWorld
-	w.dir = filepath.Join(t.TempDir(), "next")
+	w.dir = filepath.Join(testkit.SocketDir(t), "next")
 	testkit.WriteFile(t, w.file, strings.Replace(w.extra, `"member"`, `"member", "publisher"`, 1)+site("moves")+site("new"), 0o644)
 	next, v := w.up("--config", w.file, "--replaces", before.dir)
 	if v.Sites[0].Destination != old.Sites[1].Destination || v.Sites[0].MadeKeys != "" || v.Sites[1].MadeKeys == "" {

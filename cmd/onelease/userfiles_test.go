@@ -35,7 +35,7 @@ func TestSettingsExitCode(t *testing.T) {
 		"--builtin echo --set echo.max-streems=1":                                        `service echo: unknown key "max-streems"`,
 		"--builtin proxy --set proxy.max-body=\"1M\"":                                    `service proxy: max-body: "1M" is not a size`,
 	} {
-		r := try(t, "", append([]string{"up", "--dir", filepath.Join(t.TempDir(), "site"), "--router", "a=" + ln.Addr().String()}, strings.Fields(args)...)...)
+		r := try(t, "", append([]string{"up", "--dir", filepath.Join(testkit.SocketDir(t), "site"), "--router", "a=" + ln.Addr().String()}, strings.Fields(args)...)...)
 		if lines := strings.Split(strings.TrimSpace(r.stderr), "\n"); r.code != exitUsage || !strings.Contains(lines[len(lines)-1], want) {
 			t.Errorf("%s: exit code %d, want %d; last line of stderr: %s", args, r.code, exitUsage, lines[len(lines)-1])
 		}
@@ -102,7 +102,7 @@ func TestConfigCheckNamesFile(t *testing.T) {
 // contains a space, and that a token file saved by a Windows editor is accepted.
 func TestPrintedCommands(t *testing.T) {
 	t.Parallel()
-	dir, s := filepath.Join(t.TempDir(), "my balancer"), newSite(t)
+	dir, s := filepath.Join(testkit.SocketDir(t), "my balancer"), newSite(t)
 	initOutput := do(t, "cluster", "init", "--dir", dir, "--name", "b1", "--address", testkit.ReserveAddr(t), "--keys", keyFile(t), "--no-stored-keys")
 	_, command, _ := strings.Cut(initOutput, "  onelease balancer ")
 	command, _, _ = strings.Cut(command, "\n")
@@ -125,7 +125,7 @@ func TestHomeFlag(t *testing.T) {
 	generate := func(args ...string) string {
 		cmd := program(t, append([]string{"cluster", "init", "--name", "b1", "--address", "127.0.0.1:1", "--no-stored-keys"}, args...)...)
 		cmd.Dir, cmd.Env = work, append(cmd.Env, "HOME="+home)
-		out, err := cmd.CombinedOutput()
+		out, err := combinedOutput(cmd)
 		if err != nil {
 			t.Errorf("cluster init: %v: %s", err, out)
 		}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestTargetFails checks that visitors get an error page without the target's address, and that the
@@ -109,7 +110,7 @@ func (r reporter) ReportHealth(err error) { r.reports <- err }
 func TestTargetIsWatched(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := reporter{reports: make(chan error, 100)}
-		socket := filepath.Join(t.TempDir(), "gone.sock")
+		socket := filepath.Join(testkit.SocketDir(t), "gone.sock")
 		p := &proxy{
 			filter: filter{Service: Service{Target: "unix:" + socket}}, target: target{http: true, network: "unix", address: socket},
 			health: health{log: slog.New(slog.DiscardHandler)},
@@ -157,7 +158,7 @@ func (failoverReporter) HasFailover() bool { return true }
 func TestCheckInterval(t *testing.T) {
 	for setting, want := range map[time.Duration]time.Duration{0: 2 * time.Second, time.Hour: time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			r, path := reporter{reports: make(chan error, 100)}, filepath.Join(t.TempDir(), "s")
+			r, path := reporter{reports: make(chan error, 100)}, filepath.Join(testkit.SocketDir(t), "s")
 			ln, err := net.Listen("unix", path)
 			if err != nil {
 				t.Fatal(err)

@@ -28,7 +28,7 @@ func TestSlowVisitorsBeforeGunicorn(t *testing.T) {
 	if _, err := exec.LookPath("gunicorn"); err != nil {
 		t.Skip("needs gunicorn")
 	}
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	socket := filepath.Join(dir, "s")
 	testkit.WriteFile(t, filepath.Join(dir, "form.py"), wsgiApp, 0o644)
 	server := exec.Command("gunicorn", "--workers", "4", "--timeout", "600", "--chdir", dir, "--bind", "unix:"+socket, "form:app")

@@ -156,7 +156,7 @@ func TestUpgrade(t *testing.T) {
 }
 
 func TestUnixTarget(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "app.sock")
+	socket := filepath.Join(testkit.SocketDir(t), "app.sock")
 	ln, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
@@ -171,7 +171,7 @@ func TestUnixTarget(t *testing.T) {
 }
 
 func TestUnixStreamTarget(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "app.sock")
+	socket := filepath.Join(testkit.SocketDir(t), "app.sock")
 	ln := testkit.Must(net.Listen("unix", socket))
 	defer ln.Close()
 	go func() {

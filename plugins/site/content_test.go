@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestEncodings(t *testing.T) {
@@ -87,9 +89,7 @@ func TestEncodingOfText(t *testing.T) {
 		"README":       {"caf\xe9", "text/plain"},
 		"404.html":     {"<p>caf\xe9", "text/html"},
 	} {
-		if err := os.WriteFile(filepath.Join(root, name), []byte(test.content), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testkit.WriteFile(t, filepath.Join(root, name), []byte(test.content), 0o644)
 		if got := request(t, Service{Root: root}, "GET", "/"+name).Header().Get("Content-Type"); got != test.want {
 			t.Errorf("Content-Type of %s = %q, want %q", name, got, test.want)
 		}
@@ -150,9 +150,7 @@ func TestTags(t *testing.T) {
 	// Replace the file with a file of the same size and modification time, as a reproducible build
 	// would.
 	other := filepath.Join(root, "other")
-	if err := os.WriteFile(other, []byte(strings.ToUpper(words)), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testkit.WriteFile(t, other, []byte(strings.ToUpper(words)), 0o644)
 	os.Chtimes(other, time.Time{}, time.Unix(1, 0))
 	if err := os.Rename(other, file); err != nil {
 		t.Fatal(err)

@@ -12,6 +12,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // words is text that compresses well.
@@ -44,9 +46,7 @@ func newSite(t *testing.T) (root string) {
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(file, []byte(content), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testkit.WriteFile(t, file, []byte(content), 0o644)
 	}
 	for name, target := range map[string]string{
 		"out": "../secret", "outfile.txt": "../secret/key.dat", "absolute": filepath.Join(dir, "secret"),
@@ -201,9 +201,7 @@ func TestHeaders(t *testing.T) {
 func TestNotFoundPage(t *testing.T) {
 	root := newSite(t)
 	for _, name := range []string{"404.html", "lost.htm"} {
-		if err := os.WriteFile(filepath.Join(root, name), []byte("<h1>"+name), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testkit.WriteFile(t, filepath.Join(root, name), []byte("<h1>"+name), 0o644)
 	}
 	for name, want := range map[string]string{"": "<h1>404.html", "lost.htm": "<h1>lost.htm", "none": "404 Not Found\n",
 		"../secret/key.dat": "404 Not Found\n", "plain": "404 Not Found\n"} {
@@ -242,9 +240,7 @@ func TestWhatIsListedIsServed(t *testing.T) {
 	root := t.TempDir()
 	names := []string{"caf\xe9.txt", "café.txt", "100%.txt", "%41", "a?b#c", "a&b<c>\"'", " ", "a\nb", "x:y", "..."}
 	for _, name := range append(names, `back\slash.txt`) {
-		if err := os.WriteFile(filepath.Join(root, name), []byte(name), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		testkit.WriteFile(t, filepath.Join(root, name), []byte(name), 0o644)
 		if err := os.MkdirAll(filepath.Join(root, "dir-"+name, "below"), 0o755); err != nil {
 			t.Fatal(err)
 		}

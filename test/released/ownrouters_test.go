@@ -42,8 +42,15 @@ func eachRelease(t *testing.T, test func(t *testing.T, release string)) {
 	}
 }
 
+// networkSlots limits the concurrent private networks, whose sockets must fit within 1,024 open files.
+var networkSlots = make(chan struct{}, 3)
+
+// privateNetwork starts the only network of a test.
 func privateNetwork(t *testing.T) *privatenet.Network {
 	t.Helper()
+	networkSlots <- struct{}{}
+	t.Cleanup(func() { <-networkSlots })
+
 	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
 	testkit.Check(t, err)
 	t.Cleanup(func() { network.Close() })

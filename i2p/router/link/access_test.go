@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // sendHello sends "hello" from the client to the server, and returns the text that the server
@@ -46,7 +48,7 @@ func sendHello(t *testing.T, server, client *Access) (string, error) {
 // TestAccess checks that a client with the access file can connect over a unix socket and over TLS,
 // and that a client with another key cannot.
 func TestAccess(t *testing.T) {
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	for _, address := range []string{Unix + filepath.Join(dir, "s"), "127.0.0.1:0"} {
 		path := filepath.Join(dir, "router.access")
 		server, err := KeepAccess(path, address)

@@ -92,7 +92,7 @@ func serveRouter(ctx context.Context, t *testing.T) (socket string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	socket = filepath.Join(t.TempDir(), "router")
+	socket = filepath.Join(testkit.SocketDir(t), "router")
 	ln, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)

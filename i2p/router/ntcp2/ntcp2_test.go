@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"log/slog"
-	"net"
 	"net/netip"
 	"testing"
 	"time"
@@ -112,8 +111,7 @@ func message(text string) i2np.Message { return i2np.New(i2np.TypeData, []byte(t
 func TestSend(t *testing.T) {
 	ipv6 := func(c *Config) { c.Listen = []netip.AddrPort{netip.MustParseAddrPort("[::1]:0")} }
 	changes := [][2]func(*Config){{nil, nil}, {hidden, nil}}
-	if ln, err := net.Listen("tcp6", "[::1]:0"); err == nil { // some containers have no IPv6
-		ln.Close()
+	if testkit.HasIPv6() {
 		changes = append(changes, [2]func(*Config){ipv6, ipv6})
 	}
 	for _, change := range changes {

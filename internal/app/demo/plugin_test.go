@@ -95,9 +95,7 @@ func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.B
 	// machine, a pool whose tunnels are built simultaneously would therefore stay incomplete for
 	// minutes.
 	cfg.firstTunnelDelay, cfg.Tunnels = 200*time.Millisecond, 1
-	if err := os.WriteFile(cfg.Settings, []byte(settings), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testkit.WriteFile(t, cfg.Settings, []byte(settings), 0o644)
 	out := new(bytes.Buffer)
 	cfg.Out, cfg.Progress = out, new(bytes.Buffer)
 	return cfg, out
@@ -107,9 +105,7 @@ func pluginDemo(t *testing.T, settings string, kill ...string) (Config, *bytes.B
 func TestPluginKilled(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	www := t.TempDir()
-	if err := os.WriteFile(filepath.Join(www, "index.html"), []byte("hello"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testkit.WriteFile(t, filepath.Join(www, "index.html"), []byte("hello"), 0o644)
 	cfg, out := pluginDemo(t, `root = "`+www+`"`, killPlugin)
 	cfg.Backends = 2
 	if err := Run(t.Context(), cfg); err != nil {

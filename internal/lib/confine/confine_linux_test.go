@@ -38,7 +38,7 @@ func succeeds(t *testing.T, v *View, dir, command string) bool {
 }
 
 func newTree(t *testing.T) (dir string, v *View) {
-	dir = t.TempDir()
+	dir = testkit.SocketDir(t)
 	for _, name := range []string{"site/key", "site/a/data/db", "site/b/data/db", "etc/token", "etc/resolv.conf", "www/page"} {
 		testkit.WriteFile(t, filepath.Join(dir, name), "content", 0o600)
 	}

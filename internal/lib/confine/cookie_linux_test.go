@@ -63,7 +63,7 @@ func TestConfinedProgramLacksTheCookie(t *testing.T) {
 }
 
 func checkCookie(t *testing.T) {
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	socket := filepath.Join(dir, "s")
 	ln := testkit.Must(unixsock.ListenWithCookie(socket))
 	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
@@ -98,7 +98,7 @@ func checkCookie(t *testing.T) {
 
 // TestExitedPeerMayBeConfined checks that a PID is not believed once it can belong to another process.
 func TestExitedPeerMayBeConfined(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "s")
+	socket := filepath.Join(testkit.SocketDir(t), "s")
 	ln := testkit.Must(net.Listen("unix", socket))
 	defer ln.Close()
 	cmd := client("earlier", socket, "/")
@@ -114,7 +114,7 @@ func TestExitedPeerMayBeConfined(t *testing.T) {
 
 func TestReusedPIDIsNotThePeer(t *testing.T) {
 	confine.WithoutPeerPidfd(t)
-	socket := filepath.Join(t.TempDir(), "s")
+	socket := filepath.Join(testkit.SocketDir(t), "s")
 	ln := testkit.Must(net.Listen("unix", socket))
 	defer ln.Close()
 	cmd := client("earlier", socket, "/")

@@ -24,7 +24,7 @@ type manager struct {
 // listen starts a manager and points the environment to it, with a watchdog interval of usec.
 func listen(t *testing.T, usec string) manager {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), "notify")
+	path := filepath.Join(testkit.SocketDir(t), "notify")
 	conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)

@@ -5,13 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 func TestCookieLastsAsLongAsItsSocket(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "s")
-	if err := os.WriteFile(CookiePath(path), []byte("left by a crash"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	path := filepath.Join(testkit.SocketDir(t), "s")
+	testkit.WriteFile(t, CookiePath(path), []byte("left by a crash"), 0o644)
 	if got := readCookie(path); got != "" {
 		t.Errorf("cookie from another kind of file = %q, want none", got)
 	}

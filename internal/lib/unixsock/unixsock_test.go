@@ -7,12 +7,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 // TestListen checks that only the owner can access the socket, that a socket left by a crash is
 // replaced, and that a socket in use or a file of another kind is not.
 func TestListen(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "s")
+	path := filepath.Join(testkit.SocketDir(t), "s")
 	ln, err := Listen(path)
 	if err != nil {
 		t.Fatal(err)
@@ -32,7 +34,7 @@ func TestListen(t *testing.T) {
 	if _, err := Listen(strings.Repeat("x", maxPathLen+1)); !errors.Is(err, ErrLongPath) {
 		t.Errorf("Listen on a long path = %v, want ErrLongPath", err)
 	}
-	regularFile := filepath.Join(t.TempDir(), "keys")
+	regularFile := filepath.Join(testkit.SocketDir(t), "keys")
 	if err := os.WriteFile(regularFile, []byte("keys"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +49,7 @@ func TestListen(t *testing.T) {
 // TestTransport checks that a client gets a response while a server listens, and can tell when none
 // does.
 func TestTransport(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "s")
+	path := filepath.Join(testkit.SocketDir(t), "s")
 	get := func(path string) error {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://anybody/", nil)
 		if err != nil {
@@ -83,7 +85,7 @@ func TestTransport(t *testing.T) {
 // TestListenWithoutRoomBeside checks that Listen returns ErrLongPath if the socket's path fits, but
 // the longer path of the temporary directory in which it is created does not.
 func TestListenWithoutRoomBeside(t *testing.T) {
-	dir := t.TempDir()
+	dir := testkit.SocketDir(t)
 	dir = filepath.Join(dir, strings.Repeat("d", maxPathLen-len(dir)-len("//s")))
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)

@@ -29,7 +29,7 @@ func sockets(t testing.TB) (host, plugin net.Conn) {
 
 func listen(t testing.TB) net.Listener {
 	t.Helper()
-	ln, err := net.Listen("unix", filepath.Join(t.TempDir(), "s"))
+	ln, err := net.Listen("unix", filepath.Join(testkit.SocketDir(t), "s"))
 	if err != nil {
 		t.Fatal(err)
 	}

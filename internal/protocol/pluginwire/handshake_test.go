@@ -83,7 +83,7 @@ func TestAcceptStreamRefused(t *testing.T) {
 	checkError(t, "AcceptStream from a host that exits", err, ErrBroken)
 	_, err = DialStream(t.Context(), "nowhere", secret, strings.Repeat("x", maxControl))
 	checkError(t, "DialStream to an overlong name", err, i2p.ErrInvalid)
-	_, err = AcceptStream(t.Context(), t.TempDir()+"/none", secret, 7)
+	_, err = AcceptStream(t.Context(), testkit.SocketDir(t)+"/none", secret, 7)
 	checkError(t, "AcceptStream without a socket", err, os.ErrNotExist)
 }
 

@@ -32,6 +32,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/site"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/raftstate"
 )
@@ -106,7 +107,7 @@ func NewWithKeys(t testing.TB, keys *i2p.Keys, balancers int, roundTrip func(a, 
 func newCluster(t testing.TB, keys *i2p.Keys, balancers int, preset raftstate.Preset, roundTrip func(a, b string) time.Duration) *Cluster {
 	log := new(logtest.Buffer)
 	c := &Cluster{
-		t: t, dir: t.TempDir(), Keys: keys, Log: slog.New(slog.NewTextHandler(log, nil)),
+		t: t, dir: testkit.SocketDir(t), Keys: keys, Log: slog.New(slog.NewTextHandler(log, nil)),
 		Frontends: map[string]*frontend.Frontend{}, Backends: map[string]*site.Site{}, start: map[string]func(){}, kill: map[string]func(){},
 	}
 	c.LAN.RoundTrip = roundTrip

@@ -39,7 +39,11 @@ var expectPanics = []string{"raftstate/files.go", "internal/app/diagnosis/samvis
 func TestEveryPackageIsWatched(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	const format = `{{if not .ForTest}}{{.ImportPath}} {{join .Deps " "}}{{end}}`
-	out := testkit.Must(exec.Command("go", "-C", root, "list", "-buildvcs=false", "-test", "-f", format, "./...").Output())
+	list := exec.Command("go", "-C", root, "list", "-buildvcs=false", "-test", "-f", format, "./...")
+	list.Env = append(list.Environ(), "GOCACHE="+t.TempDir()) // -test rewrites entries, which a shared cache may refuse
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	testkit.Check(t, err)
 
 	binaries := 0
 	for line := range strings.Lines(string(out)) {

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/cluster/revoke"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/testkit"
 )
 
 const day = 24 * time.Hour
@@ -174,7 +175,7 @@ func TestGuestIsNotTold(t *testing.T) {
 // TestNothingIsWrong checks that a healthy setup has no faults, and that every applicable check
 // runs.
 func TestNothingIsWrong(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "router.access")
+	file := filepath.Join(testkit.SocketDir(t), "router.access")
 	access, err := link.KeepAccess(file, link.Unix+file+".sock")
 	if err != nil {
 		t.Fatal(err)

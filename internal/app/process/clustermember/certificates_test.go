@@ -15,7 +15,7 @@ import (
 func TestCertificatesFollowTheClock(t *testing.T) {
 	for name, created := range map[string]time.Time{"behind": {}, "ahead": time.Now().Add(3 * time.Hour)} {
 		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
+			dir := testkit.SocketDir(t)
 			cfg := Config{Dir: dir, Address: "127.0.0.1:7660", Listen: "127.0.0.1:0", Sites: []Site{{Name: MainSite, Dir: dir}}, Routers: []string{"a"}, Logger: slog.New(slog.DiscardHandler)}
 			var frontendDir string
 			synctest.Test(t, func(t *testing.T) { // begins in the year 2000

@@ -25,7 +25,7 @@ import (
 // singleConfig returns the configuration for a directory with a single balancer's state: key epoch
 // 7, and router b drained.
 func singleConfig(t *testing.T) (Config, *i2p.Keys) {
-	dir, keys := t.TempDir(), testkit.Keys(t)
+	dir, keys := testkit.SocketDir(t), testkit.Keys(t)
 	store := testkit.Must(solo.Open(dir))
 	testkit.Must(store.Apply(t.Context(), ledger.SetEpoch(keys.Destination.Hash(), 7, "taken over")))
 	testkit.Must(store.Apply(t.Context(), ledger.PutFrontend("b", keys.Destination.Hash(), ledger.Roles{})))
@@ -88,7 +88,7 @@ func TestForward(t *testing.T) {
 	cfg, keys := singleConfig(t)
 	m := startMachine(t, cfg)
 	member := func(role pki.Role, name string, dest i2p.Destination) *pki.Reloader {
-		dir := filepath.Join(t.TempDir(), "member")
+		dir := filepath.Join(testkit.SocketDir(t), "member")
 		testkit.Check(t, m.createMember(dir, role, name, dest, "shop"))
 		return testkit.Must(pki.NewReloader(dir))
 	}

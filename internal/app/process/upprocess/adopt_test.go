@@ -23,11 +23,11 @@ import (
 func startOffline(t *testing.T, others ...string) *Process {
 	t.Helper()
 	cfg := Default()
-	cfg.Dir, cfg.FollowRevisions, cfg.Logger = t.TempDir(), true, slog.New(slog.DiscardHandler)
+	cfg.Dir, cfg.FollowRevisions, cfg.Logger = testkit.SocketDir(t), true, slog.New(slog.DiscardHandler)
 	for _, name := range append([]string{"shop"}, others...) {
 		cfg.Sites = append(cfg.Sites, SiteConfig{Name: name, Services: []serviceset.Service{{Builtin: "echo"}}})
 	}
-	router := t.TempDir()
+	router := testkit.SocketDir(t)
 	cfg.OwnRouters = []OwnRouter{{Name: "a", Access: filepath.Join(router, "access")}}
 	testkit.Must(link.KeepAccess(cfg.OwnRouters[0].Access, link.Unix+filepath.Join(router, "s")))
 	p := testkit.Must(Start(cfg))

@@ -168,7 +168,7 @@ func TestEveryKeyTakesEffect(t *testing.T) {
 		for mode, inCluster := range map[string]bool{"alone": false, "cluster": true} {
 			accepted, refused := splitKeys(all, inCluster)
 			machine := func(t *testing.T) string {
-				text := fmt.Sprintf("dir = %q\nown-router = [{name = 'a', network = %q}]\n", t.TempDir(), network)
+				text := fmt.Sprintf("dir = %q\nown-router = [{name = 'a', network = %q}]\n", testkit.SocketDir(t), network)
 				if inCluster {
 					text += fmt.Sprintf("cluster = %q\nname = 'east'\npreset = 'lan'\n", testkit.ReserveAddr(t))
 				}
@@ -210,7 +210,7 @@ func TestEveryKeyOfALinkedProgram(t *testing.T) {
 	testkit.Check(t, tomlconf.Decode([]byte(writeKeys(keys)), &s))
 	client := testkit.Must(s.read(false)).Initial[0]
 	spec, err := site.MachineSpec(onelease.Config{
-		Dir: t.TempDir(), Keys: testkit.Must(i2p.ReadKeyFile(s.Keys)), Service: clustertest.Page(""), Logger: slog.New(slog.DiscardHandler),
+		Dir: testkit.SocketDir(t), Keys: testkit.Must(i2p.ReadKeyFile(s.Keys)), Service: clustertest.Page(""), Logger: slog.New(slog.DiscardHandler),
 		Routers: []onelease.Router{{Name: "a", Own: &onelease.OwnRouter{Running: testkit.Must(network.Join(t.Context(), "a", router.Config{}))}}},
 		Policy:  s.policy(), AllowShorterTunnels: true, Visitors: s.Visitors, Names: s.Names,
 		Private: s.Private, Clients: []onelease.Client{{Name: client.Name, Key: client.Key.Base64()}},

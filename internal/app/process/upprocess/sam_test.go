@@ -66,7 +66,7 @@ func TestSAMService(t *testing.T) {
 	occupant := testkit.Must(net.Listen("tcp", addr))
 	keys, neighbor := testkit.Keys(t), testkit.Keys(t)
 	c := Default()
-	c.Dir = t.TempDir()
+	c.Dir = testkit.SocketDir(t)
 	c.Keys = testkit.TempFile(t, "keys", keys.Base64(), 0o600)
 	c.Hosts = []string{testkit.TempFile(t, "hosts.txt", "site.i2p="+keys.Destination.Base64()+"\n", 0o644)}
 	c.OwnRouters = []OwnRouter{{Name: "a", Network: network}}

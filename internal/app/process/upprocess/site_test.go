@@ -66,7 +66,7 @@ func startSite(t *testing.T) *Process { return startSiteOn(t, embedded.Start(emb
 func startSiteOn(t *testing.T, network *embedded.Network) *Process {
 	t.Helper()
 	cfg := Default()
-	cfg.Dir, cfg.Embedded, cfg.Services, cfg.Logger = t.TempDir(), network.Routers(), []serviceset.Service{{Builtin: "echo"}}, slog.New(slog.DiscardHandler)
+	cfg.Dir, cfg.Embedded, cfg.Services, cfg.Logger = testkit.SocketDir(t), network.Routers(), []serviceset.Service{{Builtin: "echo"}}, slog.New(slog.DiscardHandler)
 	s, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -130,7 +130,7 @@ func TestNoLeader(t *testing.T) {
 // single member causes a warning.
 func TestNoRouter(t *testing.T) {
 	cfg, log := minimalConfig(), &logtest.Buffer{}
-	cfg.Dir, cfg.Routers[0].Address, cfg.Logger = t.TempDir(), "127.0.0.1:1", slog.New(slog.NewTextHandler(log, nil))
+	cfg.Dir, cfg.Routers[0].Address, cfg.Logger = testkit.SocketDir(t), "127.0.0.1:1", slog.New(slog.NewTextHandler(log, nil))
 	s, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)

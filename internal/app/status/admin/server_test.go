@@ -263,14 +263,14 @@ func TestToken(t *testing.T) {
 }
 
 func TestClient(t *testing.T) {
-	e := serve(t, Config{Listen: Unix + t.TempDir() + "/s"})
+	e := serve(t, Config{Listen: Unix + testkit.SocketDir(t) + "/s"})
 	report, err := (&Client{Addr: e.Addr()}).Report(context.Background())
 	if err != nil || report.Role != RoleSAM || len(report.Checks) != 2 || !json.Valid(report.Status.(json.RawMessage)) {
 		t.Errorf("Report over a Unix socket = %+v, %v; want a SAM bridge with 2 checks", report, err)
 	}
 	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "hello") }))
 	defer other.Close()
-	for addr, want := range map[string]error{"here": ErrConfig, Unix + t.TempDir() + "/none": ErrNotRunning} {
+	for addr, want := range map[string]error{"here": ErrConfig, Unix + testkit.SocketDir(t) + "/none": ErrNotRunning} {
 		if _, err := (&Client{Addr: addr}).Report(context.Background()); !errors.Is(err, want) {
 			t.Errorf("Report from %s: error = %v, want %v", addr, err, want)
 		}
