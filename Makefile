@@ -12,11 +12,13 @@ FIRST_TARGETS := demo build test package lint test-ci test-release
 TARGETS = grep -hE '^[a-z0-9-]+:.*\#\#' $(MAKEFILE_LIST) | sed -E 's/^/  /; s/:.*\#\# /\t/' | expand -t 24
 
 .PHONY: build
-build: ## Build bin/onelease
-	@tools/build.sh
+build: ## Build a static bin/onelease
+	@CGO_ENABLED=0 GOFLAGS="$$GOFLAGS $(PROGRAM_FLAGS)" tools/build.sh
 
+# The targets demo and test keep Go's default flags, to share one compilation with "go test", "go run" and "go install".
 .PHONY: demo
-demo: build ## Run the demo: three machines release a plugin, and lose their leader
+demo: ## Run the demo: three machines release a plugin, and lose their leader
+	@$(COMPILER_GC) tools/build.sh
 	@bin/onelease demo
 
 # Many tests wait for clocks, so more run at a time than there are cores, the longest first. Vet is
@@ -24,9 +26,9 @@ demo: build ## Run the demo: three machines release a plugin, and lose their lea
 # does not see the programs that tests build. DESIGN.md explains what "test" leaves to "test-quick".
 .PHONY: test
 test: ## The quick tests, without the packages that take longest to build; needs only Go
-	$(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) \
+	$(COMPILER_GC) go test $(QUICK) $(TESTFLAGS) \
 		$(EARLY) $(addprefix ./test/,docs embedded packaging programs) $$($(WITH_TESTS) | grep -v -e /test/ -e /internal/app/process/)
-	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
+	$(COMPILER_GC) go -C tools test $(QUICK) $(TESTFLAGS) ./...
 
 .PHONY: package
 package: ## dist/onelease_*.deb for this machine's architecture and its SHA256SUMS; the same input makes the same bytes
@@ -36,29 +38,27 @@ package: ## dist/onelease_*.deb for this machine's architecture and its SHA256SU
 lint: vet staticcheck ## Vet and staticcheck on all modules, then the other linters: needs shellcheck, ruff, mypy and npm
 	.ci/lint
 
-.PHONY: test-ci test-release
+.PHONY: test-ci test-release test-full
 test-ci: ## The tests of .ci/run, which every change must pass; needs root
-	$(TESTLOG) covers $(CI_STAGES) $(CI_BACKGROUND_STAGE) $(RELEASE_STAGES) $(OTHER_MODE_STAGES)
-	nice -n 19 .ci/stages $(CI_BACKGROUND_STAGE) & status=0; .ci/stages $(CI_STAGES) || status=1; wait $$! && exit $$status
-test-release: ## The slower tests that a release must pass; STAGES=race selects one stage; needs root
+	@$(TESTLOG) covers $(CI_STAGES) $(FULL_STAGES)
+	@$(TESTLOG) run $(CI_STAGES)
+test-release: ## The slower tests that a release must pass; a second call resumes; STAGES=race selects one stage; needs root
 	.ci/install release
-	nice -n 19 $(call lanes,BACKGROUND) & status=0; \
-	$(call lanes,RACE LONGRUN) || status=1; \
-	$(call lanes,WHOLE CHANGES UNITS ROUTERS) || status=1; \
-	wait $$! || status=1; \
-	$(call lanes,LAST) || status=1; \
-	.ci/lanes '$(filter-out $(RELEASE_STAGES),$(STAGES))' && exit $$status
-lanes = .ci/lanes $(foreach lane,$(1),'$(filter $(STAGES),$($(lane)_LANE))')
+	@$(TESTLOG) run -resume $(if $(STAGES),-only '$(STAGES)' $(FULL_STAGES),$(RELEASE_STAGES))
+test-full: ## test-release with all seeds, all releases and all further stages, in many hours; needs root
+	.ci/install release
+	@ONELEASE_FULL=1 $(TESTLOG) run -resume -only '$(STAGES)' $(FULL_STAGES)
 
 # Flags and tools, also for the included files.
 
-# Each set of flags compiles every package again, so there are only two:
-# $(RACE) for test-race, and $(PROGRAM) for all other tests and for programs, as packaging/build.sh
+# Each set of flags compiles every package again, so the stages have only two:
+# $(RACE) for the race detector, and $(PROGRAM) for all other tests and for programs, as packaging/build.sh
 # and tests build them (test/programs). It omits the debugger's data, which no program keeps.
 # The race detector leaves out the arithmetic of cryptography, which shares nothing and would take
 # up to twenty times as long.
 RACE := CGO_ENABLED=1 GOFLAGS="$$GOFLAGS -trimpath -race -gcflags=all=-dwarf=false -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
-PROGRAM := CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -gcflags=all=-dwarf=false'
+PROGRAM_FLAGS := -trimpath -gcflags=all=-dwarf=false
+PROGRAM := CGO_ENABLED=0 GOFLAGS='-buildvcs=false $(PROGRAM_FLAGS)'
 # By default a process with the race detector waits for a second before it ends.
 export GORACE ?= atexit_sleep_ms=0
 
@@ -81,7 +81,7 @@ EARLY := $(addprefix ./,cmd/onelease backend/plugin raftstate balancer/cluster i
 # Other checks, and generated files.
 
 .PHONY: apidiff
-apidiff: ## Compare the Go API with those of the releases; needs the git history
+apidiff: ## Compare the Go API with that of the last release; needs the git history
 	GOGC=400 $(PROGRAM) tools/apidiff.sh
 
 .PHONY: cross

@@ -2,54 +2,43 @@
 # test/README.md says which of them a change needs.
 
 # Stage NAME is the target test-NAME. tools/testlog/stages.go assigns each test to one.
-CI_STAGES := quick privileged promises concurrent edges changes
-# This one runs on a virtual clock, so it can take the processor time that the others leave.
-CI_BACKGROUND_STAGE := long
-I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
-
-# The release check has three phases. Each runs its lanes concurrently, and a lane its stages one at a time.
-# The race detector slows the tests of whole clusters so much that further networks of real routers would starve them.
-RACE_LANE := race
-LONGRUN_LANE := longrun
-# The lanes of the second phase mostly wait for clocks.
-WHOLE_LANE := whole page samclients
-CHANGES_LANE := all-changes upgrade
-UNITS_LANE := edge-units units i2pd-protocols released-pages
-ROUTERS_LANE := i2pd-own i2pd-machines i2pd-clients
-# The third phase needs an idle machine.
-LAST_LANE := samconform i2pd-restarts
-# These do not depend on real time, and take the processor time that the first two phases leave.
-BACKGROUND_LANE := simulations scale cross
-RELEASE_STAGES := $(RACE_LANE) $(LONGRUN_LANE) $(WHOLE_LANE) $(CHANGES_LANE) $(UNITS_LANE) $(ROUTERS_LANE) $(LAST_LANE) $(BACKGROUND_LANE)
+#
+# Stages start in the order of their list, each as soon as its slots are free. The machine has four. NAME takes
+# one, and NAME=4 runs alone. NAME=0 does not depend on real time, and takes the processor time that the others leave.
+CI_STAGES := long=0 quick=3 edges promises concurrent=3 changes privileged
+# The race detector slows whole clusters so much that a second network of real routers would starve them.
+RELEASE_STAGES := simulations=0 longrun i2pd-own whole edge-units i2pd-protocols i2pd-machines units i2pd-clients \
+	all-changes upgrade released-pages page samclients race=3 samconform=4 i2pd-restarts=4
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
-STAGES := $(RELEASE_STAGES)
+FULL_STAGES := scale=0 cross=0 apidiff=0 $(RELEASE_STAGES) race-others=4 $(OTHER_MODE_STAGES:%=%=4)
 
-.PHONY: test-other-modes test-upgrade test-all-changes test-cross
+I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
+
+.PHONY: test-other-modes test-upgrade test-all-changes test-cross test-apidiff
 test-other-modes: ## The stages of I2CP routers and separate processes, for a release that changes their code; needs root
 	$(MAKE) test-release STAGES='$(OTHER_MODE_STAGES)'
 test-upgrade: soak-upgrade
 test-all-changes: soak-changes
 test-cross: cross
+test-apidiff: apidiff
 
-# This runs the command that a newcomer types. Only the compiler's flags differ: see DESIGN.md.
+# This is the README's command. It adds the slow tests, so that no package is linked twice, and leaves vet to lint.
 .PHONY: test-quick
-test-quick: ## A plain "go test ./...", the slow tests and those of the tools; needs only Go
-	go clean -testcache
-	$(PROGRAM) go test $(TESTFLAGS) ./...
-	$(SLOW) $(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $$($(TESTLOG) select slow .)
+test-quick: ## "go test ./..." with the slow tests, and those of the tools; needs only Go
+	$(SLOW) $(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $(EARLY) ./test/node ./...
 	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
 
 # The user cannot add to root's build cache, which the later stages need, so root compiles first.
 .PHONY: test-quick-as-user
-test-quick-as-user: ## test-quick as a user without root, whose umask is 002; needs root
+test-quick-as-user: ## test-quick without root or IPv6, with the umask 077 and a long TMPDIR; needs root
 	$(COMPILER_GC) $(PROGRAM) go list -export -test ./... >/dev/null
 	$(COMPILER_GC) $(PROGRAM) go -C tools list -export -test ./... >/dev/null
-	ONELEASE_TEST=tools test/asuser.sh make test-quick TESTFLAGS='$(TESTFLAGS)'
+	ONELEASE_TEST=tools test/asuser.sh --strict make test-quick TESTFLAGS='$(TESTFLAGS)'
 
 .PHONY: test-privileged test-released-pages
 test-privileged: ## The quick tests that need root, and the tutorial as an ordinary user
-test-released-pages: ## The plugins, tutorials and deployment pages of the releases since 0.6 with today's program; needs root and the git history
+test-released-pages: ## The plugins, tutorials and deployment pages of the last release with today's program; needs root and the git history
 test-privileged test-released-pages: test-%:
 	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
@@ -62,17 +51,9 @@ CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate mac
 	internal/ownrouter/... internal/app/process/backendprocess internal/app/process/clustermember internal/app/process/upprocess \
 	i2p/endpoint i2p/i2cp i2p/ratchet i2p/router/... i2p/sam i2p/streaming)
 
-# With the race detector these take too long for .ci/run. test-race runs them.
-SLOW_WITH_RACE := TestSlowPeersSlowNobodyElse TestLongerPathsEndTheLimit TestCrowdLeavesDownloadsRunning TestCrowdKeepsTheLineBusy
-SLOW_WITH_RACE += TestPagesAreWhole TestIdleSiteRefusesNobody TestNewSiteRefusesNobody TestSuddenCrowdIsRefusedInTime TestBurstOnAFreeLineIsServed
-SLOW_WITH_RACE += TestStartOnASlowDay TestFalseLimitEnds
-SLOW_WITH_RACE += TestBusyPluginIsNotRestarted TestOnlyPluginsWithDataPause TestSameAsDirect
-SLOW_WITH_RACE += TestColdStarts TestEdgeFailures TestChangedPoolKeepsLeases TestTunnelsAvoidOtherEdges TestTunnelsPassTheEdge
-SLOW_WITH_RACE += TestLeasesStaySpread TestPlannedChanges TestScheduleIgnoresRouters TestFloodfillsKeepTheLeaseSet
-
 .PHONY: test-concurrent
-test-concurrent: ## The quick and slow tests of concurrent code with the race detector; needs a C compiler
-	$(SLOW) GOGC=400 $(RACE) go test -vet=off -count=1 -p 3 $(DEFAULT_GC) -skip '^($(subst $() ,|,$(SLOW_WITH_RACE)))$$' $(TESTFLAGS) $(CONCURRENT)
+test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
+	GOGC=400 $(RACE) go test -vet=off -count=1 -p 3 $(DEFAULT_GC) $(TESTFLAGS) $(CONCURRENT)
 
 .PHONY: test-whole
 test-whole: ## The long tests that have no other stage, without the race detector; needs root for some
@@ -80,33 +61,32 @@ test-whole: ## The long tests that have no other stage, without the race detecto
 
 # The suite's routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-samconform
-test-samconform: ## The SAM suite against the bridge and the service sam, with and without the race detector; needs an idle machine
+test-samconform: ## The SAM suite against the bridge and the service sam; needs an idle machine
 	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select samconform .)
-	$(LONG) $(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) ./test/samconform
 
-# With the race detector each of these needs both cores, or its nodes take each other for lost.
-ALONE_WITH_RACE := $(addprefix ./test/,cluster contract lifecycle)
-
-# Simulations are limited by the processor, so they run without the race detector.
-SIMULATIONS := ./test/faults ./test/roles ./test/simulated ./test/observer ./test/overload ./test/protections
-# Each part is a target, so that "make -k" runs the others after a failure. test/node takes long, so it starts first.
-.PHONY: test-race race-concurrent race-others race-alone tests
-test-race: race-concurrent race-others race-alone ## The tests with the race detector that test-concurrent and test-samconform leave out; needs a C compiler, and root for some
+# Each part is a target, so that "make -k" runs the second after a failure.
+.PHONY: test-race race-concurrent race-node
+test-race: race-concurrent race-node ## The slow and long tests of concurrent code, and test/node, with the race detector; needs a C compiler, and root for some
 race-concurrent:
-	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
-		-run "^($$($(TESTLOG) names whole privileged)|$(subst $() ,|,$(SLOW_WITH_RACE)))$$" $(CONCURRENT)
-race-others:
-	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) \
-		./test/node $$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) $(SIMULATIONS) ./test/changes ./test/samconform $(ALONE_WITH_RACE))")
-race-alone:
-	$(LONG) $(RACE) go test -vet=off -count=1 -p 1 -timeout 30m $(TESTFLAGS) $(ALONE_WITH_RACE)
-tests: test-concurrent test-race test-samconform
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) -run "^($$($(TESTLOG) names slow whole privileged))$$" $(CONCURRENT)
+race-node:
+	$(LONG) $(RACE) go test -vet=off -count=1 -timeout 60m $(TESTFLAGS) ./test/node
 
+# Simulations are limited by the processor, so they run without the race detector. With it, some other
+# packages need both cores, or their nodes take each other for lost.
+SIMULATIONS := $(addprefix ./test/,changes faults observer overload protections roles simulated)
+.PHONY: test-race-others tests
+test-race-others: ## All other packages but the simulations with the race detector, one at a time
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 1 -timeout 60m $(TESTFLAGS) \
+		$$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) ./test/node $(SIMULATIONS))")
+tests: test-concurrent test-race test-race-others test-samconform
+
+# A simulation needs less processor time if it has one thread, and collects less garbage.
 .PHONY: test-long test-simulations
 test-long: ## Faults, overload and hours of a simulated network, on a virtual clock
 test-simulations: ## The simulations that take too long for test-long
 test-long test-simulations: test-%:
-	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 3h $(TESTFLAGS) $$($(TESTLOG) select $* .)
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 3h -exec 'env GOMAXPROCS=1 GOGC=400' $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
 .PHONY: test-scale
 test-scale: ## A hundred machines, and the traffic of thirty machines and of ten sites, on a virtual clock; needs 5 GB
@@ -121,7 +101,7 @@ test-changes: ## Reloads and revisions with faults and crashes, compared with fr
 	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 15m $(TESTFLAGS) ./test/changes
 
 .PHONY: soak-changes
-soak-changes: ## The same with 100 seeds
+soak-changes: ## The same with ten new seeds
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^TestSoakChanges$$' ./test/changes
 
 .PHONY: soak-faults
@@ -133,8 +113,8 @@ soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edg
 	ONELEASE_SOAK=1 GOGC=400 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestDisturbances$$' ./test/simulated
 
 .PHONY: soak-upgrade
-soak-upgrade: ## Running clusters of the releases since 0.2, upgraded node by node under traffic; needs the git history
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 7 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
+soak-upgrade: ## Running clusters of the last release and of an older one, upgraded node by node under traffic; needs the git history
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 8 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 # Without the race detector: with it the tests take the processor time that dozens of stock routers
 # beside them need. The same code runs with it in "test-race", on simulated routers.
@@ -164,8 +144,8 @@ routers: # for tests: the machine's i2pd, those of other Debian releases, Java I
 
 .PHONY: test-routers
 test-routers: routers ## Sites on i2pd and on Java I2P, visited from both: losses, drains, restarts; a table of seconds after half an hour
-	ONELEASE_TEST=long,i2pd go test -count=1 -timeout 10m -v ./test/javai2p
-	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 go test -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock
+	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -count=1 -timeout 10m -v ./test/javai2p
+	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock
 
 .PHONY: test-samclients
 test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node, Python
@@ -208,10 +188,10 @@ test-image: ## The image of the Containerfile, built and run by podman, which mu
 	packaging/testimage.sh
 
 .PHONY: soak
-soak: routers soak-simulated ## The long form of the tests: minutes where CI takes seconds
-	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd go test -race -count=1 -p 1 -timeout 180m -skip '^TestObserver$$' -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
+soak: routers soak-simulated soak-disturbances ## The long form of the tests: minutes where CI takes seconds
+	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd $(RACE) go test -vet=off -count=1 -p 1 -timeout 180m -skip '^TestObserver$$' -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
 		$$(go list ./test/... | grep -v /test/simulated)
 
 .PHONY: soak-simulated
 soak-simulated: ## Seven days of the simulated network
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v ./test/simulated
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -skip '^TestDisturbances$$' ./test/simulated

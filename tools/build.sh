@@ -1,10 +1,10 @@
 #!/bin/sh
 # Builds bin/onelease. If much is to be compiled it says so first, and then how far it is.
 #
-# The compiler's flags are those of make test and make package, so that they share one compilation.
+# The caller's environment has the compiler's flags.
 set -eu
 cd "$(dirname "$0")/.."
-export CGO_ENABLED=0 GOFLAGS="${GOFLAGS:-} -trimpath -gcflags=all=-dwarf=false -ldflags=-w"
+export GOFLAGS="$(go env GOFLAGS) -ldflags=-w"
 
 all=$(go list -deps -f '{{if .Stale}}{{.ImportPath}}{{end}}' ./cmd/onelease | wc -l)
 if [ "$all" -lt 50 ]; then

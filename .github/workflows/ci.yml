@@ -24,7 +24,21 @@ jobs:
           fetch-depth: 0 # the tests compare with earlier releases
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # A cache never changes, so each commit saves its own, and starts from the newest. Go deletes unused entries.
+      - uses: actions/cache@v5
+        with:
+          path: |
+            ~/.cache/go-build
+            ~/.cache/staticcheck
+            /go/pkg/mod
+          key: go-${{ github.sha }}
+          restore-keys: go-
       - run: .ci/run
+      - if: failure()
+        uses: actions/upload-artifact@v6
+        with:
+          name: logs
+          path: bin/checks
 
   vulnerabilities:
     runs-on: ubuntu-latest

@@ -1,28 +1,29 @@
-// Command testlog assigns the tests to the stages of .ci/run and "make test-release", and reads the output
-// of "go test -v" on standard input. It runs in the directory tools.
+// Command testlog assigns the tests to the stages of .ci/run and "make test-release", runs those stages, and
+// checks their output. It runs in the directory tools.
 //
 //	testlog stage TEST|DIR   print the commands that run a test, or the tests in a directory of the repository
-//	testlog brief            print the output, without the details of packages that passed
-//	testlog failures         print the last messages of each failed test
-//	testlog check STAGE      fail if one of the stage's tests was skipped, or did not run
-//	testlog retries STAGE    fail unless crashes of stock routers explain all failures; print the
-//	                         stage's tests that failed or did not finish, separated by "|"
 //	testlog select STAGE RE  print the arguments with which "go test" runs the stage's tests that match RE
 //	testlog names STAGE...   print the names of these stages' tests, separated by "|"
 //	testlog covers STAGE...  fail if a test belongs to none of these stages
+//	testlog run [-resume] [-only NAMES] STAGE[=SLOTS]...
+//	                         run "make test-STAGE" for each, as test/stages.mk describes, and print a table
 //
+// A stage also fails if one of its own tests was skipped, or did not run.
 // For select and names, the STAGE "slow" stands for the tests that call switches.SkipUnlessSlow.
 package main
 
 import (
 	"bufio"
+	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"log"
 	"os"
+	"os/signal"
+	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 )
 
@@ -33,30 +34,26 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: testlog stage TEST|DIR, testlog brief|failures, or testlog check|retries|select|names|covers STAGE")
+var errUsage = errors.New("usage: testlog stage TEST|DIR, or testlog select|names|covers|run STAGE")
 
 func run(args []string) error {
-	switch {
-	case slices.Equal(args, []string{"brief"}):
-		return brief(os.Stdin, os.Stdout)
-	case slices.Equal(args, []string{"failures"}):
-		return printFailures(os.Stdin, os.Stdout)
-	case len(args) < 2:
+	if len(args) < 2 {
 		return errUsage
 	}
+	root, err := filepath.Abs("..")
+	if err != nil {
+		return err
+	}
 
-	tests, err := findTests(os.DirFS(".."))
+	tests, err := findTests(os.DirFS(root))
 	if err != nil {
 		return err
 	}
 	switch command, stage := args[0], args[1]; command {
 	case "stage":
 		return printCommands(os.Stdout, tests, args[1])
-	case "check":
-		return checkStage(os.Stdin, tests, stage)
-	case "retries":
-		names, _ := selection(tests, stage)
-		return printRetries(os.Stdin, os.Stdout, names)
+	case "run":
+		return runCheck(root, tests, args[1:], os.Stdout)
 	case "select":
 		return printSelection(os.Stdout, tests, stage, strings.Join(args[2:], "|"))
 	case "names":
@@ -68,13 +65,56 @@ func run(args []string) error {
 		_, err := fmt.Println(strings.Join(all, "|"))
 		return err
 	case "covers":
-		return checkCoverage(tests, args[1:])
+		stages, err := parseStages(args[1:])
+		if err != nil {
+			return err
+		}
+		return checkCoverage(tests, stageNames(stages))
 	}
 	return errUsage
 }
 
+// runCheck is the command run.
+func runCheck(root string, tests []test, args []string, out io.Writer) error {
+	flags := flag.NewFlagSet("run", flag.ContinueOnError)
+	resume := flags.Bool("resume", false, "leave out the stages that have passed on this clean commit")
+	only := flags.String("only", "", "run only these stages, separated by spaces")
+	if flags.Parse(args) != nil || flags.NArg() == 0 {
+		return errUsage
+	}
+	stages, err := parseStages(flags.Args())
+	if err != nil {
+		return err
+	}
+	stages, err = selectStages(stages, strings.Fields(*only))
+	if err != nil {
+		return err
+	}
+
+	c := check{
+		root:   root,
+		tests:  tests,
+		stages: stages,
+		commit: func() string { return "" },
+		out:    out,
+	}
+	if *resume {
+		c.commit = func() string { return cleanCommit(root) }
+		if c.commit() == "" {
+			fmt.Fprintln(out, "This is not a clean commit, so a second call will run all stages again.")
+		}
+	}
+
+	// Ctrl-C reaches the stages by itself. The check waits for them, and prints its table.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	defer stop()
+	context.AfterFunc(ctx, stop)
+	return c.run(ctx)
+}
+
 var (
 	summaryLine = regexp.MustCompile(`^(ok  |FAIL|\?   )\t(\S+)`)
+	failureLine = regexp.MustCompile(`(?m)^ *--- FAIL: `)
 	resultLine  = regexp.MustCompile(`(?m)^ *--- (PASS|SKIP): (\S+)`)
 )
 
@@ -97,6 +137,7 @@ func eachPackage(r io.Reader, f func(pkg, output, summary string)) error {
 	return lines.Err()
 }
 
+// brief prints the output of "go test -v" without the details of packages that passed.
 func brief(r io.Reader, w io.Writer) error {
 	return eachPackage(r, func(_, output, summary string) {
 		if strings.HasPrefix(summary, "ok") {

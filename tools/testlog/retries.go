@@ -105,9 +105,10 @@ func (r packageRun) check(pkg string) (err error) {
 	return err
 }
 
-// printRetries prints the tests to run again after a failed run of the expected tests. Those that
+// retries returns the tests to run again after a failed run of the expected tests, separated by "|". It
+// returns an error unless crashes of stock routers explain all failures. Tests that
 // did not finish are included, because a test that panics takes the rest of its package with it.
-func printRetries(r io.Reader, w io.Writer, expected []string) error {
+func retries(r io.Reader, expected []string) (string, error) {
 	var refusals error
 	again, started := map[string]bool{}, map[string]bool{}
 	anyFailed := false
@@ -129,13 +130,12 @@ func printRetries(r io.Reader, w io.Writer, expected []string) error {
 		refusals = errors.New("the run failed outside the tests")
 	}
 	if err := errors.Join(err, refusals); err != nil {
-		return err
+		return "", err
 	}
 	for _, test := range expected {
 		if !started[test] {
 			again[test] = true
 		}
 	}
-	_, err = fmt.Fprintln(w, strings.Join(slices.Sorted(maps.Keys(again)), "|"))
-	return err
+	return strings.Join(slices.Sorted(maps.Keys(again)), "|"), nil
 }

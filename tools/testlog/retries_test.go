@@ -37,9 +37,8 @@ func TestRetries(t *testing.T) {
 		{"build failure", runA + crash + failA + passB + failed + "FAIL\tother [build failed]\n", refused},
 		{"failure of make", "make: *** [routers] Error 1\n", refused},
 	} {
-		var out strings.Builder
-		err := printRetries(strings.NewReader(c.log), &out, []string{"TestA", "TestB"})
-		if got := strings.TrimSpace(out.String()); got != c.want || (err != nil) != (c.want == refused) {
+		got, err := retries(strings.NewReader(c.log), []string{"TestA", "TestB"})
+		if got != c.want || (err != nil) != (c.want == refused) {
 			t.Errorf("%s: retries = %q, %v; want %q", c.name, got, err, c.want)
 		}
 	}

@@ -77,7 +77,7 @@ var exceptions = []struct {
 }
 
 const (
-	// quick is the stage that runs a plain "go test ./...", and then the slow tests.
+	// quick is the stage that runs "go test ./..." with the slow tests.
 	quick = "quick"
 	// slow selects the slow tests, whichever stage they belong to.
 	slow = "slow"
@@ -252,7 +252,7 @@ func printCommands(w io.Writer, tests []test, nameOrDir string) error {
 func checkCoverage(tests []test, stages []string) (err error) {
 	for _, t := range tests {
 		if t.stage != soak && !slices.Contains(stages, t.stage) {
-			err = errors.Join(err, fmt.Errorf("%v belongs to stage %q, which neither .ci/run nor make test-release runs", t, t.stage))
+			err = errors.Join(err, fmt.Errorf("%v belongs to stage %q, which neither .ci/run nor make test-full runs", t, t.stage))
 		}
 	}
 	return err
