@@ -261,6 +261,9 @@ func (e *event) awaitsSuccessor() bool {
 
 // completePluginReport adds the plugin's restarts and responses to the report.
 func (r *run) completePluginReport() {
+	if r.world.probes != nil {
+		r.report.requestFailure = r.world.probes.lastFailure()
+	}
 	if r.report.Plugin == nil {
 		return
 	}

@@ -32,6 +32,12 @@ const (
 	maxStreamTime = 30 * time.Second
 )
 
+// The reasons for which a visitor cancels a request.
+var (
+	errHung       = fmt.Errorf("no data arrived for %v", hangTimeout)
+	errFeedIsOpen = errors.New("the feed has stayed open")
+)
+
 // A probe is a request in progress.
 type probe struct {
 	visitor int
@@ -47,7 +53,8 @@ type probes struct {
 	byCode    map[string]int
 	// completed holds, for each answered request, when it started and when its response began.
 	completed [][2]time.Time
-	notHTTP   bool // a response was not HTTP
+	notHTTP   bool  // a response was not HTTP
+	failure   error // of the request that failed last
 }
 
 func newProbes() *probes { return &probes{byCode: map[string]int{}} }
@@ -113,14 +120,20 @@ func (p *probes) recordResponse(start time.Time, head responseHead) {
 var errNotHTTP = errors.New("the plugin does not speak HTTP, and the demo's visitors load web pages; " +
 	"\"onelease up --plugin PATH\" runs any plugin")
 
-// recordFailure records a failed request if the cause is that the plugin does not speak HTTP. Package
-// net/http has no sentinel error for that.
+// recordFailure records why a request has failed.
 func (p *probes) recordFailure(err error) {
-	if strings.Contains(err.Error(), "malformed HTTP") {
-		p.mu.Lock()
-		defer p.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.failure = err
+	if strings.Contains(err.Error(), "malformed HTTP") { // net/http has no sentinel error for that
 		p.notHTTP = true
 	}
+}
+
+func (p *probes) lastFailure() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.failure
 }
 
 // check returns errNotHTTP if the plugin has sent a response that was not HTTP. The receiver is nil
@@ -190,9 +203,9 @@ func (p *prober) run(ctx, sending context.Context) {
 // fetch sends one request. It counts as answered when the whole response has arrived, whatever its
 // status.
 func (p *prober) fetch(ctx context.Context) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	request := p.probes.begin(p.number, cancel)
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	request := p.probes.begin(p.number, func() { cancel(errHung) })
 	defer p.probes.end(request)
 	number := p.tally.Open(p.number, request.start)
 
@@ -214,6 +227,8 @@ type responseHead struct {
 
 // roundTrip loads the page, and calls progress whenever a part of it arrives.
 func (p *prober) roundTrip(ctx context.Context, progress func()) (responseHead, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.url, nil)
 	if err != nil {
 		return responseHead{}, err
@@ -228,7 +243,21 @@ func (p *prober) roundTrip(ctx context.Context, progress func()) (responseHead, 
 
 	head := responseHead{response.StatusCode, time.Now()}
 	progress()
-	return head, readBody(response, progress)
+	if isFeed(response) {
+		enough := time.AfterFunc(maxStreamTime, func() { cancel(errFeedIsOpen) })
+		defer enough.Stop()
+	}
+
+	err = readBody(response, progress)
+	if errors.Is(context.Cause(ctx), errFeedIsOpen) {
+		return head, nil
+	}
+	return head, err
+}
+
+// isFeed reports whether a response has server-sent events, between which any pause is normal.
+func isFeed(response *http.Response) bool {
+	return strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream")
 }
 
 // readBody reads a response until it counts as complete.

@@ -56,6 +56,13 @@ func queuedPage(delay func(number int) time.Duration) http.HandlerFunc {
 	}
 }
 
+// quietFeed sends one event, and stays open.
+func quietFeed(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/event-stream")
+	streamedPage(1)(w, r)
+	<-r.Context().Done()
+}
+
 func abort(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
 // siteDemo configures a demo whose visitors load page, in virtual time.
@@ -95,6 +102,7 @@ func TestSlowPagesPass(t *testing.T) {
 			"queued":     queuedPage(func(int) time.Duration { return 3 * time.Second }),
 			"streamed":   streamedPage(3),
 			"endless":    streamedPage(1 << 30),
+			"quiet feed": quietFeed,
 		} {
 			t.Run(kill+"/"+name, func(t *testing.T) {
 				if kill != killNone {
@@ -123,9 +131,13 @@ func TestBrokenPagesFail(t *testing.T) {
 	}
 
 	for name, broken := range map[string]http.HandlerFunc{
-		"reset":            abort,
-		"hung":             slowPage(time.Hour),
-		"hung stream":      afterParts(slowPage(time.Hour)),
+		"reset":       abort,
+		"hung":        slowPage(time.Hour),
+		"hung stream": afterParts(slowPage(time.Hour)),
+		"truncated feed": func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "text/event-stream")
+			afterParts(abort)(w, r)
+		},
 		"truncated stream": afterParts(abort),
 		"truncated":        func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "9") },
 	} {
@@ -145,6 +157,9 @@ func TestBrokenPagesFail(t *testing.T) {
 				out, progress, err := runDemo(t, cfg, 0)
 				if !errors.Is(err, ErrLost) || parse(t, out).Requests.Lost != 1 {
 					t.Errorf("Run = %v, want one lost request:\n%s%s", err, progress, out)
+				}
+				if strings.HasPrefix(name, "hung") && !strings.Contains(fmt.Sprint(err), errHung.Error()) {
+					t.Errorf("Run = %v, want the reason %q", err, errHung)
 				}
 			})
 		}

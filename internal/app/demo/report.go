@@ -36,6 +36,8 @@ type Report struct {
 	Streams  StreamsReport  `json:"streams"`
 	Plugin   *PluginReport  `json:"plugin,omitempty"`
 	Events   []EventReport  `json:"events"`
+
+	requestFailure error // of the request for a page that failed last
 }
 
 // LeaseSetReport describes the published LeaseSet when the visitors started, and its later
@@ -81,6 +83,14 @@ func milliseconds(d time.Duration) *int64 {
 	return &ms
 }
 
+// lossError returns ErrLost, with the last failure of a request to a plugin.
+func (r *Report) lossError() error {
+	if r.requestFailure == nil {
+		return ErrLost
+	}
+	return fmt.Errorf("%w; the last failure: %v", ErrLost, r.requestFailure)
+}
+
 // verdict returns the demo's result as an error, or nil if it succeeded.
 func (r *Report) verdict() error {
 	lostRequests := r.Requests.Answered == 0 || r.Requests.Lost > 0
@@ -91,10 +101,10 @@ func (r *Report) verdict() error {
 		return fmt.Errorf("%w: %w", errNoSuccessor, r.Plugin.failure)
 	}
 	if r.Plugin != nil && r.Requests.Answered == 0 {
-		return fmt.Errorf("the plugin served no visitor: the demo loads web pages from I2P port %d, see --plugin-port: %w", downloadPort, ErrLost)
+		return fmt.Errorf("the plugin served no visitor: the demo loads web pages from I2P port %d, see --plugin-port: %w", downloadPort, r.lossError())
 	}
 	if r.Requests.Lost > 0 {
-		return fmt.Errorf("%d of %d: %w", r.Requests.Lost, r.Requests.Sent, ErrLost)
+		return fmt.Errorf("%d of %d: %w", r.Requests.Lost, r.Requests.Sent, r.lossError())
 	}
 	if s := r.Streams; s.Broken > 0 {
 		return fmt.Errorf("%d of %d: %w", s.Broken, s.Opened, ErrBroken)
