@@ -101,8 +101,9 @@ func (r *stageRun) command(variables []string) *exec.Cmd {
 
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Dir = r.root
-	if isRoot { // a test that lacks a network namespace or a tool fails instead of being skipped
-		cmd.Env = append(cmd.Environ(), "ONELEASE_TEST=netns,tools")
+	cmd.Env = append(cmd.Environ(), "MAKEFLAGS=") // the caller's -i would hide failures, and its -j overload the machine
+	if isRoot {                                   // a test that lacks a network namespace or a tool fails instead of being skipped
+		cmd.Env = append(cmd.Env, "ONELEASE_TEST=netns,tools")
 	}
 	return cmd
 }

@@ -17,8 +17,7 @@ type check struct {
 	root   string // of the repository
 	tests  []test
 	stages []stage
-	// commit returns the clean commit whose earlier results count, or "" if none do.
-	commit func() string
+	commit string // the clean commit whose earlier results count, or "" if none do
 	out    io.Writer
 }
 
@@ -56,8 +55,7 @@ func (r *row) verdict() string {
 // run runs the stages that have not passed on this commit yet.
 func (c *check) run(ctx context.Context) error {
 	start := time.Now()
-	commit := c.commit()
-	history, err := openHistory(c.root, commit)
+	history, err := openHistory(c.root, c.commit)
 	if err != nil {
 		return err
 	}
@@ -65,6 +63,12 @@ func (c *check) run(ctx context.Context) error {
 	rows := map[string]*row{}
 	var pending []stage
 	for _, s := range c.stages {
+		lock, err := history.lock(s.name)
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
+
 		results, err := history.load(s.name)
 		if err != nil {
 			return err
@@ -80,9 +84,6 @@ func (c *check) run(ctx context.Context) error {
 	schedule(ctx, pending, func(s stage) {
 		row := rows[s.name]
 		result, err := c.runStage(ctx, s, history.logPath(s.name, len(row.results)+1), progress)
-		if result.Outcome == passed && commit != "" && c.commit() != commit {
-			result.Outcome = stale
-		}
 		progress.Printf("%s %s", s.name, result.Outcome)
 
 		row.hasRun = true
@@ -91,7 +92,7 @@ func (c *check) run(ctx context.Context) error {
 	})
 
 	c.printDetails(rows, history)
-	return c.printTable(rows, commit, time.Since(start))
+	return c.printTable(rows, time.Since(start))
 }
 
 // runStage returns a stage's result, and the explanation if that is a failure.
@@ -111,6 +112,10 @@ func (c *check) runStage(ctx context.Context, s stage, logPath string, progress 
 	switch {
 	case err == nil:
 		result.Outcome = passed
+		if change := c.checkUnchanged(); change != nil {
+			notify("does not count: " + change.Error())
+			result.Outcome = stale
+		}
 	case ctx.Err() != nil && !failureLine.MatchString(run.log):
 		result.Outcome = interrupted
 		return result, nil
@@ -118,6 +123,18 @@ func (c *check) runStage(ctx context.Context, s stage, logPath string, progress 
 		result.Outcome = failed
 	}
 	return result, err
+}
+
+// checkUnchanged returns an error if the files are no longer those of the check's commit.
+func (c *check) checkUnchanged() error {
+	if c.commit == "" {
+		return nil
+	}
+	commit, err := cleanCommit(c.root)
+	if err == nil && commit != c.commit {
+		return fmt.Errorf("the commit is now %s", commit)
+	}
+	return err
 }
 
 // printDetails prints why stages have failed, and what their tests have chosen.
@@ -137,7 +154,7 @@ func (c *check) printDetails(rows map[string]*row, history history) {
 }
 
 // printTable returns errNotPassed unless all stages have passed.
-func (c *check) printTable(rows map[string]*row, commit string, elapsed time.Duration) error {
+func (c *check) printTable(rows map[string]*row, elapsed time.Duration) error {
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "\nstage\tminutes\tCPU minutes\tresult")
 	failures := 0
@@ -152,8 +169,9 @@ func (c *check) printTable(rows map[string]*row, commit string, elapsed time.Dur
 		return err
 	}
 
-	if commit != "" {
-		commit = ", on commit " + commit
+	commit := ""
+	if c.commit != "" {
+		commit = ", on commit " + c.commit
 	}
 	fmt.Fprintf(c.out, "\nThis call took %.1f minutes%s.\n", elapsed.Minutes(), commit)
 	fmt.Fprintf(c.out, "stages: %d passed, %d failed\n", len(c.stages)-failures, failures)

@@ -54,7 +54,7 @@ func newCheckout(t *testing.T) checkout {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Skip("needs git")
 	}
-	t.Setenv("MAKEFLAGS", "")
+	t.Setenv("MAKEFLAGS", "i") // this must not hide a failure
 	t.Setenv("GIT_CONFIG_GLOBAL", os.DevNull)
 	c := checkout{t, t.TempDir()}
 	if err := os.WriteFile(filepath.Join(c.root, "Makefile"), []byte(sampleMakefile), 0o600); err != nil {
@@ -122,9 +122,24 @@ func TestCheckTrustsOnlyTheSameCommit(t *testing.T) {
 	c.expect("-resume good", "good", nil)
 
 	for range 2 {
-		c.expect("-resume editing", "editing", errNotPassed, "the files changed")
+		c.expect("-resume editing", "editing", errNotPassed, "the files changed", " edited$")
 		c.shell("rm edited")
 	}
+}
+
+func TestCheckRefusesARunningStage(t *testing.T) {
+	c := newCheckout(t)
+	commit, commitErr := cleanCommit(c.root)
+	history, historyErr := openHistory(c.root, commit)
+	lock, lockErr := history.lock("good")
+	if err := errors.Join(commitErr, historyErr, lockErr); err != nil {
+		t.Fatal(err)
+	}
+	c.expect("-resume bad good", "", errInUse)
+	c.expect("-resume bad", "bad", errNotPassed)
+
+	lock.Close()
+	c.expect("-resume good", "good", nil)
 }
 
 func TestCheckFailsOnSkippedTests(t *testing.T) {

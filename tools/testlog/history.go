@@ -5,14 +5,18 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
+
+var errInUse = errors.New("another call is running it on this commit: wait for that call, or stop it")
 
 // An outcome is how a stage's run ended.
 type outcome string
@@ -69,17 +73,37 @@ func settingsSuffix(environ []string) string {
 	return fmt.Sprintf("-%.4x", sha256.Sum256([]byte(strings.Join(settings, "\n"))))
 }
 
-// cleanCommit returns the commit that root holds, or "" if any file differs from it or git cannot say.
-func cleanCommit(root string) string {
+// cleanCommit returns the commit that root holds, or an error that names the files which differ from it.
+func cleanCommit(root string) (string, error) {
 	changes, err := exec.Command("git", "-C", root, "--no-optional-locks", "status", "--porcelain", "--untracked-files=normal").Output()
-	if err != nil || len(changes) > 0 {
-		return ""
+	if err != nil {
+		return "", fmt.Errorf("git status: %w", err)
+	}
+	if len(changes) > 0 {
+		return "", fmt.Errorf("these files are not committed:\n%s", changes)
 	}
 	commit, err := exec.Command("git", "-C", root, "rev-parse", "--short=12", "HEAD").Output()
 	if err != nil {
-		return ""
+		return "", fmt.Errorf("git rev-parse: %w", err)
 	}
-	return strings.TrimSpace(string(commit))
+	return strings.TrimSpace(string(commit)), nil
+}
+
+// lock reserves a stage until the result is closed. Two concurrent calls would overwrite each other's results.
+func (h history) lock(stage string) (io.Closer, error) {
+	file, err := os.Create(filepath.Join(string(h), stage+".lock"))
+	if err != nil {
+		return nil, err
+	}
+	err = syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	if errors.Is(err, syscall.EWOULDBLOCK) {
+		err = errInUse
+	}
+	if err != nil {
+		file.Close()
+		return nil, fmt.Errorf("stage %s: %w", stage, err)
+	}
+	return file, nil
 }
 
 // logPath returns the file for the output of a stage's run, which is counted from 1.

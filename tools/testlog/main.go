@@ -95,13 +95,12 @@ func runCheck(root string, tests []test, args []string, out io.Writer) error {
 		root:   root,
 		tests:  tests,
 		stages: stages,
-		commit: func() string { return "" },
 		out:    out,
 	}
 	if *resume {
-		c.commit = func() string { return cleanCommit(root) }
-		if c.commit() == "" {
-			fmt.Fprintln(out, "This is not a clean commit, so a second call will run all stages again.")
+		c.commit, err = cleanCommit(root)
+		if err != nil {
+			fmt.Fprintln(out, "A second call will run all stages again:", err)
 		}
 	}
 
