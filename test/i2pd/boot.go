@@ -55,7 +55,7 @@ func (r *Router) makeIdentity(ctx context.Context) error {
 		if err := r.runUntilListening(ctx); err != nil {
 			return err
 		}
-		info, err := r.RouterInfo()
+		info, err := os.ReadFile(r.infoPath())
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+
+	"github.com/onelease/onelease/internal/testkit/infofile"
 )
 
 // A Router is one i2pd router. Its addresses, keys and files stay the same across Kill and Restart.
@@ -86,7 +88,7 @@ func (r *Router) Dir() string { return r.dir }
 
 // RouterInfo returns the router's own latest RouterInfo.
 func (r *Router) RouterInfo() ([]byte, error) {
-	info, err := os.ReadFile(r.infoPath())
+	info, err := infofile.Read(r.infoPath())
 	if err != nil {
 		return nil, fmt.Errorf("read the router.info of %s: %w", r, err)
 	}

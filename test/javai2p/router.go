@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/onelease/onelease/internal/testkit/infofile"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/i2pd"
 )
@@ -166,7 +167,7 @@ func (r *Router) Dir() string { return r.dir }
 
 // RouterInfo returns the router's own latest RouterInfo.
 func (r *Router) RouterInfo() ([]byte, error) {
-	info, err := os.ReadFile(filepath.Join(r.dir, "router.info"))
+	info, err := infofile.Read(filepath.Join(r.dir, "router.info"))
 	if err != nil {
 		return nil, fmt.Errorf("read the router.info of %s: %w", r, err)
 	}

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -106,7 +105,7 @@ func checkStockReplies(t *testing.T, stock *i2p.RouterInfo, sendRequest func(req
 
 func readInfo(t testing.TB, r *i2pd.Router) *i2p.RouterInfo {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join(r.Dir(), "router.info"))
+	b, err := r.RouterInfo()
 	if err != nil {
 		t.Fatal(err)
 	}
