@@ -106,8 +106,8 @@ func (r packageRun) check(pkg string) (err error) {
 }
 
 // retries returns the tests to run again after a failed run of the expected tests, separated by "|". It
-// returns an error unless crashes of stock routers explain all failures. Tests that
-// did not finish are included, because a test that panics takes the rest of its package with it.
+// returns an error unless crashes of stock routers explain all failures. Tests that did not finish are
+// included, because a test that panics takes the rest of its package with it.
 func retries(r io.Reader, expected []string) (string, error) {
 	var refusals error
 	again, started := map[string]bool{}, map[string]bool{}

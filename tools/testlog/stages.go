@@ -71,7 +71,7 @@ var exceptions = []struct {
 	{"long", regexp.MustCompile(`^test/faults/(seeded|distance)_test\.go `)},
 	{"long", regexp.MustCompile(`^test/faults/.* Test(IdleClusterRefusesNobody|MostDistantVisitor|LiveCopyLeaves(DeadMachine|Minority))$`)},
 	{"long", regexp.MustCompile(`^test/protections/protections_test\.go `)},
-	// The stage race repeats the tests of whole, and these compute for too long.
+	// The stage race repeats this package's tests of whole, and these compute for too long.
 	{"simulations", regexp.MustCompile(`^i2p/streaming/.* Test(StartOnAnyDay|FalseLimitEndsOnAnyDay|StartWithPagesOfManyFiles|` +
 		`StartInsideACrowd|CrowdGetsWholePages|BusyVisitorGainsNoLastingPriority)$`)},
 }
