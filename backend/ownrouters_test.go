@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/testkit/sessiontest"
 )
 
@@ -101,8 +102,9 @@ func (c *fakeNetwork) launch(t *testing.T, keys *i2p.Keys, dir string) process {
 		for {
 			select {
 			case garlic := <-incoming:
-				time.Sleep(10 * time.Millisecond)
-				link.Receive(garlic)
+				if retry.Sleep(ctx, 10*time.Millisecond) {
+					link.Receive(garlic)
+				}
 			case <-ctx.Done():
 				return
 			}
