@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func readJSON[T any](t *testing.T, name string) (v T) {
@@ -42,14 +43,17 @@ func eachRelease(t *testing.T, test func(t *testing.T, release string)) {
 	}
 }
 
-// networkSlots limits the concurrent private networks, whose sockets must fit within 1,024 open files.
+// networkSlots limits the concurrent private networks of the quick tests, whose sockets must fit within 1,024
+// open files. The long tests mostly wait, so they have no limit.
 var networkSlots = make(chan struct{}, 3)
 
 // privateNetwork starts the only network of a test.
 func privateNetwork(t *testing.T) *privatenet.Network {
 	t.Helper()
-	networkSlots <- struct{}{}
-	t.Cleanup(func() { <-networkSlots })
+	if !switches.On(switches.Long) {
+		networkSlots <- struct{}{}
+		t.Cleanup(func() { <-networkSlots })
+	}
 
 	network, err := privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()})
 	testkit.Check(t, err)
