@@ -9,7 +9,6 @@ import (
 	"net"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
@@ -19,7 +18,6 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
-	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
 )
@@ -167,9 +165,6 @@ func lacksKeys(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, sealedkeys.ErrDamaged)
 }
 
-// findRetryDelay is the delay between attempts to find a site in the cluster.
-const findRetryDelay = 100 * time.Millisecond
-
 // findOrAdd returns the keys of the cluster's Destination with the site's name. If there is none, it
 // adds one with the local keys, or with new ones if those are nil.
 func (m *Machine) findOrAdd(ctx context.Context, s Site, local *i2p.Keys) (keys *i2p.Keys, err error) {
@@ -179,28 +174,20 @@ func (m *Machine) findOrAdd(ctx context.Context, s Site, local *i2p.Keys) (keys 
 			return nil, err
 		}
 	}
-	var last error // the last error that is not merely the timeout
-	for {
+	err = insist(ctx, func(ctx context.Context) error {
 		hash, err := m.register(ctx, s, candidate)
 		if err == nil {
 			keys, err = m.keysOf(hash) // the balancer may still be fetching them
 		}
-		if err == nil {
-			break
-		}
-		if errors.Is(err, userfile.ErrMistake) {
-			return nil, err
-		}
-		if last == nil || ctx.Err() == nil {
-			last = err
-		}
-		if retry.Sleep(ctx, findRetryDelay) {
-			continue
-		}
-		if lacksKeys(last) {
-			return nil, pki.Damaged(fmt.Errorf("no other machine has sent the site's keys: %w", last), m.info.Name)
-		}
-		return nil, fmt.Errorf("a new site needs the cluster's leader: %w", last)
+		return err
+	})
+	switch {
+	case errors.Is(err, userfile.ErrMistake):
+		return nil, err
+	case lacksKeys(err):
+		return nil, pki.Damaged(fmt.Errorf("no other machine has sent the site's keys: %w", err), m.info.Name)
+	case err != nil:
+		return nil, fmt.Errorf("a new site needs the cluster's leader: %w", err)
 	}
 	if local == nil && keys.Destination.Hash() == candidate.Destination.Hash() {
 		err = cmp.Or(m.keepGenerated(s, keys), keyCopy{s.Dir, keys.Destination.Hash()}.mark())

@@ -15,7 +15,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/blind"
 )
@@ -33,22 +32,14 @@ func (m *Machine) awaitPrivate(ctx context.Context, s Site, destination i2p.Dest
 	if applied, _ := os.ReadFile(path); s.Privacy.Auth == "" || blind.Auth(applied) == s.Privacy.Auth {
 		return nil
 	}
-	var last error // the last error that is not merely the timeout
-	for {
-		err := m.applyPrivacy(ctx, s.Privacy, destination)
-		if err == nil {
-			return atomicfile.Replace(path, []byte(s.Privacy.Auth), 0o600)
-		}
-		if errors.Is(err, userfile.ErrMistake) {
-			return err
-		}
-		if last == nil || ctx.Err() == nil {
-			last = err
-		}
-		if !retry.Sleep(ctx, findRetryDelay) {
-			return fmt.Errorf("cannot make the site private, so it is not served: %w", last)
-		}
+	err := insist(ctx, func(ctx context.Context) error { return m.applyPrivacy(ctx, s.Privacy, destination) })
+	if errors.Is(err, userfile.ErrMistake) {
+		return err
 	}
+	if err != nil {
+		return fmt.Errorf("cannot make the site private, so it is not served: %w", err)
+	}
+	return atomicfile.Replace(path, []byte(s.Privacy.Auth), 0o600)
 }
 
 func (m *Machine) applyPrivacy(ctx context.Context, change privacy.Change, destination i2p.Destination) error {

@@ -2,18 +2,15 @@ package clustermember
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 
-	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/cluster/accesslist"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -89,17 +86,16 @@ func (m *Machine) addFormerState(ctx context.Context, s Site, keys *i2p.Keys) er
 		return err
 	}
 
-	for stored.Protected() {
-		var leader *cluster.Conn
-		leader, err = m.dialLeader(ctx)
-		if err == nil {
-			err = privacyError(stored.AddTo(ctx, leader, keys))
-			leader.Close()
-		}
-		if err == nil {
-			break
-		}
-		if errors.Is(err, userfile.ErrMistake) || !retry.Sleep(ctx, findRetryDelay) {
+	if stored.Protected() {
+		err := insist(ctx, func(ctx context.Context) error {
+			leader, err := m.dialLeader(ctx)
+			if err != nil {
+				return err
+			}
+			defer leader.Close()
+			return privacyError(stored.AddTo(ctx, leader, keys))
+		})
+		if err != nil {
 			return fmt.Errorf("cannot give the cluster the clients and blocks in %s, so the site is not served: %w", stored.Dir, err)
 		}
 	}
