@@ -7,8 +7,9 @@
 # one, and NAME=4 runs alone. NAME=0 does not depend on real time, and takes the processor time that the others leave.
 CI_STAGES := long=0 quick=3 edges promises concurrent=3 changes privileged
 # The race detector slows whole clusters so much that a second network of real routers would starve them.
-RELEASE_STAGES := simulations=0 longrun i2pd-own whole edge-units i2pd-protocols i2pd-machines units i2pd-clients \
-	all-changes upgrade released-pages page samclients race=3 samconform=4 i2pd-restarts=4
+# Compiling old releases would starve all-changes, so upgrade and released-pages start long before it.
+RELEASE_STAGES := simulations=0 longrun i2pd-own whole edge-units upgrade units released-pages i2pd-protocols \
+	i2pd-machines i2pd-clients all-changes page samclients race=3 samconform=4 i2pd-restarts=4
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
 FULL_STAGES := scale=0 cross=0 apidiff=0 $(RELEASE_STAGES) race-others=4 $(OTHER_MODE_STAGES:%=%=4)
