@@ -2,6 +2,7 @@ package onelease_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -91,7 +92,9 @@ func ExampleRun() {
 		Routers: []onelease.Router{{Name: "a", Edge: "/var/lib/i2pd"}},
 		Service: backend.HTTP(0, hello),
 	})
-	if err != nil {
+	if errors.Is(err, onelease.ErrPatience) {
+		log.Print(err) // some requests took too long, which is no reason to skip a cleanup
+	} else if err != nil {
 		log.Fatal(err)
 	}
 }

@@ -2,6 +2,7 @@ package machine_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"net/http"
@@ -25,7 +26,10 @@ func ExampleRun() {
 		Service: backend.HTTP(0, hello),
 	}
 	options := machine.Options{Address: os.Getenv("ADDRESS"), Token: os.Getenv("TOKEN")}
-	if err := machine.Run(ctx, site, options); err != nil {
+	err := machine.Run(ctx, site, options)
+	if errors.Is(err, onelease.ErrPatience) {
+		log.Print(err) // some requests took too long, which is no reason to skip a cleanup
+	} else if err != nil {
 		log.Fatal(err)
 	}
 }

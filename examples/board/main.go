@@ -45,7 +45,10 @@ func main() {
 	if len(os.Args) == 1 {
 		backend.Serve(&plugin{}, backend.ServeName("board")) // does not return
 	}
-	if err := runMachine(); err != nil {
+	err := runMachine()
+	if errors.Is(err, onelease.ErrPatience) {
+		log.Print(err) // some requests took too long, but the stop is complete
+	} else if err != nil {
 		log.Fatal(err)
 	}
 }

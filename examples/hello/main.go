@@ -12,6 +12,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"net/http"
@@ -34,9 +35,15 @@ func main() {
 	}
 	if node.Ready(ctx) == nil { // otherwise Close returns any failure
 		fmt.Println("http://" + node.Address())
-		<-ctx.Done()
 	}
-	if err := node.Close(); err != nil { // lets open requests finish
+	select {
+	case <-ctx.Done():
+	case <-node.Done(): // the node has failed
+	}
+	err = node.Close() // lets open requests finish
+	if errors.Is(err, onelease.ErrPatience) {
+		log.Print(err) // some took too long, which is no reason to skip a cleanup
+	} else if err != nil {
 		log.Fatal(err)
 	}
 }

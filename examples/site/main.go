@@ -84,5 +84,10 @@ func runInCluster(ctx context.Context, dir string, frontends []string, service b
 	case <-ctx.Done():
 	case <-node.Done():
 	}
-	return node.Close()
+	err = node.Close()
+	if errors.Is(err, onelease.ErrPatience) { // some downloads took too long, but the stop is complete
+		fmt.Fprintln(os.Stderr, "site:", err)
+		return nil
+	}
+	return err
 }
