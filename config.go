@@ -82,9 +82,9 @@ type Config struct {
 	// Backends are for demonstrations and tests only. They serve the Destination concurrently, instead
 	// of Service. They cannot be combined with a Cluster, where each backend is a Node.
 	Backends []Backend
-	// Patience is the timeout of a stop; 45 s if zero. Within it, streams have 30 s to finish and to
-	// deliver their data, or Patience minus 15 s if that is longer: see backend.TimeToEnd. A
-	// Patience below 45 s can leave them less than 30 s.
+	// Patience is the timeout of a stop; 45 s if zero. Within it, streams have Patience minus 15 s to
+	// finish and to deliver their data, but at least half of it: see backend.TimeToEnd. The service
+	// can save its state in the time that remains.
 	Patience time.Duration
 	// Credentials, if set, sign the service's packets instead of Keys: see backend.Config. Keys still
 	// sign the LeaseSets.

@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/fault"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 const (
@@ -99,11 +100,13 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	case <-ctx.Done():
 	}
 	limit := TimeToEnd(ctx)
-	shutdownCtx, stop := context.WithTimeout(requestCtx, limit)
+	shutdownCtx, stop := context.WithCancel(requestCtx)
 	defer stop()
+	defer graceful.AtLimit(ctx, limit, stop)()
 	ln.Close()
-	<-serveErr // now server tracks all accepted connections
-	server.firstRequests.wait(min(max(limit, silentConnAge), firstRequestTimeout))
+	<-serveErr                                  // now server tracks all accepted connections
+	server.firstRequests.wait(limit - limit/10) // Shutdown needs a moment to notice closed connections
+	server.firstRequests.closePending()
 	err = server.Shutdown(shutdownCtx)
 	if err == nil {
 		err = server.work.wait(shutdownCtx)
@@ -111,8 +114,8 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	if err != nil {
 		cancel()
 		server.Close()
-		server.work.cutOff()
-		return fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, err)
+		server.work.cutOff(limit)
+		return fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, context.DeadlineExceeded)
 	}
 	return nil
 }
@@ -253,8 +256,8 @@ var (
 // before shutdown. Routers resend a lost packet of a new stream after 9 s.
 const firstRequestTimeout = 15 * time.Second
 
-// silentConnAge is the age from which Shutdown closes a connection that has sent nothing, as browsers open
-// them in advance. A shorter wait would report it as a request that was cut off.
+// silentConnAge is how long a stopping server waits for a connection that has long sent nothing, as browsers open
+// them in advance.
 const silentConnAge = 5 * time.Second
 
 // firstRequests tracks an http.Server's connections whose first request has not reached the handler
@@ -321,5 +324,15 @@ func (f *firstRequests) wait(timeout time.Duration) {
 	select {
 	case <-drained:
 	case <-time.After(min(timeout, needed)):
+	}
+}
+
+// closePending closes the connections that have still sent no request. Shutdown would wait for the recent ones, and
+// report them as requests that were cut off.
+func (f *firstRequests) closePending() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for conn := range f.pending {
+		conn.Close()
 	}
 }

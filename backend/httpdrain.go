@@ -147,8 +147,9 @@ func (w *httpWork) wait(ctx context.Context) error {
 	return nil
 }
 
-// cutOff resets the hijacked connections, and gives the handlers a moment to return.
-func (w *httpWork) cutOff() {
+// cutOff resets the hijacked connections, and gives the handlers a moment to return. After a very short limit
+// that moment is shorter too, since the service has only as long again to save its state.
+func (w *httpWork) cutOff(limit time.Duration) {
 	w.mu.Lock()
 	w.pruneLocked()
 	open := maps.Clone(w.hijacked)
@@ -156,7 +157,7 @@ func (w *httpWork) cutOff() {
 	for conn := range open {
 		Reset(conn)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), handlerExitTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), min(handlerExitTimeout, max(limit/2, handlerExitTimeout/4)))
 	defer cancel()
 	_ = w.wait(ctx)
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/hlog"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
@@ -329,10 +330,11 @@ func (p *pluginServer) run(stream pluginpb.Plugin_RunServer) error {
 
 // A pluginRun is a call of Run, after the Start message.
 type pluginRun struct {
-	node   *pluginNode
-	stream pluginpb.Plugin_RunServer
-	cancel context.CancelCauseFunc    // cancels the service's context
-	update func(settings string) bool // nil unless the service is an Updater
+	node    *pluginNode
+	stream  pluginpb.Plugin_RunServer
+	cancel  context.CancelCauseFunc    // cancels the service's context
+	shorten func(limit time.Duration)  // see graceful.WithShortening
+	update  func(settings string) bool // nil unless the service is an Updater
 
 	sendMu       sync.Mutex
 	deadlineOnce sync.Once
@@ -356,6 +358,7 @@ func (r *pluginRun) useDirectory() string {
 func (r *pluginRun) serve(service Service) error {
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancelCause(plugindata.WithFunc(context.Background(), sync.OnceValue(r.useDirectory)))
+	ctx, r.shorten = graceful.WithShortening(ctx)
 	go r.receive()
 	done := make(chan error, 1)
 	go func() { done <- service.Serve(ctx, r.node) }()
@@ -387,6 +390,7 @@ func runError(err, cause error) error {
 
 // receive handles the host's messages until it disconnects.
 func (r *pluginRun) receive() {
+	isDraining := false
 	for {
 		m, err := r.stream.Recv()
 		if err != nil {
@@ -398,6 +402,10 @@ func (r *pluginRun) receive() {
 		}
 		if d := m.GetDrain(); d != nil {
 			limit := time.Duration(d.GetLimitMs()) * time.Millisecond
+			if isDraining {
+				r.shorten(limit)
+			}
+			isDraining = true
 			r.stopService(&Ending{limit}, limit+time.Duration(d.GetGraceMs())*time.Millisecond)
 			time.AfterFunc(limit, r.node.streams.reset)
 			continue

@@ -196,9 +196,10 @@ func Services(services ...Service) Service {
 }
 
 // An Ending is the cause (context.Cause) of a Service's canceled context when shutdown has a time
-// limit: the drain limit of a plugin, or of "onelease backend".
+// limit: the drain limit of a plugin or of "onelease backend", or the part of a Node's Patience that streams get.
 type Ending struct {
-	// Limit is the time from the cancellation until open connections are aborted.
+	// Limit is the time from the cancellation until the service should stop waiting for open connections.
+	// They are aborted by then.
 	Limit time.Duration
 }
 
@@ -211,6 +212,8 @@ const defaultShutdownTimeout = 30 * time.Second
 // TimeToEnd returns how long a Service may take to finish open connections after its context has
 // been canceled. That is the Limit of the Ending that caused the cancellation, or 30 s if there is
 // none. The ctx argument may also be derived from the Service's context.
+//
+// A plugin gets only a few seconds if no other machine serves the site meanwhile.
 func TimeToEnd(ctx context.Context) time.Duration {
 	var e *Ending
 	if errors.As(context.Cause(ctx), &e) {

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -202,4 +203,30 @@ func TestStopReportsCutOfLiveCopy(t *testing.T) {
 		s.download(hugeSize)
 		s.wantStop(onelease.ErrPatience, 10*time.Second)
 	}, loneMachine)
+}
+
+// TestShortPatienceLeavesTimeToSave has a handler that outlasts the stop, and a connection without a request.
+func TestShortPatienceLeavesTimeToSave(t *testing.T) {
+	inWays(t, func(s *scene) {
+		feed := backend.HTTP(0, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			http.NewResponseController(w).Flush()
+			<-s.Context().Done()
+		}))
+		var saved atomic.Bool
+		s.patience = 4 * time.Second
+		s.start(backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+			err := feed.Serve(ctx, node)
+			time.Sleep(500 * time.Millisecond)
+			saved.Store(true)
+			return err
+		}))
+		_, conn := s.visit(typicalVisitor)
+		fmt.Fprint(conn, "GET /feed HTTP/1.1\r\nHost: site\r\n\r\n")
+		testkit.Must(conn.Read(make([]byte, 1)))
+		s.visit(typicalVisitor)
+
+		if err := s.stop(); !errors.Is(err, onelease.ErrPatience) || !saved.Load() {
+			s.Errorf("stop = %v, and the service has saved: %v; want ErrPatience and true", err, saved.Load())
+		}
+	}, "Node.Close", loneMachine)
 }

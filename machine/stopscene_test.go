@@ -62,7 +62,8 @@ var standbyService = backend.HTTP(0, nil)
 type scene struct {
 	*testing.T
 	way        string
-	oneAtATime []string // for a lone machine
+	oneAtATime []string      // for a lone machine
+	patience   time.Duration // of the program; 0 for the default
 	network    *netsim.Network
 	listeners  sync.Map // *memconn.Listener by address or path
 	log        logtest.Buffer
@@ -168,10 +169,12 @@ const startTimeout = 5 * time.Minute
 // start starts the program, and waits until visitors can reach it.
 func (s *scene) start(service backend.Service) {
 	started := make(chan backend.Node, 1)
-	s.stop = ways[s.way](s, s.newConfig(backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+	config := s.newConfig(backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 		started <- node
 		return service.Serve(ctx, node)
-	})))
+	}))
+	config.Patience = s.patience
+	s.stop = ways[s.way](s, config)
 	s.Cleanup(func() { _ = s.stop() })
 	select {
 	case s.node = <-started:

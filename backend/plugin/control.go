@@ -124,22 +124,6 @@ func (i *instance) lookUp(m *pluginpb.Lookup) {
 	}()
 }
 
-// drain asks the plugin to stop, and resets the streams that remain after limit. Only after that can
-// the plugin save its state, so it is killed a grace period later.
-func (i *instance) drain(limit time.Duration) {
-	i.setState(Draining)
-	i.s.ports.reassign()
-	grace := i.s.timing.saveGrace
-	i.send(&pluginpb.ToPlugin{Message: &pluginpb.ToPlugin_Drain{Drain: &pluginpb.Drain{LimitMs: limit.Milliseconds(), GraceMs: grace.Milliseconds()}}})
-	cutOff := time.AfterFunc(limit, i.data.abortPipes)
-	kill := time.AfterFunc(limit+grace, func() { i.kill(errDrainTimeout) })
-	go func() {
-		<-i.done
-		cutOff.Stop()
-		kill.Stop()
-	}()
-}
-
 // watchHealth kills the plugin if it stops responding. It runs until ctx is canceled.
 func (i *instance) watchHealth(ctx context.Context) {
 	health := grpc_health_v1.NewHealthClient(i.conn)

@@ -52,6 +52,8 @@ type instance struct {
 
 	usesDirectory, keepsFiles atomic.Bool // see exitfiles.go
 
+	deadlines drainDeadlines
+
 	confinement atomic.Pointer[confinement] // never nil
 	lackedPath  atomic.Pointer[string]      // see watchView
 	lacksData   atomic.Bool                 // see watchView

@@ -136,7 +136,7 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance) error {
 				i.killAndWait()
 				return nil
 			}
-			s.log.Info("draining plugin", "limit", s.cfg.DrainLimit)
+			s.log.Info("draining plugin", "limit", limitDuring(ctx, s.cfg.DrainLimit))
 			if len(s.data().ExpectedCopies()) > 0 { // its predecessor may save after it
 				i.keepFilesAtExit()
 			}

@@ -270,14 +270,14 @@ func (s *Spec) StreamLimit() time.Duration {
 	return max(patience-flushTimeout, patience/2)
 }
 
-// stopCause returns the cancellation cause for the services. If Config.Patience exceeds the
-// default, the cause carries the services' time limit. Otherwise it is nil, and the default limit
-// applies.
+// stopCause returns the cancellation cause for the services, which carries their limit. It is nil for the
+// default limit, so that context.Cause returns context.Canceled, as programs may expect.
 func (s *Site) stopCause() error {
-	if s.spec.Patience <= defaultShutdownTimeout {
+	limit := s.spec.StreamLimit()
+	if limit == limitOf(nil) {
 		return nil
 	}
-	return &backend.Ending{Limit: s.spec.Patience - flushTimeout}
+	return &backend.Ending{Limit: limit}
 }
 
 // limitOf returns the backend.TimeToEnd of a service that is canceled with cause.

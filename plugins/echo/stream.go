@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // idleTimeout is how long a stream may be idle.
@@ -24,7 +25,7 @@ func (s Service) echoStreams(ctx context.Context, ln net.Listener) error {
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
-			defer time.AfterFunc(backend.TimeToEnd(ctx), cancel).Stop()
+			defer graceful.AtLimit(ctx, backend.TimeToEnd(ctx), cancel)()
 			group.Wait()
 			return err
 		}

@@ -7,11 +7,11 @@ import (
 	"net"
 	"net/netip"
 	"sync"
-	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/rawio"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // tunnel forwards the streams of ln to the target until ln is closed.
@@ -22,7 +22,7 @@ func (p *proxy) tunnel(ctx context.Context, ln net.Listener) error {
 	for {
 		conn, err := ln.Accept()
 		if err != nil {
-			defer time.AfterFunc(backend.TimeToEnd(ctx), cancel).Stop()
+			defer graceful.AtLimit(ctx, backend.TimeToEnd(ctx), cancel)()
 			group.Wait()
 			return err
 		}

@@ -262,7 +262,7 @@ func TestRunEnds(t *testing.T) {
 
 // TestPatienceIsTold checks that a service can find out how long it has to shut down.
 func TestPatienceIsTold(t *testing.T) {
-	for timeout, want := range map[time.Duration]time.Duration{0: 30 * time.Second, 5 * time.Minute: 285 * time.Second} {
+	for timeout, want := range map[time.Duration]time.Duration{0: 30 * time.Second, 8 * time.Second: 4 * time.Second, 5 * time.Minute: 285 * time.Second} {
 		inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD258, func(w *testNetwork) {
 			cfg := embeddedRouters(w.config())
 			cfg.Patience = timeout

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 
@@ -135,8 +136,9 @@ func (r *running) run(ctx context.Context) error {
 
 	helpers.Go(func() { r.others.followRouters(bridgeCtx) })
 	defer context.AfterFunc(ctx, func() {
-		drainCtx, cancel := context.WithTimeout(r.drains, backend.TimeToEnd(ctx))
+		drainCtx, cancel := context.WithCancel(r.drains)
 		defer cancel()
+		defer graceful.AtLimit(ctx, backend.TimeToEnd(ctx), cancel)()
 		r.bridge.DrainSite(drainCtx)
 		stop()
 	})()

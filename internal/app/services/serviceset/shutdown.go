@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // ErrCut means that a shutdown was not clean: the process had to exit immediately, streams were still
@@ -28,6 +29,9 @@ const (
 	// The open ones then get lastDrainLimit.
 	idleTimeout    = 3 * time.Second
 	lastDrainLimit = time.Second
+	// aloneLimit is the services' limit without a successor. It ends 5 s after their streams, so that the
+	// handlers of those can finish their work, and only one that never returns is abandoned.
+	aloneLimit = lastDrainLimit + 5*time.Second
 	// successorTimeout is how long a drain continues after its successor has gone. It outlasts an election.
 	successorTimeout = 6 * time.Second
 	// shutdownPollInterval is the interval between checks for streams and successors.
@@ -55,6 +59,7 @@ type Shutdown struct {
 func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) error) error {
 	serveCtx, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer cancel(nil)
+	serveCtx, shorten := graceful.WithShortening(serveCtx)
 	running, finish := context.WithCancel(abort)
 	defer finish()
 
@@ -63,14 +68,19 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 	defer context.AfterFunc(ctx, func() {
 		s.Host.GracefulStop().Begin()
 		s.serveUntilIdle(running)
+		ending := &backend.Ending{Limit: limit}
+		isAlone := !s.HasSuccessor()
+		if isAlone {
+			ending.Limit = s.limitAlone()
+		}
 		if limit > lastDrainLimit {
-			go s.cutWithoutSuccessor(running) // Leave may wait for the streams too
+			go s.cutWithoutSuccessor(running, isAlone, shorten) // Leave may wait for the streams too
 		}
 		if s.leavesFirst() {
 			s.Leave()
 		}
 		s.Host.GracefulStop().SetLimit(limit)
-		cancel(&backend.Ending{Limit: limit})
+		cancel(ending)
 		time.AfterFunc(limit+gracePeriod, func() { close(overdue) })
 	})()
 
@@ -104,19 +114,41 @@ func (s *Shutdown) serveUntilIdle(ctx context.Context) {
 	}
 }
 
-// cutWithoutSuccessor resets the open streams once no other process serves new visitors. The services keep
-// their time to save their state.
-func (s *Shutdown) cutWithoutSuccessor(ctx context.Context) {
-	deadline := time.Now().Add(lastDrainLimit)
+// limitAlone returns the services' limit while no other process serves. A linked program keeps its limit, since
+// it delivers its data.
+func (s *Shutdown) limitAlone() time.Duration {
+	if s.Set.linked {
+		return time.Duration(s.Limit)
+	}
+	return min(time.Duration(s.Limit), aloneLimit)
+}
+
+// cutWithoutSuccessor resets the open streams once no other process serves new visitors, and shortens the limit of
+// the services that have been given a longer one. They keep their time to save their state.
+func (s *Shutdown) cutWithoutSuccessor(ctx context.Context, isAlone bool, shorten func(time.Duration)) {
+	if isAlone {
+		retry.Sleep(ctx, lastDrainLimit)
+	} else {
+		s.awaitLossOfSuccessor(ctx)
+	}
+	if ctx.Err() != nil {
+		return
+	}
+
+	shorten(s.limitAlone())
 	for retry.Sleep(ctx, shutdownPollInterval) {
-		if s.HasSuccessor() {
-			deadline = time.Now().Add(successorTimeout)
-		}
-		if time.Now().Before(deadline) {
-			continue
-		}
 		if n := s.resetStreams(); n > 0 {
 			s.Host.Logger().Warn("streams reset", "streams", n, "reason", "no other machine serves new visitors during a drain")
+		}
+	}
+}
+
+// awaitLossOfSuccessor returns when there has been no successor for successorTimeout, or ctx is done.
+func (s *Shutdown) awaitLossOfSuccessor(ctx context.Context) {
+	seen := time.Now()
+	for time.Since(seen) < successorTimeout && retry.Sleep(ctx, shutdownPollInterval) {
+		if s.HasSuccessor() {
+			seen = time.Now()
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -79,6 +80,49 @@ func TestCutAtLimitIsAlwaysReported(t *testing.T) {
 			})
 			if !errors.Is(err, ErrCut) {
 				t.Errorf("Run = %v, want ErrCut", err)
+			}
+		})
+	}
+}
+
+// TestLimitFollowsTheSuccessor has a service that waits for its limit, as for a handler that never returns.
+func TestLimitFollowsTheSuccessor(t *testing.T) {
+	const limit = 5 * time.Minute
+	for _, test := range []struct {
+		name         string
+		linked       bool
+		lost, back   time.Duration // when the successor is away
+		given, ended time.Duration
+	}{
+		{name: "alone", back: time.Hour, given: 6 * time.Second, ended: 6 * time.Second},
+		{name: "with a successor", given: limit, ended: limit},
+		{name: "successor is lost", lost: time.Minute, back: time.Hour, given: limit, ended: 72 * time.Second},
+		{name: "election", lost: time.Minute, back: 65 * time.Second, given: limit, ended: limit},
+		{name: "linked program alone", linked: true, back: time.Hour, given: limit, ended: limit},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			shutdown := Shutdown{
+				Limit:        backend.Duration(limit),
+				HasSuccessor: func() bool { return time.Since(began) < test.lost || time.Since(began) >= test.back },
+				Leave:        func() {},
+				Set:          &Set{linked: test.linked},
+				Host:         testkit.Must(backend.NewHost(backend.Config{Failover: true, Destination: testkit.Keys(t).Destination})),
+			}
+			ctx, stop := context.WithCancel(t.Context())
+			stop()
+			var given time.Duration
+			err := shutdown.Run(ctx, t.Context(), func(ctx context.Context) error {
+				<-ctx.Done()
+				given = backend.TimeToEnd(ctx)
+				handler, cutOff := context.WithCancel(t.Context())
+				defer graceful.AtLimit(ctx, given, cutOff)()
+				<-handler.Done()
+				return nil
+			})
+			ended := time.Since(began).Round(time.Second)
+			if err != nil || given != test.given || ended != test.ended {
+				t.Errorf("%s: Run = %v after %v, with a limit of %v; want nil after %v, with %v", test.name, err, ended, given, test.ended, test.given)
 			}
 		})
 	}
