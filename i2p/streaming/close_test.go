@@ -66,3 +66,38 @@ func TestCloseOvertakesData(t *testing.T) {
 		})
 	}
 }
+
+// TestDroppedDataIsNoEOF cuts a stream whose peer has sent everything, and has closed its side.
+func TestDroppedDataIsNoEOF(t *testing.T) {
+	const size = 10_000
+	for name, cut := range map[string]func(*Stream){
+		"Reset":       func(st *Stream) { st.Reset() },
+		"ResetAll":    func(st *Stream) { st.stack.ResetAll() },
+		"ResetPeer":   func(st *Stream) { st.stack.ResetPeer(st.remote.Hash) },
+		"ResetIdle":   func(st *Stream) { st.stack.GracefulStop().ResetIdle() },
+		"Stack.Close": func(st *Stream) { st.stack.Close() },
+		"Stack.Close after both sides have closed": func(st *Stream) {
+			st.CloseWrite()
+			time.Sleep(5 * time.Second)
+			st.stack.Close()
+		},
+	} {
+		for _, read := range []int{size / 2, size} {
+			synctest.Test(t, func(t *testing.T) {
+				w := newUniformWire(1)
+				dialled, accepted := connect(t, w.add(t, Config{}), w.add(t, Config{}))
+				testkit.Must(dialled.Write(make([]byte, size)))
+				dialled.CloseWrite()
+				time.Sleep(10 * time.Second)
+
+				testkit.Must(io.ReadFull(accepted, make([]byte, read)))
+				cut(accepted)
+				for range 2 {
+					if _, err := accepted.Read(make([]byte, 1)); err == nil || (err == io.EOF) != (read == size) {
+						t.Errorf("%s: Read after %d of %d bytes = %v, want io.EOF only after all", name, read, size, err)
+					}
+				}
+			})
+		}
+	}
+}

@@ -95,6 +95,7 @@ type Stream struct {
 	newestSeq             uint32
 
 	receiver receiver
+	dropErr  error // why received data was dropped unread; Read returns it instead of io.EOF
 
 	timer                           *time.Timer
 	timerAt                         time.Duration // when the timer fires; 0 if it is stopped
@@ -180,7 +181,8 @@ func (st *Stream) SetWriteDeadline(t time.Time) error { return st.setDeadline(&s
 
 var _ net.Conn = (*Stream)(nil)
 
-// Read reads received data. It returns io.EOF after the peer has closed its side.
+// Read reads received data. It returns io.EOF once the peer has closed its side and all of its data has been
+// read. If any was dropped, as by a stop or a block, it returns another error.
 func (st *Stream) Read(b []byte) (n int, err error) {
 	st.mu.Lock()
 	defer st.unlock(&err)
@@ -192,6 +194,8 @@ func (st *Stream) Read(b []byte) (n int, err error) {
 			return 0, os.ErrDeadlineExceeded
 		case len(b) == 0:
 			return 0, nil
+		case st.dropErr != nil:
+			return 0, st.dropErr
 		case !st.validated && st.state == ended:
 			return 0, cmp.Or(st.err, io.EOF)
 		case !st.validated: // the data may be a replay
@@ -384,6 +388,9 @@ func (st *Stream) abort(err error) {
 }
 
 func (st *Stream) abortLocked(err error) {
+	if st.receiver.unread > 0 {
+		st.dropErr = cmp.Or(st.err, err)
+	}
 	st.receiver.discard(&st.stack.segments)
 	st.resetLocked(err)
 }
