@@ -41,6 +41,9 @@ const (
 // one. A response is sent immediately, and h may keep reading the body afterwards. Each response is
 // passed to CountRequest.
 //
+// The ResponseWriter has all the optional methods of net/http's. A read deadline that h sets applies beside the
+// minimum rate, and does not lift it.
+//
 // After a response with a 5xx status or a panic, and on one of several backends also after a slow one, the
 // service requests / from h, with the site itself as the visitor. While that fails too, and no visitor gets a
 // page, the port is unhealthy as with ReportPortHealth.
@@ -50,7 +53,7 @@ const (
 //
 // When ctx is canceled, the service stops accepting connections and closes idle ones; a handler
 // learns of that from Draining. Requests in flight and hijacked connections get TimeToEnd, usually
-// 30 s. They are then cut off, and their contexts canceled.
+// 30 s. Their streams are then reset, and after that their contexts are canceled.
 //
 // A nil h is http.DefaultServeMux, with whatever imported packages such as expvar have registered there.
 //
@@ -77,6 +80,7 @@ type httpServer struct {
 	monitor       *healthcheck.Monitor
 	// watchesStalls means that a slow response causes a check, since another machine may be faster.
 	watchesStalls bool
+	isCutOff      atomic.Bool // see cutOff
 }
 
 // Serve implements Service.
@@ -92,10 +96,10 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	server := s.server(context.WithValue(requestCtx, drainingKey{}, newDrainSignal(ctx, requestCtx, node)), node, monitor)
 	releaseConnections(requestCtx, node, &server.Server)
 	serveErr := make(chan error, 1)
-	go func() { serveErr <- server.Serve(httpListener{ln}) }()
+	go func() { serveErr <- server.Serve(httpListener{ln, server}) }()
 	select {
 	case err := <-serveErr:
-		server.Close()
+		server.cutOff()
 		return fmt.Errorf("HTTP on port %d: %w", s.port, err)
 	case <-ctx.Done():
 	}
@@ -112,12 +116,20 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 		err = server.work.wait(shutdownCtx)
 	}
 	if err != nil {
+		server.cutOff()
 		cancel()
-		server.Close()
-		server.work.cutOff(limit)
+		server.work.awaitHandlers(limit)
 		return fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, context.DeadlineExceeded)
 	}
 	return nil
+}
+
+// cutOff closes the server, and resets the connections that are in use. It must precede the cancellation of the
+// requests, since a handler that returns ends its response normally.
+func (s *httpServer) cutOff() {
+	s.isCutOff.Store(true)
+	s.Close()
+	s.work.resetHijacked()
 }
 
 func (s *httpService) server(requestCtx context.Context, node Node, monitor *healthcheck.Monitor) *httpServer {
@@ -164,33 +176,18 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	counter := &requestCounter{request: r.Context(), node: g.server.node, monitor: g.server.monitor, began: time.Now()}
 	defer g.logPanic(counter)
 	g.server.firstRequests.markArrived(r.Context())
-	r.Context().Value(connKey{}).(*httpConn).handled.Store(true)
-	returned := false
-	defer func() {
-		// Without chunks, only a reset shows that a body is incomplete.
-		if !returned && !r.ProtoAtLeast(1, 1) && w.Header().Get("Content-Length") == "" {
-			Reset(r.Context().Value(connKey{}).(*httpConn).Conn)
-		}
-	}()
-	dateless := datelessWriter{w, counter}
-	defer dateless.prepareHeader() // if the handler wrote nothing
-	w = dateless
-	var early *earlyResponseWriter
-	if r.Body != http.NoBody {
-		early = newEarlyResponseWriter(w, r)
-		w = early
-	}
+
+	response := newResponseWriter(w, r, counter)
+	response.conn.handled.Store(true)
+	defer response.release()
 	if g.server.watchesStalls {
-		defer counter.watchStall(early)()
+		defer counter.watchStall(response.body)()
 	}
+
 	if r.Method != http.MethodOptions || r.RequestURI != "*" { // that gets an empty response, as from net/http's general handler
-		g.handler.ServeHTTP(w, r)
+		g.handler.ServeHTTP(response, r)
 	}
-	returned = true
-	counter.count(http.StatusOK) // if the handler wrote nothing
-	if early != nil {
-		early.finish()
-	}
+	response.finish()
 }
 
 // logPanic logs a handler's panic without the visitor's address, which net/http would add.

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -79,4 +80,89 @@ func TestConnectionOutlastsAnUnreadBody(t *testing.T) {
 			io.Copy(io.Discard, response.Body)
 		}
 	})
+}
+
+func TestEarlierReadDeadlineApplies(t *testing.T) {
+	for own, want := range map[time.Duration]time.Duration{20 * time.Second: 20 * time.Second, time.Hour: bodyStallTimeout} {
+		withRequest(t, halfPost, func(w http.ResponseWriter, r *http.Request) {
+			began := time.Now()
+			http.NewResponseController(w).SetReadDeadline(began.Add(own))
+			io.ReadAll(r.Body)
+			fmt.Fprint(w, time.Since(began).Round(time.Second))
+		}, wantPage(want.String()))
+	}
+}
+
+func wantPage(want string) func(*testing.T, net.Conn) {
+	return func(t *testing.T, conn net.Conn) {
+		if got, err := readPage(conn); got != want || err != nil {
+			t.Errorf("response = %.60q, %v; want %.60q", got, err, want)
+		}
+	}
+}
+
+func TestReadDeadlineCanBeRemoved(t *testing.T) {
+	withRequest(t, halfPost, func(w http.ResponseWriter, r *http.Request) {
+		for _, deadline := range []time.Time{time.Now().Add(time.Second), {}} {
+			http.NewResponseController(w).SetReadDeadline(deadline)
+			part, _ := io.ReadAll(r.Body)
+			fmt.Fprintf(w, "%s;", part)
+		}
+	}, func(t *testing.T, conn net.Conn) {
+		time.Sleep(time.Minute)
+		io.WriteString(conn, "rest")
+		wantPage("half;rest;")(t, conn)
+	})
+}
+
+func TestCutBodyNeverReachesEOF(t *testing.T) {
+	withRequest(t, halfPost, func(w http.ResponseWriter, r *http.Request) {
+		io.ReadAll(r.Body)
+		_, err := io.ReadAll(r.Body)
+		fmt.Fprint(w, err)
+	}, func(t *testing.T, conn net.Conn) {
+		conn.(interface{ CloseWrite() error }).CloseWrite()
+		wantPage(io.ErrUnexpectedEOF.Error())(t, conn)
+	})
+}
+
+const chunkedPost = "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+
+// TestReadAheadKeepsTheBody has a handler that reads long after it has responded.
+func TestReadAheadKeepsTheBody(t *testing.T) {
+	for _, size := range []int{100, 2 * maxReadAhead} {
+		data := seeded(size)
+		withRequest(t, fmt.Sprintf("%s%x\r\n%s\r\n0\r\n\r\n", chunkedPost, size, data), func(w http.ResponseWriter, r *http.Request) {
+			writeRow(w)
+			time.Sleep(2 * bodyStallTimeout)
+
+			body := r.Body.(*requestBody)
+			body.mu.Lock()
+			if held := body.ahead.Len(); held == 0 || held > maxReadAhead+smallBody {
+				fmt.Fprint(w, " bytes read ahead: ", held)
+			}
+			body.mu.Unlock()
+			io.Copy(w, body)
+		}, wantPage("row"+string(data)))
+	}
+}
+
+// TestReadAheadEndsWithItsHandler checks that a body that never ends keeps neither its connection nor its memory.
+func TestReadAheadEndsWithItsHandler(t *testing.T) {
+	bodies := make(chan *requestBody, 1)
+	withRequest(t, chunkedPost+"ffff\r\n"+strings.Repeat("x", 4*smallBody), func(w http.ResponseWriter, r *http.Request) {
+		bodies <- r.Body.(*requestBody)
+		writeRow(w)
+		time.Sleep(time.Minute)
+	}, func(t *testing.T, conn net.Conn) {
+		wantPage("row")(t, conn)
+		conn.SetDeadline(time.Now().Add(2 * refusedBodyTimeout))
+		if _, err := io.ReadAll(conn); err != nil {
+			t.Errorf("read after the response = %v, want the connection's end", err)
+		}
+	})
+
+	if (<-bodies).isLarge {
+		t.Error("the body still counts in largeReadAheads")
+	}
 }

@@ -147,9 +147,8 @@ func (w *httpWork) wait(ctx context.Context) error {
 	return nil
 }
 
-// cutOff resets the hijacked connections, and gives the handlers a moment to return. After a very short limit
-// that moment is shorter too, since the service has only as long again to save its state.
-func (w *httpWork) cutOff(limit time.Duration) {
+// resetHijacked resets the hijacked connections that are still open.
+func (w *httpWork) resetHijacked() {
 	w.mu.Lock()
 	w.pruneLocked()
 	open := maps.Clone(w.hijacked)
@@ -157,6 +156,11 @@ func (w *httpWork) cutOff(limit time.Duration) {
 	for conn := range open {
 		Reset(conn)
 	}
+}
+
+// awaitHandlers gives the handlers a moment to return after they have been cut off. After a very short limit
+// that moment is shorter too, since the service has only as long again to save its state.
+func (w *httpWork) awaitHandlers(limit time.Duration) {
 	ctx, cancel := context.WithTimeout(context.Background(), min(handlerExitTimeout, max(limit/2, handlerExitTimeout/4)))
 	defer cancel()
 	_ = w.wait(ctx)

@@ -56,7 +56,8 @@ func (s *httpService) requestPage(ctx context.Context, node Node) error {
 	ln := memconn.Listen("check")
 	defer ln.Close()
 	uncounted := struct{ Node }{node}
-	go s.server(ctx, uncounted, new(healthcheck.Monitor)).Serve(httpListener{ln})
+	server := s.server(ctx, uncounted, new(healthcheck.Monitor))
+	go server.Serve(httpListener{ln, server})
 
 	site := i2p.NewAddr(node.Destination(), s.port)
 	return healthcheck.RequestPage(ctx, site, site.Hash.Base32(), func(stream healthcheck.Stream) {
@@ -64,9 +65,9 @@ func (s *httpService) requestPage(ctx context.Context, node Node) error {
 	})
 }
 
-// watchStall causes a check unless the response begins in time. The caller calls end after the handler. early
-// is nil without a body.
-func (c *requestCounter) watchStall(early *earlyResponseWriter) (end func()) {
+// watchStall causes a check unless the response begins in time. The caller calls end after the handler. body
+// is nil if the request has none.
+func (c *requestCounter) watchStall(body *requestBody) (end func()) {
 	work := c.monitor.Begin()
 	unwatch := context.AfterFunc(c.request, work.Abandon)
 	stall := time.AfterFunc(healthcheck.StallTimeout, func() {
@@ -74,7 +75,7 @@ func (c *requestCounter) watchStall(early *earlyResponseWriter) (end func()) {
 			return
 		}
 		c.monitor.Suspect()
-		if early != nil && !early.body.readStarted.Load() { // net/http would never notice the visitor leave
+		if body != nil && !body.readStarted.Load() { // net/http would never notice the visitor leave
 			work.Abandon()
 		}
 	})
