@@ -86,7 +86,13 @@ func (m *middleware) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}()
 
 	v.serveCompressed(http.HandlerFunc(func(z http.ResponseWriter, _ *http.Request) {
-		response := &handlerWriter{next: z, visitor: w, visit: v, header: z.Header().Clone()}
+		response := &handlerWriter{
+			next:    z.(*gzipWriter),
+			visitor: w,
+			request: r.Context(),
+			visit:   v,
+			header:  z.Header().Clone(),
+		}
 		m.next.ServeHTTP(response, filtered)
 		response.finish(r.Method)
 	}), w, r)

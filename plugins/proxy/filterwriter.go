@@ -2,19 +2,22 @@ package proxy
 
 import (
 	"bufio"
+	"context"
 	"io"
 	"maps"
 	"net"
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 )
 
 // A handlerWriter is the ResponseWriter of a handler behind the middleware. Like that of net/http, it holds the
 // beginning of a body back. That yields the type and the length on which compression depends.
 type handlerWriter struct {
-	next    http.ResponseWriter // compresses
+	next    *gzipWriter
 	visitor http.ResponseWriter // lies behind next
+	request context.Context
 	visit   *visit
 	header  http.Header // the handler's; later changes to it, such as trailers, reach nobody
 
@@ -34,6 +37,10 @@ func (w *handlerWriter) WriteHeader(status int) {
 		return
 	}
 	w.status = status
+	if server, ok := w.visitor.(interface{ NoteHeldResponse(int) }); ok {
+		server.NoteHeldResponse(status) // backend.HTTP must know whether a timeout cuts a response
+	}
+
 	h := w.next.Header()
 	clear(h)
 	maps.Copy(h, canonical(w.header))
@@ -73,6 +80,11 @@ func (w *handlerWriter) Write(b []byte) (int, error) {
 
 // WriteString implements io.StringWriter.
 func (w *handlerWriter) WriteString(s string) (int, error) { return w.Write([]byte(s)) }
+
+// ReadFrom implements io.ReaderFrom. Some middleware passes on Hijack only together with it.
+func (w *handlerWriter) ReadFrom(r io.Reader) (int64, error) {
+	return io.Copy(struct{ io.Writer }{w}, r)
+}
 
 // begin passes on the header, and what has been held back.
 func (w *handlerWriter) begin() error {
@@ -119,6 +131,7 @@ func (w *handlerWriter) FlushError() error {
 
 // Hijack implements http.Hijacker.
 func (w *handlerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	w.next.allowed = false // what follows the header bypasses the compressor
 	if w.status != 0 {
 		_ = w.begin()
 	}
@@ -134,7 +147,26 @@ func (w *handlerWriter) CloseNotify() <-chan bool {
 	if notifier, ok := w.visitor.(interface{ CloseNotify() <-chan bool }); ok {
 		return notifier.CloseNotify()
 	}
-	return nil
+
+	// Other middleware hides the method.
+	gone := make(chan bool, 1)
+	context.AfterFunc(w.request, func() { gone <- true })
+	return gone
+}
+
+// SetReadDeadline supports http.ResponseController.
+func (w *handlerWriter) SetReadDeadline(t time.Time) error {
+	return http.NewResponseController(w.visitor).SetReadDeadline(t)
+}
+
+// SetWriteDeadline supports http.ResponseController.
+func (w *handlerWriter) SetWriteDeadline(t time.Time) error {
+	return http.NewResponseController(w.visitor).SetWriteDeadline(t)
+}
+
+// EnableFullDuplex supports http.ResponseController.
+func (w *handlerWriter) EnableFullDuplex() error {
+	return http.NewResponseController(w.visitor).EnableFullDuplex()
 }
 
 // Unwrap supports http.ResponseController.
@@ -143,5 +175,6 @@ func (w *handlerWriter) Unwrap() http.ResponseWriter { return w.next }
 var (
 	_ http.Flusher    = (*handlerWriter)(nil)
 	_ http.Hijacker   = (*handlerWriter)(nil)
+	_ io.ReaderFrom   = (*handlerWriter)(nil)
 	_ io.StringWriter = (*handlerWriter)(nil)
 )

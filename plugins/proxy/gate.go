@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/relay"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
@@ -122,7 +123,15 @@ func (c *gatedConn) Reset() error {
 	return nil
 }
 
-func (c *gatedConn) CloseWrite() error { return closeWrite(c.Conn) }
+func (c *gatedConn) CloseWrite() error { return relay.CloseWrite(c.Conn) }
+
+// IsClosed lets backend.HTTP track a hijacked connection, and reset it at a stop's limit.
+func (c *gatedConn) IsClosed() bool {
+	c.gate.mu.Lock()
+	defer c.gate.mu.Unlock()
+	_, isOpen := c.gate.open[c]
+	return !isOpen
+}
 
 // A gatedNode is a backend.Node whose listeners reset the streams that the gate refuses.
 type gatedNode struct {

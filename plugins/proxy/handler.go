@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/relay"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/ownrouter/fence"
 	"github.com/onelease/onelease/internal/protocol/admission"
@@ -36,7 +37,7 @@ const (
 // A handler forwards HTTP requests to the target.
 type handler struct {
 	*proxy
-	reverse *httputil.ReverseProxy
+	reverse http.Handler
 	bodies  *admission.Pool // bytes of memory
 	uploads counter
 
@@ -46,14 +47,14 @@ type handler struct {
 
 func (p *proxy) handler() *handler {
 	h := &handler{proxy: p, bodies: admission.NewPool(bodyMemory, &p.history)}
-	h.reverse = &httputil.ReverseProxy{
+	h.reverse = relay.GuardUpgrades(&httputil.ReverseProxy{
 		Rewrite:        h.rewrite,
 		ModifyResponse: h.modifyResponse,
 		ErrorHandler:   h.handleError,
 		Transport:      h,
 		FlushInterval:  flushInterval,
 		ErrorLog:       slog.NewLogLogger(p.health.log.Handler(), slog.LevelDebug),
-	}
+	})
 	return h
 }
 
@@ -101,7 +102,11 @@ func (h *handler) poolKey(visitor *i2p.Addr) string {
 // has returned.
 func (h *handler) dialPool(ctx context.Context, _, pool string) (net.Conn, error) {
 	source, _ := netip.ParseAddrPort(pool) // zero for "target"
-	return h.dial(ctx, source.Addr())
+	conn, err := h.dial(ctx, source.Addr())
+	if err != nil {
+		return nil, err
+	}
+	return relay.Wrap(conn), nil
 }
 
 func (h *handler) close() { h.currentTransport().CloseIdleConnections() }
@@ -143,6 +148,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer e.stallTimer.Stop()
 	e.body.ReadCloser = r.Body
 	r.Body = &e.body
+	_ = http.NewResponseController(w).EnableFullDuplex() // the transport reads the body, so nothing else need buffer it
 	h.limitUpgrade(r.Header)
 	e.serveCompressed(h.reverse, forwardingWriter{w, &h.health}, r)
 	if !e.abandoned {

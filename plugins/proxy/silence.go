@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/relay"
 )
 
 // The proxy does not know a TCP target's protocol, so it cannot send a request. But a working server
@@ -115,7 +116,7 @@ func (c *checker) learnReaction(ctx context.Context, conn net.Conn) {
 // done.
 func reacts(ctx context.Context, conn net.Conn) bool {
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Now()) })()
-	_ = closeWrite(conn) // this fails if the server has reset, and then so does Read
+	_ = relay.CloseWrite(conn) // this fails if the server has reset, and then so does Read
 	_, err := conn.Read(make([]byte, 1))
 	return !errors.Is(err, os.ErrDeadlineExceeded)
 }

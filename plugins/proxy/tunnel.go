@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"context"
-	"crypto/tls"
 	"io"
 	"net"
 	"net/netip"
@@ -10,7 +9,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/rawio"
+	"github.com/onelease/onelease/internal/lib/relay"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
@@ -45,23 +44,18 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 	p.health.expectGreeting()
 	work := p.health.Begin()
 	defer work.Abandon()
-	local, err := p.dialFor(ctx, source, remote)
+	socket, err := p.dialFor(ctx, source, remote)
 	if err != nil {
 		work.End()
 		p.health.recordFailure(err)
 		backend.Reset(remote)
 		return
 	}
+
+	local := relay.Guard(socket)
 	abort := func() {
 		backend.Reset(remote)
-		socket := local
-		if encrypted, ok := local.(*tls.Conn); ok {
-			socket = encrypted.NetConn() // closing the TLS connection would signal a clean end
-		}
-		if tcp, ok := socket.(*net.TCPConn); ok {
-			_ = tcp.SetLinger(0) // send a reset, so that the target does not mistake truncated data for complete
-		}
-		socket.Close()
+		local.Reset()
 	}
 	defer context.AfterFunc(ctx, abort)()
 	done := make(chan error, 2)
@@ -89,10 +83,10 @@ func (p *proxy) connect(ctx context.Context, remote net.Conn, source netip.Addr)
 // forward copies from one connection to the other until EOF, and then closes the write side of to.
 // It calls onInput whenever data or the EOF arrives.
 func forward(to, from net.Conn, onInput func()) error {
-	if _, err := io.Copy(rawio.Conn(to), watchedReader{rawio.Conn(from), onInput}); err != nil {
+	if _, err := io.Copy(to, watchedReader{from, onInput}); err != nil {
 		return err
 	}
-	return closeWrite(to)
+	return relay.CloseWrite(to)
 }
 
 // A watchedReader calls onInput whenever it has read data or EOF.
@@ -107,12 +101,4 @@ func (r watchedReader) Read(b []byte) (int, error) {
 		r.onInput()
 	}
 	return n, err
-}
-
-// closeWrite closes the sending direction of conn, or all of it if that is not supported.
-func closeWrite(conn net.Conn) error {
-	if closer, ok := conn.(interface{ CloseWrite() error }); ok {
-		return closer.CloseWrite()
-	}
-	return conn.Close()
 }

@@ -2,7 +2,6 @@ package sambridge
 
 import (
 	"context"
-	"crypto/tls"
 	"io"
 	"net"
 	"sync"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/lib/relay"
 )
 
 var noDeadline time.Time
@@ -21,7 +21,7 @@ var noDeadline time.Time
 // client whose stream is reset reads an error instead of EOF.
 type proxyConn struct {
 	s  *session
-	nc net.Conn
+	nc *relay.Conn
 	st *streaming.Stream
 	// halfClosed is set when one of the directions has closed.
 	halfClosed   atomic.Bool
@@ -61,7 +61,7 @@ func (j *proxyConn) delayFirstBytes() {
 }
 
 func newProxyConn(s *session, nc net.Conn, st *streaming.Stream) *proxyConn {
-	return &proxyConn{s: s, nc: nc, st: st}
+	return &proxyConn{s: s, nc: relay.Guard(nc), st: st}
 }
 
 // run copies until both directions have closed or one has failed. early holds the bytes that the
@@ -110,11 +110,7 @@ func (j *proxyConn) finishInbound(err error) {
 		return
 	}
 	j.markHalfOpen()
-	if closer, ok := j.nc.(interface{ CloseWrite() error }); ok {
-		closer.CloseWrite()
-	} else {
-		j.nc.Close()
-	}
+	j.nc.CloseWrite()
 }
 
 // markHalfOpen starts the idle timeout for the remaining direction.
@@ -141,24 +137,8 @@ func (j *proxyConn) abort() {
 		} else {
 			j.st.Reset()
 		}
-		nc := j.nc
-		if t, ok := nc.(*tls.Conn); ok {
-			nc = t.NetConn()
-		}
-		reset(nc)
+		j.nc.Reset()
 	})
-}
-
-// reset closes a connection abortively, so that the client does not mistake truncated data for
-// complete data.
-func reset(nc net.Conn) {
-	switch c := nc.(type) {
-	case *net.TCPConn:
-		c.SetLinger(0)
-	case interface{ Reset() }:
-		c.Reset()
-	}
-	nc.Close()
 }
 
 // copyIn copies from the stream to the client. It returns nil at the stream's EOF.
@@ -199,7 +179,7 @@ func (j *proxyConn) noteSent(data []byte) {
 
 // copyOut copies from the client to the stream. It returns nil at the client's EOF.
 func (j *proxyConn) copyOut() error {
-	from := newIdleReader(j.nc)
+	from := newIdleReader(j.nc.Conn)
 	for {
 		data, err := from.read()
 		if len(data) > 0 {
@@ -210,7 +190,7 @@ func (j *proxyConn) copyOut() error {
 		}
 		from.done()
 		if err == io.EOF {
-			return nil
+			return j.nc.CheckEOF()
 		}
 		if err != nil {
 			return err

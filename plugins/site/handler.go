@@ -202,8 +202,11 @@ func (h *handler) notFound(w http.ResponseWriter, r *http.Request, root *os.Root
 	w.Header().Set("Content-Type", tag.mimeType)
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(http.StatusNotFound)
-	if r.Method != http.MethodHead {
-		_, _ = io.Copy(w, page)
+	if r.Method == http.MethodHead {
+		return
+	}
+	if _, err := io.Copy(w, page); err != nil {
+		panic(http.ErrAbortHandler) // the page must not look complete
 	}
 }
 

@@ -52,7 +52,7 @@ func (s service) Serve(ctx context.Context, node backend.Node) error {
 // serveDownload answers one request. It ignores errors, because the client detects them.
 func (s service) serveDownload(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	defer context.AfterFunc(ctx, func() { backend.Reset(conn) })()
 	request := make([]byte, requestSize)
 	if _, err := io.ReadFull(conn, request); err != nil {
 		return
@@ -69,6 +69,9 @@ func (s service) serveDownload(ctx context.Context, conn net.Conn) {
 			return
 		}
 		remaining -= int64(len(b))
+	}
+	if remaining > 0 {
+		backend.Reset(conn)
 	}
 }
 

@@ -18,17 +18,18 @@ import (
 	"sync"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/relay"
 )
 
 // New returns a proxy that connects with dial. Each request uses its own stream. As with Java I2P and
 // current i2pd, the site gets its b32 address as Host instead of the name that the visitor has typed.
 func New(dial func(ctx context.Context, network, address string) (net.Conn, error)) http.Handler {
-	pages := &httputil.ReverseProxy{
+	pages := relay.GuardUpgrades(&httputil.ReverseProxy{
 		Rewrite:      func(*httputil.ProxyRequest) {}, // a request to a proxy already has an absolute URL
 		Transport:    transport(dial),
 		ErrorLog:     log.New(io.Discard, "", 0),
 		ErrorHandler: reportUnreachable,
-	}
+	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		isConnect := r.Method == http.MethodConnect
 		isForProxy := isConnect || r.URL.Scheme == "http"
@@ -38,9 +39,26 @@ func New(dial func(ctx context.Context, network, address string) (net.Conn, erro
 		case isConnect:
 			transport(dial).connect(w, r)
 		default:
-			pages.ServeHTTP(w, r)
+			serveOrReset(pages, w, r)
 		}
 	})
+}
+
+// serveOrReset resets the client's connection if the response breaks off. net/http would close it normally,
+// which in HTTP/1.0 marks a complete response.
+func serveOrReset(pages http.Handler, w http.ResponseWriter, r *http.Request) {
+	complete := false
+	defer func() {
+		if complete {
+			return
+		}
+		if client, err := relay.Hijack(w, r); err == nil {
+			client.Reset()
+		}
+	}()
+
+	pages.ServeHTTP(w, r)
+	complete = true
 }
 
 func reportUnreachable(w http.ResponseWriter, _ *http.Request, err error) {
@@ -61,7 +79,7 @@ func (dial transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		r.Host = site.Hash.Base32() + strings.TrimPrefix(r.URL.Host, name)
 	}
 
-	dialed := func(context.Context, string, string) (net.Conn, error) { return conn, nil }
+	dialed := func(context.Context, string, string) (net.Conn, error) { return relay.Wrap(conn), nil }
 	response, err := (&http.Transport{DialContext: dialed, DisableKeepAlives: true}).RoundTrip(r)
 	if err != nil {
 		conn.Close()
@@ -72,13 +90,15 @@ func (dial transport) RoundTrip(r *http.Request) (*http.Response, error) {
 // connect joins the client of a CONNECT request with a stream, until both have closed.
 func (dial transport) connect(w http.ResponseWriter, r *http.Request) {
 	// The server cancels the request's context if the client closes its side early, which a stream allows.
-	stream, err := dial(context.WithoutCancel(r.Context()), "tcp", r.URL.Host)
+	conn, err := dial(context.WithoutCancel(r.Context()), "tcp", r.URL.Host)
 	if err != nil {
 		reportUnreachable(w, r, err)
 		return
 	}
+	stream := relay.Guard(conn)
 	defer stream.Close()
-	client, buffered, err := http.NewResponseController(w).Hijack()
+
+	client, err := relay.Hijack(w, r)
 	if err != nil {
 		reportUnreachable(w, r, err)
 		return
@@ -87,19 +107,19 @@ func (dial transport) connect(w http.ResponseWriter, r *http.Request) {
 
 	fmt.Fprint(client, "HTTP/1.1 200 Connection established\r\n\r\n")
 	var upload sync.WaitGroup
-	upload.Go(func() { forward(stream, buffered.Reader) })
+	upload.Go(func() { forward(stream, client) })
 	forward(client, stream)
 	upload.Wait()
 }
 
-// forward copies one direction, and passes its end on.
-func forward(to net.Conn, from io.Reader) {
-	_, err := io.Copy(to, from)
-	if half, ok := to.(interface{ CloseWrite() error }); ok && err == nil {
-		half.CloseWrite()
-	} else {
+// forward copies one direction, and passes its end on. A failure resets each direction that is incomplete.
+func forward(to, from *relay.Conn) {
+	if _, err := io.Copy(to, from); err != nil {
 		to.Close()
+		from.Close()
+		return
 	}
+	to.CloseWrite()
 }
 
 var _ http.RoundTripper = transport(nil)

@@ -1,6 +1,7 @@
 package simproxy
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
@@ -94,4 +96,66 @@ func TestConnect(t *testing.T) {
 			t.Errorf("CONNECT %s = %q, want prefix %q", target, got, want)
 		}
 	}
+}
+
+// TestEnds checks that a reset arrives as a reset, and a normal end as a normal end.
+func TestEnds(t *testing.T) {
+	const (
+		connect  = "CONNECT site.i2p:22 HTTP/1.0\r\n\r\n"
+		upgrade  = "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n"
+		switches = "GET http://site.i2p/ HTTP/1.1\r\nHost: site.i2p\r\n" + upgrade
+		switched = "HTTP/1.1 101 Switching Protocols\r\n" + upgrade
+	)
+	for name, test := range map[string]struct {
+		request, response string
+		isUpload          bool
+	}{
+		"CONNECT download":   {connect, "", false},
+		"CONNECT upload":     {connect, "", true},
+		"WebSocket download": {switches, switched, false},
+		"WebSocket upload":   {switches, switched, true},
+		"HTTP/1.0":           {"GET http://site.i2p/ HTTP/1.0\r\n\r\n", "HTTP/1.0 200 OK\r\n\r\n", false},
+	} {
+		for _, want := range []error{io.EOF, syscall.ECONNRESET} {
+			t.Run(name+"/"+want.Error(), func(t *testing.T) {
+				reader, writer := exchange(t, test.request, test.response)
+				if test.isUpload {
+					reader, writer = writer, reader
+				}
+
+				io.WriteString(writer, "x")
+				testkit.Must(reader.Read(make([]byte, 1)))
+				if want != io.EOF {
+					writer.(*net.TCPConn).SetLinger(0)
+				}
+				writer.Close()
+				if _, err := reader.Read(make([]byte, 1)); !errors.Is(err, want) {
+					t.Errorf("Read = %v, want %v", err, want)
+				}
+			})
+		}
+	}
+}
+
+// exchange passes the headers of a request and of the site's response, if there is one, through a proxy.
+func exchange(t *testing.T, request, response string) (client, site net.Conn) {
+	ln := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
+	defer ln.Close()
+	proxy := httptest.NewServer(New(func(context.Context, string, string) (net.Conn, error) {
+		return net.Dial("tcp", ln.Addr().String())
+	}))
+	t.Cleanup(proxy.Close)
+
+	client = testkit.Must(net.Dial("tcp", proxy.Listener.Addr().String()))
+	t.Cleanup(func() { client.Close() })
+	io.WriteString(client, request)
+
+	site = testkit.Must(ln.Accept())
+	t.Cleanup(func() { site.Close() })
+	if response != "" {
+		testkit.Must(http.ReadRequest(bufio.NewReader(site)))
+		io.WriteString(site, response)
+	}
+	testkit.Must(http.ReadResponse(bufio.NewReader(client), nil))
+	return client, site
 }

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package relay
+
+import "net"
+
+func isDisconnected(*net.TCPConn) bool { return false }
