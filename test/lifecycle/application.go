@@ -28,8 +28,8 @@ const (
 	askTimeout = 2 * time.Second
 )
 
-// Application returns a Service with a feed that ends when backend.Draining says so, and with serveLines.
-// Like many services, it waits for none of the latter's streams, and returns its context's error.
+// Application returns a Service with a feed that ends when backend.Draining says so, with serveLines, and with
+// transfers. Like many services, it waits for no stream of serveLines, and returns its context's error.
 func Application(name string) backend.Service {
 	pages := http.NewServeMux()
 	pages.HandleFunc(feedPath, func(w http.ResponseWriter, r *http.Request) {
@@ -46,7 +46,7 @@ func Application(name string) backend.Service {
 		lines := backend.Listener(linesPort, func(_ context.Context, ln net.Listener) error {
 			return serveLines(ln, name, func(peer string) error { return askFromNode(node, peer) })
 		})
-		if err := backend.Services(backend.HTTP(feedPort, pages), lines).Serve(ctx, node); err != nil {
+		if err := backend.Services(backend.HTTP(feedPort, pages), lines, transferService()).Serve(ctx, node); err != nil {
 			return err
 		}
 		return ctx.Err()

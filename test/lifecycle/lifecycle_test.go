@@ -94,19 +94,25 @@ var rows = []row{
 	}},
 }
 
-// TestLifecycle checks each row for each way to which it applies. The scenes mostly wait, so all run
-// concurrently, whatever -parallel says.
+// TestLifecycle checks each row for each way to which it applies.
 func TestLifecycle(t *testing.T) {
 	switches.SkipUnlessLong(t) // runs a network
-	w := &world{plugin: programs.Build(t, "test/lifecycle/testdata/plugin")}
+	t.Parallel()
+	runScenes(t, checkRows)
+}
+
+// runScenes calls check with a shared and an exclusive scene of each way. The scenes mostly wait, so all run
+// concurrently, whatever -parallel says.
+func runScenes(t *testing.T, check func(t *testing.T, s *scene, exclusive bool)) {
+	w := &world{plugin: programs.Build(t, pluginPackage)}
 	w.network, _ = clustertest.NewLoopbackNetwork(t)
-	w.visitors = w.network.NewHosting()
+	w.visitors = w.network.NewRouter()
 
 	var scenes sync.WaitGroup
 	for kind, exclusive := range map[string]bool{"shared": false, "exclusive": true} {
 		for _, way := range ways {
 			scenes.Go(func() {
-				t.Run(kind+"/"+way.name, func(t *testing.T) { checkRows(t, w.newScene(t, way, exclusive), exclusive) })
+				t.Run(kind+"/"+way.name, func(t *testing.T) { check(t, w.newScene(t, way, exclusive), exclusive) })
 			})
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -55,12 +56,14 @@ const (
 	observationTime = 3 * time.Second
 )
 
+const pluginPackage = "test/lifecycle/testdata/plugin"
+
 var shortTunnels = balancer.Policy{Hops: 1}
 
 // A world is a private I2P network on the loopback. Plugins are processes, so it runs on the wall clock.
 type world struct {
 	network  *clustertest.Network
-	visitors *onelease.Hosting
+	visitors *clustertest.Router
 	plugin   string
 }
 
@@ -75,12 +78,14 @@ type scene struct {
 	keys       *i2p.Keys
 	oneAtATime []string
 	visitor    *backend.Host
+	silent     atomic.Bool // the visitor sends nothing
 	other      *machine.Machine
 	otherDir   string
 
 	// The subject's.
 	dir, edge, token string
 	reload           func(*testing.T)
+	release          func(*testing.T)   // replaces the application, but not Onelease
 	stop             context.CancelFunc // nil before the first start
 	stopped          chan struct{}
 	result           error // valid once stopped is closed
@@ -123,10 +128,36 @@ func (w *world) newScene(t *testing.T, way way, exclusive bool) *scene {
 		s.token = reply.GetToken()
 		return err
 	})
-	visitor := testkit.Must(w.visitors.Open(t.Context(), onelease.Opening{}))
-	t.Cleanup(func() { visitor.Close() })
-	s.visitor = visitor.Host()
+	s.startVisitor(t)
 	return s
+}
+
+func (s *scene) startVisitor(t *testing.T) {
+	dial := func(ctx context.Context) (net.Conn, error) {
+		conn, err := s.visitors.Dial(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return uplink{conn, s}, nil
+	}
+	routers := []onelease.Router{{Name: "visitors", Own: &onelease.OwnRouter{Dial: dial, Length: 1}}}
+	hosting := testkit.Must(onelease.NewHosting(onelease.HostingConfig{Routers: routers, Logger: clustertest.Quiet}))
+	t.Cleanup(func() { hosting.Close() })
+
+	s.visitor = testkit.Must(hosting.Open(t.Context(), onelease.Opening{})).Host()
+}
+
+// An uplink is the visitor's connection to its router.
+type uplink struct {
+	net.Conn
+	scene *scene
+}
+
+func (u uplink) Write(b []byte) (int, error) {
+	for u.scene.silent.Load() && u.scene.t.Context().Err() == nil {
+		time.Sleep(100 * time.Millisecond)
+	}
+	return u.Conn.Write(b)
 }
 
 func (s *scene) addr(port int) string { return fmt.Sprint(s.loopback, ":", port) }

@@ -22,7 +22,7 @@ func TestStuckHandlerDoesNotProlongAnOutage(t *testing.T) {
 	t.Parallel()
 	w := &world{plugin: programs.Build(t, "test/lifecycle/testdata/stuck")}
 	w.network, _ = clustertest.NewLoopbackNetwork(t)
-	w.visitors = w.network.NewHosting()
+	w.visitors = w.network.NewRouter()
 
 	var scenes sync.WaitGroup
 	defer scenes.Wait()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -71,8 +72,8 @@ func startMachine(_ *testing.T, s *scene, limit time.Duration) {
 	s.launch(func(ctx context.Context) error { return machine.Run(ctx, config, options) })
 }
 
-// startUp runs "onelease up" with one service. It returns a function that reloads it with other settings.
-func startUp(t *testing.T, s *scene, limit time.Duration, service serviceset.Service) (sighup func(tomlconf.Table) error) {
+// startUp runs "onelease up" with some services. It returns a function that reloads it with others.
+func startUp(t *testing.T, s *scene, limit time.Duration, services ...serviceset.Service) (sighup func(...serviceset.Service) error) {
 	config := upprocess.Default()
 	config.Dir = s.dir
 	config.ClusterSettings = upprocess.ClusterSettings{Name: subject, Cluster: s.addr(clusterPort), Join: testkit.TempFile(s.t, "token", s.token, 0o600)}
@@ -80,15 +81,14 @@ func startUp(t *testing.T, s *scene, limit time.Duration, service serviceset.Ser
 	config.Hops = shortTunnels.Hops
 	config.OneAtATime = s.oneAtATime
 	config.DrainLimit = backend.Duration(limit)
-	config.Services = []serviceset.Service{service}
+	config.Services = services
 	config.Logger = s.log
 
 	process, err := upprocess.Start(config)
 	testkit.Check(t, err)
 	s.launch(func(ctx context.Context) error { return process.Run(ctx, context.Background()) })
-	return func(settings tomlconf.Table) error {
-		service.Settings = settings
-		config.Services = []serviceset.Service{service}
+	return func(next ...serviceset.Service) error {
+		config.Services = next
 		return process.Reload(s.t.Context(), config)
 	}
 }
@@ -99,47 +99,69 @@ func startPlugin(t *testing.T, s *scene, limit time.Duration) {
 		_, err := backendprocess.Reload(t.Context(), backendprocess.ControlPath(s.dir), "app")
 		testkit.Check(t, err)
 	}
+	s.release = s.reload
 }
 
-// startServer runs serveLines on a TCP port, and returns the port.
-func startServer(s *scene, ask func(string) error) int {
-	ln := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
-	s.t.Cleanup(func() { ln.Close() })
-	go serveLines(ln, subject, ask)
-	return ln.Addr().(*net.TCPAddr).Port
+// startServers runs the application on TCP. It returns the TCP port for each of its I2P ports.
+func startServers(s *scene, ask func(string) error) map[int]int {
+	ports := map[int]int{}
+	listen := func(port int) net.Listener {
+		ln := testkit.Must(net.Listen("tcp", "127.0.0.1:0"))
+		s.t.Cleanup(func() { ln.Close() })
+		ports[port] = ln.Addr().(*net.TCPAddr).Port
+		return ln
+	}
+
+	go serveLines(listen(linesPort), subject, ask)
+	go serveTransfers(listen(transferPort))
+	go http.Serve(listen(httpTransferPort), http.HandlerFunc(handleTransfer))
+	return ports
 }
 
 func startProxy(t *testing.T, s *scene, limit time.Duration) {
-	newTarget := func() tomlconf.Table {
-		return tomlconf.Table{"port": linesPort, "target": fmt.Sprint("tcp://127.0.0.1:", startServer(s, nil))}
+	newTargets := func() []serviceset.Service {
+		servers := startServers(s, nil)
+		proxy := func(port int, scheme string) serviceset.Service {
+			settings := tomlconf.Table{"port": port, "target": fmt.Sprint(scheme, "://127.0.0.1:", servers[port])}
+			return serviceset.Service{Name: fmt.Sprint("port-", port), Builtin: "proxy", Settings: settings}
+		}
+		return []serviceset.Service{proxy(linesPort, "tcp"), proxy(transferPort, "tcp"), proxy(httpTransferPort, "http")}
 	}
-	sighup := startUp(t, s, limit, serviceset.Service{Builtin: "proxy", Settings: newTarget()})
-	s.reload = func(t *testing.T) { testkit.Check(t, sighup(newTarget())) }
+
+	sighup := startUp(t, s, limit, newTargets()...)
+	s.reload = func(t *testing.T) { testkit.Check(t, sighup(newTargets()...)) }
+	s.release = s.reload
 }
 
 func startSAM(t *testing.T, s *scene, limit time.Duration) {
 	users := filepath.Join(s.t.TempDir(), "users")
 	settings := tomlconf.Table{"listen": s.addr(samPort), "users": users}
-	sighup := startUp(t, s, limit, serviceset.Service{Builtin: "sam", Settings: settings})
+	service := serviceset.Service{Builtin: "sam", Settings: settings}
+	sighup := startUp(t, s, limit, service)
 	s.reload = func(t *testing.T) {
 		testkit.Check(t, testkit.Must(sambridge.OpenUsers(users)).Add("alice", "secret"))
-		testkit.Check(t, sighup(settings))
+		testkit.Check(t, sighup(service))
 		s.sendSAM(t, "HELLO VERSION USER=alice PASSWORD=secret")
 	}
 
 	udp := testkit.Must(net.ListenPacket("udp", "127.0.0.1:0"))
 	s.t.Cleanup(func() { udp.Close() })
 	bridge := testkit.Must(net.ResolveUDPAddr("udp", s.addr(samPort-1)))
-	server := startServer(s, func(peer string) error { return exchange(udp, "3.3 ask "+peer+"\nquestion", bridge) })
-	s.sendSAM(t, "HELLO VERSION",
+	servers := startServers(s, func(peer string) error { return exchange(udp, "3.3 ask "+peer+"\nquestion", bridge) })
+	session := s.sendSAM(t, "HELLO VERSION",
 		"SESSION CREATE STYLE=PRIMARY ID=site DESTINATION="+s.keys.Base64(),
-		fmt.Sprint("SESSION ADD STYLE=STREAM ID=lines FROM_PORT=", linesPort),
+		fmt.Sprintf("SESSION ADD STYLE=STREAM ID=port%d FROM_PORT=%[1]d", linesPort),
+		fmt.Sprintf("SESSION ADD STYLE=STREAM ID=port%d FROM_PORT=%[1]d", transferPort),
+		fmt.Sprintf("SESSION ADD STYLE=STREAM ID=port%d FROM_PORT=%[1]d", httpTransferPort),
 		fmt.Sprintf("SESSION ADD STYLE=DATAGRAM2 ID=ask FROM_PORT=%d TO_PORT=%d HOST=127.0.0.1 PORT=%d", askPort, answerPort, udp.LocalAddr().(*net.UDPAddr).Port))
-	s.sendSAM(t, "HELLO VERSION", fmt.Sprint("STREAM FORWARD ID=lines SILENT=true HOST=127.0.0.1 PORT=", server))
+	for port, server := range servers {
+		s.sendSAM(t, "HELLO VERSION", fmt.Sprintf("STREAM FORWARD ID=port%d SILENT=true HOST=127.0.0.1 PORT=%d", port, server))
+	}
+	s.release = func(*testing.T) { session.Close() } // the next version needs the site's session
 }
 
 // sendSAM sends commands that must succeed on a new connection, which stays open.
-func (s *scene) sendSAM(t *testing.T, commands ...string) {
+func (s *scene) sendSAM(t *testing.T, commands ...string) net.Conn {
 	var conn net.Conn
 	await(t, "the SAM port", func() (err error) {
 		conn, err = net.Dial("tcp", s.addr(samPort))
@@ -154,4 +176,5 @@ func (s *scene) sendSAM(t *testing.T, commands ...string) {
 			t.Fatalf("reply to %.40q = %q, %v; want OK", command, reply, err)
 		}
 	}
+	return conn
 }

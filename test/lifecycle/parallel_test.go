@@ -1,0 +1,5 @@
+package lifecycle
+
+import "github.com/onelease/onelease/internal/testkit"
+
+func init() { testkit.OverlapWaits() }
