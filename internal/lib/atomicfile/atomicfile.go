@@ -1,5 +1,5 @@
 // Package atomicfile atomically and durably writes and removes small files, such as keys and
-// certificates.
+// certificates. A Pending is for a large one.
 package atomicfile
 
 import (

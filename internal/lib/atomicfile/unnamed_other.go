@@ -1,0 +1,11 @@
+//go:build !linux
+
+package atomicfile
+
+import (
+	"errors"
+	"os"
+)
+
+func createUnnamed(string) (*os.File, error) { return nil, errors.ErrUnsupported }
+func linkUnnamed(*os.File, string) error     { return errors.ErrUnsupported }
