@@ -1,4 +1,4 @@
-// Package dircopy copies a directory that no program is writing, and returns a directory to such a copy.
+// Package dircopy copies or archives a directory that no program is writing, and returns a directory to such a copy.
 //
 //	c := dircopy.New(ctx, nil)
 //	err := c.Copy(copy, dir)
@@ -89,6 +89,12 @@ func Scan(dir string) (t Tree) {
 
 // IsOwn reports whether a file belongs to the user of this process.
 func IsOwn(info fs.FileInfo) bool { return inodeOf(info).uid == os.Geteuid() }
+
+// IsWithin reports whether path is dir, or lies below it. It follows no links.
+func IsWithin(path, dir string) bool {
+	relative, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(relative)
+}
 
 // isOmitted reports whether an entry is no part of a copy. Programs of this user cannot read another's private
 // files either, such as lost+found.
@@ -215,7 +221,9 @@ func (c *Copier) copyFile(to, from string, info fs.FileInfo) (err error) {
 	for offset := int64(0); offset < size; {
 		length := size - offset
 		if isSparse {
-			offset, length = seekData(out, in, offset, size)
+			offset, length = findData(in, offset, size)
+			_, _ = in.Seek(offset, io.SeekStart) // cannot fail for a regular file
+			_, _ = out.Seek(offset, io.SeekStart)
 		}
 		n, err := io.Copy(out, io.LimitReader(in, min(length, chunkSize)))
 		if err == nil {

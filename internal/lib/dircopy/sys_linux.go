@@ -2,7 +2,6 @@ package dircopy
 
 import (
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"strings"
@@ -51,8 +50,8 @@ func isReadable(path string) bool { return unix.Access(path, unix.R_OK) == nil }
 
 func makePipe(path string) error { return os.NewSyscallError("mkfifo", unix.Mkfifo(path, 0o600)) }
 
-// seekData moves both files to the first data of in from offset on, and returns its position and length.
-func seekData(out, in *os.File, offset, size int64) (start, length int64) {
+// findData returns the position and length of the first data from offset on. It changes the file's offset.
+func findData(in *os.File, offset, size int64) (start, length int64) {
 	start, err := in.Seek(offset, unix.SEEK_DATA)
 	if errors.Is(err, unix.ENXIO) {
 		return size, 0
@@ -64,9 +63,16 @@ func seekData(out, in *os.File, offset, size int64) (start, length int64) {
 	if err != nil {
 		end = size
 	}
-	_, _ = in.Seek(start, io.SeekStart) // cannot fail for a regular file
-	_, _ = out.Seek(start, io.SeekStart)
 	return start, end - start
+}
+
+// PunchHole frees a part of a file, if its file system can. The file may be closed concurrently.
+func PunchHole(f *os.File, offset, length int64) {
+	if raw, err := f.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) {
+			_ = unix.Fallocate(int(fd), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, offset, length)
+		})
+	}
 }
 
 // beginWriteback lets the disk work while the copy continues.

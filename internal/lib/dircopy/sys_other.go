@@ -20,7 +20,10 @@ func inodeOf(info fs.FileInfo) inode {
 	return inode{uid: os.Geteuid(), gid: ownGroup, bytes: info.Size()}
 }
 
-func seekData(_, _ *os.File, offset, size int64) (start, length int64) { return offset, size - offset }
+// PunchHole does nothing on this system.
+func PunchHole(_ *os.File, offset, length int64) {}
+
+func findData(_ *os.File, offset, size int64) (start, length int64) { return offset, size - offset }
 
 func hasMount(string) bool        { return true }
 func isReadable(string) bool      { return true }

@@ -49,7 +49,7 @@ var (
 	// ErrBusy matches a failure that visitors' requests can explain. That is enough to send visitors to an
 	// equal machine, but not to move a site's one live copy.
 	ErrBusy = errors.New("the application may only be busy")
-	// ErrPaused means that the operator's release has stopped the application. It matches ErrBusy.
+	// ErrPaused means that the operator's release or backup has stopped the application. It matches ErrBusy.
 	ErrPaused = MarkBusy(errors.New("paused for a release"))
 )
 

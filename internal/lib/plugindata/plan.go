@@ -103,17 +103,12 @@ func (d Dir) linkedFolders(links, foreign []string) (folders []string) {
 		target, _ := filepath.EvalSymlinks(link)
 		info, err := os.Stat(target)
 		isPrivateDir := err == nil && info.IsDir() && dircopy.IsOwn(info) && info.Mode()&fs.ModeSticky == 0
-		overlaps := func(other string) bool { return isWithin(target, other) || isWithin(other, target) }
+		overlaps := func(other string) bool { return dircopy.IsWithin(target, other) || dircopy.IsWithin(other, target) }
 		if isPrivateDir && !slices.ContainsFunc(taken, overlaps) {
 			folders, taken = append(folders, target), append(taken, target)
 		}
 	}
 	return folders
-}
-
-func isWithin(path, dir string) bool {
-	relative, err := filepath.Rel(dir, path)
-	return err == nil && filepath.IsLocal(relative)
 }
 
 // linkedPath returns where a copy has a linked folder. A link beside that, with originSuffix, says where it belongs.
@@ -217,7 +212,7 @@ func (d Dir) Lend(ctx context.Context, to Dir) error {
 	for _, link := range dircopy.Scan(data).Links {
 		target, _ := filepath.EvalSymlinks(link)
 		info, statErr := os.Stat(target)
-		if statErr != nil || isWithin(target, data) || !dircopy.IsOwn(info) {
+		if statErr != nil || dircopy.IsWithin(target, data) || !dircopy.IsOwn(info) {
 			continue
 		}
 		if info.IsDir() {

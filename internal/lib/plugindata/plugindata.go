@@ -1,5 +1,5 @@
-// Package plugindata copies a plugin's data for a release, and keeps the copies. Each step ends with a rename, so a
-// crash leaves one of these states:
+// Package plugindata copies a plugin's data for a release or a Backup, and keeps the releases' copies. Each step of a
+// release ends with a rename, so a crash leaves one of these states:
 //
 //	        Begin                Commit                 Keep
 //	none ---------> data.undo ------------> data.trial ------> data.before-release-TIME

@@ -96,6 +96,9 @@ func (c datedCopy) remove() error {
 func KeepRoom(ctx context.Context, log *slog.Logger, siteDirs func() []string) {
 	failed := map[string]bool{}
 	for beat.Sleep(ctx, roomInterval) {
+		if endBackupsOnFullDisks() {
+			continue
+		}
 		giveWay(siteDirs(), func(path string, err error) {
 			switch {
 			case err == nil:

@@ -27,6 +27,13 @@ const (
 	headSize = 64
 )
 
+// Other programs have files of these kinds too.
+const (
+	privateKey    = "private key"
+	ageIdentity   = "age identity"
+	configuration = "configuration file"
+)
+
 // prefixes are the first bytes of the secret file formats.
 var prefixes = []struct{ prefix, kind string }{
 	{"onelease ledger\n", "state file"},
@@ -43,8 +50,8 @@ var patterns = []struct {
 	pattern *regexp.Regexp
 	kind    string
 }{
-	{"-----BEGIN ", regexp.MustCompile(`(?sm)\A\s*(?:Bag Attributes.*?|-----BEGIN .*?)?^-----BEGIN (?:[A-Z0-9 ]*PRIVATE|ONELEASE SEALED CA) KEY-----`), "private key"},
-	{"AGE-SECRET-KEY-", regexp.MustCompile(`(?m)^AGE-SECRET-KEY-[0-9A-Z-]{50}`), "age identity"},
+	{"-----BEGIN ", regexp.MustCompile(`(?sm)\A\s*(?:Bag Attributes.*?|-----BEGIN .*?)?^-----BEGIN (?:[A-Z0-9 ]*PRIVATE|ONELEASE SEALED CA) KEY-----`), privateKey},
+	{"AGE-SECRET-KEY-", regexp.MustCompile(`(?m)^AGE-SECRET-KEY-[0-9A-Z-]{50}`), ageIdentity},
 	{"onelease-join-", regexp.MustCompile(`onelease-join-v[0-9]+\.[\w\r\n-]{60}`), "join token"},
 	{`"NTCP2"`, regexp.MustCompile(`(?s)\A\s*\{.*"Signing"\s*:.*"NTCP2"\s*:`), "router key file"},
 	{`"key"`, regexp.MustCompile(`(?s)\A\s*\{\s*"version"\s*:.*"key"\s*:\s*"[\w+/]{43}="`), "access file"},
@@ -65,6 +72,15 @@ func Kind(f io.ReaderAt, info fs.FileInfo) string {
 	return kindOf(content[:n])
 }
 
+// OwnKind is like Kind, but returns "" for the kinds that may well be an application's files.
+func OwnKind(f io.ReaderAt, info fs.FileInfo) string {
+	kind := Kind(f, info)
+	if slices.Contains([]string{privateKey, ageIdentity, configuration}, kind) {
+		return ""
+	}
+	return kind
+}
+
 func kindOf(content []byte) string {
 	for _, p := range prefixes {
 		if bytes.HasPrefix(content, []byte(p.prefix)) {
@@ -81,7 +97,7 @@ func kindOf(content []byte) string {
 		}
 	}
 	if isConfig(text) {
-		return "configuration file"
+		return configuration
 	}
 	return ""
 }
