@@ -13,6 +13,10 @@ bench-apply: ## Time and memory of onelease apply on three machines, up to 100,0
 bench-pause: ## The pause of a plugin's release with 1 GB and with 100,000 files, beside cp -a
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 1h -v -run '^TestSoakPause$$' ./cmd/onelease
 
+.PHONY: bench-backup
+bench-backup: ## The pause and the memory of a plugin's backup with 100 MB, 1 GB and 100,000 files
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 1h -v -run '^TestSoakBackup$$' ./cmd/onelease
+
 .PHONY: bench-i2pd
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers; flags of go test in ARGS
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -run '^$$' -bench . -timeout 30m $(ARGS) \

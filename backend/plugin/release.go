@@ -39,7 +39,7 @@ func (s *Supervisor) data() plugindata.Dir {
 // the Supervisor is shutting down.
 func (s *Supervisor) tryAlone(ctx context.Context, next *spec, a attempt) (*instance, error) {
 	defer s.ports.hold()()
-	defer s.beginPause()()
+	defer s.beginPause(healthcheck.ErrPaused)()
 	s.log.Info("plugin has data; stopping it before the new process starts")
 	s.stopInstances()
 
@@ -187,8 +187,8 @@ func (s *Supervisor) commit(i *instance) error {
 }
 
 // beginPause makes the lack of a process count as busy, so that a long migration moves no live copy.
-func (s *Supervisor) beginPause() (end func()) {
-	s.pause.Store(new(healthcheck.ErrPaused))
+func (s *Supervisor) beginPause(reason error) (end func()) {
+	s.pause.Store(&reason)
 	return func() { s.pause.Store(nil) }
 }
 

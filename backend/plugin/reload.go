@@ -14,10 +14,11 @@ import (
 
 type reload struct {
 	ctx     context.Context
-	source  *Config    // nil for the current one
-	inPlace bool       // see UpdateFrom
-	back    bool       // see Rollback
-	result  chan error // buffered
+	source  *Config        // nil for the current one
+	inPlace bool           // see UpdateFrom
+	back    bool           // see Rollback
+	backup  *backupRequest // set if the version stays
+	result  chan error     // buffered
 }
 
 // Reload rereads the program and settings that the Config names, and replaces the running instance
@@ -68,6 +69,12 @@ func (s *Supervisor) handle(ctx context.Context, r reload, old *instance) (i *in
 	defer context.AfterFunc(r.ctx, func() { cancel(context.Cause(r.ctx)) })()
 
 	var err error
+	if r.backup != nil {
+		i, err = s.backUp(ctx, r.backup, old)
+		r.result <- err
+		return i
+	}
+
 	if r.back {
 		i, err = s.rollBack(ctx, old)
 	} else {

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/onelease/onelease/internal/cluster/accesslist"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/trial"
@@ -187,7 +188,7 @@ func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 
 // tryAtStart runs the trial of a version that was registered while no process ran.
 func (s *Supervisor) tryAtStart(ctx context.Context, next, confirmed *spec) (i *instance, err error) {
-	defer s.beginPause()()
+	defer s.beginPause(healthcheck.ErrPaused)()
 	var plan *plugindata.Plan
 	if s.data().HasData() {
 		plan, err = s.planCopy(next)

@@ -50,7 +50,8 @@ definition, static files and plugins, all encrypted. "onelease setup --restore" 
 Without one, a machine that follows revisions adds all but the keys, and does not encrypt that.
 Services that only flags such as --site define are never backed up, and neither are their files.
 
-The command ends with a list of what the backup lacks.`,
+The command ends with a list of what the backup lacks. "onelease plugin backup" saves the data
+of a plugin.`,
 		Example: `  onelease backup onelease-$(date +%F).backup --dir site-1
   onelease backup everything.backup --passphrase-file passphrase`,
 		Args: oneArg("file"),
@@ -160,25 +161,24 @@ func writeNew(path string, write func(io.Writer) error) error {
 		_, err := statedir.Use(path, func(string) (any, error) { return nil, do() })
 		return err
 	}
-	f, err := statedir.Use(path, func(path string) (*os.File, error) {
+	f, err := statedir.Use(path, func(path string) (*atomicfile.Pending, error) {
 		if userfile.Exists(path) {
 			return nil, fmt.Errorf("%s already exists: give a new file", path)
 		}
-		return os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
+		return atomicfile.Begin(path)
 	})
 	if err != nil {
 		return err
 	}
-	defer asOperator(func() error { return os.Remove(f.Name()) })
+	defer asOperator(func() error {
+		f.Close()
+		return nil
+	})
 
-	err = write(f)
-	if err == nil {
-		err = f.Sync()
-	}
-	if err := errors.Join(err, f.Close()); err != nil {
+	if err := write(f); err != nil {
 		return err
 	}
-	return asOperator(func() error { return atomicfile.Publish(f.Name(), path) })
+	return asOperator(f.Publish)
 }
 
 // restoreFlags holds the flags of the restore command.
@@ -200,8 +200,8 @@ everything was lost. Make sure that the lost machines never return. Then run "on
 "onelease balancer" with that directory. Restore first asks the backup's machines, and refuses
 while one of them runs: to replace a machine, remove it there, and join again.
 
-No backup has the data of plugins. Restore prints the directories that it leaves empty, and the
-clients that each private site admits.
+The data of plugins comes from "onelease plugin backup". Restore prints the directories that it
+leaves empty, and the clients that each private site admits.
 
 A cluster begins again with one balancer, which has the name and address of the one that made
 the backup unless you give others. Invite the other machines and balancers again. Frontends and

@@ -224,6 +224,9 @@ func servePlugin() {
 	if version == guestbookVersion {
 		backend.Serve(backend.ServiceFunc(serveGuestbook))
 	}
+	if version == sqliteVersion {
+		backend.Serve(backend.ServiceFunc(serveSQLite))
+	}
 	if version == journalVersion {
 		backend.Serve(backend.ServiceFunc(serveJournal))
 	}

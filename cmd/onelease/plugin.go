@@ -28,7 +28,7 @@ const describeLimit = time.Minute
 func pluginCommand() *cobra.Command {
 	return group(&cobra.Command{
 		Use:   "plugin",
-		Short: "Register plugins, and upgrade them under traffic",
+		Short: "Register plugins, upgrade them under traffic, and back up their data",
 		Long: `A plugin is a service in a separate program, built with backend.Serve in Go, or in any
 language from docs/plugin-protocol.md. The catalog is a directory with a copy, checksum and
 options for each registered plugin. "onelease up" and "onelease backend" run one with
@@ -45,7 +45,7 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
   onelease plugin reload site --dir /var/lib/onelease/backend-1`,
 	},
 		pluginAddCommand(), pluginListCommand(), pluginInfoCommand(), pluginVerifyCommand(),
-		pluginRemoveCommand(), pluginReloadCommand(), pluginRollbackCommand(),
+		pluginRemoveCommand(), pluginReloadCommand(), pluginRollbackCommand(), pluginBackupCommand(),
 	)
 }
 

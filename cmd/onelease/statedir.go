@@ -124,6 +124,9 @@ func checkLinks(cmd *cobra.Command, args []string) (err error) {
 		_, dir, _ := setup.Prepared() // the command reports an error
 		err = statedir.CheckLinks(cmp.Or(dir, statedir.Packaged+"/site"))
 	}
+	if strings.Contains(cmd.Use, "NAME FILE") {
+		args = args[1:]
+	}
 	if strings.Contains(cmd.Use, "FILE") {
 		for _, path := range args {
 			err = cmp.Or(err, statedir.CheckPath(path))

@@ -26,7 +26,7 @@ async function planted() {
 // releases checks that the page of a healthy site would distinguish a release from a crash.
 export async function releases(page) {
   assert.deepEqual(await page.evaluate(planted), {
-    release: ['Paused for a release', 'Revision 2 was deployed'],
+    release: ['Paused for a release or a backup', 'Revision 2 was deployed'],
     crash: ['Not serving: service app has a problem', 'Not ready', 'app exited: exit status 2'],
   });
   console.log('a release is shown as a release');

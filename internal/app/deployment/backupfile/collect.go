@@ -160,5 +160,5 @@ func (f *File) Lacks() (all []string) {
 	if f.Manifest == nil && f.OwnFile == "" {
 		all = append(all, "the configuration, static files and plugins")
 	}
-	return append(append(all, f.Omitted...), "the data of plugins, and of the servers behind a proxy")
+	return append(append(all, f.Omitted...), "the data of plugins, and of the servers behind a proxy; for a plugin, run onelease plugin backup NAME FILE")
 }

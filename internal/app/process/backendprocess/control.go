@@ -97,12 +97,13 @@ func needsCookie(r *http.Request) bool {
 }
 
 // controlHandler returns the handler for the control socket: GET /status and /services, POST
-// /visitors, /reload/NAME and /rollback/NAME, and all routes of package admin.
+// /visitors, /backup/NAME, /reload/NAME and /rollback/NAME, and all routes of package admin.
 func (d *Daemon) controlHandler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.Status(), nil) })
 	mux.HandleFunc("GET /services", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.set.Describe(), nil) })
 	mux.HandleFunc("POST /visitors", VisitorHandler(d.visitors))
+	mux.HandleFunc("POST /backup/{name}", BackupHandler(d.log, d.backUpData))
 	mux.HandleFunc("POST /reload/{name}", PluginHandler(d.set.ReloadNamed))
 	mux.HandleFunc("POST /rollback/{name}", PluginHandler(d.set.RollBack))
 	mux.Handle("/", WithReload(&d.LastReload, watcher.Handler()))
@@ -139,6 +140,8 @@ func Answer(w http.ResponseWriter, v any, err error) {
 // ErrNotRunning means that no process listens on the control socket.
 var ErrNotRunning = errors.New("backend is not running")
 
+var errUnsupported = userfile.Mark(errors.New("the process does not support this command: it has another role, or is from an earlier release"), errors.ErrUnsupported)
+
 // maxResponse limits the size of a response, in bytes.
 const maxResponse = 16 << 20
 
@@ -157,22 +160,31 @@ func Reload(ctx context.Context, control, service string) (serviceset.ServiceSta
 // Command sends a request to a process's control socket, and decodes the response. The error is
 // ErrNotRunning, or the reason why the process refused.
 func Command(ctx context.Context, control, method, path string, into any) error {
-	request, err := http.NewRequestWithContext(ctx, method, "http://backend"+path, nil)
+	response, err := send(ctx, control, method, path)
 	if err != nil {
 		return err
+	}
+	defer response.Body.Close()
+	return decodeResponse(response, into)
+}
+
+// send is like Command, but returns the response.
+func send(ctx context.Context, control, method, path string) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, method, "http://backend"+path, nil)
+	if err != nil {
+		return nil, err
 	}
 	response, err := unixsock.Transport(control).RoundTrip(request)
 	if err != nil {
 		if _, statErr := os.Stat(filepath.Dir(control)); errors.Is(statErr, fs.ErrNotExist) {
-			return fmt.Errorf("%w: directory %s does not exist: check the path", ErrNotRunning, filepath.Dir(control))
+			return nil, fmt.Errorf("%w: directory %s does not exist: check the path", ErrNotRunning, filepath.Dir(control))
 		}
 		if unixsock.IsUnreachable(err) {
-			return fmt.Errorf("%w: %w", ErrNotRunning, err)
+			return nil, fmt.Errorf("%w: %w", ErrNotRunning, err)
 		}
-		return fmt.Errorf("query the backend: %w", err)
+		return nil, fmt.Errorf("query the backend: %w", err)
 	}
-	defer response.Body.Close()
-	return decodeResponse(response, into)
+	return response, nil
 }
 
 func decodeResponse(response *http.Response, into any) error {
@@ -183,7 +195,7 @@ func decodeResponse(response *http.Response, into any) error {
 	var p errorResponse
 	if err := decoder.Decode(&p); err != nil || p.Error == "" {
 		if response.StatusCode == http.StatusNotFound {
-			return userfile.Mark(errors.New("the process does not support this command: it has another role, or is from an earlier release"), errors.ErrUnsupported)
+			return errUnsupported
 		}
 		return fmt.Errorf("the process responded with %s", response.Status)
 	}

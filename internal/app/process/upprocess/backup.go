@@ -8,7 +8,9 @@ import (
 
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
+	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/cluster/accesslist"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 )
 
 // A backupResponse holds the content of a backup file. It has no unencrypted keys.
@@ -47,4 +49,20 @@ func Backup(ctx context.Context, control string) ([]byte, error) {
 	var response backupResponse
 	err := backendprocess.Command(ctx, control, http.MethodGet, "/backup", &response)
 	return response.File, err
+}
+
+// backUpData backs up the data of a plugin of any site.
+func (h *host) backUpData(ctx context.Context, order serviceset.BackupOrder) (*plugindata.Backup, error) {
+	if h.agent.Status().Record.Trial.ID != 0 { // it may not have reached this machine yet
+		return nil, serviceset.ErrChanging
+	}
+	s, service, err := h.findService(order.Service)
+	if err != nil {
+		return nil, err
+	}
+
+	order.Service = service
+	order.Machine = h.Machine()
+	order.Chosen = h.chosenFor(s.Name())
+	return s.set.BackUp(ctx, order)
 }

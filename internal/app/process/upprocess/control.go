@@ -34,6 +34,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 		}
 	})
 	mux.HandleFunc("GET /backup", p.serveBackup)
+	mux.HandleFunc("POST /backup/{name}", backendprocess.BackupHandler(p.log, p.revisions.backUpData))
 	mux.HandleFunc("GET /paths", p.revisions.servePaths)
 	mux.HandleFunc("GET /registered", p.revisions.serveRegistered)
 	mux.Handle(rollout.Prefix, p.revisions.agent.Handler())
@@ -99,18 +100,23 @@ func (p *Process) describeServices(w http.ResponseWriter, _ *http.Request) {
 // that site's services.
 func (p *Process) forService(change func(*serviceset.Set, context.Context, string) (serviceset.ServiceStatus, error)) http.HandlerFunc {
 	return backendprocess.PluginHandler(func(ctx context.Context, path string) (serviceset.ServiceStatus, error) {
-		name, service, qualified := strings.Cut(path, "/")
-		var err error
-		if !qualified {
-			service = name
-			name, err = p.siteWith(service)
-		}
-		s, siteErr := p.site(name)
-		if err = cmp.Or(err, siteErr); err != nil {
+		s, service, err := p.findService(path)
+		if err != nil {
 			return serviceset.ServiceStatus{}, err
 		}
 		return change(s.set, ctx, service)
 	})
+}
+
+// findService returns the site and the service that SITE/SERVICE or SERVICE names.
+func (p *Process) findService(path string) (_ *Site, service string, err error) {
+	name, service, qualified := strings.Cut(path, "/")
+	if !qualified {
+		service = name
+		name, err = p.siteWith(service)
+	}
+	s, siteErr := p.site(name)
+	return s, service, cmp.Or(err, siteErr)
 }
 
 // siteWith returns the name of the only site with that service, or "" if none has it.

@@ -56,7 +56,10 @@ type Set struct {
 	guard        dataGuard                  // see GuardData
 	serving      chan struct{}              // closed when Serve has started the services
 
-	// changeMu is held while services are started, replaced or removed. It is acquired before mu.
+	// backupMu is held while a backup copies data. It is acquired before changeMu.
+	backupMu syncutil.Mutex
+
+	// changeMu is held while services are started, replaced, removed or backed up. It is acquired before mu.
 	changeMu syncutil.Mutex
 	group    *group // nil before Serve
 	lastSAM  *unit  // see endEarlierBridge

@@ -32,7 +32,7 @@ type ServiceStatus struct {
 	Traffic    Traffic `json:"traffic"` // of all processes
 	// Error is the problem that the service reports; empty if it is healthy.
 	Error string `json:"error"`
-	// Paused means that a release has stopped the service, and that its visitors wait.
+	// Paused means that a release or a backup has stopped the service, and that its visitors wait.
 	Paused bool `json:"paused,omitempty"`
 	// AwaitsData means that the site's live copy is lost. Error then says where to put its data.
 	AwaitsData bool `json:"awaits_data,omitempty"`

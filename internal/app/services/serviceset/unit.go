@@ -50,6 +50,8 @@ type unit struct {
 
 	hold atomic.Pointer[context.CancelCauseFunc] // stops a running plugin; see servePlugin
 
+	isInBackup atomic.Bool // a backup is copying its data, or waiting to
+
 	// Set.start sets these. err is the result once done is closed.
 	stop context.CancelCauseFunc
 	done chan struct{}

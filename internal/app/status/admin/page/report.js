@@ -172,7 +172,7 @@ function clusterVerdict({ overview, checks }) {
 // releaseVerdict is the verdict while a release is in progress.
 function releaseVerdict(report) {
   const paused = report.checks.filter((c) => c.paused), { text, since } = paused.find((c) => !c.advisory) ?? paused.at(-1);
-  return { text: report.ready ? "Serving; a release is in progress" : "Paused for a release", kind: report.ready ? "good" : "warn", since, why: text };
+  return { text: report.ready ? "Serving; a release or a backup is in progress" : "Paused for a release or a backup", kind: report.ready ? "good" : "warn", since, why: text };
 }
 
 // verdictOf says how the node is in one line: its text, its class and since when, and of the

@@ -1,0 +1,141 @@
+package serviceset
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/secretfile"
+)
+
+// ErrChanging refuses a backup while the data may belong to a version on trial.
+var ErrChanging = errors.New("a deployment or a reload is in progress: try again when it has finished")
+
+var errStarting = errors.New("the services are still starting: try again later")
+
+// A BackupOrder says which data to back up.
+type BackupOrder struct {
+	Service string
+	// Machine is the name of this machine, and Chosen that of the one with the site's live copy, if there is any.
+	Machine, Chosen string
+	// Progress is called with the bytes that have been copied, and their expected total. It must not block.
+	Progress func(copied, total int64)
+}
+
+// A backupTaker is the process of a plugin, as unitNode.Enter receives it.
+type backupTaker interface {
+	BackUp(ctx context.Context, b *plugindata.Backup, progress func(bytes int64)) error
+}
+
+// BackUp stops a plugin, copies its data, and starts it again. A Change, or the backup of another service, waits
+// meanwhile. The caller must Close the result.
+func (set *Set) BackUp(ctx context.Context, order BackupOrder) (*plugindata.Backup, error) {
+	units := set.current()
+	at := slices.IndexFunc(units, func(u *unit) bool { return u.Name == order.Service })
+	if at < 0 {
+		return nil, userfile.Mark(fmt.Errorf("no service %q is running here: see onelease status", order.Service), ErrUnknownService)
+	}
+
+	b, err := units[at].backUp(ctx, order)
+	if errors.Is(err, plugin.ErrNotServing) {
+		err = errors.New("the plugin has stopped, or is stopping")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("back up service %s: %w", order.Service, err)
+	}
+	return b, nil
+}
+
+func (u *unit) backUp(ctx context.Context, order BackupOrder) (*plugindata.Backup, error) {
+	if u.isInBackup.Swap(true) { // a queue would keep the visitors waiting
+		return nil, errors.New("another backup is copying its data: try again when it has finished")
+	}
+	defer u.isInBackup.Store(false)
+
+	set := u.set
+	if !syncutil.IsClosed(set.serving) {
+		return nil, errStarting
+	}
+	set.backupMu.Lock()
+	defer set.backupMu.Unlock()
+	if !set.changeMu.TryLock() {
+		return nil, ErrChanging
+	}
+	defer set.changeMu.Unlock()
+
+	if err := u.checkManaged(); err != nil {
+		return nil, err
+	}
+	if err := u.checkLive(order); err != nil {
+		return nil, err
+	}
+	return u.copyData(ctx, order.Progress)
+}
+
+// checkManaged returns an error unless Onelease can stop all writes to the service's data.
+func (u *unit) checkManaged() error {
+	switch {
+	case u.set.linked:
+		return fmt.Errorf("the service is linked into its program: stop that, and copy %s", u.set.dirOf(u.Name).Data())
+	case u.Builtin != "":
+		return errors.New("a built-in service has no managed data")
+	case u.snapshot().UnmanagedData:
+		return errors.New("the service has unmanaged-data: use its database's own backup, or remove that setting")
+	case u.placeholder:
+		return u.Health()
+	}
+	return nil
+}
+
+// checkLive returns an error unless the plugin has the data that visitors use. The caller must hold set.changeMu.
+func (u *unit) checkLive(order BackupOrder) error {
+	if err := u.awaitedData(); err != nil {
+		return err
+	}
+
+	g := u.set.group
+	isChosen := backend.DutyOf(g.node).Chosen
+	switch {
+	case g.ctx.Err() != nil, !slices.Contains(u.set.current(), u):
+		return plugin.ErrNotServing
+	case !isChosen && order.Chosen != "" && order.Chosen != order.Machine:
+		return fmt.Errorf("machine %s has the live copy: run the command there", order.Chosen)
+	case !isChosen:
+		return errors.New("no leader confirms that this machine has the live copy: see onelease status")
+	case u.process.Load() == nil:
+		return errStarting
+	case !u.set.dirOf(u.Name).HasData():
+		return errors.New("the plugin has no data in its state directory, and files elsewhere get no backup")
+	}
+	return nil
+}
+
+func (u *unit) copyData(ctx context.Context, progress func(copied, total int64)) (*plugindata.Backup, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(u.set.group.ctx, func() { cancel(plugin.ErrNotServing) })()
+
+	b, err := u.set.dirOf(u.Name).PlanBackup(ctx, plugindata.Secrets{
+		Paths: slices.AppendSeq(u.set.hidden(), maps.Keys(userfile.ProtectedPaths())),
+		Kind:  secretfile.OwnKind,
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	expected := b.Bytes
+	report := func(copied int64) { progress(copied, max(copied, expected)) }
+	report(0)
+	if err := (*u.process.Load()).(backupTaker).BackUp(ctx, b, report); err != nil {
+		b.Close()
+		return nil, err
+	}
+	return b, nil
+}
