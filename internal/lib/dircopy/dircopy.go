@@ -31,6 +31,8 @@ type Tree struct {
 	Size
 	// Content is the length of the regular files in bytes, without their holes.
 	Content int64
+	// Device identifies the file system of the directory itself.
+	Device uint64
 	// Links are the paths of its symbolic links.
 	Links []string
 	// IsPinned means that a copy cannot take its place: it has a mount point, or an entry that is reserved or belongs
@@ -65,6 +67,9 @@ func Scan(dir string) (t Tree) {
 			return nil
 		}
 		node := inodeOf(info)
+		if path == dir {
+			t.Device = node.id[0]
+		}
 		t.IsPinned = t.IsPinned || !IsOwn(info) || strings.HasPrefix(entry.Name(), Reserved)
 		if entry.IsDir() {
 			devices[node.id[0]] = true

@@ -36,17 +36,17 @@ func TestCopiesGiveWayToLiveData(t *testing.T) {
 	mount(t, otherDisk, 1000)
 	sites := []string{disk + "/a", disk + "/b", otherDisk}
 	a, b := Of(sites[0], "app"), Of(sites[1], "app")
-	byAge := []string{b.addCopy(t, keptPrefix+day(3)), a.addCopy(t, displacedPrefix+day(4)), b.addCopy(t, exitPrefix+day(5)), a.addCopy(t, keptPrefix+day(6))}
+	byAge := []string{b.addCopy(t, keptPrefix+day(3)), a.addCopy(t, displacedPrefix+day(4)), b.addCopy(t, keptPrefix+day(5)), a.addCopy(t, keptPrefix+day(6))}
 	protected := []string{
 		a.addCopy(t, keptPrefix+day(1)), a.addCopy(t, keptPrefix+day(2)+"-good"), a.addCopy(t, anyKeptPrefix+day(1)),
 		a.addCopy(t, dataName), a.addCopy(t, trialName), a.addCopy(t, partialPrefix+day(1)),
-		b.addCopy(t, undoName), b.addCopy(t, displacedPrefix+day(1)),
+		b.addCopy(t, undoName), b.addCopy(t, displacedPrefix+day(1)), b.addCopy(t, exitPrefix+day(1)),
 		Of(otherDisk, "app").addCopy(t, keptPrefix+day(1)),
 	}
 	testkit.Check(t, os.Symlink(protected[0], a.path(nextName)))
-	a.write(t, exitPrefix+day(1)+"/db", "too small to make room")
-	protected = append(protected, a.path(exitPrefix+day(1)))
-	const usedMiB = 24
+	a.write(t, displacedPrefix+day(1)+"/db", "too small to make room")
+	protected = append(protected, a.path(displacedPrefix+day(1)))
+	const usedMiB = 26
 
 	synctest.Test(t, func(t *testing.T) {
 		logs := new(logtest.Buffer)
@@ -79,9 +79,79 @@ func TestCopiesGiveWayForInodes(t *testing.T) {
 		d.write(t, fmt.Sprint(keptPrefix, day(1+i%2), "/", i), "")
 	}
 	resize(t, disk, "nr_inodes=%d", 100+fileReserve)
-	giveWay([]string{disk}, func(_ string, err error) { testkit.Check(t, err) })
+	scannedCopies{}.giveWay([]string{disk}, func(_ string, err error) { testkit.Check(t, err) })
 	if got := d.Kept(); !slices.Equal(got, []string{d.path(keptPrefix + day(2))}) {
 		t.Errorf("copies = %q, want only the newer one", got)
+	}
+}
+
+func TestOnlyCopiesThatFillTheDiskGiveWay(t *testing.T) {
+	// Each resource is taken in units of the smallest copy that can help.
+	resources := map[string]struct {
+		take   func(t *testing.T, d Dir, name string, units int)
+		format string
+		limit  func(units int) int
+	}{
+		"bytes": {
+			take: func(t *testing.T, d Dir, name string, units int) {
+				d.write(t, name+"/db", strings.Repeat("x", units*minGain))
+			},
+			format: "size=%d",
+			limit:  func(units int) int { return units*minGain + reserve },
+		},
+		"inodes": {
+			take: func(t *testing.T, d Dir, name string, units int) {
+				for i := range units * minFileGain {
+					d.write(t, fmt.Sprint(name, "/", i), "")
+				}
+			},
+			format: "nr_inodes=%d",
+			limit:  func(units int) int { return units*minFileGain + fileReserve },
+		},
+	}
+	const used = 24 // units; the reserve then lacks a little more than one
+
+	for name, c := range map[string]struct {
+		prefix      string
+		copies      []int // their sizes, the oldest first
+		wantDeleted []int // indexes
+	}{
+		"another program's files": {keptPrefix, []int{1, 1}, nil},
+		"an exit copy":            {exitPrefix, []int{20}, nil},
+		"a newer, large copy":     {keptPrefix, []int{1, 10}, []int{1}},
+		"many small copies":       {keptPrefix, slices.Repeat([]int{1}, 12), []int{0, 1}},
+	} {
+		for kind, resource := range resources {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				disk := t.TempDir()
+				mount(t, disk, 1000)
+				d := Of(disk, "app")
+				d.write(t, dataName+"/db", "live")
+
+				var paths []string
+				others := used
+				for i, units := range c.copies {
+					resource.take(t, d, c.prefix+day(1+i), units)
+					paths = append(paths, d.path(c.prefix+day(1+i)))
+					others -= units
+				}
+				resource.take(t, Dir(disk), "other-program", others)
+				resize(t, disk, resource.format, resource.limit(used-1))
+				if !d.isNearlyFull() {
+					t.Fatal("the disk is not nearly full")
+				}
+
+				synctest.Test(t, func(t *testing.T) {
+					go KeepRoom(t.Context(), slog.New(slog.DiscardHandler), func() []string { return []string{disk} })
+					time.Sleep(5 * time.Minute)
+				})
+				for i, path := range paths {
+					if deleted := !userfile.Exists(path); deleted != slices.Contains(c.wantDeleted, i) {
+						t.Errorf("copy %d is deleted = %v, want only %v deleted", i, deleted, c.wantDeleted)
+					}
+				}
+			})
+		}
 	}
 }
 
