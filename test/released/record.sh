@@ -26,7 +26,7 @@ list_names() {
 
 build_programs() {
 	# The only change to the program: certificates and tokens last 70 years, or the tests would expire.
-	replace internal/cluster/pki/ca.go 'caYears = 10' 'caYears = 70'
+	replace internal/cluster/pki/ca.go 'caYears = [0-9]+' 'caYears = 70'
 	replace internal/cluster/pki/issue.go 'earlier\(now.Add\(lifetime\), ca.cert.NotAfter\)' 'ca.cert.NotAfter'
 	replace balancer/cluster/admission.go 'maxInviteLifetime = .*' 'maxInviteLifetime = 71 * 365 * 24 * time.Hour'
 	replace balancer/cluster/admission.go '\binviteLifetime += time.Hour' 'inviteLifetime = 600000 * time.Hour'

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	caYears = 10
+	caYears = 100
 	// skew is how far a peer's clock may be behind the CA's.
 	skew = 5 * time.Minute
 )
@@ -35,7 +35,7 @@ func (p Pin) String() string { return hex.EncodeToString(p[:]) }
 
 func pinOf(cert *x509.Certificate) Pin { return sha256.Sum256(cert.RawSubjectPublicKeyInfo) }
 
-// NewCA creates a CA that is valid for ten years. cluster is a new ID from NewCluster, or the ID of
+// NewCA creates a CA that is valid for a hundred years. cluster is a new ID from NewCluster, or the ID of
 // a cluster whose CA is to be replaced.
 func NewCA(cluster string) (*CA, error) {
 	if err := validCluster(cluster); err != nil {

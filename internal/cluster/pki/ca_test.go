@@ -19,6 +19,13 @@ import (
 	"time"
 )
 
+func TestCALastsAHundredYears(t *testing.T) {
+	late := time.Now().AddDate(100, 0, -1)
+	if err := nodeFrom(t, newTestCA(t), Backend, "web", late).Check(late); err != nil {
+		t.Errorf("Check in the CA's hundredth year = %v, want nil", err)
+	}
+}
+
 func TestIssuedCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ca, key, now := newTestCA(t), newTestKey(t), time.Now()
