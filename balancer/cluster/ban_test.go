@@ -5,6 +5,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,5 +62,18 @@ func TestRemovedMachineStaysRemoved(t *testing.T) {
 			r.join("balancer", "b2")
 			check("after a join", false)
 		})
+	}
+}
+
+// TestExpiryIsNoRemoval covers a connection that outlives its certificate, as after each ordinary renewal.
+func TestExpiryIsNoRemoval(t *testing.T) {
+	ca := testkit.Must(pki.NewCA(pki.NewCluster()))
+	id := pki.Identity{Cluster: ca.Cluster(), Role: pki.Balancer, Name: "b2"}
+	key := testkit.Must(pki.NewKey())
+	block, _ := pem.Decode(testkit.Must(ca.Issue(id, key.Public(), time.Minute, time.Now().Add(-2*time.Minute))))
+
+	err := new(Node).checkCertificate(testkit.Must(x509.ParseCertificate(block.Bytes)))
+	if err == nil || strings.Contains(err.Error(), "join") {
+		t.Errorf("checkCertificate = %v, want a refusal without the advice to join", err)
 	}
 }

@@ -334,7 +334,8 @@ func (n *Node) checkCertificate(cert *x509.Certificate) error {
 		return err
 	}
 	if time.Now().After(cert.NotAfter) {
-		return fmt.Errorf("the certificate of %s %q has expired: join again with a new invitation", id.Role, id.Name)
+		// It was valid at the handshake, and a running node has renewed it since.
+		return fmt.Errorf("the certificate with which %s %q opened this connection has expired; a new connection uses its current one", id.Role, id.Name)
 	}
 	if n.isMarked(id, cert) || n.banOf(id) != "" {
 		return fmt.Errorf("%s %q %w", id.Role, id.Name, errRemoved)
