@@ -173,7 +173,10 @@ func (v statusView) text(w io.Writer) {
 // writeSummary writes everything but the problems.
 func (v statusView) writeSummary(w io.Writer) {
 	fmt.Fprintf(w, "Destination  %s\n", cmp.Or(v.PrivateAddress, v.Destination))
-	if v.LeaderAddress != "" { // otherwise the process is its own leader
+	switch {
+	case v.Overview != nil && v.Overview.Leader == "":
+		fmt.Fprintln(w, "Leader       none that this machine can reach")
+	case v.LeaderAddress != "": // otherwise the process is its own leader
 		fmt.Fprintf(w, "Leader       %s %s\n", v.Leader, v.LeaderAddress)
 	}
 	for _, c := range v.Checks {

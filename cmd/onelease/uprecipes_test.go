@@ -79,7 +79,11 @@ func TestRecipeAfterLosingTwo(t *testing.T) {
 	awaitStatus(t, survivor.dir, "[+] majority", "m1 is down")
 	fails(t, exitFailed, []string{"would split the cluster"}, "", "cluster", "recover", "--dir", machines[0].dir)
 	machines[1].process.kill()
-	awaitStatus(t, survivor.dir, "[-] majority: no majority")
+	awaitStatus(t, survivor.dir, "[-] majority: no majority", "Leader       none")
+	testkit.Until(t, "the JSON names no leader", func() bool {
+		text := try(t, "", "status", "--dir", survivor.dir, "--json").stdout
+		return strings.Contains(text, `"leader_address": ""`) && !strings.Contains(text, `"in_office": true`)
+	})
 	survivor.process.stop()
 	recovered := time.Now()
 	if out := do(t, "cluster", "recover", "--dir", survivor.dir); !strings.Contains(out, "onelease up --dir") {

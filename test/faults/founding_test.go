@@ -2,6 +2,7 @@ package faults
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -61,4 +62,63 @@ func TestReinstalledFounderHearsAMinority(t *testing.T) {
 			})
 		})
 	}
+}
+
+const otherClusterLog = "another cluster is calling"
+
+// TestFounderWarnsOfLaterCalls lets the founder return first from a power cut. It has a site of its own, since the
+// referee accepts no second publisher.
+func TestFounderWarnsOfLaterCalls(t *testing.T) {
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		founder, _ := reinstallFounder(w, 3)
+		others := w.Machines[1:]
+		for _, m := range others {
+			m.Kill()
+		}
+		founder.File.Tables = nil
+		founder.File.Add(w.NewSite("other"))
+		testkit.Check(t, founder.Start())
+		founder.AwaitStatus("up is ready")
+
+		for _, m := range others {
+			testkit.Check(t, m.Start())
+		}
+		time.Sleep(5 * time.Minute)
+		founder.AwaitStatus("up is ready", "[!] other-cluster")
+		if n := strings.Count(w.Warnings(), otherClusterLog); n != 1 {
+			t.Errorf("the log has %d warnings of the other cluster, want 1", n)
+		}
+
+		testkit.Check(t, founder.Restart())
+		founder.AwaitStatus("up is ready", "[!] other-cluster")
+
+		for _, m := range others {
+			m.Kill()
+		}
+		w.Await("the warning to end", 2*time.Minute, func() bool { return !strings.Contains(founder.Status(), "other-cluster") })
+	})
+}
+
+func TestOwnClusterIsNoOtherCluster(t *testing.T) {
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		w.StartCluster(3, w.NewSite("web"))
+		for _, m := range w.Machines {
+			m.Kill()
+			m.AgeCertificates(13 * month)
+			testkit.Check(t, m.Start())
+			m.AwaitStatus("up is ready", "3 of 3 up")
+		}
+
+		founder := w.Machines[0]
+		awaitRemoval(w, founder)
+		time.Sleep(time.Minute)
+		founder.Kill()
+		insist(w, "m1 to join again", founder.Join)
+		w.AwaitVoters(w.Machines...)
+		time.Sleep(5 * time.Minute)
+
+		if warnings := w.Warnings(); strings.Contains(warnings, otherClusterLog) {
+			t.Errorf("a machine took its own cluster for another:\n%s", warnings)
+		}
+	})
 }

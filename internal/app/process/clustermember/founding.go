@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -75,7 +74,7 @@ func (m *Machine) ConfirmFounding(ctx context.Context) error {
 	case <-m.port.balancer.called:
 	case <-time.After(time.Until(m.startedAt.Add(m.cfg.maxCallInterval()))):
 	}
-	if caller := m.port.balancer.foreignCaller(); caller != nil {
+	if caller, at := m.port.balancer.lastForeignCall(); !at.IsZero() {
 		m.mustDiscard = true
 		return m.secondClusterError(caller)
 	}
@@ -86,8 +85,7 @@ func (m *Machine) ConfirmFounding(ctx context.Context) error {
 	return m.removeLeftovers()
 }
 
-func (m *Machine) secondClusterError(caller net.Addr) error {
-	host, _, _ := net.SplitHostPort(caller.String())
+func (m *Machine) secondClusterError(caller string) error {
 	return userfile.Mistake(fmt.Errorf(`a running cluster has a member at %s, and is calling it from %s.
 A second cluster would take its visitors, and lack its sites' privacy, blocks and data. Nothing was published.
 To join it, run on one of its machines:
@@ -95,7 +93,7 @@ To join it, run on one of its machines:
     onelease cluster invite --dir DIR --role node > token
 and start this machine with --join token.
 To found a new cluster all the same, stop the machines of the old one, or give --cluster another port`,
-		m.cfg.Address, cmp.Or(host, caller.String()), cmp.Or(m.cfg.Name, "NAME")))
+		m.cfg.Address, caller, cmp.Or(m.cfg.Name, "NAME")))
 }
 
 // discardProvisional removes the files of a stopped, provisional cluster, so that the directory can join another.

@@ -53,6 +53,9 @@ func TestPortScanDoesNotStopAFounder(t *testing.T) {
 	call(t, m, refuseCertificate("h2", "http/1.1"))
 
 	testkit.Check(t, m.ConfirmFounding(t.Context()))
+	if warning := m.OtherClusterWarning(); warning != "" {
+		t.Errorf("warning after a port scan = %q, want none", warning)
+	}
 	testkit.Check(t, m.Close())
 	if startMachine(t, m.cfg).isProvisional() {
 		t.Error("a confirmed cluster is provisional again after a restart")

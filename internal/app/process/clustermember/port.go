@@ -16,7 +16,6 @@ import (
 	"github.com/onelease/onelease/internal/lib/memconn"
 	"github.com/onelease/onelease/internal/lib/rawio"
 	"github.com/onelease/onelease/internal/lib/sockets"
-	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
 // forwardTimeout is how long a backend may take to name a member, and the member to accept it.
@@ -34,30 +33,6 @@ type port struct {
 
 	mu      sync.Mutex
 	members map[target]*memconn.Listener
-}
-
-// A balancerListener remembers the first call from another cluster.
-type balancerListener struct {
-	*memconn.Listener
-	once   sync.Once
-	caller net.Addr
-	called chan struct{} // closed when caller is set
-}
-
-// ObserveForeignCall is called by the balancer, for a member of another cluster.
-func (l *balancerListener) ObserveForeignCall(from net.Addr) {
-	l.once.Do(func() {
-		l.caller = from
-		close(l.called)
-	})
-}
-
-// foreignCaller returns nil unless another cluster has called.
-func (l *balancerListener) foreignCaller() net.Addr {
-	if !syncutil.IsClosed(l.called) {
-		return nil
-	}
-	return l.caller
 }
 
 // A target identifies a member on this machine. destination is as in pki.Identity.
@@ -97,7 +72,7 @@ func listen(network sockets.Network, address, local string, log *slog.Logger) (*
 	}
 	p := &port{
 		network: network, address: address, log: log, tcp: accept.WithRetry(tcp, log),
-		balancer: &balancerListener{Listener: memconn.Listen(address), called: make(chan struct{})},
+		balancer: &balancerListener{Listener: memconn.Listen(address), log: log, called: make(chan struct{})},
 		done:     make(chan struct{}), members: map[target]*memconn.Listener{},
 	}
 	go p.accept()

@@ -51,8 +51,12 @@ func (s *Site) memberSnapshot(st *state) *admin.Snapshot {
 	return snap
 }
 
-// markUnknown removes the states from the last status of a leader that no longer responds.
+// markUnknown removes the leadership and the states from the last status of a leader that no longer responds.
 func markUnknown(s *rolestatus.ClusterStatus) {
+	s.InOffice = false
+	s.Leader = ""
+	s.LeaderAddress = ""
+
 	s.Frontends = []rolestatus.ClusterFrontend{}
 	for i := range s.Backends {
 		s.Backends[i].State, s.Backends[i].Error = rolestatus.StateUnknown, ""
@@ -72,6 +76,9 @@ func (p *Process) addCluster(snap *admin.Snapshot, now time.Time) *rolestatus.Ov
 		snap.Need("disk", false, "", "this machine "+roster.DiskProblem(err))
 	case err != nil && overview.Tolerates == nil: // otherwise the check "machines" has it
 		snap.Advise("disk", false, "", "this machine "+roster.DiskProblem(err))
+	}
+	if warning := p.machine.OtherClusterWarning(); warning != "" {
+		snap.Advise("other-cluster", false, "", warning)
 	}
 	// Their LeaseSet names tunnels that were lost with the machines, and no router can tell them so.
 	if until := p.machine.Recovered().Add(i2p.MaxLeaseSetLife); now.Before(until) {

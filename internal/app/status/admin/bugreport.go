@@ -73,7 +73,7 @@ const maxEvents = 100
 var (
 	reportedChecks = strings.Fields(`address all-frontends all-routers backends balancer balancers bandwidth builds chosen clock clocks
 		destination destination-keys destinations disk drain duplicate edge edge-settings fence floodfills frontends inbound keys leader leaseset locked
-		machines majority member members netdb offline overload own-file owner peers policy preset process publication publishers queue reachability reachable
+		machines majority member members netdb offline other-cluster overload own-file owner peers policy preset process publication publishers queue reachability reachable
 		reload removed reserve retired returning-visitors revision router routers running sam seeds service serving settings share shared signing
 		sites stream-limit takeover tolerance tunnels udp visitor-limit voters`)
 	// reportedGauges are reported beside all counters of the table of metrics.

@@ -101,6 +101,7 @@ const phrases = {
   revision: "not all machines serve the same revision", "own-file": "an edit of the machine's file is not in force",
   preset: "the preset does not suit the machines", duplicate: "another program publishes this site",
   replication: "the data of a plugin is not replicated",
+  "other-cluster": "another cluster is calling this machine",
   "returning-visitors": "earlier visitors may not find the site yet",
 };
 
