@@ -305,7 +305,7 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 		g := startGuestbook(t, true)
 		g.build("next")
 		output := g.apply("")
-		awaitStatus(t, g.dir, "[!] app/data notes: files from the exit")
+		awaitStatus(t, g.dir, "[!] app/data notes: files from the exit", "remove them if the site lacks no data", "drops newer writes")
 		g.link(output)
 		g.apply(fromDataPage(t, `'(env = .*?)'`))
 		g.expect("next", false)

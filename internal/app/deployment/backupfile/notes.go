@@ -67,15 +67,20 @@ func (f *File) dataNotes(r *clustermember.Restoration, site string, choice ledge
 		if site != upprocess.MainSite {
 			siteDir = upprocess.SiteDir(r.Dir, site)
 		}
-		notes = append(notes, "if it had a plugin with data, copy that to "+plugindata.Of(siteDir, "NAME").Data()+" before the start")
+		notes = append(notes, "if it had a plugin with data, copy that to "+plugindata.Of(siteDir, "NAME").Data()+" before the start; "+
+			"for a program that links Onelease, NAME is "+plugindata.LinkedName)
 	}
+	if len(notes) > 0 {
+		notes = append(notes, "the backup also lacks any files that a plugin's settings name: put those back before the start")
+	}
+
 	hadNoData := choice.Counted && choice.DataDirectories == 0
 	if hadNoData {
 		notes = append(notes, "no plugin had data at the time of the backup, so the site does not wait for any: put newer data in place before the start")
 	}
 	needsNoChoice := hadNoData && slices.Contains(choice.Machines, r.Name)
 	if choice.Chosen != "" && !needsNoChoice {
-		const format = `%s had the live copy; to serve it here, start, and once the data is in place run "onelease cluster choose %s --destination %s --dir %s"`
+		const format = `%s had the live copy; to serve it here, put the data in place, then start, and run "onelease cluster choose %s --destination %s --dir %s"`
 		notes = append(notes, fmt.Sprintf(format, choice.Chosen, r.Name, site, userfile.Quote(r.Dir)))
 	}
 	return notes

@@ -216,7 +216,7 @@ func (set *Set) checkData(s *admin.Snapshot) {
 		}
 		lacksRoom := dir.LacksRoom()
 		if lacksRoom {
-			parts = append(parts, "the disk is filling up: make room, since copies that you have not renamed are deleted shortly before it is full, the oldest first")
+			parts = append(parts, "the disk is filling up: make room, since copies that take much of it are deleted shortly before it is full, unless you have renamed them")
 		}
 		if kept := dir.Kept(); len(kept) > 0 {
 			parts = append(parts, "copies from before releases: "+strings.Join(kept, ", "))
@@ -226,7 +226,9 @@ func (set *Set) checkData(s *admin.Snapshot) {
 		}
 		left := dir.ExitCopies()
 		if len(left) > 0 {
-			parts = append(parts, "files from the exit of a replaced process, which its successor may not have read (return to them as docs/plugin-data.md shows, or remove them): "+strings.Join(left, ", "))
+			parts = append(parts, "files from the exit of a replaced process, which its successor may not have read "+
+				"(remove them if the site lacks no data, as when the new version has created these files; "+
+				"otherwise see docs/plugin-data.md, since a return to them drops newer writes): "+strings.Join(left, ", "))
 		}
 		if expected := dir.ExpectedCopies(); len(expected) > 0 {
 			parts = append(parts, "a replaced process is still stopping, and any files that it leaves will be kept in "+strings.Join(expected, ", "))
