@@ -228,6 +228,9 @@ func (s *Supervisor) confirm() {
 		s.log.Warn("cannot store the confirmed version", "err", err)
 		return
 	}
+	if err := plugindata.Dir(s.cfg.Dir).SetNamedPaths(s.current.namedPaths()); err != nil {
+		s.log.Warn("cannot store the paths that the settings name", "err", err)
+	}
 	if err := s.logRemoved(plugindata.Dir(s.cfg.Dir).Keep()); err != nil {
 		s.log.Warn("cannot keep the copy of the data", "err", err)
 	}

@@ -12,14 +12,12 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -52,41 +50,19 @@ func (s *Supervisor) confinementOf(spec *spec, socketDir string) *confinement {
 	if spec.hidden == nil || !confine.Supported() {
 		return new(confinement)
 	}
-	settings, _ := tomlconf.ParseTable(spec.settings) // the plugin reports invalid ones
-	var values []any
-	for _, variable := range spec.env {
-		_, value, _ := strings.Cut(variable, "=")
-		values = append(values, value)
-	}
 	shown := []string{spec.path, socketDir}
 	if s.cfg.Dir != "" {
 		shown = append(shown, plugindata.Dir(s.cfg.Dir).Data())
 	}
 
-	c := &confinement{named: confine.PathsIn(settings, values)}
+	c := &confinement{named: spec.namedPaths()}
 	c.view = confine.NewView(s.hiddenPaths(spec), shown, c.named)
-	runsUnconfined := spec.mayRunUnconfined && c.view.LosesWrites(confine.PathsIn(values))
+	runsUnconfined := spec.mayRunUnconfined && c.view.LosesWrites(confine.PathsIn(spec.envValues()))
 	c.conflict = c.view.Conflict(!runsUnconfined)
 	if runsUnconfined {
 		c.view = nil
 	}
 	return c
-}
-
-// prepareConfinement is like confinementOf, but also creates the directories that the confined plugin could not.
-func (i *instance) prepareConfinement() (*confinement, error) {
-	c := i.s.confinementOf(i.spec, i.dir)
-	if c.view == nil {
-		return c, nil
-	}
-	made, err := c.view.MakeDirs()
-	if err != nil {
-		return nil, fmt.Errorf("create a directory that the plugin's settings name: %w", err)
-	}
-	if made {
-		c = i.s.confinementOf(i.spec, i.dir)
-	}
-	return c, nil
 }
 
 // confine sets the instance's confinement, and returns the function that starts cmd.

@@ -2256,7 +2256,7 @@ type Choice struct {
 	Unstored        bool    `protobuf:"varint,7,opt,name=unstored,proto3" json:"unstored,omitempty"`                                             // only the leader knows this, because a balancer cannot read state version 8
 	Lost            bool    `protobuf:"varint,8,opt,name=lost,proto3" json:"lost,omitempty"`                                                     // the chosen backend's directory is gone, and no other has taken its place
 	StandIn         bool    `protobuf:"varint,9,opt,name=stand_in,json=standIn,proto3" json:"stand_in,omitempty"`                                // a command has chosen a backend that the machines' own lists lack
-	DataDirectories *uint32 `protobuf:"varint,10,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // how many services of the live copy have data; unset if that is unknown
+	DataDirectories *uint32 `protobuf:"varint,10,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // the live copy's Health.data_directories; unset if that is unknown
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2469,7 +2469,7 @@ type Health struct {
 	FailoverDelayMs uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
 	Paused          bool                   `protobuf:"varint,11,opt,name=paused,proto3" json:"paused,omitempty"`                                            // all of failed_services are only paused for a release
 	Succession      Health_Succession      `protobuf:"varint,12,opt,name=succession,proto3,enum=onelease.control.v1.Health_Succession" json:"succession,omitempty"`
-	DataDirectories *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // from the chosen backend: how many of its services have data
+	DataDirectories *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // from the chosen backend: how many of its services have data, plus 1000 for each path with data that their settings name
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }

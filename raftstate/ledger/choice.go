@@ -39,7 +39,8 @@ type Choice struct {
 	Lost bool
 	// StandIn means that a command has replaced a lost backend with one that the machines' own lists lack.
 	StandIn bool
-	// DataDirectories is the number of the live copy's services that have data, if Counted is true.
+	// DataDirectories is the number of the live copy's services that have data, if Counted is true. Each path with data
+	// that their settings name adds 1000.
 	DataDirectories uint32
 	Counted         bool
 }

@@ -30,8 +30,8 @@ type View struct {
 	granted, unsavable []string
 	// likelyURLs are named paths that cannot be saved either, but probably name no file.
 	likelyURLs []string
-	// missingDirs are the directories for MakeDirs.
-	missingDirs []string
+	// missingDirs are the result of MissingDirs.
+	missingDirs []MissingDir
 }
 
 // NewView returns a View of everything but the hidden files and directories. The shown paths are exceptions
@@ -87,6 +87,11 @@ func isBelow(path, dir string) bool {
 
 func (v *View) leadsToHidden(dir string) bool {
 	return slices.ContainsFunc(v.hidden, func(hidden string) bool { return isBelow(hidden, dir) })
+}
+
+// isFrozen reports whether a resolved path is hidden, or leads to one that is.
+func (v *View) isFrozen(path string) bool {
+	return v.leadsToHidden(path) || slices.Contains(v.hidden, path)
 }
 
 // show is like allow, for a path that the View may have already.

@@ -87,7 +87,7 @@ func (v *View) noteFrozen(name, dir string) {
 	missing := firstMissingDir(name)
 	switch {
 	case missing != "" && !belongsToNode(dir):
-		v.missingDirs = append(v.missingDirs, missing)
+		v.missingDirs = append(v.missingDirs, MissingDir{Path: missing, Named: name})
 	case isLikelyURL(name, dir):
 		v.likelyURLs = append(v.likelyURLs, name)
 	default:
@@ -119,11 +119,16 @@ func firstMissingDir(name string) (missing string) {
 	}
 }
 
-// MakeDirs creates the directories that the named paths need, and that the program could not create itself. It
-// reports whether there were any. Only a new View allows them.
+// A MissingDir is a directory that a named path needs, and that the program could not create itself.
+type MissingDir struct{ Path, Named string }
+
+// MissingDirs returns the directories that MakeDirs creates.
+func (v *View) MissingDirs() []MissingDir { return v.missingDirs }
+
+// MakeDirs creates the MissingDirs, and reports whether there were any. Only a new View allows them.
 func (v *View) MakeDirs() (made bool, err error) {
 	for _, dir := range v.missingDirs {
-		if err := os.MkdirAll(dir, 0o777); err != nil { // the umask decides, as it would for the program
+		if err := os.MkdirAll(dir.Path, 0o777); err != nil { // the umask decides, as it would for the program
 			return false, err
 		}
 	}
@@ -180,8 +185,7 @@ func (v *View) follow(name string) (path string, exists bool) {
 
 		links++
 		target, err := os.Readlink(next)
-		isFrozen := v.leadsToHidden(path) || slices.Contains(v.hidden, path)
-		isTrusted := isFrozen || !mayBecomeWritable(path)
+		isTrusted := v.isFrozen(path) || !mayBecomeWritable(path)
 		if err != nil || links > maxLinks || !isTrusted {
 			return "", false
 		}

@@ -21,7 +21,7 @@ const (
 // A LiveCopy is what the leader has reported of a site's live copy.
 type LiveCopy struct {
 	Place Place
-	// Directories is the number of services that had data in a lost copy, or nil if that is unknown.
+	// Directories is the last DataReport.Directories of a lost copy, or nil if that is unknown.
 	Directories *uint32
 	// Command is the command line that chooses this backend in place of a lost copy.
 	Command string
@@ -29,7 +29,7 @@ type LiveCopy struct {
 
 // A DataReport is what a backend's services reply to a LiveCopy.
 type DataReport struct {
-	// Directories is the number of services that have data. It is nil unless the live copy is Here.
+	// Directories counts the services' data, and is 0 if they have none. It is nil unless the live copy is Here.
 	Directories *uint32
 	// Prepared means that the live copy is Lost, and that the plugins would read their directories again if this
 	// backend were chosen. LacksData means that only a command may choose it.

@@ -79,7 +79,7 @@ type Candidate struct {
 	// Unexamined means that it has not yet reacted to the loss of the live copy, and LacksData that it has, and
 	// needs a command to take its place.
 	Unexamined, LacksData bool
-	// DataDirectories is the number of its services that have data, or nil.
+	// DataDirectories is as in ledger.Choice, or nil.
 	DataDirectories *uint32
 }
 

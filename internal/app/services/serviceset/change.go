@@ -153,6 +153,7 @@ func (c *Change) start(ctx context.Context) error {
 	started := slices.Clone(c.added)
 	for _, u := range c.added {
 		u.onTrial.Store(true)
+		c.forgetNamedPaths(u)
 		if !c.terms.Force && u.hasData() {
 			releases, started = append(releases, c.startOnData(u)), without(started, []*unit{u})
 			continue

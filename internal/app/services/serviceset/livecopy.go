@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -34,14 +35,20 @@ const holdPollInterval = 50 * time.Millisecond
 // A dataGuard is the fence.DataGuard of a Set.
 type dataGuard struct {
 	set      *Set
-	informed chan struct{}          // closed once Follow has been called; nil without GuardData
-	command  atomic.Pointer[string] // fence.LiveCopy.Command; nil unless the plugins are held
+	informed chan struct{}            // closed once Follow has been called; nil without GuardData
+	loss     atomic.Pointer[dataLoss] // nil unless the plugins are held
 
 	// Only Follow changes these.
-	brought   int         // the directories that had data before any service started
+	brought   dataCount   // the data that was there before any service started
 	place     fence.Place // the last one before a loss
 	wasChosen bool        // the plugins may have visitors' writes in memory
 	isMarked  bool        // notLiveFile exists
+}
+
+// A dataLoss describes a lost live copy.
+type dataLoss struct {
+	needed  dataCount
+	command string // fence.LiveCopy.Command
 }
 
 // GuardData is site.Spec.GuardData. It must be called before Serve.
@@ -50,31 +57,13 @@ func (set *Set) GuardData() fence.DataGuard {
 	g.set = set
 	g.informed = make(chan struct{})
 	for _, data := range plugindata.InSite(set.config.Dir) {
-		if containsFile(data, maxSearchDepth) {
-			g.brought++
+		if plugindata.ContainsFile(data) {
+			g.brought.stateDirs++
 		}
 	}
+	g.brought.namedPaths = set.countNamedData((*unit).configuredDataPaths)
 	g.isMarked = userfile.Exists(g.markPath())
 	return g
-}
-
-// maxSearchDepth ends a loop of links.
-const maxSearchDepth = 12
-
-// containsFile reports whether a directory has more than empty folders, such as a new volume's lost+found.
-func containsFile(dir string, depth int) bool {
-	entries, _ := os.ReadDir(dir) // the plugin could not read it either
-	return depth > 0 && slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
-		path := filepath.Join(dir, entry.Name())
-		info, err := os.Stat(path)
-		if err != nil {
-			return false
-		}
-		if info.IsDir() {
-			return containsFile(path, depth-1)
-		}
-		return info.Mode().IsRegular()
-	})
 }
 
 func (g *dataGuard) markPath() string { return filepath.Join(g.set.config.Dir, notLiveFile) }
@@ -113,42 +102,47 @@ func (g *dataGuard) Follow(live fence.LiveCopy) (report fence.DataReport) {
 	}
 
 	g.place = live.Place
-	g.command.Store(nil)
+	g.loss.Store(nil)
 	g.mark(live.Place == fence.Elsewhere && (g.set.linked || g.hasPlugins()))
 	if live.Place == fence.Here {
 		g.wasChosen = true
-		report.Directories = new(uint32(len(g.set.ServicesWithData())))
+		count := dataCount{
+			stateDirs:  uint32(len(g.set.ServicesWithData())),
+			namedPaths: g.set.countNamedData((*unit).confirmedDataPaths),
+		}
+		report.Directories = new(count.encode())
 	}
 	return report
 }
 
 func (g *dataGuard) followLoss(live fence.LiveCopy) fence.DataReport {
-	needed := g.neededDirectories(live)
+	needed := g.neededData(live)
 	hasSurvived := g.place == fence.Here // only the balancers were restored
-	if needed == 0 || hasSurvived {
+	if needed == (dataCount{}) || hasSurvived {
 		return fence.DataReport{Prepared: true}
 	}
 
 	isListedStandby := g.place == fence.Shared
-	hasBroughtData := g.place == fence.Unknown && !g.isMarked && g.brought >= needed
+	hasBroughtData := g.place == fence.Unknown && !g.isMarked && g.brought.covers(needed)
 	lacksData := !isListedStandby && !hasBroughtData
 	g.mark(lacksData)
-	if g.command.Swap(&live.Command) == nil && lacksData {
-		g.set.log.Warn("live copy is lost; waiting for its data", "dir", plugindata.ServicesDir(g.set.config.Dir), "then", live.Command)
+	isNew := g.loss.Swap(&dataLoss{needed: needed, command: live.Command}) == nil
+	if isNew && lacksData {
+		g.set.log.Warn("live copy is lost; waiting for its data", "dir", plugindata.ServicesDir(g.set.config.Dir), "then", live.Command,
+			"hint", "onelease status names the paths of each plugin")
 	}
 	return fence.DataReport{Prepared: g.stopPlugins(), LacksData: lacksData}
 }
 
-// neededDirectories returns how many services had data in a lost copy. Release 0.8 did not count them, so any plugin
-// may have had some.
-func (g *dataGuard) neededDirectories(live fence.LiveCopy) int {
+// neededData returns how much data a lost copy had. Release 0.8 did not count it, so any plugin may have had some.
+func (g *dataGuard) neededData(live fence.LiveCopy) dataCount {
 	switch {
 	case live.Directories != nil:
-		return int(*live.Directories)
+		return decodeDataCount(*live.Directories)
 	case g.hasPlugins():
-		return 1
+		return dataCount{stateDirs: 1}
 	}
-	return 0
+	return dataCount{}
 }
 
 // mark creates or removes notLiveFile. After a failure, which the check of the disk reports, the next call tries again.
@@ -180,16 +174,25 @@ func (g *dataGuard) stopPlugins() (stopped bool) {
 
 // awaitedData returns what the operator must do for a service whose live copy is lost, or nil.
 func (u *unit) awaitedData() error {
-	command := u.set.guard.command.Load()
+	loss := u.set.guard.loss.Load()
 	switch {
-	case command == nil:
+	case loss == nil:
 		return nil
 	case u.set.linked:
-		return fmt.Errorf("%w: stop the program, put the data in %s, start it, and run %q", fence.ErrDataAwaited, u.set.dirOf(u.Name).Data(), *command)
+		return fmt.Errorf("%w: stop the program, put the data in %s, start it, and run %q", fence.ErrDataAwaited, u.set.dirOf(u.Name).Data(), loss.command)
 	case u.isManagedPlugin():
-		return fmt.Errorf("%w: put it in %s, and run %q", fence.ErrDataAwaited, u.set.dirOf(u.Name).Data(), *command)
+		return fmt.Errorf("%w: put it in %s, and run %q", fence.ErrDataAwaited, strings.Join(u.awaitedPaths(loss), " and "), loss.command)
 	}
 	return nil
+}
+
+// awaitedPaths returns the paths at which a plugin may have had data in the lost copy.
+func (u *unit) awaitedPaths(loss *dataLoss) []string {
+	named := u.configuredDataPaths()
+	if len(named) > 0 && loss.needed.stateDirs == 0 {
+		return named
+	}
+	return slices.Insert(named, 0, u.set.dirOf(u.Name).Data())
 }
 
 // servePlugin runs a plugin whenever it is not held.
@@ -199,7 +202,7 @@ func (u *unit) servePlugin(ctx context.Context, node backend.Node) error {
 			return err
 		}
 		_ = os.MkdirAll(u.set.dirOf(u.Name).Data(), 0o700) // for the operator's copy; a start reports the error
-		for u.awaitedData() != nil {
+		for u.set.guard.loss.Load() != nil && u.isManagedPlugin() {
 			if !retry.Sleep(ctx, holdPollInterval) {
 				return nil
 			}

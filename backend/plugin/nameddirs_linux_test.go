@@ -1,0 +1,113 @@
+package plugin
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+func TestWhichDirectoriesAreCreated(t *testing.T) {
+	t.Parallel()
+	const changed, vanished = "no longer name", "no longer exists"
+	for name, c := range map[string]struct {
+		confirmed, next string
+		unmanaged       bool
+		refusal         string
+	}{
+		"first deployment":       {next: "new/db"},
+		"further path":           {confirmed: "old/db", next: "old/db new/db"},
+		"file was never written": {confirmed: "old/none", next: "new/db"},
+		"file was only read":     {confirmed: "old/read-only", next: "new/db"},
+		"searched directory":     {confirmed: ".", next: "new/db"},
+		"deleted cache":          {confirmed: "new/db", next: "new/db", unmanaged: true},
+		"typo":                   {confirmed: "old/db", next: "new/db", refusal: changed},
+		"typo, unmanaged":        {confirmed: "old/db", next: "new/db", unmanaged: true, refusal: changed},
+		"from a directory":       {confirmed: "old", next: "new/a/b", refusal: changed},
+		"from beside the key":    {confirmed: "db", next: "new/db", refusal: changed},
+		"lost directory":         {confirmed: "new/db", next: "new/db", refusal: vanished},
+	} {
+		dir := t.TempDir()
+		for file, mode := range map[string]os.FileMode{"key": 0o600, "db": 0o600, "old/db": 0o600, "old/read-only": 0o400} {
+			testkit.WriteFile(t, filepath.Join(dir, file), "content", mode)
+		}
+		naming := func(paths string) *spec {
+			s := &spec{unmanagedData: c.unmanaged, hidden: func() []string { return []string{dir + "/key"} }}
+			for n, path := range strings.Fields(paths) {
+				s.settings += fmt.Sprintf("path%d = %q\n", n, filepath.Join(dir, path))
+			}
+			return s
+		}
+
+		i := &instance{s: &Supervisor{current: naming(c.confirmed)}, spec: naming(c.next), log: slog.New(slog.DiscardHandler)}
+		_, err := i.prepareConfinement()
+		wantCreated := c.refusal == "" && confine.Supported()
+		if created := userfile.Exists(dir + "/new"); created != wantCreated {
+			t.Errorf("%s: the directory is created = %v, with the error %v; want %v", name, created, err, wantCreated)
+		}
+		if confine.Supported() && !strings.Contains(fmt.Sprint(err), c.refusal) {
+			t.Errorf("%s: error = %v, want %q", name, err, c.refusal)
+		}
+	}
+}
+
+func TestCreatedDirectoryReplacesNoData(t *testing.T) {
+	t.Parallel()
+	if !confine.Supported() {
+		return // nothing is created
+	}
+	c, key := besideKey(t, "serial")
+	c.Name = "site"
+	c.Dir = t.TempDir()
+	c.MustStart = true
+	c.Env = []string{"DATABASE=" + key + "-db/posts"}
+	mistyped := c
+	mistyped.Env = []string{"DATABASE=" + key + "-bd/posts"}
+
+	r := start(t, c)
+	pid := r.untilRunning()
+	r.untilLogged("dir=" + key + "-db")
+	testkit.WriteFile(t, key+"-db/posts", "precious", 0o600)
+	testkit.WriteFile(t, plugindata.Dir(c.Dir).Data()+"/file", "", 0o600) // a release would stop the process
+
+	if err := r.sup.UpdateFrom(t.Context(), mistyped); err == nil || r.pid() != pid {
+		t.Errorf("update with a typo = %v, with the process %d; want a refusal, and still %d", err, r.pid(), pid)
+	}
+	r.stop()
+	wantFailedStart(t, mistyped)
+
+	testkit.Check(t, os.RemoveAll(key+"-db"))
+	wantFailedStart(t, c)
+	if userfile.Exists(key+"-bd") || userfile.Exists(key+"-db") {
+		t.Fatal("a refusal has created a directory")
+	}
+
+	testkit.Check(t, os.Mkdir(key+"-db", 0o700)) // as the error advises
+	start(t, c).untilRunning()
+}
+
+func TestLinkIntoAMissingVolumeStartsNoPlugin(t *testing.T) {
+	t.Parallel()
+	c := Config{Path: smallProgram(t, "serial"), Dir: t.TempDir(), MustStart: true}
+	mountPoint := t.TempDir()
+	testkit.Check(t, os.Symlink(mountPoint+"/notes", plugindata.Dir(c.Dir).Data()))
+	wantFailedStart(t, c)
+}
+
+// wantFailedStart needs a Config with MustStart.
+func wantFailedStart(t *testing.T, c Config) {
+	t.Helper()
+	r := start(t, c)
+	r.untilLogged("cannot start plugin")
+	if err := <-r.done; !errors.Is(err, errStart) {
+		t.Errorf("Serve = %v, want a failed start", err)
+	}
+}

@@ -1,0 +1,84 @@
+package serviceset
+
+import (
+	"maps"
+	"os"
+	"slices"
+
+	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/userfile"
+)
+
+// A live copy also consists of the data at paths that its plugins' settings name: see confine.DataPaths.
+
+// A dataCount says how much data a site has on a machine. The two kinds are compared separately, so that a named
+// file, which may be a mere template, never makes up for a state directory.
+type dataCount struct{ stateDirs, namedPaths uint32 }
+
+// namedPathWeight fits a dataCount into the one number that clusters and backups store. Release 0.9 counts only state
+// directories: its numbers keep their meaning, and it waits for a choice if there is a named path.
+const namedPathWeight = 1000
+
+func (c dataCount) encode() uint32 { return c.stateDirs + c.namedPaths*namedPathWeight }
+
+func decodeDataCount(n uint32) dataCount {
+	return dataCount{stateDirs: n % namedPathWeight, namedPaths: n / namedPathWeight}
+}
+
+func (c dataCount) covers(needed dataCount) bool {
+	return c.stateDirs >= needed.stateDirs && c.namedPaths >= needed.namedPaths
+}
+
+// namedPaths returns the paths in a plugin's settings and variables.
+func (s *Service) namedPaths(plugins string) []string {
+	return confine.PathsIn(s.effectiveSettings(plugins), s.Env)
+}
+
+// configuredDataPaths returns the named paths at which the plugin's next start would look for data.
+func (u *unit) configuredDataPaths() []string {
+	s := u.snapshot()
+	return u.set.dataPathsAmong(s.namedPaths(u.set.config.Plugins))
+}
+
+// confirmedDataPaths is like configuredDataPaths for the version that runs, whose settings file may have been edited.
+func (u *unit) confirmedDataPaths() []string {
+	return u.set.dataPathsAmong(u.set.dirOf(u.Name).NamedPaths())
+}
+
+func (set *Set) dataPathsAmong(named []string) []string {
+	if len(named) == 0 {
+		return nil
+	}
+	hidden := slices.AppendSeq(set.hidden(), maps.Keys(userfile.ProtectedPaths()))
+	return confine.DataPaths(hidden, named)
+}
+
+// countNamedData returns how many of the managed plugins' paths have data.
+func (set *Set) countNamedData(pathsOf func(*unit) []string) (n uint32) {
+	for _, u := range set.current() {
+		if !u.isManagedPlugin() {
+			continue
+		}
+		for _, path := range pathsOf(u) {
+			if plugindata.ContainsFile(path) && !isEmptyFile(path) {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func isEmptyFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular() && info.Size() == 0
+}
+
+// forgetNamedPaths makes the start of an added plugin a first deployment, even if a removed or refused one had its name.
+func (c *Change) forgetNamedPaths(added *unit) {
+	isKnown := slices.ContainsFunc(c.prev, func(u *unit) bool { return u.Name == added.Name })
+	if isKnown || c.terms.Force || added.plugin == nil {
+		return
+	}
+	_ = c.set.dirOf(added.Name).SetNamedPaths(nil) // otherwise the start may ask the operator for a directory
+}

@@ -1,0 +1,67 @@
+package confine
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// This file tells the named paths that may hold a program's data from those that it only reads or searches. The
+// results are the same with and without Landlock, since another machine may have it.
+
+// SavedPaths returns the named paths that exist, and that the program could change. It omits directories that are
+// shared with Onelease or with other users, such as $HOME and /tmp.
+func SavedPaths(hidden, named []string) []string {
+	v := &View{hidden: secretsAmong(hidden)}
+	return slices.DeleteFunc(slices.Clone(named), func(name string) bool { return !v.isSaved(name) })
+}
+
+// DataPaths returns the named paths at which the program would start empty on a new machine, instead of failing. Those
+// lie in a directory that MakeDirs would create, or in a hidden one such as /var/lib/onelease. They need not exist.
+func DataPaths(hidden, named []string) (paths []string) {
+	v := &View{hidden: secretsAmong(hidden)}
+	for _, name := range named {
+		if _, err := os.Stat(name); err == nil && !v.isSaved(name) {
+			continue
+		}
+		if v.isProvided(name) {
+			paths = append(paths, name)
+		}
+	}
+	return paths
+}
+
+func (v *View) isSaved(name string) bool {
+	path, err := resolve(name)
+	if err != nil || isBelow(name, "/proc") {
+		return false
+	}
+	return savingDir(path) != "" && !v.isFrozen(path) && !isTemporary(path)
+}
+
+// isProvided reports whether Onelease provides a lasting directory for a path. The nearest frozen ancestor decides.
+// That is one of the path as it is named, since a new machine also lacks the links below it.
+func (v *View) isProvided(name string) bool {
+	for ancestor := filepath.Dir(name); ancestor != "/"; ancestor = filepath.Dir(ancestor) {
+		dir, err := resolve(ancestor)
+		if err != nil || !v.isFrozen(dir) {
+			continue
+		}
+		if savingDir(dir) == "" || belongsToNode(dir) || isTemporary(dir) {
+			return false
+		}
+		hasOwnDir := ancestor != filepath.Dir(name)
+		return hasOwnDir || slices.Contains(v.hidden, dir)
+	}
+	return false
+}
+
+// isTemporary reports whether a path is in /run, or is a directory like /tmp. A reboot may empty those.
+func isTemporary(path string) bool {
+	if path == "/run" || isBelow(path, "/run") {
+		return true
+	}
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&fs.ModeSticky != 0
+}

@@ -1,0 +1,38 @@
+package confine
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+func TestDataPaths(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"home/up.toml", "home/motd", "home/www/page", "home/db/posts", "lib/site/node.key", "lib/forum/db", "tmp/key", "tmp/app/pid"} {
+		testkit.WriteFile(t, filepath.Join(dir, name), "content", 0o600)
+	}
+	testkit.WriteFile(t, dir+"/lib/forum/read-only", "content", 0o400)
+	testkit.Check(t, os.Symlink("../home/db", dir+"/lib/link"))
+	testkit.Check(t, os.Chmod(dir+"/tmp", 0o777|fs.ModeSticky))
+	hidden := []string{dir + "/home/up.toml", dir + "/lib", dir + "/lib/site", dir + "/tmp/key"}
+
+	for want, names := range map[bool][]string{
+		true: {"home/db/posts", "home/missing/a/posts", "lib/forum/db", "lib/forum", "lib/db", "lib/missing/db", "lib/link/posts"},
+		false: {
+			"home", "home/up.toml", "home/motd", "home/www", "lib", "lib/forum/read-only", "lib/site/services/a/data/db",
+			"tmp/app/pid", "tmp/missing/pid", "/", "/feed/all", "/dev/null", "/proc/self/cwd",
+		},
+	} {
+		for _, name := range names {
+			if !filepath.IsAbs(name) {
+				name = filepath.Join(dir, name)
+			}
+			if got := len(DataPaths(hidden, []string{name})) == 1; got != want {
+				t.Errorf("%s may hold data = %v, want %v", name, got, want)
+			}
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package plugindata
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/onelease/onelease/internal/lib/atomicfile"
+)
+
+// A plugin may also keep data at the paths that its settings name. That data gets no copy, but its absence is noticed.
+
+// namedFile, in Dir.Versions, has the result of NamedPaths, separated by NUL bytes.
+const namedFile = "named-paths"
+
+// NamedPaths returns the paths in the settings and variables of the plugin's confirmed version.
+func (d Dir) NamedPaths() []string {
+	if d == "" {
+		return nil
+	}
+	list, _ := os.ReadFile(filepath.Join(d.Versions(), namedFile)) // most plugins have none
+	return strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
+}
+
+// SetNamedPaths stores the result of NamedPaths. Unless that stays the same, Versions must exist.
+func (d Dir) SetNamedPaths(paths []string) error {
+	if d == "" || slices.Equal(paths, d.NamedPaths()) {
+		return nil
+	}
+	return atomicfile.Replace(filepath.Join(d.Versions(), namedFile), []byte(strings.Join(paths, "\x00")), 0o600)
+}
+
+// ContainsFile reports whether a path is a regular file, or a directory with more than empty folders, such as a new
+// volume's lost+found.
+func ContainsFile(path string) bool {
+	const maxDepth = 12 // ends a loop of links
+	return containsFile(path, maxDepth)
+}
+
+func containsFile(path string, depth int) bool {
+	info, err := os.Stat(path)
+	if err != nil {
+		return false
+	}
+	if !info.IsDir() || depth == 0 {
+		return info.Mode().IsRegular()
+	}
+
+	dir, err := os.Open(path)
+	if err != nil {
+		return false // the plugin could not read it either
+	}
+	defer dir.Close()
+
+	for {
+		names, err := dir.Readdirnames(1) // the first of many usually decides
+		if err != nil {
+			return false
+		}
+		if containsFile(filepath.Join(path, names[0]), depth-1) {
+			return true
+		}
+	}
+}
