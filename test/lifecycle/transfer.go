@@ -18,8 +18,8 @@ import (
 // as its signal, and finally reports the number of bytes and whether they ended normally.
 
 const (
-	transferPort     = 82 // the order is the first line
-	httpTransferPort = 83 // the order is in orderHeader
+	transferPort     = 90 // the order is the first line
+	httpTransferPort = 91 // the order is in orderHeader
 	orderHeader      = "X-Order"
 	rowInterval      = 250 * time.Millisecond
 )
