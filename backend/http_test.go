@@ -380,7 +380,7 @@ func TestHTTPAnswersAcceptedConnections(t *testing.T) {
 
 // TestSilentConnectionDelaysShutdownBriefly has a connection that a browser has opened in advance.
 func TestSilentConnectionDelaysShutdownBriefly(t *testing.T) {
-	for limit, want := range map[time.Duration]time.Duration{time.Second: silentConnAge, 8 * time.Second: 8 * time.Second, time.Minute: firstRequestTimeout - time.Second} {
+	for limit, want := range map[time.Duration]time.Duration{time.Second: time.Second, 8 * time.Second: 8 * time.Second, time.Minute: firstRequestTimeout - time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newStreamRig(t, 1, nil)
 			defer r.stop()
