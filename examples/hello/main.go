@@ -25,6 +25,14 @@ import (
 
 func hello(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "Hello, I2P") }
 
+// wait returns at a signal, or when the node has failed.
+func wait(ctx context.Context, node *onelease.Node) {
+	select {
+	case <-ctx.Done():
+	case <-node.Done():
+	}
+}
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)                     // a second Ctrl-C exits immediately
@@ -35,15 +43,9 @@ func main() {
 	}
 	if node.Ready(ctx) == nil { // otherwise Close returns any failure
 		fmt.Println("http://" + node.Address())
+		wait(ctx, node)
 	}
-	select {
-	case <-ctx.Done():
-	case <-node.Done(): // the node has failed
-	}
-	err = node.Close() // lets open requests finish
-	if errors.Is(err, onelease.ErrPatience) {
-		log.Print(err) // some took too long, which is no reason to skip a cleanup
-	} else if err != nil {
+	if err := node.Close(); err != nil && !errors.Is(err, onelease.ErrPatience) { // a cut request is only logged
 		log.Fatal(err)
 	}
 }

@@ -2,6 +2,8 @@ package main
 
 import (
 	"bufio"
+	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,9 +13,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
 )
 
@@ -61,5 +65,23 @@ func TestSecondSignalEndsStop(t *testing.T) {
 	err = hello.Wait()
 	if status := hello.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGTERM {
 		t.Errorf("exit after repeated signals = %v, want termination by SIGTERM", err)
+	}
+}
+
+func TestFailedNodeEndsTheWait(t *testing.T) {
+	network := embedded.Start(embedded.Config{Members: 1})
+	defer network.Close()
+	failure := errors.New("the database is gone")
+	service := backend.ServiceFunc(func(context.Context, backend.Node) error { return failure })
+	node := testkit.Must(onelease.Start(onelease.Config{Routers: network.Routers(), Service: service}))
+
+	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
+	defer cancel()
+	wait(ctx, node)
+	if ctx.Err() != nil {
+		t.Error("wait has not returned after the node's failure")
+	}
+	if err := node.Close(); !errors.Is(err, failure) {
+		t.Errorf("Close = %v, want the service's error", err)
 	}
 }
