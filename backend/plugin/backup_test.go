@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // beginBackup returns during the copy. finish lets that continue.
@@ -89,4 +90,23 @@ func TestBackupIsInterrupted(t *testing.T) {
 		t.Errorf("backup during a stop = %v, want ErrNotServing", err)
 	}
 	n.wait(nil)
+}
+
+// TestBackupAwaitsTheSave has a feed that uses the streams' whole limit, and no grace period after that.
+func TestBackupAwaitsTheSave(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "saved")
+	config := storeConfig(program(t, "store"), file, "tick")
+	config.Dir = t.TempDir()
+	config.DrainLimit = testkit.HangLimit
+	r := start(t, config, func(s *Supervisor) { s.timing.saveGrace = 0 })
+	awaitLine(t, openFeed(r.node.await(t, echoPort)), "tick")
+
+	b := testkit.Must(plugindata.Dir(config.Dir).PlanBackup(t.Context(), plugindata.Secrets{}))
+	defer b.Close()
+	testkit.Check(t, servingInstance{r.sup}.BackUp(t.Context(), b, func(int64) {}))
+	if _, err := os.Stat(file); err != nil || len(b.Warnings()) > 0 {
+		t.Errorf("saved file: %v, and warnings = %q; want the file, and no warning", err, b.Warnings())
+	}
 }

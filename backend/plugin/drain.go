@@ -22,10 +22,13 @@ type drainDeadlines struct {
 // the plugin save its state, so it is killed a grace period later.
 //
 // The Supervisor's own stop can shorten the limit. The kill comes no earlier then, so a slow save still finishes.
-func (i *instance) drain(limit time.Duration) {
+func (i *instance) drain(limit time.Duration) { i.drainWithin(limit, limit+i.s.timing.saveGrace) }
+
+// drainWithin is like drain, but kills the process after timeout.
+func (i *instance) drainWithin(limit, timeout time.Duration) {
 	i.setState(Draining)
 	i.s.ports.reassign()
-	i.killAfter(limit + i.s.timing.saveGrace)
+	i.killAfter(timeout)
 
 	ctx := i.s.serveCtx
 	i.limitStreams(limitDuring(ctx, limit))
