@@ -71,7 +71,7 @@ func (f *File) dataNotes(r *clustermember.Restoration, site string, choice ledge
 			"for a program that links Onelease, NAME is "+plugindata.LinkedName)
 	}
 	if len(notes) > 0 {
-		notes = append(notes, "the backup also lacks any files that a plugin's settings name: put those back before the start")
+		notes[len(notes)-1] += "; also put back any files that a plugin's settings name"
 	}
 
 	hadNoData := choice.Counted && choice.DataDirectories == 0
