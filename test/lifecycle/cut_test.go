@@ -90,7 +90,6 @@ var kinds = []kind{
 // and kind of transfer.
 func TestCuts(t *testing.T) {
 	switches.SkipUnlessLong(t) // runs a network
-	t.Parallel()
 	runScenes(t, func(t *testing.T, s *scene, exclusive bool) {
 		for _, e := range events {
 			if e.exclusive != exclusive || s.has&e.needs != e.needs {

@@ -97,7 +97,6 @@ var rows = []row{
 // TestLifecycle checks each row for each way to which it applies.
 func TestLifecycle(t *testing.T) {
 	switches.SkipUnlessLong(t) // runs a network
-	t.Parallel()
 	runScenes(t, checkRows)
 }
 
