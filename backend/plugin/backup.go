@@ -32,6 +32,9 @@ func (s *Supervisor) backUp(ctx context.Context, b *backupRequest, old *instance
 	if err := s.claimDir(); err != nil {
 		return old, err
 	}
+	for _, path := range s.savedElsewhere() {
+		b.Warn(fmt.Sprintf("the plugin's settings name %q, but the archive has only the state directory", path))
+	}
 	if old == nil { // a pause would hide the plugin's failure
 		s.stopInstances()
 		return nil, b.Copy(ctx, b.progress)
@@ -83,6 +86,9 @@ func (s *Supervisor) prepareRestart(running *instance) error {
 	err := s.current.preserve(s.cfg.TempDir)
 	if err == nil {
 		err = s.current.check()
+	}
+	if err == nil {
+		err = s.checkMissingDirs(s.current, s.confinementOf(s.current, ""))
 	}
 	if err != nil {
 		return fmt.Errorf("the running version could not start again: %w", err)

@@ -103,10 +103,16 @@ func TestBackupAwaitsTheSave(t *testing.T) {
 	r := start(t, config, func(s *Supervisor) { s.timing.saveGrace = 0 })
 	awaitLine(t, openFeed(r.node.await(t, echoPort)), "tick")
 
-	b := testkit.Must(plugindata.Dir(config.Dir).PlanBackup(t.Context(), plugindata.Secrets{}))
-	defer b.Close()
-	testkit.Check(t, servingInstance{r.sup}.BackUp(t.Context(), b, func(int64) {}))
-	if _, err := os.Stat(file); err != nil || len(b.Warnings()) > 0 {
-		t.Errorf("saved file: %v, and warnings = %q; want the file, and no warning", err, b.Warnings())
+	warnings, err := backUp(t, r.sup)
+	testkit.Check(t, err)
+	if _, err := os.Stat(file); err != nil || len(warnings) > 0 {
+		t.Errorf("saved file: %v, and warnings = %q; want the file, and no warning", err, warnings)
 	}
+}
+
+func backUp(t *testing.T, s *Supervisor) (warnings []string, err error) {
+	b := testkit.Must(s.data().PlanBackup(t.Context(), plugindata.Secrets{}))
+	defer b.Close()
+	err = servingInstance{s}.BackUp(t.Context(), b, func(int64) {})
+	return b.Warnings(), err
 }

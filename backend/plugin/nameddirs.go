@@ -2,10 +2,12 @@ package plugin
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/lib/dircopy"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
@@ -33,6 +35,23 @@ func (s *Supervisor) confirmedPaths() []string {
 		return s.current.namedPaths()
 	}
 	return plugindata.Dir(s.cfg.Dir).NamedPaths()
+}
+
+// savedElsewhere returns the named paths outside the state directory at which the current version may have data.
+func (s *Supervisor) savedElsewhere() []string {
+	if s.current == nil {
+		return nil
+	}
+	hidden := []string{s.cfg.Dir}
+	if s.current.hidden != nil {
+		hidden = s.hiddenPaths(s.current)
+	}
+
+	data, _ := filepath.EvalSymlinks(plugindata.Dir(s.cfg.Dir).Data()) // a missing one contains nothing
+	return slices.DeleteFunc(confine.SavedPaths(hidden, s.current.namedPaths()), func(path string) bool {
+		resolved, err := filepath.EvalSymlinks(path)
+		return err != nil || dircopy.IsWithin(resolved, data) || !plugindata.ContainsFile(path)
+	})
 }
 
 // prepareConfinement is like confinementOf, but also creates the directories that the confined plugin could not.

@@ -94,6 +94,34 @@ func TestCreatedDirectoryReplacesNoData(t *testing.T) {
 	start(t, c).untilRunning()
 }
 
+func TestBackupOfAPluginWithNamedFiles(t *testing.T) {
+	t.Parallel()
+	if !confine.Supported() {
+		return // nothing is created
+	}
+	c, key := besideKey(t, "serial")
+	c.Name = "site"
+	c.Dir = t.TempDir()
+	inside := plugindata.Dir(c.Dir).Data() + "/sessions"
+	outside := key + "-db/posts"
+	c.Env = []string{"SESSIONS=" + inside, "DATABASE=" + outside, "EXPORT=" + key + "-db/unwritten"}
+	r := start(t, c)
+	r.untilRunning()
+	testkit.WriteFile(t, inside, "precious", 0o600)
+	testkit.WriteFile(t, outside, "precious", 0o600)
+
+	warnings, err := backUp(t, r.sup)
+	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], outside) {
+		t.Errorf("backup = %v with the warnings %q, want only one that names %s", err, warnings, outside)
+	}
+
+	pid := r.untilRunning()
+	testkit.Check(t, os.RemoveAll(key+"-db"))
+	if _, err := backUp(t, r.sup); err == nil || r.pid() != pid {
+		t.Errorf("backup of a plugin that could not start again = %v, with the process %d; want a refusal, and still %d", err, r.pid(), pid)
+	}
+}
+
 func TestLinkIntoAMissingVolumeStartsNoPlugin(t *testing.T) {
 	t.Parallel()
 	c := Config{Path: smallProgram(t, "serial"), Dir: t.TempDir(), MustStart: true}
