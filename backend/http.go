@@ -108,7 +108,8 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	defer stop()
 	defer graceful.AtLimit(ctx, limit, stop)()
 	ln.Close()
-	<-serveErr                                  // now server tracks all accepted connections
+	<-serveErr // now server tracks all accepted connections
+
 	server.firstRequests.wait(limit - limit/10) // Shutdown needs a moment to notice closed connections
 	server.firstRequests.closePending()
 	err = server.Shutdown(shutdownCtx)
@@ -118,7 +119,9 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	if err != nil {
 		server.cutOff()
 		cancel()
-		server.work.awaitHandlers(limit)
+		if !server.work.awaitHandlers(limit) {
+			node.Logger().Warn("service stops while handlers are still running", "port", s.port, "hint", "a handler should return when its request's context is canceled")
+		}
 		return fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, context.DeadlineExceeded)
 	}
 	return nil

@@ -160,8 +160,8 @@ func (w *httpWork) resetHijacked() {
 
 // awaitHandlers gives the handlers a moment to return after they have been cut off. After a very short limit
 // that moment is shorter too, since the service has only as long again to save its state.
-func (w *httpWork) awaitHandlers(limit time.Duration) {
+func (w *httpWork) awaitHandlers(limit time.Duration) (returned bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), min(handlerExitTimeout, max(limit/2, handlerExitTimeout/4)))
 	defer cancel()
-	_ = w.wait(ctx)
+	return w.wait(ctx) == nil
 }
