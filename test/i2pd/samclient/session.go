@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 )
 
 // A session is a Destination on a router. It lasts as long as its control connection.
@@ -14,9 +15,17 @@ type session struct {
 	control     *controlConn
 }
 
+// createTimeout ends the wait for a router that builds no tunnels, which would otherwise last until the test's own
+// timeout.
+const createTimeout = 6 * time.Minute
+
+var errNoSession = fmt.Errorf("sam: the router has not created the session within %v", createTimeout)
+
 // create opens the session and waits until the router has built its tunnels, which i2pd 2.45.1
 // checks only every 20 s. If ctx is done first, the session is closed.
 func (s *session) create(ctx context.Context, bridge, style string, o Options, more ...string) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, createTimeout, errNoSession)
+	defer cancel()
 	c, release, err := dial(ctx, bridge)
 	if err != nil {
 		return err
