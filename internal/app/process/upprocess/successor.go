@@ -41,8 +41,10 @@ func (p *Process) hasSuccessor(s *Site) bool {
 	if s.member == nil {
 		return s.retirement.status() != nil
 	}
-	if s.member.Host().Duty().OneAtATime { // a stop does not move the live copy
-		return s.member.Leader().GetChoice().GetChosen() != p.machine.Name()
+	if duty := s.member.Host().Duty(); duty.OneAtATime { // a stop does not move the live copy
+		// The duty begins before the leader's status shows a new choice, but ends during the stop.
+		isChosen := duty.Chosen || s.member.Leader().GetChoice().GetChosen() == p.machine.Name()
+		return !isChosen
 	}
 
 	return slices.ContainsFunc(p.backendsOf(s), func(n *nodepb.Node) bool {
