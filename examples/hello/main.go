@@ -45,7 +45,7 @@ func main() {
 		fmt.Println("http://" + node.Address())
 		wait(ctx, node)
 	}
-	if err := node.Close(); err != nil && !errors.Is(err, onelease.ErrPatience) { // a cut request is only logged
+	if err := node.Close(); err != nil && !errors.Is(err, onelease.ErrPatience) { // a cut request is no failure
 		log.Fatal(err)
 	}
 }
