@@ -84,16 +84,15 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 }
 
 // openRoutes are the first segments of the paths that yield no key or secret setting, and run no program. Scripts
-// use them without the cookie. A new route needs it, unless it is added here.
+// use them without the cookie. A new route needs it, unless it is added here or is a file of the status page.
 var openRoutes = []string{
 	"", "status", "site", "paths", "metrics", "livez", "readyz", "chosen", "status.json", "report.json", "history.json", "debug",
-	"page.css", "page.js", "dom.js", "report.js", "events.js", "charts.js",
 	"visitors", "drain", "undrain", "retire", "visit", "lookup",
 }
 
 func needsCookie(r *http.Request) bool {
 	first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-	return !slices.Contains(openRoutes, first)
+	return !slices.Contains(openRoutes, first) && !admin.IsPage(r)
 }
 
 // controlHandler returns the handler for the control socket: GET /status and /services, POST

@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/roundtrips"
 )
 
-// A BugReport describes a node without identifying it. It is built from the lists in this file, and never
+// A BugReport describes a node without identifying it. It is built from the tables of checks and metrics, and never
 // by removing things from a status: no text of a check, and no name or label that the operator or a peer
 // has chosen. Numbers are rounded, so that a visitor cannot recognize traffic that it has caused.
 type BugReport struct {
@@ -71,11 +71,6 @@ type Event struct {
 const maxEvents = 100
 
 var (
-	reportedChecks = strings.Fields(`address all-frontends all-routers backends balancer balancers bandwidth builds chosen clock clocks
-		destination destination-keys destinations disk drain duplicate edge edge-settings fence floodfills frontends inbound keys leader leaseset locked
-		machines majority member members netdb offline other-cluster overload own-file owner peers policy preset process publication publishers queue reachability reachable
-		reload removed reserve retired returning-visitors revision router routers running sam seeds service serving settings share shared signing
-		sites stream-limit takeover tolerance tunnels udp visitor-limit voters`)
 	// reportedGauges are reported beside all counters of the table of metrics.
 	reportedGauges = []string{
 		"onelease_backend_sessions", "onelease_streams_open", "onelease_balancer_leaseset_leases", "onelease_cluster_voters",
@@ -181,15 +176,6 @@ func (r *BugReport) addMetric(m Metric, samples []sample) {
 func roundToOneDigit(v float64) float64 {
 	unit := math.Pow10(int(math.Log10(max(v, 1))))
 	return math.Round(v/unit) * unit
-}
-
-// kindOf returns the kind of a check whose name is "[SITE/]KIND[ SUBJECT]".
-func kindOf(name string) string {
-	name, _, _ = strings.Cut(name, " ")
-	if kind := name[strings.LastIndexByte(name, '/')+1:]; slices.Contains(reportedChecks, kind) {
-		return kind
-	}
-	return "other"
 }
 
 func (l *faultTimes) addEvent(c Check, at time.Time) {

@@ -16,22 +16,14 @@ var update = flag.Bool("update", false, "write the generated tables of docs/metr
 
 const page = "../../../../docs/metrics.md"
 
-// block is the generated part of the page.
-var block = regexp.MustCompile(`(?s)(<!-- generated: metrics; see make generate -->\n).*?(<!-- end -->)`)
-
-// TestDocs compares the page with Groups; -update rewrites it.
+// TestDocs compares the page with Groups and checkGroups; -update rewrites it.
 func TestDocs(t *testing.T) {
 	old, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !block.Match(old) {
-		t.Fatalf("%s has no block for the tables", page)
-	}
-	generated := block.ReplaceAllFunc(old, func(b []byte) []byte {
-		parts := block.FindSubmatch(b)
-		return fmt.Appendf(nil, "%s%s\n%s", parts[1], docsTables(), parts[2])
-	})
+	generated := replaceBlock(t, old, "metrics", docsTables())
+	generated = replaceBlock(t, generated, "checks", checkTables())
 	switch {
 	case bytes.Equal(old, generated):
 	case !*update:
@@ -41,6 +33,30 @@ func TestDocs(t *testing.T) {
 			t.Error(err)
 		}
 	}
+}
+
+// replaceBlock replaces the content of a generated part of the page.
+func replaceBlock(t *testing.T, text []byte, name, content string) []byte {
+	t.Helper()
+	block := regexp.MustCompile(`(?s)<!-- generated: ` + name + `; see make generate -->\n(.*?)<!-- end -->`)
+	at := block.FindSubmatchIndex(text)
+	if at == nil {
+		t.Fatalf("%s has no block for the %s", page, name)
+	}
+	return fmt.Appendf(nil, "%s%s\n%s", text[:at[2]], content, text[at[3]:])
+}
+
+// checkTables returns a Markdown table of each group of checks.
+func checkTables() string {
+	var b strings.Builder
+	for _, group := range checkGroups {
+		fmt.Fprintf(&b, "\n### %s\n\n| check | fails when |\n|---|---|\n", group.title)
+		for _, k := range group.kinds {
+			sentences := append([]string{cmp.Or(k.clause, "never") + "."}, k.notes...)
+			fmt.Fprintf(&b, "| `%s` | %s |\n", k.name, strings.Join(sentences, " "))
+		}
+	}
+	return b.String()
 }
 
 // docsTables returns a Markdown table of each role's metrics. It omits the RoleUp metrics that

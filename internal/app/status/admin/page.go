@@ -1,7 +1,10 @@
 package admin
 
 import (
+	"cmp"
 	"embed"
+	"encoding/json"
+	"fmt"
 	"net/http"
 )
 
@@ -11,10 +14,23 @@ import (
 //go:embed page
 var pageFiles embed.FS
 
-// pages maps URL paths to the files of the page.
-var pages = map[string]string{
-	"/": "page/page.html", "/page.css": "page/page.css", "/page.js": "page/page.js",
-	"/dom.js": "page/dom.js", "/report.js": "page/report.js", "/events.js": "page/events.js", "/charts.js": "page/charts.js",
+// pages maps URL paths to the handlers of the page's files.
+var pages = listPages()
+
+func listPages() map[string]http.HandlerFunc {
+	all := map[string]http.HandlerFunc{"/checks.js": serveCheckKinds}
+
+	files, _ := pageFiles.ReadDir("page") // the directory is embedded
+	for _, file := range files {
+		path := "/" + file.Name()
+		if path == "/page.html" {
+			path = "/"
+		}
+		all[path] = func(w http.ResponseWriter, r *http.Request) {
+			http.ServeFileFS(w, r, pageFiles, "page/"+file.Name())
+		}
+	}
+	return all
 }
 
 // servePage serves a file of the page. Its headers forbid loading resources from other origins, and
@@ -25,11 +41,41 @@ func servePage(w http.ResponseWriter, r *http.Request) {
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-cache")
-	http.ServeFileFS(w, r, pageFiles, pages[r.URL.Path])
+
+	serve := pages[r.URL.Path]
+	if serve == nil {
+		serve = http.NotFound
+	}
+	serve(w, r)
 }
 
-// isPage reports whether a request is for a file of the page.
-func isPage(r *http.Request) bool {
+// IsPage reports whether a request is for a file of the page.
+func IsPage(r *http.Request) bool {
 	_, ok := pages[r.URL.Path]
 	return ok
+}
+
+// A pageKind is a checkKind for the page's scripts.
+type pageKind struct {
+	Clause        string `json:"clause"`
+	SubjectClause string `json:"subjectClause"`
+	OfProcess     bool   `json:"ofProcess"`
+}
+
+// serveCheckKinds serves the table of checks as a JavaScript module.
+func serveCheckKinds(w http.ResponseWriter, _ *http.Request) {
+	kinds := map[string]pageKind{}
+	for _, group := range checkGroups {
+		for _, k := range group.kinds {
+			kinds[k.name] = pageKind{
+				Clause:        k.clause,
+				SubjectClause: cmp.Or(k.subjectClause, k.clause),
+				OfProcess:     hasKind(processKinds, k.name),
+			}
+		}
+	}
+	encoded, _ := json.Marshal(kinds) // cannot fail for these types
+
+	w.Header().Set("Content-Type", "text/javascript; charset=utf-8")
+	fmt.Fprintf(w, "export const kinds = %s;\n", encoded)
 }

@@ -73,7 +73,7 @@ func (e *Endpoint) Show(w *Watcher) (stop func()) {
 func guard(next http.Handler, tokenSum []byte, unixSocket bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case len(tokenSum) > 0 && !isPage(r) && !authorized(r, tokenSum):
+		case len(tokenSum) > 0 && !IsPage(r) && !authorized(r, tokenSum):
 			w.Header().Set("WWW-Authenticate", `Bearer realm="onelease"`)
 			http.Error(w, "a token is required: Authorization: Bearer TOKEN", http.StatusUnauthorized)
 		case len(tokenSum) == 0 && !unixSocket && !localHost(r.Host):

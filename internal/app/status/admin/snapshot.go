@@ -33,7 +33,7 @@ type Snapshot struct {
 
 // A Check is one line of /readyz.
 type Check struct {
-	Name string `json:"name"` // unique within a Snapshot
+	Name string `json:"name"` // unique within a Snapshot; its kind needs a row in tablechecks.go
 	OK   bool   `json:"ok"`
 	// Advisory means that the node is ready even if the check fails.
 	Advisory bool `json:"advisory"`

@@ -1,6 +1,7 @@
 // The page of a node, drawn from /status.json and /history.json: the summary that an operator
 // must see at the top, explanations below.
 import { drawCharts, latest } from "./charts.js";
+import { kinds } from "./checks.js"; // the server makes it from tablechecks.go
 import { ago, byId, clock, counted, left, make, setClock, show, span } from "./dom.js";
 import { eventsOf, watch } from "./events.js";
 import { addressOf, clusterOf, figuresOf, isPaused, routersOf, servicesOf, siteName, titleOf, unexplained, verdictOf } from "./report.js";
@@ -143,9 +144,6 @@ const siteColumns = [
   ["Address", (s) => make("code", {}, s.destination)],
 ];
 
-// These checks of a process are about its cluster, and so concern each of its sites.
-const clusterChecks = ["majority", "balancers", "locked", "voters", "preset", "machines", "sites", "settings", "destinations", "tolerance", "revision"];
-
 // chooseSite lists the sites of a process that has several, and narrows the report to one: that in the
 // page's address, or else one that is not ready, or else the first.
 function chooseSite(report) {
@@ -160,7 +158,7 @@ function chooseSite(report) {
 
 // narrow is the part of a process's report that concerns one of its sites.
 function narrow(report, site) {
-  const ofCluster = (c) => report.status.overview && clusterChecks.includes(c.name);
+  const ofCluster = (c) => report.status.overview && kinds[c.name]?.ofProcess;
   const prefix = site.main ? "" : site.name + "/";
   const checks = report.checks.filter((c) => prefix ? c.name.startsWith(prefix) || ofCluster(c) : !c.name.includes("/")).map((c) => ({ ...c, name: ofCluster(c) ? c.name : c.name.slice(prefix.length) }));
   const since = checks.filter((c) => !c.ok && !c.advisory).map((c) => c.since).sort()[0] ?? null;

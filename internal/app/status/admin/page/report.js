@@ -1,5 +1,6 @@
 // Answers of /status.json in the same form for every role: a row for each router, the faults,
 // and the figures at the top of the page.
+import { kinds } from "./checks.js"; // the server makes it from tablechecks.go
 import { ago, bytes, clock, counted, left, short, span } from "./dom.js";
 
 const measured = 5000; // ms over which a rate is taken
@@ -78,37 +79,12 @@ export function routersOf({ role, status, name, checks, at, overview }) {
 // These checks say in other words that a router is down.
 const ofRouters = (c) => /^(router|router .*|frontends|all-frontends|all-routers)$/.test(c.name);
 
-// phrases say in a clause that a check fails. The key is the first word of the check's name, and a
-// function receives the rest of the name.
-const phrases = {
-  "all-frontends": "not all frontends are connected", "all-routers": "not all routers are connected", bandwidth: "a router is at its bandwidth limit",
-  policy: "the cluster uses other tunnel settings than this machine", reachability: "a router's reachability is limited",
-  address: "its published address does not work", backends: "not all backends are working", balancer: "no balancer is reachable",
-  balancers: "not all balancers are up", builds: "few tunnel builds succeed", clock: "this machine's clock is wrong",
-  clocks: "the machines' clocks differ", destination: (name) => `Destination ${name} has a problem`,
-  "destination-keys": "it lacks the keys of some Destinations", destinations: "not all Destinations are up", disk: "it cannot write its state",
-  drain: (name) => name ? `${name} is being drained` : "it is drained", edge: "its edge is not connected", fence: "it cannot store its fencing token",
-  floodfills: "it knows no floodfills", frontends: "not all frontends are working", keys: "it is locked", leader: "there is no leader",
-  leaseset: "there is no valid LeaseSet", locked: "not all balancers can sign", machines: "not all machines are working",
-  majority: "the cluster has no majority", member: "it is not a member of the cluster", members: "no serving router is up",
-  netdb: "the site is not found in the netDB", owner: "no backend is confirmed as the owner", peers: "it has no peers",
-  publication: "the LeaseSet has not been published", publishers: "no publisher is up", reachable: "visitors cannot be served",
-  reload: "the last reload failed", reserve: "it is using its fallback LeaseSet", routers: "no router is up", seeds: "it knows no working floodfills",
-  service: (name) => `service ${name} has a problem`, serving: (name) => `router ${name} carries no visitors`,
-  settings: "the machines have different service settings", share: "it is not attached to the owner", signing: "it cannot sign",
-  sites: "the machines serve different sites", takeover: "it could not take over", tunnels: "there are no tunnels",
-  voters: "the cluster has only two voters",
-  revision: "not all machines serve the same revision", "own-file": "an edit of the machine's file is not in force",
-  preset: "the preset does not suit the machines", duplicate: "another program publishes this site",
-  replication: "the data of a plugin is not replicated",
-  "other-cluster": "another cluster is calling this machine",
-  "returning-visitors": "earlier visitors may not find the site yet",
-};
-
 // problemOf is a check that fails as a clause, and why it does or what to do.
 function problemOf({ name, text, advisory }) {
-  const [word, ...rest] = name.split(" "), phrase = phrases[word] ?? `the check “${name}” fails`;
-  return { name, text: typeof phrase === "function" ? phrase(rest.join(" ")) : phrase, why: text, needed: !advisory };
+  const [word, ...subject] = name.split(" ");
+  const kind = kinds[word];
+  const clause = subject.length ? kind?.subjectClause.replace("NAME", () => subject.join(" ")) : kind?.clause;
+  return { name, text: clause || `the check “${name}” fails`, why: text, needed: !advisory };
 }
 
 // peersFigures describe a router's connections to the network. Behind an edge it has only one.

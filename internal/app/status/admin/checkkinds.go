@@ -1,0 +1,62 @@
+package admin
+
+import (
+	"slices"
+	"strings"
+)
+
+// A checkKind is a row of the table of checks. A check's name is "[SITE/]KIND[ SUBJECT]".
+type checkKind struct {
+	name string
+	// clause says that the check fails, in the status page's headline and in the manual.
+	clause string
+	// subjectClause, if set, replaces clause on the page for a check with a subject. NAME stands for the subject.
+	subjectClause string
+	// notes are the sentences that follow clause in the manual, in Markdown.
+	notes []string
+}
+
+// neverFails is the clause of a check that only informs.
+const neverFails = ""
+
+func kind(name, clause string, notes ...string) checkKind {
+	return checkKind{name: name, clause: clause, notes: notes}
+}
+
+func (k checkKind) withSubject(clause string) checkKind {
+	k.subjectClause = clause
+	return k
+}
+
+// A checkGroup holds the kinds that concern one part of a node.
+type checkGroup struct {
+	title string
+	kinds []checkKind
+}
+
+// checkGroups is the table of checks, from which the bug report, the status page and docs/metrics.md take their
+// kinds. A test compares it with the source of all checks. After a change, run "make generate".
+var checkGroups = []checkGroup{
+	{"Checks of a site", siteKinds},
+	{"Checks of services", serviceKinds},
+	{"Checks of the process and its cluster", processKinds},
+	{"Checks of an Onelease router", routerKinds},
+	{"Checks of single roles", roleKinds},
+}
+
+// kindOf returns the kind of the named check, or "other" if the table lacks it.
+func kindOf(name string) string {
+	name, _, _ = strings.Cut(name, " ")
+	name = name[strings.LastIndexByte(name, '/')+1:]
+
+	for _, group := range checkGroups {
+		if hasKind(group.kinds, name) {
+			return name
+		}
+	}
+	return "other"
+}
+
+func hasKind(kinds []checkKind, name string) bool {
+	return slices.ContainsFunc(kinds, func(k checkKind) bool { return k.name == name })
+}
