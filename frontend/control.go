@@ -61,18 +61,36 @@ type controlClient struct {
 }
 
 func newControlClient(f *Frontend) *controlClient {
-	return &controlClient{frontend: f, log: newLogger(&f.cfg), wake: make(chan struct{}, 1), backendsWake: make(chan struct{}, 1), sessionConfig: make(chan []byte, 1)}
+	return &controlClient{
+		frontend:      f,
+		log:           newLogger(&f.cfg),
+		wake:          make(chan struct{}, 1),
+		backendsWake:  make(chan struct{}, 1),
+		sessionConfig: make(chan []byte, 1),
+	}
 }
 
 // helloMessage identifies this frontend.
 func (c *controlClient) helloMessage() *controlpb.Hello {
 	cfg := &c.frontend.cfg
 	if c.frontend.ownDriver != nil {
-		return &controlpb.Hello{Version: controlVersion, Name: cfg.Name, Own: true, Unreachable: c.unreachable}
+		return &controlpb.Hello{
+			Version:     controlVersion,
+			Name:        cfg.Name,
+			Own:         true,
+			Unreachable: c.unreachable,
+		}
 	}
+
 	return &controlpb.Hello{
-		Version: controlVersion, Name: cfg.Name, Member: cfg.Member && !cfg.Refuge, Publisher: cfg.Publisher, Refuge: cfg.Refuge,
-		DrainUntilMs: c.frontend.drain.closeTimeMs(), ClockMs: time.Now().UnixMilli(), Unreachable: c.unreachable,
+		Version:      controlVersion,
+		Name:         cfg.Name,
+		Member:       cfg.Member && !cfg.Refuge,
+		Publisher:    cfg.Publisher,
+		Refuge:       cfg.Refuge,
+		DrainUntilMs: c.frontend.drain.closeTimeMs(),
+		ClockMs:      time.Now().UnixMilli(),
+		Unreachable:  c.unreachable,
 	}
 }
 
@@ -93,10 +111,15 @@ func (c *controlClient) run(ctx context.Context) {
 		}
 		return failures.Level()
 	}
+
 	search := dialer.LeaderSearch{
-		Dialer: dialerFor(cfg), Balancers: cfg.Balancers, Discover: cfg.Discover, MinDelay: minRetryDelay,
-		Failed: func(target string, err error) { c.logFailure(ctx, levelOf(err), target, err) },
+		Dialer:    dialerFor(cfg),
+		Balancers: cfg.Balancers,
+		Discover:  cfg.Discover,
+		MinDelay:  minRetryDelay,
+		Failed:    func(target string, err error) { c.logFailure(ctx, levelOf(err), target, err) },
 	}
+
 	search.Run(ctx, func(target string) dialer.Attempt {
 		attached, leader, err := c.attach(ctx, target)
 		wasAttached = wasAttached || attached
@@ -104,7 +127,12 @@ func (c *controlClient) run(ctx context.Context) {
 		if leader == "" && !errors.Is(err, dialer.ErrNoLeader) {
 			c.unreachable = target
 		}
-		return dialer.Attempt{Redirect: leader, Led: attached, Err: err, MaxDelay: maxSearchDelay}
+		return dialer.Attempt{
+			Redirect: leader,
+			Led:      attached,
+			Err:      err,
+			MaxDelay: maxSearchDelay,
+		}
 	})
 }
 
@@ -328,7 +356,12 @@ func (s *controlStream) sendLoop(ctx context.Context) {
 func (s *controlStream) sendHeartbeat(witnessed bool) {
 	f := s.c.frontend
 	s.send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{
-		Heartbeat: &controlpb.Heartbeat{ClockMs: time.Now().UnixMilli(), Backends: f.attachedBackends(), RouterSilent: f.routerIsSilent(), Witnessed: witnessed},
+		Heartbeat: &controlpb.Heartbeat{
+			ClockMs:      time.Now().UnixMilli(),
+			Backends:     f.attachedBackends(),
+			RouterSilent: f.routerIsSilent(),
+			Witnessed:    witnessed,
+		},
 	}})
 }
 
@@ -387,8 +420,10 @@ func (s *controlStream) receiveLoop() {
 func (c *controlClient) setLeader(leader string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.leaderAddr, c.replies = leader, nil
-	c.poolPending, c.requestPending = c.frontend.ownDriver == nil, c.request != nil
+	c.leaderAddr = leader
+	c.replies = nil
+	c.poolPending = c.frontend.ownDriver == nil
+	c.requestPending = c.request != nil
 }
 
 // attachedTo returns the leader's address, empty if there is none.
@@ -435,7 +470,8 @@ func (c *controlClient) requestSession(m *controlpb.SessionRequest) <-chan []byt
 	case <-c.sessionConfig: // discard the answer to an earlier request
 	default:
 	}
-	c.request, c.requestPending = m, true
+	c.request = m
+	c.requestPending = true
 	c.mu.Unlock()
 	c.wakeSender()
 	return c.sessionConfig
@@ -460,13 +496,17 @@ func (c *controlClient) deliverSession(config []byte) {
 // takePending returns the messages to be sent now.
 func (c *controlClient) takePending() []*controlpb.FrontendMessage {
 	c.mu.Lock()
-	pool, request := c.poolPending, c.request
+	pool := c.poolPending
+	request := c.request
 	if !c.requestPending {
 		request = nil
 	}
 	messages := c.replies
-	c.poolPending, c.requestPending, c.replies = false, false, nil
+	c.poolPending = false
+	c.requestPending = false
+	c.replies = nil
 	c.mu.Unlock()
+
 	if pool {
 		messages = append(messages, &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Pool{Pool: c.poolReport()}})
 	}
@@ -507,7 +547,8 @@ func (c *controlClient) poolReport() *controlpb.Pool {
 	report := f.leases.report()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	report.Hybrid, report.PublishesLatest = f.hybrid, f.router.PublishesLatest()
+	report.Hybrid = f.hybrid
+	report.PublishesLatest = f.router.PublishesLatest()
 	return report
 }
 

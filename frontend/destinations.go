@@ -61,7 +61,8 @@ func (f *Frontend) runAdded(ctx context.Context) {
 		case <-retryAfter:
 		}
 		f.added.mu.Lock()
-		announced, running := f.added.announced, maps.Clone(f.added.running)
+		announced := f.added.announced
+		running := maps.Clone(f.added.running)
 		f.added.mu.Unlock()
 		if running == nil {
 			running = map[i2p.Hash]*addedFrontend{}
@@ -83,6 +84,7 @@ func (f *Frontend) runAdded(ctx context.Context) {
 		f.added.running = running
 		f.added.mu.Unlock()
 	}
+
 	for _, a := range f.added.running { // only this goroutine writes f.added.running
 		a.stop()
 	}
@@ -90,7 +92,10 @@ func (f *Frontend) runAdded(ctx context.Context) {
 
 func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *addedFrontend {
 	cfg := f.cfg
-	cfg.added, cfg.AllDestinations, cfg.SAM, cfg.Logger = hash, false, nil, cfg.Logger.With("destination", name)
+	cfg.added = hash
+	cfg.AllDestinations = false
+	cfg.SAM = nil
+	cfg.Logger = cfg.Logger.With("destination", name)
 	cfg.addedName = name
 	if cfg.Dir != "" {
 		cfg.Dir = filepath.Join(cfg.Dir, "destinations", hash.Base32())
@@ -101,11 +106,13 @@ func (f *Frontend) startAdded(ctx context.Context, hash i2p.Hash, name string) *
 	if cfg.Hybrid != nil {
 		cfg.Hybrid = f.awaitHybrid
 	}
+
 	added, err := New(cfg)
 	if err != nil {
 		f.log.Warn("cannot serve Destination; retrying", "destination", name, "err", err)
 		return &addedFrontend{name: name, err: err, stop: func() {}}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { _ = added.Run(ctx) }) // only listeners can make Run fail
@@ -178,11 +185,13 @@ func (f *Frontend) Added() []AddedStatus {
 	f.added.mu.Lock()
 	running := f.added.running
 	f.added.mu.Unlock()
+
 	var all []AddedStatus
 	for hash, a := range running {
 		s := AddedStatus{DestinationName: a.name}
 		if a.err != nil {
-			s.Name, s.RouterError = f.cfg.Name, a.err.Error()
+			s.Name = f.cfg.Name
+			s.RouterError = a.err.Error()
 		} else {
 			s.Status = a.frontend.Status()
 		}

@@ -72,17 +72,31 @@ func New(cfg Config) (*Frontend, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Frontend{cfg: cfg, quirk: cfg.DontPublish, drain: newDrain(), firstPackets: newFirstPackets()}
-	f.log, f.added.changed = newLogger(&cfg), make(chan struct{}, 1)
+
+	f := &Frontend{
+		cfg:          cfg,
+		quirk:        cfg.DontPublish,
+		drain:        newDrain(),
+		firstPackets: newFirstPackets(),
+	}
+
+	f.log = newLogger(&cfg)
+	f.added.changed = make(chan struct{}, 1)
 	f.runCtx, f.stop = context.WithCancel(context.Background())
+
 	var host sam.Host = i2cpHost{f}
 	if cfg.Router.SAM != nil {
 		f.upstream = newUpstream(f)
 		host = f.upstream
 	}
+
 	f.server = sam.NewServer(sam.ServerConfig{
-		Host: host, Logger: f.log, Refuge: cfg.Refuge, Name: cfg.Name, BackendName: cfg.backendName,
-		Changed: func() { f.control.backendsChanged() },
+		Host:        host,
+		Logger:      f.log,
+		Refuge:      cfg.Refuge,
+		Name:        cfg.Name,
+		BackendName: cfg.backendName,
+		Changed:     func() { f.control.backendsChanged() },
 	})
 	if f.upstream != nil {
 		f.upstream.enableBackendNames()
@@ -90,6 +104,7 @@ func New(cfg Config) (*Frontend, error) {
 	if cfg.Router.Own != nil {
 		f.ownDriver = driver.New(*cfg.Router.Own, f.acceptToken, cfg.Logger.With("router", cfg.Name))
 	}
+
 	f.control = newControlClient(f)
 	f.leases = newLeaseSets(f)
 	if err := f.leases.loadToken(cfg.Dir); err != nil {
@@ -278,13 +293,18 @@ type Status struct {
 // Status returns a snapshot.
 func (f *Frontend) Status() Status {
 	s := Status{
-		Name: f.cfg.Name, Mode: ModeOneLease, Member: f.cfg.Member, Publisher: f.cfg.Publisher, Refuge: f.cfg.Refuge,
+		Name:       f.cfg.Name,
+		Mode:       ModeOneLease,
+		Member:     f.cfg.Member,
+		Publisher:  f.cfg.Publisher,
+		Refuge:     f.cfg.Refuge,
 		Balancer:   f.control.attachedTo(),
 		Removed:    f.control.removed.Load(),
 		PacketsIn:  f.traffic.in.Load(),
 		PacketsOut: f.traffic.out.Load(),
 		Dropped:    f.traffic.dropped.Load(),
 	}
+
 	f.describeBackends(&s)
 	s.DrainUntil = f.drain.closeTime()
 	s.Draining = !s.DrainUntil.IsZero()
@@ -292,13 +312,20 @@ func (f *Frontend) Status() Status {
 	if f.upstream != nil {
 		f.upstream.describe(&s)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s.RouterError, s.Quirk, s.QuirkProbed, s.Hybrid = f.routerError, f.quirk, f.probed, f.hybrid
+
+	s.RouterError = f.routerError
+	s.Quirk = f.quirk
+	s.QuirkProbed = f.probed
+	s.Hybrid = f.hybrid
 	if f.routerIsSilent() {
-		s.RouterUp, s.Serving = false, false
+		s.RouterUp = false
+		s.Serving = false
 		s.RouterError = errSilent.Error()
 	}
+
 	if f.ownDriver != nil {
 		f.describeOwn(&s)
 	}
@@ -313,7 +340,8 @@ func (f *Frontend) describeBackends(s *Status) {
 		}
 	}
 	stats := f.server.Stats()
-	s.Orphaned, s.Unserved = stats.Orphaned, stats.Unserved
+	s.Orphaned = stats.Orphaned
+	s.Unserved = stats.Unserved
 }
 
 // attachedBackends describes the SAM sessions to the leader.
@@ -331,7 +359,14 @@ func (f *Frontend) attachedBackends() *controlpb.AttachedBackends {
 		case b.Weight == 0:
 			health.ServiceError = "backend accepts no new visitors: see its own status"
 		}
-		m.Named = append(m.Named, &controlpb.BackendStatus{Name: b.Name, Attached: true, Standby: b.Standby, Weight: uint32(b.Weight), Serving: health.ServiceError == "" && !b.Standby, Health: health})
+		m.Named = append(m.Named, &controlpb.BackendStatus{
+			Name:     b.Name,
+			Attached: true,
+			Standby:  b.Standby,
+			Weight:   uint32(b.Weight),
+			Serving:  health.ServiceError == "" && !b.Standby,
+			Health:   health,
+		})
 	}
 	return m
 }

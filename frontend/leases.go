@@ -81,7 +81,13 @@ type tunnel struct {
 func tunnelOf(l i2p.Lease) tunnel { return tunnel{l.Gateway, l.Tunnel} }
 
 func newLeaseSets(f *Frontend) *leaseSets {
-	return &leaseSets{log: f.log, control: f.control, server: f.server, installOnRouter: f.installLeaseSet, knownTunnels: make(map[tunnel]time.Time)}
+	return &leaseSets{
+		log:             f.log,
+		control:         f.control,
+		server:          f.server,
+		installOnRouter: f.installLeaseSet,
+		knownTunnels:    make(map[tunnel]time.Time),
+	}
 }
 
 // setDestination sets the Destination, which cannot change later.
@@ -121,7 +127,9 @@ func (s *leaseSets) sessionDown() bool {
 
 func (s *leaseSets) resetLocked(up bool) {
 	s.clearRequestLocked()
-	s.up, s.served, s.pool = up, false, nil
+	s.up = up
+	s.served = false
+	s.pool = nil
 	s.control.poolChanged()
 }
 
@@ -222,9 +230,11 @@ func parseInstall(m *controlpb.Install) (*leaseSet, error) {
 	if err := l.parse(); err != nil {
 		return nil, fmt.Errorf("LeaseSet from the balancer: %w", err)
 	}
+
 	if r := m.GetReserve(); r != nil {
 		fallback := *l
-		fallback.token.Seq, fallback.raw = r.GetSeq(), r.GetLeaseSet()
+		fallback.token.Seq = r.GetSeq()
+		fallback.raw = r.GetLeaseSet()
 		if err := fallback.parse(); err != nil {
 			return nil, fmt.Errorf("fallback LeaseSet from the balancer: %w", err)
 		}
@@ -332,14 +342,20 @@ func (s *leaseSets) report() *controlpb.Pool {
 func (s *leaseSets) describe(status *Status) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if !s.dest.IsZero() {
 		status.Destination = s.dest.Base32()
 	}
-	status.RouterUp, status.Serving = s.up, s.up && s.served
+
+	status.RouterUp = s.up
+	status.Serving = s.up && s.served
 	status.Pool = append([]i2p.Lease(nil), s.pool...)
 	if s.held != nil {
-		status.Generation, status.Term, status.Seq = s.held.token.Generation, s.held.token.Term, s.held.token.Seq
-		status.Expires, status.OnReserve = s.held.parsed.Expires, s.onFallback
+		status.Generation = s.held.token.Generation
+		status.Term = s.held.token.Term
+		status.Seq = s.held.token.Seq
+		status.Expires = s.held.parsed.Expires
+		status.OnReserve = s.onFallback
 		status.ServesUntil = cmp.Or(s.held.fallback, s.held).parsed.Expires
 	}
 	status.FenceError = cmp.Or(s.refusal, *cmp.Or(s.saveError.Load(), new("")))
@@ -414,7 +430,8 @@ func (s *leaseSets) loadToken(dir string) error {
 		return fmt.Errorf("create the frontend's directory: %w", err)
 	}
 	f, err := readToken(dir)
-	s.dir, s.saved = dir, f
+	s.dir = dir
+	s.saved = f
 	return err
 }
 
@@ -439,7 +456,9 @@ func (s *leaseSets) raiseTokenLocked(token fencingToken) error {
 	if token.before(s.highest) {
 		return fmt.Errorf("%w: %v, after %v", ErrOlder, token, s.highest)
 	}
-	s.highest, s.refusal = token, ""
+
+	s.highest = token
+	s.refusal = ""
 	if s.dir != "" {
 		file := tokenFile{tokenFormat, s.dest.Base32(), token}
 		s.saves.Do(saveTimeout, func() { s.save(file) })

@@ -30,7 +30,8 @@ func (f *Frontend) Driver() *driver.Driver { return f.ownDriver }
 func (c *Config) runsInOwner() bool { return c.Router.Own != nil && len(c.Control.Balancers) == 0 }
 
 func checkOwn(c *Config) error {
-	r, own := &c.Router, c.Router.Own
+	r := &c.Router
+	own := c.Router.Own
 	switch {
 	case r.Addr != "" || r.Dial != nil || r.TLS != nil || r.User != "" || r.Password != "" || r.SAM != nil || c.Refuge:
 		return errors.New("Router.Own is set together with settings of a stock router: choose one")
@@ -41,7 +42,9 @@ func checkOwn(c *Config) error {
 	case !c.runsInOwner() && ((len(c.SAM) == 0 && !c.isAdded()) || own.Address == "" || c.SAMTLS == nil || c.BackendName == nil):
 		return errors.New("Router.Own needs its Address, SAM, SAMTLS and BackendName: the owner connects with TLS, even on the loopback")
 	}
-	c.Member, c.Publisher = true, true
+
+	c.Member = true
+	c.Publisher = true
 	return own.CheckTunnels()
 }
 
@@ -69,9 +72,16 @@ func (f *Frontend) serveSealed(ctx context.Context, conn net.Conn) {
 
 func (f *Frontend) describeOwn(s *Status) {
 	driverStatus := f.ownDriver.Status()
-	s.Mode, s.Quirk, s.Owner, s.Outbound = ModeOwnRouter, "", driverStatus.Owner, driverStatus.Sends
-	s.RouterUp, s.Draining, s.Pool = driverStatus.Err == nil, driverStatus.Draining, append([]i2p.Lease(nil), driverStatus.Leases...)
-	s.PacketsIn, s.PacketsOut, s.Dropped = driverStatus.In, driverStatus.Out, driverStatus.Dropped
+	s.Mode = ModeOwnRouter
+	s.Quirk = ""
+	s.Owner = driverStatus.Owner
+	s.Outbound = driverStatus.Sends
+	s.RouterUp = driverStatus.Err == nil
+	s.Draining = driverStatus.Draining
+	s.Pool = append([]i2p.Lease(nil), driverStatus.Leases...)
+	s.PacketsIn = driverStatus.In
+	s.PacketsOut = driverStatus.Out
+	s.Dropped = driverStatus.Dropped
 	if driverStatus.Err != nil {
 		s.RouterError = fmt.Sprint(driverStatus.Err)
 	}
@@ -81,8 +91,13 @@ func (f *Frontend) describeOwn(s *Status) {
 	if f.cfg.runsInOwner() && driverStatus.Attached {
 		s.Balancer = "local"
 	}
+
 	if ls := driverStatus.LeaseSet; ls != nil {
-		s.Serving, s.Expires = s.RouterUp && driverStatus.Owned, time.Unix(ls.GetExpires(), 0)
-		s.Generation, s.Term, s.Seq, s.ServesUntil = driverStatus.Generation, ls.GetTerm(), ls.GetSeq(), s.Expires
+		s.Serving = s.RouterUp && driverStatus.Owned
+		s.Expires = time.Unix(ls.GetExpires(), 0)
+		s.Generation = driverStatus.Generation
+		s.Term = ls.GetTerm()
+		s.Seq = ls.GetSeq()
+		s.ServesUntil = s.Expires
 	}
 }

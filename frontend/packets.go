@@ -171,7 +171,10 @@ type firstPackets struct {
 }
 
 func newFirstPackets() *firstPackets {
-	return &firstPackets{seed: maphash.MakeSeed(), senders: lru.Cache[uint64, struct{}]{Size: maxSenders, MaxAge: senderLifetime}}
+	return &firstPackets{
+		seed:    maphash.MakeSeed(),
+		senders: lru.Cache[uint64, struct{}]{Size: maxSenders, MaxAge: senderLifetime},
+	}
 }
 
 // isFirst reports whether p may be a visitor's first packet: one that opens a stream, or a datagram

@@ -250,17 +250,21 @@ func (f *Frontend) startProbe(id uint64) {
 func (f *Frontend) replyProbe(id uint64) {
 	f.probeMu.Lock()
 	defer f.probeMu.Unlock()
+
 	var dests []i2p.Hash
 	dest, _ := f.leases.serving()
 	if !dest.IsZero() {
 		dests = append(dests, dest.Hash())
 	}
+
 	reply := &controlpb.ProbeReply{Id: id}
 	result, err := f.prober().selfTest(f.runCtx, dests, func(error) {})
 	if err = cmp.Or(err, result.lookupErr); err != nil {
 		reply.Error = err.Error()
 	}
-	reply.DontPublishInverted, reply.DestinationFound = result.inverted, result.found[dest.Hash()]
+
+	reply.DontPublishInverted = result.inverted
+	reply.DestinationFound = result.found[dest.Hash()]
 	f.control.reply(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_ProbeReply{ProbeReply: reply}})
 }
 
@@ -298,7 +302,12 @@ const (
 // needs no anonymity, and short tunnels are built sooner and fail less often. With one three-hop
 // tunnel in each direction, two of three i2pd 2.45.1 routers gave no result in 90 s. With these
 // options the test took 4 to 14 s.
-var probeTunnels = i2p.Mapping{"inbound.length": "1", "outbound.length": "1", "inbound.quantity": "2", "outbound.quantity": "2"}
+var probeTunnels = i2p.Mapping{
+	"inbound.length":    "1",
+	"outbound.length":   "1",
+	"inbound.quantity":  "2",
+	"outbound.quantity": "2",
+}
 
 // newProbeSession returns a session for a new Destination, with i2cp.dontPublishLeaseSet set to
 // dontPublish.
@@ -307,13 +316,25 @@ func (p *prober) newProbeSession(ctx context.Context, dontPublish bool, onError 
 	if err != nil {
 		return nil, err
 	}
+
 	private, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, fmt.Errorf("generate keys: %w", err)
 	}
-	t := &probeSession{log: p.log, keys: keys, private: private, types: []i2p.CryptoType{i2p.CryptoX25519}, onError: onError, testDone: ctx.Done()}
+
+	t := &probeSession{
+		log:      p.log,
+		keys:     keys,
+		private:  private,
+		types:    []i2p.CryptoType{i2p.CryptoX25519},
+		onError:  onError,
+		testDone: ctx.Done(),
+	}
+
 	t.received = make(chan struct{}, hybridReplies)
-	t.up, t.ready, t.looped = make(chan struct{}), make(chan struct{}), make(chan struct{})
+	t.up = make(chan struct{})
+	t.ready = make(chan struct{})
+	t.looped = make(chan struct{})
 	t.err = i2cp.ErrNoSession
 	t.options = maps.Clone(probeTunnels)
 	maps.Copy(t.options, i2cp.SessionOptions())

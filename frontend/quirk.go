@@ -60,8 +60,10 @@ func (f *Frontend) setRouter(r i2cp.Router) {
 // applies, and Auto tests the router once per version.
 func (f *Frontend) updateQuirk(ctx context.Context) (inverted bool) {
 	f.mu.Lock()
-	router, testedRouter := f.router, f.tested
+	router := f.router
+	testedRouter := f.tested
 	f.mu.Unlock()
+
 	inverts, known := router.InvertsDontPublish()
 	switch {
 	case known:
@@ -74,6 +76,7 @@ func (f *Frontend) updateQuirk(ctx context.Context) (inverted bool) {
 	case testedRouter != router:
 		f.detectQuirk(ctx, router)
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.quirk == Inverted
@@ -84,13 +87,15 @@ func (f *Frontend) setQuirk(quirk Quirk, probed bool) Quirk {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	oldQuirk := f.quirk
-	f.quirk, f.probed = quirk, probed
+	f.quirk = quirk
+	f.probed = probed
 	return oldQuirk
 }
 
 // detectQuirk tests the router, or calls Config.Quirk.
 func (f *Frontend) detectQuirk(ctx context.Context, router i2cp.Router) {
-	quirk, probed := Auto, true
+	quirk := Auto
+	probed := true
 	if f.cfg.Quirk != nil {
 		f.setRouterError(errAwaitQuirk)
 		quirk = f.cfg.Quirk(ctx)
@@ -99,9 +104,11 @@ func (f *Frontend) detectQuirk(ctx context.Context, router i2cp.Router) {
 		defer f.probeMu.Unlock()
 		quirk, probed = f.prober().detect(ctx, f.setRouterError)
 	}
+
 	if quirk == Auto {
 		return
 	}
+
 	f.setQuirk(quirk, probed)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -251,16 +258,21 @@ func (p *prober) runHybridTest(ctx context.Context) error {
 	if !version.MayReadHybrid() {
 		return fmt.Errorf("%w: the router is too old", errNoHybrid)
 	}
+
 	inverts, _ := version.InvertsDontPublish()
 	receiver, err := p.newProbeSession(ctx, inverts, func(error) {})
 	if err != nil {
 		return err
 	}
+
 	sender, err := p.newProbeSession(ctx, !inverts, func(error) {})
 	if err != nil {
 		return err
 	}
-	receiver.types, sender.types = []i2p.CryptoType{i2p.CryptoMLKEM768}, []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519}
+
+	receiver.types = []i2p.CryptoType{i2p.CryptoMLKEM768}
+	sender.types = []i2p.CryptoType{i2p.CryptoMLKEM768, i2p.CryptoX25519}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var group sync.WaitGroup
 	defer group.Wait()
@@ -268,15 +280,18 @@ func (p *prober) runHybridTest(ctx context.Context) error {
 	for _, t := range []*probeSession{receiver, sender} {
 		group.Go(func() { t.client.Run(ctx) })
 	}
+
 	timeout := time.AfterFunc(sessionTimeout, cancel)
 	defer timeout.Stop()
 	if !await(ctx, receiver.up) || !await(ctx, sender.up) {
 		return fmt.Errorf("%w: %w", ErrProbeSession, errors.Join(receiver.sessionError(), sender.sessionError()))
 	}
+
 	timeout.Reset(hybridTimeout)
 	if !await(ctx, receiver.ready) || !await(ctx, sender.ready) {
 		return ErrProbeTunnels
 	}
+
 	// The LeaseSet is not renewed: these versions retry a failed publication themselves. If a
 	// publication is pending when the session closes, i2pd 2.59 retries it forever, with a warning
 	// each time.

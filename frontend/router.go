@@ -69,7 +69,11 @@ var errSilent = fmt.Errorf("%w; waiting for it, because no other router can take
 // client returns the settings of an I2CP client for the router.
 func (r *RouterConfig) client(log *slog.Logger, signed func(context.Context) ([]byte, error)) i2cp.Config {
 	return i2cp.Config{
-		Addr: r.Addr, Dial: r.Dial, TLS: r.TLS, User: r.User, Password: r.Password,
+		Addr:         r.Addr,
+		Dial:         r.Dial,
+		TLS:          r.TLS,
+		User:         r.User,
+		Password:     r.Password,
 		SignedConfig: signed,
 		Logger:       log,
 	}
@@ -239,7 +243,13 @@ func (h routerHandler) Message(p i2cp.Payload) {
 		h.f.log.Warn("publish-only router received a packet from one of its own clients: Java I2P delivers that " +
 			"without a tunnel unless i2cp.disableLoopback=true is in its router.config")
 	}
-	packet := sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data}
+
+	packet := sam.Packet{
+		FromPort: p.FromPort,
+		ToPort:   p.ToPort,
+		Protocol: p.Protocol,
+		Data:     p.Data,
+	}
 	if h.f.firstPackets.isFirst(&packet) {
 		h.f.leases.resend() // must precede any reply from a backend
 	}
