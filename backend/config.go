@@ -326,13 +326,20 @@ func (h *Host) adoptDestination(dest i2p.Destination) error {
 	if s := h.self.Load(); s != nil {
 		return sameDestination(s.Destination, dest)
 	}
-	s := &self{Destination: dest, hash: dest.Hash(), log: h.log, credentials: h.cfg.Credentials}
+
+	s := &self{
+		Destination: dest,
+		hash:        dest.Hash(),
+		log:         h.log,
+		credentials: h.cfg.Credentials,
+	}
 	if h.cfg.Signer != nil {
 		s.credentials = &fixedCredentials{Destination: dest, Signer: h.cfg.Signer, Offline: h.cfg.Offline}
 		if err := s.checkFixed(); err != nil {
 			return err
 		}
 	}
+
 	if err := h.newStack(s); err != nil {
 		return err
 	}

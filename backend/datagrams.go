@@ -184,6 +184,7 @@ func (h *Host) receiveDatagram(via any, p sam.Packet) {
 		h.unclaimed.Add(1)
 		return
 	}
+
 	kind := t.match.Kind
 	payload, from, err := h.decode(via, p, kind)
 	if err == errHandled {
@@ -197,11 +198,18 @@ func (h *Host) receiveDatagram(via any, p sam.Packet) {
 		h.log.Debug("packet dropped", "frontend", nameOfVia(via), "err", err)
 		return
 	}
+
 	if from != nil && h.isBlocked(from.Hash) {
 		return
 	}
+
 	t.deliver(Message{
-		Kind: kind, Protocol: p.Protocol, FromPort: p.FromPort, ToPort: p.ToPort, Peer: from, Data: payload,
+		Kind:     kind,
+		Protocol: p.Protocol,
+		FromPort: p.FromPort,
+		ToPort:   p.ToPort,
+		Peer:     from,
+		Data:     payload,
 	})
 }
 
@@ -319,8 +327,13 @@ func (h *Host) SendMessage(m Message, o SendOptions) error {
 	if m.Peer == nil || m.Peer.Destination.IsZero() {
 		return errNoDestination
 	}
+
 	p := sam.Packet{
-		Peer: m.Peer.Destination, FromPort: m.FromPort, ToPort: m.ToPort, Protocol: uint8(m.Kind), Options: o,
+		Peer:     m.Peer.Destination,
+		FromPort: m.FromPort,
+		ToPort:   m.ToPort,
+		Protocol: uint8(m.Kind),
+		Options:  o,
 	}
 	if m.Kind == Raw {
 		p.Protocol = m.Protocol
@@ -349,17 +362,21 @@ func (h *Host) send(kind Kind, p sam.Packet, payload []byte, to i2p.Hash) error 
 		p.Data = payload
 		return h.sendDatagram(p, to)
 	}
+
 	self := h.self.Load()
 	if self == nil {
 		return ErrNoFrontend
 	}
+
 	buffer := encodePool.Get().(*[]byte)
 	defer encodePool.Put(buffer)
 	data, err := self.encode(kind, (*buffer)[:0], payload, to)
 	if err != nil {
 		return err
 	}
-	*buffer, p.Data = data, data
+
+	*buffer = data
+	p.Data = data
 	return h.sendDatagram(p, to)
 }
 

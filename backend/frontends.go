@@ -89,7 +89,8 @@ func (f *frontends) run(serveCtx, sendCtx context.Context) {
 func (f *frontends) waitUp(ctx context.Context) error {
 	for {
 		f.mu.Lock()
-		someUp, conns := f.frontendUp, f.conns
+		someUp := f.frontendUp
+		conns := f.conns
 		f.mu.Unlock()
 		for _, c := range conns {
 			if c.up() {
@@ -110,11 +111,16 @@ func (f *frontends) waitUp(ctx context.Context) error {
 func (f *frontends) stats(s *Stats) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	s.Weight = f.weight
-	s.Lost, s.Moved, s.Stalled, s.Stalls = f.lostPeers, f.movedPeers, f.stalledPeers, f.stalls.stats()
+	s.Lost = f.lostPeers
+	s.Moved = f.movedPeers
+	s.Stalled = f.stalledPeers
+	s.Stalls = f.stalls.stats()
 	for _, c := range f.conns {
 		s.Frontends = append(s.Frontends, c.statsLocked())
 	}
+
 	for _, m := range f.migrations {
 		if m.arrived || m.draining {
 			continue
@@ -124,6 +130,7 @@ func (f *frontends) stats(s *Stats) {
 			s.Frontends[m.to.index].Stranded++
 		}
 	}
+
 	for _, t := range []*peerTable{f.peers, f.unverified} {
 		s.Remotes += len(t.byHash)
 		for _, p := range t.byHash {
@@ -153,7 +160,11 @@ type frontendConn struct {
 	// client is nil unless the frontend is up.
 	client atomic.Pointer[sam.PacketClient]
 
-	packetsIn, packetsOut, dropped, pings, connects atomic.Uint64
+	packetsIn  atomic.Uint64
+	packetsOut atomic.Uint64
+	dropped    atomic.Uint64
+	pings      atomic.Uint64
+	connects   atomic.Uint64
 
 	// The fields below are guarded by frontends.mu.
 
@@ -176,7 +187,13 @@ type frontendConn struct {
 }
 
 func newFrontendConn(f *frontends, index int, config Frontend) *frontendConn {
-	return &frontendConn{frontends: f, index: index, config: config, seed: seedOf(config.name()), stateSince: time.Now()}
+	return &frontendConn{
+		frontends:  f,
+		index:      index,
+		config:     config,
+		seed:       seedOf(config.name()),
+		stateSince: time.Now(),
+	}
 }
 
 // seedOf derives a rendezvous hashing seed from a frontend's name. Callers pass the name that the
@@ -196,7 +213,8 @@ func (c *frontendConn) up() bool { return c.client.Load() != nil }
 func (c *frontendConn) run(ctx context.Context) {
 	backoff := retry.Backoff{Min: firstRetryDelay, Max: maxRetryDelay}
 	for ctx.Err() == nil {
-		connects, start := c.connects.Load(), time.Now()
+		connects := c.connects.Load()
+		start := time.Now()
 		err := c.serve(ctx)
 		if ctx.Err() != nil {
 			return
@@ -272,13 +290,17 @@ func (c *frontendConn) dial(ctx context.Context) (*sam.PacketClient, error) {
 func (c *frontendConn) markConnecting() {
 	c.frontends.mu.Lock()
 	defer c.frontends.mu.Unlock()
-	c.draining, c.published = false, 0 // the previous session may have set them while closing
+
+	// The previous session may have set these while closing.
+	c.draining = false
+	c.published = 0
 	c.setStateLocked(LinkConnecting)
 }
 
 func (c *frontendConn) setStateLocked(state LinkState) {
 	if c.state != state {
-		c.state, c.stateSince = state, time.Now()
+		c.state = state
+		c.stateSince = time.Now()
 	}
 }
 
@@ -317,15 +339,18 @@ func (c *frontendConn) markDisconnected() {
 
 // recordFailure records why the frontend is down, and logs the reason if it has changed.
 func (c *frontendConn) recordFailure(err error) {
-	f, state := c.frontends, LinkWaiting
+	f := c.frontends
+	state := LinkWaiting
 	if isRefusal(err) {
 		state = LinkRefused
 	}
+
 	f.mu.Lock()
 	changed := c.lastErr == nil || c.lastErr.Error() != err.Error()
 	c.lastErr = err
 	c.setStateLocked(state)
 	f.mu.Unlock()
+
 	if changed {
 		f.host.log.Warn("frontend unavailable; retrying", "frontend", c.name(), "state", state.String(), "err", err)
 	}

@@ -174,13 +174,15 @@ func (h *Host) ReportPortHealth(port uint16, err error) {
 func (h *Host) recordLocked(s *health, err error) {
 	switch {
 	case err != nil && s.err == nil:
-		s.err, s.flapping = err, time.Since(s.recoveredAt) < relapseWindow
+		s.err = err
+		s.flapping = time.Since(s.recoveredAt) < relapseWindow
 		h.updateShareLocked()
 	case err != nil:
 		if s.recoveryTimer != nil {
 			s.recoveryTimer.Stop()
 		}
-		s.err, s.recoveryTimer = err, nil
+		s.err = err
+		s.recoveryTimer = nil
 	case s.err == nil || s.recoveryTimer != nil:
 	case !s.flapping, errors.Is(s.err, healthcheck.ErrPaused):
 		h.recoverLocked(s)

@@ -215,15 +215,17 @@ func (h *Host) Logger() *slog.Logger { return h.cfg.Logger }
 func (h *Host) Stats() Stats {
 	s := Stats{
 		Destination: h.Destination(),
-		Name:        h.cfg.Name, Standby: h.cfg.Standby,
-		Unclaimed: h.unclaimed.Load(),
-		Invalid:   h.invalid.Load(),
-		Overflow:  h.overflow.Load(),
-		Faults:    h.faults.Count(),
-		Requests:  h.requests.stats(),
+		Name:        h.cfg.Name,
+		Standby:     h.cfg.Standby,
+		Unclaimed:   h.unclaimed.Load(),
+		Invalid:     h.invalid.Load(),
+		Overflow:    h.overflow.Load(),
+		Faults:      h.faults.Count(),
+		Requests:    h.requests.stats(),
 	}
 	if self := h.self.Load(); self != nil {
-		s.SignsUntil, s.Unsigned = self.delegationExpiry(), self.unsigned.Load()
+		s.SignsUntil = self.delegationExpiry()
+		s.Unsigned = self.unsigned.Load()
 	}
 	if stack := h.stack(); stack != nil {
 		s.Streams = stack.Stats()

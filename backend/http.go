@@ -176,7 +176,12 @@ func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.server.work.beginHandler()
 	defer g.server.work.endHandler()
 	defer BeginWork(g.server.node)()
-	counter := &requestCounter{request: r.Context(), node: g.server.node, monitor: g.server.monitor, began: time.Now()}
+	counter := &requestCounter{
+		request: r.Context(),
+		node:    g.server.node,
+		monitor: g.server.monitor,
+		began:   time.Now(),
+	}
 	defer g.logPanic(counter)
 	g.server.firstRequests.markArrived(r.Context())
 

@@ -138,7 +138,8 @@ func (n *pluginNode) reportPages(port uint16, err error) {
 
 func (n *pluginNode) sendHealthLocked() {
 	h := &n.health
-	m, err := &pluginpb.Health{}, h.own
+	m := &pluginpb.Health{}
+	err := h.own
 	for _, port := range slices.Sorted(maps.Keys(h.pages)) {
 		m.HttpPorts = append(m.HttpPorts, uint32(port))
 		err = cmp.Or(err, h.pages[port])

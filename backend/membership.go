@@ -31,14 +31,18 @@ func (h *Host) RemoveFrontend(name string) {
 	if !ok {
 		return
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	i := f.indexLocked(name)
 	if i < 0 {
 		return
 	}
+
 	removed := f.conns[i]
-	f.conns, removed.index = slices.Delete(slices.Clone(f.conns), i, i+1), -1
+	f.conns = slices.Delete(slices.Clone(f.conns), i, i+1)
+	removed.index = -1
 	for i, c := range f.conns {
 		c.index = i
 	}

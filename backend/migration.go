@@ -133,11 +133,16 @@ func (f *frontends) migrationLocked(hash i2p.Hash) *migration {
 // ensureMigrationLocked returns a peer's migration, creating it if necessary.
 func (f *frontends) ensureMigrationLocked(p *peer) *migration {
 	if p.migration == nil {
-		m := &migration{peer: p, from: p.conn, task: task{reason: toMigrate, peer: p}}
+		m := &migration{
+			peer: p,
+			from: p.conn,
+			task: task{reason: toMigrate, peer: p},
+		}
 		for m.token.id() == 0 || f.migrations[m.token.id()] != nil {
 			m.token = newPingToken(f.host.newID)
 		}
-		f.migrations[m.token.id()], p.migration = m, m
+		f.migrations[m.token.id()] = m
+		p.migration = m
 	}
 	return p.migration
 }
@@ -168,9 +173,11 @@ func (f *frontends) peersOf(c *frontendConn) (all []connectedPeer) {
 		})
 	}
 	f.mu.Unlock()
+
 	if stack := f.host.stack(); stack != nil {
 		for i := range all {
-			all[i].streams, all[i].measuredRTT = stack.Streams(all[i].hash), stack.RoundTrip(all[i].hash)
+			all[i].streams = stack.Streams(all[i].hash)
+			all[i].measuredRTT = stack.RoundTrip(all[i].hash)
 		}
 	}
 	return all
@@ -211,7 +218,10 @@ func (f *frontends) migrateLostLocked(p connectedPeer, now time.Time) {
 		}
 		f.startLostLocked(p, now)
 	}
-	p.conn, p.joinedAt, p.replaceableAt = f.chooseLocked(p.hash, nil), time.Time{}, time.Time{}
+
+	p.conn = f.chooseLocked(p.hash, nil)
+	p.joinedAt = time.Time{}
+	p.replaceableAt = time.Time{}
 	if p.migration != nil {
 		p.migration.to = p.conn
 	}
@@ -224,19 +234,31 @@ func (f *frontends) startLostLocked(p connectedPeer, now time.Time) {
 		m.noteLeaseSetOf(p.conn)
 	}
 	if m.arrived || m.draining {
-		m.notBefore, m.everPinged = time.Time{}, false
+		m.notBefore = time.Time{}
+		m.everPinged = false
 	}
+
 	m.notBefore = later(m.notBefore, p.replaceableAt)
 	if m.lostAt.IsZero() || m.resumed {
-		m.lostAt, m.silentStreams, m.resumed = now, -1, false
+		m.lostAt = now
+		m.silentStreams = -1
+		m.resumed = false
 	}
-	m.draining, m.awaitingStatus, m.pinged = false, false, false
-	m.arrived, m.gotStreamPacket = false, false
-	m.resumeAfter, m.deadline = now, now.Add(migrationTimeout)
+
+	m.draining = false
+	m.awaitingStatus = false
+	m.pinged = false
+	m.arrived = false
+	m.gotStreamPacket = false
+	m.resumeAfter = now
+	m.deadline = now.Add(migrationTimeout)
 	if p.streams > 0 {
 		m.deadline = now.Add(streamMigrationTimeout)
 	}
-	m.streams, m.pings, m.task.reserved = p.streams, 0, false
+
+	m.streams = p.streams
+	m.pings = 0
+	m.task.reserved = false
 	m.leaseSetDeadline = time.Time{}
 	f.scheduleLocked(&m.task, later(m.notBefore, now.Add(firstPingDelay)))
 }
@@ -341,13 +363,18 @@ func (f *frontends) migrateDrainingLocked(p *peer, now time.Time) {
 	if p.migration != nil { // the peer has only just arrived here; its streams will follow
 		f.endMigrationLocked(p.migration)
 	}
+
 	due := now.Add(minSessionAge)
 	if !p.joinedAt.IsZero() {
 		due = later(p.joinedAt.Add(minSessionAge), now.Add(drainPingDelay))
 	}
+
 	m := f.ensureMigrationLocked(p)
-	m.draining, m.to, m.silentStreams = true, f.chooseUndrainedLocked(p), -1
-	m.deadline, m.notBefore = now.Add(forever), due
+	m.draining = true
+	m.to = f.chooseUndrainedLocked(p)
+	m.silentStreams = -1
+	m.deadline = now.Add(forever)
+	m.notBefore = due
 	f.scheduleLocked(&m.task, due)
 }
 
@@ -405,11 +432,14 @@ func (f *frontends) advanceLocked(p *peer, c *frontendConn, now time.Time) {
 
 // arriveLocked starts the second phase: the peer has arrived through c.
 func (f *frontends) arriveLocked(m *migration, c *frontendConn, now time.Time) {
-	m.arrived, m.from, m.to = true, c, c
+	m.arrived = true
+	m.from = c
+	m.to = c
 	m.pings = 0
 	due := now
 	if m.draining {
-		m.resumeAfter, m.deadline = now, now.Add(migrationTimeout)
+		m.resumeAfter = now
+		m.deadline = now.Add(migrationTimeout)
 		due = now.Add(max(resumeCheckDelay, 2*m.peer.roundTrip))
 	}
 	f.scheduleLocked(&m.task, due)
@@ -514,7 +544,10 @@ func (f *frontends) retargetLocked(m *migration, c *frontendConn, now time.Time)
 	if m.awaitingStatus || m.pinged {
 		m.noteLeaseSetOf(m.to)
 	}
-	m.to, m.awaitingStatus, m.pinged = c, false, false
+
+	m.to = c
+	m.awaitingStatus = false
+	m.pinged = false
 	if !m.draining {
 		m.peer.conn = c
 	}
@@ -589,7 +622,9 @@ func (c *frontendConn) pingStatus(id uint32, err error) {
 // router when the current router has failed, for example in the lookup, or has used up its
 // attempts. Switching is necessary because i2pd 2.58 sends only one ping, which may be lost.
 func (f *frontends) pingSentLocked(m *migration, ok bool, now time.Time) {
-	m.awaitingStatus, m.pinged, m.everPinged = false, m.pinged || ok, m.everPinged || ok
+	m.awaitingStatus = false
+	m.pinged = m.pinged || ok
+	m.everPinged = m.everPinged || ok
 	f.scheduleNextLocked(m, now)
 	if m.draining || (ok && m.pings < len(pingIntervals)) {
 		return
@@ -642,7 +677,8 @@ func (s *stalls) add(stall time.Duration) {
 func (s *stalls) stats() StallStats {
 	if n := min(s.Resumed, uint64(len(s.samples))); n > 0 {
 		sorted := slices.Sorted(slices.Values(s.samples[:n]))
-		s.P50, s.Max = sorted[n/2], sorted[n-1]
+		s.P50 = sorted[n/2]
+		s.Max = sorted[n-1]
 	}
 	return s.StallStats
 }

@@ -155,10 +155,13 @@ func (h *Host) drainLoopback() {
 func (l *loopback) next() (p sam.Packet, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if len(l.packets) == 0 {
-		l.packets, l.running = nil, false
+		l.packets = nil
+		l.running = false
 		return p, false
 	}
+
 	p = l.packets[0]
 	l.packets[0] = sam.Packet{}
 	l.packets = l.packets[1:]

@@ -93,7 +93,14 @@ func (o *viaOwner) noteStream(from *streaming.Remote, via any) {
 }
 
 func (o *viaOwner) sendStream(to *streaming.Remote, path uint8, fromPort, toPort uint16, packet []byte) error {
-	return o.port.Send(sam.Packet{Peer: to.Destination, Path: path, FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet}, to.Hash)
+	return o.port.Send(sam.Packet{
+		Peer:     to.Destination,
+		Path:     path,
+		FromPort: fromPort,
+		ToPort:   toPort,
+		Protocol: ProtocolStreaming,
+		Data:     packet,
+	}, to.Hash)
 }
 
 func (o *viaOwner) sendDatagram(p sam.Packet, to i2p.Hash) error { return o.port.Send(p, to) }

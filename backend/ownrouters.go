@@ -50,7 +50,12 @@ func (r ownRouters) waitUp(ctx context.Context) error { return r.endpoint.Ready(
 
 // Receive handles a received packet.
 func (r ownRouters) Receive(p endpoint.Packet) {
-	r.host.receive(p.Peer, sam.Packet{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data})
+	r.host.receive(p.Peer, sam.Packet{
+		FromPort: p.FromPort,
+		ToPort:   p.ToPort,
+		Protocol: p.Protocol,
+		Data:     p.Data,
+	})
 }
 
 // A pathLink forwards the streams' path feedback, such as failures and round measurements, to the
@@ -118,11 +123,21 @@ func (r ownRouters) noteDatagram(_ any, from i2p.Hash, sender *datagram.Sender, 
 func (r ownRouters) noteRaw(any) {}
 
 func (r ownRouters) sendStream(to *streaming.Remote, path uint8, fromPort, toPort uint16, packet []byte) error {
-	return r.endpoint.Path(to.Hash, int(path)).Deliver(payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
+	return r.endpoint.Path(to.Hash, int(path)).Deliver(payload.Payload{
+		FromPort: fromPort,
+		ToPort:   toPort,
+		Protocol: ProtocolStreaming,
+		Data:     packet,
+	})
 }
 
 func (r ownRouters) sendDatagram(p sam.Packet, to i2p.Hash) error {
-	return r.endpoint.Deliver(to, payload.Payload{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data})
+	return r.endpoint.Deliver(to, payload.Payload{
+		FromPort: p.FromPort,
+		ToPort:   p.ToPort,
+		Protocol: p.Protocol,
+		Data:     p.Data,
+	})
 }
 
 func (r ownRouters) reach(ctx context.Context, to *streaming.Remote) error {
@@ -158,8 +173,12 @@ func (r ownRouters) hasWeight(int) bool { return true }
 func (r ownRouters) stats(s *Stats) {
 	for _, router := range r.endpoint.Stats() {
 		s.Frontends = append(s.Frontends, FrontendStats{
-			Name: router.Name, State: LinkUp, Since: router.Since,
-			In: router.MessagesIn, Out: router.MessagesOut, Remotes: router.Remotes,
+			Name:    router.Name,
+			State:   LinkUp,
+			Since:   router.Since,
+			In:      router.MessagesIn,
+			Out:     router.MessagesOut,
+			Remotes: router.Remotes,
 		})
 		s.Remotes += router.Remotes
 	}

@@ -36,11 +36,14 @@ type packetConn struct {
 
 func newPacketConn(h *Host, kind Kind, port uint16) *packetConn {
 	c := &packetConn{
-		host: h, closed: make(chan struct{}),
-		readDeadline: newDeadline(), writeDeadline: newDeadline(),
-		readable: make(chan struct{}, 1),
-		queue:    newQueue(h.cfg.ReceiveBuffer),
+		host:          h,
+		closed:        make(chan struct{}),
+		readDeadline:  newDeadline(),
+		writeDeadline: newDeadline(),
+		readable:      make(chan struct{}, 1),
+		queue:         newQueue(h.cfg.ReceiveBuffer),
 	}
+
 	c.tap = &tap{
 		match:   Match{Kind: kind, Protocol: uint8(kind), Port: port},
 		deliver: c.enqueue,
@@ -152,7 +155,15 @@ func (c *packetConn) message(p []byte, to *Addr) Message {
 	if c.kindOf != nil {
 		m.Kind = c.kindOf(to)
 	}
-	return Message{Kind: m.Kind, Protocol: m.Protocol, FromPort: m.Port, ToPort: to.Port, Peer: to, Data: p}
+
+	return Message{
+		Kind:     m.Kind,
+		Protocol: m.Protocol,
+		FromPort: m.Port,
+		ToPort:   to.Port,
+		Peer:     to,
+		Data:     p,
+	}
 }
 
 // lookUp fills in the Destination of an address. It is canceled by the write deadline or by Close.
@@ -220,7 +231,13 @@ func (c *packetConn) setDeadline(d *deadline, t time.Time) error {
 }
 
 func (c *packetConn) opError(op string, to net.Addr, err error) error {
-	return &net.OpError{Op: op, Net: i2p.Network, Source: c.LocalAddr(), Addr: to, Err: err}
+	return &net.OpError{
+		Op:     op,
+		Net:    i2p.Network,
+		Source: c.LocalAddr(),
+		Addr:   to,
+		Err:    err,
+	}
 }
 
 var _ net.PacketConn = (*packetConn)(nil)
@@ -403,7 +420,8 @@ func (q *queue) grow() {
 	for i := range q.count {
 		entries[i] = q.entries[(q.first+i)%len(q.entries)]
 	}
-	q.entries, q.first = entries, 0
+	q.entries = entries
+	q.first = 0
 }
 
 // pop removes the oldest payload, and copies as much as fits into p.

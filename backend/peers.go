@@ -155,7 +155,8 @@ func (f *frontends) noteDatagram(via any, from i2p.Hash, sender *datagram.Sender
 // noteRaw records the frontend that a raw datagram arrived through; see search.
 func (f *frontends) noteRaw(via any) {
 	f.mu.Lock()
-	f.searches.lastRawConn, f.searches.lastRawAt = via.(*frontendConn), time.Now()
+	f.searches.lastRawConn = via.(*frontendConn)
+	f.searches.lastRawAt = time.Now()
 	f.mu.Unlock()
 }
 
@@ -182,25 +183,32 @@ func (f *frontends) followLocked(p *peer, c *frontendConn, now time.Time) {
 	if !c.up() || (c.draining && now.Before(p.ignoreDrainingUntil)) || p.isPinnedLocked(c, now) {
 		return
 	}
-	from, pinged := p.conn, false
+
+	from := p.conn
+	pinged := false
 	if p.migration != nil {
-		from, pinged = p.migration.from, p.migration.everPinged
+		from = p.migration.from
+		pinged = p.migration.everPinged
 		f.advanceLocked(p, c, now)
 	}
+
 	if from != nil && from != c {
 		f.movedPeers++
 	}
 	if p.conn != c || p.joinedAt.IsZero() || now.Sub(p.lastOnConn) > resettleTimeout {
 		p.settleStart = now
 	}
+
 	p.lastOnConn = now
 	if p.conn != c || p.joinedAt.IsZero() {
-		p.joinedAt, p.replaceableAt = now, time.Time{}
+		p.joinedAt = now
+		p.replaceableAt = time.Time{}
 		if pinged || (from != nil && from != c) || now.Sub(c.stateSince) > minSessionAge {
 			p.replaceableAt = now.Add(minSessionAge)
 		}
 		f.keepAliveLocked(p, now)
 	}
+
 	p.conn = c
 	if c.draining && p.migration == nil && p.sender != nil && f.host.cfg.canSign() {
 		f.migrateDrainingLocked(p, now)
@@ -270,7 +278,11 @@ func (f *frontends) sendStream(to *streaming.Remote, _ uint8, fromPort, toPort u
 		return errMigrating
 	}
 	return c.send(sam.Packet{
-		Peer: to.Destination, FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet,
+		Peer:     to.Destination,
+		FromPort: fromPort,
+		ToPort:   toPort,
+		Protocol: ProtocolStreaming,
+		Data:     packet,
 	})
 }
 
@@ -331,7 +343,8 @@ func (f *frontends) needsLeaseSetLocked(hash i2p.Hash, c *frontendConn) bool {
 		if p.migration == nil && p.leaseSetBy == c && now.Sub(p.leaseSetAt) < leaseSetInterval {
 			return false
 		}
-		p.leaseSetAt, p.leaseSetBy = now, c
+		p.leaseSetAt = now
+		p.leaseSetBy = c
 		return true
 	}
 	return false

@@ -183,20 +183,25 @@ func (f *frontends) queueForSearch(p *sam.Packet, to i2p.Hash) (queued bool) {
 func (f *frontends) searchFor(p *sam.Packet, to i2p.Hash) (s *search, isNew bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if s = f.searches.byHash[to]; s == nil {
 		receiver := f.needsSearchLocked(to)
 		if receiver == nil {
 			return nil, false
 		}
-		s, isNew = f.newSearchLocked(receiver, p.Peer), true
+		s = f.newSearchLocked(receiver, p.Peer)
+		isNew = true
 	}
+
 	if len(s.packets) >= maxSearchPackets || s.queuedBytes+len(p.Data) > maxSearchBytes {
 		f.host.overflow.Add(1)
 		return s, isNew // drop the datagram, as a full connection would
 	}
+
 	clone := *p
 	clone.Data = bytes.Clone(p.Data)
-	s.packets, s.queuedBytes = append(s.packets, clone), s.queuedBytes+len(p.Data)
+	s.packets = append(s.packets, clone)
+	s.queuedBytes += len(p.Data)
 	return s, isNew
 }
 
@@ -209,6 +214,7 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 			return nil
 		}
 	}
+
 	p := f.unverified.byHash[to]
 	if len(f.searches.byHash) >= maxSearches || (p != nil && now.Sub(p.searchedAt) < searchRetryDelay) {
 		return nil
@@ -216,6 +222,7 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 	if p == nil {
 		p = f.unverified.touch(to, now, f.cancelPeerTasksLocked)
 	}
+
 	c := f.chooseLocked(to, nil)
 	if raw := f.searches.lastRawConn; raw != nil && now.Sub(f.searches.lastRawAt) < rawRequestWindow && raw.up() {
 		c = raw
@@ -225,10 +232,13 @@ func (f *frontends) needsSearchLocked(to i2p.Hash) *peer {
 			c = other
 		}
 	}
+
 	if c == nil {
 		return nil
 	}
-	p.searchedAt, p.searchedBy = now, c
+
+	p.searchedAt = now
+	p.searchedBy = c
 	return p
 }
 
@@ -236,9 +246,18 @@ func (f *frontends) newSearchLocked(p *peer, dest i2p.Destination) *search {
 	if p.search != nil { // the previous search has timed out
 		f.forgetSearchLocked(p.search)
 	}
-	s := &search{peer: p, dest: dest, via: p.searchedBy, token: newPingToken(f.host.newID), task: task{reason: toFind, peer: p}}
+
+	s := &search{
+		peer:  p,
+		dest:  dest,
+		via:   p.searchedBy,
+		token: newPingToken(f.host.newID),
+		task:  task{reason: toFind, peer: p},
+	}
+
 	p.search = s
-	f.searches.byHash[p.hash], f.searches.byID[s.token.id()] = s, s
+	f.searches.byHash[p.hash] = s
+	f.searches.byID[s.token.id()] = s
 	f.scheduleLocked(&s.task, p.searchedAt.Add(f.searches.timeout()))
 	return s
 }
@@ -347,7 +366,8 @@ func (f *frontends) keepAliveLocked(p *peer, now time.Time) {
 	if f.peers.byHash[p.hash] != p || !f.host.cfg.canSign() {
 		return
 	}
-	p.keepAliveSince, p.keepAlive.reserved = now, false
+	p.keepAliveSince = now
+	p.keepAlive.reserved = false
 	f.scheduleLocked(&p.keepAlive, now.Add(keepAliveAge))
 }
 

@@ -85,11 +85,14 @@ func newPluginProgram(service Service, options []ServeOption) *pluginProgram {
 	if path, err := os.Executable(); err == nil {
 		s.program = path
 	}
+
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		info = &debug.BuildInfo{}
 	}
-	s.name, s.version = nameOf(info, s.program), versionOf(info)
+
+	s.name = nameOf(info, s.program)
+	s.version = versionOf(info)
 	for _, option := range options {
 		option(s)
 	}
@@ -176,17 +179,28 @@ func (s *pluginProgram) runPlugin() int {
 	if slog.Default() == initialLogger {  // its lines would lose their level
 		slog.SetDefault(log)
 	}
+
 	example, err := s.settingsExample()
 	if err != nil {
 		log.Error("invalid settings type in plugin", "err", err)
 		return 1
 	}
-	p := &pluginServer{pluginProgram: s, example: example, log: log, level: level, done: make(chan struct{})}
+
+	p := &pluginServer{
+		pluginProgram: s,
+		example:       example,
+		log:           log,
+		level:         level,
+		done:          make(chan struct{}),
+	}
+
 	go p.watchParent(os.Getppid())
 	var server *grpc.Server
 	plugin.Serve(&plugin.ServeConfig{
 		HandshakeConfig: plugin.HandshakeConfig{
-			ProtocolVersion: pluginwire.ProtocolVersion, MagicCookieKey: pluginwire.CookieKey, MagicCookieValue: pluginwire.Cookie,
+			ProtocolVersion:  pluginwire.ProtocolVersion,
+			MagicCookieKey:   pluginwire.CookieKey,
+			MagicCookieValue: pluginwire.Cookie,
 		},
 		Plugins: plugin.PluginSet{"service": grpcPlugin{server: p}},
 		GRPCServer: func(options []grpc.ServerOption) *grpc.Server {

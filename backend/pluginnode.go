@@ -56,11 +56,17 @@ func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.
 	if err != nil {
 		return nil, fmt.Errorf("message Start: %w", err)
 	}
+
 	ctx, cancel := context.WithCancelCause(context.Background())
 	node := &pluginNode{
-		ctx: ctx, cancel: cancel,
-		self: i2p.NewAddr(dest, 0), socket: start.GetDataSocket(), token: pluginwire.Token(start.GetToken()),
-		log: log, send: send, failover: start.GetFailover(),
+		ctx:          ctx,
+		cancel:       cancel,
+		self:         i2p.NewAddr(dest, 0),
+		socket:       start.GetDataSocket(),
+		token:        pluginwire.Token(start.GetToken()),
+		log:          log,
+		send:         send,
+		failover:     start.GetFailover(),
 		pendingOpens: make(map[uint64]chan *pluginpb.Opened),
 		lookups:      make(map[uint64]chan *pluginpb.LookedUp),
 		listeners:    make(map[uint64]*pluginListener),
@@ -73,7 +79,13 @@ func newPluginNode(start *pluginpb.Start, log *slog.Logger, send func(*pluginpb.
 // Duty implements the method that DutyOf calls.
 func (n *pluginNode) Duty() Duty {
 	m := n.duty.Load()
-	return Duty{Chosen: !m.GetNotChosen(), Drained: m.GetDrained(), Unhealthy: m.GetUnhealthy(), OneAtATime: m.GetOneAtATime(), Candidate: m.GetCandidate()}
+	return Duty{
+		Chosen:     !m.GetNotChosen(),
+		Drained:    m.GetDrained(),
+		Unhealthy:  m.GetUnhealthy(),
+		OneAtATime: m.GetOneAtATime(),
+		Candidate:  m.GetCandidate(),
+	}
 }
 
 // Destination implements Node.
@@ -215,9 +227,12 @@ func isHostError(err error) bool {
 func (n *pluginNode) close() {
 	n.sendRequests()
 	n.cancel(net.ErrClosed)
+
 	n.mu.Lock()
-	listeners, packets := slices.Collect(maps.Values(n.listeners)), slices.Collect(maps.Values(n.packets))
+	listeners := slices.Collect(maps.Values(n.listeners))
+	packets := slices.Collect(maps.Values(n.packets))
 	n.mu.Unlock()
+
 	for _, l := range listeners {
 		l.Close()
 	}
@@ -343,7 +358,8 @@ func (l *pluginListener) Close() error {
 		l.mu.Unlock()
 		return net.ErrClosed
 	}
-	l.closed, l.pendingStreams = true, nil
+	l.closed = true
+	l.pendingStreams = nil
 	l.arrived.Broadcast()
 	l.mu.Unlock()
 	l.node.closePort(l.id)
@@ -392,7 +408,8 @@ func (s *streamSet) remove(c *pluginwire.Conn) {
 func (s *streamSet) close() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.closed, s.empty = true, make(chan struct{})
+	s.closed = true
+	s.empty = make(chan struct{})
 	if len(s.open) == 0 {
 		close(s.empty)
 	}
@@ -492,7 +509,13 @@ func (c *pluginPackets) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if to, ok := addr.(*Addr); ok && to != nil {
 		resolved, err := c.resolveAddr(p, to)
 		if err != nil {
-			return 0, &net.OpError{Op: "write", Net: i2p.Network, Source: c.LocalAddr(), Addr: addr, Err: err}
+			return 0, &net.OpError{
+				Op:     "write",
+				Net:    i2p.Network,
+				Source: c.LocalAddr(),
+				Addr:   addr,
+				Err:    err,
+			}
 		}
 		addr = resolved
 	}
@@ -546,7 +569,8 @@ func (c *pluginPackets) checkSize(size int) error {
 func (c *pluginPackets) lookUp(hash i2p.Hash) (i2p.Destination, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
-	expired, done := c.writeDeadline.wait(), make(chan struct{})
+	expired := c.writeDeadline.wait()
+	done := make(chan struct{})
 	defer close(done)
 	go func() {
 		select {
@@ -555,6 +579,7 @@ func (c *pluginPackets) lookUp(hash i2p.Hash) (i2p.Destination, error) {
 		case <-done:
 		}
 	}()
+
 	dest, err := c.node.Lookup(ctx, hash.Base32())
 	switch {
 	case err != nil && syncutil.IsClosed(expired):

@@ -82,10 +82,12 @@ func (m *requestMeter) add(status int, latency time.Duration) {
 func (m *requestMeter) stats() RequestStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	s := m.totals
 	for i, limit := range latencyBounds {
 		s.Within[i].Limit = limit
 	}
+
 	var latencies []time.Duration
 	oldest := time.Now().Add(-recentWindow)
 	for _, r := range m.recent {
@@ -93,9 +95,11 @@ func (m *requestMeter) stats() RequestStats {
 			latencies = append(latencies, r.latency)
 		}
 	}
+
 	if n := len(latencies); n > 0 {
 		slices.Sort(latencies)
-		s.Median, s.P95 = latencies[n/2], latencies[n*95/100]
+		s.Median = latencies[n/2]
+		s.P95 = latencies[n*95/100]
 	}
 	return s
 }

@@ -26,15 +26,23 @@ func (h *Host) newStack(s *self) error {
 	if s.credentials == nil {
 		return nil
 	}
+
 	cfg := h.cfg.Streams
-	cfg.Origin, cfg.Current = datagram.Origin{Destination: s.Destination}, s.origin
-	cfg.Link, cfg.NewID, cfg.Logger = streamLink{Host: h}, h.newID, h.log
+	cfg.Origin = datagram.Origin{Destination: s.Destination}
+	cfg.Current = s.origin
+	cfg.Link = streamLink{Host: h}
+	cfg.NewID = h.newID
+	cfg.Logger = h.log
 	cfg.Blocked = h.isBlocked
+
 	if h.cfg.Owner != nil {
-		cfg.Link, cfg.Save = ownerLink{pathLink{streamLink{Host: h}}}, h.cfg.Owner.SaveStream
+		cfg.Link = ownerLink{pathLink{streamLink{Host: h}}}
+		cfg.Save = h.cfg.Owner.SaveStream
 	} else if h.cfg.Endpoint != nil {
-		cfg.Link, cfg.Save = pathLink{streamLink{Host: h}}, h.cfg.Endpoint.SaveStream
+		cfg.Link = pathLink{streamLink{Host: h}}
+		cfg.Save = h.cfg.Endpoint.SaveStream
 	}
+
 	stack, err := streaming.New(cfg)
 	if err != nil {
 		return fmt.Errorf("field Streams: %w", err)
@@ -112,8 +120,14 @@ func (h *Host) GracefulStop() graceful.Stop {
 // argument identifies the path that the packet arrived on, and is nil if the packet was sent from
 // this process.
 func (h *Host) receiveStream(via any, p sam.Packet) bool {
-	stack := h.stack()
-	if stack == nil || !stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: via, Sender: senderOf(via, &p)}) {
+	inbound := streaming.Inbound{
+		Data:     p.Data,
+		FromPort: p.FromPort,
+		ToPort:   p.ToPort,
+		Via:      via,
+		Sender:   senderOf(via, &p),
+	}
+	if stack := h.stack(); stack == nil || !stack.Receive(inbound) {
 		h.unclaimed.Add(1)
 		return false
 	}
@@ -139,7 +153,12 @@ func (l streamLink) Send(to *streaming.Remote, fromPort, toPort uint16, packet [
 		return err
 	}
 	if local := l.localHost(to.Hash); local != nil {
-		return local.deliverLocal(sam.Packet{FromPort: fromPort, ToPort: toPort, Protocol: ProtocolStreaming, Data: packet})
+		return local.deliverLocal(sam.Packet{
+			FromPort: fromPort,
+			ToPort:   toPort,
+			Protocol: ProtocolStreaming,
+			Data:     packet,
+		})
 	}
 	return l.transport.sendStream(to, l.path, fromPort, toPort, packet)
 }

@@ -219,10 +219,13 @@ func (f *frontends) doLocked(t *task, now time.Time) (do func()) {
 	case sendPing:
 		return f.pingLocked(t, now)
 	case pingAndNudge:
-		m, since, ping := p.migration, p.migration.resumeAfter, f.pingLocked(t, now)
+		m := p.migration
+		since := m.resumeAfter
+		ping := f.pingLocked(t, now)
 		return func() { ping(); f.nudge(m, since) }
 	case nudgeStreams:
-		m, since := p.migration, p.migration.resumeAfter
+		m := p.migration
+		since := m.resumeAfter
 		f.unscheduleLocked(t)
 		return func() { f.nudge(m, since) }
 	case assumePingSent:
@@ -263,9 +266,13 @@ func (f *frontends) reserveLocked(t *task, now time.Time) time.Time {
 
 // pingLocked returns a function that sends a task's ping.
 func (f *frontends) pingLocked(t *task, now time.Time) func() {
-	p, to := t.peer, t.peer.sender // sender does not change once it is set
+	p := t.peer
+	to := p.sender // it does not change once it is set
 	if t.reason == toMigrate {
-		m, c, client := p.migration, p.migration.to, p.migration.to.client.Load()
+		m := p.migration
+		c := m.to
+		client := c.client.Load()
+
 		// The task is due again when pingStatus is called, or times out.
 		m.awaitingStatus = true
 		f.scheduleLocked(t, now.Add(pingStatusTimeout))
@@ -275,6 +282,7 @@ func (f *frontends) pingLocked(t *task, now time.Time) func() {
 			}
 		}
 	}
+
 	client := p.conn.client.Load()
 	f.unscheduleLocked(t)
 	if t.reason == toKeepAlive {

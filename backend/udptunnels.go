@@ -141,7 +141,13 @@ func (h *Host) sendAck(to *Addr, fromPort, toPort uint16, seqn string) {
 func (h *Host) sendAckTo(dest i2p.Destination, fromPort, toPort uint16, seqn string) {
 	data, err := datagram.AppendDatagram3(nil, h.self.Load().hash, i2p.Mapping{optionAcked: seqn}, nil)
 	if err == nil {
-		err = h.sendDatagram(sam.Packet{Peer: dest, FromPort: fromPort, ToPort: toPort, Protocol: uint8(Datagram3), Data: data}, dest.Hash())
+		err = h.sendDatagram(sam.Packet{
+			Peer:     dest,
+			FromPort: fromPort,
+			ToPort:   toPort,
+			Protocol: uint8(Datagram3),
+			Data:     data,
+		}, dest.Hash())
 	}
 	if err != nil {
 		h.log.Debug("cannot send ack to UDP tunnel", "err", err)
@@ -180,7 +186,10 @@ func (h *Host) listenUDP(port uint16) (*udpPort, error) {
 	u := &udpPort{packetConn: newPacketConn(h, Datagram, port), defaultKind: Datagram, peers: map[uint16]udpPeer{}}
 	u.packetConn.kindOf = u.kindOf
 	for _, kind := range []Kind{Datagram, Datagram2, Datagram3, Raw} {
-		t := &tap{match: Match{Kind: kind, Protocol: uint8(kind), Port: port}, deliver: u.receive}
+		t := &tap{
+			match:   Match{Kind: kind, Protocol: uint8(kind), Port: port},
+			deliver: u.receive,
+		}
 		switch err := h.openTap(t); {
 		case errors.Is(err, errTransient):
 			u.defaultKind = Datagram2
@@ -209,13 +218,16 @@ func (u *udpPort) receive(m Message) {
 func (u *udpPort) peerOf(m Message) *Addr {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	peer, known := u.peers[m.FromPort]
 	switch {
 	case m.Kind != Raw:
-		peer.kind, peer.addr = m.Kind, m.Peer
+		peer.kind = m.Kind
+		peer.addr = m.Peer
 	case !known:
 		return nil
 	}
+
 	peer.lastSeen = time.Now()
 	if !known && len(u.peers) >= maxUDPPeers {
 		u.evictLocked(peer.lastSeen)
