@@ -297,17 +297,22 @@ func (b *Balancer) rotate(ctx context.Context, now time.Time) error {
 	b.mu.Lock()
 	due := !b.rotateAt.IsZero() && !now.Before(b.rotateAt)
 	b.mu.Unlock()
+
 	if !due {
 		return nil
 	}
+
 	epoch := b.issued().Epoch + 1
 	if _, err := b.apply(ctx, ledger.SetEpoch(b.hash, epoch, "a member was lost")); err != nil {
 		return fmt.Errorf("begin key epoch %d: %w", epoch, err)
 	}
+
 	b.log.Info("key rotation started", "epoch", epoch)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.rotateAt, b.rotatedAt = time.Time{}, now
+
+	b.rotateAt = time.Time{}
+	b.rotatedAt = now
 	return nil
 }
 
@@ -329,7 +334,9 @@ func (b *Balancer) distribute(signed []signedLeaseSet, now time.Time) {
 }
 
 func (b *Balancer) publishLocked(s *signedLeaseSet, now time.Time) {
-	b.merged, b.mergedAt, b.mergedInstalledAt = s, now, time.Time{}
+	b.merged = s
+	b.mergedAt = now
+	b.mergedInstalledAt = time.Time{}
 	b.publishes++
 	b.scheduleLookupLocked(now)
 	for _, f := range b.frontends {
@@ -365,28 +372,39 @@ func (b *Balancer) takeOver(ctx context.Context, now time.Time) error {
 	if err := b.cfg.Store.EnsureGeneration(ctx, now); err != nil {
 		return fmt.Errorf("take over: %w", err)
 	}
+
 	state := b.cfg.Store.State()
 	policy, err := b.policyFrom(state.Destination(b.hash).Policy)
 	if err != nil {
 		return err
 	}
+
 	b.stepDown() // attached frontends still use the earlier policy
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.policy, b.storedPolicy = policy, state.Destination(b.hash).Policy
-	b.clock, b.generation = newClock(now), state.Generation
+
+	b.policy = policy
+	b.storedPolicy = state.Destination(b.hash).Policy
+	b.clock = newClock(now)
+	b.generation = state.Generation
 	if !b.cfg.OwnRouters {
 		b.frontends = restoreFrontends(state, b.hash, now, b.policy)
 	}
-	b.merged, b.mergedAt, b.netDB = nil, time.Time{}, netDB{}
+
+	b.merged = nil
+	b.mergedAt = time.Time{}
+	b.netDB = netDB{}
 	if last := state.Destination(b.hash).Merged; last.Seq != 0 {
 		b.mergedAt = earlier(b.localLocked(time.Unix(int64(last.Published), 0), now), now)
 		// An earlier leader published the LeaseSet, and there may be no publisher for a new
 		// LeaseSet, so schedule the lookup here.
 		b.scheduleLookupLocked(now)
 	}
-	b.takeoverDeadline, b.tunnelsKept = now.Add(b.policy.TakeoverTime), false
-	b.firstPoolAt, b.rotateAt = time.Time{}, time.Time{}
+
+	b.takeoverDeadline = now.Add(b.policy.TakeoverTime)
+	b.tunnelsKept = false
+	b.firstPoolAt = time.Time{}
+	b.rotateAt = time.Time{}
 	b.setLeadingLocked(true)
 	b.log.Info("this balancer leads", "frontends", len(b.frontends))
 	return nil
@@ -435,7 +453,8 @@ func (b *Balancer) awaitLeadership(ctx context.Context, unreachable string) (lea
 	for {
 		changed := b.cfg.Store.LeaderChanged()
 		b.mu.Lock()
-		leading, leadership := b.leading, b.leadershipChanged
+		leading := b.leading
+		leadership := b.leadershipChanged
 		b.mu.Unlock()
 		leader := b.cfg.Store.Leader()
 		if (leader.Self && leading) || (!leader.Self && leader.ID != "" && leader.Addr != unreachable) {
@@ -461,11 +480,17 @@ func restoreFrontends(state *ledger.State, hash [32]byte, now time.Time, policy 
 			continue
 		}
 		f := &frontend{
-			name: name, member: record.Roles.Member || record.Roles.Refuge, publisher: record.Roles.Publisher, refuge: record.Roles.Refuge,
-			up: record.Pool.Up, leases: record.Pool.Leases, detachedAt: now,
+			name:       name,
+			member:     record.Roles.Member || record.Roles.Refuge,
+			publisher:  record.Roles.Publisher,
+			refuge:     record.Roles.Refuge,
+			up:         record.Pool.Up,
+			leases:     record.Pool.Leases,
+			detachedAt: now,
 		}
 		if record.Roles == (ledger.Roles{}) {
-			f.member, f.drainUntil = true, now.Add(policy.DrainLimit)
+			f.member = true
+			f.drainUntil = now.Add(policy.DrainLimit)
 		}
 		frontends[name] = f
 	}

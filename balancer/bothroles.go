@@ -70,6 +70,7 @@ func (b *Balancer) takingOverLocked(now time.Time, issued ledger.Destination) *f
 // perRouterCopy returns the per-router LeaseSet that records f as the active router. It lists the
 // same leases as the published LeaseSet d, because the router publishes it too.
 func (d pendingLeaseSet) perRouterCopy(f *frontend) pendingLeaseSet {
-	d.frontend, d.needsFallback = f.name, false
+	d.frontend = f.name
+	d.needsFallback = false
 	return d
 }

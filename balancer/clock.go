@@ -47,7 +47,8 @@ func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	if clockMs == 0 {
 		return
 	}
-	f.clockKnown, f.clockOffset = true, time.UnixMilli(clockMs).Sub(b.clock.steady(now))
+	f.clockKnown = true
+	f.clockOffset = time.UnixMilli(clockMs).Sub(b.clock.steady(now))
 	b.correctClockLocked()
 }
 

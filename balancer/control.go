@@ -217,7 +217,8 @@ func (b *Balancer) revocations() *controlpb.Revocations {
 
 // receive reads stream in a goroutine, which exits when the stream closes.
 func receive(stream attachStream) (<-chan *controlpb.FrontendMessage, <-chan error) {
-	in, recvErr := make(chan *controlpb.FrontendMessage), make(chan error, 1)
+	in := make(chan *controlpb.FrontendMessage)
+	recvErr := make(chan error, 1)
 	go func() {
 		for {
 			m, err := stream.Recv()
@@ -240,23 +241,29 @@ func receive(stream attachStream) (<-chan *controlpb.FrontendMessage, <-chan err
 func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*frontend, *controlStream, error) {
 	b.rolesMu.Lock()
 	defer b.rolesMu.Unlock()
+
 	if err := cmp.Or(b.checkRefuge(hello), b.claimForStock()); err != nil {
 		return nil, nil, err
 	}
+
 	drained := b.drained(hello.GetName()) && hello.GetMember()
 	roles := ledger.Roles{Member: hello.GetMember(), Publisher: hello.GetPublisher(), Refuge: hello.GetRefuge()}
 	if drained {
 		roles = ledger.Roles{}
 	}
+
 	result, err := b.apply(ctx, ledger.PutFrontend(hello.GetName(), b.hash, roles))
 	if err != nil {
 		return nil, nil, status.Errorf(errorCode(err), "frontend %.80q not accepted: %.200v", hello.GetName(), err)
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if !b.leading {
 		return nil, nil, errSteppedDown
 	}
+
 	b.closeFleetLocked() // a fleet may have started before the commit
 	f := b.frontends[hello.GetName()]
 	if f == nil {
@@ -265,23 +272,34 @@ func (b *Balancer) attach(ctx context.Context, hello *controlpb.Hello) (*fronten
 	} else if f.attached {
 		f.stream.close()
 	}
-	f.member, f.publisher, f.refuge = hello.GetMember() || hello.GetRefuge(), hello.GetPublisher(), hello.GetRefuge()
+
+	f.member = hello.GetMember() || hello.GetRefuge()
+	f.publisher = hello.GetPublisher()
+	f.refuge = hello.GetRefuge()
 	if f.publisher && !b.hadPublisher {
 		b.hadPublisher = true
 		if b.cfg.Unpublished {
 			b.renewAllLocked() // the current LeaseSets are marked unpublished
 		}
 	}
+
 	firstAttach := f.stream == nil
-	f.attached, f.stream, f.sentSeq = true, newControlStream(), 0
-	f.reported, f.clockKnown = false, false
+	f.attached = true
+	f.stream = newControlStream()
+	f.sentSeq = 0
+	f.reported = false
+	f.clockKnown = false
 	f.roundTrip = time.Duration(hello.GetRoundTripMs()) * time.Millisecond
 	b.noteClockLocked(f, hello.GetClockMs(), b.cfg.Now())
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Welcome{
 		Welcome: &controlpb.Welcome{
-			Term: result.Term, Destination: b.cfg.Keys.Destination.Bytes(), Generation: b.generation, StreamIdKey: b.idKey,
+			Term:        result.Term,
+			Destination: b.cfg.Keys.Destination.Bytes(),
+			Generation:  b.generation,
+			StreamIdKey: b.idKey,
 		},
 	}})
+
 	b.resumeDrainLocked(f, firstAttach, drained, hello.GetDrainUntilMs())
 	if f.perRouter != nil && firstAttach {
 		f.installLocked(f.perRouter, f.perRouterAt) // signed when this leader took over
@@ -331,7 +349,9 @@ func (b *Balancer) authorize(ctx context.Context, role, name string) error {
 func (b *Balancer) detach(f *frontend, s *controlStream) {
 	b.mu.Lock()
 	if f.stream == s && b.frontends[f.name] == f {
-		f.attached, f.detachedAt, f.sessionPending = false, b.cfg.Now(), false
+		f.attached = false
+		f.detachedAt = b.cfg.Now()
+		f.sessionPending = false
 		b.netDB.frontendLeft(f, f.detachedAt)
 		b.renewAllLocked() // if the frontend does not return, its visitors need newer LeaseSets immediately
 		b.log.Info("frontend detached", "frontend", f.name)
@@ -376,13 +396,17 @@ func (b *Balancer) handlePool(ctx context.Context, f *frontend, s *controlStream
 	if _, err := b.apply(ctx, ledger.ReportPool(f.name, ledger.Pool{Up: report.GetUp(), Leases: leases})); err != nil {
 		return status.Errorf(errorCode(err), "cannot record the pool of %s: %v", f.name, err)
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if f.stream != s || b.frontends[f.name] != f {
 		return errSteppedDown
 	}
+
 	now := b.cfg.Now()
-	f.hybrid, f.publishesLatest = report.GetHybrid(), report.GetPublishesLatest()
+	f.hybrid = report.GetHybrid()
+	f.publishesLatest = report.GetPublishesLatest()
 	b.setPoolLocked(f, report.GetUp(), report.GetRequested(), leases, now)
 	b.updatePublisherLocked(f, now)
 	b.wake()
@@ -423,7 +447,8 @@ func (b *Balancer) handleInstalled(f *frontend, reply *controlpb.Installed) {
 func (b *Balancer) handleSessionRequest(f *frontend, request *controlpb.SessionRequest) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	f.inverted, f.sessionPending = request.GetDontPublishInverted(), true
+	f.inverted = request.GetDontPublishInverted()
+	f.sessionPending = true
 	f.minHops = int(min(request.GetMinHops(), i2p.MaxTunnelLength))
 	if f.member {
 		return b.sendSessionLocked(f)
@@ -490,5 +515,6 @@ func (p Policy) options(overrides i2p.Mapping, member, publisher, inverted bool)
 // outbound tunnel yet.
 func publisherOnly(options i2p.Mapping) {
 	maps.DeleteFunc(options, func(key string, _ string) bool { return strings.HasSuffix(key, ".backupQuantity") })
-	options["inbound.quantity"], options["outbound.quantity"] = "2", "2"
+	options["inbound.quantity"] = "2"
+	options["outbound.quantity"] = "2"
 }

@@ -49,13 +49,18 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	if t := r.GetSigType(); t != uint32(i2p.SigEd25519) {
 		return nil, status.Errorf(codes.InvalidArgument, "transient key of type %d, want %v", t, i2p.SigEd25519)
 	}
+
 	key := i2p.SigningPublicKey{Type: i2p.SigEd25519, Key: r.GetTransientKey()}
 	b.mu.Lock()
 	expires := b.dateLocked(b.cfg.Now()).Add(randomLifetime(b.policy.DelegationLife))
 	handsOver := b.policy.HandOverKeys && r.GetAcceptsKeys() && !b.issued().Private()
 	b.mu.Unlock()
+
 	command := ledger.Delegate(b.hash, ledger.Delegation{
-		Backend: r.GetName(), Key: key.Key, SigType: uint16(key.Type), Expires: uint32(expires.Unix()),
+		Backend: r.GetName(),
+		Key:     key.Key,
+		SigType: uint16(key.Type),
+		Expires: uint32(expires.Unix()),
 	})
 	if _, err := b.apply(ctx, command); err != nil {
 		return nil, status.Errorf(delegateErrorCode(err), "cannot record delegation for backend %.80q: %v", r.GetName(), err)
@@ -63,6 +68,7 @@ func (b *Balancer) delegate(ctx context.Context, r *controlpb.DelegateRequest) (
 	if handsOver { // only after the commit, which records the backend in the cluster
 		return b.handOver(r.GetName())
 	}
+
 	offline, err := i2p.SignOffline(b.cfg.Keys, key, expires)
 	if err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "transient key of backend %s: %v", r.GetName(), err)

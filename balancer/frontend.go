@@ -95,12 +95,15 @@ func (f *frontend) installLocked(s *signedLeaseSet, now time.Time) {
 	if !f.attached {
 		return
 	}
-	f.requestedAt, f.sentSeq = time.Time{}, s.install.Seq
+	f.requestedAt = time.Time{}
+	f.sentSeq = s.install.Seq
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Install{Install: s.install}})
 }
 
 func (f *frontend) setPerRouterLocked(s *signedLeaseSet, now time.Time) {
-	f.perRouter, f.perRouterAt, f.needsRenewal = s, now, false
+	f.perRouter = s
+	f.perRouterAt = now
+	f.needsRenewal = false
 	if s.fallback != nil {
 		f.fallbackAt = now
 	}
@@ -121,7 +124,9 @@ func (b *Balancer) setPoolLocked(f *frontend, up, requested bool, leases []i2p.L
 	wasUp := f.up
 	b.tunnelsKept = b.tunnelsKept || (!f.reported && up && shareTunnels(f.leases, leases))
 	f.needsRenewal = f.needsRenewal || !sameTunnels(f.leases, leases)
-	f.up, f.leases, f.reported = up, leases, true
+	f.up = up
+	f.leases = leases
+	f.reported = true
 	if requested && f.requestedAt.IsZero() {
 		f.requestedAt = now
 	}
@@ -135,15 +140,21 @@ func (b *Balancer) setPoolLocked(f *frontend, up, requested bool, leases []i2p.L
 
 // handleLossLocked handles the loss of a router. It may plan a key rotation.
 func (b *Balancer) handleLossLocked(f *frontend, now time.Time) {
-	f.up, f.leases, f.perRouter, f.requestedAt, f.delayedUntil = false, nil, nil, time.Time{}, time.Time{}
+	f.up = false
+	f.leases = nil
+	f.perRouter = nil
+	f.requestedAt = time.Time{}
+	f.delayedUntil = time.Time{}
 	b.log.Warn("frontend lost its router", "frontend", f.name, "attached", f.attached)
 	if !f.member || b.countLocked((*frontend).hasVisitors) == 0 {
 		return
 	}
+
 	b.renewAllLocked()
 	if f.refuge {
 		return // rotating the serving routers' key does not help a standby router's visitors
 	}
+
 	b.planRotationLocked(now)
 	if !f.isDraining() { // the loss of a drained router is planned
 		b.openRefugeLocked(now)

@@ -78,19 +78,33 @@ const (
 // records for all of them.
 func (b *Balancer) build(pending []pendingLeaseSet, now time.Time) ([]signedLeaseSet, []ledger.Record, error) {
 	b.mu.Lock()
-	earliest, retired := b.earliestDateLocked(now), !b.successorDate.IsZero()
+	earliest := b.earliestDateLocked(now)
+	retired := !b.successorDate.IsZero()
 	now = b.dateLocked(now)
 	flags := b.flagsLocked()
 	b.mu.Unlock()
+
 	keys, err := b.epochKeys(pending)
 	if err != nil {
 		return nil, nil, err
 	}
-	batch := &batch{b: b, now: now, flags: flags, retired: retired, private: b.issued().Private()}
+
+	batch := &batch{
+		b:       b,
+		now:     now,
+		flags:   flags,
+		retired: retired,
+		private: b.issued().Private(),
+	}
+
 	batch.seq, batch.published = b.issued().Next(earliest)
 	signed := make([]signedLeaseSet, len(pending))
 	for i, d := range pending {
-		signed[i] = signedLeaseSet{pendingLeaseSet: d, key: keys[d.epoch], install: &controlpb.Install{Merged: d.merged()}}
+		signed[i] = signedLeaseSet{
+			pendingLeaseSet: d,
+			key:             keys[d.epoch],
+			install:         &controlpb.Install{Merged: d.merged()},
+		}
 		if err := batch.add(&signed[i]); err != nil {
 			return nil, nil, err
 		}
@@ -135,22 +149,30 @@ func (o *batch) record(d pendingLeaseSet, key *ecdh.PrivateKey) (*i2p.LeaseSet2,
 	leaseSet := o.b.leaseSet(d, key, o.now, time.Unix(int64(o.published), 0))
 	leaseSet.Flags = o.flags
 	if d.draft != nil {
-		leaseSet.Flags, leaseSet.Keys = d.draft.Flags, d.draft.Keys
+		leaseSet.Flags = d.draft.Flags
+		leaseSet.Keys = d.draft.Keys
 	}
+
 	if o.private {
 		if d.draft == nil {
 			return nil, privacy.ErrStockRouters
 		}
 		leaseSet.Flags = blind.InnerFlags
 	}
+
 	if leaseSet.OfflineExpired() {
 		return nil, fmt.Errorf("the offline signature of the keys has expired: %w", i2p.ErrInvalid)
 	}
+
 	body, err := leaseSet.AppendBody(nil)
 	o.records = append(o.records, ledger.Record{
-		Seq: o.seq, Published: o.published, Expires: uint32(leaseSet.Expires.Unix()),
-		Frontend: d.frontend, Digest: sha256.Sum256(body),
+		Seq:       o.seq,
+		Published: o.published,
+		Expires:   uint32(leaseSet.Expires.Unix()),
+		Frontend:  d.frontend,
+		Digest:    sha256.Sum256(body),
 	})
+
 	o.seq++
 	o.published++
 	return leaseSet, err
@@ -233,9 +255,12 @@ func (b *Balancer) sign(s *signedLeaseSet, term uint64) error {
 			return err
 		}
 	}
+
 	b.mu.Lock()
-	s.install.Term, s.install.Generation = term, b.generation
+	s.install.Term = term
+	s.install.Generation = b.generation
 	b.mu.Unlock()
+
 	for _, t := range s.types {
 		s.install.Keys = append(s.install.Keys, &controlpb.PrivateKey{Type: uint32(t), Key: s.key.Bytes()})
 	}

@@ -65,16 +65,32 @@ func (b *Balancer) startFleetLocked() {
 	if b.storedPolicy != nil {
 		configured = configured.with(*b.storedPolicy)
 	}
+
 	c := fleet.Config{
-		Sign: b.issueDraft, Now: b.date, Clock: b.noteRouterClock, Wake: b.wake, Drained: b.drained, Removed: b.isRemoved, Edges: b.hasEdges,
-		Key: b.poolKey, Private: b.privateSite,
-		Tunnels: configured.Tunnels, Hops: configured.Hops, Leases: b.policy.Leases, ListAll: b.policy.Leases == 0 || b.cfg.ListAll,
-		SelectHops: b.policy.SelectHops, Gateways: b.policy.Gateways, TakeoverTime: b.policy.TakeoverTime,
-		Survey: b.cfg.LookEvery > 0, Found: b.noteFound, Log: b.log,
+		Sign:         b.issueDraft,
+		Now:          b.date,
+		Clock:        b.noteRouterClock,
+		Wake:         b.wake,
+		Drained:      b.drained,
+		Removed:      b.isRemoved,
+		Edges:        b.hasEdges,
+		Key:          b.poolKey,
+		Private:      b.privateSite,
+		Tunnels:      configured.Tunnels,
+		Hops:         configured.Hops,
+		Leases:       b.policy.Leases,
+		ListAll:      b.policy.Leases == 0 || b.cfg.ListAll,
+		SelectHops:   b.policy.SelectHops,
+		Gateways:     b.policy.Gateways,
+		TakeoverTime: b.policy.TakeoverTime,
+		Survey:       b.cfg.LookEvery > 0,
+		Found:        b.noteFound,
+		Log:          b.log,
 	}
 	if b.cfg.OwnRouters {
 		c.Program = b.issued().Epoch
 	}
+
 	b.routerClocks = map[string]time.Duration{}
 	b.fleet.Store(fleet.New(c))
 	b.wake()
@@ -133,13 +149,19 @@ func (b *Balancer) serveOwn(stream attachStream, hello *controlpb.Hello) error {
 	if err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
-	s, roundTrip := newControlStream(), time.Duration(hello.GetRoundTripMs())*time.Millisecond
+
+	s := newControlStream()
+	roundTrip := time.Duration(hello.GetRoundTripMs()) * time.Millisecond
+
 	b.mu.Lock()
 	grace := rtt.Reconnect(b.policy.ReattachTime, roundTrip)
 	s.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Welcome{Welcome: &controlpb.Welcome{
-		Term: b.issued().LastTerm, Destination: b.cfg.Keys.Destination.Bytes(), Generation: b.generation,
+		Term:        b.issued().LastTerm,
+		Destination: b.cfg.Keys.Destination.Bytes(),
+		Generation:  b.generation,
 	}}})
 	b.mu.Unlock()
+
 	router, err := own.AttachRouter(hello.GetName(), grace, func(m *controlpb.ToRouter) {
 		select {
 		case s.out <- &controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Router{Router: m}}:
@@ -170,13 +192,16 @@ func (b *Balancer) Countersign(ctx context.Context, draft *i2p.LeaseSet2) (*leas
 	if _, err := b.Fleet(); err != nil {
 		return nil, err
 	}
-	issued, now := b.issued(), b.date()
+
+	issued := b.issued()
+	now := b.date()
 	if issued.Private() {
 		return nil, errCountersign
 	}
 	if _, next := issued.Next(now); time.Unix(int64(next), 0).Sub(now) > MaxAhead && !issued.NeedsRewind(now) {
 		return nil, ledger.ErrAhead
 	}
+
 	ls, err := b.issueDraft(ctx, draft)
 	if err == nil && ls.Flags&i2p.FlagBlinded != 0 { // the Destination has become private meanwhile
 		return nil, errCountersign
@@ -188,21 +213,31 @@ func (b *Balancer) Countersign(ctx context.Context, draft *i2p.LeaseSet2) (*leas
 func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
 	b.issueMu.Lock()
 	defer b.issueMu.Unlock()
-	now, pending := b.cfg.Now(), []pendingLeaseSet{{draft: draft, leases: draft.Leases, lifetime: i2p.MaxLeaseSetLife}}
+
+	now := b.cfg.Now()
+	pending := []pendingLeaseSet{{draft: draft, leases: draft.Leases, lifetime: i2p.MaxLeaseSetLife}}
 	if err := b.rewind(ctx, now); err != nil {
 		return nil, err
 	}
 	if draft.Flags&i2p.FlagUnpublished == 0 && !b.Retired() {
 		b.retirePredecessor(ctx, pending, now)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	signed, err := b.issue(ctx, pending, now)
 	if err != nil {
 		return nil, err
 	}
+
 	m := signed[0].install
-	ls := &leaseplan.Signed{LeaseSet2: signed[0].leaseSet, Bytes: m.LeaseSet, Generation: m.Generation, Term: m.Term, Seq: m.Seq}
+	ls := &leaseplan.Signed{
+		LeaseSet2:  signed[0].leaseSet,
+		Bytes:      m.LeaseSet,
+		Generation: m.Generation,
+		Term:       m.Term,
+		Seq:        m.Seq,
+	}
 	if draft.Flags&i2p.FlagUnpublished == 0 {
 		ls.Encrypted, err = b.encrypt(ls.Bytes)
 		if err != nil {

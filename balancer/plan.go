@@ -125,7 +125,8 @@ func (b *Balancer) planPerRouterLocked(now time.Time, next *time.Time, issued le
 		if !f.hasVisitors() {
 			continue
 		}
-		epoch, types := f.epoch(issued), b.typesOf(f.hybrid)
+		epoch := f.epoch(issued)
+		types := b.typesOf(f.hybrid)
 		due := f.perRouterDue(now, b.perRouterRefreshLocked(f, members), epoch, types)
 		if !first && !f.awaitsFirstLeaseSet() {
 			due = later(due, notBefore)
@@ -137,7 +138,14 @@ func (b *Balancer) planPerRouterLocked(now time.Time, next *time.Time, issued le
 		if leases := longestLived(f.leases, minEnd); len(leases) > 0 {
 			leases = leases[:min(len(leases), i2p.MaxLeases)]
 			needsFallback := (f.perRouter == nil || f.perRouter.fallback == nil) && now.Sub(f.fallbackAt) > time.Duration(members)*overdueInterval
-			pending = append(pending, pendingLeaseSet{frontend: name, leases: leases, lifetime: lifetime, epoch: epoch, types: types, needsFallback: needsFallback})
+			pending = append(pending, pendingLeaseSet{
+				frontend:      name,
+				leases:        leases,
+				lifetime:      lifetime,
+				epoch:         epoch,
+				types:         types,
+				needsFallback: needsFallback,
+			})
 			if f.isDraining() {
 				b.renewListedLocked()
 			}
@@ -149,18 +157,27 @@ func (b *Balancer) planPerRouterLocked(now time.Time, next *time.Time, issued le
 // planMergedLocked returns the published LeaseSet if it is due.
 func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledger.Destination) (pendingLeaseSet, bool) {
 	publishers := b.countLocked(func(f *frontend) bool { return f.publisher && f.attached && f.up })
-	pools, epoch := b.poolsLocked(now), b.mergedEpochLocked(now, issued)
+	pools := b.poolsLocked(now)
+	epoch := b.mergedEpochLocked(now, issued)
 	turn := int(b.publishes)
 	if len(pools) <= b.policy.Leases {
 		turn = 0 // all routers fit, and rotating the leases would only cause a publication
 	}
+
 	leases := chooseLeases(pools, b.minLeaseEndLocked(now, issued), minLeaseLifetime, turn)
 	leases = leases[:min(len(leases), b.maxLeasesLocked())]
 	if publishers == 0 || len(leases) == 0 || !b.successorDate.IsZero() {
 		return pendingLeaseSet{}, false
 	}
+
 	// The published LeaseSet is issued rarely, so it always comes with a fallback.
-	d := pendingLeaseSet{leases: leases, lifetime: b.policy.MergedLife, epoch: epoch, types: b.typesOf(b.allHybridLocked()), needsFallback: true}
+	d := pendingLeaseSet{
+		leases:        leases,
+		lifetime:      b.policy.MergedLife,
+		epoch:         epoch,
+		types:         b.typesOf(b.allHybridLocked()),
+		needsFallback: true,
+	}
 	if due := b.mergedDueLocked(now, d, issued); due.After(now) {
 		*next = earlier(*next, due)
 		return pendingLeaseSet{}, false

@@ -49,7 +49,8 @@ func healthy(backend *controlpb.BackendStatus) bool {
 // backendsLocked returns the named backends. A backend that has a delegation but is attached to no
 // frontend is listed as down.
 func (b *Balancer) backendsLocked(issued ledger.Destination) []*controlpb.BackendStatus {
-	all, complete := map[string]*controlpb.BackendStatus{}, true
+	all := map[string]*controlpb.BackendStatus{}
+	complete := true
 	for _, f := range b.frontends {
 		if !f.attached || !f.isMember() {
 			continue
@@ -61,6 +62,7 @@ func (b *Balancer) backendsLocked(issued ledger.Destination) []*controlpb.Backen
 			}
 		}
 	}
+
 	for name := range issued.Delegations {
 		if complete && all[name] == nil {
 			all[name] = &controlpb.BackendStatus{Name: name}

@@ -39,10 +39,13 @@ func (b *Balancer) Retire(published time.Time) time.Time {
 	if own := b.fleet.Load(); own != nil {
 		defer own.Retire()
 	}
+
 	b.issueMu.Lock() // ensures that any LeaseSet being issued is older
 	defer b.issueMu.Unlock()
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	next := time.Unix(int64(b.issued().LastPublished), 0).Add(time.Second)
 	mustBeOlder := b.publishesAnywayLocked()
 	if mustBeOlder {
@@ -54,8 +57,10 @@ func (b *Balancer) Retire(published time.Time) time.Time {
 	if b.successorDate.IsZero() || !mustBeOlder {
 		b.renewAllLocked()
 	}
+
 	b.successorDate = later(published.Truncate(time.Second), next)
-	b.merged, b.netDB = nil, netDB{}
+	b.merged = nil
+	b.netDB = netDB{}
 	b.wake()
 	return b.successorDate
 }

@@ -20,34 +20,45 @@ func (c controlServer) GetStatus(context.Context, *controlpb.StatusRequest) (*co
 
 // Status returns a snapshot.
 func (b *Balancer) Status() *controlpb.Status {
-	s, issued := &controlpb.Status{}, b.issued()
+	s := &controlpb.Status{}
+	issued := b.issued()
 	if own := b.fleet.Load(); own != nil {
 		s = own.Status()
 	}
-	s.Term, s.Destination, s.Epoch = issued.LastTerm, b.hash.Base32(), issued.Epoch
+
+	s.Term = issued.LastTerm
+	s.Destination = b.hash.Base32()
+	s.Epoch = issued.Epoch
 	s.PrivateAddress = b.privateAddress()
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	now := b.cfg.Now()
 	s.ForeignFoundMs = b.foreignFoundLocked(now)
 	if b.refugeUntil.After(now) {
 		s.RefugeUntilMs = b.dateLocked(b.refugeUntil).UnixMilli()
 	}
+
 	s.Leader = b.leading
 	if s.Leader {
 		leader := b.cfg.Store.Leader()
-		s.LeaderName, s.LeaderAddress = leader.ID, leader.Addr
+		s.LeaderName = leader.ID
+		s.LeaderAddress = leader.Addr
 	}
+
 	if b.storeErr != nil {
 		s.Unreachable = fmt.Sprintf("the leader cannot commit a LeaseSet: %v; check free space and permissions of its directory", b.storeErr)
 	}
 	if s.OwnRouters {
 		for _, f := range s.Frontends {
 			offset, known := b.routerClocks[f.Name]
-			f.ClockOffMs, f.ClockKnown = offset.Milliseconds(), known
+			f.ClockOffMs = offset.Milliseconds()
+			f.ClockKnown = known
 		}
 		return s
 	}
+
 	s.Publishes = b.publishes
 	for _, name := range b.namesLocked() {
 		s.Frontends = append(s.Frontends, b.statusOfLocked(b.frontends[name]))
@@ -56,7 +67,9 @@ func (b *Balancer) Status() *controlpb.Status {
 		s.Merged = b.merged.status(b.poolsLocked(now))
 		s.Publication = b.publicationLocked()
 	}
-	s.NetDb, s.Backends = b.netDBStatusLocked(), b.backendsLocked(issued)
+
+	s.NetDb = b.netDBStatusLocked()
+	s.Backends = b.backendsLocked(issued)
 	s.Unreachable = cmp.Or(s.Unreachable, b.unreachableLocked(issued, now))
 	return s
 }
@@ -132,7 +145,8 @@ func (s *signedLeaseSet) status(pools []pool) *controlpb.LeaseSetStatus {
 		}
 	}
 	described := s.describe()
-	described.Routers, described.LeaseSet = uint32(routers), s.install.LeaseSet
+	described.Routers = uint32(routers)
+	described.LeaseSet = s.install.LeaseSet
 	return described
 }
 
@@ -180,12 +194,15 @@ func (b *Balancer) Probe(ctx context.Context, name string) (*controlpb.ProbeRepl
 func (b *Balancer) sendProbe(name string, reply chan *controlpb.ProbeReply) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	f := b.frontends[name]
 	if f == nil || !f.attached {
 		return fmt.Errorf("probe by %s: %w", name, ErrNotAttached)
 	}
+
 	b.probes++
-	f.probe, f.probeID = reply, b.probes
+	f.probe = reply
+	f.probeID = b.probes
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Probe{
 		Probe: &controlpb.Probe{Id: b.probes},
 	}})
@@ -249,6 +266,7 @@ func (b *Balancer) scheduleLookupLocked(now time.Time) {
 func (b *Balancer) startLookup(now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	n := &b.netDB
 	if n.due.IsZero() || now.Before(n.due) {
 		return
@@ -257,13 +275,17 @@ func (b *Balancer) startLookup(now time.Time) {
 		b.finishLookupLocked(&controlpb.LookReply{Error: "no answer in " + lookupTimeout.String() + ": the frontend may run an earlier version"}, now)
 		return
 	}
+
 	f := b.nextLookupFrontendLocked()
 	if f == nil {
 		n.due = now.Add(lookupRetryDelay)
 		return
 	}
+
 	b.lookups++
-	n.id, n.pendingFrontend, n.due = b.lookups, f.name, now.Add(lookupTimeout)
+	n.id = b.lookups
+	n.pendingFrontend = f.name
+	n.due = now.Add(lookupTimeout)
 	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Look{Look: &controlpb.Look{Id: n.id}}})
 }
 
@@ -300,9 +322,13 @@ func (b *Balancer) handleLookup(f *frontend, reply *controlpb.LookReply) {
 
 func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time) {
 	n := &b.netDB
-	n.lastFrontend, n.repliedAt, n.pendingFrontend = n.pendingFrontend, now, ""
-	n.found, n.errText = reply.GetFound(), reply.GetError()
+	n.lastFrontend = n.pendingFrontend
+	n.repliedAt = now
+	n.pendingFrontend = ""
+	n.found = reply.GetFound()
+	n.errText = reply.GetError()
 	n.due = now.Add(lookupRetryDelay)
+
 	switch {
 	case n.errText != "":
 		b.log.Debug("netDB lookup failed", "frontend", n.lastFrontend, "err", n.errText)
@@ -310,7 +336,9 @@ func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time)
 		if n.misses >= MissesUntilGone {
 			b.log.Info("Destination found in the netDB again", "frontend", n.lastFrontend)
 		}
-		n.foundAt, n.misses, n.due = now, 0, now.Add(b.cfg.LookEvery)
+		n.foundAt = now
+		n.misses = 0
+		n.due = now.Add(b.cfg.LookEvery)
 	default:
 		n.misses++
 		if n.misses == MissesUntilGone {
@@ -325,7 +353,8 @@ func (b *Balancer) finishLookupLocked(reply *controlpb.LookReply, now time.Time)
 // frontendLeft lets another frontend take over the lookup of f, which has detached.
 func (n *netDB) frontendLeft(f *frontend, now time.Time) {
 	if n.pendingFrontend == f.name {
-		n.pendingFrontend, n.due = "", now.Add(lookupRetryDelay)
+		n.pendingFrontend = ""
+		n.due = now.Add(lookupRetryDelay)
 	}
 }
 
@@ -335,7 +364,14 @@ func (b *Balancer) netDBStatusLocked() *controlpb.NetDB {
 	if n.repliedAt.IsZero() {
 		return nil
 	}
-	s := &controlpb.NetDB{AtMs: b.dateLocked(n.repliedAt).UnixMilli(), By: n.lastFrontend, Found: n.found, Error: n.errText, Misses: n.misses}
+
+	s := &controlpb.NetDB{
+		AtMs:   b.dateLocked(n.repliedAt).UnixMilli(),
+		By:     n.lastFrontend,
+		Found:  n.found,
+		Error:  n.errText,
+		Misses: n.misses,
+	}
 	if !n.foundAt.IsZero() {
 		s.FoundMs = b.dateLocked(n.foundAt).UnixMilli()
 	}
