@@ -86,9 +86,14 @@ func (s *Store) takeBackup() (*Backup, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &Backup{State: state, BackupInfo: BackupInfo{
-		Cluster: s.cluster, Node: s.id, Index: meta.Index, Term: meta.Term,
-		Generation: state.Generation, Created: time.UnixMilli(time.Now().UnixMilli()),
+		Cluster:    s.cluster,
+		Node:       s.id,
+		Index:      meta.Index,
+		Term:       meta.Term,
+		Generation: state.Generation,
+		Created:    time.UnixMilli(time.Now().UnixMilli()),
 	}}, nil
 }
 
@@ -121,13 +126,21 @@ func (b *Backup) Write(w io.Writer) error {
 			keys = append(keys, &statepb.SealedKeys{DestinationHash: hash[:], Sealed: sealed})
 		}
 	}
+
 	body, err := proto.MarshalOptions{Deterministic: true}.Marshal(&statepb.Backup{
-		Cluster: b.Cluster, Node: b.Node, Index: b.Index, Term: b.Term,
-		CreatedMs: uint64(b.Created.UnixMilli()), State: b.State.ToPB(), Keys: keys, Origin: b.Origin,
+		Cluster:   b.Cluster,
+		Node:      b.Node,
+		Index:     b.Index,
+		Term:      b.Term,
+		CreatedMs: uint64(b.Created.UnixMilli()),
+		State:     b.State.ToPB(),
+		Keys:      keys,
+		Origin:    b.Origin,
 	})
 	if err != nil {
 		return err
 	}
+
 	file := append([]byte(backupMagic), backupVersion)
 	file = append(file, body...)
 	digest := sha256.Sum256(file)
@@ -173,6 +186,7 @@ func decodeBackup(body []byte) (*Backup, error) {
 	if v := pb.GetState().GetVersion(); v > ledger.Version {
 		return nil, fmt.Errorf("the backup's state has version %d, but this program reads version %d; use the program that wrote it, or a newer one: %w", v, ledger.Version, ledger.ErrVersion)
 	}
+
 	state, err := ledger.FromPB(pb.GetState())
 	if err == nil {
 		err = cmp.Or(ledger.ValidName("node", pb.GetNode()), validCluster(pb.GetCluster()))
@@ -180,6 +194,7 @@ func decodeBackup(body []byte) (*Backup, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ledger.ErrCorrupt, err)
 	}
+
 	var keys map[i2p.Hash][]byte
 	for _, k := range pb.GetKeys() {
 		if len(k.GetDestinationHash()) != i2p.HashSize {
@@ -190,10 +205,20 @@ func decodeBackup(body []byte) (*Backup, error) {
 		}
 		keys[i2p.Hash(k.GetDestinationHash())] = k.GetSealed()
 	}
-	return &Backup{State: state, SealedKeys: keys, Origin: pb.GetOrigin(), BackupInfo: BackupInfo{
-		Cluster: pb.GetCluster(), Node: pb.GetNode(), Index: pb.GetIndex(), Term: pb.GetTerm(),
-		Generation: state.Generation, Created: time.UnixMilli(int64(pb.GetCreatedMs())),
-	}}, nil
+
+	return &Backup{
+		State:      state,
+		SealedKeys: keys,
+		Origin:     pb.GetOrigin(),
+		BackupInfo: BackupInfo{
+			Cluster:    pb.GetCluster(),
+			Node:       pb.GetNode(),
+			Index:      pb.GetIndex(),
+			Term:       pb.GetTerm(),
+			Generation: state.Generation,
+			Created:    time.UnixMilli(int64(pb.GetCreatedMs())),
+		},
+	}, nil
 }
 
 // errRestoring rejects commands while the state is being replaced.
@@ -241,7 +266,14 @@ func (s *Store) replaceState(ctx context.Context, b *Backup, now time.Time) erro
 	if _, err := ledger.Decode(content); err != nil {
 		return err // raft panics on a snapshot that it cannot restore
 	}
-	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: b.Index, Term: b.Term, Size: int64(len(content))}
+
+	meta := &raft.SnapshotMeta{
+		Version: raft.SnapshotVersionMax,
+		Index:   b.Index,
+		Term:    b.Term,
+		Size:    int64(len(content)),
+	}
+
 	done := make(chan error, 1)
 	go func() { done <- s.raft.Restore(meta, io.NopCloser(bytes.NewReader(content)), 0) }()
 	select {
@@ -289,6 +321,7 @@ func (c *Config) writeRestored(f *files, b *Backup, members raft.Configuration) 
 	if err := c.checkIdentity(f.stable, false); err != nil {
 		return err
 	}
+
 	now := time.Now()
 	state := b.State.RestoredAlone(now)
 	for id, invite := range b.State.Invites {
@@ -296,8 +329,10 @@ func (c *Config) writeRestored(f *files, b *Backup, members raft.Configuration) 
 			state.Invites[id] = invite
 		}
 	}
+
 	_, transport := raft.NewInmemTransport(members.Servers[0].Address)
-	index, term := max(b.Index, 1), max(b.Term, 1)
+	index := max(b.Index, 1)
+	term := max(b.Term, 1)
 	sink, err := f.snapshots.Create(raft.SnapshotVersionMax, index, term, members, 1, transport)
 	if err != nil {
 		return err

@@ -107,7 +107,8 @@ func (s *Store) othersCanCommit() bool {
 		return false
 	}
 	members, _ := s.Members() // none once the store is closed
-	replies, asked := make(chan *hello, len(members)), 0
+	replies := make(chan *hello, len(members))
+	asked := 0
 	for _, m := range members {
 		if m.Voter && !m.Self {
 			asked++

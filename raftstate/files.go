@@ -88,7 +88,9 @@ func (c *Config) openRaw(logger hclog.Logger) (*files, error) {
 func openDB(path string, noSync bool) (db *raftboltdb.BoltStore, err error) {
 	err = recoverFaults(path, func() error {
 		db, err = raftboltdb.New(raftboltdb.Options{
-			Path: path, NoSync: noSync, BoltOptions: &bbolt.Options{Timeout: lockTimeout},
+			Path:        path,
+			NoSync:      noSync,
+			BoltOptions: &bbolt.Options{Timeout: lockTimeout},
 		})
 		return err
 	})

@@ -138,10 +138,13 @@ func parseHello(body []byte) (hello, error) {
 		n := 1 + int(body[0])
 		*field, body = string(body[1:n]), body[n:]
 	}
+
 	if len(body) < 5 {
 		return hello{}, fmt.Errorf("truncated hello: %w", errHello)
 	}
-	h.MaxVersion, h.HasState = binary.BigEndian.Uint32(body), body[4] == 1
+
+	h.MaxVersion = binary.BigEndian.Uint32(body)
+	h.HasState = body[4] == 1
 	h.parseExtension(body[5:])
 	return h, h.validate()
 }
@@ -152,16 +155,21 @@ func (h *hello) parseExtension(b []byte) {
 	if len(b) < fixedSize {
 		return
 	}
-	heartbeatMS, addr := binary.BigEndian.Uint32(b), b[fixedSize:]
+
+	heartbeatMS := binary.BigEndian.Uint32(b)
+	addr := b[fixedSize:]
 	addrLength := int(binary.BigEndian.Uint16(b[12:]))
 	if heartbeatMS == 0 || addrLength > min(len(addr), maxAddrLength) {
 		return
 	}
+
 	h.Heartbeat = time.Duration(heartbeatMS) * time.Millisecond
-	h.Instance, h.Addr = binary.BigEndian.Uint64(b[4:]), string(addr[:addrLength])
+	h.Instance = binary.BigEndian.Uint64(b[4:])
+	h.Addr = string(addr[:addrLength])
 	if len(addr) > addrLength {
 		flags := addr[addrLength]
-		h.BadDisk, h.HearsCandidate = flags&flagBadDisk != 0, flags&flagHearsCandidate != 0
+		h.BadDisk = flags&flagBadDisk != 0
+		h.HearsCandidate = flags&flagHearsCandidate != 0
 	}
 }
 

@@ -56,14 +56,21 @@ func (s *Store) Members() ([]Member, error) {
 func (s *Store) memberInfo(server raft.Server, leader ledger.Leader) Member {
 	id := string(server.ID)
 	m := Member{
-		ID: id, Addr: string(server.Address), Voter: server.Suffrage == raft.Voter,
-		Leader: id == leader.ID, Self: id == s.id,
+		ID:     id,
+		Addr:   string(server.Address),
+		Voter:  server.Suffrage == raft.Voter,
+		Leader: id == leader.ID,
+		Self:   id == s.id,
 	}
+
 	info := s.nodeInfo(id)
-	m.Version, m.Heartbeat, m.RoundTrip = info.version, info.heartbeat, info.roundTrip.Get()
+	m.Version = info.version
+	m.Heartbeat = info.heartbeat
+	m.RoundTrip = info.roundTrip.Get()
 	switch {
 	case m.Self:
-		m.Version, m.Heartbeat = s.replica.maxVersion, s.heartbeatTimeout
+		m.Version = s.replica.maxVersion
+		m.Heartbeat = s.heartbeatTimeout
 	case leader.Self:
 		m.LastContact = info.lastContact
 		if last := s.raft.LastIndex(); last > info.lastLog {
@@ -153,7 +160,9 @@ func (s *Store) BootstrapWith(members []Member) error {
 
 // validMembers checks names and addresses, and the conditions that raft would check.
 func validMembers(members []Member) error {
-	voters, ids, addrs := 0, map[string]bool{}, map[string]bool{}
+	voters := 0
+	ids := map[string]bool{}
+	addrs := map[string]bool{}
 	for _, m := range members {
 		if err := cmp.Or(ledger.ValidName("node", m.ID), validAddr(m.Addr)); err != nil {
 			return err
@@ -161,11 +170,13 @@ func validMembers(members []Member) error {
 		if ids[m.ID] || addrs[m.Addr] {
 			return fmt.Errorf("member %q at %s: duplicate ID or address: %w", m.ID, m.Addr, ledger.ErrInvalid)
 		}
-		ids[m.ID], addrs[m.Addr] = true, true
+		ids[m.ID] = true
+		addrs[m.Addr] = true
 		if m.Voter {
 			voters++
 		}
 	}
+
 	if voters == 0 {
 		return fmt.Errorf("%d members, none of which is a voter; there must be one: %w", len(members), ledger.ErrInvalid)
 	}

@@ -67,8 +67,10 @@ func (c *nodeInfos) recordReply(id raft.ServerID, sentAt time.Time, args *raft.A
 	if n := len(args.Entries); n > 0 && resp.Success {
 		last = args.Entries[n-1].Index
 	}
+
 	c.update(string(id), func(info *nodeInfo) {
-		info.lastContact, info.lastLog = time.Now(), last
+		info.lastContact = time.Now()
+		info.lastLog = last
 		if resp.Term <= args.Term && sentAt.After(info.followedAt) {
 			info.followedAt = sentAt
 		}

@@ -139,12 +139,16 @@ func (c *Config) raftConfig(logger hclog.Logger) *raft.Config {
 	rc.LocalID = raft.ServerID(c.ID)
 	rc.Logger = logger
 	rc.NoLegacyTelemetry = true
+
 	// A removed node becomes idle. Only Close shuts it down, in the right order.
 	rc.ShutdownOnRemove = false
+
 	// A snapshot is typically a few hundred KB, and a long log slows the start. The log entries
 	// that are kept after a snapshot let a node catch up after downtime without receiving a
 	// snapshot. They also make up for the last snapshot if that is damaged.
-	rc.SnapshotThreshold, rc.TrailingLogs = 1024, 4096
+	rc.SnapshotThreshold = 1024
+	rc.TrailingLogs = 4096
+
 	c.Preset.configure(rc)
 	return rc
 }
@@ -154,15 +158,19 @@ func (c *Config) start(f *files, logger hclog.Logger) (*Store, error) {
 	if transport == nil {
 		_, transport = raft.NewInmemTransport(raft.ServerAddress(c.ID))
 	}
+
 	rc := c.raftConfig(logger)
 	if err := c.initFiles(rc, f, transport); err != nil {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}
-	replica, disk := newReplica(c.maxVersion()), &diskHealth{dir: c.Dir, root: cmp.Or(c.Root, c.Dir)}
+
+	replica := newReplica(c.maxVersion())
+	disk := &diskHealth{dir: c.Dir, root: cmp.Or(c.Root, c.Dir)}
 	r, err := raft.NewRaft(rc, replica, watchedLog{f.logs, disk}, watchedTerms{f.stable, c.Dir}, f.snapshots, transport)
 	if err != nil {
 		return nil, fmt.Errorf("start node %q: %w", c.ID, err)
 	}
+
 	s := newStore(c, replica, r, f, disk)
 	if err := c.checkMember(r.GetConfiguration().Configuration()); err != nil {
 		s.Close()

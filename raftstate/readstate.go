@@ -50,7 +50,8 @@ func copyDir(to, from string) error {
 // replay applies the snapshot and the log in dir to r. It leaves dir unusable.
 func replay(dir string, r *replica) error {
 	c := &Config{ID: "reader", Dir: dir}
-	logger, hadFile := hclog.NewNullLogger(), userfile.Exists(filepath.Join(dir, dbName))
+	logger := hclog.NewNullLogger()
+	hadFile := userfile.Exists(filepath.Join(dir, dbName))
 	f, err := c.openFiles(logger)
 	if err != nil {
 		return err

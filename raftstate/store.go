@@ -47,10 +47,19 @@ type Store struct {
 
 func newStore(c *Config, replica *replica, r *raft.Raft, f *files, disk *diskHealth) *Store {
 	s := &Store{
-		id: c.ID, cluster: c.Cluster, heartbeatTimeout: c.Preset.orLAN().Heartbeat, logger: c.logger(), replica: replica, raft: r, files: f, disk: disk,
-		observations: make(chan raft.Observation, 16), closing: make(chan struct{}),
-		leaderChanged: make(chan struct{}),
+		id:               c.ID,
+		cluster:          c.Cluster,
+		heartbeatTimeout: c.Preset.orLAN().Heartbeat,
+		logger:           c.logger(),
+		replica:          replica,
+		raft:             r,
+		files:            f,
+		disk:             disk,
+		observations:     make(chan raft.Observation, 16),
+		closing:          make(chan struct{}),
+		leaderChanged:    make(chan struct{}),
 	}
+
 	s.close = sync.OnceValue(s.shutdown)
 	if t, ok := c.Transport.(*Transport); ok {
 		s.transport = t
@@ -58,6 +67,7 @@ func newStore(c *Config, replica *replica, r *raft.Raft, f *files, disk *diskHea
 		t.setMembers(s.servers)
 		t.stream.store.Store(s)
 	}
+
 	r.RegisterObserver(raft.NewObserver(s.observations, false, isLeaderChange))
 	s.watchers.Go(s.watch)
 	s.watchers.Go(s.watchSilence)
@@ -153,7 +163,8 @@ func (s *Store) ConfirmLeadership(ctx context.Context) error {
 // those of members without a vote.
 func (s *Store) awaitVoters(ctx context.Context, start time.Time) error {
 	for {
-		replied, changed := s.transport.nodeInfos.nextReply(), s.LeaderChanged()
+		replied := s.transport.nodeInfos.nextReply()
+		changed := s.LeaderChanged()
 		isFollowed := s.isFollowedSince(start)
 		if _, err := s.leaderMembers(); err != nil || isFollowed {
 			return err
@@ -171,7 +182,8 @@ func (s *Store) awaitVoters(ctx context.Context, start time.Time) error {
 // isFollowedSince reports whether this node, and the voters that have accepted a request that it sent after start,
 // are a majority. It is true without a *Transport, which records the replies.
 func (s *Store) isFollowedSince(start time.Time) bool {
-	voters, following := s.voterIDs(), 0
+	voters := s.voterIDs()
+	following := 0
 	for _, id := range voters {
 		if id == s.id || s.transport == nil || s.nodeInfo(id).followedAt.After(start) {
 			following++
@@ -364,7 +376,8 @@ func (s *Store) notify() {
 	if s.wasMember && !member {
 		s.logger.Warn("node removed from the cluster; idle", "node", s.id)
 	}
-	s.wasMember, s.reported = member, s.Leader()
+	s.wasMember = member
+	s.reported = s.Leader()
 	close(s.leaderChanged)
 	s.leaderChanged = make(chan struct{})
 }

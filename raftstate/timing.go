@@ -65,8 +65,10 @@ func (p Preset) orLAN() Preset {
 // configure sets raft's timing. The zero Preset is LAN.
 func (p Preset) configure(c *raft.Config) {
 	p = p.orLAN()
-	c.HeartbeatTimeout, c.ElectionTimeout = p.Heartbeat, p.Heartbeat
-	c.LeaderLeaseTimeout, c.CommitTimeout = p.LeaderLease, p.Commit
+	c.HeartbeatTimeout = p.Heartbeat
+	c.ElectionTimeout = p.Heartbeat
+	c.LeaderLeaseTimeout = p.LeaderLease
+	c.CommitTimeout = p.Commit
 }
 
 // watchSilence starts elections on time, until Close. Raft looks at the leader's silence only at

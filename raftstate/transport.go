@@ -133,7 +133,8 @@ func (t *Transport) AppendEntries(id raft.ServerID, addr raft.ServerAddress, arg
 
 	// Raft answers every rejection by going back one entry. Once it has passed the start of the follower's
 	// log, it sends the same snapshot again and again. After an error it retries the same entries.
-	logsDiffer, deposed := resp.NoRetryBackoff, resp.Term > args.Term
+	logsDiffer := resp.NoRetryBackoff
+	deposed := resp.Term > args.Term
 	if !resp.Success && !logsDiffer && !deposed {
 		return fmt.Errorf("node %s cannot store entries", id)
 	}
@@ -193,7 +194,13 @@ type streamLayer struct {
 }
 
 func newStream(c TransportConfig, infos *nodeInfos) *streamLayer {
-	s := &streamLayer{config: c, nodeInfos: infos, instance: rand.Uint64(), accepted: make(chan net.Conn), conns: map[*streamConn]struct{}{}}
+	s := &streamLayer{
+		config:    c,
+		nodeInfos: infos,
+		instance:  rand.Uint64(),
+		accepted:  make(chan net.Conn),
+		conns:     map[*streamConn]struct{}{},
+	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.wg.Go(s.acceptLoop)
 	return s
@@ -285,9 +292,15 @@ func (s *streamLayer) replyToHello(conn net.Conn) (hello, error) {
 func (s *streamLayer) localHello() hello {
 	store := s.store.Load()
 	return hello{
-		ID: s.config.ID, Cluster: s.config.Cluster, MaxVersion: s.config.MaxVersion,
-		HasState: len(s.members()) > 0, Heartbeat: time.Duration(s.heartbeat.Load()), Instance: s.instance, Addr: s.config.Advertise,
-		BadDisk: store != nil && (store.disk.slow.Load() || store.DiskError() != nil), HearsCandidate: s.hearsCandidate(),
+		ID:             s.config.ID,
+		Cluster:        s.config.Cluster,
+		MaxVersion:     s.config.MaxVersion,
+		HasState:       len(s.members()) > 0,
+		Heartbeat:      time.Duration(s.heartbeat.Load()),
+		Instance:       s.instance,
+		Addr:           s.config.Advertise,
+		BadDisk:        store != nil && (store.disk.slow.Load() || store.DiskError() != nil),
+		HearsCandidate: s.hearsCandidate(),
 	}
 }
 
@@ -313,7 +326,9 @@ func (s *streamLayer) checkPeer(conn net.Conn, peer hello) error {
 
 func (s *streamLayer) recordHello(peer hello) {
 	s.nodeInfos.update(peer.ID, func(c *nodeInfo) {
-		c.version, c.heartbeat, c.addr = peer.MaxVersion, peer.Heartbeat, peer.Addr
+		c.version = peer.MaxVersion
+		c.heartbeat = peer.Heartbeat
+		c.addr = peer.Addr
 	})
 }
 
