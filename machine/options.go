@@ -59,14 +59,29 @@ func translate(config onelease.Config, o Options) (upprocess.Linked, error) {
 	if err := check(&config, &o); err != nil {
 		return upprocess.Linked{}, err
 	}
+
 	spec, err := site.MachineSpec(config)
 	if err == nil && spec.OwnRouters() && shortensTunnels(&config) {
 		err = configError("Policy.Hops is %d: confirm fewer than %d hops with AllowShorterTunnels", config.Policy.Hops, defaultHops)
 	}
+
 	return upprocess.Linked{
-		Spec: spec, Site: o.Site, Token: o.Token, Address: admin.Address{Admin: o.Admin},
-		ClusterSettings: upprocess.ClusterSettings{Cluster: o.Address, Listen: o.Listen, Name: o.Name, PassphraseFile: o.PassphraseFile},
-		ServingSettings: upprocess.ServingSettings{OneAtATime: slices.Clone(o.OneAtATime), FailoverDelay: backend.Duration(o.FailoverDelay), Weight: o.Weight, Standby: o.Standby},
+		Spec:    spec,
+		Site:    o.Site,
+		Token:   o.Token,
+		Address: admin.Address{Admin: o.Admin},
+		ClusterSettings: upprocess.ClusterSettings{
+			Cluster:        o.Address,
+			Listen:         o.Listen,
+			Name:           o.Name,
+			PassphraseFile: o.PassphraseFile,
+		},
+		ServingSettings: upprocess.ServingSettings{
+			OneAtATime:    slices.Clone(o.OneAtATime),
+			FailoverDelay: backend.Duration(o.FailoverDelay),
+			Weight:        o.Weight,
+			Standby:       o.Standby,
+		},
 	}, err
 }
 
@@ -79,7 +94,14 @@ func shortensTunnels(c *onelease.Config) bool {
 // check refuses the settings that a machine cannot honor.
 func check(c *onelease.Config, o *Options) error {
 	p := c.Policy
-	tunnelPolicy := balancer.Policy{Tunnels: p.Tunnels, Hops: p.Hops, Leases: p.Leases, SelectHops: p.SelectHops, Gateways: p.Gateways}
+	tunnelPolicy := balancer.Policy{
+		Tunnels:    p.Tunnels,
+		Hops:       p.Hops,
+		Leases:     p.Leases,
+		SelectHops: p.SelectHops,
+		Gateways:   p.Gateways,
+	}
+
 	localAdmin := o.Admin == "" || strings.HasPrefix(o.Admin, admin.Unix) || dialer.Loopback(o.Admin)
 	switch {
 	case o.Address == "":
