@@ -139,12 +139,23 @@ func (n Names) Validate() error { return site.Names(n).Validate() }
 // spec converts c to a site.Spec.
 func (c *Config) spec() site.Spec {
 	spec := site.Spec{
-		Keys: c.Keys, Dir: c.Dir, Replaces: c.Replaces, Balancers: c.Balancers, Cluster: (*site.Cluster)(c.Cluster),
-		Balancer: balancer.Config{Policy: c.Policy, LookEvery: balancer.LookEvery},
-		Routers:  mirror.Copy[[]site.Router](c.Routers), AllowShorterTunnels: c.AllowShorterTunnels, Unpublished: c.Service == nil && len(c.Backends) == 0,
-		Visitors: site.Visitors(c.Visitors), Names: site.Names(c.Names), Backends: mirror.Copy[[]site.Backend](c.Backends),
-		Backend: backend.Config{Credentials: c.Credentials}, Patience: c.Patience, Logger: c.Logger,
+		Keys:                c.Keys,
+		Dir:                 c.Dir,
+		Replaces:            c.Replaces,
+		Balancers:           c.Balancers,
+		Cluster:             (*site.Cluster)(c.Cluster),
+		Balancer:            balancer.Config{Policy: c.Policy, LookEvery: balancer.LookEvery},
+		Routers:             mirror.Copy[[]site.Router](c.Routers),
+		AllowShorterTunnels: c.AllowShorterTunnels,
+		Unpublished:         c.Service == nil && len(c.Backends) == 0,
+		Visitors:            site.Visitors(c.Visitors),
+		Names:               site.Names(c.Names),
+		Backends:            mirror.Copy[[]site.Backend](c.Backends),
+		Backend:             backend.Config{Credentials: c.Credentials},
+		Patience:            c.Patience,
+		Logger:              c.Logger,
 	}
+
 	_ = c.addPrivacy(&spec) // checkPrivacy reports the error
 	if c.Tunnels != nil {
 		c.applyTunnels(&spec)
@@ -162,20 +173,24 @@ func (c *Config) spec() site.Spec {
 }
 
 func (c *Config) applyTunnels(spec *site.Spec) {
-	options, policy, inbound := c.Tunnels.Options(), &spec.Balancer.Policy, c.Tunnels.Inbound.Quantity
+	options := c.Tunnels.Options()
+	policy := &spec.Balancer.Policy
+	inbound := c.Tunnels.Inbound.Quantity
 	if spec.OwnRouters() {
 		policy.Leases, inbound = cmp.Or(inbound, policy.Leases), 0
 	} else if inbound != 0 {
 		options["outbound.quantity"] = strconv.Itoa(cmp.Or(c.Tunnels.Outbound.Quantity, policy.TunnelSpec().Outbound.Quantity))
 		policy.Tunnels = inbound // the balancer waits for that many
 	}
+
 	if inbound == 0 {
 		delete(options, "inbound.quantity")
 	}
 	if options["outbound.quantity"] == "0" {
 		delete(options, "outbound.quantity")
 	}
-	spec.Balancer.Session, spec.AllowShorterTunnels = options, true
+	spec.Balancer.Session = options
+	spec.AllowShorterTunnels = true
 }
 
 func (c *Config) checkTunnels(ownRouters bool) error {
@@ -185,14 +200,18 @@ func (c *Config) checkTunnels(ownRouters bool) error {
 	if c.Cluster != nil || c.Balancers != nil {
 		return fmt.Errorf("%w: Tunnels cannot be combined with a Cluster or Balancers, whose policy sets the tunnels", ErrConfig)
 	}
-	spec, check := *c.Tunnels, i2p.TunnelSpec.Check
+
+	spec := *c.Tunnels
+	check := i2p.TunnelSpec.Check
 	if leases, inbound := c.Policy.Leases, spec.Inbound.Quantity; ownRouters && leases != 0 && inbound != 0 && leases != inbound {
 		return fmt.Errorf("%w: Tunnels.Inbound.Quantity differs from Policy.Leases: on Onelease routers they must be equal", ErrConfig)
 	}
 	if ownRouters {
 		check = tunnel.CheckSpec
 	}
-	spec.Inbound.Quantity, spec.Outbound.Quantity = cmp.Or(spec.Inbound.Quantity, 1), cmp.Or(spec.Outbound.Quantity, 1)
+
+	spec.Inbound.Quantity = cmp.Or(spec.Inbound.Quantity, 1)
+	spec.Outbound.Quantity = cmp.Or(spec.Outbound.Quantity, 1)
 	if err := check(spec); err != nil {
 		return fmt.Errorf("%w: Tunnels: %w", ErrConfig, err)
 	}
@@ -326,13 +345,15 @@ func (c Config) checkCluster() error {
 }
 
 func (c Config) checkSharing() error {
-	spec, cluster := c.spec(), c.Cluster
+	spec := c.spec()
+	cluster := c.Cluster
 	if err := site.CheckOneAtATime(cluster.OneAtATime, spec.OwnRouters(), cluster.Weight != 0 || cluster.Standby); err != nil {
 		return fmt.Errorf("%w: Cluster.OneAtATime %w", ErrConfig, err)
 	}
 	if err := site.CheckFailoverDelay(cluster.FailoverDelay, cluster.OneAtATime); err != nil {
 		return fmt.Errorf("%w: Cluster.FailoverDelay %w", ErrConfig, err)
 	}
+
 	switch {
 	case cluster.SAM == "" && (cluster.Advertise != "" || cluster.Listen != nil):
 		return fmt.Errorf("%w: Cluster.Advertise and Listen require Cluster.SAM", ErrConfig)

@@ -32,8 +32,10 @@ func (n *Node) AddClient(c Client) (generatedKey string, err error) {
 	}
 	if c.Key == "" {
 		key := blind.NewKey()
-		generatedKey, c.Key = key.Base64(), settings.Auth.Listed(key).Base64()
+		generatedKey = key.Base64()
+		c.Key = settings.Auth.Listed(key).Base64()
 	}
+
 	client, err := c.parse()
 	if err == nil {
 		_, err = n.site.ChangePrivacy(privacy.Change{Add: &client})

@@ -91,7 +91,9 @@ func (c *Config) expandRouters() (err error) {
 				return fmt.Errorf("%w: %w", ErrConfig, err)
 			}
 		}
-		c.OwnRouter, c.Network, c.Routers = false, "", []Router{{Name: "own", Own: own}}
+		c.OwnRouter = false
+		c.Network = ""
+		c.Routers = []Router{{Name: "own", Own: own}}
 	}
 	c.Routers, err = withEdges(c.Routers)
 	return err
@@ -109,7 +111,8 @@ func withEdges(routers []Router) ([]Router, error) {
 			return nil, fmt.Errorf("%w: Router %q combines Edge with Addr, Dial, Running or Own.Config.Edge: choose one", ErrConfig, r.Name)
 		}
 		own.Config.Edge = r.Edge
-		routers[i].Own, routers[i].Edge = &own, ""
+		routers[i].Own = &own
+		routers[i].Edge = ""
 	}
 	return routers, nil
 }
