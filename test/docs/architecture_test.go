@@ -18,7 +18,7 @@ var (
 )
 
 // TestArchitecture checks that each file named in the tables of ARCHITECTURE.md exists and declares
-// the identifiers listed after it.
+// the identifiers listed after it, and that the table of proposal 140 is complete.
 func TestArchitecture(t *testing.T) {
 	text, err := os.ReadFile("../../ARCHITECTURE.md")
 	if err != nil {
@@ -46,6 +46,39 @@ func TestArchitecture(t *testing.T) {
 	}
 	if checked < 40 {
 		t.Errorf("found %d names, want at least 40; has the page's format changed?", checked)
+	}
+
+	checkProposalTable(t, string(text))
+}
+
+// proposalTerms are the parts and the messages of proposal 140.
+var proposalTerms = []string{
+	"balancer", "frontend", "backend", "router",
+	"Create Session", "Session Status",
+	"Get Fast Tier", "Peer List",
+	"Create Tunnel", "Tunnel Status",
+	"Get Tunnel Pool", "Tunnel List",
+	"Publish LeaseSet",
+	"Send Packet", "Send Status",
+	"Packet Received",
+}
+
+// checkProposalTable checks that each term has a row whose code begins with a file. TestArchitecture
+// would skip a name that follows no file.
+func checkProposalTable(t *testing.T, page string) {
+	t.Helper()
+	_, section, _ := strings.Cut(page, "\n## Proposal 140\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	section = strings.ReplaceAll(section, "**", "")
+
+	for _, term := range proposalTerms {
+		_, row, _ := strings.Cut(section, "\n| "+term+" |")
+		row, _, _ = strings.Cut(row, "\n")
+
+		words := codeWords.FindAllStringSubmatch(row, -1)
+		if len(words) < 2 || !sourceFile.MatchString(words[0][1]) {
+			t.Errorf("ARCHITECTURE.md: the row of %s is %q, want a file and its functions", term, row)
+		}
 	}
 }
 
