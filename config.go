@@ -38,8 +38,9 @@ type Config struct {
 	// Frontends is set instead of Routers, the Node is only a backend. It connects with TLS, except
 	// on loopback.
 	Frontends []string
-	// Routers must include a member and a publisher, which may be the same router. In a Cluster the
-	// publisher may be elsewhere.
+	// Routers carry the site's traffic. In the recommended setup each has only a Name and an Edge.
+	// Stock routers must include a member and a publisher, which may be the same router. In a Cluster
+	// the publisher may be elsewhere.
 	Routers []Router
 	// OwnRouter, instead of Routers, embeds an Onelease router, so that no other software is needed.
 	// That router is new: see docs/security.md.

@@ -62,8 +62,9 @@
 // # Parts
 //
 // A Node consists of a balancer, a frontend for each router, and a backend that runs the service.
-// Packages balancer, frontend and backend run these parts in separate processes, and [Config.Cluster]
-// makes a Node a backend of such a cluster. This package does not link Raft.
+// Packages balancer, frontend and backend implement these parts of I2P's proposal 140. They can also run
+// in separate processes, and [Config.Cluster] makes a Node a backend of such a cluster.
+// This package does not link Raft.
 //
 // [Balancers], [Backend], the fields of Config that take them, and the methods AddBackend, Backend,
 // KillBackend and KillFrontend exist only to demonstrate and test failures within one process.

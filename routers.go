@@ -12,7 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 )
 
-// A Router describes one of the routers that a Node uses.
+// A Router describes one of the routers that a Node uses. The recommended setup needs only Name and
+// Edge. The fields from Addr to DontPublish are for stock routers, over I2CP.
 type Router struct {
 	// Name is unique among the routers: 1 to 64 of a-z, 0-9, ".", "_" and "-".
 	Name string

@@ -1,6 +1,10 @@
-// Package backend is the application framework. A [Service] is a program's part of an I2P site. The same
-// Service runs linked (onelease.Config.Service), on three machines (package machine), as a plugin of the
-// onelease command, and in tests (package servicetest).
+// Package backend runs a site's application. It is the backend of I2P's proposal 140: it is shared by
+// all frontends, and never talks to a router. In the recommended setup every machine runs one, which
+// holds its visitors' streams and passes them to a [Service].
+//
+// A Service is a program's part of the site. The same Service runs linked (onelease.Config.Service), on
+// three machines (package machine), as a plugin of the onelease command, and in tests (package
+// servicetest). [HTTP] and [Listener] have runnable examples.
 //
 //	service := backend.HTTP(0, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 //		fmt.Fprintln(w, "Hello,", backend.RemoteOf(r.Context()).Hash.Base32())
@@ -30,27 +34,11 @@
 //
 // A Host terminates streams and datagrams above all the routers, so a stream survives the loss of
 // the router that carried it. The service sees no routers: it has a net.Listener, a DialContext and
-// a net.PacketConn. There are two kinds of router:
+// a net.PacketConn.
 //
-//   - Stock routers (i2pd or Java I2P) decrypt messages themselves. The Host connects to every
-//     frontend in Config.Frontends. It replies to a visitor through the frontend that the visitor's
-//     packets arrive on, since only that router can decrypt what the visitor sends next. When a
-//     frontend is lost, the Host pings its visitors through the others (see HelloProtocol), and
-//     their streams continue there.
-//   - Onelease routers and their frontends only relay encrypted messages. One backend, the owner,
-//     holds the encrypted sessions in Config.Endpoint, so any router can carry any visitor. Other
-//     backends exchange packets with the owner (see Config.Owner). Package onelease sets both
-//     fields.
-//
-// This example runs a service behind the frontend of a stock router:
-//
-//	keys, err := i2p.ReadKeyFile("echo.dat")
-//	host, err := backend.NewHost(backend.Config{
-//		Frontends:   []backend.Frontend{{Addr: "127.0.0.1:7656"}},
-//		Destination: keys.Destination,
-//		Signer:      keys,
-//	})
-//	err = backend.Run(ctx, host, myService) // calls myService.Serve
+// Onelease routers and their frontends only relay encrypted messages. One backend, the owner, holds
+// the encrypted sessions in Config.Endpoint, so any router can carry any visitor. Other backends
+// exchange packets with the owner (see Config.Owner). Package onelease sets both fields.
 //
 // The Node of a plugin is a proxy for the Host in Onelease's process.
 //
@@ -64,4 +52,21 @@
 // Package backend is not a router and reaches routers only through frontends or an Endpoint. It
 // leaves LeaseSets to packages frontend and balancer. An application that uses it links neither
 // Raft nor a database.
+//
+// # Another mode: stock routers
+//
+// Stock routers (i2pd or Java I2P) decrypt messages themselves. The Host connects to every frontend in
+// Config.Frontends. It replies to a visitor through the frontend that the visitor's packets arrive on,
+// since only that router can decrypt what the visitor sends next. When a frontend is lost, the Host
+// pings its visitors through the others (see HelloProtocol), and their streams continue there.
+//
+// This example runs a service behind the frontend of a stock router:
+//
+//	keys, err := i2p.ReadKeyFile("echo.dat")
+//	host, err := backend.NewHost(backend.Config{
+//		Frontends:   []backend.Frontend{{Addr: "127.0.0.1:7656"}},
+//		Destination: keys.Destination,
+//		Signer:      keys,
+//	})
+//	err = backend.Run(ctx, host, myService) // calls myService.Serve
 package backend

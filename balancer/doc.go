@@ -1,26 +1,48 @@
-// Package balancer does the leader's work for one Destination: it collects the routers' inbound
-// tunnels from their frontends, chooses leases, signs and distributes LeaseSets, and decides when
-// they are published.
+// Package balancer turns the tunnels of all routers into one LeaseSet. It is the balancer of I2P's
+// proposal 140: one works at a time, has the routers build tunnels, and fails over to another. In the
+// recommended setup every machine runs one for each Destination, and Raft elects the leader.
 //
-// A Balancer carries no packets. While no balancer runs, frontends keep serving with their last
-// LeaseSet and its fallback.
+// The leading [Balancer] orders tunnels from the Onelease routers through their frontends, lists them
+// on the schedule of a single router, signs each LeaseSet, and has one router publish it. It carries no
+// packets, so without a leader a site can serve until its LeaseSet expires. ARCHITECTURE.md names the
+// code for each of the proposal's messages, and DESIGN.md has the rationale.
+//
+// # Running one
+//
+// [github.com/onelease/onelease.Start] and [github.com/onelease/onelease/machine.Run] run a Balancer,
+// so most programs need only [Policy]. Its Store comes from package raftstate, or on a single machine
+// from package solo:
 //
 //	b, err := balancer.New(balancer.Config{Keys: keys, Store: store})
 //	controlpb.RegisterControlServer(grpcServer, b.Control())
 //	err = b.Run(ctx)
 //
-// # Two kinds of router
+// The runnable example of [github.com/onelease/onelease/balancer/cluster] starts three balancers, and
+// kills the leader. The script examples/ha-cluster/run.sh does that with whole machines.
 //
-// A Destination runs either on stock routers (i2pd or Java I2P) or on Onelease routers; a LeaseSet
-// never mixes them. Stock routers decrypt messages themselves, so a visitor must stay on the router
-// that holds its session, and this package plans their LeaseSets as described below. Onelease
-// routers only relay encrypted messages to one backend, the owner, so any router can carry any
-// visitor. Package fleet plans their tunnels and LeaseSets, and the Balancer commits and signs
-// those LeaseSets in the same way.
+// # Order
 //
-// # Two kinds of LeaseSet
+// Each LeaseSet is built, committed to the replicated state as {seq, published, digest}, signed
+// exactly as committed, and then sent. The published date increases across all LeaseSets of the
+// Destination, so that floodfills and visitors accept each as newer.
 //
-// On stock routers, the published (merged) LeaseSet lists the leases of all serving routers
+// # Leadership
+//
+// A Balancer works only while its Store is the leader and has caught up. It starts with the
+// frontends in the replicated state, and dates LeaseSets by their clocks.
+//
+// # Keys
+//
+// The X25519 key of each key epoch is derived from the Destination's signing key
+// (i2p.Keys.EpochKey), so the replicated state contains no keys.
+//
+// # Another mode: stock routers
+//
+// A Destination can instead run on i2pd or Java I2P over I2CP; a LeaseSet never mixes the two kinds of
+// router. Stock routers decrypt messages themselves, so a visitor must stay on the router that holds
+// its session. That takes two kinds of LeaseSet.
+//
+// The published (merged) LeaseSet lists the leases of all serving routers
 // (members). All publishers receive the same bytes, because a router publishes again if a floodfill
 // returns a different LeaseSet. A serving router that does not publish receives a short-lived
 // per-router LeaseSet that lists only its own leases. The router sends that LeaseSet with its
@@ -35,24 +57,8 @@
 // router's LeaseSet is followed by newer LeaseSets for the other routers, so that the drained
 // router cannot pull back a visitor that has moved.
 //
-// # Order
-//
-// Each LeaseSet is built, committed to the replicated state as {seq, published, digest}, signed
-// exactly as committed, and then sent. If its date is close to the current time, it comes with a
-// fallback LeaseSet that is dated one second later and lasts as long as the tunnels. The published
-// date increases across all LeaseSets of the Destination, so that a visitor that moves to another
-// router accepts that router's newer LeaseSet. The date has a resolution of one second, so the more
-// routers there are, the less often each LeaseSet can be renewed.
-//
-// # Leadership
-//
-// A Balancer works only while its Store is the leader and has caught up. It starts with the
-// frontends in the replicated state, and dates LeaseSets by their clocks.
-//
-// # Keys
-//
-// The X25519 key of each key epoch is derived from the Destination's signing key
-// (i2p.Keys.EpochKey), so the replicated state contains no keys.
-//
-// See DESIGN.md for the rationale.
+// If a LeaseSet's date is close to the current time, it comes with a fallback LeaseSet that is dated
+// one second later and lasts as long as the tunnels. Frontends use that while no balancer runs. The
+// date has a resolution of one second, so the more routers there are, the less often each LeaseSet can
+// be renewed.
 package balancer

@@ -1,6 +1,26 @@
-// Package frontend connects one router to a service. It passes packets between the router and the
-// backends, which attach over SAM, reports the router's inbound tunnels to the balancers, and gives
-// the router the LeaseSets that the leader signs.
+// Package frontend connects one router to a site. It is the frontend of I2P's proposal 140: many run
+// in parallel, and each talks to one router. In the recommended setup every machine runs one for the
+// Onelease router behind its i2pd.
+//
+// A [Frontend] carries out the leading balancer's orders for the router's tunnels, reports those
+// tunnels, and gives the router the LeaseSets to publish. It relays encrypted messages between the
+// router and the owner, the one backend that holds the sessions with visitors. In a cluster the owner
+// attaches over SAM. ARCHITECTURE.md names the code for each of the proposal's messages.
+//
+// A Frontend neither signs nor decrypts, makes no decisions about LeaseSets, and tracks no streams.
+// Traffic does not need the balancers. The Frontend refuses an owner or a LeaseSet whose fencing token
+// is older than the newest it has accepted. With Config.AllDestinations it serves all Destinations of
+// its cluster.
+//
+// # Running one
+//
+// [github.com/onelease/onelease.Start] and [github.com/onelease/onelease/machine.Run] call [New] and
+// [Frontend.Run] for each router, with RouterConfig.Own. For a runnable example, examples/hello has one
+// frontend, and examples/ha-cluster/run.sh starts three on a private network and kills each one's machine.
+//
+// # Another mode: stock routers
+//
+// On i2pd or Java I2P alone, the frontend holds the Destination's I2CP session:
 //
 //	f, err := frontend.New(frontend.Config{
 //		Name:    "router-1",
@@ -10,29 +30,15 @@
 //	})
 //	err = f.Run(ctx)
 //
-// A Frontend has no signing key, makes no decisions about LeaseSets and tracks no streams. Any
-// number of frontends may serve one Destination, and with Config.AllDestinations one Frontend
-// serves all Destinations of its cluster.
+// The router decrypts messages, and the frontend passes each packet to a backend. When it detects a
+// new visitor's first packet, it installs the LeaseSet again, so that the router bundles it with the
+// reply.
 //
-// # Two kinds of router
+// While no balancer responds, the frontend answers the router's requests with the last LeaseSet for as
+// long as that LeaseSet is valid. It reopens a lost session with the last signed configuration, whose
+// date i2pd does not check.
 //
-// On a stock router (i2pd or Java I2P), as in the example, the frontend holds the Destination's
-// I2CP session. The router decrypts messages, and the frontend passes each packet to a backend.
-// When it detects a new visitor's first packet, it installs the LeaseSet again, so that the router
-// bundles it with the reply.
-//
-// On an Onelease router (RouterConfig.Own), neither the router nor the frontend can decrypt. The
-// frontend carries out the leader's orders for the router's tunnels, and relays the encrypted
-// messages to the owner, the one backend that holds the sessions with visitors. It refuses an owner
-// or a LeaseSet whose fencing token is older than the newest it has accepted.
-//
-// # Without the balancers
-//
-// Traffic does not need the balancers. While no balancer responds, the frontend answers a stock
-// router's requests with the last LeaseSet for as long as that LeaseSet is valid. It reopens a lost
-// session with the last signed configuration, whose date i2pd does not check.
-//
-// # Upstream SAM
+// # Another mode: upstream SAM
 //
 // With RouterConfig.SAM the frontend uses a stock SAM port instead of I2CP. The router then holds
 // the keys and publishes its own LeaseSet, so that the last publisher wins, and only raw datagrams

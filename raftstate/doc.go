@@ -1,23 +1,14 @@
-// Package raftstate replicates the common state of a service's balancers, a ledger.State, using
-// hashicorp/raft.
-//
-//	store, err := raftstate.Open(raftstate.Config{ID: "balancer-1", Dir: "/var/lib/onelease/balancer"})
-//	...
-//	defer store.Close()
-//	if leading := <-store.LeaderCh(); leading {
-//		err := store.Barrier(ctx) // from here on State includes all that earlier leaders committed
-//		d := store.State().Destination(hash)
-//		seq, published := d.Next(time.Now())
-//		_, err = store.Apply(ctx, ledger.Issue(hash, ledger.Record{Seq: seq, Published: published, ...}))
-//		...                       // err == nil: sign exactly that LeaseSet
-//	}
+// Package raftstate elects the leader among a site's balancers, and replicates their common state, a
+// [ledger.State], using hashicorp/raft. That is the failover of the one active balancer in I2P's
+// proposal 140. In the recommended setup every machine of a cluster runs one [Store], which
+// [github.com/onelease/onelease/machine.Run] or "onelease up --cluster" opens.
 //
 // The package guarantees that the sequence numbers and published dates of LeaseSets increase in log
 // order, whichever leaders issue them. A leader signs only LeaseSets that Apply has accepted, and a
-// deposed leader's Apply fails, so no two balancers sign LeaseSets with the same numbers.
+// deposed leader's Apply fails, so no two balancers sign LeaseSets with the same numbers. The
+// package's runnable example shows those steps.
 //
-// A Store without a Transport is a cluster of one. With Transports, the first node is opened with
-// Bootstrap, and the leader adds the others, which wait for it:
+// The first node is opened with Bootstrap, and the leader adds the others, which wait for it:
 //
 //	transport, err := raftstate.NewTransport(raftstate.TransportConfig{ID: "balancer-2", Cluster: "...", ...})
 //	store, err := raftstate.Open(raftstate.Config{ID: "balancer-2", Dir: dir, Transport: transport})
@@ -29,4 +20,7 @@
 //
 // The files are in raft-boltdb's format, with commands and snapshots as defined in
 // statepb/state.proto.
+//
+// A Store without a Transport is a cluster of one. A site without a cluster uses package balancer/solo
+// instead, which needs no Raft.
 package raftstate
