@@ -46,9 +46,12 @@ import (
 //
 // The Node works like a Host, with two differences. Connections are not of type *streaming.Stream,
 // but have the same methods of net.Conn, and CloseWrite and Reset. WriteTo returns no error if the
-// Host fails to send a datagram; that is counted, and logged at debug level. When the drain limit
-// has passed, open connections are reset. The service then has 10 s to save its state, after which
-// the program exits, whether service.Serve has returned or not. If Onelease has exited, it has 5 s.
+// Host fails to send a datagram; that is counted, and logged at debug level.
+//
+// When the service's context is canceled, open connections have [TimeToEnd] to finish, and are then
+// reset. The service has at least 10 s more to save its state. When Onelease stops or makes a backup, it
+// has until 10 s after the setting drain-limit, even if its connections got less time. The program then
+// exits, whether service.Serve has returned or not. If Onelease has exited, the service has 5 s.
 //
 // If service is an Updater, a reload first offers it the new settings.
 //
