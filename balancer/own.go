@@ -186,7 +186,7 @@ func (b *Balancer) serveOwn(stream attachStream, hello *controlpb.Hello) error {
 	})
 }
 
-// Countersign signs the leases, keys and flags that a backend of Onelease's first release has
+// Countersign signs the leases, keys and flags that a backend of release 0.2 has
 // chosen itself. It fails with ledger.ErrAhead if that backend requests signatures too often.
 func (b *Balancer) Countersign(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
 	if _, err := b.Fleet(); err != nil {
@@ -247,8 +247,8 @@ func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*lease
 	return ls, nil
 }
 
-// commitOwnDrain records a drain as a frontend without roles. A balancer of Onelease's first
-// release would mistake that for a stock router and stop signing, so in a cluster the command
+// commitOwnDrain records a drain as a frontend without roles. A balancer of release 0.2
+// would mistake that for a stock router and stop signing, so in a cluster the command
 // requires version 3.
 func (b *Balancer) commitOwnDrain(ctx context.Context, name string, on bool) error {
 	if b.drained(name) == on {

@@ -548,7 +548,7 @@ func (c *Client) Resign(ctx context.Context) {
 // Attach waits for a leader, and connects the owner to the leader's planner. Until the attached
 // context is canceled, handle receives the planner's messages, and send sends messages to the
 // planner. After that, the caller must call Attach again. The send function is nil if the leader
-// runs Onelease's first release, which supports only Sign.
+// runs release 0.2, which supports only Sign.
 func (c *Client) Attach(ctx context.Context, handle func(*controlpb.ToOwner)) (attached context.Context, send func(*controlpb.FromOwner)) {
 	var l *leaderConn
 	if !c.await(ctx, func() bool { l = c.conn; return l != nil }) {

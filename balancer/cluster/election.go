@@ -49,7 +49,7 @@ func (l *backendConn) stopping() bool {
 	return l.health.GetStopping() || (l.health == nil && !l.resignedAt.IsZero())
 }
 
-// candidate describes the backend for an election. Backends of Onelease's first release do not report
+// candidate describes the backend for an election. Backends of release 0.2 do not report
 // their health, and count as healthy.
 func (l *backendConn) candidate(last ownership, now time.Time) *election.Candidate {
 	h := l.health

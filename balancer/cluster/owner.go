@@ -467,7 +467,7 @@ func (l *backendConn) describeShares(s *controlpb.Status) (problem string) {
 }
 
 // plansItself reports whether the connected owner plans its own LeaseSets, as backends of
-// Onelease's first release do. The leader's planner does not know such an owner's routers.
+// release 0.2 do. The leader's planner does not know such an owner's routers.
 func (o *owners) plansItself() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -240,7 +240,7 @@ func isDeferred(state *ledger.State, name string) bool {
 func (n *Node) recordDeferral(ctx context.Context, name string) error {
 	_, err := n.store.Apply(ctx, ledger.PutInvite(ledger.Deferral(name), time.Now()))
 	if errors.Is(err, ledger.ErrVersion) {
-		return nil // a balancer of the first release remains, and all keep their votes
+		return nil // a balancer reads only state version 1, so all keep their votes
 	}
 	return err
 }

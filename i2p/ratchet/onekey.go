@@ -8,7 +8,7 @@ import (
 )
 
 // oneKeyGracePeriod is how long after an upgrade the first key is accepted for all encryption
-// types. The first releases listed a single key for all types. Stock routers use such a LeaseSet
+// types. Release 0.2 listed a single key for all types. Stock routers use such a LeaseSet
 // until it expires, and the extra two minutes allow for clock skew. Peers that run Onelease use the
 // first type.
 const oneKeyGracePeriod = i2p.MaxLeaseSetLife + 2*time.Minute

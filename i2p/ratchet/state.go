@@ -24,7 +24,7 @@ import (
 //   - the siblings, each as its number of tag sets, a savedPair, the tag sets and its creators;
 //   - the unanswered handshakes, each as a savedInitiator and its creator. Releases up to 0.5 ignore them.
 //
-// The first releases ignore everything from the savedExtension on. The keys of messages that were
+// Release 0.2 ignores everything from the savedExtension on. The keys of messages that were
 // already sent or received cannot be derived from a stored pair.
 
 const stateVersion = 1
@@ -104,7 +104,7 @@ type position struct {
 }
 
 // appendPositions appends the session's positions. It starts with the current pair's newest tag
-// set, because the first releases read only the first position.
+// set, because release 0.2 reads only the first position.
 func (x *Session) appendPositions(b []byte, now time.Time) []byte {
 	add := func(p *pair) {
 		for _, in := range slices.Backward(p.in) {
@@ -250,7 +250,7 @@ func (x *Session) load(b []byte, now time.Time) (err error) {
 	}
 	if err = x.loadCreators(&b, shares...); err == nil && len(b) > 0 {
 		err = x.loadExtension(b, now)
-	} else if err == nil { // one of the first releases stored the session
+	} else if err == nil { // release 0.2 stored the session
 		x.sessions.acceptOneKey()
 	}
 	// An earlier release stored a zero secret after a restart during a handshake. Its keys are

@@ -204,7 +204,7 @@ func (c *PacketClient) IDKey() []byte { return c.idKey }
 func (c *PacketClient) SetWeight(weight int) error { return c.SetShare(weight, true) }
 
 // SetShare is like SetWeight, with the health of the backend's services. An unhealthy backend gets
-// new streams only while no healthy one does. Servers of the first release ignore the health.
+// new streams only while no healthy one does. Servers of releases 0.1 and 0.2 ignore the health.
 func (c *PacketClient) SetShare(weight int, healthy bool) error {
 	return c.SetPortShare(weight, healthy, nil)
 }

@@ -144,8 +144,8 @@ func (c *candidate) followLeaders(ctx context.Context, o ownership.Ownership, ow
 	}
 }
 
-// planLocally runs the planner in this process. That is needed while the leader runs the first
-// release of Onelease, which signs LeaseSets but has no planner.
+// planLocally runs the planner in this process. That is needed while the leader runs
+// release 0.2, which signs LeaseSets but has no planner.
 func (c *candidate) planLocally(ctx context.Context, o ownership.Ownership, own *owner.Owner) {
 	wake, never := make(chan struct{}, 1), func(string) bool { return false }
 	planner := fleet.New(fleet.Config{

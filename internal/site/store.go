@@ -46,9 +46,9 @@ func (s *Site) openStore() (err error) {
 }
 
 // fiveLeasesFile is a marker file for a site that lists five leases by default, however many
-// routers it has. A site created by the first release has no marker and keeps listing a lease of
+// routers it has. A site created by release 0.2 has no marker and keeps listing a lease of
 // each router, because a change would be visible in the netDB. The marker is kept outside the
-// balancer's state, so that the first release can still read that state.
+// balancer's state, so that release 0.2 can still read that state.
 const fiveLeasesFile = "five-leases"
 
 // UseDefaultLeases marks a new directory as that of a site that lists five leases by default.

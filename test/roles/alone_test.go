@@ -112,8 +112,8 @@ func TestHungRouter(t *testing.T) {
 	})
 }
 
-// TestDefaultLeases checks that a new site lists five leases, and that a site created by the first
-// release keeps one lease per router.
+// TestDefaultLeases checks that a new site lists five leases, and that a site created by
+// release 0.2 keeps one lease per router.
 func TestDefaultLeases(t *testing.T) {
 	runStandalone(t, 6, func(t *testing.T, a *standaloneSite) {
 		for _, want := range []int{5, 6} {

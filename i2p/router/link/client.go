@@ -352,7 +352,7 @@ func (s *Session) Router() i2p.Hash { return s.router }
 // CanSend reports whether the router has an outbound tunnel for the session.
 func (s *Session) CanSend() bool { return s.outboundTunnels.Load() > 0 }
 
-// Exact reports whether the router has applied Config.Tunnels. A router of the first release uses
+// Exact reports whether the router has applied Config.Tunnels. A router of release 0.2 uses
 // the greater length in both directions, without variance, and does not change tunnels that it has
 // kept.
 func (s *Session) Exact() bool { return s.specApplied }
@@ -391,7 +391,7 @@ func (s *Session) Close() error {
 	return nil
 }
 
-// Configure changes the session's settings. A router of the first release applies only Listed.
+// Configure changes the session's settings. A router of release 0.2 applies only Listed.
 func (s *Session) Configure(settings Settings) {
 	s.List(settings.Listed)
 	_ = s.conn.wire.writeJSON(frameSettings, s.number, settings.request())

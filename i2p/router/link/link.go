@@ -46,7 +46,7 @@ const (
 	frameAsk  = 'A' // request in JSON; answered by frameReply with the same ID
 	frameList = 'L' // number of inbound tunnels for the LeaseSet 1; earlier versions ignore it
 	frameEnd  = 'E' // closes the session
-	// The first release ignores these.
+	// Release 0.2 ignores these.
 	frameSendVia  = 'V' // packet's ID 4, number of the outbound tunnel 4, and the body of frameSend
 	frameSettings = 'C' // settingsRequest in JSON
 	// Releases up to 0.3 ignore this.
@@ -66,7 +66,7 @@ const (
 	frameSupplied = 'd' // 1 if the pool is supplying; for each inbound tunnel its order 8, lease 40
 
 	// Sent periodically by both sides, with session 0. The router's frame carries its send and
-	// receive capacities in bytes per second, 4 bytes each; in the first release it is empty.
+	// receive capacities in bytes per second, 4 bytes each; in release 0.2 it is empty.
 	frameAlive = '.'
 	// Sent by the client with session 0, and echoed by the router. Earlier versions of the router
 	// do not answer.
@@ -77,7 +77,7 @@ const (
 	maxFrame = 1 << 17
 	// maxQueued limits the unwritten data, in bytes.
 	maxQueued = 4 << 20
-	// aliveInterval is how often each side sends something. The first release closes a connection after
+	// aliveInterval is how often each side sends something. Release 0.2 closes a connection after
 	// one silent second.
 	aliveInterval = 250 * time.Millisecond
 )
@@ -105,7 +105,7 @@ type openRequest struct {
 	Program           uint64 `json:",omitempty"`
 	Inbound, Outbound int
 	Length            int
-	// Tunnels replaces Inbound, Outbound and Length, which remain for routers of the first release.
+	// Tunnels replaces Inbound, Outbound and Length, which remain for routers of release 0.2.
 	Tunnels i2p.TunnelSpec `json:",omitzero"`
 	settingsRequest
 	// Fence is Config.Fence.

@@ -53,7 +53,7 @@ func (s *Session) SendPacket(p Packet) error {
 	}
 	err := s.conn.wire.write(frameSend, s.number, head[optionsHead:], p.Garlic)
 	if err == nil && p.ID != 0 && s.config.Status != nil {
-		s.config.Status(p.ID, nil) // routers of the first release report no status
+		s.config.Status(p.ID, nil) // routers of release 0.2 report no status
 	}
 	return err
 }

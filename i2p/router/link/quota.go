@@ -52,7 +52,7 @@ func (q *settingsRequest) settings() (Settings, error) {
 	return Settings{q.Listed, q.Rhythm, q.Directed, siblings, q.Supplying}, err
 }
 
-// spec returns the requested tunnels, with the defaults for a client of the first release.
+// spec returns the requested tunnels, with the defaults for a client of release 0.2.
 func (q *openRequest) spec() i2p.TunnelSpec {
 	side := func(quantity int) i2p.TunnelSide {
 		return i2p.TunnelSide{Length: cmp.Or(q.Length, 3), Quantity: cmp.Or(quantity, 5)}
