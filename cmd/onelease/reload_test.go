@@ -49,7 +49,7 @@ func TestRefusedReloadIsVisible(t *testing.T) {
 				for _, view := range views {
 					testkit.Until(t, fmt.Sprintf("%v shows refused = %v", view, refused), func() bool {
 						out := try(t, "", view...).stdout
-						return out != "" && strings.Contains(out, "reload: the last SIGHUP was refused") == refused && strings.Contains(out, `"junk"`) == refused
+						return out != "" && strings.Contains(out, "reload: the last reload was refused") == refused && strings.Contains(out, `"junk"`) == refused
 					})
 				}
 			}

@@ -199,7 +199,7 @@ func (s *Site) watch() *admin.Snapshot {
 	snap.SetChosen(!s.stopped() && (s.member == nil || s.member.Host().Duty().Chosen))
 	if s.stopped() {
 		snap.Checks = nil
-		snap.Need("running", false, "", fmt.Sprintf("the site has stopped: %v; SIGHUP starts it again", cmp.Or(s.err, errFinished)))
+		snap.Need("running", false, "", fmt.Sprintf("the site has stopped: %v; a reload starts it again", cmp.Or(s.err, errFinished)))
 		snap.Checks[0].Advisory = s.retirement.status() != nil
 	}
 	return snap

@@ -48,7 +48,7 @@ func (r *LastReload) Set(err error) { r.err.Store(&err) }
 // AddTo adds a failed advisory check to s if the last reload failed, and returns s.
 func (r *LastReload) AddTo(s *Snapshot) *Snapshot {
 	if err := r.err.Load(); err != nil && *err != nil {
-		s.Advise(ReloadCheck, false, "", fmt.Sprintf("the last SIGHUP was refused: %v", *err))
+		s.Advise(ReloadCheck, false, "", fmt.Sprintf("the last reload was refused: %v", *err))
 	}
 	return s
 }
