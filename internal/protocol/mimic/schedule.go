@@ -29,9 +29,9 @@ const (
 )
 
 // A Schedule decides when the leases of a Destination are listed and when they end. It follows
-// i2pd's rules, but rolls dice where i2pd waits for the network, and knows nothing of routers.
+// i2pd's rules, but with pseudorandom build results, and knows nothing of routers.
 //
-// A LeaseSet of n leases has n lanes, and each lane is a sequence of Slots. The dice are a keyed
+// A LeaseSet of n leases has n lanes, and each lane is a sequence of Slots. The results are a keyed
 // hash of the lane and the time, so the seed and a lane's last Slot determine the next one.
 type Schedule struct {
 	seed   [32]byte
@@ -96,7 +96,7 @@ func (s *Schedule) requestedAt(lane int, tick time.Time) Slot {
 }
 
 // Renewal returns the Slot that would replace a lane's lease shortly before it ends, and whether
-// the dice let that renewal succeed.
+// that renewal succeeds.
 func (s *Schedule) Renewal(lane int, end time.Time) (_ Slot, succeeds bool) {
 	tick := s.rhythm.Renewal(end.Add(-leaseLifetime))
 	return s.requestedAt(lane, tick), s.roll("renewal", lane, tick) < renewalSuccess
