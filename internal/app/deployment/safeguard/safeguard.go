@@ -38,27 +38,46 @@ func (s Service) Losses(now, next []Service) (all []Loss) {
 	return all
 }
 
+// value returns a setting, or nil. It ignores the case of keys, as a service does.
+func (s Service) value(setting string) any {
+	if value, ok := s.Settings[setting]; ok {
+		return value
+	}
+	for key, value := range s.Settings {
+		if strings.EqualFold(key, setting) {
+			return value
+		}
+	}
+	return nil
+}
+
 // target returns a proxy's target, or "".
 func (s Service) target() string {
-	target, _ := s.Settings["target"].(string)
+	target, _ := s.value("target").(string)
 	return target
 }
 
 func (s Service) isUDP() bool { return strings.HasPrefix(s.target(), "udp:") }
 
 func (s Service) number(setting string) int64 {
-	n, _ := s.Settings[setting].(int64)
+	n, _ := s.value(setting).(int64)
 	return n
 }
 
 func (s Service) visitors(setting string) admission.List {
-	entries, _ := s.Settings[setting].([]any)
+	entries, _ := s.value(setting).([]any)
 	list := admission.List{}
 	for _, entry := range entries {
 		visitor, _ := admission.ParseVisitor(strings.TrimSpace(fmt.Sprint(entry))) // a mistyped entry still makes a list
 		list[visitor] = true
 	}
 	return list
+}
+
+// restrictsNames reports whether s is a proxy that accepts only some host names.
+func (s Service) restrictsNames() bool {
+	names, _ := s.value("names").([]any)
+	return s.target() != "" && len(names) > 0
 }
 
 func (s Service) hasPortOf(other Service) bool {
@@ -79,7 +98,8 @@ func (s Service) successors(now, next []Service) []Service {
 	})
 }
 
-// The proxy's settings that protect its target: limits, for which 0 means none, and switches.
+// The proxy's settings that protect its target: limits, for which 0 means none, and switches. Limits with a default
+// are not guarded. A test of package serviceset classifies every setting.
 var (
 	limits = []string{
 		"streams-per-minute", "streams-per-hour", "streams-per-day",
@@ -98,6 +118,11 @@ func (s Service) lossesTo(next Service) (all []Loss) {
 		all = append(all, Loss{Name: "blocks", Text: "service " + s.Name + " would admit the visitors in its setting block"})
 	}
 
+	// Without a target there are no virtual hosts to select. A changed list still has only names that the operator chose.
+	if s.restrictsNames() && next.target() != "" && !next.restrictsNames() {
+		all = append(all, Loss{Name: "names", Text: "service " + s.Name + " would lose its setting names, and accept any .i2p host name"})
+	}
+
 	for _, name := range limits {
 		isLooser := next.number(name) <= 0 || next.number(name) > s.number(name)
 		if s.number(name) > 0 && isLooser {
@@ -108,7 +133,7 @@ func (s Service) lossesTo(next Service) (all []Loss) {
 		if name == "unique-local" && next.target() == "" {
 			continue // no server sees the visitors' source address any more
 		}
-		if s.Settings[name] == true && next.Settings[name] != true {
+		if s.value(name) == true && next.value(name) != true {
 			all = append(all, Loss{Name: name, Text: "service " + s.Name + " would lose its setting " + name})
 		}
 	}

@@ -35,3 +35,42 @@ func TestRemovedServiceLosesNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestNames(t *testing.T) {
+	const (
+		open  = "target = 'http://127.0.0.1:8080'\n"
+		named = open + "names = ['a.i2p']\n"
+	)
+	services := func(settings string) []Service {
+		table, err := tomlconf.ParseTable(settings)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return []Service{{"web", table}}
+	}
+
+	for _, test := range []struct{ change, now, next, want string }{
+		{"removed", named, open, "names"},
+		{"emptied", named, open + "names = []", "names"},
+		{"removed on another port", named, open + "port = 81", "names"},
+		{"bypassed by TCP", named, "target = 'tcp://127.0.0.1:8080'", "names"},
+		{"capitalized and then removed", open + "Names = ['b32']", open, "names"},
+		{"capitalized", named, open + "Names = ['a.i2p']", ""},
+		{"kept", named, named, ""},
+		{"added", open, named, ""},
+		{"extended", named, open + "names = ['a.i2p', 'b.i2p']", ""},
+		{"replaced", named, open + "names = ['b32']", ""},
+		{"empty and then removed", open + "names = []", open, ""},
+		{"removed with the target", named, "root = 'public'", ""},
+		{"a plugin's own setting", "names = ['alice']", open, ""},
+	} {
+		now := services(test.now)
+		var names []string
+		for _, loss := range now[0].Losses(now, services(test.next)) {
+			names = append(names, loss.Name)
+		}
+		if got := strings.Join(names, " "); got != test.want {
+			t.Errorf("losses if names is %s = %q, want %q", test.change, got, test.want)
+		}
+	}
+}
