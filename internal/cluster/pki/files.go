@@ -23,6 +23,10 @@ const (
 	nodeKeyFile  = "node.key"
 )
 
+// SecretFiles returns the names of the files that only their owner may read. The CA's key exists only on
+// balancers, each of which has one of its two files.
+func SecretFiles() []string { return []string{nodeKeyFile, caSealedFile, caKeyFile} }
+
 const (
 	publicMode fs.FileMode = 0o644
 	secretMode fs.FileMode = 0o600

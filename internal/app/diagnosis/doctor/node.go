@@ -21,10 +21,6 @@ import (
 // balancerTimeout is how long a balancer may take to respond.
 const balancerTimeout = 5 * time.Second
 
-// nodeSecrets lists the files written by package pki that only their owner may read. The CA key
-// files exist only on balancers, each of which has one of the two.
-var nodeSecrets = []string{"node.key", "ca.key.sealed", "ca.key"}
-
 // node checks the files in Config.Dir, and the balancers that the node connects to.
 func (r *run) node() {
 	dir := r.cfg.Dir
@@ -47,7 +43,7 @@ func (r *run) node() {
 func (r *run) clusterNode(dir string, info nodedir.Info) {
 	creds, err := pki.Load(dir)
 	r.start(checkCertificate, dir, func(context.Context) []Result { return nodeCertificate(dir, info, creds, err) })
-	for _, name := range nodeSecrets {
+	for _, name := range pki.SecretFiles() {
 		if path := filepath.Join(dir, name); userfile.Exists(path) {
 			r.start(checkFiles, path, func(context.Context) []Result { return nodeSecret(path) })
 		}

@@ -3,15 +3,10 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/onelease/onelease/internal/app/status/admin"
 )
-
-// embeddedChecks are the checks of an embedded router that appear among its site's checks, where
-// their names are followed by the router's name.
-var embeddedChecks = []string{"edge", "edge-settings", "udp", "address", "peers", "reachability", "bandwidth", "builds"}
 
 // ownRouters reports what running Onelease routers have measured themselves.
 func (r *run) ownRouters() {
@@ -28,7 +23,9 @@ func (r *run) ownRouters() {
 			return unknown(checkOwnRouter, dir, "the router is not running: "+err.Error())
 		}
 		for _, c := range checks {
-			if name, router, _ := strings.Cut(c.Name, " "); dir != "" || (router != "" && slices.Contains(embeddedChecks, name)) {
+			name, router, _ := strings.Cut(c.Name, " ")
+			isEmbedded := router != "" && admin.IsRouterKind(name)
+			if dir != "" || isEmbedded {
 				results = append(results, evaluateOwnRouter(c, cmp.Or(dir, router), name+": "+c.Text)...)
 			}
 		}

@@ -57,6 +57,9 @@ func kindOf(name string) string {
 	return "other"
 }
 
+// IsRouterKind reports whether an Onelease router has checks of the named kind.
+func IsRouterKind(name string) bool { return hasKind(routerKinds, name) }
+
 func hasKind(kinds []checkKind, name string) bool {
 	return slices.ContainsFunc(kinds, func(k checkKind) bool { return k.name == name })
 }

@@ -191,7 +191,7 @@ func TestEveryCheckHasAKind(t *testing.T) {
 		case slices.Contains(exemptUses, use.source):
 		case name == "other":
 			t.Errorf("%s: check %q has an unknown kind: begin it with a constant, and add that to tablechecks.go", use.source, use.name)
-		case strings.HasPrefix(use.source, "routerprocess/") && !hasKind(routerKinds, name):
+		case strings.HasPrefix(use.source, "routerprocess/") && !IsRouterKind(name):
 			t.Errorf("%s: kind %s is not among routerKinds", use.source, name)
 		case use.adds:
 			added[name] = true
