@@ -117,8 +117,7 @@ check: vet staticcheck generated ## Format, vet, staticcheck, generated files up
 .PHONY: generated
 generated: generate # without vet and staticcheck, which are part of make lint
 	@test -z "$$(gofmt -l .)" || { echo "not formatted: run gofmt -w on"; gofmt -l .; exit 1; }
-	@git diff --exit-code --stat -- $(PROTOS:.proto=.pb.go) balancer/controlpb/control_grpc.pb.go \
-		balancer/cluster/clusterpb/cluster_grpc.pb.go internal/cluster/nodepb/nodes_grpc.pb.go internal/cluster/reloadpb/reload_grpc.pb.go internal/cluster/visitorpb/visitors_grpc.pb.go backend/pluginpb/plugin_grpc.pb.go docs/sam-protocol.md docs/sam-extension.md docs/metrics.md docs/troubleshooting.md docs/configuration.md \
+	@git diff --exit-code --stat -- '*.pb.go' docs/sam-protocol.md docs/sam-extension.md docs/metrics.md docs/troubleshooting.md docs/configuration.md \
 		|| { echo "generated files were out of date: commit what make generate made"; exit 1; }
 	@go mod tidy -diff >/dev/null || { echo "go.mod is not tidy: run go mod tidy"; exit 1; }
 

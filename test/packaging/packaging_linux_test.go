@@ -46,3 +46,14 @@ func TestUnitsTellCrashesFromMistakes(t *testing.T) {
 		t.Errorf("checked %d units, want one for each of the six roles", checked)
 	}
 }
+
+func TestPurgeNamesEveryUnit(t *testing.T) {
+	script := string(testkit.Must(os.ReadFile("../../packaging/debian/postrm")))
+	_, purge, _ := strings.Cut(script, "multi-user.target.wants")
+	for _, path := range testkit.Must(filepath.Glob("../../packaging/systemd/*.service")) {
+		pattern := strings.Replace(filepath.Base(path), "@.service", "@*", 1)
+		if !strings.Contains(purge, pattern) {
+			t.Errorf("postrm does not disable %s", pattern)
+		}
+	}
+}
