@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -55,5 +56,33 @@ func TestPurgeNamesEveryUnit(t *testing.T) {
 		if !strings.Contains(purge, pattern) {
 			t.Errorf("postrm does not disable %s", pattern)
 		}
+	}
+}
+
+// TestManualInstallsTheNewestPackage leaves older packages in the directory. Of several files apt installs the
+// last, and the shell sorts 0.10 before 0.9.
+func TestManualInstallsTheNewestPackage(t *testing.T) {
+	const newest = "onelease_0.10+git20270102.1a_amd64.deb"
+	dir := t.TempDir()
+	for _, name := range []string{"onelease_0.9+git20261230.2b_amd64.deb", "onelease_0.10+git20270101.3c_amd64.deb", newest} {
+		testkit.WriteFile(t, filepath.Join(dir, name), "", 0o644)
+		testkit.WriteFile(t, filepath.Join(dir, "dist", name), "", 0o644)
+	}
+
+	install := regexp.MustCompile(`(?m)^ +sudo apt install (.*onelease_.*)$`)
+	checked := 0
+	for _, page := range append(testkit.Must(filepath.Glob("../../docs/*.md")), "../../README.md") {
+		for _, match := range install.FindAllStringSubmatch(string(testkit.Must(os.ReadFile(page))), -1) {
+			checked++
+			echo := exec.Command("sh", "-c", "echo "+match[1])
+			echo.Dir = dir
+			files := strings.Fields(string(testkit.Must(echo.Output())))
+			if len(files) != 1 || filepath.Base(files[0]) != newest {
+				t.Errorf("%s installs %q, want only %s", page, files, newest)
+			}
+		}
+	}
+	if checked < 3 {
+		t.Errorf("found %d commands that install the package, want at least 3", checked)
 	}
 }

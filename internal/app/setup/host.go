@@ -107,7 +107,7 @@ func Local() (*Host, error) {
 	}
 	account, err := user.Lookup("onelease")
 	if err != nil || !userfile.Exists(packageDropIn) {
-		return nil, errors.New("setup needs the Debian package: run make package, and install dist/onelease_*.deb" + manual)
+		return nil, errors.New("setup needs the Debian package: run make package, and install the newest dist/onelease_*.deb" + manual)
 	}
 	if os.Geteuid() != 0 {
 		return nil, errors.New("setup reads i2pd's keys and controls units: run it with sudo")

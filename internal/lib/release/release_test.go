@@ -1,7 +1,9 @@
 package release
 
 import (
+	"fmt"
 	"os"
+	"os/exec"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -55,5 +57,35 @@ func TestNumberIsDocumented(t *testing.T) {
 func TestNumberIsNotReleased(t *testing.T) {
 	if slices.Contains(releases.All(), Number) {
 		t.Errorf("release %s is recorded already: increase Number", Number)
+	}
+}
+
+// TestNumbersIncrease compares the parts of each number, since 0.10 precedes 0.9 both as text and as a fraction.
+func TestNumbersIncrease(t *testing.T) {
+	var previous []int
+	for _, number := range append(releases.All(), Number) {
+		parts := make([]int, 2)
+		if _, err := fmt.Sscanf(string(number), "%d.%d", &parts[0], &parts[1]); err != nil {
+			t.Fatalf("parse release %q: %v", number, err)
+		}
+		if slices.Compare(parts, previous) <= 0 {
+			t.Errorf("release %s follows %v, want a higher number", number, previous)
+		}
+		previous = parts
+	}
+}
+
+// TestScriptsFindTheRightRelease checks that awk does not take 0.10 for 0.1.
+func TestScriptsFindTheRightRelease(t *testing.T) {
+	commits := map[string]string{Number: ""} // it is not recorded yet
+	for _, r := range releases.All() {
+		commits[r.String()] = r.Commit()
+	}
+
+	for number, want := range commits {
+		out, err := exec.Command("sh", "../../../test/released/releases/commit.sh", number).Output()
+		if got := strings.TrimSpace(string(out)); got != want || (err != nil) != (want == "") {
+			t.Errorf("commit.sh %s = %q, %v; want %q", number, got, err, want)
+		}
 	}
 }
