@@ -68,7 +68,8 @@ test-samconform: ## The SAM suite against the bridge and the service sam; needs 
 .PHONY: test-race race-concurrent race-node
 test-race: race-concurrent race-node ## The slow and long tests of concurrent code, and test/node, with the race detector; needs a C compiler, and root for some
 race-concurrent:
-	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) -run "^($$($(TESTLOG) names slow whole privileged))$$" $(CONCURRENT)
+	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) -run "^($$($(TESTLOG) names slow whole privileged))$$" \
+		$$(go list $(CONCURRENT) | sed "s|^$$(go list -m)|.|" | grep -xF "$$($(TESTLOG) packages slow whole privileged)")
 race-node:
 	$(LONG) $(RACE) go test -vet=off -count=1 -timeout 60m $(TESTFLAGS) ./test/node
 
@@ -129,9 +130,10 @@ test-i2pd: ## The stages with real routers, i2pd and Java I2P, which it installs
 test-edges $(I2PD_STAGES:%=test-%): test-%: routers
 	tests=$$($(TESTLOG) select $* '$(value RUN)') && { [ -z "$$tests" ] || $(I2PD) $$tests; }
 
+# A machine that starves for 2 s reports a fault, so this stage takes precedence over those beside it, if it may.
 .PHONY: test-longrun
 test-longrun: routers ## A cluster, one machine and a server tunnel for 70 minutes among real routers that come and go; flags in ARGS
-	$(I2PD) -timeout 100m -run '^TestLongRun$$' ./test/wan -args $(ARGS)
+	$(I2PD) -exec 'nice -n -10' -timeout 100m -run '^TestLongRun$$' ./test/wan -args $(ARGS)
 
 .PHONY: routers
 routers: # for tests: the machine's i2pd, those of other Debian releases, Java I2P, NetworkManager

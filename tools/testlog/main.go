@@ -4,12 +4,14 @@
 //	testlog stage TEST|DIR   print the commands that run a test, or the tests in a directory of the repository
 //	testlog select STAGE RE  print the arguments with which "go test" runs the stage's tests that match RE
 //	testlog names STAGE...   print the names of these stages' tests, separated by "|"
+//	testlog packages STAGE...
+//	                         print the directories of these stages' tests, one on each line
 //	testlog covers STAGE...  fail if a test belongs to none of these stages
 //	testlog run [-resume] [-only NAMES] STAGE[=SLOTS]...
 //	                         run "make test-STAGE" for each, as test/stages.mk describes, and print a table
 //
 // A stage also fails if one of its own tests was skipped, or did not run.
-// For select and names, the STAGE "slow" stands for the tests that call switches.SkipUnlessSlow.
+// For select, names and packages, the STAGE "slow" stands for the tests that call switches.SkipUnlessSlow.
 package main
 
 import (
@@ -34,7 +36,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: testlog stage TEST|DIR, or testlog select|names|covers|run STAGE")
+var errUsage = errors.New("usage: testlog stage TEST|DIR, or testlog select|names|packages|covers|run STAGE")
 
 func run(args []string) error {
 	if len(args) < 2 {
@@ -63,6 +65,14 @@ func run(args []string) error {
 			all = append(all, names...)
 		}
 		_, err := fmt.Println(strings.Join(all, "|"))
+		return err
+	case "packages":
+		var all []string
+		for _, stage := range args[1:] {
+			_, packages := selection(tests, stage)
+			all = append(all, packages...)
+		}
+		_, err := fmt.Println(strings.Join(all, "\n"))
 		return err
 	case "covers":
 		stages, err := parseStages(args[1:])
