@@ -267,7 +267,7 @@ func (s *Stack) acceptSYN(remote *Remote, p *Packet, in *Inbound) {
 	}
 	newcomer := s.history.Since(remote.Hash).IsZero()
 	syn := synKey{remote.Hash, p.ReceiveID}
-	if s.sheds(syn, newcomer) {
+	if s.sheds(syn, newcomer, in.LineFull) {
 		s.refuse(remote, p, in)
 		return
 	}

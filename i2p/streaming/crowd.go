@@ -26,6 +26,9 @@ const (
 	messageLifetime = 8 * time.Second
 	// overloadMemory is how long Stats.Overloaded lasts after the last evidence.
 	overloadMemory = 5 * time.Second
+	// A full line is an overload while fullLinePeers have pages in flight. A Stack thus admits a visit for
+	// each that ends, and one peer cannot lock the others out.
+	fullLinePeers = 2
 )
 
 // A backlogLimit is the backlog above which new visits are refused: the time to send it, and the number
@@ -56,6 +59,7 @@ type crowd struct {
 	backlogSince     time.Duration // when backlog rose from 0
 	ackedAt          time.Duration
 	jam              jam
+	fullLine         period // of the new streams that noteFullLine has counted
 }
 
 // peerCounts sums up the packets of many peers, of which each counts for at most maxPeerBacklog.
@@ -333,6 +337,26 @@ func (c *crowd) refuses(newcomer bool, now time.Duration) bool {
 	return true
 }
 
+// noteFullLine reports whether a new stream that has met a full line is evidence of an overload, and records that.
+func (c *crowd) noteFullLine(now time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	// Behind a long queue few pages count as in flight, but the window has then begun a limit.
+	isBusy := c.inFlightPages.peers >= fullLinePeers || c.window.limited
+	if !isBusy {
+		return false
+	}
+	c.fullLine.extend(calmTime, now)
+	return true
+}
+
+// hasMetFullLine reports whether noteFullLine has recent evidence.
+func (c *crowd) hasMetFullLine(now time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.fullLine.lasts(calmTime, now)
+}
+
 func (c *crowd) backlogExceedsLocked(limit backlogLimit) bool {
 	sendable := c.window.acked.Rate(time.Now()) * limit.delay.Seconds()
 	return c.backlog.peers >= limit.peers && float64(c.backlog.packets) > sendable
@@ -358,6 +382,6 @@ func (c *crowd) overloaded(now time.Duration) bool {
 	if c.jam.isOverload(now) && c.backlogExceedsLocked(newcomerLimit) {
 		return true
 	}
-	evidenceAt := max(c.window.refusedAt, c.window.fullAt)
+	evidenceAt := max(c.window.refusedAt, c.window.fullAt, c.fullLine.last)
 	return evidenceAt != 0 && now-evidenceAt < overloadMemory
 }

@@ -395,6 +395,7 @@ func (st *Stream) popAckedLocked() {
 		st.stack.segments.put(g)
 	}
 	if popped {
+		st.noteDeliveryLocked()
 		st.canWrite.Broadcast()
 	}
 }

@@ -19,6 +19,8 @@ type Inbound struct {
 	Via any
 	// Sender is the sender as identified by the encryption layer. It is zero on stock routers.
 	Sender Sender
+	// LineFull means that pages have filled the line which would carry a response. A busy Stack then refuses new visits.
+	LineFull bool
 }
 
 // A Sender is the Destination whose encrypted session carried a packet.

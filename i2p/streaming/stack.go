@@ -236,6 +236,7 @@ type Stack struct {
 	history  admission.History
 	crowd    crowd
 	stop     stopState
+	delivery deliveries
 	census   roundTripCensus
 	buffered atomic.Int64 // bytes in the buffers of all streams
 	budget   int64        // bufferBudget, except in tests
@@ -372,8 +373,12 @@ func (s *Stack) Stats() Stats {
 	s.mu.RLock()
 	open, full := s.open, s.now() < s.fullUntil
 	s.mu.RUnlock()
+	overloaded := s.crowd.overloaded(s.now())
+	sampled, undelivered := s.delivery.count(s.now())
 	return Stats{
-		Open: open, Full: full, Overloaded: s.crowd.overloaded(s.now()), Shed: c.shed.Load(),
+		Open: open, Full: full, Overloaded: overloaded, Shed: c.shed.Load(),
+		LineFull: overloaded && s.crowd.hasMetFullLine(s.now()),
+		Sampled:  sampled, Undelivered: undelivered,
 		Accepted: c.accepted.Load(), Dialled: c.dialled.Load(),
 		Refused: c.refused.Load(), Displaced: c.displaced.Load(),
 		BytesIn: c.bytesIn.Load(), BytesOut: c.bytesOut.Load(),
@@ -385,7 +390,7 @@ func (s *Stack) Stats() Stats {
 	}
 }
 
-// Stats holds statistics of a Stack. All fields except Open, Full and Overloaded are cumulative.
+// Stats holds statistics of a Stack. The fields of type uint64 and RoundTrips are cumulative.
 type Stats struct {
 	Open                         int    // currently open streams
 	Accepted, Dialled            uint64 // incoming and outgoing streams
@@ -410,6 +415,11 @@ type Stats struct {
 	Overloaded bool
 	// Shed counts the streams that were refused for that reason. Refused includes them.
 	Shed uint64
+	// LineFull means that the Stack is Overloaded, and that Inbound.LineFull was evidence of it within the last minute.
+	LineFull bool
+	// Sampled is the number of peers of the last two minutes for which a response was watched. Undelivered is
+	// the number of those that had not acked its beginning after 30 s. Any peer can withhold its acks.
+	Sampled, Undelivered int
 }
 
 // send passes a packet to the Link of a path.

@@ -59,6 +59,7 @@ type Stream struct {
 	wasCut                      bool // counted in graceful.Cuts
 	charged                     int  // bytes counted in Stack.buffered
 	readDeadline, writeDeadline deadline
+	sample                      *deliverySample // nil unless the response is watched
 
 	// Sending:
 	queue          ring[*segment] // oldest unacked segment first; the first `sent` ones have been sent
@@ -476,6 +477,7 @@ func (st *Stream) endLocked(err error, now time.Duration) {
 		close(st.dialled)
 	}
 	st.state, st.err = ended, err
+	st.cancelSampleLocked(now)
 	pool := &st.stack.segments
 	for st.queue.len() > 0 {
 		pool.put(st.queue.pop())

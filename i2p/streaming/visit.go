@@ -39,13 +39,14 @@ func (p *period) extend(gap, now time.Duration) {
 
 // sheds reports whether a SYN is refused because of an overload. A refusal is final, since the peer may have
 // retransmitted the SYN before the reset has arrived. The response would then be sent to nobody.
-func (s *Stack) sheds(syn synKey, newcomer bool) bool {
+func (s *Stack) sheds(syn synKey, newcomer, isLineFull bool) bool {
 	now := s.now()
 	s.crowd.noteArrival(now)
+	sharesFullLine := isLineFull && s.crowd.noteFullLine(now)
 	if s.cfg.Limits.NoLoadShedding {
 		return false
 	}
-	isFull := s.crowd.refuses(newcomer, now)
+	isFull := sharesFullLine || s.crowd.refuses(newcomer, now)
 	isVisiting := s.isVisiting(syn.remote, now)
 
 	s.mu.Lock()

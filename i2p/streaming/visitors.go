@@ -162,6 +162,9 @@ func (st *Stream) noteWrittenLocked(n int, now time.Duration) {
 	if !st.served {
 		st.served = true
 		st.stack.history.Served(st.remote.Hash)
+		if st.dialled == nil {
+			st.sample = st.stack.delivery.watch(st.remote.Hash, now)
+		}
 	}
 }
 

@@ -37,6 +37,8 @@ type wire struct {
 	rate  int
 	queue time.Duration
 	via   any
+	// lineFull is the Inbound.LineFull of all packets.
+	lineFull bool
 	// drop, if set, is called for each packet and reports whether to drop it.
 	drop func(from *end, p *Packet) bool
 	// strict makes ends as demanding as i2pd. They accept a reset only if it has the next expected sequence
@@ -146,7 +148,7 @@ func (e *end) Send(to *Remote, fromPort, toPort uint16, packet []byte) error {
 		if w.random.Float64() < w.loss {
 			continue
 		}
-		in := Inbound{Data: append([]byte(nil), packet...), FromPort: fromPort, ToPort: toPort, Via: w.via}
+		in := Inbound{Data: append([]byte(nil), packet...), FromPort: fromPort, ToPort: toPort, Via: w.via, LineFull: w.lineFull}
 		delay := w.delay + e.distance
 		if w.rate > 0 {
 			queueDelay := max(time.Until(e.line.busyUntil), 0)

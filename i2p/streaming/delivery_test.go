@@ -1,0 +1,49 @@
+package streaming
+
+import (
+	"testing"
+	"time"
+)
+
+func TestDelivery(t *testing.T) {
+	const requests = 6
+	for name, test := range map[string]struct {
+		peers, size                  int
+		losesData                    bool
+		patience                     time.Duration
+		wantSampled, wantUndelivered int
+	}{
+		"small pages":            {requests, 100, false, time.Minute, requests, 0},
+		"downloads":              {requests, 300_000, false, time.Minute, requests, 0},
+		"lost pages":             {requests, meanPage, true, time.Minute, requests, requests},
+		"visitors that give up":  {requests, meanPage, true, 20 * time.Second, requests, requests},
+		"visitors that cancel":   {requests, meanPage, true, 2 * time.Second, 0, 0},
+		"lost pages of one peer": {1, meanPage, true, time.Minute, 1, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runJamTown(t, Limits{NoLoadShedding: true}, func(t *testing.T, tn *town, _ *fillingEnd) {
+				tn.patience = test.patience
+				tn.wire.set(func() {
+					tn.wire.drop = func(from *end, p *Packet) bool { return test.losesData && from == tn.site && p.Seq > 2 }
+				})
+				var v *end
+				for i := range requests {
+					if i < test.peers {
+						v = tn.newVisitor()
+					}
+					tn.get(v, test.size, false)
+					time.Sleep(2 * sampleInterval)
+				}
+
+				time.Sleep(deliveryTimeout)
+				if got := tn.site.Stats(); got.Sampled != test.wantSampled || got.Undelivered != test.wantUndelivered {
+					t.Errorf("%d of %d are undelivered, want %d of %d", got.Undelivered, got.Sampled, test.wantUndelivered, test.wantSampled)
+				}
+				time.Sleep(deliveryMemory)
+				if got := tn.site.Stats().Sampled; got != 0 {
+					t.Errorf("Sampled = %d after %v, want 0", got, deliveryMemory)
+				}
+			})
+		})
+	}
+}
