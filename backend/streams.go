@@ -126,6 +126,7 @@ func (h *Host) receiveStream(via any, p sam.Packet) bool {
 		ToPort:   p.ToPort,
 		Via:      via,
 		Sender:   senderOf(via, &p),
+		LineFull: p.LineFull,
 	}
 	if stack := h.stack(); stack == nil || !stack.Receive(inbound) {
 		h.unclaimed.Add(1)

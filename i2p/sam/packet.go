@@ -39,6 +39,8 @@ type Packet struct {
 	// Sender is the Destination whose encrypted session an incoming packet arrived through. Only a
 	// PeerHost knows it.
 	Sender i2p.Hash
+	// LineFull means that pages had filled the line of a PeerHost when an incoming packet arrived.
+	LineFull bool
 	// Via passes unchanged from Server.Deliver to a Local.
 	Via any
 }

@@ -163,11 +163,16 @@ func appendReceivedFrom(b []byte, p Packet) []byte {
 	} else {
 		b = AppendNumber(b, "ANONYMOUS", int(p.Anonymous))
 	}
+	if p.LineFull {
+		b = AppendOption(b, "FULL", "true")
+	}
 	return append(append(b, '\n'), p.Data...)
 }
 
 // readSender reads the options that appendReceivedFrom adds.
 func (c *PacketClient) readSender(cmd *Command, p *Packet) (err error) {
+	p.LineFull = cmd.Flag("FULL", false)
+
 	name, known := cmd.find("SENDER")
 	if !known {
 		session, err := cmd.Number("ANONYMOUS", 0, math.MaxUint32)

@@ -92,6 +92,7 @@ func (c *candidate) beginSharing(o ownership.Ownership) error {
 		return err
 	}
 	config := dispatch.Config{Destination: c.site.Host().Destination(), IDKey: key[:], BackendName: backendName, OrphanTimeout: orphanTimeout}
+	config.RoundTrips = c.roundTrips
 	if c.exclusive() {
 		config.OrphanTimeout = 0 // no other backend will claim its streams
 	}
@@ -101,6 +102,15 @@ func (c *candidate) beginSharing(o ownership.Ownership) error {
 	}
 	defer c.hub.Store(hub) // store it last, so that no other backend can take this backend's name first
 	return hub.Attach(c.sharing.port)
+}
+
+// roundTrips implements dispatch.Config.RoundTrips.
+func (c *candidate) roundTrips() map[string]time.Duration {
+	own, _ := c.current()
+	if own == nil {
+		return nil
+	}
+	return own.RoundTrips()
 }
 
 func backendName(conn net.Conn) (string, error) {

@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/internal/lib/beat"
 	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/ownrouter/linequeue"
 	"github.com/onelease/onelease/internal/protocol/affinity"
 	"github.com/onelease/onelease/internal/protocol/blind"
 )
@@ -41,6 +42,8 @@ type Config struct {
 	BackendName func(net.Conn) (string, error)
 	// OrphanTimeout is how long a backend may be detached before its streams are reset.
 	OrphanTimeout time.Duration
+	// RoundTrips returns the current round trip to each machine with a frontend. It is nil without a cluster.
+	RoundTrips func() map[string]time.Duration
 	// Drops may be shared with earlier Hubs and with Ports.
 	Drops *Drops
 	Log   *slog.Logger
@@ -62,6 +65,7 @@ type Hub struct {
 	ids     *affinity.IDs
 	streams streamTable
 	pacer   pacer
+	line    linequeue.Detector
 	stop    context.CancelFunc
 	wg      sync.WaitGroup
 
@@ -73,7 +77,7 @@ type Hub struct {
 	lastAnonymousID uint32
 }
 
-// sweepInterval is how often a Hub looks for streams that have lost their backend.
+// sweepInterval is how often a Hub judges its line, and looks for streams that have lost their backend.
 const sweepInterval = 500 * time.Millisecond
 
 // NewHub attaches a Hub to the Endpoint.
@@ -94,6 +98,9 @@ func NewHub(c Config) (*Hub, error) {
 	ctx, h.stop = context.WithCancel(context.Background())
 	h.wg.Go(func() {
 		for c.Endpoint.Ready(ctx) == nil && beat.Sleep(ctx, sweepInterval) {
+			if c.RoundTrips != nil {
+				h.line.Update(time.Now(), c.RoundTrips())
+			}
 			h.sweep(time.Now())
 		}
 	})
@@ -174,6 +181,7 @@ func (h *Hub) Receive(in endpoint.Packet) {
 		adopter.Receive(p)
 		return
 	}
+	p.LineFull = h.line.IsFull()
 	var known bool
 	p.Sender, known = in.Peer.Destination()
 	if !known {
@@ -251,6 +259,7 @@ func (h *Hub) Destination() (i2p.Destination, bool) { return h.config.Destinatio
 // Send implements sam.Host.
 func (h *Hub) Send(p sam.Packet) (err error) {
 	if p.Protocol == sam.ProtocolStreaming {
+		h.line.Sent(p.Data)
 		err = h.pacer.send(h.config.Endpoint.Path(p.Peer.Hash(), int(p.Path)), payloadOf(&p))
 	} else {
 		err = h.config.Endpoint.Deliver(p.Peer.Hash(), payloadOf(&p))

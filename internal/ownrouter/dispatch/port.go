@@ -187,6 +187,9 @@ func (p *Port) Send(packet sam.Packet, to i2p.Hash) error {
 	err := ErrDetached
 	if a := p.current.Load(); a != nil && a.hub != nil {
 		a.local.Sending(packet, to)
+		if packet.Protocol == sam.ProtocolStreaming {
+			a.hub.line.Sent(packet.Data)
+		}
 		return a.hub.config.Endpoint.Path(to, int(packet.Path)).Deliver(payloadOf(&packet))
 	} else if a != nil {
 		err = a.client.Send(packet)

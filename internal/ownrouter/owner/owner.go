@@ -179,6 +179,23 @@ func (o *Owner) Routes() (all []RouteStatus) {
 	return all
 }
 
+// RoundTrips returns the measured round trips to remote frontends, by address. The frontends of one
+// machine share an address, and their longest round trip counts.
+func (o *Owner) RoundTrips() map[string]time.Duration {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	roundTrips := map[string]time.Duration{}
+	for _, r := range o.routes {
+		if r.address == "" || r.router == nil {
+			continue
+		}
+		if roundTrip := r.router.RoundTrip(); roundTrip > roundTrips[r.address] {
+			roundTrips[r.address] = roundTrip
+		}
+	}
+	return roundTrips
+}
+
 // Handle processes a message from the leader.
 func (o *Owner) Handle(m *controlpb.ToOwner) {
 	if d := o.frontends()[m.GetRouter().GetName()]; d != nil {

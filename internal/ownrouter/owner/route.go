@@ -45,6 +45,7 @@ type route struct {
 
 	// Owner.mu guards the rest.
 	RouteStatus
+	router   sealed.Router // nil while the route is down
 	state    controlpb.ConnState
 	unlisted bool      // the drain is fast
 	leftAt   time.Time // when replies were moved to other routers; zero if they were not
@@ -83,6 +84,7 @@ func (r *route) Up(router sealed.Router) {
 	l := o.config.Endpoint.Connect(r.Name, sender{r, router})
 	o.update(func() {
 		r.link.Store(l)
+		r.router = router
 		r.state, r.Err, r.leftAt = ctlwire.Up, nil, time.Time{}
 	})
 	if r.address != "" {
@@ -137,6 +139,7 @@ func (r *route) Down(err error) {
 		// notified.
 		notify = l != nil && o.ctx.Err() == nil && time.Since(r.leftAt) > renewTimeout
 		isAwaited = !r.awaitedUntil.IsZero()
+		r.router = nil
 		r.state, r.Err, r.Sends, r.Suspected = ctlwire.Down, err, false, false
 		if l != nil {
 			r.Losses++
