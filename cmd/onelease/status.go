@@ -225,6 +225,9 @@ func (v nodeView) writeState(w io.Writer) {
 	if v.NotReadySince != nil {
 		state += " " + admin.Since(*v.NotReadySince, v.At)
 	}
+	if v.Ready && admin.Report(v).FailsToDeliver() {
+		state += ", but the delivery of most responses is unconfirmed"
+	}
 	fmt.Fprintf(w, "%s is %s\n", strings.TrimSpace(v.Role+" "+v.Name), state)
 }
 

@@ -63,3 +63,14 @@ func TestStatusSince(t *testing.T) {
 		t.Errorf("status:\n%swant prefix:\n%s", text.String(), want)
 	}
 }
+
+func TestFirstLineWarnsOfDelivery(t *testing.T) {
+	const warning = "up is ready, but the delivery of most responses is unconfirmed\n"
+	for check, want := range map[string]string{"delivery": warning, "blog/delivery": warning, "overload": "up is ready\n"} {
+		var got strings.Builder
+		nodeView{Role: "up", Ready: true, Checks: []admin.Check{{Name: check, Advisory: true}}}.writeState(&got)
+		if got.String() != want {
+			t.Errorf("first line with the warning %s = %q, want %q", check, &got, want)
+		}
+	}
+}

@@ -35,6 +35,8 @@ type BugReport struct {
 	Counters map[string]float64 `json:"counters,omitempty"`
 	// RoundTrips describes the visitors of all sites, once there are enough.
 	RoundTrips *roundtrips.Summary `json:"round_trip_seconds,omitempty"`
+	// Undelivered is the highest UndeliveredMetric of any site, rounded to tenths.
+	Undelivered float64 `json:"undelivered_share,omitempty"`
 	// Events are the last changes of checks, oldest first.
 	Events []Event `json:"events,omitempty"`
 	// Failure is why a node that does not run has exited, if that is known.
@@ -151,6 +153,7 @@ func (r *BugReport) addSnapshot(s *Snapshot) {
 		r.Counters[name] = roundToOneDigit(value)
 	}
 
+	r.Undelivered = s.undeliveredShare()
 	r.RoundTrips = s.RoundTrips.Summary()
 	if r.RoundTrips != nil {
 		r.RoundTrips.Visitors = roundToOneDigit(r.RoundTrips.Visitors)

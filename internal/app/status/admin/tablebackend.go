@@ -41,6 +41,7 @@ var backendMetrics = []Metric{
 	counter("onelease_streams_dialled_total", "Outgoing streams."),
 	counter("onelease_streams_refused_total", "Streams refused by limits, backlog, blocks or closed ports."),
 	gauge("onelease_streams_overloaded", "1 while visitors want more than the site can send, so that pages wait."),
+	gauge(UndeliveredMetric, "Share of recent visitors that had not acknowledged a response after 30 s; 0 with fewer than five visitors."),
 	counter("onelease_streams_shed_total", "Streams refused because their pages would have waited too long."),
 	counter("onelease_streams_displaced_total", "Streams reset at max-streams to make room for another visitor's."),
 	counter("onelease_streams_bytes_in_total", "Bytes read by services."),

@@ -17,6 +17,7 @@ var siteKinds = []checkKind{
 	kind("duplicate", "another program publishes this site",
 		"An Onelease router has found a newer LeaseSet that was signed with the site's key."),
 	kind("overload", "the site is overloaded", "See [Sizing](performance.md#sizing)."),
+	kind(deliveryCheck, "most responses are not acknowledged", "See [Beyond the limit](performance.md#beyond-the-limit)."),
 	kind("inbound", "the inbound tunnels are the bottleneck"),
 	kind("visitor-limit", "new visitors were refused at a limit", "Raise `max-handshakes` or `max-sessions`."),
 	kind("stream-limit", "streams were refused or displaced at a limit", "Raise `max-streams`."),

@@ -114,7 +114,8 @@ func CheckReachable(s *admin.Snapshot, own *onelease.OwnStatus) {
 const fullRouterLoad = 0.8
 
 // checkOverload warns of a crowd. Streams measure only delay, which does not show what is full. A
-// bandwidth limit is named because it is our own. Otherwise the tunnels are the likeliest limit.
+// bandwidth limit is named because it is our own, and the owner's line if its pings show a queue. Otherwise
+// the tunnels are the likeliest limit.
 func checkOverload(s *admin.Snapshot, streams streaming.Stats, own *onelease.OwnStatus) {
 	if !streams.Overloaded {
 		return
@@ -122,8 +123,27 @@ func checkOverload(s *admin.Snapshot, streams streaming.Stats, own *onelease.Own
 	advice := "unless a line or the CPU is full, raise --tunnels and --leases, or add a machine"
 	if names := fullRouters(own); len(names) > 0 {
 		advice = "the bandwidth limit of " + strings.Join(names, ", ") + " is reached: raise the bandwidth of the router or its edge, or add a machine"
+	} else if streams.LineFull {
+		advice = "the owner's pings to all other machines are delayed: check whether the owner's line is full, since more machines do not help then"
 	}
 	s.Advise("overload", false, "", "the site is overloaded, so pages wait and new visitors may be refused; "+advice+`; see "Sizing" in docs/performance.md`)
+}
+
+// minDeliveryPeers is the number of peers below which missing acks say nothing about the site.
+const minDeliveryPeers = 5
+
+// checkDelivery warns while most responses are not acknowledged.
+func checkDelivery(s *admin.Snapshot, streams streaming.Stats) {
+	share := 0.0
+	if streams.Sampled >= minDeliveryPeers {
+		share = float64(streams.Undelivered) / float64(streams.Sampled)
+	}
+	admin.Measure(s, admin.UndeliveredMetric, share)
+
+	if streams.Undelivered >= minDeliveryPeers && share > 0.5 {
+		const text = `%d of %d recent visitors have not acknowledged a response within 30 s; see "Beyond the limit" in docs/performance.md`
+		s.WarnOfDelivery(fmt.Sprintf(text, streams.Undelivered, streams.Sampled))
+	}
 }
 
 func fullRouters(own *onelease.OwnStatus) (names []string) {

@@ -46,6 +46,12 @@ func TestChecks(t *testing.T) {
 		{"overload at a limit", func(s *admin.Snapshot) {
 			checkOverload(s, streaming.Stats{Overloaded: true}, routerAtLoad(0.95))
 		}, 200, "the bandwidth limit of router a is reached: raise the bandwidth of the router or its edge"},
+		{"overload of the owner's line", func(s *admin.Snapshot) {
+			checkOverload(s, streaming.Stats{Overloaded: true, LineFull: true}, nil)
+		}, 200, "check whether the owner's line is full"},
+		{"undelivered responses", func(s *admin.Snapshot) {
+			checkDelivery(s, streaming.Stats{Sampled: 9, Undelivered: 5})
+		}, 200, "[!] delivery: 5 of 9 recent visitors"},
 		{"master key", func(s *admin.Snapshot) { checkSigning(s, backend.Stats{}, nil, soon) }, 200, "[+] signing: with the master key\n"},
 		{"valid delegation", func(s *admin.Snapshot) {
 			checkSigning(s, backend.Stats{SignsUntil: soon.Add(time.Hour)}, nil, soon)
@@ -58,6 +64,16 @@ func TestChecks(t *testing.T) {
 		c.add(s)
 		if code, text := admintest.Readiness(s); code != c.code || !strings.Contains(text, c.line) {
 			t.Errorf("%s: status %d, want %d with %q:\n%s", c.name, code, c.code, c.line, text)
+		}
+	}
+}
+
+func TestFewUndeliveredResponsesAreNoWarning(t *testing.T) {
+	for _, stats := range []streaming.Stats{{}, {Sampled: 4, Undelivered: 4}, {Sampled: 7, Undelivered: 4}, {Sampled: 100, Undelivered: 50}} {
+		var s admin.Snapshot
+		checkDelivery(&s, stats)
+		if len(s.Checks) > 0 {
+			t.Errorf("checks for %d of %d = %v, want none", stats.Undelivered, stats.Sampled, s.Checks)
 		}
 	}
 }

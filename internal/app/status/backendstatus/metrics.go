@@ -10,6 +10,7 @@ import (
 // Measure adds the metrics of a backend, except those of its services, and the checks of its load. own is
 // nil on stock routers.
 func Measure(s *admin.Snapshot, stats backend.Stats, own *onelease.OwnStatus, draining bool) {
+	checkDelivery(s, stats.Streams)
 	checkOverload(s, stats.Streams, own)
 	measureHost(s, stats)
 	admin.MeasureIf(s, "onelease_backend_draining", draining)
