@@ -21,8 +21,9 @@ type LAN struct {
 	// RoundTrip, if set, returns the round-trip time between two machines.
 	RoundTrip func(a, b string) time.Duration
 
-	loss  atomic.Uint64 // see SetLoss, as math.Float64bits
-	lines sync.Map      // *linetest.Line by machine
+	loss   atomic.Uint64 // see SetLoss, as math.Float64bits
+	detour atomic.Pointer[Detour]
+	lines  sync.Map // *linetest.Line by machine
 
 	mu        sync.Mutex
 	listeners map[string]func(context.Context) (net.Conn, error)
@@ -119,6 +120,19 @@ func (n *LAN) Cut(machine string) {
 // SetLoss makes the network lose that share of all segments.
 func (n *LAN) SetLoss(share float64) { n.loss.Store(math.Float64bits(share)) }
 
+// A Detour returns how much longer the round trip between two machines is. It is called for each segment.
+type Detour func(a, b string) time.Duration
+
+// SetDetour lengthens the routes, also of open connections.
+func (n *LAN) SetDetour(d Detour) { n.detour.Store(&d) }
+
+func (n *LAN) detourBetween(a, b string) time.Duration {
+	if d := n.detour.Load(); d != nil && a != b {
+		return (*d)(a, b)
+	}
+	return 0
+}
+
 // lossDelay returns how long TCP takes to repair the losses of one segment. Its timeout starts at
 // the given value, and doubles with each loss.
 func (n *LAN) lossDelay(timeout time.Duration) (delay time.Duration) {
@@ -144,7 +158,9 @@ func (n *LAN) Dial(ctx context.Context, from, address string) (net.Conn, error) 
 	if n.RoundTrip != nil {
 		roundTrip = n.RoundTrip(from, to)
 	}
-	latency := func() time.Duration { return roundTrip/2 + n.lossDelay(roundTrip+dataTimeout) }
+	latency := func() time.Duration {
+		return (roundTrip+n.detourBetween(from, to))/2 + n.lossDelay(roundTrip+dataTimeout)
+	}
 	for retry.Sleep(ctx, roundTrip+n.lossDelay(synTimeout)+n.lossDelay(synTimeout)) && !n.Connected(from, to) {
 		retry.Sleep(ctx, retransmitInterval)
 	}
