@@ -217,9 +217,6 @@ var plans = map[string]Plan{
 		{Of: "onelease up", Each: true, Not: joinsPublic},
 		{Of: "onelease router", Each: true, Not: joinsPublic},
 	}},
-	"docs/performance.md": {Notes: []Note{
-		{Of: "make ", Each: true, Not: "it takes an hour; TestWAN runs the same network"},
-	}},
 	"docs/packaging.md": {Notes: []Note{
 		{Of: "make ", Each: true, Not: "one of these targets runs packaging/test.sh"},
 		{Of: "onelease config example", Each: true, Not: "packaging/testunits.sh runs the units"},
