@@ -64,12 +64,17 @@ test-whole: ## The long tests that have no other stage, without the race detecto
 test-samconform: ## The SAM suite against the bridge and the service sam; needs an idle machine
 	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select samconform .)
 
-# Each part is a target, so that "make -k" runs the second after a failure.
-.PHONY: test-race race-concurrent race-node
-test-race: race-concurrent race-node ## The slow and long tests of concurrent code, and test/node, with the race detector; needs a C compiler, and root for some
+# The long tests of streaming simulate thousands of pages, so they are left to test-race-others.
+LONG_WITH_RACE := $(filter-out ./i2p/streaming,$(CONCURRENT))
+
+# Each part is a target, so that "make -k" runs the others after a failure.
+.PHONY: test-race race-concurrent race-streaming race-node
+test-race: race-concurrent race-streaming race-node ## The slow and long tests of concurrent code, and test/node, with the race detector; needs a C compiler, and root for some
 race-concurrent:
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) -run "^($$($(TESTLOG) names slow whole privileged))$$" \
-		$$(go list $(CONCURRENT) | sed "s|^$$(go list -m)|.|" | grep -xF "$$($(TESTLOG) packages slow whole privileged)")
+		$$(go list $(LONG_WITH_RACE) | sed "s|^$$(go list -m)|.|" | grep -xF "$$($(TESTLOG) packages slow whole privileged)")
+race-streaming:
+	$(SLOW) $(RACE) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) -run "^($$($(TESTLOG) names slow))$$" ./i2p/streaming
 race-node:
 	$(LONG) $(RACE) go test -vet=off -count=1 -timeout 60m $(TESTFLAGS) ./test/node
 
@@ -79,7 +84,7 @@ SIMULATIONS := $(addprefix ./test/,changes faults observer overload protections 
 .PHONY: test-race-others tests
 test-race-others: ## All other packages but the simulations with the race detector, one at a time
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 1 -timeout 60m $(TESTFLAGS) \
-		$$(go list ./... | grep -vxF "$$(go list $(CONCURRENT) ./test/node $(SIMULATIONS))")
+		$$(go list ./... | grep -vxF "$$(go list $(LONG_WITH_RACE) ./test/node $(SIMULATIONS))")
 tests: test-concurrent test-race test-race-others test-samconform
 
 # A simulation needs less processor time if it has one thread, and collects less garbage.
