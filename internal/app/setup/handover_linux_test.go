@@ -195,6 +195,22 @@ func TestJoinKeepsProtections(t *testing.T) {
 	})
 }
 
+func TestJoinAllowsOtherNames(t *testing.T) {
+	runHandovers(t, []handoverCase{
+		{"names", "", addingSetting("names = ['b32']"), ""},
+		{"a limit", "", addingSetting("max-posts = 3"), "max-posts"},
+	}, func(first *machine, c handoverCase) {
+		c.change(first)
+		m, o := first.invited()
+		m.write(i2pdDir+"/blog.dat", string(first.keys.Bytes()), 0o640)
+		c.change = func(m *machine) { testkit.Check(m.t, m.setUp(Options{})) }
+		c.check(m, func(drop ...string) error {
+			o.Drop = drop
+			return m.setUp(o)
+		})
+	})
+}
+
 func TestOnlyHTTPIsShared(t *testing.T) {
 	const address, target = "10.0.0.1:7660", "tcp://127.0.0.1:22"
 	for _, c := range []struct {

@@ -23,6 +23,10 @@ type Loss struct {
 	Raised bool `json:"raised,omitempty"`
 }
 
+// MachinesMayDiffer reports whether one machine of a site may lack the named protection without the operator's
+// consent. Release 0.9 allowed that for the host names, so only their removal needs --drop.
+func MachinesMayDiffer(protection string) bool { return protection == "names" }
+
 // A Service is a service with its settings.
 type Service struct {
 	Name     string

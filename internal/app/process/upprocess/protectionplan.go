@@ -42,10 +42,20 @@ func (h *host) gains(prev, next SiteConfig) (all []rollout.Gain) {
 		servers = append(servers, n.GetName())
 	}
 
+	for _, text := range addedProtections(prev, next) {
+		all = append(all, rollout.Gain{Text: text, Servers: servers})
+	}
+	return all
+}
+
+// addedProtections describes the new protections that all of the site's machines need.
+func addedProtections(prev, next SiteConfig) (all []string) {
 	before, after := guarded(prev.Services), guarded(next.Services)
 	for _, service := range after {
 		for _, undone := range service.Losses(after, before) { // the protections that a rollback would lose
-			all = append(all, rollout.Gain{Text: "site " + next.Called() + ": service " + service.Name + ": " + undone.Name, Servers: servers})
+			if !safeguard.MachinesMayDiffer(undone.Name) {
+				all = append(all, "site "+next.Called()+": service "+service.Name+": "+undone.Name)
+			}
 		}
 	}
 	return all

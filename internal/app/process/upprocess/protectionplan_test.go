@@ -9,12 +9,20 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-func TestGuardedSettingsNeedDrop(t *testing.T) {
-	site := func(settings string) SiteConfig {
-		table := testkit.Must(tomlconf.ParseTable("target = 'http://127.0.0.1:8080'\n" + settings))
-		return SiteConfig{Services: []serviceset.Service{{Name: "web", Builtin: "proxy", Settings: table}}}
-	}
+func siteWithProxy(settings string) SiteConfig {
+	table := testkit.Must(tomlconf.ParseTable("target = 'http://127.0.0.1:8080'\n" + settings))
+	return SiteConfig{Services: []serviceset.Service{{Name: "web", Builtin: "proxy", Settings: table}}}
+}
 
+func TestNewNamesNeedNotReachEveryMachine(t *testing.T) {
+	for setting, want := range map[string]int{"names = ['b32']": 0, "max-posts = 3": 1} {
+		if got := addedProtections(siteWithProxy(""), siteWithProxy(setting)); len(got) != want {
+			t.Errorf("protections that all machines need for %q = %q, want %d", setting, got, want)
+		}
+	}
+}
+
+func TestGuardedSettingsNeedDrop(t *testing.T) {
 	for _, test := range []struct{ prev, next, drop string }{
 		{"names = ['b32']", "", "names"},
 		{"names = ['b32']", "names = ['shop.i2p']", ""},
@@ -25,7 +33,7 @@ func TestGuardedSettingsNeedDrop(t *testing.T) {
 	} {
 		plan := rollout.Plan{
 			Trial:   rollout.Trial{Machines: []string{"m1"}},
-			Effects: []rollout.Effects{{Losses: losses(site(test.prev), site(test.next))}},
+			Effects: []rollout.Effects{{Losses: losses(siteWithProxy(test.prev), siteWithProxy(test.next))}},
 		}
 		if err := plan.CheckLosses(nil); (err != nil) != (test.drop != "") {
 			t.Errorf("change from %q to %q: error = %v, want the loss %q", test.prev, test.next, err, test.drop)
