@@ -69,7 +69,7 @@ func (l *Local) CanSend() bool {
 	return len(out) > 0
 }
 
-// SendPacket is like Session.SendPacket.
+// SendPacket sends a packet to a lease through an outbound tunnel, like Session.SendPacket.
 func (l *Local) SendPacket(p Packet) error {
 	err := l.send(p)
 	if err == nil && p.ID != 0 && l.status != nil {
@@ -91,17 +91,17 @@ func (l *Local) send(p Packet) error {
 	return ErrNoTunnel
 }
 
-// FindSigned is like Session.FindSigned.
+// FindSigned looks up a LeaseSet in the netDB, without verifying it, like Session.FindSigned.
 func (l *Local) FindSigned(ctx context.Context, remote i2p.Hash) ([]byte, error) {
 	return l.pool.FindSigned(ctx, remote)
 }
 
-// PublishLeaseSet is like Session.PublishLeaseSet.
+// PublishLeaseSet stores a signed LeaseSet in the netDB, like Session.PublishLeaseSet.
 func (l *Local) PublishLeaseSet(ctx context.Context, signed []byte) error {
 	return l.pool.PublishLeaseSet(ctx, signed)
 }
 
-// FastTier is like Session.FastTier.
+// FastTier returns the peers that the router would build tunnels through, like Session.FastTier.
 func (l *Local) FastTier(context.Context) ([]i2p.Hash, error) { return l.router.FastTier(), nil }
 
 // BuildNext is like Session.BuildNext.
@@ -109,7 +109,7 @@ func (l *Local) BuildNext(ctx context.Context, hops []i2p.Hash, inbound bool) er
 	return l.pool.Offer(ctx, hops, inbound)
 }
 
-// Tunnels is like Session.Tunnels.
+// Tunnels lists the Destination's tunnels, like Session.Tunnels.
 func (l *Local) Tunnels(context.Context) (in, out []Tunnel, err error) {
 	inbound, outbound := l.pool.Tunnels()
 	for _, t := range inbound {

@@ -37,7 +37,7 @@ func (s *Session) Order(orders []tunnel.Order) {
 	_ = s.conn.wire.writeJSON(frameOrders, s.number, requests) // an error means that the router is lost anyway
 }
 
-// Order is like Session.Order.
+// Order replaces the orders for inbound tunnels, like Session.Order.
 func (l *Local) Order(orders []tunnel.Order) { l.pool.Order(orders) }
 
 // Supplied returns the session's inbound tunnels. Config.Changed is called when they change. ok is
@@ -49,7 +49,7 @@ func (s *Session) Supplied() (tunnels []tunnel.Supplied, ok bool) {
 	return nil, false
 }
 
-// Supplied is like Session.Supplied.
+// Supplied returns the inbound tunnels, like Session.Supplied.
 func (l *Local) Supplied() (tunnels []tunnel.Supplied, ok bool) { return l.pool.Supplied() }
 
 // Gateways returns a random sample of the peers that the router would accept as gateways. It fails
@@ -62,7 +62,7 @@ func (s *Session) Gateways(ctx context.Context) ([]i2p.Hash, error) {
 	return parseHashes(r.Peers[:min(len(r.Peers), gatewaySample)])
 }
 
-// Gateways is like Session.Gateways.
+// Gateways returns a sample of the peers that may be gateways, like Session.Gateways.
 func (l *Local) Gateways(context.Context) ([]i2p.Hash, error) {
 	return l.router.Gateways(gatewaySample), nil
 }
