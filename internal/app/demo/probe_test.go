@@ -41,15 +41,17 @@ func streamedPage(parts int) http.HandlerFunc {
 	}
 }
 
-// queuedPage serves one request at a time, each after the delay for its number.
+// queuedPage serves one request at a time, each after the delay for its number. Each backend has its own queue,
+// so the requests of a killed one delay no others.
 func queuedPage(delay func(number int) time.Duration) http.HandlerFunc {
 	var mu sync.Mutex
-	var freeAt time.Time
+	freeAt := map[*http.Server]time.Time{}
 	var count int
 	return func(w http.ResponseWriter, r *http.Request) {
+		server := r.Context().Value(http.ServerContextKey).(*http.Server)
 		mu.Lock()
-		wait := max(time.Until(freeAt), 0) + delay(count)
-		freeAt = time.Now().Add(wait)
+		wait := max(time.Until(freeAt[server]), 0) + delay(count)
+		freeAt[server] = time.Now().Add(wait)
 		count++
 		mu.Unlock()
 		slowPage(wait)(w, r)
