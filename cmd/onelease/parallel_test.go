@@ -1,5 +1,20 @@
 package main
 
-import "github.com/onelease/onelease/internal/testkit"
+import (
+	"flag"
 
-func init() { testkit.OverlapWaits() }
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
+)
+
+func init() {
+	testkit.OverlapWaits()
+	if !switches.On(switches.Long) {
+		return
+	}
+
+	// The long tests run whole clusters. With eight on two busy cores, a command's connection can time out.
+	if err := flag.Set("test.parallel", "4"); err != nil {
+		panic(err)
+	}
+}
