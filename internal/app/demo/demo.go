@@ -110,7 +110,7 @@ func (r *run) traffic(ctx context.Context) error {
 	return r.awaitNetDB(ctx)
 }
 
-// requests has all visitors send requests while parts are killed, and until killed plugins have recovered.
+// requests has all visitors send requests while parts are killed, and until a plugin has recovered from that.
 // It then waits for the outcome of each request to a plugin, unless that is down for good.
 func (r *run) requests(ctx context.Context) error {
 	var clients sync.WaitGroup
@@ -139,9 +139,26 @@ func (r *run) requests(ctx context.Context) error {
 	if err := r.awaitPlugins(ctx); err != nil {
 		return err
 	}
+	if err := r.awaitVisitors(ctx); err != nil {
+		return err
+	}
 
 	stopSending()
 	for probing.Load() > 0 && !r.world.isPluginDown() {
+		if err := r.watch(ctx, time.Now().Add(pollInterval)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitVisitors waits until no kill can explain a failure of the last requests to a plugin. Otherwise a demo
+// could pass although the plugin has answered nothing since the kill.
+func (r *run) awaitVisitors(ctx context.Context) error {
+	if r.world.probes == nil {
+		return nil
+	}
+	for r.world.tally.IsRecovering(time.Now()) {
 		if err := r.watch(ctx, time.Now().Add(pollInterval)); err != nil {
 			return err
 		}

@@ -168,6 +168,40 @@ func TestBrokenPagesFail(t *testing.T) {
 	}
 }
 
+// TestPagesMustReturnAfterAKill has a site that fails from a backend's kill on, for longer than the demo was to run.
+func TestPagesMustReturnAfterAKill(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	for name, c := range map[string]struct {
+		outage time.Duration
+		want   error
+	}{
+		"temporary": {20 * time.Second, nil},
+		"permanent": {time.Hour, ErrLost},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var killedAt atomic.Pointer[time.Time]
+			cfg := siteDemo(func(w http.ResponseWriter, r *http.Request) {
+				if at := killedAt.Load(); at != nil && time.Since(*at) < c.outage {
+					abort(w, r)
+				}
+			}, killBackend)
+			site := cfg.site
+			cfg.site = backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+				context.AfterFunc(ctx, func() { killedAt.Store(new(time.Now())) })
+				return site.Serve(ctx, node)
+			})
+
+			out, progress, err := runDemo(t, cfg, 0)
+			if !errors.Is(err, c.want) {
+				t.Fatalf("Run = %v, want %v:\n%s%s", err, c.want, progress, out)
+			}
+			if recovered := parse(t, out).Events[0].RecoveredMS != nil; recovered != (c.want == nil) {
+				t.Errorf("report has a recovery = %v, want one only if the demo passes:\n%s", recovered, out)
+			}
+		})
+	}
+}
+
 // afterRestart returns a plugin whose pages are slow, and whose later processes run successor.
 func afterRestart(successor backend.Service) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {

@@ -38,3 +38,24 @@ func TestOpenRequests(t *testing.T) {
 		}
 	}
 }
+
+func TestIsRecovering(t *testing.T) {
+	kill := time.Unix(1_800_000_000, 0)
+	later := kill.Add(time.Second)
+	y := New(2)
+	expect := func(when string, now time.Time, want bool) {
+		t.Helper()
+		if got := y.IsRecovering(now); got != want {
+			t.Errorf("IsRecovering %s = %v, want %v", when, got, want)
+		}
+	}
+
+	expect("without a kill", kill, false)
+	y.Kill(kill)
+	expect("at a kill", kill, true)
+	y.Answer(0, y.Open(0, later))
+	expect("with one visitor unserved", later, true)
+	expect("after RecoverTime", kill.Add(RecoverTime), false)
+	y.Answer(1, y.Open(1, later))
+	expect("with all visitors served", later, false)
+}

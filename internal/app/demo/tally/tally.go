@@ -237,6 +237,18 @@ func (r *remoteTally) recovered(kill time.Time) (time.Time, bool) {
 	return time.Time{}, false
 }
 
+// IsRecovering reports whether a Kill would still explain the failure of some visitor's next request.
+func (t *Tally) IsRecovering(now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for i := range t.remotes {
+		if t.explainedByKillLocked(&t.remotes[i], now, now.Add(MaxFlightTime)) {
+			return true
+		}
+	}
+	return false
+}
+
 // Recovery returns how long after the kill the last visitor was served again, measured to its first
 // answered request. It reports false until all visitors have been served.
 func (t *Tally) Recovery(kill time.Time) (time.Duration, bool) {
