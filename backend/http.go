@@ -3,6 +3,7 @@ package backend
 import (
 	"context"
 	"fmt"
+	stdlog "log"
 	"log/slog"
 	"maps"
 	"net"
@@ -50,6 +51,9 @@ const (
 //
 // Responses have no Date header unless h sets one, because a clock's offset reveals which services
 // share a host. Informational responses such as 103 are dropped, since visitors' proxies cannot carry them.
+//
+// A handler behind h2c.NewHandler serves HTTP/2, with prior knowledge or after an upgrade. Its responses lose
+// every Date header, even one that h sets. The time limits for headers and bodies do not apply to its requests.
 //
 // When ctx is canceled, the service stops accepting connections and closes idle ones; a handler
 // learns of that from Draining. Requests in flight and hijacked connections get TimeToEnd, usually
@@ -148,18 +152,21 @@ func (s *httpService) server(requestCtx context.Context, node Node, monitor *hea
 		BaseContext:       func(net.Listener) context.Context { return requestCtx },
 		ConnContext:       server.firstRequests.trackConn,
 		ConnState: func(conn net.Conn, state http.ConnState) {
+			own, ok := conn.(*httpConn)
+			if !ok { // a handler's HTTP/2 server reports the connections that it has hijacked
+				return
+			}
 			server.firstRequests.onConnState(conn, state)
 			if state == http.StateIdle {
-				conn.(*httpConn).handled.Store(false)
+				own.handled.Store(false)
 			}
 			if state == http.StateHijacked {
-				server.work.addHijacked(conn.(*httpConn).Conn)
+				server.work.addHijacked(own.Conn)
 			}
 		},
 		// The general handler would add a Date.
 		DisableGeneralOptionsHandler: true,
-		// net/http's log messages contain visitors' addresses, so they are logged at debug level.
-		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
+		ErrorLog:                     stdlog.New(errorLog{log}, "", 0),
 	}
 	return server
 }

@@ -30,6 +30,7 @@ type responseWriter struct {
 	counter  *requestCounter
 	body     *requestBody // nil if the request has none
 	isHTTP10 bool
+	http2    http2Start
 
 	begun    bool // the header is final
 	framed   bool // a length or chunks show where the response ends
@@ -45,6 +46,7 @@ func newResponseWriter(server http.ResponseWriter, r *http.Request, counter *req
 		conn:         r.Context().Value(connKey{}).(*httpConn),
 		counter:      counter,
 		isHTTP10:     !r.ProtoAtLeast(1, 1),
+		http2:        http2StartOf(r),
 	}
 	if r.Body != http.NoBody {
 		_ = w.serverWriter.EnableFullDuplex() // otherwise net/http discards the body when the response begins
@@ -179,7 +181,7 @@ func (w *responseWriter) FlushError() error {
 	return w.serverWriter.FlushError()
 }
 
-// Hijack implements http.Hijacker. It returns the stream itself.
+// Hijack implements http.Hijacker. It returns the stream itself, unless the request asks for HTTP/2.
 func (w *responseWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if w.body != nil {
 		w.body.detach()
@@ -190,6 +192,10 @@ func (w *responseWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	}
 
 	w.hijacked = true
+	if w.http2 != noHTTP2 {
+		conn, buffer := hijackHTTP2(w.conn.Conn, buffer.Reader, w.http2, w.counter)
+		return conn, buffer, nil
+	}
 	w.counter.count(http.StatusSwitchingProtocols)
 	return w.conn.Conn, buffer, nil
 }

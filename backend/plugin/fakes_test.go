@@ -43,6 +43,9 @@ func TestMain(m *testing.M) {
 	if kind == "saver" {
 		backend.Serve(saverApp(f.version))
 	}
+	if kind == "http2" {
+		backend.Serve(http2App())
+	}
 	if kind == "serial" {
 		backend.Serve(serialApp())
 	}
