@@ -275,7 +275,7 @@ func applySetting(services []serviceset.Service, text string) error {
 	if err != nil {
 		return fmt.Errorf("--set for service %s: %w", best.Called(), err)
 	}
-	best.Settings = tomlconf.Merge(best.Settings, override)
+	best.Settings = best.Override(best.Settings, override)
 	return nil
 }
 

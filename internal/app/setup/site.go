@@ -334,7 +334,10 @@ func (p *Plan) adopt(cfg upprocess.Config) (err error) {
 func (p *Plan) checkKept(o Options, cfg upprocess.Config, invited invitation) error {
 	path := p.host.path(configFile)
 	builtin, key, value := o.service()
-	isWanted := func(s serviceset.Service) bool { return s.Builtin == builtin && s.Settings[key] == value }
+	isWanted := func(s serviceset.Service) bool {
+		settings, _ := s.ConfiguredSettings() // the configuration was checked
+		return s.Builtin == builtin && settings[key] == value
+	}
 	if builtin != "" && !slices.ContainsFunc(cfg.Services, isWanted) {
 		return fmt.Errorf("%s exists, and does not serve %s: edit that file, or move it away", path, value)
 	}

@@ -206,6 +206,23 @@ func ParseTable(text string) (Table, error) {
 	return table, syntaxError(toml.Unmarshal(plain, &table), string(plain))
 }
 
+// ParseLowerCase is like ParseTable, but puts the top-level keys into lower case. Of several spellings the last
+// counts, as when the document is decoded into a struct.
+func ParseLowerCase(text string) (Table, error) {
+	written, err := ParseTable(text)
+	if err != nil {
+		return written, err
+	}
+
+	table := Table{}
+	d := indexOf(userfile.Text([]byte(text)))
+	for _, path := range d.order {
+		key := d.positions[path].path[0]
+		table[strings.ToLower(key)] = written[key]
+	}
+	return table, nil
+}
+
 // syntaxError converts a decoder error to Problems.
 func syntaxError(err error, text string) error {
 	if err == nil {

@@ -24,13 +24,22 @@ func (s Settings) digest() revision.Digest {
 	return sha256.Sum256(encoded)
 }
 
+const lowerCaseSuffix = " in lower case"
+
+// InLowerCase returns the name of a site's second entry in Settings, which has the keys of built-in services in lower
+// case. It replaces the first if both machines have it; releases up to 0.10 do not.
+func InLowerCase(site string) string { return site + lowerCaseSuffix }
+
 // differences names the keys that differ in the sites that both serve.
 func (s Settings) differences(other Settings) (all []string) {
 	for site, own := range s {
 		theirs, shared := other[site]
-		if !shared {
+		isReplaced := s[InLowerCase(site)] != nil && other[InLowerCase(site)] != nil
+		if !shared || isReplaced {
 			continue
 		}
+
+		site = strings.TrimSuffix(site, lowerCaseSuffix)
 		for _, key := range slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(theirs)) {
 			x, hasX := own[key]
 			y, hasY := theirs[key]

@@ -161,6 +161,16 @@ func (d *Definition) Locate(locate Locator) ([]SiteConfig, error) {
 	return sites, nil
 }
 
+// errNoPart is the error of a Locator whose revision lacks the part.
+var errNoPart = errors.New("the manifest lacks")
+
+// isInLowerCase reports whether a service's setting is written in lower case.
+func isInLowerCase(s *serviceset.Service, key string) bool {
+	written, _ := s.WrittenSettings()
+	_, ok := written[key]
+	return ok
+}
+
 // A location applies a Locator to one site, and keeps the first error.
 type location struct {
 	locate Locator
@@ -200,7 +210,11 @@ func (l *location) service(s *serviceset.Service) {
 	settings, l.err = s.ConfiguredSettings()
 	if source, _ := settings[setting.key].(string); source != "" {
 		path := l.path(prefix+setting.key, setting.kind, source, settings)
-		s.Settings = tomlconf.Merge(s.Settings, tomlconf.Table{setting.key: path})
+		if errors.Is(l.err, errNoPart) && !isInLowerCase(s, setting.key) { // releases up to 0.10 shipped nothing for it
+			l.err = nil
+			return
+		}
+		s.Settings = s.Override(s.Settings, tomlconf.Table{setting.key: path})
 		if problems, ok := errors.AsType[tomlconf.Problems](l.err); ok { // another setting is wrong, not the path
 			l.err = fmt.Errorf("%s: %ssettings: %w", l.prefix, prefix, problems)
 		}

@@ -136,7 +136,7 @@ func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, 
 	sites, err := d.Locate(func(want revision.Part, _ tomlconf.Table) (string, error) {
 		part, ok := r.Part(want.Key)
 		if !ok {
-			return "", fmt.Errorf("%w: the manifest lacks %s", revision.ErrInvalid, want.Source)
+			return "", fmt.Errorf("%w: %w %s", revision.ErrInvalid, errNoPart, want.Source)
 		}
 		return r.Path(part), nil
 	})

@@ -24,7 +24,7 @@ func (c *Config) outline(m *revision.Manifest) (*Definition, []SiteConfig, error
 		for i, service := range s.Services {
 			file, _ := m.Part("site " + s.Called() + ": service " + service.Name + ": settings-file")
 			if settings, err := tomlconf.ParseTable(file.Text); err == nil && file.Kind == revision.Settings {
-				s.Services[i].Settings = tomlconf.Merge(settings, service.Settings)
+				s.Services[i].Settings = service.Override(settings, service.Settings)
 			}
 		}
 	}

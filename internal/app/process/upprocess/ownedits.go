@@ -28,7 +28,7 @@ func (h *host) readOwnFile() rollout.Settings {
 	all := rollout.Settings{}
 	for _, s := range c.sites() {
 		digests := map[string]string{}
-		for key, setting := range flatten(s) {
+		for key, setting := range flattenAsWritten(s) {
 			hasEffect := key == "hops" || key == "tunnels" || key == "keys"
 			isUnrecorded := strings.HasSuffix(key, " unconfined") && setting.value == "false" // as in release 0.7's records
 			if !hasEffect && !isUnrecorded {

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
+	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	sitefiles "github.com/onelease/onelease/plugins/site"
@@ -33,6 +34,16 @@ type setting struct {
 
 // flatten returns a site's settings by their keys, without those that belong to one machine.
 func flatten(s SiteConfig) map[string]setting {
+	return flattenWith(s, (*serviceset.Service).ConfiguredSettings)
+}
+
+// flattenAsWritten is like flatten, but keeps the capitals in a built-in service's keys, as releases up to 0.10 do.
+// Its values must not be printed.
+func flattenAsWritten(s SiteConfig) map[string]setting {
+	return flattenWith(s, (*serviceset.Service).WrittenSettings)
+}
+
+func flattenWith(s SiteConfig, settingsOf func(*serviceset.Service) (tomlconf.Table, error)) map[string]setting {
 	all := map[string]setting{}
 	for _, key := range tomlconf.Keys(s) {
 		field := tomlconf.Field(reflect.ValueOf(s), key.Name)
@@ -61,7 +72,7 @@ func flatten(s SiteConfig) map[string]setting {
 		for key, value := range service.Env {
 			all[name+" env "+key] = setting{value: fmt.Sprint(value), secret: true}
 		}
-		settings, _ := service.ConfiguredSettings() // Config.Check reports the error
+		settings, _ := settingsOf(&service) // Config.Check reports the error
 		for key, value := range settings {
 			all[name+": "+key] = serviceSetting(service.Builtin, key, fmt.Sprint(value))
 		}
@@ -102,18 +113,19 @@ func StaticService(settings tomlconf.Table) (*sitefiles.Service, error) {
 
 // A comparison is what the other machines compare of a running site.
 type comparison struct {
-	digests map[string]string // by key
+	digests        map[string]string // by key
+	writtenDigests map[string]string // by key as it is written
 	// static has the directories, by the key of their content. content is guarded by Site.mu.
 	static  map[string]*sitefiles.Service
 	content map[string]revision.Fingerprint
 }
 
 func newComparison(s SiteConfig) *comparison {
-	c := &comparison{digests: map[string]string{}, static: map[string]*sitefiles.Service{}, content: map[string]revision.Fingerprint{}}
-	for key, setting := range flatten(s) {
-		if setting.common != "" {
-			c.digests[key] = digestOf(setting.common)
-		}
+	c := &comparison{
+		digests:        commonDigests(flatten(s)),
+		writtenDigests: commonDigests(flattenAsWritten(s)),
+		static:         map[string]*sitefiles.Service{},
+		content:        map[string]revision.Fingerprint{},
 	}
 	for _, service := range s.Services {
 		settings, _ := service.ConfiguredSettings()
@@ -124,22 +136,35 @@ func newComparison(s SiteConfig) *comparison {
 	return c
 }
 
+// commonDigests returns the digests of what must be equal on all machines.
+func commonDigests(settings map[string]setting) map[string]string {
+	digests := map[string]string{}
+	for key, setting := range settings {
+		if setting.common != "" {
+			digests[key] = digestOf(setting.common)
+		}
+	}
+	return digests
+}
+
 // Settings implements rollout.Host.
 func (h *host) Settings() rollout.Settings {
 	all := rollout.Settings{}
 	for _, s := range h.Sites() {
 		if c := s.comparison.Load(); c != nil {
-			all[s.Name()] = s.digests(c)
+			all[s.Name()] = s.withContent(c, c.writtenDigests)
+			all[rollout.InLowerCase(s.Name())] = s.withContent(c, c.digests)
 			all[s.Name()+" on "+runtime.GOARCH] = s.programs() // compared only between machines of one architecture
 		}
 	}
 	return all
 }
 
-func (s *Site) digests(c *comparison) map[string]string {
+// withContent returns a copy of digests, with those of the directories.
+func (s *Site) withContent(c *comparison, digests map[string]string) map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	digests := maps.Clone(c.digests)
+	digests = maps.Clone(digests)
 	for key := range c.static {
 		digests[key] = ""
 		if content := c.content[key].Content; !content.IsZero() {

@@ -1,18 +1,6 @@
 package serviceset
 
-import (
-	"github.com/onelease/onelease/internal/cluster/accesslist"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-)
-
-// ConfiguredSettings returns the content of SettingsFile, overridden by Settings.
-func (s *Service) ConfiguredSettings() (tomlconf.Table, error) {
-	text, err := s.mergeSettings("")
-	if err != nil {
-		return nil, err
-	}
-	return tomlconf.ParseTable(text)
-}
+import "github.com/onelease/onelease/internal/cluster/accesslist"
 
 // AccessLists returns accesslist.Site.Lists for a site's services. It is nil unless one is the built-in
 // proxy or mentions a list, since other services may not accept those settings.

@@ -235,31 +235,3 @@ func fileContents(name, settings string) string {
 	content, _ := userfile.Read(s.TLSCA, maxFile, "certificate file")
 	return string(content)
 }
-
-// mergeSettings returns the service's effective settings. It starts from the settings file or, if
-// there is none, from the settings argument, and overrides them with s.Settings.
-func (s *Service) mergeSettings(settings string) (string, error) {
-	if s.SettingsFile != "" {
-		text, err := s.readFile()
-		if err != nil {
-			return "", userfile.Mark(fmt.Errorf("settings of service %s, from %s: %w", s.Name, s.SettingsFile, err), ErrConfig)
-		}
-		settings = text
-	}
-	merged, err := tomlconf.MergeText(settings, s.Settings)
-	if err != nil {
-		return "", userfile.Mark(fmt.Errorf("settings of service %s: %w", s.Name, err), ErrConfig)
-	}
-	return merged, nil
-}
-
-// readFile returns the text of the settings file, in whichever encoding an editor saved it.
-func (s *Service) readFile() (string, error) {
-	b, err := userfile.Read(s.SettingsFile, maxFile, "settings file")
-	if err != nil {
-		return "", err
-	}
-	userfile.Protect(s.SettingsFile, "settings file")
-	text, err := userfile.TextOf(b)
-	return string(text), err
-}
