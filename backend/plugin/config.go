@@ -79,7 +79,7 @@ type Config struct {
 	// like later failures.
 	MustStart bool
 	// TempDir is the parent of the socket directory. The default is os.TempDir, or /tmp if that is
-	// too long for a socket path.
+	// too long for a socket path. If it has vanished and cannot be created again, the default is used.
 	TempDir string
 	// Logger receives the plugin's and the supervisor's log. It defaults to the Node's.
 	Logger *slog.Logger

@@ -38,7 +38,7 @@ type dataSocket struct {
 }
 
 func (i *instance) listenData() (*dataSocket, error) {
-	path := filepath.Join(i.dir, "data")
+	path := filepath.Join(i.dir.Path(), "data")
 	ln, err := net.Listen("unix", path)
 	if err != nil {
 		return nil, fmt.Errorf("socket for the plugin's streams: %w", err)

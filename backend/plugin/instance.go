@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
@@ -26,7 +26,7 @@ type instance struct {
 	spec      *spec
 	log       *slog.Logger
 	logs      *logs
-	dir       string // directory of the instance's sockets
+	dir       *tempdir.Dir // directory of the instance's sockets
 	token     pluginwire.Token
 	startTime time.Time
 
@@ -55,10 +55,10 @@ type instance struct {
 	deadlines drainDeadlines
 
 	confinement atomic.Pointer[confinement] // never nil
-	lackedPath  atomic.Pointer[string]      // see watchView
-	lacksData   atomic.Bool                 // see watchView
-	outdated    chan struct{}               // see watchView
-	tempDir     string                      // the process's $TMPDIR, if it needs one
+	lackedPath  atomic.Pointer[string]      // see watchFiles
+	lacksData   atomic.Bool                 // see watchFiles
+	outdated    chan struct{}               // see watchFiles
+	tempDir     *tempdir.Dir                // the process's $TMPDIR, if it needs one
 
 	// ctx is canceled when the process is to be killed or has exited; its cause gives the reason.
 	ctx       context.Context
@@ -150,7 +150,7 @@ func (i *instance) run() {
 	go i.watchHealth(healthCtx)
 	go i.watchPages(healthCtx)
 	go i.watchProgress(healthCtx)
-	go i.watchView(healthCtx)
+	go i.watchFiles(healthCtx)
 	go i.sendDuty(healthCtx)
 	err := i.receive()
 	stop()
@@ -201,8 +201,8 @@ func (i *instance) cleanUp() {
 	if i.data != nil {
 		i.data.close(i.s.timing.linger)
 	}
-	os.RemoveAll(i.dir)
-	os.RemoveAll(i.tempDir)
+	i.dir.Remove()
+	i.tempDir.Remove()
 	i.spec.release()
 	i.s.removeInstance(i)
 	close(i.cleanedUp)

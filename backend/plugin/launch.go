@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"os"
 	"strings"
 	"syscall"
 	"time"
@@ -19,34 +18,15 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// maxSocketPath is the longest path of a unix socket (unix(7)). maxSocketName is the length that
-// go-plugin appends to the directory: "/plugin-dir1234567890/plugin1234567890".
-const (
-	maxSocketPath = 107
-	maxSocketName = 40
-)
-
-// makeSocketDir creates a private directory whose path leaves room for socket names.
-func makeSocketDir(parent string) (string, error) {
-	dir, err := os.MkdirTemp(parent, "onelease-")
-	if err != nil {
-		return "", fmt.Errorf("create directory for the plugin's sockets: %w", err)
-	}
-	if len(dir)+maxSocketName <= maxSocketPath {
-		return dir, nil
-	}
-	os.Remove(dir)
-	if parent == "" {
-		return makeSocketDir("/tmp")
-	}
-	return "", fmt.Errorf("%w: TempDir %s is too long a path for sockets: use one of at most %d bytes", ErrConfig, parent, maxSocketPath-maxSocketName-20)
-}
-
 // launchOnData is like launch, but does not first restore the data.
 func (s *Supervisor) launchOnData(ctx context.Context, spec *spec) (*instance, error) {
+	if err := spec.renewCopy(s.cfg.TempDir); err != nil {
+		return nil, fmt.Errorf("copy the plugin's program again: %w", err)
+	}
 	i, err := s.newInstance(spec)
 	if err != nil {
 		return nil, err
@@ -228,11 +208,12 @@ func (s *Supervisor) describe(ctx context.Context) (*pluginpb.Description, error
 	}
 	defer spec.release()
 	if s.cfg.Dir == "" { // the program may open its database before it describes itself
-		s.cfg.Dir, err = os.MkdirTemp(s.cfg.TempDir, "onelease-")
+		dir, err := tempdir.Make(s.cfg.TempDir, "onelease-")
 		if err != nil {
 			return nil, err
 		}
-		defer os.RemoveAll(s.cfg.Dir)
+		defer dir.Remove()
+		s.cfg.Dir = dir.Path()
 	}
 	s.log, s.ports = s.cfg.logger(slog.Default()), newPortTable(s)
 	i, err := s.newInstance(spec)

@@ -56,7 +56,7 @@ func (s *Supervisor) savedElsewhere() []string {
 
 // prepareConfinement is like confinementOf, but also creates the directories that the confined plugin could not.
 func (i *instance) prepareConfinement() (*confinement, error) {
-	c := i.s.confinementOf(i.spec, i.dir)
+	c := i.s.confinementOf(i.spec, i.dir.Path())
 	if c.view == nil {
 		return c, nil
 	}
@@ -76,7 +76,7 @@ func (i *instance) prepareConfinement() (*confinement, error) {
 		i.log.Info("empty directory created for a path in the plugin's settings", "dir", dir.Path,
 			"hint", "files outside the state directory get no copy and no backup")
 	}
-	return i.s.confinementOf(i.spec, i.dir), nil
+	return i.s.confinementOf(i.spec, i.dir.Path()), nil
 }
 
 // checkMissingDirs fails if next, whose confinement is c, would get a new directory instead of the confirmed version's data.

@@ -45,7 +45,7 @@ func (i *instance) newClient() *goplugin.Client {
 		AutoMTLS:         !i.spec.noTLS,
 		SkipHostEnv:      true,
 		StartTimeout:     i.startLimit() + time.Second, // our timeout fires first
-		UnixSocketConfig: &goplugin.UnixSocketConfig{TempDir: i.dir},
+		UnixSocketConfig: &goplugin.UnixSocketConfig{TempDir: i.dir.Path()},
 		SyncStdout:       &lineWriter{logs: i.logs},
 		SyncStderr:       &lineWriter{logs: i.logs},
 		Logger:           hlog.New(slog.New(debugOnly{i.log.Handler()})),

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -36,7 +37,7 @@ type spec struct {
 	// file is the program if it is not from a catalog. It stays readable after another program has
 	// been moved to its path. copyDir holds the copy that preserve has made, if any.
 	file    *os.File
-	copyDir string
+	copyDir *tempdir.Dir
 }
 
 // resolve reads the current program and settings, and returns them as a spec. The caller must
@@ -127,16 +128,33 @@ func (s *spec) release() {
 		s.held.Release()
 	default:
 		s.file.Close()
-		os.RemoveAll(s.copyDir)
+		s.copyDir.Remove()
 	}
 }
 
 // preserve makes the spec use a private copy of its program if another has been moved to its path. A
 // catalog keeps its programs itself.
 func (s *spec) preserve(tempDir string) error {
-	if s == nil || s.file == nil || s.copyDir != "" || s.check() == nil {
+	switch {
+	case s == nil || s.file == nil:
+		return nil
+	case s.copyDir != nil:
+		return s.renewCopy(tempDir)
+	case s.check() == nil:
 		return nil
 	}
+	return s.copyProgram(tempDir)
+}
+
+// renewCopy replaces the copy that preserve has made, if that has vanished.
+func (s *spec) renewCopy(tempDir string) error {
+	if s.copyDir == nil || !tempdir.IsGone(s.path) {
+		return nil
+	}
+	return s.copyProgram(tempDir)
+}
+
+func (s *spec) copyProgram(tempDir string) error {
 	program, err := io.ReadAll(io.NewSectionReader(s.file, 0, math.MaxInt64))
 	if err != nil {
 		return err
@@ -144,15 +162,19 @@ func (s *spec) preserve(tempDir string) error {
 	if sum := sha256.Sum256(program); hex.EncodeToString(sum[:]) != s.sum {
 		return fmt.Errorf("%s was overwritten: move a new program into place instead: %w", s.path, ErrChecksum)
 	}
-	dir, err := os.MkdirTemp(tempDir, "onelease-")
+
+	dir, err := tempdir.Make(tempDir, "onelease-")
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(dir, filepath.Base(s.path))
+	path := filepath.Join(dir.Path(), filepath.Base(s.path))
 	if err := os.WriteFile(path, program, 0o500); err != nil {
-		os.RemoveAll(dir)
+		dir.Remove()
 		return err
 	}
-	s.path, s.copyDir = path, dir
+
+	s.copyDir.Remove()
+	s.path = path
+	s.copyDir = dir
 	return nil
 }

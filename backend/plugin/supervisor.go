@@ -13,6 +13,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/lib/trial"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
@@ -26,7 +27,7 @@ type timing struct {
 	linger    time.Duration // how long an exited plugin's data may take to be delivered
 	saveGrace time.Duration // how long a plugin may run after its drain limit
 	hang      time.Duration // how long a plugin may owe a response without any progress
-	view      time.Duration // interval between checks of a confined plugin's view
+	view      time.Duration // interval between checks of a plugin's view and temporary files
 	backoff   backoff
 }
 
@@ -52,7 +53,7 @@ type Supervisor struct {
 
 	pause     atomic.Pointer[error]     // see beginPause
 	hungAt    atomic.Pointer[time.Time] // when a hung process was last ended
-	renewedAt atomic.Pointer[time.Time] // when a process was last stopped for a new view
+	renewedAt atomic.Pointer[time.Time] // when a process was last stopped for a new view or new temporary files
 	claim     *dirUser                  // see claimDir
 
 	// These fields are valid while Serve runs.
@@ -112,6 +113,7 @@ func (s *Supervisor) Serve(ctx context.Context, node backend.Node) error {
 		return err
 	}
 	defer s.finish()
+	defer tempdir.KeepPrivate()() // the plugin may keep files there
 	s.serveCtx = ctx
 	if site, ok := node.(trial.Judge); ok {
 		site.Enter(servingInstance{s})

@@ -1,13 +1,11 @@
 package plugin
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -75,18 +73,11 @@ func (i *instance) confine(cmd *exec.Cmd) (start func() error, err error) {
 	if c.conflict != "" {
 		i.log.Warn("plugin's settings conflict with its confinement", "problem", c.conflict)
 	}
+	if err := i.provideTempDir(cmd, c.view); err != nil {
+		return nil, err
+	}
 	if c.view == nil {
 		return cmd.Start, nil
-	}
-
-	if c.view.Splits("/tmp") {
-		i.tempDir, err = os.MkdirTemp(cmp.Or(i.s.cfg.Dir, i.dir), "tmp-")
-		if err != nil {
-			return nil, fmt.Errorf("create the plugin's temporary directory: %w", err)
-		}
-		c.view.Show(i.tempDir)
-		cmd.Env = slices.Insert(cmd.Env, 0, "TMPDIR="+i.tempDir) // Config.Env overrides it
-		i.log.Info("confined plugin can create files in $TMPDIR, but not in /tmp, which has files of Onelease")
 	}
 	return func() error { return c.view.Start(cmd) }, nil
 }
@@ -133,7 +124,7 @@ func (i *instance) confinementProblem() string {
 
 // canUse reports whether the instance's confinement also suits the settings of next.
 func (i *instance) canUse(next *spec) bool {
-	current, wanted := i.confinement.Load(), i.s.confinementOf(next, i.dir)
+	current, wanted := i.confinement.Load(), i.s.confinementOf(next, i.dir.Path())
 	if current.view == nil || wanted.view == nil {
 		return current.view == wanted.view && current.conflict == wanted.conflict
 	}
@@ -143,11 +134,21 @@ func (i *instance) canUse(next *spec) bool {
 // resolverFiles are read again by running programs, which fail to resolve names without any other sign.
 var resolverFiles = []string{"/etc/resolv.conf", "/etc/hosts"}
 
-// watchView closes i.outdated once the instance should be restarted for a new view. It lists no directory.
-func (i *instance) watchView(ctx context.Context) {
+// watchFiles closes i.outdated once the instance should be restarted for a new view, or for new temporary files. It
+// lists no directory.
+func (i *instance) watchFiles(ctx context.Context) {
 	c := i.confinement.Load()
 	data := i.s.resolvedData()
-	for c.view != nil && retry.Sleep(ctx, i.s.timing.view) {
+	for retry.Sleep(ctx, i.s.timing.view) {
+		if path := i.lostFile(); path != "" && i.getState() == Running {
+			i.log.Warn("restarting plugin, since a temporary file that it needs was deleted", "path", path)
+			close(i.outdated)
+			return
+		}
+		if c.view == nil {
+			continue
+		}
+
 		i.lacksData.Store(c.view.Lacks(data) != "")
 		i.lackedPath.Store(new(c.view.Lacks(c.named)))
 		if reason := i.reasonForNewView(c.view); reason != "" {
@@ -179,7 +180,7 @@ func (i *instance) reasonForNewView(view *confine.View) string {
 	if view.Exposes(i.s.hiddenPaths(i.spec)) {
 		return "another file is to be hidden"
 	}
-	if last := i.s.renewedAt.Load(); last != nil && time.Since(*last) < i.s.timing.backoff.stable {
+	if i.s.wasJustRenewed() {
 		return ""
 	}
 
@@ -193,6 +194,12 @@ func (i *instance) reasonForNewView(view *confine.View) string {
 		return path + " is new"
 	}
 	return ""
+}
+
+// wasJustRenewed reports whether watchFiles has restarted the plugin so recently that only a pressing reason may do so again.
+func (s *Supervisor) wasJustRenewed() bool {
+	last := s.renewedAt.Load()
+	return last != nil && time.Since(*last) < s.timing.backoff.stable
 }
 
 // stopForNewView stops an instance, while new streams wait for the next.

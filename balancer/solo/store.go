@@ -21,7 +21,7 @@ import (
 type Store struct {
 	dir         string // empty for a Store in memory
 	term        uint64
-	lock        *os.File // nil without dir
+	lock        *dirlock.Held // nil without dir
 	state       atomic.Pointer[ledger.State]
 	leaderCh    chan bool
 	neverClosed chan struct{} // for LeaderChanged, since there is no other leader

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/dirlock"
 	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 )
 
 // dirPollInterval is how often a role at its first start is checked for having made its directory.
@@ -30,7 +31,7 @@ func recordCrashes(root *cobra.Command) {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			dir := stateDirOf(cmd)
 			return disk.AbandonIfHung(cmd.Context(), dir, func() error {
-				stop := startCrashLog(dir, cmd.ErrOrStderr())
+				stop := onceInUse(dir, func() func() { return attendDir(dir, cmd.ErrOrStderr()) })
 				err := run(cmd, args)
 				stop() // not deferred, since a panic must not reach it
 				recordFailure(cmd, dir, err)
@@ -40,19 +41,25 @@ func recordCrashes(root *cobra.Command) {
 	}
 }
 
-// startCrashLog starts the crash log once dir has files. It never makes or fills a directory itself, since
-// the role may refuse its settings, or need an empty one.
-func startCrashLog(dir string, stderr io.Writer) (stop func()) {
-	start := func() (stop func()) {
-		stop, err := crashlog.Start(dir)
-		if err == nil {
-			return stop
+// attendDir keeps the cleaner of /tmp out of a role's directory, and starts the crash log there.
+func attendDir(dir string, stderr io.Writer) (stop func()) {
+	release := tempdir.Keep(dir)
+	stopLog, err := crashlog.Start(dir)
+	if err == nil {
+		return func() {
+			stopLog()
+			release()
 		}
-		if !errors.Is(err, dirlock.ErrLocked) { // the role reports that
-			fmt.Fprintln(stderr, "onelease: warning: cannot record crashes for onelease report:", err)
-		}
-		return func() {}
 	}
+	if !errors.Is(err, dirlock.ErrLocked) { // the role reports that
+		fmt.Fprintln(stderr, "onelease: warning: cannot record crashes for onelease report:", err)
+	}
+	return release
+}
+
+// onceInUse calls start once dir has files. It never makes or fills a directory itself, since
+// the role may refuse its settings, or need an empty one.
+func onceInUse(dir string, start func() (stop func())) (stop func()) {
 	if hasFiles(dir) {
 		return start()
 	}

@@ -77,7 +77,7 @@ func (w *world) newService(cfg Config, b *worker) (backend.Service, error) {
 	if cfg.Plugin == "" {
 		return service{b.seeds}, nil
 	}
-	s, err := cfg.newPlugin(filepath.Join(w.dir, b.name))
+	s, err := cfg.newPlugin(filepath.Join(w.dir.Path(), b.name))
 	if err != nil {
 		return nil, err
 	}

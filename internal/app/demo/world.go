@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"time"
 
 	"github.com/onelease/onelease"
@@ -17,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/demo/tally"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -25,7 +25,7 @@ type world struct {
 	network *simnet.Network
 	node    *onelease.Node
 	local   *cluster.Local // the balancers, if there are several
-	dir     string
+	dir     *tempdir.Dir
 	dest    i2p.Destination
 	tally   *tally.Tally
 	clients []*client
@@ -60,7 +60,7 @@ func newWorld(cfg Config) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp("", "onelease-demo-")
+	dir, err := tempdir.Make("", "onelease-demo-")
 	if err != nil {
 		return nil, fmt.Errorf("directory for the balancer's state: %w", err)
 	}
@@ -86,14 +86,14 @@ func (w *world) start(cfg Config, keys *i2p.Keys, discardLog *slog.Logger) (err 
 		return err
 	}
 	if cfg.Balancers == 1 {
-		node.Dir, node.Policy = w.dir, policy
+		node.Dir, node.Policy = w.dir.Path(), policy
 		w.node, err = onelease.Start(node)
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
 	w.local, err = cluster.StartLocal(ctx, cluster.LocalConfig{
-		Dir: w.dir, Balancers: cfg.Balancers, Keys: keys, Policy: policy, Logger: discardLog,
+		Dir: w.dir.Path(), Balancers: cfg.Balancers, Keys: keys, Policy: policy, Logger: discardLog,
 	})
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func (w *world) close() error {
 		err = errors.Join(err, w.local.Close())
 	}
 	w.network.Close()
-	return errors.Join(err, os.RemoveAll(w.dir))
+	return errors.Join(err, w.dir.Remove())
 }
 
 // published returns the published LeaseSet as a floodfill returns it.

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/internal/lib/dircopy"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -41,6 +42,7 @@ type workDir struct {
 	executable string
 	// noPlugins is the reason why no plugin can run from the directory, or nil.
 	noPlugins error
+	releases  []func() // see tempdir.Keep
 }
 
 func newWorkDir() (*workDir, error) {
@@ -57,6 +59,8 @@ func newWorkDir() (*workDir, error) {
 	if err != nil {
 		return nil, errors.Join(err, d.remove())
 	}
+	d.releases = []func(){tempdir.Keep(d.path), tempdir.Keep(d.temp)}
+
 	d.noPlugins = checkPlugins(d.path)
 	d.memory, _ = makeDir([]string{memoryParent}, "onelease-demo-") // machines also run without it
 	return d, nil
@@ -113,5 +117,8 @@ func (d *workDir) commandName() string {
 }
 
 func (d *workDir) remove() error {
+	for _, release := range d.releases {
+		defer release()
+	}
 	return errors.Join(dircopy.Remove(d.path), os.RemoveAll(d.temp), os.RemoveAll(d.memory))
 }

@@ -90,7 +90,7 @@ type Site struct {
 type Machine struct {
 	cfg    Config
 	log    *slog.Logger
-	lock   *os.File
+	lock   *dirlock.Held
 	info   nodedir.Info
 	first  *i2p.Keys              // the first Destination's keys
 	ca     atomic.Pointer[pki.CA] // replaced under membersMu

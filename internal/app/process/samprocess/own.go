@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 
 	"github.com/onelease/onelease"
@@ -106,13 +105,14 @@ func (e *edgeRouters) open(c *Config) (all []onelease.Router, err error) {
 			}
 		}
 		config := r.Own.Config
-		config.Dir, config.Log = filepath.Join(e.dir.path, "router-"+r.Name), c.Logger.With("router", r.Name)
+		config.Dir, config.Log = e.dir.of(r.Name), c.Logger.With("router", r.Name)
 		r.Own.Running, err = router.Start(context.Background(), config)
 		if err != nil {
 			return nil, fmt.Errorf("router %s: %w", r.Name, err)
 		}
 		e.running = append(e.running, r)
 	}
+	e.dir.watch(e.running)
 	return all, nil
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/app/demo/simvisitor"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
@@ -27,11 +28,13 @@ const linksPerPath = 7
 
 // runOwn serves a private network of Onelease routers until ctx is canceled.
 func (f *Config) runOwn(ctx context.Context, out io.Writer) error {
-	dir, err := os.MkdirTemp("", "onelease-simnet-")
+	temp, err := tempdir.Make("", "onelease-simnet-")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(dir)
+	defer temp.Remove()
+	dir := temp.Path()
+
 	group, ctx := errgroup.WithContext(ctx)
 	network, err := privatenet.Start(ctx, privatenet.Config{Dir: dir, Routers: 14, Latency: f.Latency / linksPerPath})
 	if err != nil {
@@ -46,6 +49,12 @@ func (f *Config) runOwn(ctx context.Context, out io.Writer) error {
 		}
 		defer os.Remove(f.Network)
 	}
+	defer tempdir.Watch(dir, func() {
+		if f.Network != "" {
+			_ = network.WriteFile(f.Network) // that file still exists, but the RouterInfos that it names do not
+		}
+	})()
+
 	for i, dir := range f.Edges {
 		if err := writeEdgeDir(dir, i, network.Routers()); err != nil {
 			return fmt.Errorf("--edge: %w", err)

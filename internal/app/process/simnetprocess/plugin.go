@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/test/embedded"
 )
@@ -60,11 +61,11 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(temp)
+	defer temp.Remove()
 	site := upprocess.Default()
-	site.Dir, site.Embedded, site.Services = temp, network.Routers(), []serviceset.Service{f.Plugin.Service}
+	site.Dir, site.Embedded, site.Services = temp.Path(), network.Routers(), []serviceset.Service{f.Plugin.Service}
 	site.DrainLimit, site.Logger = backend.Duration(drainLimit), slog.New(pluginLog{Handler: f.Plugin.Logger.Handler()})
-	services := plugindata.ServicesDir(temp)
+	services := plugindata.ServicesDir(temp.Path())
 	if f.Plugin.Dir != "" {
 		services, err = keep(&site, f.Plugin.Dir)
 		if err != nil {
@@ -112,16 +113,16 @@ const maxCacheDir = 55
 
 // makeSiteDir creates the site's temporary directory. It avoids /tmp unless $TMPDIR is set, since a confined plugin
 // can create no file beside that directory.
-func makeSiteDir() (string, error) {
+func makeSiteDir() (*tempdir.Dir, error) {
 	cache, err := os.UserCacheDir()
 	if err == nil && os.Getenv("TMPDIR") == "" && len(cache) <= maxCacheDir {
 		parent := filepath.Join(cache, "onelease")
-		_ = os.MkdirAll(parent, 0o700) // MkdirTemp fails too
-		if dir, err := os.MkdirTemp(parent, "simnet-"); err == nil {
+		_ = os.MkdirAll(parent, 0o700) // Make reports a failure, or uses another parent
+		if dir, err := tempdir.Make(parent, "simnet-"); err == nil {
 			return dir, nil
 		}
 	}
-	return os.MkdirTemp("", "onelease-simnet-")
+	return tempdir.Make("", "onelease-simnet-")
 }
 
 // keep makes a site use the keys and the data in dir, and creates them if necessary. It returns the directory

@@ -13,7 +13,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/app/services/samport"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/lib/tempdir"
 )
 
 // Config describes a Set.
@@ -66,9 +66,9 @@ type Set struct {
 	stopped  bool   // Serve has returned, or is about to
 
 	mu      sync.Mutex
-	units   []*unit // replaced, never modified
-	tempDir string  // directory for the sockets of plugins; empty if there are none
-	stopErr error   // errors of services that did not stop cleanly
+	units   []*unit      // replaced, never modified
+	tempDir *tempdir.Dir // directory for the sockets of plugins; nil if there are none
+	stopErr error        // errors of services that did not stop cleanly
 }
 
 // A group holds the state of one call of Serve.
@@ -100,10 +100,10 @@ func New(c Config) (*Set, error) {
 
 func (set *Set) newUnit(s Service, mustStart bool) (u *unit, err error) {
 	set.mu.Lock()
-	if s.Builtin == "" && set.tempDir == "" {
+	if s.Builtin == "" && set.tempDir == nil {
 		set.tempDir, err = makeTempDir()
 	}
-	tempDir := set.tempDir
+	tempDir := set.tempDir.Path()
 	set.mu.Unlock()
 	if err != nil {
 		return nil, err
@@ -129,13 +129,13 @@ func (set *Set) setUnits(units []*unit) {
 const maxTempDirLen = 45
 
 // makeTempDir creates a private directory.
-func makeTempDir() (string, error) {
-	dir, err := os.MkdirTemp("", "onelease-backend-")
-	if err != nil || len(dir) <= maxTempDirLen {
+func makeTempDir() (*tempdir.Dir, error) {
+	dir, err := tempdir.Make("", "onelease-backend-")
+	if err != nil || len(dir.Path()) <= maxTempDirLen {
 		return dir, err
 	}
-	os.Remove(dir)
-	return os.MkdirTemp("/tmp", "onelease-backend-")
+	dir.Remove()
+	return tempdir.Make("/tmp", "onelease-backend-")
 }
 
 // Close removes the Set's temporary files. It must be called only after the services have returned,
@@ -143,7 +143,7 @@ func makeTempDir() (string, error) {
 func (set *Set) Close() {
 	set.mu.Lock()
 	defer set.mu.Unlock()
-	os.RemoveAll(set.tempDir)
+	set.tempDir.Remove()
 }
 
 // Serve implements backend.Service. It returns when all services have returned. The failure of one

@@ -1,0 +1,124 @@
+package plugin
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/cleanertest"
+)
+
+func TestCleanerLeavesPluginAlone(t *testing.T) {
+	t.Parallel()
+	tmp := testkit.SocketDir(t)
+	r := start(t, Config{Path: smallProgram(t, "serial"), TempDir: tmp}, watchOften)
+	r.node.await(t, webPort).Close()
+	pid := r.untilRunning()
+
+	cleanertest.Clean(t, tmp)
+	time.Sleep(20 * r.sup.timing.view)
+	for _, socket := range []string{"*/data", "*/plugin-dir*/plugin*"} {
+		if got := testkit.Must(filepath.Glob(filepath.Join(tmp, socket))); len(got) != 1 {
+			t.Errorf("matches of %s after the cleaning = %q, want one", socket, got)
+		}
+	}
+	if page := r.get("/"); page != "ok" || r.pid() != pid {
+		t.Errorf("page = %q from process %d, want ok from process %d", page, r.pid(), pid)
+	}
+}
+
+// TestVanishedSocketsAreReplaced has no visitor until the repair, like a standby.
+func TestVanishedSocketsAreReplaced(t *testing.T) {
+	t.Parallel()
+	for name, pattern := range map[string]string{"socket": "*/data", "directory": "*", "TempDir": "."} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c, _ := besideKey(t, "serial")
+			c.TempDir = testkit.SocketDir(t)
+			r := start(t, c, watchOften)
+			r.node.await(t, webPort).Close()
+			testkit.Until(t, "the first stream has ended", func() bool { return r.finalStats().Streams == 1 })
+			pid := r.untilRunning()
+
+			moveAway(t, testkit.Must(filepath.Glob(filepath.Join(c.TempDir, pattern)))[0])
+			r.untilReplaced(pid)
+			if page, restarts := r.get("/"), r.sup.Stats().Restarts; page != "ok" || restarts != 0 {
+				t.Errorf("page = %q after %d failures, want ok after none", page, restarts)
+			}
+		})
+	}
+}
+
+// moveAway makes a path vanish in one step, so that it does not overlap with the repair.
+func moveAway(t *testing.T, path string) {
+	testkit.Check(t, os.Rename(path, filepath.Join(testkit.SocketDir(t), "gone")))
+}
+
+func (r *rig) untilReplaced(pid int) {
+	r.t.Helper()
+	testkit.Until(r.t, "another process runs", func() bool {
+		current := r.pid()
+		return current != 0 && current != pid
+	})
+}
+
+func TestVanishedTMPDIRIsReplaced(t *testing.T) {
+	t.Parallel()
+	key := testkit.Must(os.CreateTemp("/tmp", "onelease-key-")) // it freezes /tmp
+	defer os.Remove(key.Name())
+	defer key.Close()
+	c := Config{Path: smallProgram(t, "serial"), Dir: testkit.SocketDir(t), Hidden: func() []string { return []string{key.Name()} }}
+	r := start(t, c, watchOften)
+	r.node.await(t, webPort).Close()
+	pid := r.untilRunning()
+	dirs := func() []string { return testkit.Must(filepath.Glob(filepath.Join(c.Dir, "tmp-*"))) }
+	if !confine.Supported() {
+		if got := dirs(); len(got) > 0 {
+			t.Errorf("temporary directories of an unconfined plugin = %q, want none", got)
+		}
+		return
+	}
+
+	moveAway(t, dirs()[0])
+	r.untilReplaced(pid)
+	pid = r.untilRunning()
+	environment := string(testkit.Must(os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))))
+	if got := dirs(); len(got) != 1 || !strings.Contains(environment, "TMPDIR="+got[0]) {
+		t.Fatalf("temporary directories = %q, want one that is the new process's TMPDIR", got)
+	}
+
+	moveAway(t, dirs()[0])
+	time.Sleep(20 * r.sup.timing.view)
+	if r.pid() != pid {
+		t.Error("the plugin was restarted twice within a minute")
+	}
+}
+
+func TestVanishedCopyOfProgramIsReplaced(t *testing.T) {
+	t.Parallel()
+	tmp := testkit.SocketDir(t)
+	p := install(t, "good-1")
+	r := start(t, Config{Path: p.path, TempDir: tmp}, fast)
+	r.untilRunning()
+	testkit.Check(t, os.Rename(testkit.WriteFile(t, p.path+".new", "#!/bin/sh\nexit 1\n", 0o700), p.path))
+	if err := r.sup.Reload(t.Context()); err == nil {
+		t.Fatal("Reload of a failing program succeeded")
+	}
+
+	cleanertest.Clean(t, tmp)
+	copies := testkit.Must(filepath.Glob(filepath.Join(tmp, "*/program")))
+	if len(copies) != 1 {
+		t.Fatalf("copies of the program after the cleaning = %q, want one", copies)
+	}
+
+	testkit.Check(t, os.RemoveAll(filepath.Dir(copies[0])))
+	r.restart()
+	if v := r.version(); v != "1" {
+		t.Errorf("version after a restart = %q, want 1", v)
+	}
+}
