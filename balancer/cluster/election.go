@@ -230,6 +230,13 @@ func (o *owners) graceLocked(incumbent string, now time.Time) time.Duration {
 	return max(wait, o.leaderSince.Add(search).Sub(now))
 }
 
+// isLostWithLeaderLocked reports whether a backend's whole machine has been silent since before this balancer
+// became the leader.
+func (o *owners) isLostWithLeaderLocked(backend string) bool {
+	members, _ := o.node.store.Members() // none once the store is closed
+	return isMachineSilent(backend, members, o.leaderSince)
+}
+
 // isMachineSilent reports whether a backend runs on the machine of a balancer that has not replied
 // since the given time. The two have then most likely failed together.
 func isMachineSilent(backend string, members []raftstate.Member, since time.Time) bool {

@@ -99,10 +99,13 @@ type owners struct {
 	ownerRoundTrip time.Duration
 	// ownerSeen means that the owner has been connected since leaderSince.
 	ownerSeen bool
-	copied    ownership      // the last one whose sessions have all been passed to the standbys
-	requested string         // the backend that Choose waits for, or ""
-	unstored  *ledger.Choice // see storeChoice
-	permit    permit
+	// lostUnseen means that the previous owner's machine was lost before it had reported to this balancer. It
+	// is cleared once the planner knows that.
+	lostUnseen bool
+	copied     ownership      // the last one whose sessions have all been passed to the standbys
+	requested  string         // the backend that Choose waits for, or ""
+	unstored   *ledger.Choice // see storeChoice
+	permit     permit
 }
 
 // A backendConn is the Serve stream of a backend.
@@ -196,6 +199,9 @@ func (o *owners) step(now time.Time) time.Duration {
 		wait = min(left, aliveInterval)
 	}
 	next := o.conns[result.Next]
+	if next != nil && result.Decision == election.ReplaceLost && o.isLostWithLeaderLocked(e.Incumbent()) {
+		o.lostUnseen = true
+	}
 	o.mu.Unlock()
 
 	switch {
@@ -351,6 +357,7 @@ func (o *owners) reset() {
 	}
 	o.leaderSince, o.lostAt, o.absentSince = time.Time{}, time.Time{}, time.Time{}
 	o.ownerSeen = false
+	o.lostUnseen = false
 	o.unstored = nil
 }
 

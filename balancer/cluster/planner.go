@@ -57,6 +57,11 @@ func (o *owners) attachPlanLocked(l *backendConn) {
 		o.sendLocked(l, detachedMessage)
 		return
 	}
+	if o.lostUnseen {
+		o.lostUnseen = false
+		planner.NoteUnknownLoss()
+	}
+
 	plan := planner.AttachOwner(fleet.Identity{
 		Name: l.name, Fence: ctlwire.Fence(l.heldOwnership.generation, l.heldOwnership.number), Check: func() error { return nil },
 		Keys: func(types []i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.dest.sessionKeys(types, true) },

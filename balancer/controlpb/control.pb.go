@@ -4265,9 +4265,12 @@ func (x *OwnerReport) GetWasReachable() bool {
 }
 
 type OwnerOrders struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Routes        []*OwnerOrders_Route   `protobuf:"bytes,1,rep,name=routes,proto3" json:"routes,omitempty"`
-	LeaseSet      []byte                 `protobuf:"bytes,2,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // empty if this leader has signed none for this owner
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Routes   []*OwnerOrders_Route   `protobuf:"bytes,1,rep,name=routes,proto3" json:"routes,omitempty"`
+	LeaseSet []byte                 `protobuf:"bytes,2,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // empty if this leader has signed none for this owner
+	// A new number means that lease_set lacks the leases of a lost router, which visitors must learn.
+	// It is 0 if there is no loss to announce, and absent from leaders before release 0.11.
+	LastLoss      *uint64 `protobuf:"varint,3,opt,name=last_loss,json=lastLoss,proto3,oneof" json:"last_loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4314,6 +4317,13 @@ func (x *OwnerOrders) GetLeaseSet() []byte {
 		return x.LeaseSet
 	}
 	return nil
+}
+
+func (x *OwnerOrders) GetLastLoss() uint64 {
+	if x != nil && x.LastLoss != nil {
+		return *x.LastLoss
+	}
+	return 0
 }
 
 // Renew asks for a LeaseSet that reflects the last report, without the usual delay.
@@ -5217,16 +5227,19 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\adrained\x18\x06 \x01(\bR\adrained\x12\x1a\n" +
 	"\bunlisted\x18\a \x01(\bR\bunlisted\x12\x1d\n" +
 	"\n" +
-	"awaited_ms\x18\b \x01(\x03R\tawaitedMs\"\xda\x01\n" +
+	"awaited_ms\x18\b \x01(\x03R\tawaitedMs\"\x8a\x02\n" +
 	"\vOwnerOrders\x12>\n" +
 	"\x06routes\x18\x01 \x03(\v2&.onelease.control.v1.OwnerOrders.RouteR\x06routes\x12\x1b\n" +
-	"\tlease_set\x18\x02 \x01(\fR\bleaseSet\x1an\n" +
+	"\tlease_set\x18\x02 \x01(\fR\bleaseSet\x12 \n" +
+	"\tlast_loss\x18\x03 \x01(\x04H\x00R\blastLoss\x88\x01\x01\x1an\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
 	"\aleaving\x18\x03 \x01(\bR\aleaving\x12\x1d\n" +
 	"\n" +
-	"awaited_ms\x18\x04 \x01(\x03R\tawaitedMs\"/\n" +
+	"awaited_ms\x18\x04 \x01(\x03R\tawaitedMsB\f\n" +
+	"\n" +
+	"_last_loss\"/\n" +
 	"\x05Renew\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06detour\x18\x02 \x01(\bR\x06detour\"G\n" +
@@ -5428,6 +5441,7 @@ func file_balancer_controlpb_control_proto_init() {
 	}
 	file_balancer_controlpb_control_proto_msgTypes[25].OneofWrappers = []any{}
 	file_balancer_controlpb_control_proto_msgTypes[27].OneofWrappers = []any{}
+	file_balancer_controlpb_control_proto_msgTypes[47].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

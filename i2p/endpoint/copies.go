@@ -62,6 +62,9 @@ func (p *Peer) needsNotice(c cause, affected func(route) bool, listed []i2p.Leas
 	if p.ourLeases == nil { // its copy is unknown
 		return true
 	}
+	if p.inheritedLeases && c == routerLost { // its copy may be older than the record, and have other leases
+		return true
+	}
 	held, isDead := *p.ourLeases, withdrawnFrom(listed, now.Add(c.margin()))
 
 	switch {

@@ -118,7 +118,8 @@ type Endpoint struct {
 	lookups        lookups
 	private        privateSites
 	notices        noticeQueue
-	noticeCost     atomic.Int64 // bandwidth cost of one notice, in bytes; see notice
+	noticeCost     atomic.Int64  // bandwidth cost of one notice, in bytes; see notice
+	idleNotices    atomic.Uint64 // see Usage
 	drops          drops
 
 	selectPaths       bool
@@ -263,7 +264,7 @@ func (e *Endpoint) setLeaseSet(signed []byte, margin time.Duration) error {
 	e.noticeCost.Store(int64(capacity.Cost(len(signed) + noticeOverhead)))
 	e.readyOnce.Do(func() { close(e.ready) })
 	if e.announceNext.Swap(false) {
-		e.notifyAll(e.routeChangeCause(), func(r route) bool { return r.link.closed.Load() || r.link.leaving.Load() })
+		e.notifyAll(e.routeChangeCause(), route.isRetired)
 	}
 	return nil
 }

@@ -44,6 +44,7 @@ type notice struct {
 	priority          priority
 	id, transmissions int
 	sentAt            time.Time // when the last copy was sent
+	sent              bool      // a router has accepted a copy
 }
 
 // Close removes a router that is lost or leaving, and sends the current LeaseSet to peers. The
@@ -53,6 +54,22 @@ func (l *Link) Close() {
 		l.endpoint.notifyAll(routerLost, l.carries)
 	}
 }
+
+// AnnounceLoss reports that the current LeaseSet lacks the leases of a lost router, however much time they had
+// left. It sends that LeaseSet to the peers that may hold one. Use it if no call of Link.Close follows, for
+// example because the router was lost before it was connected.
+func (e *Endpoint) AnnounceLoss() {
+	now, listed := time.Now(), e.listed()
+	for _, p := range e.allPeers() {
+		if p.needsNotice(routerLost, route.isRetired, listed, now) {
+			e.queueNotice(p, routerLost, route.isRetired, now)
+		}
+	}
+	e.sendNotices()
+}
+
+// isRetired reports whether the route's router is lost or leaving.
+func (r route) isRetired() bool { return r.link.closed.Load() || r.link.leaving.Load() }
 
 // Cancel removes a router that never became reachable. It notifies no peers, because none knows the
 // router's tunnels.
@@ -92,19 +109,28 @@ func (e *Endpoint) leasesChanged(oldLeases, newLeases []i2p.Lease) {
 func (e *Endpoint) notifyAll(c cause, affected func(route) bool) {
 	now, listed := time.Now(), e.listed()
 	for _, p := range e.allPeers() {
-		n := notice{cause: c, lostAt: now, affected: p.uses(affected)}
-		switch {
-		case e.active(p):
-			n.maxRetransmits, n.priority = activeRetransmits, n.choosePriority(affectedActive, otherActive)
-		case p.idleTime(now) <= i2p.MaxLeaseSetLife && p.needsNotice(c, affected, listed, now):
-			n.maxRetransmits, n.priority = idleRetransmits, n.choosePriority(affectedIdle, otherIdle)
-			n.idle = true
-		default:
-			continue
+		if e.active(p) || p.needsNotice(c, affected, listed, now) {
+			e.queueNotice(p, c, affected, now)
 		}
-		e.notices.push(p, n)
 	}
 	e.sendNotices()
+}
+
+// queueNotice queues a notice for a peer, unless that has been idle for so long that its copy has expired.
+func (e *Endpoint) queueNotice(p *Peer, c cause, affected func(route) bool, now time.Time) {
+	n := notice{cause: c, lostAt: now, affected: p.uses(affected)}
+	switch {
+	case e.active(p):
+		n.maxRetransmits = activeRetransmits
+		n.priority = n.choosePriority(affectedActive, otherActive)
+	case p.idleTime(now) <= i2p.MaxLeaseSetLife:
+		n.idle = true
+		n.maxRetransmits = idleRetransmits
+		n.priority = n.choosePriority(affectedIdle, otherIdle)
+	default:
+		return
+	}
+	e.notices.push(p, n)
 }
 
 func (n notice) choosePriority(affected, other priority) priority {
@@ -129,6 +155,12 @@ func (p *Peer) notify(n notice) {
 	err := p.sendNoticeLocked(n, now)
 	p.mu.Unlock()
 	e.drops.count(err)
+	if err == nil && !n.sent {
+		n.sent = true
+		if n.idle && n.cause == routerLost {
+			e.idleNotices.Add(1)
+		}
+	}
 	if n.affected {
 		(*e.user.Load()).Moved(p.remoteHash(), n.lostAt)
 	}

@@ -108,6 +108,8 @@ type Usage struct {
 	// PathTrials counts the transfers that were moved to another path as a trial. PathTrialsWon
 	// counts the transfers that then stayed on the new path.
 	PathTrials, PathTrialsWon uint64
+	// IdleNotices counts the idle peers that were sent a LeaseSet because a router was lost.
+	IdleNotices uint64
 	// InboundLimited means that the routers with listed tunnels are close to their inbound
 	// capacity, so adding routers helps only if the LeaseSet lists more leases.
 	InboundLimited bool
@@ -115,7 +117,7 @@ type Usage struct {
 
 // Usage returns the current usage.
 func (e *Endpoint) Usage() Usage {
-	u := Usage{PathTrials: e.trials.Load(), PathTrialsWon: e.trialsWon.Load()}
+	u := Usage{PathTrials: e.trials.Load(), PathTrialsWon: e.trialsWon.Load(), IdleNotices: e.idleNotices.Load()}
 	u.Refusing = time.Since(time.Unix(e.sessionLimitAt.Load(), 0)) < time.Minute
 	if sessions := e.sessions.Load(); sessions != nil {
 		u.Sessions, u.MaxSessions = sessions.Len(), sessions.Cap()

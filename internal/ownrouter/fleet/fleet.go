@@ -86,6 +86,7 @@ type Fleet struct {
 	owner             *Owner     // nil while none is attached
 	currentLeaseSet   *leaseplan.Signed
 	pool              pool
+	loss              loss
 	lastRequestID     uint64 // starts at a random value, so that replies to an earlier leader match nothing
 	useDrained        bool   // drained routers serve, because all others are lost
 	renewalUrgent     bool   // a lease has died, and the LeaseSet does not reflect that yet
@@ -97,6 +98,7 @@ func New(c Config) *Fleet {
 	c.Leases = cmp.Or(c.Leases, mimic.Tunnels)
 	f := &Fleet{config: c, startTime: time.Now(), quietUntil: time.Now().Add(startGrace), lastRequestID: rand.Uint64()}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
+	f.loss.number = rand.Uint64()
 	f.pool.schedule = mimic.NewSchedule(c.Key(SeedName))
 	f.plan = leaseplan.New(leaseplan.Config{
 		Sign: f.sign, Install: f.install, Find: f.find, Now: c.Now, Wake: c.Wake, Leases: i2p.MaxLeases, Unpublished: true, Log: c.Log,

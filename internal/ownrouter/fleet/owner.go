@@ -40,6 +40,9 @@ type Owner struct {
 	orders   *controlpb.OwnerOrders
 	leaseSet []byte
 	welcomed bool // see Fleet.welcomeOwner
+	// lastLoss is the number of the last loss that it was ordered to announce, at lastLossAt.
+	lastLoss   uint64
+	lastLossAt time.Time
 }
 
 // maxRenewing bounds an owner's concurrent requests for LeaseSets.
@@ -239,7 +242,9 @@ func (f *Fleet) orderOwnerLocked() {
 	if o == nil || o.report == nil {
 		return
 	}
-	orders := &controlpb.OwnerOrders{LeaseSet: o.leaseSet}
+
+	f.passLossLocked(o)
+	orders := &controlpb.OwnerOrders{LeaseSet: o.leaseSet, LastLoss: new(o.lastLoss)}
 	for _, r := range f.routers {
 		orders.Routes = append(orders.Routes, &controlpb.OwnerOrders_Route{
 			Name: r.name, Address: r.address, Leaving: !r.inService() && r.ownerConnected(), AwaitedMs: r.awaitedMs(),

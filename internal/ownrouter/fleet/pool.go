@@ -503,6 +503,7 @@ func (p *pool) lists(lease i2p.Lease) bool {
 
 // unlistLocked removes a router's leases now, although they work.
 func (f *Fleet) unlistLocked(r *router, now time.Time) {
+	f.noteLossLocked(r, now)
 	for i := range f.pool.lanes {
 		l := &f.pool.lanes[i]
 		if l.next != nil {

@@ -44,6 +44,7 @@ type router struct {
 	offeredLeases []i2p.Lease // the leases last reported to the plan
 	publishes     bool        // the plan may publish through it
 	listedUntil   time.Time   // when all leases that it has had, or was asked for, have expired
+	hasHadLeases  bool        // since its last loss; see loss.go
 
 	supplier
 	survey
@@ -98,6 +99,7 @@ func (f *Fleet) removeLocked(match func(*router) bool) {
 			return false
 		}
 		r.conn.detachLocked()
+		f.noteLossLocked(r, f.config.Now())
 		r.contact, r.tunnels = contactNone, nil
 		f.plan.Report(r, nil, nil)
 		return true
@@ -205,13 +207,17 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 		report.Leases, report.Supplied = nil, nil
 	}
 	if report.GetState() == ctlwire.Up {
-		r.supplies, r.tunnels = report.GetSupplies(), tunnels
+		r.supplies = report.GetSupplies()
 		if !r.supplies {
-			r.tunnels = nil
+			tunnels = nil
 			for _, lease := range leases {
-				r.tunnels = append(r.tunnels, tunnel.Supplied{Lease: lease})
+				tunnels = append(tunnels, tunnel.Supplied{Lease: lease})
 			}
 		}
+		if r.hasLostAll(tunnels) {
+			f.noteLossLocked(r, f.config.Now())
+		}
+		r.tunnels = tunnels
 	}
 	if len(report.GetHash()) == i2p.HashSize {
 		r.hash = report.GetHash()

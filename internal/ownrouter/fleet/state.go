@@ -83,6 +83,7 @@ func (f *Fleet) updateContactLocked(r *router, now time.Time) {
 		if f.mayHaveLeasesLocked(r, now) {
 			r.displaced = true
 		}
+		f.noteLossLocked(r, now)
 		r.contact = contactNone
 		r.tunnels = nil
 		return

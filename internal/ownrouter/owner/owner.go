@@ -56,11 +56,13 @@ type Owner struct {
 	sendMu   syncutil.Mutex // keeps reports in order; taken before mu
 	applyMu  sync.Mutex     // held while orders are applied; taken before mu
 	leaseSet []byte         // guarded by applyMu
+	lastLoss uint64         // the last that a leader has reported; guarded by applyMu
 
 	mu              sync.Mutex
 	leader          func(*controlpb.FromOwner) // nil while there is none
 	routes          map[string]*route
-	pendingLosses   int // number of lost routes whose visitors are about to be notified
+	pendingLosses   int  // number of lost routes whose visitors are about to be notified
+	awaitsLeaseSet  bool // a router was lost while no leader could sign a LeaseSet without it
 	lastRequestID   uint64
 	pendingRenewals map[uint64]chan *controlpb.Renewed
 }
@@ -220,11 +222,16 @@ func (o *Owner) apply(orders *controlpb.OwnerOrders) {
 	if o.ctx.Err() != nil {
 		return
 	}
+	ls := orders.GetLeaseSet()
+	isNew := len(ls) > 0 && !bytes.Equal(ls, o.leaseSet)
+
 	o.mu.Lock()
+	reflectsLoss := o.takeLossLocked(orders, isNew)
 	moves, notifies := o.setRoutesLocked(orders.GetRoutes())
-	notifies = notifies || o.pendingLosses > 0
+	notifies = notifies || reflectsLoss || o.pendingLosses > 0
 	o.mu.Unlock()
-	if ls := orders.GetLeaseSet(); len(ls) > 0 && !bytes.Equal(ls, o.leaseSet) {
+
+	if isNew {
 		install := o.config.Endpoint.ReplaceLeaseSet
 		if notifies {
 			install = o.config.Endpoint.SetLeaseSet
@@ -236,6 +243,9 @@ func (o *Owner) apply(orders *controlpb.OwnerOrders) {
 	}
 	for _, move := range moves {
 		move()
+	}
+	if reflectsLoss {
+		o.announceLoss()
 	}
 }
 

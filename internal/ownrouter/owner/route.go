@@ -114,17 +114,11 @@ func (r *route) Health(sends, suspected bool) {
 	}
 }
 
-// setAwaitedLocked records how much longer the leader waits for the router's restart. If the wait has
-// ended in vain, the next LeaseSet lacks the router's leases, and visitors must learn that.
+// setAwaitedLocked records how much longer the leader waits for the router's restart.
 func (r *route) setAwaitedLocked(remaining time.Duration) {
-	wasAwaited := !r.awaitedUntil.IsZero()
+	r.awaitedUntil = time.Time{}
 	if remaining > 0 {
 		r.awaitedUntil = time.Now().Add(remaining)
-		return
-	}
-	r.awaitedUntil = time.Time{}
-	if wasAwaited && r.link.Load() == nil {
-		r.owner.config.Endpoint.AnnounceNext()
 	}
 }
 
@@ -162,10 +156,9 @@ func (r *route) Down(err error) {
 		l.Cancel()
 		return
 	}
-	if _, err := o.renew(false); err != nil {
-		o.config.Endpoint.AnnounceNext()
-	}
+	_, err = o.renew(false)
 	o.mu.Lock()
+	o.awaitsLeaseSet = o.awaitsLeaseSet || err != nil
 	o.pendingLosses--
 	o.mu.Unlock()
 	l.Close()

@@ -80,6 +80,7 @@ func MeasureOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
 		admin.Measure(s, "onelease_backend_router_load_ratio", r.Traffic.LoadOut, r.Name, "out")
 	}
 	admin.Measure(s, "onelease_backend_sessions", own.Usage.Sessions)
+	admin.Measure(s, "onelease_backend_idle_notices_total", own.Usage.IdleNotices)
 	admin.Measure(s, "onelease_backend_path_trials_total", own.Usage.PathTrials)
 	admin.Measure(s, "onelease_backend_path_trials_won_total", own.Usage.PathTrialsWon)
 	admin.MeasureBy(s, "onelease_backend_messages_dropped_total", own.Drops)
