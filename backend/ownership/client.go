@@ -291,9 +291,18 @@ func (c *Client) Run(ctx context.Context) {
 	defer watcher.Wait()
 	search := dialer.LeaderSearch{Dialer: c.dialer(), Balancers: c.config.Balancers, Discover: c.config.Discover, MinDelay: minRetryDelay, Failed: c.recordFailure}
 	redirectedTo := ""
+	var silent silentLeader
 	search.Run(ctx, func(balancer string) dialer.Attempt {
+		if silent.isAvoided(balancer) && !c.Status().Owns {
+			redirectedTo = ""
+			return dialer.Attempt{Err: errSilent, Delay: minRetryDelay}
+		}
+
 		start := time.Now()
 		leader, connected, err := c.connect(ctx, balancer)
+		if connected && errors.Is(err, errSilent) {
+			silent = silentLeader{addr: balancer, lostAt: time.Now()}
+		}
 		switch {
 		case connected:
 			c.unreachable = ""
@@ -309,6 +318,18 @@ func (c *Client) Run(ctx context.Context) {
 		}
 		return a
 	})
+}
+
+// A silentLeader is a leader that has stopped responding. The other balancers may still redirect to it for a
+// moment. A standby that dialed it would wait for a timeout, while the next leader waits for that standby's copies.
+type silentLeader struct {
+	addr   string
+	lostAt time.Time
+}
+
+// isAvoided reports whether a standby should try the other balancers instead of addr.
+func (s silentLeader) isAvoided(addr string) bool {
+	return addr == s.addr && time.Since(s.lostAt) < silenceTimeout
 }
 
 func (c *Client) dialer() dialer.Dialer {

@@ -2,6 +2,7 @@ package election
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -196,6 +197,52 @@ func TestSharedOwnership(t *testing.T) {
 		{"one-at-a-time was disabled", []event{func(s *scene) { s.Exclusive = true }}, Result{Reappoint, "m1"}},
 	} {
 		s := newScene(false)
+		for _, change := range test.events {
+			change(s)
+		}
+		if got := s.Decide(); got != test.want {
+			t.Errorf("%s: Decide = %q, want %q", test.name, got, test.want)
+		}
+	}
+}
+
+// TestNewLeaderAwaitsCurrentCopies loses m1 while m2 has the current copies, and m3 has older ones.
+func TestNewLeaderAwaitsCurrentCopies(t *testing.T) {
+	connected := func(seconds int, names ...string) event {
+		return func(s *scene) {
+			s.Candidates = slices.DeleteFunc(s.Candidates, func(c *Candidate) bool { return !slices.Contains(names, c.Name) })
+			for _, c := range s.Candidates {
+				c.Since = ago(seconds)
+			}
+		}
+	}
+	spared := func(s *scene) {
+		s.m3.Lags = false
+		s.m3.LacksSessions = true
+	}
+	restartedBlank := func(s *scene) {
+		restarted(s)
+		s.m1.LacksSessions = true
+	}
+	removed := func(s *scene) { s.Known = []string{"m1", "m3"} }
+
+	for _, test := range []struct {
+		name   string
+		events []event
+		want   Result
+	}{
+		{"both are connected", []event{connected(2, "m2", "m3")}, Result{ReplaceLost, "m2"}},
+		{"the current copies come first", []event{connected(2, "m2")}, Result{ReplaceLost, "m2"}},
+		{"the older copies come first", []event{connected(2, "m3")}, Result{Decision: AwaitSessions}},
+		{"a backend without copies comes first", []event{spared, connected(2, "m3")}, Result{Decision: AwaitSessions}},
+		{"the owner returns without its own", []event{restartedBlank, connected(2, "m3", "m1")}, Result{Decision: AwaitSessions}},
+		{"the owner returns with its own", []event{restarted, connected(2, "m3", "m1")}, Result{ReplaceRestarted, "m1"}},
+		{"the current copies are lost too", []event{connected(5, "m3")}, Result{ReplaceLost, "m3"}},
+		{"no other backend exists", []event{removed, connected(2, "m3")}, Result{ReplaceLost, "m3"}},
+		{"there has been no owner", []event{spared, connected(2, "m3"), func(s *scene) { s.Owner = "" }}, Result{ReplaceLost, "m3"}},
+	} {
+		s := newScene(false)
+		s.m3.Lags = true
 		for _, change := range test.events {
 			change(s)
 		}

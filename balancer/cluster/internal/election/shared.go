@@ -1,6 +1,9 @@
 package election
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // UnfitTimeout is how long the owner of a site without a live copy must be unable to serve, while another
 // backend could, before it is replaced. A fault that affects all backends shows on all of them within
@@ -15,7 +18,7 @@ func (e *Election) decideShared() Result {
 	case owner == nil && e.MayReconnect:
 		return Result{Decision: AwaitReconnection}
 	case owner == nil:
-		return appoint(next, ReplaceLost)
+		return e.succeed(ReplaceLost)
 	case e.Objection(owner) != "" && next != nil:
 		return appoint(next, ReplaceDrained)
 	case !owner.Owns:
@@ -38,5 +41,30 @@ func (e *Election) renewShared(owner *Candidate) Result {
 	if inService && owner.HasSessions {
 		return appoint(owner, Reappoint)
 	}
-	return appoint(e.Best(), ReplaceRestarted)
+	return e.succeed(ReplaceRestarted)
+}
+
+// copiesTimeout is how long after the first backend has connected a new leader waits for one with current
+// copies of the sessions. That one may first have to give up dialing the lost leader.
+const copiesTimeout = 5 * time.Second
+
+// succeed appoints the successor of an owner that cannot hand its sessions over.
+func (e *Election) succeed(why Decision) Result {
+	if e.awaitsCurrentCopies() {
+		return Result{Decision: AwaitSessions}
+	}
+	return appoint(e.Best(), why)
+}
+
+// awaitsCurrentCopies reports whether no candidate has current copies of the sessions, while a backend that may
+// have them can still connect.
+func (e *Election) awaitsCurrentCopies() bool {
+	hasCurrentCopies := func(c *Candidate) bool { return !c.LacksSessions && !c.Lags }
+	if len(e.Candidates) == 0 || slices.ContainsFunc(e.Candidates, hasCurrentCopies) {
+		return false
+	}
+
+	isMissing := func(name string) bool { return name != e.Owner && e.Find(name) == nil }
+	hasHadOwner := e.Owner != ""
+	return hasHadOwner && slices.ContainsFunc(e.Known, isMissing) && !e.hasLasted(e.Candidates[0].Since, copiesTimeout)
 }
