@@ -18,6 +18,7 @@ import (
 const (
 	suspicions  = "onelease_backend_router_suspicions_total"
 	losses      = "onelease_backend_router_losses_total"
+	idleNotices = "onelease_backend_idle_notices_total"
 	retransmits = "onelease_streams_retransmits_total"
 	packetsOut  = "onelease_streams_packets_out_total"
 	pathTrials  = "onelease_backend_path_trials_total"
@@ -56,16 +57,25 @@ func (w *testNetwork) metrics(s *site) map[string]float64 {
 		if err != nil {
 			w.tb.Errorf("metrics of %s: %v", n, err)
 		}
-		for line := range strings.Lines(text) {
-			space := strings.LastIndexByte(line, ' ')
-			value, err := strconv.ParseFloat(strings.TrimSpace(line[space+1:]), 64)
-			if err != nil || !strings.HasPrefix(line, "onelease_") {
-				continue
-			}
-			all[line[:space]] += value
-			if name, _, labeled := strings.Cut(line, "{"); labeled {
-				all[name] += value
-			}
+		for name, value := range parseMetrics(text) {
+			all[name] += value
+		}
+	}
+	return all
+}
+
+// parseMetrics returns the metrics of one process, by name and also by name with labels.
+func parseMetrics(text string) map[string]float64 {
+	all := map[string]float64{}
+	for line := range strings.Lines(text) {
+		space := strings.LastIndexByte(line, ' ')
+		value, err := strconv.ParseFloat(strings.TrimSpace(line[space+1:]), 64)
+		if err != nil || !strings.HasPrefix(line, "onelease_") {
+			continue
+		}
+		all[line[:space]] += value
+		if name, _, labeled := strings.Cut(line, "{"); labeled {
+			all[name] += value
 		}
 	}
 	return all

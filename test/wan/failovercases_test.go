@@ -65,7 +65,7 @@ func interruptedRun(t *testing.T) *failoverResults {
 		write(failoverSample{Request: &sample})
 	}
 	for _, e := range []eventSample{
-		{Name: "t0.0", eventKind: eventKinds["cut-owner"], Victim: "a", Start: at(0), Off: at(0), Late: 0.03},
+		{Name: "t0.0", eventKind: eventKinds["cut-owner"], Victim: "a", Start: at(0), Off: at(0), Late: 0.03, Notified: 27},
 		{Name: "t1.0", eventKind: eventKinds["cut-other"], Victim: "b", Start: at(0), Off: at(0)},
 		{Name: "t0.1", eventKind: eventKinds["reboot-owner"], Victim: "c", Start: at(0), Off: at(100)},
 	} {
@@ -94,6 +94,7 @@ func TestFailoverTables(t *testing.T) {
 		"| during the stop | 1 / - | 3.0 / - |",
 		"| after the stop | 1 / - | 21.0 / - |",
 		"| power cut | 1 of 1 / 1 of 1 | 100 to 100 / 100 to 100 | 1 of 3 / 0 of 0 | 0 to 50 / - |",
+		"| 0 | 27 | 4 / 1 |",
 		"| 3.00 **(too many)** |",
 		"| t0.0 | site ssssssss | visitor vvvvvvvv | idle | none | 01:00:30 | 30 | **gave up** |",
 	} {

@@ -34,6 +34,8 @@ type failoverEvent struct {
 	number     int // within its trio
 	restBegan  time.Time
 	start, off *moment
+	// noticesBefore has each machine's count of notified visitors before the event.
+	noticesBefore []int
 }
 
 func (t *trio) newEvent(number int, kind eventKind) *failoverEvent {
@@ -73,7 +75,11 @@ func (e *failoverEvent) run(ctx context.Context) error {
 	stopWatching()
 	sample.Late = float64(load.traffic.Late) / float64(max(1, load.traffic.Packets))
 	sample.Load = medianOf(load.loads)
-	e.keepMetrics(ctx, "after")
+	for i, notices := range e.keepMetrics(ctx, "after") {
+		if e.cluster.routers[i] != victim {
+			sample.Notified += notices - e.noticesBefore[i]
+		}
+	}
 	visits.Wait()
 	e.logError(e.samples.write(failoverSample{Event: &sample}))
 	e.announce("%s: finished; %.1f %% of packets late, load average %.1f", e.name, 100*sample.Late, sample.Load)
@@ -87,6 +93,11 @@ func (e *failoverEvent) run(ctx context.Context) error {
 // prepare lets the idle visitors rest, fixes the event's start, and chooses the victim.
 func (e *failoverEvent) prepare(ctx context.Context) (sample eventSample, victim *node, err error) {
 	sleep(ctx, *restFlag-eventLead)
+	if e.Action == powerCut && e.OfOwner {
+		if err := e.placeLeader(ctx); err != nil {
+			return sample, nil, err
+		}
+	}
 	if e.Action == reboot {
 		began := time.Now()
 		if _, err := e.command(ctx, e.cluster.server, "status", "--wait-reboot"); err != nil {
@@ -106,7 +117,7 @@ func (e *failoverEvent) prepare(ctx context.Context) (sample eventSample, victim
 		sample.Leader = status.Leader
 		sample.Owners = append(sample.Owners, status.Owner)
 	}
-	e.keepMetrics(ctx, "before")
+	e.noticesBefore = e.keepMetrics(ctx, "before")
 	if e.Action == noAction {
 		return sample, nil, nil
 	}
@@ -116,6 +127,24 @@ func (e *failoverEvent) prepare(ctx context.Context) (sample eventSample, victim
 	}
 	sample.Victim = machineLabel(i)
 	return sample, e.cluster.routers[i], nil
+}
+
+// placeLeader moves the leadership to the owner of the first site, or away from it, as the event requires.
+func (e *failoverEvent) placeLeader(ctx context.Context) error {
+	status, err := e.keepStatus(ctx, e.sites[0])
+	if err != nil {
+		return err
+	}
+	if ownerLeads := status.Leader == status.Owner; ownerLeads == e.OfLeader {
+		return nil
+	}
+
+	args := []string{"cluster", "transfer"}
+	if e.OfLeader {
+		args = append(args, status.Owner)
+	}
+	_, err = e.command(ctx, e.cluster.server, args...)
+	return err
 }
 
 // chooseVictim returns the index of a machine, given the owner of each site.

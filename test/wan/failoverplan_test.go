@@ -23,14 +23,17 @@ type eventKind struct {
 	Action action `json:"action"`
 	// OfOwner chooses the owner of the first site. Otherwise the victim is a machine that owns the fewest sites.
 	OfOwner bool `json:"of_owner"`
+	// OfLeader makes that owner the leader first. Otherwise an owner that is the victim does not lead.
+	OfLeader bool `json:"of_leader"`
 }
 
 var eventKinds = map[string]eventKind{
-	"none":         {noAction, false},
-	"cut-owner":    {powerCut, true},
-	"cut-other":    {powerCut, false},
-	"reboot-owner": {reboot, true},
-	"reboot-other": {reboot, false},
+	"none":         {Action: noAction},
+	"cut-leader":   {Action: powerCut, OfOwner: true, OfLeader: true},
+	"cut-owner":    {Action: powerCut, OfOwner: true},
+	"cut-other":    {Action: powerCut},
+	"reboot-owner": {Action: reboot, OfOwner: true},
+	"reboot-other": {Action: reboot},
 }
 
 // standardPlans has the events of each trio. Three fit into an hour. The longest plan starts first, and none begins
@@ -38,23 +41,35 @@ var eventKinds = map[string]eventKind{
 var standardPlans = []string{
 	"cut-owner,reboot-owner,reboot-owner",
 	"cut-other,reboot-other,cut-owner",
-	"cut-owner,cut-owner,reboot-owner",
+	"cut-leader,cut-owner,reboot-owner",
 	"cut-owner,cut-other,cut-other",
 	"none,cut-other,reboot-other",
+}
+
+// takeoverPlans has fifteen power cuts of the owner, five of them while it also leads.
+var takeoverPlans = []string{
+	"cut-leader,cut-owner,cut-owner",
+	"cut-owner,cut-leader,cut-owner",
+	"cut-owner,cut-owner,cut-leader",
+	"cut-owner,cut-leader,cut-owner",
+	"cut-owner,cut-owner,cut-leader",
 }
 
 // parsePlans returns the events of each trio for a value of -events.
 func parsePlans(text string) (plans [][]eventKind, err error) {
 	lists := strings.Fields(text)
-	if text == "standard" {
+	switch text {
+	case "standard":
 		lists = standardPlans
+	case "takeovers":
+		lists = takeoverPlans
 	}
 	for _, list := range lists {
 		var plan []eventKind
 		for name := range strings.SplitSeq(list, ",") {
 			kind, ok := eventKinds[name]
 			if !ok {
-				return nil, fmt.Errorf("unknown event %q: want none, cut-owner, cut-other, reboot-owner or reboot-other", name)
+				return nil, fmt.Errorf("unknown event %q: want none, cut-leader, cut-owner, cut-other, reboot-owner or reboot-other", name)
 			}
 			plan = append(plan, kind)
 		}

@@ -62,6 +62,8 @@ type eventSample struct {
 	Off    time.Time `json:"off"`    // when the victim was off
 	Late   float64   `json:"late"`   // the fraction of packets, from Start to the window's end
 	Load   float64   `json:"load"`   // the median load average in that time
+	// Notified is how many idle visitors the surviving machines have sent the new LeaseSet, until the window's end.
+	Notified int `json:"notified"`
 }
 
 func (e eventSample) stopSeconds() float64 { return e.Off.Sub(e.Start).Seconds() }

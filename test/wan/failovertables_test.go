@@ -126,6 +126,9 @@ func waitTable(a action, events []eventResult) (rows [][]string) {
 		return rows
 	}
 	addPart(string(a)+" of the owner", func(e eventSample, _ requestSample) bool { return e.OfOwner })
+	if a == powerCut {
+		addPart("of those, while it leads", func(e eventSample, _ requestSample) bool { return e.OfLeader })
+	}
 	addPart(string(a)+" of another machine", func(e eventSample, _ requestSample) bool { return !e.OfOwner })
 	if a == reboot {
 		addPart("during the stop", func(e eventSample, r requestSample) bool { return r.Start.Before(e.Off) })
@@ -150,7 +153,7 @@ func (r *failoverResults) downloadTable() [][]string {
 
 func (r *failoverResults) eventTable() [][]string {
 	rows := [][]string{{
-		"event", "what", "start, UTC", "leader", "owners", "stop, s", "requests", "over 30 s, %", "over 60 s, %", "gave up",
+		"event", "what", "start, UTC", "leader", "owners", "stop, s", "idle visitors notified", "requests", "over 30 s, %", "over 60 s, %", "gave up",
 		"broken on survivors", "late packets, %", "load average",
 	}}
 	for _, e := range r.events {
@@ -160,7 +163,7 @@ func (r *failoverResults) eventTable() [][]string {
 			late += " **(too many)**"
 		}
 		rows = append(rows, []string{
-			e.Name, e.title(), clockTime(e.Start), e.Leader, strings.Join(e.Owners, ", "), fmt.Sprintf("%.0f", e.stopSeconds()),
+			e.Name, e.title(), clockTime(e.Start), e.Leader, strings.Join(e.Owners, ", "), fmt.Sprintf("%.0f", e.stopSeconds()), fmt.Sprint(e.Notified),
 			requestsColumn.cell(one, isCounted), overColumn(30).cell(one, isCounted), overColumn(60).cell(one, isCounted),
 			gaveUpColumn.cell(one, isCounted), brokenCell(one, isSurvivorsDownload), late, fmt.Sprintf("%.1f", e.Load),
 		})

@@ -72,14 +72,17 @@ func (e *failoverEvent) keepStatus(ctx context.Context, s *site) (status rolesta
 	return status, json.Unmarshal(output, &status)
 }
 
-// keepMetrics keeps the metrics of each machine that responds.
-func (e *failoverEvent) keepMetrics(ctx context.Context, suffix string) {
+// keepMetrics keeps the metrics of each machine that responds. It returns how many idle visitors each has notified.
+func (e *failoverEvent) keepMetrics(ctx context.Context, suffix string) (notices []int) {
 	ctx, cancel := context.WithTimeout(ctx, surveyLead/2)
 	defer cancel()
+	notices = make([]int, len(e.cluster.routers))
 	each(e.cluster.routers, func(i int, machine *node) {
 		var text strings.Builder
 		if get(ctx, machine.localClient(), "http://"+adminAddr+"/metrics", &text) == nil {
 			e.logError(os.WriteFile(e.path(fmt.Sprintf("%s/metrics-%s-%s", e.name, machineLabel(i), suffix)), []byte(text.String()), 0o600))
+			notices[i] = int(parseMetrics(text.String())[idleNotices])
 		}
 	})
+	return notices
 }
