@@ -112,8 +112,8 @@ soak-changes: ## The same with ten new seeds
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^TestSoakChanges$$' ./test/changes
 
 .PHONY: soak-faults
-soak-faults: ## 200 seeds of faults in a whole cluster, all faults of disks, and 100 hung leaders, on a virtual clock
-	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|HungDisk.*|SlowDisks.*|EachDamagedFile.*|RestoreWaits.*|DamageCosts.*|DeploymentFaults|NoElectionsAtAnyDistance|LeadingMachineIsLost|HungLeaderKeepsOwner)$$' ./test/faults ./test/roles ./test/protections
+soak-faults: ## 200 seeds of faults in a whole cluster, all kinds of loss at every moment, all faults of disks, and 100 hung leaders, on a virtual clock
+	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 3h -v -run '^Test(SoakFaults|LossAtEveryMoment|HungDisk.*|SlowDisks.*|EachDamagedFile.*|RestoreWaits.*|DamageCosts.*|DeploymentFaults|NoElectionsAtAnyDistance|LeadingMachineIsLost|HungLeaderKeepsOwner)$$' ./test/faults ./test/roles ./test/protections
 
 .PHONY: soak-disturbances
 soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edges, on a virtual clock

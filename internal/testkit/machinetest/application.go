@@ -31,8 +31,14 @@ const SlowPage = 20 * time.Second
 // Failed reports whether an application in that condition serves nobody.
 func (c Condition) Failed() bool { return c == Failing || c == Down }
 
-// pagePath distinguishes visitors' requests from health checks.
-const pagePath = "/page"
+// These paths distinguish visitors' requests from health checks.
+const (
+	pagePath     = "/page"
+	downloadPath = "/download"
+)
+
+// A download has a chunk of downloadChunk bytes for each second.
+const downloadChunk = 2000
 
 // An Application is a web server with one worker, whose page is the name of its machine.
 type Application struct {
@@ -125,6 +131,11 @@ func (a *Application) dial(ctx context.Context) (net.Conn, error) {
 }
 
 func (a *Application) serve(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == downloadPath {
+		a.serveDownload(w, r)
+		return
+	}
+
 	isPage := r.URL.Path == pagePath
 	if isPage {
 		a.m.w.checkRequest(a.m, a.site)
@@ -146,5 +157,22 @@ func (a *Application) serve(w http.ResponseWriter, r *http.Request) {
 	io.WriteString(w, a.m.Name)
 	if padding, err := strconv.ParseInt(r.URL.RawQuery, 10, 64); err == nil {
 		io.CopyN(w, rand.Reader, padding) // which no proxy can compress
+	}
+}
+
+// serveDownload sends the machine's name, and then as many chunks as the query asks for. It needs no worker.
+func (a *Application) serveDownload(w http.ResponseWriter, r *http.Request) {
+	a.m.w.checkRequest(a.m, a.site)
+	chunks, _ := strconv.Atoi(r.URL.RawQuery) // Visitor.Download has formatted it
+	name := a.m.Name + "\n"
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Length", strconv.Itoa(len(name)+chunks*downloadChunk))
+
+	io.WriteString(w, name)
+	for range chunks {
+		io.CopyN(w, rand.Reader, downloadChunk)
+		if http.NewResponseController(w).Flush() != nil || !retry.Sleep(r.Context(), time.Second) {
+			return
+		}
 	}
 }

@@ -1,11 +1,13 @@
 package machinetest
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
 	"net/http"
 	"regexp"
+	"strings"
 	"sync"
 	"time"
 
@@ -61,6 +63,9 @@ func (w *World) NewPublicVisitor(profile netprofile.Profile, seed uint64) *Visit
 
 // LeaseSet returns a public visitor's copy of a site's LeaseSet, or nil.
 func (v *Visitor) LeaseSet(s *Site) *i2p.LeaseSet2 {
+	if v.endpoint == nil {
+		return nil
+	}
 	return v.endpoint.LeaseSet(s.Keys.Destination.Hash())
 }
 
@@ -104,6 +109,27 @@ func (v *Visitor) get(s *Site, path string, timeout time.Duration) (string, erro
 		v.w.t.Errorf("a visitor received an error page that identifies the machine: %q", body)
 	}
 	return "", fmt.Errorf("status %d", response.StatusCode)
+}
+
+// Download begins a response that the application sends in the course of the given time. It returns the name of
+// the machine that serves it, and the rest of the body. Canceling ctx closes that.
+func (v *Visitor) Download(ctx context.Context, s *Site, duration time.Duration) (machine string, body io.Reader, err error) {
+	url := fmt.Sprint("http://", s.Address(), downloadPath, "?", int(duration.Seconds()))
+	request := testkit.Must(http.NewRequestWithContext(ctx, http.MethodGet, url, nil))
+	transport := &http.Transport{DialContext: v.host.DialContext, DisableKeepAlives: true}
+	defer transport.CloseIdleConnections() // cancels a pending dial
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return "", nil, err
+	}
+	if response.StatusCode != http.StatusOK {
+		response.Body.Close()
+		return "", nil, fmt.Errorf("status %d", response.StatusCode)
+	}
+
+	rest := bufio.NewReader(response.Body)
+	machine, err = rest.ReadString('\n')
+	return strings.TrimSpace(machine), rest, err
 }
 
 // PageTimeout is how long a visitor waits before it reloads a page.

@@ -1,0 +1,241 @@
+package faults
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/retry"
+	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+)
+
+// audienceLead is how long an audience takes to gather.
+const audienceLead = time.Minute
+
+// An audience is the visitors of a site during a loss. Each must get its page, its notice or its reset.
+type audience struct {
+	w          *mt.World
+	t          *testing.T
+	site       *mt.Site
+	newVisitor func() *mt.Visitor
+
+	ctx    context.Context // ends all visits
+	cancel context.CancelFunc
+	visits sync.WaitGroup
+
+	mu        sync.Mutex
+	idle      []*mt.Visitor
+	browsers  []*browser
+	downloads []*download
+	leases    map[*mt.Machine][]i2p.Lease // all that an idle visitor was seen to hold
+}
+
+// A browser loads one page after another, and reloads those that fail.
+type browser struct {
+	waitingSince time.Time // zero while it reads
+	longestWait  time.Duration
+}
+
+// A download is a response that has begun to arrive.
+type download struct {
+	machine      string
+	began        time.Time
+	lastProgress time.Time
+	longestPause time.Duration
+	err          error // io.EOF if it is complete
+}
+
+func newAudience(t *testing.T, w *mt.World, site *mt.Site, newVisitor func() *mt.Visitor) *audience {
+	a := &audience{w: w, t: t, site: site, newVisitor: newVisitor, leases: map[*mt.Machine][]i2p.Lease{}}
+	a.ctx, a.cancel = context.WithCancel(t.Context())
+	return a
+}
+
+// close ends all visits.
+func (a *audience) close() {
+	a.cancel()
+	a.visits.Wait()
+}
+
+// gather lets visitors of each kind arrive during audienceLead. The last ones are too young for the copies of a
+// second successor.
+func (a *audience) gather() {
+	end := time.Now().Add(audienceLead)
+	arriveAt := func(lead time.Duration, visit func(*mt.Visitor)) {
+		v := a.newVisitor()
+		a.visits.Go(func() {
+			if retry.Sleep(a.ctx, time.Until(end.Add(-lead))) {
+				visit(v)
+			}
+		})
+	}
+
+	arriveAt(45*time.Second, a.rest)
+	arriveAt(7*time.Second, a.rest)
+	arriveAt(30*time.Second, a.browse)
+	arriveAt(25*time.Second, a.browse)
+	for _, lead := range []time.Duration{20, 15, 8, 6, 5, 4} {
+		arriveAt(lead*time.Second, a.download)
+	}
+	time.Sleep(time.Until(end))
+}
+
+// rest loads one page, after which the visitor is idle.
+func (a *audience) rest(v *mt.Visitor) {
+	if _, err := v.Get(a.site, mt.PageTimeout); err != nil {
+		return
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.idle = append(a.idle, v)
+	a.noteLeasesLocked(v)
+}
+
+// noteLeasesLocked records whose leases a visitor holds, while their machines can still be asked.
+func (a *audience) noteLeasesLocked(v *mt.Visitor) {
+	ls := v.LeaseSet(a.site)
+	if ls == nil {
+		return
+	}
+	for _, m := range a.w.Machines {
+		for _, lease := range ls.Leases {
+			if m.Holds(a.site, lease) {
+				a.leases[m] = append(a.leases[m], lease)
+			}
+		}
+	}
+}
+
+// leasesOf returns the leases of a machine that idle visitors hold. Call it just before the loss.
+func (a *audience) leasesOf(m *mt.Machine) []i2p.Lease {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, v := range a.idle {
+		a.noteLeasesLocked(v)
+	}
+	return slices.Clone(a.leases[m])
+}
+
+func (a *audience) browse(v *mt.Visitor) {
+	b := new(browser)
+	a.update(func() { a.browsers = append(a.browsers, b) })
+	for retry.Sleep(a.ctx, 3*time.Second) {
+		a.update(func() {
+			if b.waitingSince.IsZero() {
+				b.waitingSince = time.Now()
+			}
+		})
+		if _, err := v.Get(a.site, 3*mt.PageTimeout); err != nil {
+			continue
+		}
+		a.update(func() {
+			b.longestWait = max(b.longestWait, time.Since(b.waitingSince))
+			b.waitingSince = time.Time{}
+		})
+	}
+}
+
+// downloadTime is longer than any stop waits for a download.
+const downloadTime = 10 * time.Minute
+
+func (a *audience) download(v *mt.Visitor) {
+	machine, body, err := v.Download(a.ctx, a.site, downloadTime)
+	if err != nil {
+		return
+	}
+	d := &download{machine: machine, began: time.Now(), lastProgress: time.Now()}
+	a.update(func() { a.downloads = append(a.downloads, d) })
+
+	for err == nil {
+		_, err = io.CopyN(io.Discard, body, 1000)
+		a.update(func() {
+			d.longestPause = max(d.longestPause, time.Since(d.lastProgress))
+			d.lastProgress = time.Now()
+			d.err = err
+		})
+	}
+}
+
+func (a *audience) update(change func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	change()
+}
+
+// checkNotices checks that no idle visitor would use one of a lost machine's leases.
+func (a *audience) checkNotices(lost []i2p.Lease) {
+	a.t.Helper()
+	const javaOveruse = time.Minute
+	isUsable := func(l i2p.Lease) bool {
+		return time.Since(l.End) < javaOveruse && slices.ContainsFunc(lost, l.SameTunnel)
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i, v := range a.idle {
+		ls := v.LeaseSet(a.site)
+		if ls == nil {
+			continue
+		}
+		if at := slices.IndexFunc(ls.Leases, isUsable); at >= 0 {
+			a.t.Errorf("idle visitor %d holds a lease of the lost machine that ends in %v, want a notice", i, time.Until(ls.Leases[at].End))
+		}
+	}
+}
+
+// checkWaits checks that no visitor has waited for longer than limit, or does so when it returns now.
+func (a *audience) checkWaits(limit time.Duration) {
+	a.t.Helper()
+	a.mu.Lock()
+	for i, b := range a.browsers {
+		wait := b.longestWait
+		if !b.waitingSince.IsZero() {
+			wait = max(wait, time.Since(b.waitingSince))
+		}
+		if wait > limit {
+			a.t.Errorf("browsing visitor %d waited %v for a page, want at most %v", i, wait, limit)
+		}
+	}
+	for _, d := range a.downloads {
+		a.checkDownloadLocked(d, limit)
+	}
+	idle := slices.Clone(a.idle)
+	a.mu.Unlock()
+
+	expectPages(a.t, a.site, "its rest", idle...)
+}
+
+func (a *audience) checkDownloadLocked(d *download, limit time.Duration) {
+	a.t.Helper()
+	pause := d.longestPause
+	if d.err == nil {
+		pause = max(pause, time.Since(d.lastProgress))
+	}
+	began := d.began.UTC().Format(time.TimeOnly)
+
+	if pause > limit {
+		a.t.Errorf("the download of %s from %s paused for %v, want data or a reset within %v", began, d.machine, pause, limit)
+	}
+	if d.err != nil && d.err != io.EOF && !errors.Is(d.err, syscall.ECONNRESET) {
+		a.t.Errorf("the download of %s from %s ended with %q, want a reset", began, d.machine, d.err)
+	}
+}
+
+// checkSurvivors checks that only the lost machine's downloads have broken.
+func (a *audience) checkSurvivors(lost *mt.Machine) {
+	a.t.Helper()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, d := range a.downloads {
+		if d.machine != lost.Name && d.err != nil {
+			a.t.Errorf("a download from %s ended with %q, want it to outlast the loss of %s", d.machine, d.err, lost.Name)
+		}
+	}
+}

@@ -1,0 +1,170 @@
+package faults
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
+	"github.com/onelease/onelease/internal/testkit"
+	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/switches"
+)
+
+const (
+	// noticeLimit is how soon after a loss has begun the idle visitors must know of it.
+	noticeLimit = 20 * time.Second
+	// waitLimit is how long a loss may keep a visitor waiting.
+	waitLimit = time.Minute
+)
+
+// A lossKind is a way to lose a machine for good.
+type lossKind struct {
+	name string
+	lose func(*mt.World, *mt.Machine)
+}
+
+var lossKinds = []lossKind{
+	{"crash", func(_ *mt.World, m *mt.Machine) { m.Kill() }},
+	{"power cut", cutPower},
+	{"stop", func(_ *mt.World, m *mt.Machine) { m.Stop() }},
+}
+
+func cutPower(w *mt.World, m *mt.Machine) {
+	w.LAN.Hang(m.Name)
+	m.Kill()
+	m.ClearMemory()
+	m.Edge.Kill()
+}
+
+// A victimRole says what the lost machine is to its cluster.
+type victimRole struct {
+	name        string
+	owns, leads bool
+}
+
+var victimRoles = []victimRole{
+	{"leading owner", true, true},
+	{"owner", true, false},
+	{"leader", false, true},
+	{"follower", false, false},
+}
+
+// leaseAges are the times from a lease's listing to the loss. They cover its ten minutes, and the minute for which
+// Java I2P uses it afterwards. They are closest where a renewal can explain its withdrawal.
+var leaseAges = []time.Duration{
+	time.Second, time.Minute, 3 * time.Minute, 5 * time.Minute, 7 * time.Minute,
+	490 * time.Second, 510 * time.Second, 530 * time.Second, 550 * time.Second, 570 * time.Second, 590 * time.Second, 610 * time.Second,
+}
+
+// TestLossAtEveryMoment loses a machine of each role at each age of one of its leases. The kinds of loss take turns,
+// so that each also meets every role and every age. With ONELEASE_SOAK it tries all combinations.
+func TestLossAtEveryMoment(t *testing.T) {
+	var seed uint64
+	for r, role := range victimRoles {
+		for k, kind := range lossKinds {
+			for a, age := range leaseAges {
+				seed++
+				if hasTurn := (r+a)%len(lossKinds) == k; hasTurn || isSoak() {
+					runLoss(t, seed, role, kind, age)
+				}
+			}
+		}
+	}
+}
+
+// TestLossOfOldLeases is the part of TestLossAtEveryMoment that every change must pass.
+func TestLossOfOldLeases(t *testing.T) {
+	powerCut := lossKinds[1]
+	for _, role := range victimRoles[:2] {
+		runLoss(t, 1, role, powerCut, 530*time.Second)
+	}
+}
+
+func runLoss(t *testing.T, seed uint64, role victimRole, kind lossKind, age time.Duration) {
+	t.Run(fmt.Sprintf("%s/%s/%v", role.name, kind.name, age), func(t *testing.T) {
+		switches.SkipUnlessLong(t) // simulates a cluster for minutes
+		t.Parallel()
+		mt.Run(t, seed, func(t *testing.T, w *mt.World) {
+			c := &webCluster{w, t, w.NewSite(upprocess.MainSite)}
+			w.StartCluster(3, c.site)
+			victim := c.assign(role, seed)
+			a := c.newAudience()
+			defer a.close()
+
+			c.awaitLeaseAge(victim, age, a)
+			c.loseBefore(a, victim, kind)
+		})
+	})
+}
+
+// assign returns a machine that has the role. The seed chooses among the candidates.
+func (c *webCluster) assign(role victimRole, seed uint64) *mt.Machine {
+	owner := c.Machines[0]
+	other := c.Machines[1+seed%2]
+	if role.owns != role.leads {
+		testkit.Check(c.t, other.Lead())
+		c.Await(other.Name+" to lead", time.Minute, func() bool { return c.Leader() == other })
+	}
+	if role.owns {
+		return owner
+	}
+	return other
+}
+
+// newAudience returns an audience whose round trips and rates are at the median of the public profile.
+func (c *webCluster) newAudience() *audience {
+	var seed uint64
+	return newAudience(c.t, c.World, c.site, func() *mt.Visitor {
+		seed++
+		return c.NewPublicVisitor(netprofile.Profile{RoundTrip: 1600 * time.Millisecond, Rate: 50_000}, seed)
+	})
+}
+
+// awaitLeaseAge gathers an audience, and returns when one of the machine's leases has that age. One idle visitor
+// gets its LeaseSet earlier than the others, so that it holds leases which are no longer listed.
+func (c *webCluster) awaitLeaseAge(m *mt.Machine, age time.Duration, a *audience) {
+	const (
+		leaseLifetime = 10 * time.Minute
+		earlyLead     = 150 * time.Second
+	)
+	time.Sleep(time.Minute) // for the leases to reach their machines
+	lossAt := c.lastLeaseEnd(m).Add(age - leaseLifetime)
+	if time.Until(lossAt) < earlyLead {
+		lossAt = lossAt.Add(leaseLifetime - 30*time.Second) // the lease's successor
+	}
+
+	time.Sleep(time.Until(lossAt) - earlyLead)
+	a.rest(a.newVisitor())
+	time.Sleep(time.Until(lossAt) - audienceLead)
+	a.gather()
+}
+
+func (c *webCluster) lastLeaseEnd(m *mt.Machine) time.Time {
+	c.Await(m.Name+" to have a lease", settleTime, func() bool { return len(c.leasesOf(m)) > 0 })
+	return slices.MaxFunc(c.leasesOf(m), func(a, b i2p.Lease) int { return a.End.Compare(b.End) }).End
+}
+
+// loseBefore loses a machine before an audience, and checks what each visitor gets.
+func (c *webCluster) loseBefore(a *audience, victim *mt.Machine, kind lossKind) {
+	if len(a.idle) == 0 || len(a.browsers) == 0 || len(a.downloads) == 0 {
+		c.t.Fatalf("the audience has %d idle, %d browsing and %d downloading visitors, want some of each", len(a.idle), len(a.browsers), len(a.downloads))
+	}
+	leases := a.leasesOf(victim)
+	gone := make(chan struct{})
+	go func() {
+		defer close(gone)
+		kind.lose(c.World, victim)
+	}()
+
+	time.Sleep(noticeLimit)
+	a.checkNotices(leases)
+
+	<-gone
+	time.Sleep(waitLimit)
+	a.checkWaits(waitLimit)
+	a.checkSurvivors(victim)
+}
