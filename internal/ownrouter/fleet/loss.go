@@ -49,11 +49,12 @@ func (f *Fleet) addLossLocked(leases []i2p.Lease) {
 	f.loss.leases = append(f.loss.leases, leases...)
 }
 
-// hasLostAll reports whether a router's report has none of its earlier tunnels. The router or its edge
-// has then restarted, possibly without ever being reported as down.
-func (r *router) hasLostAll(reported []tunnel.Supplied) bool {
+// hasLostAll reports whether a router with listed leases reports none of its earlier tunnels. The router or
+// its edge has then restarted, possibly without ever being reported as down.
+func (r *router) hasLostAll(reported []tunnel.Supplied, now time.Time) bool {
+	isUnexpired := func(l i2p.Lease) bool { return l.End.After(now) }
 	isKept := func(t tunnel.Supplied) bool { return r.has(t.Lease) }
-	return len(r.tunnels) > 0 && !slices.ContainsFunc(reported, isKept)
+	return slices.ContainsFunc(r.offeredLeases, isUnexpired) && !slices.ContainsFunc(reported, isKept)
 }
 
 // passLossLocked gives the pending loss to the owner, once the owner's LeaseSet lacks the lost leases.

@@ -214,8 +214,8 @@ func (c *Router) handleLocked(m *controlpb.FromRouter) error {
 				tunnels = append(tunnels, tunnel.Supplied{Lease: lease})
 			}
 		}
-		if r.hasLostAll(tunnels) {
-			f.noteLossLocked(r, f.config.Now())
+		if now := f.config.Now(); r.hasLostAll(tunnels, now) {
+			f.noteLossLocked(r, now)
 		}
 		r.tunnels = tunnels
 	}

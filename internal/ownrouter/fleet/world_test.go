@@ -38,7 +38,8 @@ type world struct {
 	drained   map[string]bool
 	published []publication
 	lastDate  time.Time
-	key       byte // the owner's encryption key
+	key       byte             // the owner's encryption key
+	announced []*i2p.LeaseSet2 // those with which an owner was ordered to announce a loss
 }
 
 // A publication is a LeaseSet in the netDB.
@@ -157,7 +158,7 @@ func (w *world) replaceOwner() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return []i2p.EncryptionKey{{Type: i2p.CryptoX25519, Key: slices.Repeat([]byte{w.key}, 32)}}, nil
-		}}, func(*controlpb.ToOwner) {})
+		}}, w.newLossRecorder())
 		w.reportRoutesLocked()
 	})
 }
