@@ -175,6 +175,7 @@ func TestNoticesFollowTheCopy(t *testing.T) {
 		leases  ends
 		restart bool // the process is replaced first
 		lose    bool // a router is lost afterwards
+		report  bool // the loss of a router that was never connected is reported afterwards
 		leave   bool // a router is leaving afterwards
 		quiet   bool // nobody is notified
 		inUse   bool // the lease that the visitor has used is not listed
@@ -203,11 +204,18 @@ func TestNoticesFollowTheCopy(t *testing.T) {
 		"leases are renewed early": {
 			ends{1: 400, 2: 400, 3: 400, 4: 400, 5: 400}, []change{{at: 312, leases: ends{4: 400, 5: 400, 6: 910, 7: 910, 8: 910}}}, false,
 		},
-		"a router is lost with a lease of the copy":   {spread, []change{{at: 150, leases: without(spread, 2), lose: true}}, true},
-		"a router is lost without one":                {spread, []change{{at: 100, leases: without(spread)}, {at: 150, leases: spread, lose: true}}, false},
-		"a router is lost just before its lease ends": {spread, []change{{at: 263, leases: without(spread, 1), lose: true}}, true},
-		"a router is lost just after its lease ends":  {spread, []change{{at: 290, leases: without(spread, 1), lose: true}}, true},
-		"a router is lost long after its lease ends":  {spread, []change{{at: 345, leases: without(spread, 1), lose: true}}, false},
+		"a router is lost with a lease of the copy":     {spread, []change{{at: 150, leases: without(spread, 2), lose: true}}, true},
+		"a router is lost without one":                  {spread, []change{{at: 100, leases: without(spread)}, {at: 150, leases: spread, lose: true}}, false},
+		"a router is lost just before its lease ends":   {spread, []change{{at: 263, leases: without(spread, 1), lose: true}}, true},
+		"a router is lost just after its lease ends":    {spread, []change{{at: 290, leases: without(spread, 1), lose: true}}, true},
+		"a router is lost long after its lease ends":    {spread, []change{{at: 345, leases: without(spread, 1), lose: true}}, false},
+		"a loss is reported just before its lease ends": {spread, []change{{at: 263, leases: without(spread, 1), report: true}}, true},
+		"a loss is reported without a lease of the copy": {
+			spread, []change{{at: 100, leases: without(spread)}, {at: 150, leases: spread, report: true}}, false,
+		},
+		"a loss is reported after a restart and the end of its lease": {
+			spread, []change{{at: 290, leases: without(spread, 1), restart: true, report: true}}, true,
+		},
 		"a router leaves with a lease that ends soon": {spread, []change{{at: 263, leases: without(spread, 1), leave: true}}, true},
 		"a router leaves after a renewal": {
 			spread, []change{{at: 260, leases: without(spread, 1)}, {at: 265, leases: without(spread, 1), leave: true}}, false,
@@ -248,13 +256,16 @@ func TestNoticesFollowTheCopy(t *testing.T) {
 						site.restart()
 					}
 					install := site.ReplaceLeaseSet
-					if change.lose || change.leave || change.quiet {
+					if change.lose || change.report || change.leave || change.quiet {
 						install = site.SetLeaseSet
 					}
 					isUsed := func(l i2p.Lease) bool { return change.inUse && l.Tunnel == visitor.lastTunnel.Load() }
 					site.list(slices.DeleteFunc(leases(change.leases), isUsed), install)
 					if change.lose {
 						site.Connect("b", site).Close()
+					}
+					if change.report {
+						site.AnnounceLoss()
 					}
 					if change.leave {
 						site.Connect("b", site).Leave(true)

@@ -122,7 +122,14 @@ func (r *route) setAwaitedLocked(remaining time.Duration) {
 	}
 }
 
-func (r *route) awaitedMsLocked() int64 { return max(0, time.Until(r.awaitedUntil).Milliseconds()) }
+// awaitedMsLocked returns what remains of the wait. That is positive until a leader has ended it, so that a late
+// successor still learns that the router had leases.
+func (r *route) awaitedMsLocked() int64 {
+	if r.awaitedUntil.IsZero() {
+		return 0
+	}
+	return max(1, time.Until(r.awaitedUntil).Milliseconds())
+}
 
 func (r *route) Down(err error) {
 	o, l := r.owner, r.link.Swap(nil)

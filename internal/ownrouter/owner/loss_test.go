@@ -1,0 +1,62 @@
+package owner
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+)
+
+// TestOrdersThatReflectALoss gives an owner a sequence of orders about a router that is down.
+func TestOrdersThatReflectALoss(t *testing.T) {
+	type step struct {
+		lastLoss    *uint64 // nil from a leader of release 0.10
+		awaited     bool
+		newLeaseSet bool
+	}
+	none, first, second := new(uint64(0)), new(uint64(7)), new(uint64(8))
+	for name, test := range map[string]struct {
+		steps []step
+		want  []bool
+	}{
+		"each number counts once":       {[]step{{none, false, true}, {first, false, true}, {first, false, true}, {second, false, false}}, []bool{false, true, false, true}},
+		"the owner attaches again":      {[]step{{first, false, true}, {none, false, false}, {first, false, false}}, []bool{true, false, false}},
+		"a drained router stops":        {[]step{{none, true, false}, {none, false, false}, {none, false, true}}, []bool{false, false, false}},
+		"an older leader gives up":      {[]step{{nil, true, false}, {nil, false, true}, {nil, false, true}}, []bool{false, true, false}},
+		"its LeaseSet follows later":    {[]step{{nil, true, false}, {nil, false, false}, {nil, false, true}}, []bool{false, false, true}},
+		"an older leader renews leases": {[]step{{nil, false, true}, {nil, false, true}}, []bool{false, false}},
+	} {
+		o := New(Config{})
+		o.addLocked("a", "a:1")
+		var got []bool
+		for _, s := range test.steps {
+			route := &controlpb.OwnerOrders_Route{Name: "a", Address: "a:1"}
+			if s.awaited {
+				route.AwaitedMs = 6000
+			}
+			orders := &controlpb.OwnerOrders{Routes: []*controlpb.OwnerOrders_Route{route}, LastLoss: s.lastLoss}
+			got = append(got, o.takeLossLocked(orders, s.newLeaseSet))
+			o.setRoutesLocked(orders.GetRoutes())
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: losses = %v, want %v", name, got, test.want)
+		}
+	}
+}
+
+func TestWaitOutlastsASlowElection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := New(Config{}).addLocked("a", "a:1")
+		r.setAwaitedLocked(6 * time.Second)
+		time.Sleep(time.Minute)
+		if got := r.awaitedMsLocked(); got <= 0 {
+			t.Errorf("reported wait = %d ms, want some, since no leader has ended it", got)
+		}
+		r.setAwaitedLocked(0)
+		if got := r.awaitedMsLocked(); got != 0 {
+			t.Errorf("reported wait after its end = %d ms, want 0", got)
+		}
+	})
+}
