@@ -41,9 +41,10 @@ var releasedPlans = map[string]Plan{
 		{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
 		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
 	}},
-	"tutorial-0.7.md": plans[tutorial],
-	"tutorial-0.8.md": plans[tutorial],
-	"tutorial-0.9.md": plans[tutorial],
+	"tutorial-0.7.md":  plans[tutorial],
+	"tutorial-0.8.md":  plans[tutorial],
+	"tutorial-0.9.md":  plans[tutorial],
+	"tutorial-0.10.md": plans[tutorial],
 	"upgrade.md": {Web: "127.0.0.1:8080", Notes: []Note{
 		{Of: "install today", Stop: []string{"onelease up"}},
 		{Of: "onelease up --config", Stop: []string{"onelease up"}},

@@ -25,8 +25,7 @@ list_names() {
 }
 
 build_programs() {
-	# The only change to the program: certificates and tokens last 70 years, or the tests would expire.
-	replace internal/cluster/pki/ca.go 'caYears = [0-9]+' 'caYears = 70'
+	# The only change to the program: certificates last as long as their CA, and tokens 68 years, or the tests would expire.
 	replace internal/cluster/pki/issue.go 'earlier\(now.Add\(lifetime\), ca.cert.NotAfter\)' 'ca.cert.NotAfter'
 	replace balancer/cluster/admission.go 'maxInviteLifetime = .*' 'maxInviteLifetime = 71 * 365 * 24 * time.Hour'
 	replace balancer/cluster/admission.go '\binviteLifetime += time.Hour' 'inviteLifetime = 600000 * time.Hour'
@@ -315,6 +314,22 @@ onelease apply "$tree/sites.toml" --dir plugin-deployed --yes
 stop plugin
 grep -q '"programs"' plugin-deployed/revisions/state.json
 
+# notes.tar is a backup of a plugin's data, with a sparse file, a hard link and a long name. The numbered files have
+# sizes that make some of the archive's headers need padding.
+cp -a plugin archived
+data=archived/services/notes/data
+mkdir $data/pages
+for n in $(seq 16); do head -c $((n * 512)) /dev/zero | tr '\0' x >"$data/pages/$n"; done
+echo long >"$data/$(printf 'n%.0s' {1..120})"
+ln $data/pages/1 $data/first-page
+printf start >$data/sparse
+printf middle | dd of=$data/sparse bs=1M seek=4 conv=notrunc status=none
+truncate -s 8M $data/sparse
+run_plugin archived
+onelease plugin backup notes notes.tar --dir archived
+stop plugin
+rm -r archived
+
 # deploy DIR NUMBER [SETTING] deploys a page and a plugin that both have that number.
 deploy() {
 	mkdir -p "$tree/definition/www/docs"
@@ -492,8 +507,23 @@ start_notes stand-in one 127.0.0.1:7660
 await onelease cluster choose one --dir stand-in/one
 await onelease status --dir stand-in/one
 save_choice stand-in '[stand-in]'
+stop one
+
+# versions/named-paths, and a choice that counts such a path: the plugin also saves in a directory that its env names.
+provide named/one
+plugin named/one/notes.plugin 1
+# shellcheck disable=SC2016 # the plugin expands it
+sed -i '2a echo saved >>"$DB"' named/one/notes.plugin
+cat >"$tree/named.toml" <<-TOML
+	one-at-a-time = ["one"]
+	service = [{ name = "notes", path = "$out/named/one/notes.plugin", settings = { port = 7007 }, env = { DB = "$out/named/db/notes.db" } }]
+TOML
+start_machine named one 127.0.0.1:7660 --config "$tree/named.toml"
+await onelease status --dir named/one
+await test -s named/one/services/notes/versions/named-paths
+save_choice named '[data directories: 1001]'
 stop one network
-find counted lost stand-in -name program -type l -delete
+find counted lost stand-in named -name program -type l -delete
 
 for role in balancer frontend backend sam up router; do
 	onelease config example $role | sed -E 's/^#([a-z[])/\1/' >config/all-$role.toml

@@ -1,0 +1,112 @@
+package released_test
+
+import (
+	"archive/tar"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/internal/app/process/backendprocess"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/switches"
+)
+
+// archivedFiles returns the content of the files that record.sh has added to the data in notes.tar.
+func archivedFiles() map[string]string {
+	sparse := make([]byte, 8<<20)
+	copy(sparse, "start")
+	copy(sparse[4<<20:], "middle")
+	files := map[string]string{
+		"sparse":                 string(sparse),
+		"first-page":             strings.Repeat("x", 512),
+		strings.Repeat("n", 120): "long\n",
+	}
+	for n := 1; n <= 16; n++ {
+		files[fmt.Sprint("pages/", n)] = strings.Repeat("x", n*512)
+	}
+	return files
+}
+
+// TestDataArchive restores the archive of "onelease plugin backup" to a running plugin, as docs/plugin-data.md says.
+func TestDataArchive(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	t.Parallel()
+	program := programs.Build(t, "plugins/echo/cmd/echo")
+	for _, release := range releases.Since("0.10") {
+		t.Run(release.String(), func(t *testing.T) {
+			t.Parallel()
+			testDataArchive(t, release.String()+"/", program)
+		})
+	}
+}
+
+func testDataArchive(t *testing.T, release, program string) {
+	data, process := runNotes(t, copyOf(t, release+"plugin"), program)
+	testkit.Until(t, "all sites are ready", func() bool { return process.Watch().Ready() })
+
+	unpacked := string(data) + ".before-restore"
+	testkit.Check(t, os.Mkdir(unpacked, 0o700))
+	if out, err := exec.Command("tar", "-xpf", goldenfiles.Unpack(t, release+"notes.tar"), "-C", unpacked).CombinedOutput(); err != nil {
+		t.Fatalf("tar: %v\n%s", err, out)
+	}
+	link := filepath.Join(unpacked, "program")
+	testkit.Check(t, os.Remove(link)) // it leads to the recording's program
+	testkit.Check(t, os.Symlink(program, link))
+	starts := notesData(unpacked).starts()
+	if !strings.HasPrefix(starts, "1\n2\n2\n") {
+		t.Fatalf("archived starts = %q, want those of the recording", starts)
+	}
+
+	testkit.Check(t, os.Symlink(filepath.Base(unpacked), string(data)+".next"))
+	testkit.Must(backendprocess.Reload(t.Context(), process.Control(), "notes"))
+	data.wantStart(t, starts, "2")
+	for name, want := range archivedFiles() {
+		if got := string(testkit.Must(os.ReadFile(filepath.Join(string(data), name)))); got != want {
+			t.Errorf("restored %s has %d bytes that differ from the %d recorded ones", name, len(got), len(want))
+		}
+	}
+}
+
+// TestCutDataArchive checks that the recorded archive has holes and padding, and is rejected wherever a write can end.
+func TestCutDataArchive(t *testing.T) {
+	t.Parallel()
+	const pageSize = 4096
+	for _, release := range releases.Since("0.10") {
+		archive := goldenfiles.Read(t, release.String()+"/notes.tar")
+		padded, err := countPaddedHeaders(archive)
+		if err != nil || padded == 0 || len(archive) > 1<<20 {
+			t.Errorf("%s: %d padded headers in %d bytes, and error %v; want some, less than the sparse file, and none", release, padded, len(archive), err)
+		}
+
+		const trailerSize = 1024 // an archive that lacks only this is whole
+		for size := pageSize; size < len(archive)-trailerSize; size += pageSize {
+			if _, err := countPaddedHeaders(archive[:size]); !errors.Is(err, io.ErrUnexpectedEOF) {
+				t.Errorf("%s: reading the first %d bytes = %v, want %v", release, size, err, io.ErrUnexpectedEOF)
+			}
+		}
+	}
+}
+
+func countPaddedHeaders(archive string) (padded int, err error) {
+	entries := tar.NewReader(strings.NewReader(archive))
+	for {
+		header, err := entries.Next()
+		if err == io.EOF {
+			return padded, nil
+		}
+		if err != nil {
+			return padded, err
+		}
+		if header.PAXRecords["comment"] != "" {
+			padded++
+		}
+	}
+}
