@@ -164,9 +164,10 @@ test-page: ## The admin pages, and a login through the proxy, in a headless Chro
 	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -run '^(TestPage|TestLoginInABrowser)$$' -v ./cmd/onelease ./test/visitors
 
 .PHONY: test-units
-test-units: ## The package's units under a systemd of their own; a cluster upgraded while visitors fetch; needs root
+test-units: ## The package's units under a systemd of their own; a cluster upgraded while visitors fetch; a failover after a month; needs root
 	packaging/testunits.sh
 	packaging/testupgrade.sh
+	packaging/testdaily.sh
 
 .PHONY: test-edge-units test-setup test-changeover
 test-edge-units: ## test-setup, test-changeover, test-month and test-board, on machines with systemd and Debian's i2pd; needs root

@@ -13,7 +13,6 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/lib/trial"
 	"github.com/onelease/onelease/internal/protocol/admission"
 )
@@ -113,7 +112,6 @@ func (s *Supervisor) Serve(ctx context.Context, node backend.Node) error {
 		return err
 	}
 	defer s.finish()
-	defer tempdir.KeepPrivate()() // the plugin may keep files there
 	s.serveCtx = ctx
 	if site, ok := node.(trial.Judge); ok {
 		site.Enter(servingInstance{s})

@@ -34,37 +34,6 @@ func resolve(path string) string {
 	return path
 }
 
-// KeepPrivate protects all of /tmp and /var/tmp until release is called, if they are private to this process's unit.
-// To the cleaner those are ordinary directories within the machine's. systemd deletes them when the unit stops.
-func KeepPrivate() (release func()) {
-	mounts, _ := os.ReadFile("/proc/self/mountinfo") // other systems have no units
-	var unlocks []func()
-	for _, dir := range privateDirs(string(mounts)) {
-		unlocks = append(unlocks, lock(dir))
-	}
-	return func() {
-		for _, unlock := range unlocks {
-			unlock()
-		}
-	}
-}
-
-// privateDirs returns the systemDirs that PrivateTmp has replaced. mounts has the format of proc_pid_mountinfo(5).
-func privateDirs(mounts string) (dirs []string) {
-	const rootField, mountPointField = 3, 4
-	for line := range strings.Lines(mounts) {
-		fields := strings.Fields(line)
-		if len(fields) <= mountPointField {
-			continue
-		}
-		isPrivate := strings.Contains(fields[rootField], "/systemd-private-")
-		if isPrivate && slices.Contains(systemDirs, fields[mountPointField]) {
-			dirs = append(dirs, fields[mountPointField])
-		}
-	}
-	return dirs
-}
-
 // watchInterval is how often Watch looks for its directory.
 const watchInterval = 2 * time.Second
 

@@ -3,7 +3,6 @@ package tempdir
 import (
 	"os"
 	"path/filepath"
-	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -84,19 +83,6 @@ func TestMakeAvoidsParentOfAnotherUser(t *testing.T) {
 	defer dir.Remove()
 	if got := filepath.Dir(dir.Path()); got != want {
 		t.Errorf("parent = %s, want %s", got, want)
-	}
-}
-
-func TestPrivateDirs(t *testing.T) {
-	const (
-		shared  = "31 25 0:27 / /tmp rw,nosuid,nodev shared:13 - tmpfs tmpfs rw\n"
-		private = "412 31 0:27 /systemd-private-1f-onelease-up@site.service-AbCdEf/tmp /tmp rw - tmpfs tmpfs rw\n" +
-			"413 25 8:1 /var/tmp/systemd-private-1f-onelease-up@site.service-GhIjKl/tmp /var/tmp rw - ext4 /dev/sda1 rw\n"
-	)
-	for mounts, want := range map[string][]string{"": nil, shared: nil, shared + private: {"/tmp", "/var/tmp"}} {
-		if got := privateDirs(mounts); !slices.Equal(got, want) {
-			t.Errorf("privateDirs(%q) = %q, want %q", mounts, got, want)
-		}
 	}
 }
 
