@@ -14,6 +14,8 @@ import (
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 )
 
+const refusalLog = "refused new visits"
+
 // anyStatusHas reports whether the first line of some machine's status contains text.
 func anyStatusHas(w *mt.World, text string) bool {
 	for _, m := range w.Machines {
@@ -59,6 +61,9 @@ func TestFullLineFinishesItsPages(t *testing.T) {
 		}
 		if !namesLine {
 			t.Error("no status has named the owner's line")
+		}
+		if n := strings.Count(w.Warnings(), refusalLog); n == 0 || n > len(w.Machines) {
+			t.Errorf("warnings of refusals = %d, want some, and at most one on each machine", n)
 		}
 
 		w.Await("the end of the warning", time.Minute, func() bool { return !reportsOverload(w) })
@@ -150,12 +155,44 @@ func TestLineIsNotBlamed(t *testing.T) {
 				if blamedFor > test.maxBlame {
 					t.Errorf("the status named the owner's line for %v, want at most %v", blamedFor, test.maxBlame)
 				}
-				if got.refused+got.failed > got.served/4 {
-					t.Errorf("got %+v, want at least four of five pages served", got)
+
+				lost := got.refused + got.failed
+				total := got.served + lost
+				allowedPercent := 3
+				if blamedFor > 0 {
+					allowedPercent = 20
+				}
+				if got.served < 150 || 100*lost > allowedPercent*total {
+					t.Errorf("got %+v, want at least 150 pages served, and at most %d %% lost", got, allowedPercent)
 				}
 			})
 		})
 	}
+}
+
+// TestNewSiteServesBehindUpload has an owner that has not yet learned what its line carries.
+func TestNewSiteServesBehindUpload(t *testing.T) {
+	t.Parallel()
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		site := w.NewSite("notes")
+		w.StartCluster(3, site)
+		c := newStrangers(w, site, 50, netprofile.Public())
+		owner := w.Owner(site)
+		const modemQueue = 600 * time.Millisecond
+		s := &busySite{deployer: &deployer{World: w}}
+		owner.Edge.Line.SetRate(500_000)
+		s.lengthenRoutesOf(owner.Name, modemQueue/2)
+
+		got := c.offer(1, 2*time.Minute)
+		c.pages.Wait()
+		got.add(c.takeCounts())
+		if got.refused > 0 || got.served < 110 {
+			t.Errorf("got %+v, want no refusal, and at least 110 pages", got)
+		}
+		if warnings := w.Warnings(); strings.Contains(warnings, refusalLog) {
+			t.Errorf("warnings = %q, want none of refusals", warnings)
+		}
+	})
 }
 
 // serveDespite returns the outcomes of the pages that follow a disturbance. It also returns the time from the
