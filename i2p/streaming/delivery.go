@@ -10,9 +10,11 @@ import (
 )
 
 const (
-	// One response in each sampleInterval is watched. It is undelivered if its first window has not been
-	// acked after deliveryTimeout. That outcome then counts for deliveryMemory.
+	// One response in each sampleInterval is watched. It is undelivered if its beginning has not been acked after
+	// deliveryTimeout. That outcome then counts for deliveryMemory. The beginning is a first window, or what
+	// was written within beginningTime: a slow feed fills no window, and may always have an event in flight.
 	sampleInterval  = time.Second
+	beginningTime   = 10 * time.Second
 	deliveryTimeout = 30 * time.Second
 	deliveryMemory  = 2 * time.Minute
 	// A response does not count if its stream ends within cancelTime without that ack, as when a visitor follows a link.
@@ -24,6 +26,9 @@ type deliverySample struct {
 	peer                    i2p.Hash
 	begunAt                 time.Duration
 	isDelivered, isCanceled atomic.Bool
+
+	// beginningEnd is the sequence number after what was written within beginningTime. The stream's mu guards it.
+	beginningEnd uint32
 }
 
 func (s *deliverySample) hasExpired(now time.Duration) bool {
@@ -68,13 +73,24 @@ func (d *deliveries) count(now time.Duration) (sampled, undelivered int) {
 	return len(counted), undelivered
 }
 
-// noteDeliveryLocked completes the stream's sample if the peer has acked all data, or a first window of it.
+// extendSampleLocked adds what has just been written to the sample's beginning, unless beginningTime has passed.
+func (st *Stream) extendSampleLocked(now time.Duration) {
+	if st.sample != nil && now-st.sample.begunAt < beginningTime {
+		st.sample.beginningEnd = st.una + uint32(st.queue.len())
+	}
+}
+
+// noteDeliveryLocked completes the stream's sample if the peer has acked all data, or its beginning.
 func (st *Stream) noteDeliveryLocked() {
 	if st.sample == nil {
 		return
 	}
-	if st.buffered == 0 || st.una >= initialWindow {
-		st.sample.isDelivered.Store(st.stack.now()-st.sample.begunAt < deliveryTimeout)
+
+	age := st.stack.now() - st.sample.begunAt
+	hasAckedWindow := st.una >= initialWindow
+	hasAckedFirstWrites := age >= beginningTime && st.una >= st.sample.beginningEnd
+	if st.buffered == 0 || hasAckedWindow || hasAckedFirstWrites {
+		st.sample.isDelivered.Store(age < deliveryTimeout)
 		st.sample = nil
 	}
 }

@@ -9,13 +9,15 @@ import (
 func TestFullLine(t *testing.T) {
 	for name, test := range map[string]struct {
 		limits       Limits
-		loading      int // peers with a page in flight
+		loading      int  // peers with a page in flight
+		isLimited    bool // the shared window
 		want         error
 		wantOverload bool
 	}{
-		"a busy site":      {Limits{}, 2, ErrRefused, true},
-		"no load shedding": {Limits{NoLoadShedding: true}, 2, nil, true},
-		"one other peer":   {Limits{}, 1, nil, false},
+		"a busy site":         {Limits{}, 2, false, ErrRefused, true},
+		"no load shedding":    {Limits{NoLoadShedding: true}, 2, false, nil, true},
+		"one other peer":      {Limits{}, 1, false, nil, false},
+		"behind a long queue": {Limits{}, 1, true, ErrRefused, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runJamTown(t, test.limits, func(t *testing.T, tn *town, _ *fillingEnd) {
@@ -26,6 +28,9 @@ func TestFullLine(t *testing.T) {
 					tn.get(v, meanPage, false)
 				}
 				time.Sleep(4 * time.Second)
+				if test.isLimited {
+					tn.site.crowd.assume(true, 0, 0)
+				}
 
 				tn.wire.set(func() { tn.wire.lineFull = true })
 				if err := tn.fetch(tn.newVisitor(), 100, pagePatience); !errors.Is(err, test.want) {

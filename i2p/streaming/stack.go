@@ -237,6 +237,7 @@ type Stack struct {
 	crowd    crowd
 	stop     stopState
 	delivery deliveries
+	shedLog  shedLog
 	census   roundTripCensus
 	buffered atomic.Int64 // bytes in the buffers of all streams
 	budget   int64        // bufferBudget, except in tests
@@ -346,6 +347,7 @@ func (s *Stack) streamsWith(remote i2p.Hash) []*Stream {
 // Close resets all unfinished streams and closes all listeners.
 func (s *Stack) Close() error {
 	s.records.close()
+	s.shedLog.close()
 	s.mu.Lock()
 	s.closed.Store(true)
 	streams := make([]*Stream, 0, len(s.streams))

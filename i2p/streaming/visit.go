@@ -70,6 +70,7 @@ func (s *Stack) sheds(syn synKey, newcomer, isLineFull bool) bool {
 	}
 	s.shed.Put(syn, struct{}{})
 	s.counters.shed.Add(1)
+	s.shedLog.add(s.cfg.Logger, sharesFullLine)
 	return true
 }
 

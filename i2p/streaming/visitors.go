@@ -166,6 +166,7 @@ func (st *Stream) noteWrittenLocked(n int, now time.Duration) {
 			st.sample = st.stack.delivery.watch(st.remote.Hash, now)
 		}
 	}
+	st.extendSampleLocked(now)
 }
 
 // displaceFor resets another peer's stream if the Stack is full, and peer has the stronger standing.

@@ -102,7 +102,8 @@ func (w *wire) add(t testing.TB, cfg Config) *end {
 		cfg.Origin = newOrigin(t, i2p.SigEd25519)
 	}
 	e := &end{wire: w, line: &line{}, dropped: map[uint32]bool{}, remote: NewRemote(cfg.Origin.Destination)}
-	cfg.Link, cfg.Logger = e, slog.New(slog.DiscardHandler)
+	cfg.Link = e
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	stack, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)
