@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs three machines with one live copy as the package's units, under a systemd of their own (testboot.sh). Debian's
 # daily jobs run as if a month had passed, and the live machine is then lost. A cleaner that ignores locks follows.
-# shellcheck source=packaging/testboot.sh
+# shellcheck source=/dev/null
 . "$(dirname "$0")/testboot.sh"
 
 machines=(east west north)
