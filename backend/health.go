@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 )
 
 // ReportHealth reports the health of a Service. A nil err means healthy; otherwise err should
@@ -167,11 +168,15 @@ func (h *Host) ReportPortHealth(port uint16, err error) {
 	if s.ports == nil {
 		s.ports = map[uint16]*health{}
 	}
-	s.ports[port] = &health{err: err}
+	s.ports[port] = &health{err: plaintext.ShortenError(err, maxHealthError)}
 	h.updateShareLocked()
 }
 
+// maxHealthError limits the text of a service's report, in bytes. It may quote a visitor.
+const maxHealthError = 2000
+
 func (h *Host) recordLocked(s *health, err error) {
+	err = plaintext.ShortenError(err, maxHealthError)
 	switch {
 	case err != nil && s.err == nil:
 		s.err = err

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // A pageReporter is a Node that takes the health that HTTP derives from responses. That is kept apart from the
@@ -145,7 +145,7 @@ func (n *pluginNode) sendHealthLocked() {
 		err = cmp.Or(err, h.pages[port])
 	}
 	if err != nil {
-		m.Error = cmp.Or(strings.ToValidUTF8(err.Error(), "?"), "unhealthy")
+		m.Error = cmp.Or(pluginwire.Text(err.Error()), "unhealthy")
 		m.Busy = errors.Is(err, healthcheck.ErrBusy)
 	}
 

@@ -171,6 +171,10 @@ func hostError(code pluginpb.ErrorCode, text string) error {
 
 // Lookup implements Node.
 func (n *pluginNode) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
+	if err := checkLookupName(name); err != nil {
+		return i2p.Destination{}, err
+	}
+
 	a, err := callHost(ctx, n, n.lookups, func(id uint64) *pluginpb.FromPlugin {
 		return &pluginpb.FromPlugin{Message: &pluginpb.FromPlugin_Lookup{Lookup: &pluginpb.Lookup{Id: id, Name: name}}}
 	})

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
@@ -360,6 +361,9 @@ func (h *Host) lookupWaiting(ctx context.Context, name string) (i2p.Destination,
 // turn, since routers have different address books and may fail where another succeeds. It fails
 // with ErrNoFrontend, or with the last frontend's error from sam.PacketClient.Lookup.
 func (h *Host) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
+	if err := checkLookupName(name); err != nil {
+		return i2p.Destination{}, err
+	}
 	if dest, ok := h.resolveName(ctx, name); ok {
 		return dest, nil
 	}
@@ -368,6 +372,17 @@ func (h *Host) Lookup(ctx context.Context, name string) (i2p.Destination, error)
 	}
 	dest, _, err := h.transport.lookup(ctx, name, false)
 	return dest, err
+}
+
+// maxLookupName is the length in bytes of the longest name that is looked up. A Destination in base64 is shorter.
+const maxLookupName = 2 << 10
+
+// checkLookupName refuses a name that no message to another process could carry.
+func checkLookupName(name string) error {
+	if len(name) > maxLookupName || !utf8.ValidString(name) {
+		return fmt.Errorf("look up %.60q: not a name: %w", name, sam.ResultInvalidKey)
+	}
+	return nil
 }
 
 func (h *Host) resolveName(ctx context.Context, name string) (i2p.Destination, bool) {
@@ -381,6 +396,9 @@ func (h *Host) resolveName(ctx context.Context, name string) (i2p.Destination, b
 // to empty, if the router does not report them, as i2pd does not. The error may also be
 // sam.ResultLeaseSetNotFound.
 func (h *Host) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
+	if err := checkLookupName(name); err != nil {
+		return i2p.Destination{}, nil, err
+	}
 	if dest, ok := h.resolveName(ctx, name); ok {
 		name = dest.Base32()
 	}

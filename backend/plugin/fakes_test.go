@@ -43,6 +43,12 @@ func TestMain(m *testing.M) {
 	if kind == "saver" {
 		backend.Serve(saverApp(f.version))
 	}
+	if kind == "careless" {
+		serveCareless(f.version)
+	}
+	if kind == "unchecked" {
+		serveUnchecked(f.version)
+	}
 	if kind == "http2" {
 		backend.Serve(http2App())
 	}

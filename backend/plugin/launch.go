@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"time"
+	"unicode/utf8"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tempdir"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -139,12 +141,19 @@ func (i *instance) startError(err error) error {
 	return fmt.Errorf("%s: %s: the program must print a plugin handshake as its first line, as backend.Serve does: %w", path, shorten(err.Error(), 300), ErrNotPlugin)
 }
 
+// maxDescribedName limits the name and the version in a plugin's description, in bytes.
+const maxDescribedName = 200
+
 // describe requests the plugin's description.
 func (i *instance) describe() error {
 	d, err := pluginpb.NewPluginClient(i.conn).Describe(i.ctx, &pluginpb.DescribeRequest{})
 	if err != nil {
 		return fmt.Errorf("%s does not describe itself: %s", i.spec.path, shorten(status.Convert(err).Message(), 300))
 	}
+
+	d.Name = shorten(d.GetName(), maxDescribedName)
+	d.Version = shorten(d.GetVersion(), maxDescribedName)
+	d.Settings = plaintext.Truncate(d.GetSettings(), maxSettings)
 	i.description.Store(d)
 	return nil
 }
@@ -157,6 +166,9 @@ func (i *instance) startService() (err error) {
 	i.data, err = i.listenData()
 	if err != nil {
 		return err
+	}
+	if !utf8.ValidString(i.data.path) {
+		return fmt.Errorf("socket %q: a plugin needs a path in UTF-8: set TMPDIR to another directory", i.data.path)
 	}
 	i.control, err = pluginpb.NewPluginClient(i.conn).Run(i.ctx)
 	if err != nil {

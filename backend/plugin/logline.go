@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/onelease/onelease/internal/lib/hlog"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 )
 
 // maxAttrs is the maximum number of attributes kept from a line.
@@ -100,17 +100,8 @@ func plainLevel(text string) slog.Level {
 	return slog.LevelInfo
 }
 
-// shorten truncates text to n bytes, for errors.
-func shorten(text string, n int) string {
-	text = strings.TrimSpace(strings.ToValidUTF8(text, "?"))
-	if len(text) <= n {
-		return text
-	}
-	for n > 0 && !utf8.RuneStart(text[n]) {
-		n--
-	}
-	return text[:n] + "..."
-}
+// shorten makes a plugin's text one printable line of about n bytes, for errors.
+func shorten(text string, n int) string { return plaintext.Shorten(text, n) }
 
 // throttle returns how long to pause after reading the given number of bytes from a log that is
 // over its rate limit.

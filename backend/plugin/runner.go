@@ -22,11 +22,18 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/lib/hlog"
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/textcodec"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// maxControl bounds a message of the control stream, in bytes.
-const maxControl = 4 << 20
+// Limits on a message of the control stream, in bytes. A larger one closes the stream.
+const (
+	// maxToPlugin is what gRPC accepts by default.
+	maxToPlugin = 4 << 20
+	// maxFromPlugin is far above a web framework's limit for a form, since many plugins pass a visitor's text on
+	// unchecked.
+	maxFromPlugin = 64 << 20
+)
 
 // handshake is described in docs/plugin-protocol.md under "Start".
 var handshake = goplugin.HandshakeConfig{
@@ -50,7 +57,10 @@ func (i *instance) newClient() *goplugin.Client {
 		SyncStderr:       &lineWriter{logs: i.logs},
 		Logger:           hlog.New(slog.New(debugOnly{i.log.Handler()})),
 		GRPCDialOptions: []grpc.DialOption{grpc.WithDefaultCallOptions(
-			grpc.MaxCallRecvMsgSize(maxControl), grpc.MaxCallSendMsgSize(maxControl))},
+			grpc.MaxCallRecvMsgSize(maxFromPlugin),
+			grpc.MaxCallSendMsgSize(maxToPlugin),
+			grpc.ForceCodecV2(textcodec.Codec{}),
+		)},
 		RunnerFunc: func(_ hclog.Logger, cmd *exec.Cmd, _ string) (runner.Runner, error) {
 			if err := i.spec.check(); err != nil {
 				return nil, err

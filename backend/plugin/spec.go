@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/lib/tempdir"
@@ -50,15 +51,29 @@ func (c Config) resolve() (*spec, error) {
 	s.users.Store(1)
 	s.startLimit, s.unmanagedData, s.hidden = c.StartLimit, c.UnmanagedData, c.Hidden
 	s.mayRunUnconfined, s.env = c.MayRunUnconfined, c.Env
-	if c.Edit == nil {
-		return s, nil
+	if c.Edit != nil {
+		s.settings, err = c.Edit(s.settings)
 	}
-	s.settings, err = c.Edit(s.settings)
+	if err == nil {
+		err = checkSendable(s.settings)
+	}
 	if err != nil {
 		s.release()
 		return nil, fmt.Errorf("plugin %s: %w", c.Name, err)
 	}
 	return s, nil
+}
+
+// checkSendable refuses settings that would close a plugin's control stream.
+func checkSendable(settings string) error {
+	const limit = maxToPlugin - 8<<10 // leaves room for the rest of Start
+	switch {
+	case len(settings) > limit:
+		return fmt.Errorf("%w: they have %d bytes, want at most %d", ErrSettings, len(settings), limit)
+	case !utf8.ValidString(settings):
+		return fmt.Errorf("%w: they are not UTF-8", ErrSettings)
+	}
+	return nil
 }
 
 func (c Config) find() (*spec, error) {

@@ -298,6 +298,7 @@ func (n *Node) serve() {
 		grpc.Creds(handshakeDone{}),
 		grpc.UnaryInterceptor(n.authorizeUnary),
 		grpc.StreamInterceptor(n.authorizeStream),
+		grpc.ForceServerCodecV2(dialer.Codec),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxHeaderListSize(maxHeaders),
 		grpc.MaxConcurrentStreams(maxStreams),

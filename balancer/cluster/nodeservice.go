@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
@@ -18,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/internal/lib/delta"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -167,21 +166,14 @@ func (l *nodeList) record(stream nodepb.Nodes_FollowServer, r *nodepb.Report) er
 	return nil
 }
 
-// maxProblemLength limits Report.Problem, in characters.
+// maxProblemLength limits Report.Problem, in bytes.
 const maxProblemLength = 300
 
 // applyReport records the state that a node has reported.
 func (c *contact) applyReport(r *nodepb.Report) {
 	c.locked, c.cannotWrite = r.GetLocked(), r.GetCannotWrite()
 	c.awaitsVote = r.GetAwaitsVote()
-	c.problem = strings.Map(printable, fmt.Sprintf("%.*s", maxProblemLength, r.GetProblem()))
-}
-
-func printable(r rune) rune {
-	if unicode.IsPrint(r) {
-		return r
-	}
-	return ' '
+	c.problem = plaintext.Shorten(r.GetProblem(), maxProblemLength)
 }
 
 // completeAddress replaces the unspecified host of a listen address by the caller's host.

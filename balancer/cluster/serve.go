@@ -12,6 +12,8 @@ import (
 
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -128,7 +130,7 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 		case *clusterpb.FromBackend_Alive:
 			l.keepalive.SetPeerWitnessed(kind.Alive.GetWitnessed())
 			o.mu.Lock()
-			l.health = cmp.Or(kind.Alive.GetHealth(), l.health)
+			l.health = cmp.Or(withPlainErrors(kind.Alive.GetHealth()), l.health)
 			o.mu.Unlock()
 		case *clusterpb.FromBackend_Plan:
 			o.handlePlan(l, kind.Plan)
@@ -149,4 +151,13 @@ func (o *owners) receive(l *backendConn, stream clusterpb.Cluster_ServeServer) e
 			o.wakeUp()
 		}
 	}
+}
+
+// withPlainErrors makes each error in a backend's report one printable line, which releases up to 0.10 do not.
+func withPlainErrors(h *controlpb.Health) *controlpb.Health {
+	if h != nil {
+		h.RoutersError = plaintext.Line(h.GetRoutersError())
+		h.ServiceError = plaintext.Line(h.GetServiceError())
+	}
+	return h
 }

@@ -190,7 +190,7 @@ func showDefinition(cmd *cobra.Command, machine deploy.Machine) error {
 		return err
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "This is %v.\n", machine.Record.Confirmed)
-	_, err = io.WriteString(cmd.OutOrStdout(), text)
+	_, err = io.WriteString(unescaped(cmd.OutOrStdout()), text)
 	return err
 }
 

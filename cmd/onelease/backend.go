@@ -22,6 +22,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/routers"
 	"github.com/onelease/onelease/internal/app/process/supervision"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
@@ -399,7 +400,7 @@ func (v backendView) text(w io.Writer) {
 	table(w, rows)
 	for _, s := range v.Services {
 		if last := s.LastExit; last != nil && s.Restarts > 0 {
-			fmt.Fprintf(w, "\n%s last exited %s ago: %s\n", s.Name, span(time.Since(last.At)), last.Reason)
+			fmt.Fprintf(w, "\n%s last exited %s ago: %s\n", s.Name, span(time.Since(last.At)), plaintext.Line(last.Reason))
 		}
 	}
 }

@@ -252,6 +252,12 @@ func (f *restoreFlags) run(cmd *cobra.Command, args []string) error {
 // restoreNew creates a directory from a backup.
 func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (err error) {
 	r, backup := &f.into, file.Backup
+	if r.Name != backup.Node {
+		if err := checkNewName(cmd, r.Name); err != nil {
+			return err
+		}
+	}
+
 	r.Dir, r.Dial = f.access.dir, longhaul.Dial
 	r.Keys, r.Secret, err = readBackupSecrets(cmd, file, f.keys, &f.secret)
 	if err != nil {

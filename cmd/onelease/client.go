@@ -189,6 +189,9 @@ func (f *clientFlags) addClient(cmd *cobra.Command, name, publicKey string) (v n
 	if err := checkClientName(cmd, name); err != nil {
 		return v, err
 	}
+	if err := checkNewName(cmd, name); err != nil {
+		return v, err
+	}
 	client := privacy.Client{Name: name}
 	ownKey := cmd.Flags().Changed("public-key")
 	if ownKey {

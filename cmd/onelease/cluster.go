@@ -240,6 +240,7 @@ func needInit(cmd *cobra.Command) error {
 	return cmp.Or(
 		requireFlag(cmd, "dir", "name a new directory for the balancer"),
 		requireFlag(cmd, "name", "give the balancer a name, such as b1"),
+		checkNewName(cmd, cmd.Flag("name").Value.String()),
 		requireFlag(cmd, "address", "give the host:port at which other nodes reach it"),
 		requireFlag(cmd, "keys", "name the Destination's private key file"),
 	)
@@ -355,7 +356,7 @@ Roles:
 
 // restrictOutput makes the file that stdout is redirected to private, before a secret is written to it.
 func restrictOutput(cmd *cobra.Command) {
-	file, ok := cmd.OutOrStdout().(*os.File)
+	file, ok := unescaped(cmd.OutOrStdout()).(*os.File)
 	if !ok {
 		return
 	}
@@ -389,7 +390,7 @@ func checkInvite(cmd *cobra.Command, r *clusterpb.InviteRequest) error {
 	case r.GetNonVoter() && r.GetRole() != string(pki.Balancer):
 		return wrongUse(cmd, fmt.Errorf("--non-voter with --role %s: only balancers vote", r.GetRole()))
 	}
-	return requireFlag(cmd, "name", "give the node a name")
+	return cmp.Or(requireFlag(cmd, "name", "give the node a name"), checkNewName(cmd, r.GetName()))
 }
 
 // An invitation is a token with its role, name and expiry.

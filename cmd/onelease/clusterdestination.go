@@ -103,6 +103,9 @@ releases serve only the first Destination.`,
 			if (keyFile == "") == (newFile == "") {
 				return wrongUse(cmd, errors.New("give either --keys with an existing key file, or --new-keys with a file to create"))
 			}
+			if err := checkNewName(cmd, args[0]); err != nil {
+				return err
+			}
 			keys, err := i2p.GenerateKeys()
 			if keyFile != "" {
 				keys, err = readKeys(keyFile)

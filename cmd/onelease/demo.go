@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"strconv"
@@ -91,7 +92,7 @@ func demoCommand() *cobra.Command {
 			defer stop()
 			stockFlag := stockRouterFlag(cmd)
 			if stockFlag == "" {
-				return tour.Run(cmd.Context(), tour.Config{Keep: keep, JSON: cfg.JSON, Out: cmd.OutOrStdout(), Progress: cmd.ErrOrStderr()})
+				return tour.Run(cmd.Context(), tour.Config{Keep: keep, JSON: cfg.JSON, Out: demoOutput(cmd, cfg.JSON), Progress: cmd.ErrOrStderr()})
 			}
 			if keep {
 				return wrongUse(cmd, fmt.Errorf("--%s belongs to the demo of stock routers: give --keep alone, which prints how to use its cluster", stockFlag))
@@ -110,7 +111,8 @@ func demoCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			cfg.Out, cfg.Progress = cmd.OutOrStdout(), cmd.ErrOrStderr()
+			cfg.Out = demoOutput(cmd, cfg.JSON)
+			cfg.Progress = unescaped(cmd.ErrOrStderr())
 			return demo.Run(cmd.Context(), cfg)
 		},
 	}
@@ -192,7 +194,7 @@ func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, adminAddr string) err
 		Ready: func(sam []string, udp string, names map[string]string) error {
 			return show.show(cmd, samView{sam, udp, names})
 		},
-		Progress: cmd.ErrOrStderr(),
+		Progress: unescaped(cmd.ErrOrStderr()),
 	}
 	if err := sam.Check(); err != nil {
 		return wrongUse(cmd, err)
@@ -209,4 +211,12 @@ func portBelow(addr string) string {
 		return net.JoinHostPort(host, "0")
 	}
 	return net.JoinHostPort(host, strconv.FormatUint(port-1, 10))
+}
+
+// demoOutput returns the writer for a demo's results.
+func demoOutput(cmd *cobra.Command, isJSON bool) io.Writer {
+	if isJSON {
+		return unescaped(cmd.OutOrStdout())
+	}
+	return cmd.OutOrStdout()
 }

@@ -224,6 +224,9 @@ func servePlugin() {
 	if version == guestbookVersion {
 		backend.Serve(backend.ServiceFunc(serveGuestbook))
 	}
+	if version == carelessVersion {
+		backend.Serve(new(carelessService), backend.ServeVersion(forgery))
+	}
 	if version == sqliteVersion {
 		backend.Serve(backend.ServiceFunc(serveSQLite))
 	}

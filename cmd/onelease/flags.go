@@ -29,6 +29,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/disk"
 	"github.com/onelease/onelease/internal/lib/hostport"
+	"github.com/onelease/onelease/internal/lib/nodename"
 	"github.com/onelease/onelease/internal/lib/sdnotify"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -64,6 +65,14 @@ func oneOf(cmd *cobra.Command, flag, value string, allowed ...string) error {
 	return wrongUse(cmd, fmt.Errorf("--%s %q: want %s or %s", flag, value, strings.Join(allowed[:last], ", "), allowed[last]))
 }
 
+// checkNewName returns a usage error for a name that nothing new may get.
+func checkNewName(cmd *cobra.Command, name string) error {
+	if err := nodename.CheckNew(name); err != nil {
+		return wrongUse(cmd, err)
+	}
+	return nil
+}
+
 // atMostOne returns a usage error if more than one of the mutually exclusive flags is set.
 func atMostOne(cmd *cobra.Command, flags ...string) error {
 	var set []string
@@ -91,7 +100,7 @@ func (l *logFlag) logger(cmd *cobra.Command) (*slog.Logger, error) {
 	if err := level.UnmarshalText([]byte(l.level)); err != nil {
 		return nil, wrongUse(cmd, fmt.Errorf("--log-level %q: want debug, info, warn or error", l.level))
 	}
-	out := cmd.ErrOrStderr()
+	out := unescaped(cmd.ErrOrStderr()) // the handler quotes all text
 	if out == os.Stderr {
 		out = stderrLog
 	}

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/privacy"
@@ -334,8 +333,8 @@ func findVanity(cmd *cobra.Command, search *vanity.Search, keys *i2p.Keys) (*i2p
 	if estimate := search.Takes(rate); estimate > vanity.LongestSearch {
 		return nil, wrongUse(cmd, fmt.Errorf("--vanity: %s on average on this machine, at %s addresses/s: give fewer characters", longDuration(estimate), roughCount(rate)))
 	}
-	p := progress{out: cmd.ErrOrStderr(), search: search, started: time.Now(), interval: logInterval}
-	if f, ok := p.out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+	p := progress{out: unescaped(cmd.ErrOrStderr()), search: search, started: time.Now(), interval: logInterval}
+	if isTerminal(p.out) {
 		p.interval, p.inPlace = terminalInterval, true
 	}
 	fmt.Fprintf(p.out, "Searching about %s addresses on %s: %s on average.\n",
@@ -542,8 +541,8 @@ removed, and writes the format dat by default. Encrypted keys need their passphr
 
 // printKeys writes private keys to stdout, unless that is a terminal.
 func printKeys(cmd *cobra.Command, keys *i2p.Keys, format i2p.KeyFormat) error {
-	out := cmd.OutOrStdout()
-	if f, ok := out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+	out := unescaped(cmd.OutOrStdout())
+	if isTerminal(out) {
 		return wrongUse(cmd, errors.New("--output -: stdout is a terminal, where the private keys would stay on the screen; pipe it, or name a file"))
 	}
 	content := keys.Encode(format)

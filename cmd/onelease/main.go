@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/app/demo/tour"
 	_ "github.com/onelease/onelease/internal/app/status/admin/diagnostics" // profiles and runtime metrics at the admin address
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/internal/lib/sdnotify"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/redact"
@@ -57,7 +58,7 @@ func main() {
 		text = redact.Text(text)
 	}
 	priority := either(sdnotify.IsJournal(os.Stderr), "<3>", "")
-	stderrLog.Do(flushTimeout, func() { fmt.Fprintln(os.Stderr, priority+"onelease:", text) })
+	stderrLog.Do(flushTimeout, func() { fmt.Fprintln(os.Stderr, priority+"onelease:", plaintext.Escape(text)) })
 	os.Exit(exitCode(err))
 }
 
@@ -133,7 +134,10 @@ func root() *cobra.Command {
 		SilenceErrors: true,
 	}
 	cmd.SetFlagErrorFunc(wrongUse)
-	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return cmp.Or(checkAddresses(cmd), expandPaths(cmd)) }
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		escapeOutput(cmd)
+		return cmp.Or(checkAddresses(cmd), expandPaths(cmd))
+	}
 	group(cmd, demoCommand(), setupCommand(), applyCommand(), reloadCommand(), upCommand(), balancerCommand(), frontendCommand(), backendCommand(), clusterCommand(), pluginCommand(), samCommand(), routerCommand(),
 		configCommand(), keyCommand(), lookupCommand(), doctorCommand(), reportCommand(), visitorsCommand(), blockCommand(), unblockCommand(), clientCommand(), nodeStatusCommand(), siteDrainCommand(), siteUndrainCommand(), backupCommand(), restoreCommand(), simnetCommand(), versionCommand(), manCommand())
 	for _, path := range legacyCommands {

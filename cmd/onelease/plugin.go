@@ -45,7 +45,7 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
   onelease plugin reload site --dir /var/lib/onelease/backend-1`,
 	},
 		pluginAddCommand(), pluginListCommand(), pluginInfoCommand(), pluginVerifyCommand(),
-		pluginRemoveCommand(), pluginReloadCommand(), pluginRollbackCommand(), pluginBackupCommand(),
+		pluginRemoveCommand(), pluginReloadCommand(), pluginRollbackCommand(), withoutEscapes(pluginBackupCommand()),
 	)
 }
 

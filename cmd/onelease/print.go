@@ -9,7 +9,32 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/onelease/onelease/internal/lib/plaintext"
 )
+
+// escapeOutput keeps all that a command prints from controlling a terminal, since it may quote a plugin or a visitor.
+func escapeOutput(cmd *cobra.Command) {
+	cmd.SetOut(plaintext.Writer{Out: unescaped(cmd.OutOrStdout())})
+	cmd.SetErr(plaintext.Writer{Out: unescaped(cmd.ErrOrStderr())})
+}
+
+// unescaped returns a command's output without escapeOutput. It is for JSON, files, logs and lines of progress.
+func unescaped(w io.Writer) io.Writer {
+	if escaping, ok := w.(plaintext.Writer); ok {
+		return escaping.Out
+	}
+	return w
+}
+
+// withoutEscapes exempts a command that writes an archive and a line of progress. Its messages must quote what they name.
+func withoutEscapes(cmd *cobra.Command) *cobra.Command {
+	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
+		cmd.SetOut(unescaped(cmd.OutOrStdout()))
+		cmd.SetErr(unescaped(cmd.ErrOrStderr()))
+	}
+	return cmd
+}
 
 // A view is the output of a command, either its fields as JSON or human-readable text.
 type view interface{ text(w io.Writer) }
@@ -27,7 +52,7 @@ func (j *jsonFlag) show(cmd *cobra.Command, v view) error {
 		v.text(out)
 		return nil
 	}
-	encoder := json.NewEncoder(out)
+	encoder := json.NewEncoder(unescaped(out))
 	encoder.SetIndent("", "  ")
 	return encoder.Encode(v)
 }
@@ -36,7 +61,11 @@ func (j *jsonFlag) show(cmd *cobra.Command, v view) error {
 func table(w io.Writer, rows [][]string) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, row := range rows {
-		fmt.Fprintln(t, strings.Join(row, "\t"))
+		cells := make([]string, len(row))
+		for i, cell := range row {
+			cells[i] = plaintext.Line(cell)
+		}
+		fmt.Fprintln(t, strings.Join(cells, "\t"))
 	}
 	t.Flush()
 }

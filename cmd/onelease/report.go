@@ -45,7 +45,7 @@ trips. In a cluster, each machine reports the visitors that it has served.`,
 				report.Failure = crashlog.ReadFailure(dir)
 			}
 
-			encoder := json.NewEncoder(cmd.OutOrStdout())
+			encoder := json.NewEncoder(unescaped(cmd.OutOrStdout()))
 			encoder.SetIndent("", "  ")
 			return encoder.Encode(report)
 		},

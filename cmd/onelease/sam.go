@@ -224,6 +224,9 @@ see.`,
 	path := usersFlag(cmd)
 	file := cmd.Flags().String("password-file", "", "`file` with the password")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkNewName(cmd, args[0]); err != nil {
+			return err
+		}
 		users, err := openUsers(cmd, *path)
 		if err != nil {
 			return err

@@ -14,7 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/internal/app/deployment/backupfile"
+	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/setup"
+	"github.com/onelease/onelease/internal/lib/nodename"
 	"github.com/onelease/onelease/internal/protocol/linkaddr"
 	"github.com/onelease/onelease/internal/protocol/redact"
 )
@@ -133,6 +135,8 @@ func (f *setupFlags) check(cmd *cobra.Command) (err error) {
 	switch {
 	case err != nil:
 		return err
+	case f.namesNewMachine() && nodename.CheckNew(f.Name) != nil:
+		return checkNewName(cmd, f.Name)
 	case f.Join != "" && f.Cluster == "":
 		return wrongUse(cmd, errors.New("--join requires --cluster: give the host:port at which other machines reach this one"))
 	case len(f.Share) > 0 && f.Cluster == "":
@@ -143,6 +147,15 @@ func (f *setupFlags) check(cmd *cobra.Command) (err error) {
 		f.Site, err = filepath.Abs(f.Site)
 	}
 	return err
+}
+
+// namesNewMachine reports whether --name is for a machine that has none yet.
+func (f *setupFlags) namesNewMachine() bool {
+	if f.Name == "" || f.restore != "" {
+		return false
+	}
+	_, dir, _ := setup.Prepared() // the plan reports the error
+	return dir == "" || !clustermember.Is(dir)
 }
 
 func (f *setupFlags) run(cmd *cobra.Command, _ []string) error {
@@ -206,7 +219,7 @@ func (f *setupFlags) printInvitation(cmd *cobra.Command, host *setup.Host) error
 		return err
 	}
 	restrictOutput(cmd)
-	_, err = cmd.OutOrStdout().Write(content)
+	_, err = unescaped(cmd.OutOrStdout()).Write(content)
 	return err
 }
 

@@ -529,7 +529,7 @@ func (c *PacketClient) LookupOptions(ctx context.Context, name string) (i2p.Dest
 }
 
 func (c *PacketClient) lookUp(ctx context.Context, q lookupKey) lookupResult {
-	if needsQuotes(q.name) {
+	if len(q.name) > maxName || needsQuotes(q.name) {
 		return lookupResult{err: fmt.Errorf("look up %.60q: not a name: %w", q.name, ResultInvalidKey)}
 	}
 	wait := make(chan lookupResult, 1)

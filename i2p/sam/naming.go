@@ -146,8 +146,21 @@ type Named struct {
 	Asked bool
 }
 
-// AppendNamingReply appends the whole reply to a NAMING LOOKUP.
+// maxName is the length in bytes of the longest name that a PacketClient looks up. A reply with such a name stays
+// within MaxLine.
+const maxName = 2 << 10
+
+// AppendNamingReply appends the whole reply to a NAMING LOOKUP. If a failure would exceed MaxLine, which closes a
+// client's connection, it repeats only the beginning of the name.
 func AppendNamingReply(b []byte, name string, found Named, err error) []byte {
+	reply := appendNamingReply(b, name, found, err)
+	if err == nil || len(reply)-len(b) <= MaxLine {
+		return reply
+	}
+	return appendNamingReply(b, name[:min(len(name), maxName)], found, err)
+}
+
+func appendNamingReply(b []byte, name string, found Named, err error) []byte {
 	b = AppendOption(AppendCommand(b, KindNamingReply), "RESULT", string(ResultOf(err)))
 	b = AppendOption(b, "NAME", name)
 	if found.Asked {

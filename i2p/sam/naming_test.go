@@ -91,3 +91,31 @@ func TestClientLookupOptionsOfOldServer(t *testing.T) {
 		}
 	})
 }
+
+func TestBadNamesFailOnlyTheirLookup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newFakeHost(t)
+		c := connect(t, newTestServer(t, h), ClientConfig{})
+		for _, size := range []int{maxName, maxName + 1, MaxLine - 30, MaxLine, 5 << 20} {
+			for _, filler := range []string{"a", "\xff", "\n"} {
+				if _, err := c.Lookup(t.Context(), strings.Repeat(filler, size-4)+".i2p"); err == nil || len(err.Error()) > 1000 {
+					t.Errorf("lookup of %d times %q = %.100v, want a short error", size, filler, err)
+				}
+				if _, err := c.Lookup(t.Context(), "peer.i2p"); err != nil {
+					t.Fatalf("lookup after one of %d times %q = %v, want nil", size, filler, err)
+				}
+			}
+		}
+	})
+}
+
+// TestNamingReplyFitsIntoLine is about clients up to release 0.10, which send names of any length.
+func TestNamingReplyFitsIntoLine(t *testing.T) {
+	for size := MaxLine - 500; size <= MaxLine; size++ {
+		name := strings.Repeat("a", size)
+		reply := AppendNamingReply(nil, name, Named{}, errors.New(name))
+		if len(reply) > MaxLine || (size < MaxLine-400 && !strings.Contains(string(reply), name)) {
+			t.Fatalf("reply for a name of %d bytes has %d, want at most %d, and the whole name if that fits", size, len(reply), MaxLine)
+		}
+	}
+}

@@ -141,7 +141,7 @@ func (l *localLeader) listener() (*memconn.Listener, error) {
 		return nil, net.ErrClosed
 	}
 	if l.control == nil {
-		l.control, l.server = memconn.Listen("balancer"), grpc.NewServer(dialer.ServerBuffers()...)
+		l.control, l.server = memconn.Listen("balancer"), grpc.NewServer(dialer.ServerOptions()...)
 		controlpb.RegisterControlServer(l.server, l.balancer.Control())
 		l.Go(func() { l.onExit("control service", l.server.Serve(l.control)) })
 	}

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 )
 
 // tableInterval is how often the table is redrawn.
@@ -45,7 +46,7 @@ func newDisplay(cfg Config) display {
 // print prints a line that stays on the screen.
 func (s *display) print(line string) {
 	s.clear()
-	fmt.Fprintln(s.w, line)
+	fmt.Fprintln(s.w, plaintext.Escape(line))
 }
 
 // clear erases the table.

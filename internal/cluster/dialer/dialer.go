@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/onelease/onelease/internal/lib/longhaul"
+	"github.com/onelease/onelease/internal/lib/textcodec"
 )
 
 // A Dialer connects to balancers. The zero value uses unencrypted TCP.
@@ -41,9 +42,12 @@ const bufferSize = 4 << 10
 // answers each heartbeat with a ping that measures the bandwidth, which triples the traffic.
 const WindowSize = 512 << 10
 
-// ServerBuffers returns the options that set the buffer sizes for a server of control connections.
-func ServerBuffers() []grpc.ServerOption {
-	return []grpc.ServerOption{grpc.ReadBufferSize(bufferSize), grpc.WriteBufferSize(bufferSize)}
+// Codec is the codec of both ends of a control connection. No name, token or error needs more than its limit.
+var Codec = textcodec.Codec{MaxString: 8 << 10}
+
+// ServerOptions returns the options that set the buffer sizes and the codec for a server of control connections.
+func ServerOptions() []grpc.ServerOption {
+	return []grpc.ServerOption{grpc.ReadBufferSize(bufferSize), grpc.WriteBufferSize(bufferSize), grpc.ForceServerCodecV2(Codec)}
 }
 
 // Connect returns a connection to addr, which is opened when it is first used.
@@ -56,6 +60,7 @@ func (d Dialer) Connect(addr string) (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(secure), grpc.WithContextDialer(orTCP(d.Dial)),
 		grpc.WithReadBufferSize(bufferSize), grpc.WithWriteBufferSize(bufferSize),
 		grpc.WithStaticStreamWindowSize(WindowSize), grpc.WithStaticConnWindowSize(WindowSize),
+		grpc.WithDefaultCallOptions(grpc.ForceCodecV2(Codec)),
 		grpc.WithIdleTimeout(0), grpc.WithNoProxy())
 	if err != nil {
 		return nil, fmt.Errorf("balancer %s: %w", addr, err)

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/onelease/onelease/internal/lib/textcodec"
 )
 
 // A Conn is a client connection to one service. It is safe for concurrent use.
@@ -132,11 +134,12 @@ func encode(m any) ([]byte, error) {
 	if !ok {
 		return nil, status.Errorf(codes.Internal, "%T is not a protobuf message", m)
 	}
-	b, err := proto.Marshal(message)
+	encoded, err := textcodec.Codec{}.Marshal(message)
 	if err != nil {
 		return nil, status.Error(codes.Internal, fmt.Sprintf("encode %T: %v", m, err))
 	}
-	return b, nil
+	defer encoded.Free()
+	return encoded.Materialize(), nil
 }
 
 func decode(b []byte, m any) error {

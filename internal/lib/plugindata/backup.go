@@ -15,6 +15,7 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/lib/dircopy"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/tarstream"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -156,7 +157,7 @@ func (w *backupWriter) Write(p []byte) (int, error) {
 }
 
 // Warn adds to the Warnings.
-func (b *Backup) Warn(text string) { b.warnings = append(b.warnings, text) }
+func (b *Backup) Warn(text string) { b.warnings = append(b.warnings, plaintext.Line(text)) }
 
 func (b *Backup) warnOfFile(text string) {
 	if len(b.warnings) >= maxWarnings {

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/plaintext"
 )
 
 // A Manager is the service manager that started this process. It is nil if there is none.
@@ -126,10 +128,10 @@ func (m *Manager) Ending(timeout time.Duration) {
 // maxStatus is the maximum length of a status, in bytes. systemd accepts datagrams of 4 KiB.
 const maxStatus = 1 << 10
 
-// statusLine returns the STATUS assignment, as one line of valid UTF-8.
+// statusLine returns the STATUS assignment, as one printable line.
 func statusLine(parts ...string) string {
 	line := strings.Join(strings.Fields(strings.Join(parts, "")), " ")
-	return "STATUS=" + strings.ToValidUTF8(line[:min(len(line), maxStatus)], "")
+	return "STATUS=" + plaintext.Truncate(plaintext.Line(line), maxStatus)
 }
 
 var errStopped = errors.New("status reporting stopped")

@@ -5,12 +5,12 @@ package ctlwire
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -26,14 +26,13 @@ const (
 var ErrDirect = errors.New("the router connects to the network directly, which exposes a site that otherwise hides behind edges: " +
 	"give it an edge, or confirm it with --allow-direct or AllowDirect")
 
-// Text returns an error's text for use in a control message, or "" for nil. It truncates the text
-// and replaces invalid UTF-8, because an oversized or invalid string from a router would break the
-// whole connection.
+// Text returns an error's text for use in a control message, or "" for nil. The result is one short,
+// printable line, since the text may come from a router or an application.
 func Text(err error) string {
 	if err == nil {
 		return ""
 	}
-	return strings.ToValidUTF8(fmt.Sprintf("%.1000s", err.Error()), "?")
+	return plaintext.Shorten(err.Error(), 1000)
 }
 
 // ParseLeases reads and checks the leases of a report.

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 )
 
 // Backend errors that can be sent over the socket. Callers should use the variables of the same
@@ -106,7 +107,7 @@ func Of(err error) *Error {
 	if op, ok := err.(*net.OpError); ok {
 		err = op.Err
 	}
-	return &Error{code, err.Error()}
+	return &Error{code, Text(err.Error())}
 }
 
 // Error returns Text or, if that is empty, the message of the code's error.
@@ -146,6 +147,9 @@ func (e *Error) Temporary() bool { return false }
 
 // maxError is the maximum size of an encoded error, including its code.
 const maxError = 1024
+
+// Text returns an error's text as the protocol carries it: one printable line that fits into maxError.
+func Text(text string) string { return plaintext.Shorten(text, 1000) }
 
 // AppendTo appends the code and as much of the text as fits.
 func (e *Error) AppendTo(b []byte) []byte {

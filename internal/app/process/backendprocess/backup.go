@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
@@ -53,7 +54,7 @@ func BackupHandler(log *slog.Logger, backUp func(context.Context, serviceset.Bac
 		stop()
 		if err != nil {
 			log.Warn("no backup of a plugin's data made", "service", name, "err", err)
-			sendLine(w, backupLine{Error: err.Error()})
+			sendLine(w, backupLine{Error: plaintext.Line(err.Error())})
 			return
 		}
 		defer b.Close()

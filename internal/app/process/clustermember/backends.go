@@ -224,7 +224,7 @@ func (m *Machine) register(ctx context.Context, s Site, candidate *i2p.Keys) (ha
 	if s.KeysErr != nil {
 		return hash, userfile.Mistake(fmt.Errorf("the cluster does not have this site yet, so its keys are needed: %w", s.KeysErr))
 	}
-	if err := cluster.CheckDestination(s.Name, candidate); err != nil {
+	if err := s.checkNew(candidate); err != nil {
 		return hash, userfile.Mistake(err)
 	}
 	former, err := m.formerState(s, candidate.Destination.Hash())

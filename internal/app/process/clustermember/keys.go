@@ -13,8 +13,10 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
+	"github.com/onelease/onelease/internal/lib/nodename"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/site"
+	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // localKeys returns the keys that the configuration names or that the site's directory holds, or
@@ -113,13 +115,13 @@ func (m *Machine) CheckSite(s Site) error {
 	case m.wasRemoved(s.Name):
 		return errRemoved(m.backendDir(s.Name))
 	case local == nil:
-		return cluster.CheckDestination(s.Name, m.first) // only the name is in question
+		return s.checkNew(m.first) // only the name is in question
 	default:
 		hash = local.Destination.Hash()
 		if other := m.nameOf(hash); other != "" {
 			return errOtherName(other)
 		}
-		if err := cluster.CheckDestination(s.Name, local); err != nil {
+		if err := s.checkNew(local); err != nil {
 			return err
 		}
 	}
@@ -173,4 +175,15 @@ func (m *Machine) keysOf(hash i2p.Hash) (*i2p.Keys, error) {
 		return nil, err
 	}
 	return sealedkeys.Open(m.first, hash, sealed)
+}
+
+// checkNew returns an error if the site cannot be added to a cluster with those keys.
+func (s Site) checkNew(keys *i2p.Keys) error {
+	if err := cluster.CheckDestination(s.Name, keys); err != nil {
+		return err
+	}
+	if userfile.Exists(filepath.Join(s.Dir, ledger.SoloFile)) { // it was served without a cluster
+		return nil
+	}
+	return nodename.CheckNew(s.Name)
 }

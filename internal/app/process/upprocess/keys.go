@@ -25,6 +25,10 @@ func (h *host) checkNewSite(next *Config, candidate *Site) error {
 		return h.machine.CheckSite(next.machineSites([]*Site{candidate})[0])
 	}
 
+	if err := next.checkNewSiteName(candidate.name); err != nil {
+		return err
+	}
+
 	hash, err := i2p.ParseBase32(candidate.b32)
 	if err != nil && candidate.hasState() {
 		return errKeysLost
@@ -57,6 +61,9 @@ func (h *host) checkNextStart(ctx context.Context, next *Config) error {
 	for _, cfg := range next.sites() {
 		s := h.runningSite(cfg.Name)
 		if s == nil {
+			if err := h.checkAddedName(next, cfg.Name); err != nil {
+				return err
+			}
 			continue
 		}
 		if !cfg.deployed && len(fixedKeys(s.cfg, cfg)) > 0 {

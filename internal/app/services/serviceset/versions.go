@@ -95,18 +95,18 @@ func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result
 
 	_, copies := set.DescribeData()
 	copies = slices.DeleteFunc(copies, func(line string) bool { return slices.Contains(before, line) })
-	result.Copies = strings.ToValidUTF8(strings.Join(copies, "; "), "?")
+	result.Copies = strings.Join(copies, "; ")
 
 	running := slices.IndexFunc(status.Instances, func(i InstanceStatus) bool { return i.State == string(plugin.Running) })
 	switch {
 	case errors.Is(err, ErrUnknownService):
 		result.Absent = true
 	case err != nil:
-		result.Error = strings.ToValidUTF8(err.Error(), "?")
+		result.Error = err.Error()
 	case running < 0:
 		result.Error = "the new process has exited"
 	default:
-		result.Version = strings.ToValidUTF8(status.Instances[running].Version, "?")
+		result.Version = status.Instances[running].Version
 		result.Sha256 = status.Instances[running].SHA256
 	}
 	return result

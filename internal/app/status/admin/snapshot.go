@@ -6,6 +6,7 @@ import (
 	"path"
 	"time"
 
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/internal/lib/release"
 	"github.com/onelease/onelease/internal/lib/roundtrips"
 )
@@ -59,7 +60,7 @@ func (c Check) String() string {
 	case c.Advisory:
 		mark = "!"
 	}
-	return fmt.Sprintf("[%s] %s: %s", mark, c.Name, c.Text)
+	return fmt.Sprintf("[%s] %s: %s", mark, c.Name, plaintext.Line(c.Text))
 }
 
 // Line returns the check's line in /readyz. It is String followed, for a failed check, by when the

@@ -1,0 +1,70 @@
+package upprocess
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/onelease/onelease/internal/app/process/clustermember"
+	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/lib/nodename"
+	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+// This file decides which names are new. Those that an earlier release has accepted keep working.
+
+// checkNewNames checks the names of new sites, and of a new machine and its routers.
+func (c *Config) checkNewNames() error {
+	for _, s := range c.sites() {
+		if err := c.checkNewSiteName(s.Name); err != nil {
+			return err
+		}
+	}
+
+	isMember := userfile.Exists(filepath.Join(c.Dir, nodedir.FileName))
+	if isMember {
+		return nil
+	}
+	if err := nodename.CheckNew(c.Name); err != nil {
+		return userfile.Mark(fmt.Errorf("--name: %w", err), ErrConfig)
+	}
+
+	hasServed := func(s SiteConfig) bool {
+		return userfile.Exists(filepath.Join(SiteDir(c.Dir, s.Name), ledger.SoloFile))
+	}
+	if c.Replaces != "" || slices.ContainsFunc(c.sites(), hasServed) {
+		return nil
+	}
+	for _, name := range c.routerNames() {
+		if err := nodename.CheckNew(name); err != nil {
+			return userfile.Mark(fmt.Errorf("router: %w", err), ErrConfig)
+		}
+	}
+	return nil
+}
+
+// checkNewSiteName checks the name of a site that the machine has never served. A cluster's sites are checked when
+// they are added to it.
+func (c *Config) checkNewSiteName(name string) error {
+	isKnown := userfile.Exists(SiteDir(c.Dir, name))
+	isInherited := c.Replaces != "" && userfile.Exists(SiteDir(c.Replaces, name))
+	if isKnown || isInherited || c.Join != "" || clustermember.Is(c.Dir) {
+		return nil
+	}
+	if err := nodename.CheckNew(name); err != nil {
+		return userfile.Mark(fmt.Errorf("site: %w", err), ErrConfig)
+	}
+	return nil
+}
+
+// checkAddedName checks the name of a site that a reload adds.
+func (h *host) checkAddedName(next *Config, name string) error {
+	if h.machine == nil {
+		return next.checkNewSiteName(name)
+	}
+	if h.machine.HasSite(name) || userfile.Exists(SiteDir(next.Dir, name)) {
+		return nil
+	}
+	return nodename.CheckNew(name)
+}
