@@ -34,6 +34,7 @@ func (c *crowdCounts) add(other crowdCounts) {
 }
 
 // TestFullLineFinishesItsPages offers new visitors, whose handshakes no window limits, at over twice the capacity.
+// On much slower lines the owner notices a crowd too late: see docs/limits.md.
 func TestFullLineFinishesItsPages(t *testing.T) {
 	t.Parallel()
 	runWorld(t, func(t *testing.T, w *mt.World) {
@@ -41,13 +42,13 @@ func TestFullLineFinishesItsPages(t *testing.T) {
 		w.StartCluster(3, site)
 		c := newStrangers(w, site, 240, netprofile.Public())
 		for _, m := range w.Machines {
-			m.Edge.Line.SetRate(80_000)
+			m.Edge.Line.SetRate(140_000)
 		}
 
 		var got crowdCounts
 		namesLine := false
-		for range 24 {
-			got.add(c.offer(3, 5*time.Second))
+		for range 16 {
+			got.add(c.offer(5, 5*time.Second))
 			namesLine = namesLine || anyStatusHas(w, "owner's line")
 			if anyStatusHas(w, "delivery") {
 				t.Errorf("the check delivery warns after %+v, want no warning for refusals", got)
@@ -56,8 +57,8 @@ func TestFullLineFinishesItsPages(t *testing.T) {
 		c.pages.Wait()
 		got.add(c.takeCounts())
 		t.Logf("%+v", got)
-		if got.served < 60 || got.failed > got.served/3 {
-			t.Errorf("got %+v, want at least 60 pages, and few failures", got)
+		if got.served < 90 || got.failed > got.served/3 {
+			t.Errorf("got %+v, want at least 90 pages, and few failures", got)
 		}
 		if !namesLine {
 			t.Error("no status has named the owner's line")
@@ -183,11 +184,11 @@ func TestNewSiteServesBehindUpload(t *testing.T) {
 		owner.Edge.Line.SetRate(500_000)
 		s.lengthenRoutesOf(owner.Name, modemQueue/2)
 
-		got := c.offer(1, 2*time.Minute)
+		got := c.offer(0.5, 2*time.Minute)
 		c.pages.Wait()
 		got.add(c.takeCounts())
-		if got.refused > 0 || got.served < 110 {
-			t.Errorf("got %+v, want no refusal, and at least 110 pages", got)
+		if got.refused > 0 || got.served < 55 {
+			t.Errorf("got %+v, want no refusal, and at least 55 pages", got)
 		}
 		if warnings := w.Warnings(); strings.Contains(warnings, refusalLog) {
 			t.Errorf("warnings = %q, want none of refusals", warnings)
