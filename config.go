@@ -84,8 +84,8 @@ type Config struct {
 	// of Service. They cannot be combined with a Cluster, where each backend is a Node.
 	Backends []Backend
 	// Patience is the timeout of a stop; 45 s if zero. Within it, streams have Patience minus 15 s to
-	// finish and to deliver their data, but at least half of it: see backend.TimeToEnd. The service
-	// can save its state in the time that remains.
+	// finish, but at least half of it: see backend.TimeToEnd. The service can save its state in the time
+	// that remains. Written data is delivered meanwhile, until a second before Patience, for up to 30 s in all.
 	Patience time.Duration
 	// Credentials, if set, sign the service's packets instead of Keys: see backend.Config. Keys still
 	// sign the LeaseSets.

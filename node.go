@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/mirror"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -94,7 +95,7 @@ func (n *Node) CountRequest(status int, latency time.Duration) {
 }
 
 // Logger returns Config.Logger, or its default.
-func (n *Node) Logger() *slog.Logger { return n.site.Logger() }
+func (n *Node) Logger() *slog.Logger { return graceful.ServiceLog(n.site.Logger()) }
 
 // Ready waits until visitors can find the Destination: its tunnels are built, its LeaseSet is
 // published, and a router has looked that up. Listeners can be opened earlier. With a Cluster on

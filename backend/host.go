@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/fault"
 	"github.com/onelease/onelease/internal/protocol/admission"
 	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // A Host is a Destination as a service sees it: its streams and PacketConns, and the transport that
@@ -209,7 +210,7 @@ func (h *Host) Destination() i2p.Destination {
 }
 
 // Logger returns Config.Logger.
-func (h *Host) Logger() *slog.Logger { return h.cfg.Logger }
+func (h *Host) Logger() *slog.Logger { return graceful.ServiceLog(h.cfg.Logger) }
 
 // Stats returns a snapshot of the Host's state and counters.
 func (h *Host) Stats() Stats {

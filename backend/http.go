@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/fault"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
@@ -57,7 +58,9 @@ const (
 //
 // When ctx is canceled, the service stops accepting connections and closes idle ones; a handler
 // learns of that from Draining. Requests in flight and hijacked connections get TimeToEnd, usually
-// 30 s. Their streams are then reset, and after that their contexts are canceled.
+// 30 s. Their streams are then reset, and after that their contexts are canceled. Serve waits a moment for
+// the handlers. In a plugin, one that has not begun its response gets up to 30 s, within the setting drain-limit.
+// A handler that still runs then is abandoned, which Onelease reports as an unclean stop.
 //
 // A nil h is http.DefaultServeMux, with whatever imported packages such as expvar have registered there.
 //
@@ -107,6 +110,8 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 		return fmt.Errorf("HTTP on port %d: %w", s.port, err)
 	case <-ctx.Done():
 	}
+
+	canceledAt := time.Now()
 	limit := TimeToEnd(ctx)
 	shutdownCtx, stop := context.WithCancel(requestCtx)
 	defer stop()
@@ -120,20 +125,32 @@ func (s *httpService) Serve(ctx context.Context, node Node) error {
 	if err == nil {
 		err = server.work.wait(shutdownCtx)
 	}
-	if err != nil {
-		server.cutOff()
-		cancel()
-		if !server.work.awaitHandlers(limit) {
-			node.Logger().Warn("service stops while handlers are still running", "port", s.port, "hint", "a handler should return when its request's context is canceled")
-		}
-		return fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, context.DeadlineExceeded)
+	if err == nil {
+		return nil
 	}
-	return nil
+
+	server.cutOff()
+	cancel()
+	spare := graceful.DrainLimit(ctx) - time.Since(canceledAt)
+	if n := server.work.awaitHandlers(limit, spare); n > 0 {
+		s.reportAbandoned(ctx, node, n)
+	}
+	return graceful.MarkClean(fmt.Errorf("HTTP on port %d: some requests did not finish within %v and were cut off: %w", s.port, limit, context.DeadlineExceeded))
+}
+
+// reportAbandoned makes the service's stop unclean. An error would not suffice, since the service may ignore it.
+func (s *httpService) reportAbandoned(ctx context.Context, node Node, handlers int) {
+	const hint = "a handler should return when its request's context is canceled"
+	err := fmt.Errorf("HTTP on port %d: abandoned %s: %s", s.port, quantity.Of(handlers, "running handler"), hint)
+	if !graceful.Abandon(ctx, err) {
+		node.Logger().Warn("service stops while handlers are still running", "port", s.port, "hint", hint)
+	}
 }
 
 // cutOff closes the server, and resets the connections that are in use. It must precede the cancellation of the
 // requests, since a handler that returns ends its response normally.
 func (s *httpServer) cutOff() {
+	s.work.markCutOff()
 	s.isCutOff.Store(true)
 	s.Close()
 	s.work.resetHijacked()
@@ -180,10 +197,11 @@ type guard struct {
 
 // ServeHTTP implements http.Handler.
 func (g guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	g.server.work.beginHandler()
-	defer g.server.work.endHandler()
+	call := g.server.work.beginHandler()
+	defer call.end()
 	defer BeginWork(g.server.node)()
 	counter := &requestCounter{
+		call:    call,
 		request: r.Context(),
 		node:    g.server.node,
 		monitor: g.server.monitor,
@@ -225,6 +243,7 @@ func (g guard) logPanic(counter *requestCounter) {
 
 // A requestCounter passes a request's final status to CountRequest, and to the monitor.
 type requestCounter struct {
+	call    *handlerCall // nil for HTTP/2
 	request context.Context
 	monitor *healthcheck.Monitor
 	node    Node
@@ -235,6 +254,9 @@ type requestCounter struct {
 func (c *requestCounter) count(status int) {
 	final := status >= http.StatusOK || status == http.StatusSwitchingProtocols
 	if final && !c.counted.Swap(true) {
+		if c.call != nil {
+			c.call.noteResponse()
+		}
 		CountRequest(c.node, status, time.Since(c.began))
 		if c.request.Err() == nil { // otherwise nobody gets the response
 			c.monitor.Responded(status)

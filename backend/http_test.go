@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
@@ -178,8 +179,8 @@ func TestHTTPCutsOffWhatNeverEnds(t *testing.T) {
 		io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		<-begun
 		stopAt := time.Now()
-		if err := stop(); err == nil || time.Since(stopAt) != defaultShutdownTimeout {
-			t.Errorf("stop returned %v after %v, want an error after %v", err, time.Since(stopAt), defaultShutdownTimeout)
+		if err := stop(); err == nil || time.Since(stopAt) != graceful.DefaultLimit {
+			t.Errorf("stop returned %v after %v, want an error after %v", err, time.Since(stopAt), graceful.DefaultLimit)
 		}
 	})
 }

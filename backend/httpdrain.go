@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 type drainingKey struct{}
@@ -63,13 +64,8 @@ func (s *drainSignal) update() <-chan struct{} {
 	return s.current.Done()
 }
 
-const (
-	// hijackedPollInterval is how often a stopping server looks for hijacked connections.
-	hijackedPollInterval = 100 * time.Millisecond
-	// handlerExitTimeout is how long handlers may take to return after they have been cut off. Waiting
-	// for them lets a service close its database once Serve has returned.
-	handlerExitTimeout = time.Second
-)
+// hijackedPollInterval is how often a stopping server looks for hijacked connections.
+const hijackedPollInterval = 100 * time.Millisecond
 
 // An httpWork tracks what http.Server.Shutdown does not wait for: hijacked connections, and their
 // handlers.
@@ -78,8 +74,11 @@ type httpWork struct {
 
 	mu       sync.Mutex
 	handlers int
-	hijacked map[closable]struct{}
-	pruneAt  int // the size of hijacked at which closed connections are removed
+	// unanswered counts the handlers that have not begun their response, or had not when isCutOff was set.
+	unanswered int
+	isCutOff   bool
+	hijacked   map[closable]struct{}
+	pruneAt    int // the size of hijacked at which closed connections are removed
 }
 
 // A closable is a connection that reports whether it is closed. Hijack returns the stream itself, so
@@ -93,16 +92,39 @@ func newHTTPWork() *httpWork {
 	return &httpWork{returned: make(chan struct{}, 1), hijacked: map[closable]struct{}{}}
 }
 
-func (w *httpWork) beginHandler() {
+// A handlerCall is a running handler.
+type handlerCall struct {
+	work        *httpWork
+	hasAnswered bool // guarded by work.mu
+}
+
+func (w *httpWork) beginHandler() *handlerCall {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.handlers++
+	w.unanswered++
+	return &handlerCall{work: w}
 }
 
-func (w *httpWork) endHandler() {
+// noteResponse must be called at most once.
+func (c *handlerCall) noteResponse() {
+	w := c.work
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.isCutOff {
+		c.hasAnswered = true
+		w.unanswered--
+	}
+}
+
+func (c *handlerCall) end() {
+	w := c.work
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.handlers--
+	if !c.hasAnswered {
+		w.unanswered--
+	}
 	if w.handlers == 0 {
 		syncutil.Signal(w.returned)
 	}
@@ -158,10 +180,38 @@ func (w *httpWork) resetHijacked() {
 	}
 }
 
-// awaitHandlers gives the handlers a moment to return after they have been cut off. After a very short limit
-// that moment is shorter too, since the service has only as long again to save its state.
-func (w *httpWork) awaitHandlers(limit time.Duration) (returned bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), min(handlerExitTimeout, max(limit/2, handlerExitTimeout/4)))
-	defer cancel()
-	return w.wait(ctx) == nil
+// markCutOff decides which handlers count as unanswered for the rest of the stop.
+func (w *httpWork) markCutOff() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.isCutOff = true
+}
+
+func (w *httpWork) countHandlers() (all, unanswered int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.handlers, w.unanswered
+}
+
+// awaitHandlers waits for the handlers that have been cut off, so that a service can close its database once Serve has
+// returned. It returns how many it abandons. The arguments are those of graceful.HandlerTimeouts.
+func (w *httpWork) awaitHandlers(limit, spare time.Duration) (abandoned int) {
+	unansweredTimeout, answeredTimeout := graceful.HandlerTimeouts(limit, spare)
+	began := time.Now()
+	for {
+		running, unanswered := w.countHandlers()
+		timeout := answeredTimeout
+		if unanswered > 0 {
+			timeout = unansweredTimeout
+		}
+
+		left := timeout - time.Since(began)
+		if running == 0 || left <= 0 {
+			return running
+		}
+		select {
+		case <-w.returned:
+		case <-time.After(min(left, hijackedPollInterval)):
+		}
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/testkit/panictest"
 )
 
@@ -41,11 +42,11 @@ func TestHijackedConnectionsDrain(t *testing.T) {
 						lasted <- time.Since(began)
 					}()
 					err := stop()
-					stopped, want := time.Since(began), min(leavesAfter, defaultShutdownTimeout)
+					stopped, want := time.Since(began), min(leavesAfter, graceful.DefaultLimit)
 					if got := <-lasted; (got-want).Abs() > time.Second || (stopped-want).Abs() > time.Second {
 						t.Errorf("the connection lasted %v and the service %v, want %v", got, stopped, want)
 					}
-					if cutOff := leavesAfter > defaultShutdownTimeout; (err != nil) != cutOff {
+					if cutOff := leavesAfter > graceful.DefaultLimit; (err != nil) != cutOff {
 						t.Errorf("stop = %v, want an error: %v", err, cutOff)
 					}
 				})

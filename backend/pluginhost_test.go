@@ -329,7 +329,7 @@ func (p *probe) Serve(ctx context.Context, node Node) error {
 		if s.Greeting == "stubborn" {
 			select {}
 		}
-		return errors.New("service canceled")
+		return fmt.Errorf("service canceled: %w", ctx.Err())
 	case err := <-exit:
 		return err
 	}

@@ -49,9 +49,9 @@ import (
 // Host fails to send a datagram; that is counted, and logged at debug level.
 //
 // When the service's context is canceled, open connections have [TimeToEnd] to finish, and are then
-// reset. The service has at least 10 s more to save its state. When Onelease stops or makes a backup, it
-// has until 10 s after the setting drain-limit, even if its connections got less time. The program then
-// exits, whether service.Serve has returned or not. If Onelease has exited, the service has 5 s.
+// reset. The service can save its state until 10 s after the setting drain-limit, even if its connections got
+// less time. The program then exits, whether service.Serve has returned or not. Onelease reports that as an
+// unclean stop, like an error of the save: see docs/stops.md. If Onelease has exited, the service has 5 s.
 //
 // If service is an Updater, a reload first offers it the new settings.
 //
@@ -274,10 +274,6 @@ func (grpcPlugin) GRPCClient(context.Context, *plugin.GRPCBroker, *grpc.ClientCo
 
 var _ plugin.GRPCPlugin = grpcPlugin{}
 
-// stopTimeout is how long a service may take to stop after the host process has exited. It is also
-// how long the service's streams may take to finish after the service has returned by itself.
-const stopTimeout = 5 * time.Second
-
 // killWait returns how long the service keeps running after the host has disconnected. Linux kills the plugin of a
 // host that has died, but it may close their connection first. A service that began to save then could be killed
 // with its file truncated. A plugin that a script has started outlives the host, and must save before a restarted
@@ -349,8 +345,9 @@ func (p *pluginServer) run(stream pluginpb.Plugin_RunServer) error {
 type pluginRun struct {
 	node    *pluginNode
 	stream  pluginpb.Plugin_RunServer
-	cancel  context.CancelCauseFunc    // cancels the service's context
-	shorten func(limit time.Duration)  // see graceful.WithShortening
+	cancel  context.CancelCauseFunc   // cancels the service's context
+	shorten func(limit time.Duration) // see graceful.WithShortening
+	outcome *graceful.Outcome
 	update  func(settings string) bool // nil unless the service is an Updater
 
 	sendMu       sync.Mutex
@@ -376,31 +373,36 @@ func (r *pluginRun) serve(service Service) error {
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancelCause(plugindata.WithFunc(context.Background(), sync.OnceValue(r.useDirectory)))
 	ctx, r.shorten = graceful.WithShortening(ctx)
+	ctx, r.outcome = graceful.Watch(ctx)
 	go r.receive()
+
 	done := make(chan error, 1)
 	go func() { done <- service.Serve(ctx, r.node) }()
 	var err error
 	select {
 	case err = <-done:
-		r.setStopDeadline(stopTimeout)
+		if ctx.Err() != nil {
+			err = r.outcome.Err(err)
+		}
+		r.setStopDeadline(graceful.FlushTimeout) // for the streams of a service that has returned by itself
 	case <-r.expired:
 		err = errStopTimeout
 	}
+
 	r.node.close()
 	r.node.streams.finish(r.expired)
-	return runError(err, context.Cause(ctx))
+	return runError(err)
 }
 
 var errStopTimeout = errors.New("the service did not stop in time")
 
-// runError converts the service's error and its context's cause to the gRPC status that Run
-// returns.
-func runError(err, cause error) error {
+// runError converts the service's error to the gRPC status that Run returns.
+func runError(err error) error {
 	switch {
 	case err == errStopTimeout:
 		return status.Error(codes.DeadlineExceeded, err.Error())
-	case cause != nil || err == nil:
-		return nil // Serve was canceled, or finished its work
+	case err == nil:
+		return nil
 	}
 	return status.Error(codes.Unknown, "service: "+err.Error())
 }
@@ -413,17 +415,20 @@ func (r *pluginRun) receive() {
 		if err != nil {
 			r.node.log.Debug("control stream closed", "err", err)
 			time.Sleep(killWait())
-			r.stopService(errNoHost, stopTimeout)
+			r.stopService(errNoHost, graceful.FlushTimeout)
 			r.node.streams.reset()
 			return
 		}
 		if d := m.GetDrain(); d != nil {
 			limit := time.Duration(d.GetLimitMs()) * time.Millisecond
+			timeout := limit + time.Duration(d.GetGraceMs())*time.Millisecond
 			if isDraining {
 				r.shorten(limit)
+			} else {
+				r.outcome.SetDrainLimit(timeout - graceful.SaveTimeout)
 			}
 			isDraining = true
-			r.stopService(&Ending{limit}, limit+time.Duration(d.GetGraceMs())*time.Millisecond)
+			r.stopService(&Ending{limit}, timeout)
 			time.AfterFunc(limit, r.node.streams.reset)
 			continue
 		}

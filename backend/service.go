@@ -1,6 +1,7 @@
 package backend
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,10 +19,13 @@ import (
 
 // A Service is an application that runs on a Node.
 type Service interface {
-	// Serve runs until ctx is canceled, in which case its error is ignored. If Serve returns
-	// earlier, the Host stops too, and Run returns Serve's error. Ports and connections that Serve
-	// opened through node are closed after it returns, but streams that it has accepted may continue
-	// for TimeToEnd after a cancellation.
+	// Serve runs until ctx is canceled. If Serve returns earlier, the Host stops too, and Run returns
+	// Serve's error. Ports and connections that Serve opened through node are closed after it returns,
+	// but streams that it has accepted may continue for TimeToEnd after a cancellation.
+	//
+	// An error after the cancellation, such as that of a failed save, is logged as an unclean stop, and Run
+	// does not return it. Errors that only report the stop are clean, such as ctx.Err() and net.ErrClosed.
+	// docs/stops.md has the details.
 	Serve(ctx context.Context, node Node) error
 }
 
@@ -82,7 +86,7 @@ func Run(ctx context.Context, host *Host, service Service) error {
 	case err != nil:
 		stop.SetLimit(graceful.FlushTimeout) // a restart is more urgent
 	default:
-		stop.SetLimit(defaultShutdownTimeout)
+		stop.SetLimit(graceful.DefaultLimit)
 	}
 	stop.Deliver()
 	stopHost()
@@ -113,7 +117,13 @@ func serve(ctx context.Context, host *Host, service Service) error {
 	if err := host.awaitDuty(ctx); err != nil {
 		return err
 	}
-	if err := service.Serve(ctx, host); err != nil {
+
+	ctx, outcome := graceful.Watch(ctx)
+	err := service.Serve(ctx, host)
+	if unclean := outcome.Err(err); unclean != nil && ctx.Err() != nil {
+		host.Logger().Error(graceful.UncleanMessage, "err", unclean)
+	}
+	if err != nil {
 		return fmt.Errorf("service: %w", err)
 	}
 	return nil
@@ -175,23 +185,36 @@ func Reset(conn net.Conn) {
 //
 // The combined Service returns when all services have returned, or immediately if there are none.
 // The first error stops all services and is returned, because a Destination with only some of its
-// services running would look healthy, and would never be restarted.
+// services running would look healthy, and would never be restarted. After a cancellation, the errors
+// of all services that have not stopped cleanly are returned.
 func Services(services ...Service) Service {
 	return ServiceFunc(func(ctx context.Context, node Node) error {
-		group, ctx := errgroup.WithContext(ctx)
+		group, running := errgroup.WithContext(ctx)
+		unclean := make([]error, len(services))
 		for i, s := range services {
 			group.Go(func() error {
-				err := s.Serve(ctx, node)
-				switch {
-				case errors.Is(err, ErrPortInUse):
-					return fmt.Errorf("%d of %d: %w: give each service a port of its own", i+1, len(services), err)
-				case err != nil:
-					return fmt.Errorf("%d of %d: %w", i+1, len(services), err)
+				served := s.Serve(running, node)
+				if served == nil {
+					return nil
 				}
-				return nil
+
+				err := fmt.Errorf("%d of %d: %w", i+1, len(services), served)
+				if errors.Is(err, ErrPortInUse) {
+					err = fmt.Errorf("%w: give each service a port of its own", err)
+				}
+				if ctx.Err() != nil && graceful.OnlyReportsStop(ctx, served) {
+					return graceful.MarkClean(err)
+				}
+				unclean[i] = err
+				return err
 			})
 		}
-		return group.Wait()
+
+		first := group.Wait()
+		if ctx.Err() == nil {
+			return first
+		}
+		return cmp.Or(errors.Join(unclean...), first)
 	})
 }
 
@@ -206,20 +229,17 @@ type Ending struct {
 // Error describes the limit.
 func (e *Ending) Error() string { return fmt.Sprintf("shutting down within %v", e.Limit) }
 
-// defaultShutdownTimeout is the limit that applies without an Ending.
-const defaultShutdownTimeout = 30 * time.Second
-
 // TimeToEnd returns how long a Service may take to finish open connections after its context has
 // been canceled. That is the Limit of the Ending that caused the cancellation, or 30 s if there is
 // none. The ctx argument may also be derived from the Service's context.
 //
-// A plugin gets only a few seconds if no other machine serves the site meanwhile.
+// A plugin gets only a few seconds if nobody serves the site meanwhile. It has longer to save its state.
 func TimeToEnd(ctx context.Context) time.Duration {
 	var e *Ending
 	if errors.As(context.Cause(ctx), &e) {
 		return e.Limit
 	}
-	return defaultShutdownTimeout
+	return graceful.DefaultLimit
 }
 
 var _ error = (*Ending)(nil)

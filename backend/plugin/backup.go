@@ -47,13 +47,15 @@ func (s *Supervisor) backUp(ctx context.Context, b *backupRequest, old *instance
 	defer s.beginPause(errPausedForBackup)()
 	a := attempt{old: old, ports: s.ports.openedBy(old), alone: true}
 	s.log.Info("stopping plugin for a backup")
-	old.stopForBackup()
 	s.stopInstances()
 	if !old.exitedCleanly() {
 		b.Warn(fmt.Sprintf("the plugin did not stop cleanly, and the archive has only what it had saved: %v", old.err))
 	}
 
 	err := b.Copy(ctx, b.progress)
+	if err != nil && !old.exitedCleanly() { // a full disk causes both, and a failed backup has no warnings
+		err = fmt.Errorf("%w; the plugin did not stop cleanly either: %v", err, old.err)
+	}
 	if s.serveCtx.Err() != nil {
 		return nil, ErrNotServing
 	}
@@ -67,14 +69,6 @@ func (s *Supervisor) backUp(ctx context.Context, b *backupRequest, old *instance
 		b.Warn(fmt.Sprintf("the plugin does not serve again yet, see onelease status: %v", startErr))
 	}
 	return i, err
-}
-
-// stopForBackup is like stop, but leaves as much time to save as Onelease's own stop does. Nobody watches a nightly
-// backup, and a kill during the save would damage the data that it should protect.
-func (i *instance) stopForBackup() {
-	limit := i.s.cfg.DrainLimit
-	i.drainWithin(min(aloneDrainLimit, limit), limit+i.s.timing.saveGrace)
-	<-i.done
 }
 
 // prepareRestart makes sure that the running version can start again, on the data that it has now.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // Limits are the resource limits of one plugin process.
@@ -73,7 +74,7 @@ type Config struct {
 	// default is 5 s.
 	Probation time.Duration
 	// DrainLimit is how long a stopping plugin may take to finish its streams. The default is 30 s.
-	// The plugin then has 10 s more to exit.
+	// Every stop leaves it that time and 10 s more to save and to exit, even if its streams get less.
 	DrainLimit time.Duration
 	// MustStart makes Serve fail if the first start fails. Otherwise that is logged and retried,
 	// like later failures.
@@ -88,7 +89,6 @@ type Config struct {
 const (
 	defaultStartLimit = 10 * time.Second
 	defaultProbation  = 5 * time.Second
-	defaultDrainLimit = 30 * time.Second
 	defaultStreams    = 4096
 )
 
@@ -142,7 +142,7 @@ func checkEnv(env []string) error {
 func (c *Config) setDefaults() {
 	c.StartLimit = cmp.Or(c.StartLimit, defaultStartLimit)
 	c.Probation = cmp.Or(c.Probation, defaultProbation)
-	c.DrainLimit = cmp.Or(c.DrainLimit, defaultDrainLimit)
+	c.DrainLimit = cmp.Or(c.DrainLimit, graceful.DefaultLimit)
 }
 
 // logger returns c.Logger, or the node's logger if that is nil, with the service's name as an

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
@@ -140,6 +141,7 @@ func (i *instance) watchHealth(ctx context.Context) {
 			i.checkSentAt.Store(nil)
 			i.unhealthy.Store(0)
 		} else if i.unhealthy.Add(1) >= maxHealthFailures {
+			i.reportStop(0)
 			i.kill(errHung)
 			return
 		}
@@ -197,6 +199,9 @@ func (s *Supervisor) Health() error {
 		return err
 	}
 	if reason := s.pause.Load(); reason != nil {
+		if notice := plugindata.Dir(s.cfg.Dir).SlowStop(); notice != "" {
+			return fmt.Errorf("%w: %s", *reason, notice)
+		}
 		return *reason
 	}
 	return errNoProcess

@@ -3,6 +3,7 @@ package plugin
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -16,19 +17,49 @@ type drainDeadlines struct {
 	mu      sync.Mutex
 	streams time.Time
 	process time.Time
+	overdue error // the reason for a kill at the process's deadline
 }
 
-// drain asks the plugin to stop, and resets the streams that remain after limit. Only after that can
-// the plugin save its state, so it is killed a grace period later.
-//
-// The Supervisor's own stop can shorten the limit. The kill comes no earlier then, so a slow save still finishes.
-func (i *instance) drain(limit time.Duration) { i.drainWithin(limit, limit+i.s.timing.saveGrace) }
+// pauseLimit returns the streams' limit while new visitors wait for the next instance.
+func (s *Supervisor) pauseLimit() time.Duration {
+	return graceful.Limits{Drain: s.cfg.DrainLimit}.Paused()
+}
 
-// drainWithin is like drain, but kills the process after timeout.
-func (i *instance) drainWithin(limit, timeout time.Duration) {
+// stop drains an instance whose visitors wait for the next, and waits until it has exited.
+func (i *instance) stop() {
+	i.drain(i.s.pauseLimit())
+	<-i.done
+}
+
+// stopInstances stops all instances, including those that still drain. The newest saves last.
+func (s *Supervisor) stopInstances() {
+	instances := s.liveInstances()
+	for _, i := range instances {
+		i.reportStop(s.pauseLimit()) // they are one stop, so a clean exit must not hide an earlier failure
+	}
+	for _, i := range instances {
+		i.stop()
+	}
+}
+
+// exitTimeout returns when a stopping process is killed, and describes that for the operator. Its streams get limit.
+func (i *instance) exitTimeout(limit time.Duration) (timeout time.Duration, description string) {
+	grace := i.s.timing.saveGrace
+	if i.seemsHung.Load() { // it would only keep its visitors waiting
+		return limit + grace, fmt.Sprintf("%v (it hangs)", backend.Duration(limit+grace))
+	}
+	timeout = i.s.cfg.DrainLimit + grace
+	return timeout, fmt.Sprintf("%v (drain-limit + %v)", backend.Duration(timeout), grace)
+}
+
+// drain asks the plugin to stop, and resets the streams that remain after limit. The Supervisor's own stop can
+// shorten that. The time until the process is killed depends on neither, so a slow save still finishes.
+func (i *instance) drain(limit time.Duration) {
+	i.reportStop(limit)
 	i.setState(Draining)
 	i.s.ports.reassign()
-	i.killAfter(timeout)
+	timeout, description := i.exitTimeout(limit)
+	i.killAfter(timeout, fmt.Errorf("%w, and was ended after %s", errDrainTimeout, description))
 
 	ctx := i.s.serveCtx
 	i.limitStreams(limitDuring(ctx, limit))
@@ -50,11 +81,12 @@ func limitDuring(ctx context.Context, limit time.Duration) time.Duration {
 }
 
 // killAfter kills the process if it still runs after timeout.
-func (i *instance) killAfter(timeout time.Duration) {
+func (i *instance) killAfter(timeout time.Duration, reason error) {
 	i.deadlines.mu.Lock()
 	defer i.deadlines.mu.Unlock()
 	if bringForward(&i.deadlines.process, timeout) {
-		go i.ifRunningAfter(timeout, func() { i.kill(errDrainTimeout) })
+		i.deadlines.overdue = reason
+		go i.ifRunningAfter(timeout, func() { i.kill(reason) })
 	}
 }
 
@@ -89,4 +121,14 @@ func (i *instance) ifRunningAfter(delay time.Duration, f func()) {
 		f()
 	case <-i.done:
 	}
+}
+
+// overdueError returns the reason for a kill if the process's deadline has passed, and otherwise nil.
+func (d *drainDeadlines) overdueError() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if time.Now().Before(d.process) {
+		return nil
+	}
+	return d.overdue
 }

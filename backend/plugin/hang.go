@@ -78,6 +78,7 @@ func (i *instance) watchProgress(ctx context.Context) {
 			q.end()
 			q = nil
 			i.suspected.Store(false)
+			i.seemsHung.Store(false)
 		case q == nil && (received != lastReceived || i.owesResponse(clearedAt)):
 			q = &silence{began: time.Now(), answered: make(chan struct{})}
 		case q != nil:
@@ -110,6 +111,7 @@ func (i *instance) judgeSilence(ctx context.Context, q *silence, isComputing boo
 	isExcused := time.Since(q.excusedAt) < limit/suspectDivisor
 	isSuspected := q.cancelCheck != nil && elapsed >= limit/suspectDivisor
 	i.suspected.Store(isSuspected)
+	i.seemsHung.Store(isSuspected && !isExcused)
 
 	switch {
 	case isExcused, state == Candidate: // its trial decides
@@ -168,6 +170,7 @@ func (i *instance) awaitsOnlyPages() bool {
 // quit ends a hung process with SIGQUIT, at which Go prints its goroutines.
 func (i *instance) quit() {
 	i.log.Error("plugin is hung; restarting it", "pid", i.pid(), "limit", i.s.timing.hang)
+	i.reportStop(0)
 	i.hung.Store(true)
 	i.s.hungAt.Store(new(time.Now()))
 	i.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
 )
@@ -17,7 +18,7 @@ import (
 const testHang = 4 * time.Second
 
 func startSerial(t *testing.T, hang time.Duration) *rig {
-	r := start(t, Config{Path: program(t, "serial"), DrainLimit: time.Hour}, func(s *Supervisor) { s.timing.hang = hang })
+	r := start(t, Config{Path: program(t, "serial"), Dir: t.TempDir(), DrainLimit: time.Hour}, func(s *Supervisor) { s.timing.hang = hang })
 	r.node.await(t, webPort).Close()
 	return r
 }
@@ -50,6 +51,9 @@ func TestHungPluginIsRestarted(t *testing.T) {
 			}
 			if reason := r.sup.Stats().LastExit.Reason; !strings.Contains(reason, "no progress") {
 				t.Errorf("last exit = %q, want the lack of progress", reason)
+			}
+			if record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop(); !strings.Contains(record, "no progress") {
+				t.Errorf("unclean stop = %q, want the lack of progress", record)
 			}
 		})
 	}
@@ -101,6 +105,19 @@ func TestHungPluginDoesNotProlongAStop(t *testing.T) {
 			testkit.Until(t, "the plugin is suspected", func() bool { return i.suspected.Load() || i.hung.Load() })
 		}
 		r.stop() // long before the drain limit
+	}
+}
+
+// TestOnlyAHungPluginLosesItsTimeToSave has a plugin that has been silent for long enough to be suspected.
+func TestOnlyAHungPluginLosesItsTimeToSave(t *testing.T) {
+	t.Parallel()
+	for isComputing, want := range map[bool]time.Duration{false: 12 * time.Second, true: 310 * time.Second} {
+		s := &Supervisor{cfg: Config{DrainLimit: 5 * time.Minute}, timing: defaultTiming}
+		i := &instance{s: s, state: Running, data: new(dataSocket)}
+		i.judgeSilence(t.Context(), &silence{began: time.Now().Add(-20 * time.Second), cancelCheck: func() {}}, isComputing)
+		if got, _ := i.exitTimeout(s.pauseLimit()); got != want {
+			t.Errorf("time until the kill = %v while it computes: %v, want %v", got, isComputing, want)
+		}
 	}
 }
 

@@ -47,12 +47,13 @@ type instance struct {
 	pagesErr       atomic.Pointer[error] // see watchPages
 	misuseLoggedAt atomic.Int64          // when a misuse was logged, in Unix seconds
 
-	responses       atomic.Uint64 // requests that the plugin has reported as finished
-	suspected, hung atomic.Bool   // see hang.go
+	responses                  atomic.Uint64 // requests that the plugin has reported as finished
+	suspected, seemsHung, hung atomic.Bool   // see hang.go
 
 	usesDirectory, keepsFiles atomic.Bool // see exitfiles.go
 
-	deadlines drainDeadlines
+	deadlines      drainDeadlines
+	isStopReported atomic.Bool // see reportStop
 
 	confinement atomic.Pointer[confinement] // never nil
 	lackedPath  atomic.Pointer[string]      // see watchFiles
@@ -164,7 +165,7 @@ func (i *instance) shutDown(err error) {
 	cause := context.Cause(i.ctx)
 	i.stopProcess()
 	if cause == nil || errors.Is(cause, errDied) {
-		cause = i.closeReason(err)
+		cause = i.stopResult(err)
 	}
 	if i.hung.Load() {
 		cause = errNoProgress

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // Two processes never use a plugin's data concurrently, and a refused release leaves it as it was. So a release gets
@@ -22,9 +23,6 @@ import (
 //
 //	stop --> copy --> start --> trial, while visitors wait --> commit --> visitors
 //	           \________\_________\___refusal--> restore --> start the old version
-
-// aloneDrainLimit replaces the drain limit while nobody can serve.
-const aloneDrainLimit = 2 * time.Second
 
 // data returns the directory whose data needs care, or "".
 func (s *Supervisor) data() plugindata.Dir {
@@ -198,19 +196,6 @@ func (s *Supervisor) setPhase(phase string) {
 	s.log.Info("plugin paused", "phase", phase)
 }
 
-// stop drains an instance briefly, and waits until it has exited.
-func (i *instance) stop() {
-	i.drain(min(aloneDrainLimit, i.s.cfg.DrainLimit))
-	<-i.done
-}
-
-// stopInstances stops all instances, including those that still drain.
-func (s *Supervisor) stopInstances() {
-	for _, i := range s.liveInstances() {
-		i.stop()
-	}
-}
-
 // liveInstances returns the instances that have not exited, the oldest first.
 func (s *Supervisor) liveInstances() []*instance {
 	s.mu.Lock()
@@ -259,11 +244,13 @@ func (s *Supervisor) claimDir() error {
 
 		select {
 		case <-other.stopping:
-		case <-time.After(2 * aloneDrainLimit):
+		case <-time.After(2 * graceful.PauseLimit):
 			return errDataInUse
 		}
+		endPause := s.beginPause(healthcheck.ErrPaused)
 		other.stopInstances()
 		<-other.done
+		endPause()
 	}
 }
 

@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/trial"
 	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // timing holds the durations that tests shorten.
@@ -36,7 +38,7 @@ var defaultTiming = timing{
 	preface:   5 * time.Second,
 	portGrace: 10 * time.Second,
 	linger:    2 * time.Minute,
-	saveGrace: 10 * time.Second,
+	saveGrace: graceful.SaveTimeout,
 	hang:      time.Minute,
 	view:      2 * time.Second,
 	backoff:   backoff{first: 250 * time.Millisecond, limit: time.Minute, stable: time.Minute},
@@ -157,6 +159,7 @@ func (s *Supervisor) finish() {
 
 // activate marks an instance as running, and assigns it the ports that it opens.
 func (s *Supervisor) activate(i *instance) {
+	plugindata.Dir(s.cfg.Dir).ReserveStopRecord()
 	i.setState(Running)
 	s.ports.reassign()
 	s.reapLater(i)

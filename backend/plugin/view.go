@@ -25,6 +25,8 @@ import (
 var (
 	// errOutdatedView is no failure of the plugin.
 	errOutdatedView = errors.New("plugin needs a new view of the file system")
+	// errPausedForView keeps a slow save from moving the live copy.
+	errPausedForView = userfile.Mark(healthcheck.MarkBusy(errors.New("paused for a new view of the file system")), healthcheck.ErrPaused)
 	// errDataReplaced causes no restart, since the operator may still be copying.
 	errDataReplaced = errors.New("the data directory was replaced while the plugin ran, so it cannot use it: restart Onelease once the data is complete")
 	// errConfined is added to the failure of a confined plugin that was denied a file.
@@ -205,7 +207,8 @@ func (s *Supervisor) wasJustRenewed() bool {
 // stopForNewView stops an instance, while new streams wait for the next.
 func (s *Supervisor) stopForNewView(i *instance) error {
 	defer s.ports.hold()()
-	s.renewedAt.Store(new(time.Now()))
+	defer s.beginPause(errPausedForView)()
 	i.stop()
+	s.renewedAt.Store(new(time.Now()))
 	return errOutdatedView
 }

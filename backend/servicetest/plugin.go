@@ -12,13 +12,11 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // stepTimeout is a generous timeout for each step.
 const stepTimeout = 2 * time.Minute
-
-// stopTimeout is the default drain limit, which only a plugin that ignores the request to stop reaches.
-const stopTimeout = 30 * time.Second
 
 // Conform checks in subtests that a plugin program meets Onelease's requirements: it describes
 // itself, rejects unknown settings, opens its ports, serves again after a kill, hands over to a new
@@ -84,8 +82,8 @@ func checkLifecycle(t *testing.T, cfg plugin.Config) {
 	if err := w.Stop(); err != nil {
 		t.Errorf("Stop: %v", err)
 	}
-	if took := time.Since(start); took > stopTimeout {
-		t.Errorf("Stop with no open streams took %v, want at most %v", took, stopTimeout)
+	if took := time.Since(start); took > graceful.DefaultLimit { // only a plugin that ignores the request reaches that
+		t.Errorf("Stop with no open streams took %v, want at most %v", took, graceful.DefaultLimit)
 	}
 }
 

@@ -88,12 +88,15 @@ func (b *dataBackup) writeTo(copying context.Context, w io.Writer) error {
 	defer endTimeout()
 
 	b.show("Measuring the data")
+	stopNotices := announceSlowStops(ctx, b.cmd.ErrOrStderr(), b.control)
 	progress := func(copied, total int64) { b.showBytes("Copying the data, while visitors wait", copied, total) }
 	err := backendprocess.BackUpData(ctx, b.control, b.service, progress, func(archive *backendprocess.DataArchive) error {
 		endTimeout()
+		stopNotices()
 		b.archive = archive
 		return b.transfer(ctx, plugindata.SparingRoom(w, filepath.Dir(b.control)))
 	})
+	stopNotices()
 	b.show("")
 
 	switch {

@@ -137,6 +137,7 @@ func planRollout(list *nodepb.NodeList, destination string) (steps []rolloutStep
 func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service string) {
 	var r cluster.ReloadResult
 	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+		defer announce(ctx, cmd.ErrOrStderr(), func(ctx context.Context) []string { return s.pauses(ctx, leader) })()
 		r, err = leader.ReloadPlugin(ctx, s.Destination, s.Name, service)
 		return err
 	})
@@ -152,6 +153,21 @@ func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service strin
 	default:
 		s.Result = stepReloaded
 	}
+}
+
+// pauses returns what the step's backend is waiting for while its visitors wait.
+func (s *rolloutStep) pauses(ctx context.Context, leader *cluster.Conn) (lines []string) {
+	list, _ := leader.Nodes().List(ctx, &nodepb.ListRequest{}) // the step's own request reports errors
+	isPaused := slices.ContainsFunc(list.GetDestinations(), func(d *nodepb.Destination) bool {
+		return d.GetName() == s.Destination && slices.Contains(d.GetPausedBackends(), s.Name)
+	})
+	for _, n := range roster.OfRole(list, pki.Backend) {
+		problem := n.GetProblem()
+		if isPaused && n.GetName() == s.Name && n.GetDestination() == s.Destination && problem != "" {
+			lines = append(lines, "backend "+s.label()+": "+problem)
+		}
+	}
+	return lines
 }
 
 func (s rolloutStep) label() string {

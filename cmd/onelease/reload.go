@@ -7,9 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"path"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -35,6 +33,7 @@ Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			reload := func(ctx context.Context, control string) error {
 				defer nameNewCopies(ctx, cmd.OutOrStdout(), control)()
+				defer announceSlowStops(ctx, cmd.ErrOrStderr(), control)()
 				if err := backendprocess.Command(ctx, control, http.MethodPost, admin.ReloadPath, new(struct{})); err != nil {
 					return err
 				}
@@ -61,14 +60,9 @@ Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
 
 // nameNewCopies returns a function that prints the checks of plugins' data that have changed in the meantime.
 func nameNewCopies(ctx context.Context, out io.Writer, control string) (print func()) {
-	dataChecks := func() []admin.Check {
-		var report struct{ Checks []admin.Check }
-		_ = backendprocess.Command(ctx, control, http.MethodGet, "/status.json", &report) // the command's own request reports errors
-		return slices.DeleteFunc(report.Checks, func(c admin.Check) bool { return !strings.HasPrefix(path.Base(c.Name), "data ") })
-	}
-	before := dataChecks()
+	before := checksOfKind(ctx, control, "data")
 	return func() {
-		for _, c := range dataChecks() {
+		for _, c := range checksOfKind(ctx, control, "data") {
 			if !slices.ContainsFunc(before, func(old admin.Check) bool { return old.Text == c.Text }) {
 				fmt.Fprintf(out, "%s: %s\n", c.Name, c.Text)
 			}

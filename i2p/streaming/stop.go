@@ -29,6 +29,7 @@ func (s *Stack) GracefulStop() graceful.Stop { return gracefulStop{s} }
 type stopState struct {
 	begun                atomic.Bool
 	deadline             atomic.Int64 // on the Stack's clock; 0 until the limit is set
+	extraDelivery        atomic.Int64 // how long written data is delivered after the deadline
 	cutEarly, cutAtLimit atomic.Int64
 }
 
@@ -42,10 +43,13 @@ type gracefulStop struct{ *Stack }
 
 func (s gracefulStop) Begin() { s.stop.begun.Store(true) }
 
-func (s gracefulStop) SetLimit(limit time.Duration) {
+func (s gracefulStop) SetLimit(limit time.Duration) { s.SetLimits(graceful.Limits{Drain: limit}) }
+
+func (s gracefulStop) SetLimits(limits graceful.Limits) {
 	s.Begin()
-	if s.stop.deadline.CompareAndSwap(0, int64(s.now()+limit)) {
-		timeout := min(max(limit/2, minSilenceTimeout), vanishedTimeout)
+	if s.stop.deadline.CompareAndSwap(0, int64(s.now()+limits.Drain)) {
+		s.stop.extraDelivery.Store(int64(limits.Delivery() - limits.Drain))
+		timeout := min(max(limits.Drain/2, minSilenceTimeout), vanishedTimeout)
 		s.watchSilence(timeout, s.now()+graceful.FlushTimeout)
 	}
 }
@@ -55,7 +59,7 @@ func (s gracefulStop) Cuts() graceful.Cuts {
 }
 
 func (s gracefulStop) Deliver() {
-	left := time.Duration(s.stop.deadline.Load()) - s.now()
+	left := time.Duration(s.stop.deadline.Load()+s.stop.extraDelivery.Load()) - s.now()
 	ctx, cancel := context.WithTimeout(context.Background(), max(left, graceful.FlushTimeout))
 	defer cancel()
 	s.awaitAcks(ctx)

@@ -256,44 +256,32 @@ func (s *Site) gracefulStops() (stops []graceful.Stop) {
 	return stops
 }
 
-const (
-	// defaultShutdownTimeout applies if Spec.Patience is 0.
-	defaultShutdownTimeout = 45 * time.Second
-	// flushTimeout is reserved from the shutdown timeout for sending the services' last writes.
-	flushTimeout = 15 * time.Second
-)
-
-// StreamLimit returns how long streams may continue during a shutdown, if that is to end within
-// Patience.
-func (s *Spec) StreamLimit() time.Duration {
-	patience := cmp.Or(s.Patience, defaultShutdownTimeout)
-	return max(patience-flushTimeout, patience/2)
-}
+// Limits returns the limits of a stop that is to end within Patience.
+func (s *Spec) Limits() graceful.Limits { return graceful.Within(s.Patience) }
 
 // stopCause returns the cancellation cause for the services, which carries their limit. It is nil for the
 // default limit, so that context.Cause returns context.Canceled, as programs may expect.
 func (s *Site) stopCause() error {
-	limit := s.spec.StreamLimit()
-	if limit == limitOf(nil) {
+	limit := s.spec.Limits().Drain
+	if limit == graceful.DefaultLimit {
 		return nil
 	}
 	return &backend.Ending{Limit: limit}
 }
 
-// limitOf returns the backend.TimeToEnd of a service that is canceled with cause.
-func limitOf(cause error) time.Duration {
-	ctx, cancel := context.WithCancelCause(context.Background())
-	cancel(cause)
-	return backend.TimeToEnd(ctx)
-}
-
 // stopBackends cancels all services, and waits for them until the shutdown timeout.
 func (s *Site) stopBackends(cause error) {
+	limits := s.spec.Limits()
+	limits.Drain = graceful.DefaultLimit
+	if ending, ok := errors.AsType[*backend.Ending](cause); ok {
+		limits.Drain = ending.Limit
+	}
+
 	s.mu.Lock()
 	workers := maps.Clone(s.workers)
 	s.mu.Unlock()
 	for _, w := range workers {
-		w.host.GracefulStop().SetLimit(limitOf(cause))
+		w.host.GracefulStop().SetLimits(limits)
 		w.stop(cause)
 	}
 	if s.member != nil && s.host != nil && !s.spec.OwnRouters() { // see also candidate.dropDeadStreams
@@ -302,7 +290,7 @@ func (s *Site) stopBackends(cause error) {
 		watcher.Go(func() { s.dropUnroutedStreams(watcher.ctx) })
 		defer watcher.end()
 	}
-	timer := time.NewTimer(cmp.Or(s.spec.Patience, defaultShutdownTimeout))
+	timer := time.NewTimer(limits.Patience)
 	defer timer.Stop()
 	for _, w := range workers {
 		select {

@@ -11,18 +11,15 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // A cluster may take visitors from a backend in two ways: the operator drains it, or another one is
 // chosen to serve alone. choice.go has the latter.
 
-const (
-	// drainedFile exists in Cluster.Dir while the backend is drained. After a restart it would
-	// otherwise take visitors until it has received the node list.
-	drainedFile = "drained"
-	// defaultDrainLimit applies if Spec.DrainLimit is 0.
-	defaultDrainLimit = 5 * time.Minute
-)
+// drainedFile exists in Cluster.Dir while the backend is drained. After a restart it would
+// otherwise take visitors until it has received the node list.
+const drainedFile = "drained"
 
 // initDuty keeps a new Host drained until the leader has been heard.
 func (s *Site) initDuty(host *backend.Host) {
@@ -47,7 +44,7 @@ func (s *Site) followDrains(ctx context.Context) {
 	for {
 		var limit <-chan time.Time
 		if !drainedAt.IsZero() {
-			limit = time.After(cmp.Or(s.spec.DrainLimit, defaultDrainLimit) - time.Since(drainedAt))
+			limit = time.After(cmp.Or(s.spec.DrainLimit, graceful.DefaultDrainLimit) - time.Since(drainedAt))
 		}
 		select {
 		case <-ctx.Done():

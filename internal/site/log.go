@@ -6,11 +6,12 @@ import (
 	"math"
 	"sync/atomic"
 
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/protocol/redact"
 )
 
 // A logHandler serves all parts of a Node. While the Node closes, its parts are expected to lose
-// their connections to each other, so warnings are logged at info level.
+// their connections to each other, so their warnings are logged at info level. Services keep their levels.
 type logHandler struct {
 	slog.Handler
 	minLevel slog.Level
@@ -36,6 +37,12 @@ func (h logHandler) level(l slog.Level) slog.Level {
 	return l
 }
 
+// KeepLevels implements graceful.QuietHandler.
+func (h logHandler) KeepLevels() slog.Handler {
+	h.closing = new(atomic.Bool)
+	return h
+}
+
 // Enabled implements slog.Handler.
 func (h logHandler) Enabled(ctx context.Context, l slog.Level) bool {
 	l = h.level(l)
@@ -59,3 +66,5 @@ func (h logHandler) WithGroup(name string) slog.Handler {
 	h.Handler = h.Handler.WithGroup(name)
 	return h
 }
+
+var _ graceful.QuietHandler = logHandler{}

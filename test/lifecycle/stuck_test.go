@@ -54,8 +54,8 @@ func TestStuckHandlerDoesNotProlongAnOutage(t *testing.T) {
 				if want := "saved the work of 1 handlers; the limit was " + test.limit; !strings.Contains(log.String(), want) {
 					t.Errorf("the log lacks %q", want)
 				}
-				if n := strings.Count(log.String(), "handlers are still running"); n != 1 {
-					t.Errorf("warnings of running handlers = %d, want only that of the stuck one", n)
+				if n := strings.Count(log.String(), "abandoned 1 running handler"); n != 1 {
+					t.Errorf("reports of abandoned handlers = %d, want only that of the stuck one", n)
 				}
 			})
 		})

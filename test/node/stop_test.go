@@ -7,6 +7,8 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +16,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -73,4 +76,68 @@ func TestLastResponseArrives(t *testing.T) {
 			t.Errorf("%s: want at most %d cut responses", name, maxCut)
 		}
 	}
+}
+
+// startPatient starts a Node with a Patience of 30 s, and returns a visitor's response to a request.
+func startPatient(t *testing.T, service backend.Service, log *slog.Logger) (*onelease.Node, *http.Response) {
+	network := embedded.Start(embedded.Config{})
+	t.Cleanup(func() { network.Close() })
+	node := testkit.Must(onelease.Start(onelease.Config{Routers: network.Routers(), Service: service, Patience: 30 * time.Second, Logger: log}))
+	testkit.Check(t, node.Ready(t.Context()))
+	return node, testkit.Must(network.Remote().Client().Get("http://" + node.Address()))
+}
+
+// TestShortPatienceDeliversWrittenData has a response that needs more than the 15 s that streams get.
+func TestShortPatienceDeliversWrittenData(t *testing.T) {
+	const size, rate = 1_500_000, 25_000
+	synctest.Test(t, func(t *testing.T) {
+		service := backend.HTTP(0, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, size)) }))
+		node, response := startPatient(t, service, slog.New(slog.DiscardHandler))
+		defer response.Body.Close()
+		received := make(chan error)
+		go func() {
+			var err error
+			for read := 0; read < size && err == nil; read += rate {
+				time.Sleep(time.Second)
+				_, err = io.CopyN(io.Discard, response.Body, rate)
+			}
+			received <- err
+		}()
+		time.Sleep(2 * time.Second)
+
+		began := time.Now()
+		closeErr := node.Close()
+		took := time.Since(began)
+		if err := errors.Join(closeErr, <-received); err != nil || took <= 15*time.Second || took >= 30*time.Second {
+			t.Errorf("Close took %v, and the errors are %v; want none after 15 to 30 s", took, err)
+		}
+	})
+}
+
+// TestUncleanStopIsLogged also checks that the longer delivery hides no cut, and that Close gets no new error.
+func TestUncleanStopIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		failure := errors.New("cannot save")
+		feed := backend.HTTP(0, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			http.NewResponseController(w).Flush()
+			<-t.Context().Done()
+		}))
+		service := backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+			feed.Serve(ctx, node) // the abandoned handler must be reported without this error
+			node.Logger().With("part", "store").Warn("disk is full")
+			return failure
+		})
+		log := new(logtest.Buffer)
+		node, response := startPatient(t, service, slog.New(slog.NewTextHandler(log, nil)))
+		defer response.Body.Close()
+
+		if err := node.Close(); !errors.Is(err, onelease.ErrPatience) || errors.Is(err, failure) {
+			t.Errorf("Close = %v, want only ErrPatience", err)
+		}
+		for _, want := range []string{`WARN msg="disk is full"`, `ERROR msg="service did not stop cleanly"`, "cannot save", "abandoned 1 running handler"} {
+			if !strings.Contains(log.String(), want) {
+				t.Errorf("the log lacks %q:\n%s", want, log)
+			}
+		}
+	})
 }

@@ -1,5 +1,6 @@
-// Package graceful declares how a graceful stop treats a Destination's streams. Package streaming
-// implements it, and the layers that run services use it:
+// Package graceful has the one rule for every stop of a service: its Limits, and the Outcome that says whether it
+// was clean. It also declares how a stop treats a Destination's streams. Package streaming implements that, and the
+// layers that run services use it:
 //
 //	stop := host.GracefulStop()
 //	stop.SetLimit(30 * time.Second)
@@ -22,6 +23,8 @@ type Stop interface {
 	// no longer answer are reset earlier. Only the first call counts. It must precede the services'
 	// cancellation, so that none of their own timers expires before the limit.
 	SetLimit(time.Duration)
+	// SetLimits is like SetLimit with the drain limit, but lets Deliver wait for Limits.Delivery.
+	SetLimits(Limits)
 	// Deliver waits until the peers have acknowledged the written data, or until the limit. Data that
 	// was written just before the limit gets FlushTimeout.
 	Deliver()
@@ -30,9 +33,6 @@ type Stop interface {
 	// Cuts counts the streams that the stop has cut so far.
 	Cuts() Cuts
 }
-
-// FlushTimeout is the time that closed streams have to deliver their data, even after the limit.
-const FlushTimeout = 5 * time.Second
 
 // Cuts counts the streams that were cut while a service used them, or with data still to deliver.
 type Cuts struct {
@@ -52,6 +52,7 @@ type none struct{}
 
 func (none) Begin()                 {}
 func (none) SetLimit(time.Duration) {}
+func (none) SetLimits(Limits)       {}
 func (none) Deliver()               {}
 func (none) ResetIdle() int         { return 0 }
 func (none) Cuts() Cuts             { return Cuts{} }

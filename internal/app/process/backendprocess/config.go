@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"time"
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
@@ -17,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // ErrConfig means that a Config is invalid; the message names the key or flag.
@@ -69,9 +69,6 @@ type Frontend struct {
 	Address string `toml:"address" value:"host:port" example:"127.0.0.1:7670" shown:"yes" comment:"host:port of its --sam"`
 }
 
-// defaultDrainLimit is the default of Config.DrainLimit.
-const defaultDrainLimit = backend.Duration(5 * time.Minute)
-
 // Check returns the first error that can be found without the network and without starting a
 // plugin. The error is ErrConfig.
 func (c Config) Check() error {
@@ -85,7 +82,7 @@ func (c Config) Check() error {
 // complete checks c and fills in defaults.
 func (c Config) complete() (Config, error) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-	c.DrainLimit = cmp.Or(c.DrainLimit, defaultDrainLimit)
+	c.DrainLimit = cmp.Or(c.DrainLimit, backend.Duration(graceful.DefaultDrainLimit))
 	if c.Control == "" && c.Dir != "" {
 		c.Control = ControlPath(c.Dir)
 	}

@@ -34,6 +34,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/unixsock"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/site"
 )
 
@@ -138,7 +139,7 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer d.admin.Show(watcher)()
 	d.log.Info("backend started", "destination", d.Address(), "frontends", d.frontends(), "control", d.cfg.Control)
 	defer d.log.Info("backend stopped")
-	shutdown := serviceset.Shutdown{Limit: d.cfg.DrainLimit, HasSuccessor: d.hasSuccessor, Leave: d.leave, Set: d.set, Host: running.Host()}
+	shutdown := serviceset.Shutdown{Limits: d.limits(), HasSuccessor: d.hasSuccessor, Leave: d.leave, Set: d.set, Host: running.Host()}
 	return shutdown.Run(ctx, abort, func(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
@@ -147,6 +148,10 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 		}
 		return running.Stop(context.Cause(ctx))
 	})
+}
+
+func (d *Daemon) limits() graceful.Limits {
+	return graceful.Limits{Drain: time.Duration(d.cfg.DrainLimit)}
 }
 
 // hasSuccessor reports whether another backend can take new visitors. Only a cluster's leader knows that
@@ -194,14 +199,11 @@ func (d *Daemon) frontends() (names []string) {
 	return names
 }
 
-// stopMargin is added to the DrainLimit to get the timeout for stopping the site.
-const stopMargin = 20 * time.Second
-
 // buildSpec translates the configuration into a site.Spec, and reads the files that the
 // configuration names.
 func (d *Daemon) buildSpec() error {
 	c := d.cfg
-	d.spec = site.Spec{Visitors: site.Visitors(c.Visitors), Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: time.Duration(c.DrainLimit) + stopMargin, Logger: d.log}
+	d.spec = site.Spec{Visitors: site.Visitors(c.Visitors), Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: d.limits().Site(), Logger: d.log}
 	d.spec.Backends = []site.Backend{{}}
 	if len(c.Frontends) > 0 {
 		d.spec.Backends[0] = site.Backend{Name: c.Name, Weight: c.Weight, Standby: c.Standby}

@@ -65,7 +65,7 @@ settings-file = "site.toml"
 // backend treats a weight of 0 as 1.
 func TestDefaultsAreTagged(t *testing.T) {
 	for _, k := range tomlconf.Keys(Config{}) {
-		if want := map[string]string{"drain-limit": `"` + defaultDrainLimit.String() + `"`, "weight": "1", "standby": "false", "no-path-selection": "false", "no-load-shedding": "false", "allow-shorter-tunnels": "false", "allow-direct": "false"}[k.Name]; k.Default != want {
+		if want := map[string]string{"drain-limit": `"5m"`, "weight": "1", "standby": "false", "no-path-selection": "false", "no-load-shedding": "false", "allow-shorter-tunnels": "false", "allow-direct": "false"}[k.Name]; k.Default != want {
 			t.Errorf("default of %s = %s, want %s", k.Name, k.Default, want)
 		}
 	}

@@ -7,7 +7,6 @@ package supervision
 import (
 	"context"
 	"log/slog"
-	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -18,10 +17,8 @@ import (
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/sdnotify"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
-
-// drainSlack is how much longer than the drain limit a shutdown may take.
-const drainSlack = time.Minute
 
 // Serve handles reloads and service manager notifications until stop is called. It calls reload on each
 // SIGHUP or request, and records the result in last. The subject names the reloaded items in the log. The
@@ -33,7 +30,7 @@ func Serve(ctx context.Context, source admin.Source, last *admin.LastReload, sub
 	}
 	var timeout time.Duration
 	if limit > 0 {
-		timeout = time.Duration(limit) + drainSlack
+		timeout = graceful.Limits{Drain: time.Duration(limit)}.Process()
 	}
 
 	last.Handle(func() error {
@@ -53,7 +50,7 @@ func Serve(ctx context.Context, source admin.Source, last *admin.LastReload, sub
 	if err != nil {
 		log.Warn("cannot open the unit's socket; only SIGHUP reloads", "err", err)
 	}
-	closeSocket := socket.Serve(backendprocess.WithReload(last, http.NotFoundHandler()), log)
+	closeSocket := socket.Serve(backendprocess.WithReload(last, admin.StatusHandler(source)), log)
 
 	unwatch := manager.Watch(admin.Lines(source))
 	notified := make(chan struct{})

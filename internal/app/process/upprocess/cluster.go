@@ -237,7 +237,7 @@ func (p *Process) startInCluster(ctx context.Context, s *Site) (err error) {
 	spec := p.cfg.siteSpec(s)
 	spec.Backends, spec.ReloadPlugin = []site.Backend{{Service: backend.ServiceFunc(s.serve)}}, s.set.ReloadPlugin
 	spec.GuardData = s.set.GuardData
-	spec.Logger, spec.DrainLimit = s.log, time.Duration(s.drainLimit)
+	spec.Logger, spec.DrainLimit = s.log, s.limits.Drain
 	spec.Balancer.Policy, spec.AllowShorterTunnels = balancer.Policy{Hops: int(config.Tunnels.Hops)}, true
 	spec.Cluster = &site.Cluster{OneAtATime: s.cfg.OneAtATime, FailoverDelay: time.Duration(s.cfg.FailoverDelay), Weight: s.cfg.Weight, Standby: s.cfg.Standby}
 	spec.SharedRouters = func() []site.Router { return mirror.Copy[[]site.Router](routersOf(p.routers.current())) }
@@ -258,7 +258,7 @@ func (c *Config) siteSpec(s *Site) site.Spec {
 	if c.Linked != nil {
 		return c.Linked.backendSpec()
 	}
-	return site.Spec{Visitors: site.Visitors(s.cfg.Visitors), Names: site.Names(s.cfg.Names), Patience: s.patience()}
+	return site.Spec{Visitors: site.Visitors(s.cfg.Visitors), Names: site.Names(s.cfg.Names), Patience: s.limits.Site()}
 }
 
 // announceServices lets the cluster compare the site's services with those on other machines.

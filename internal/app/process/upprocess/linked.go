@@ -55,7 +55,7 @@ func (l *Linked) config() Config {
 	c.Dir, c.Control = l.Spec.Dir, backendprocess.ControlPath(l.Spec.Dir)
 	c.Embedded = mirror.Copy[[]onelease.Router](l.Spec.Routers)
 	c.Logger = redact.Logger(cmp.Or(l.Spec.Logger, site.DefaultLog()))
-	c.DrainLimit = backend.Duration(l.Spec.StreamLimit())
+	c.DrainLimit = backend.Duration(l.Spec.Limits().Drain)
 	c.TunnelSettings = TunnelSettings{
 		Tunnels: cmp.Or(policy.Tunnels, c.Tunnels), Hops: cmp.Or(policy.Hops, c.Hops),
 		Leases: policy.Leases, SelectHops: policy.SelectHops, Gateways: policy.Gateways,
@@ -102,7 +102,7 @@ func (s *Site) link(l *Linked) error {
 		return userfile.Mistake(fmt.Errorf("%s holds the keys of another Destination, %s: use another directory, or omit --keys", s.dir, stored.Destination.Base32()))
 	}
 	health := func() error { return s.member.Host().Health() }
-	s.set = serviceset.NewLinked(l.Spec.Backends[0].Service, s.dir, health, s.log)
+	s.set = serviceset.NewLinked(l.Spec.Backends[0].Service, s.dir, s.limits.Patience, health, s.log)
 	return nil
 }
 

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/trial"
 	"github.com/onelease/onelease/internal/ownrouter/fence"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // A rehearsal is the trial of a site that a revision adds to this machine. Only its services run, on a Host without
@@ -188,13 +188,10 @@ func (r *rehearsal) failure() error {
 	return r.site.wrap(r.check())
 }
 
-// rehearsalStopLimit is short, since a rehearsal has no visitors.
-const rehearsalStopLimit = 5 * time.Second
-
 // endRehearsals also removes what a process has left that crashed during one.
 func (h *host) endRehearsals() {
 	for _, r := range h.rehearsals {
-		r.cancel(&backend.Ending{Limit: rehearsalStopLimit})
+		r.cancel(&backend.Ending{Limit: graceful.FlushTimeout}) // it has no visitors
 	}
 	for _, r := range h.rehearsals {
 		<-r.done

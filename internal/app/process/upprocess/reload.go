@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 )
@@ -251,7 +252,7 @@ func (p *Process) commit(r *reload, next *Config) (err error) {
 	p.sites = r.next
 	for _, s := range old {
 		if !slices.Contains(r.next, s) && !s.stopped() {
-			s.log.Info("site removed", "destination", s.b32, "drain-limit", s.drainLimit.String())
+			s.log.Info("site removed", "destination", s.b32, "drain-limit", backend.Duration(s.limits.Drain).String())
 			s.stop()
 			p.removed = append(p.removed, s)
 		}

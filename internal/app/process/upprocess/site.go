@@ -23,23 +23,24 @@ import (
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/site"
 )
 
 // A Site is one Destination of a Process.
 type Site struct {
-	name       string // empty for the main site
-	dir        string
-	drainLimit backend.Duration
-	log        *slog.Logger
-	set        *serviceset.Set
-	node       *onelease.Node         // nil in a cluster
-	member     *clustermember.Backend // nil without a cluster
-	running    runningSite            // node or member
-	since      time.Time
-	b32        string
-	view       View
-	newKeys    bool // this start generates the keys
+	name    string // empty for the main site
+	dir     string
+	limits  graceful.Limits
+	log     *slog.Logger
+	set     *serviceset.Set
+	node    *onelease.Node         // nil in a cluster
+	member  *clustermember.Backend // nil without a cluster
+	running runningSite            // node or member
+	since   time.Time
+	b32     string
+	view    View
+	newKeys bool // this start generates the keys
 
 	// keys and replaces are passed to onelease.Start.
 	keys     *i2p.Keys // nil to use the keys in dir
@@ -82,14 +83,11 @@ type runningSite interface {
 	Host() *backend.Host
 }
 
-// stopTimeout is added to the drain limit to get the timeout for stopping a site.
-const stopTimeout = 20 * time.Second
-
 // newSite reads a site's keys and prepares its services, without starting anything. The caller must
 // close the Site.
 func newSite(c *Config, cfg SiteConfig, onFailure serviceset.FailurePolicy) (_ *Site, err error) {
 	s := &Site{
-		name: cfg.Name, dir: SiteDir(c.Dir, cfg.Name), drainLimit: c.DrainLimit, log: c.Logger, cfg: cfg, since: time.Now(),
+		name: cfg.Name, dir: SiteDir(c.Dir, cfg.Name), limits: c.limits(), log: c.Logger, cfg: cfg, since: time.Now(),
 		begin: make(chan context.Context, 1), served: make(chan struct{}), done: make(chan struct{}),
 	}
 	s.retirement.idle = make(chan struct{})
@@ -186,7 +184,7 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	s.node, err = onelease.Start(onelease.Config{
 		Keys: s.keys, Dir: s.dir, Replaces: s.replaces, Routers: s.cfg.adapt(routers), Service: backend.ServiceFunc(s.serve), Logger: s.log,
 		Policy: s.cfg.policy(), Tunnels: s.cfg.spec(), Visitors: s.cfg.Visitors, Names: s.cfg.Names,
-		Patience: s.patience(), Private: s.cfg.Private, Clients: s.initialClients(),
+		Patience: s.limits.Site(), Private: s.cfg.Private, Clients: s.initialClients(),
 	})
 	if errors.Is(err, onelease.ErrKeysLost) {
 		err = userfile.Mistake(fmt.Errorf("%s has the state of a Destination but not its keys: name their file with --keys or keys, or use another directory for a new Destination", s.dir))
@@ -199,7 +197,13 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	return nil
 }
 
-func (s *Site) patience() time.Duration { return time.Duration(s.drainLimit) + stopTimeout }
+// limits returns the limits of the sites' stops.
+func (c *Config) limits() graceful.Limits {
+	if c.Linked != nil {
+		return c.Linked.Spec.Limits()
+	}
+	return graceful.Limits{Drain: time.Duration(c.DrainLimit)}
+}
 
 // close releases a Site that has not run.
 func (s *Site) close() error {
@@ -277,7 +281,7 @@ func (s *Site) run(ctx, abort context.Context, mayDrain func() bool) error {
 	if s.node != nil {
 		go s.watchVisitors(watching)
 	}
-	shutdown := serviceset.Shutdown{Limit: s.drainLimit, HasSuccessor: mayDrain, Leave: s.leave, Set: s.set, Host: s.running.Host()}
+	shutdown := serviceset.Shutdown{Limits: s.limits, HasSuccessor: mayDrain, Leave: s.leave, Set: s.set, Host: s.running.Host()}
 	return s.wrap(shutdown.Run(ctx, abort, s.runServices))
 }
 
@@ -297,7 +301,7 @@ func (s *Site) runServices(ctx context.Context) error {
 	select {
 	case <-s.retirement.idle:
 		s.log.Info("site was taken over and no visitors remain; stopping")
-		cancel(&backend.Ending{Limit: time.Duration(s.drainLimit)})
+		cancel(&backend.Ending{Limit: s.limits.Drain})
 	case <-ctx.Done():
 		s.draining.Store(true)
 	case <-s.served:

@@ -310,6 +310,13 @@ func (set *Set) retire(u *unit) {
 		return
 	}
 	isAccepting := func() bool { return set.ports.hasInTransit(u) || (u.plugin != nil && u.plugin.Stats().Waiting > 0) }
+	if u.plugin != nil {
+		set.retiring.Add(1)
+		go func() {
+			<-u.done
+			set.retiring.Add(-1)
+		}()
+	}
 	go func() {
 		for deadline := time.Now().Add(acceptTimeout); isAccepting() && time.Now().Before(deadline); {
 			time.Sleep(startPollInterval)

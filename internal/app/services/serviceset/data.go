@@ -174,16 +174,13 @@ func (u *unit) pause() string {
 // exitTimeout is how long a command waits for the processes that it has replaced.
 const exitTimeout = 2 * time.Second
 
-// AwaitExits waits briefly for replaced processes, so that a command can say whether they have left files.
+// AwaitExits waits briefly for replaced processes, so that a command can say how they have stopped, and whether
+// they have left files.
 func AwaitExits(ctx context.Context, sets ...*Set) {
 	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
 	defer cancel()
-	for slices.ContainsFunc(sets, (*Set).expectsCopy) && retry.Sleep(ctx, startPollInterval) {
+	for slices.ContainsFunc(sets, (*Set).isStopping) && retry.Sleep(ctx, startPollInterval) {
 	}
-}
-
-func (set *Set) expectsCopy() bool {
-	return slices.ContainsFunc(set.current(), func(u *unit) bool { return len(set.dirOf(u.Name).ExpectedCopies()) > 0 })
 }
 
 // DescribeData returns a line for each plugin that is paused, and the texts of checkData.
@@ -202,12 +199,17 @@ func (set *Set) DescribeData() (pauses, copies []string) {
 }
 
 // checkData names the copies of each service's data. It warns of data that may not be served: that which no service
-// uses, as after a restart with another name, and that which a replaced process has left.
+// uses, as after a restart with another name, and that which a replaced process has left. It also warns of
+// an unclean stop.
 func (set *Set) checkData(s *admin.Snapshot) {
 	for _, name := range set.storedNames() {
 		dir := set.dirOf(name)
 		isUnused := !set.usesDir(name) && dir.HasData()
 		var parts []string
+		unclean := describeUncleanStop(dir)
+		if unclean != "" {
+			parts = append(parts, unclean)
+		}
 		if isUnused {
 			parts = append(parts, fmt.Sprintf("no service uses the data in %s: give its plugin name = %q, or move that directory away", dir.Data(), name))
 		}
@@ -234,7 +236,7 @@ func (set *Set) checkData(s *admin.Snapshot) {
 			parts = append(parts, "a replaced process is still stopping, and any files that it leaves will be kept in "+strings.Join(expected, ", "))
 		}
 		if text := strings.Join(parts, "; "); text != "" {
-			needsAction := isUnused || lacksRoom || dir.Next() != "" || len(left) > 0
+			needsAction := unclean != "" || isUnused || lacksRoom || dir.Next() != "" || len(left) > 0
 			s.Advise("data "+name, !needsAction, text, text)
 		}
 	}

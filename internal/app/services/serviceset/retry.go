@@ -31,8 +31,11 @@ func (set *Set) serveUnit(ctx context.Context, u *unit, node backend.Node) error
 	if u.plugin != nil {
 		return u.servePlugin(ctx, node)
 	}
+	if set.linked {
+		return u.serveLinked(ctx, node)
+	}
 	for {
-		err := u.impl.Serve(ctx, node)
+		err := u.serveBuiltin(ctx, node)
 		retries := set.config.OnFailure != Stop
 		if err == nil || ctx.Err() != nil || !retries {
 			return err

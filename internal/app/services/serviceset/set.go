@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/lib/tempdir"
+	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // Config describes a Set.
@@ -49,6 +50,8 @@ type Set struct {
 	probation    time.Duration
 	ports        portTable
 	linked       bool                       // see NewLinked
+	patience     time.Duration              // likewise
+	retiring     atomic.Int32               // plugins that were removed, and still drain
 	surroundings samport.Surroundings       // see SetSurroundings
 	formerRoots  func(port uint16) []string // see SetFormerRoots
 	secrets      func() []string            // see SetSecrets
@@ -229,10 +232,7 @@ func (set *Set) noteExit(g *group, u *unit) {
 		u.finished.Store(true)
 		return
 	}
-	if set.linked && g.ctx.Err() != nil { // as backend.Service says; Shutdown detects streams that were cut
-		if !errors.Is(u.err, context.Canceled) {
-			set.log.Info("service returned an error while stopping", "err", u.err)
-		}
+	if set.linked && g.ctx.Err() != nil { // serveLinked has reported it; Shutdown detects streams that were cut
 		return
 	}
 	err := fmt.Errorf("%s: %w", u.Name, u.err)
@@ -245,7 +245,7 @@ func (set *Set) noteExit(g *group, u *unit) {
 		return
 	}
 	if !slices.Contains(set.units, u) { // it was replaced
-		set.log.Warn("service did not stop cleanly", "err", err)
+		set.log.Warn(graceful.UncleanMessage, "err", err)
 		return
 	}
 	if errors.As(context.Cause(g.ctx), new(*backend.Ending)) {

@@ -21,28 +21,13 @@ type uncleanStopError struct{ cause error }
 func (e uncleanStopError) Error() string   { return "a service did not stop cleanly: " + e.cause.Error() }
 func (e uncleanStopError) Unwrap() []error { return []error{ErrCut, e.cause} }
 
-const (
-	// gracePeriod is how much longer than the DrainLimit a shutdown may take. It includes the 10 s in
-	// which a plugin saves its state.
-	gracePeriod = 15 * time.Second
-	// Without a successor, a process keeps accepting streams until none is open, for at most idleTimeout.
-	// The open ones then get lastDrainLimit.
-	idleTimeout    = 3 * time.Second
-	lastDrainLimit = time.Second
-	// aloneLimit is the services' limit without a successor. It ends 5 s after their streams, so that the
-	// handlers of those can finish their work, and only one that never returns is abandoned.
-	aloneLimit = lastDrainLimit + 5*time.Second
-	// successorTimeout is how long a drain continues after its successor has gone. It outlasts an election.
-	successorTimeout = 6 * time.Second
-	// shutdownPollInterval is the interval between checks for streams and successors.
-	shutdownPollInterval = 50 * time.Millisecond
-)
+// shutdownPollInterval is the interval between checks for streams and successors.
+const shutdownPollInterval = 50 * time.Millisecond
 
 // A Shutdown gracefully stops a process that runs services. A drain refuses new streams, so it lasts only
 // while another process takes them.
 type Shutdown struct {
-	// Limit is how long open streams may continue.
-	Limit backend.Duration
+	Limits graceful.Limits
 	// HasSuccessor reports whether another process serves new visitors.
 	HasSuccessor func() bool
 	// Leave directs new visitors elsewhere before the services are canceled: see leavesFirst.
@@ -53,7 +38,7 @@ type Shutdown struct {
 }
 
 // Run runs serve and returns its error. When ctx is canceled, so is serve's context, with a
-// backend.Ending as the cause. Run returns ErrCut if streams were open at the Limit, or a service did
+// backend.Ending as the cause. Run returns ErrCut if streams were open at the drain limit, or a service did
 // not stop cleanly. When abort is canceled it returns ErrCut immediately, with serve still running: the
 // process must then exit.
 func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) error) error {
@@ -63,7 +48,7 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 	running, finish := context.WithCancel(abort)
 	defer finish()
 
-	limit := time.Duration(s.Limit)
+	limit := s.Limits.Drain
 	overdue := make(chan struct{})
 	defer context.AfterFunc(ctx, func() {
 		s.Host.GracefulStop().Begin()
@@ -71,17 +56,17 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 		ending := &backend.Ending{Limit: limit}
 		isAlone := !s.HasSuccessor()
 		if isAlone {
-			ending.Limit = s.limitAlone()
+			ending.Limit = s.Limits.Alone()
 		}
-		if limit > lastDrainLimit {
+		if limit > graceful.AloneLimit {
 			go s.cutWithoutSuccessor(running, isAlone, shorten) // Leave may wait for the streams too
 		}
 		if s.leavesFirst() {
 			s.Leave()
 		}
-		s.Host.GracefulStop().SetLimit(limit)
+		s.Host.GracefulStop().SetLimits(s.Limits)
 		cancel(ending)
-		time.AfterFunc(limit+gracePeriod, func() { close(overdue) })
+		time.AfterFunc(s.Limits.Services(), func() { close(overdue) })
 	})()
 
 	done := make(chan error, 1)
@@ -98,7 +83,7 @@ func (s *Shutdown) Run(ctx, abort context.Context, serve func(context.Context) e
 		if s.Host.GracefulStop().Cuts().AtLimit > 0 || !s.Host.Idle() {
 			return s.limitError()
 		}
-		return uncleanStopError{fmt.Errorf("still running after %v", limit+gracePeriod)}
+		return uncleanStopError{fmt.Errorf("still running after %v", s.Limits.Services())}
 	}
 }
 
@@ -108,26 +93,17 @@ func (s *Shutdown) leavesFirst() bool { return !s.Set.linked || s.HasSuccessor()
 
 // serveUntilIdle waits briefly for a successor, or for a moment at which no stream is open.
 func (s *Shutdown) serveUntilIdle(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, min(idleTimeout, time.Duration(s.Limit)))
+	ctx, cancel := context.WithTimeout(ctx, min(graceful.IdleTimeout, s.Limits.Drain))
 	defer cancel()
 	for !s.HasSuccessor() && s.Host.Stats().Streams.Open > 0 && retry.Sleep(ctx, shutdownPollInterval) {
 	}
-}
-
-// limitAlone returns the services' limit while no other process serves. A linked program keeps its limit, since
-// it delivers its data.
-func (s *Shutdown) limitAlone() time.Duration {
-	if s.Set.linked {
-		return time.Duration(s.Limit)
-	}
-	return min(time.Duration(s.Limit), aloneLimit)
 }
 
 // cutWithoutSuccessor resets the open streams once no other process serves new visitors, and shortens the limit of
 // the services that have been given a longer one. They keep their time to save their state.
 func (s *Shutdown) cutWithoutSuccessor(ctx context.Context, isAlone bool, shorten func(time.Duration)) {
 	if isAlone {
-		retry.Sleep(ctx, lastDrainLimit)
+		retry.Sleep(ctx, graceful.AloneLimit)
 	} else {
 		s.awaitLossOfSuccessor(ctx)
 	}
@@ -135,18 +111,18 @@ func (s *Shutdown) cutWithoutSuccessor(ctx context.Context, isAlone bool, shorte
 		return
 	}
 
-	shorten(s.limitAlone())
+	shorten(s.Limits.Alone())
 	for retry.Sleep(ctx, shutdownPollInterval) {
 		if n := s.resetStreams(); n > 0 {
-			s.Host.Logger().Warn("streams reset", "streams", n, "reason", "no other machine serves new visitors during a drain")
+			s.Host.Logger().Info("streams reset", "streams", n, "reason", "no other machine serves new visitors during a drain")
 		}
 	}
 }
 
-// awaitLossOfSuccessor returns when there has been no successor for successorTimeout, or ctx is done.
+// awaitLossOfSuccessor returns when there has been no successor for graceful.SuccessorTimeout, or ctx is done.
 func (s *Shutdown) awaitLossOfSuccessor(ctx context.Context) {
 	seen := time.Now()
-	for time.Since(seen) < successorTimeout && retry.Sleep(ctx, shutdownPollInterval) {
+	for time.Since(seen) < graceful.SuccessorTimeout && retry.Sleep(ctx, shutdownPollInterval) {
 		if s.HasSuccessor() {
 			seen = time.Now()
 		}
@@ -162,7 +138,7 @@ func (s *Shutdown) resetStreams() int {
 	return s.Host.ResetStreams()
 }
 
-// result returns the result of Run after serve has returned. Streams that were cut before the Limit are an
+// result returns the result of Run after serve has returned. Streams that were cut before the drain limit are an
 // error only for a linked program: a command logs them, since the restart of a single machine is no failure.
 func (s *Shutdown) result(err error) error {
 	cuts := s.Host.GracefulStop().Cuts()
@@ -188,4 +164,6 @@ func (s *Shutdown) resultOfExit(err error) error {
 	return s.Set.Late()
 }
 
-func (s *Shutdown) limitError() error { return fmt.Errorf("%w, after %v", ErrCut, s.Limit) }
+func (s *Shutdown) limitError() error {
+	return fmt.Errorf("%w, after %v", ErrCut, backend.Duration(s.Limits.Drain))
+}

@@ -15,7 +15,7 @@ import (
 // stopWithoutStreams returns the result of a shutdown with a limit of 2 s, whose service needs the given time to stop.
 func stopWithoutStreams(t *testing.T, needed time.Duration) error {
 	host := testkit.Must(backend.NewHost(backend.Config{Failover: true, Destination: testkit.Keys(t).Destination}))
-	shutdown := Shutdown{Limit: backend.Duration(2 * time.Second), HasSuccessor: func() bool { return false }, Leave: func() {}, Set: &Set{}, Host: host}
+	shutdown := Shutdown{Limits: graceful.Limits{Drain: 2 * time.Second}, HasSuccessor: func() bool { return false }, Leave: func() {}, Set: &Set{}, Host: host}
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
 	stopped := make(chan struct{})
@@ -69,7 +69,7 @@ func TestCutAtLimitIsAlwaysReported(t *testing.T) {
 			testkit.Must(host.DialContext(t.Context(), "i2p", keys.Destination.Base32()))
 			conn := testkit.Must(ln.Accept())
 
-			shutdown := Shutdown{Limit: backend.Duration(2 * time.Second), HasSuccessor: func() bool { return true }, Leave: func() {}, Set: &Set{}, Host: host}
+			shutdown := Shutdown{Limits: graceful.Limits{Drain: 2 * time.Second}, HasSuccessor: func() bool { return true }, Leave: func() {}, Set: &Set{}, Host: host}
 			ctx, stop := context.WithCancel(t.Context())
 			stop()
 			err := shutdown.Run(ctx, t.Context(), func(ctx context.Context) error {
@@ -101,9 +101,14 @@ func TestLimitFollowsTheSuccessor(t *testing.T) {
 		{name: "linked program alone", linked: true, back: time.Hour, given: limit, ended: limit},
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			limits := graceful.Limits{Drain: limit}
+			if test.linked {
+				limits = graceful.Within(limit + 15*time.Second)
+			}
+
 			began := time.Now()
 			shutdown := Shutdown{
-				Limit:        backend.Duration(limit),
+				Limits:       limits,
 				HasSuccessor: func() bool { return time.Since(began) < test.lost || time.Since(began) >= test.back },
 				Leave:        func() {},
 				Set:          &Set{linked: test.linked},

@@ -201,5 +201,6 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 			u.checkConfinement(s, stats)
 		}
 	}
+	set.checkStops(s)
 	set.checkData(s)
 }

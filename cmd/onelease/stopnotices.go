@@ -1,0 +1,57 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/onelease/onelease/internal/app/process/backendprocess"
+	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/graceful"
+)
+
+// checksOfKind returns the checks of one kind that the process at a control socket has now, for all of its sites.
+func checksOfKind(ctx context.Context, control, kind string) []admin.Check {
+	var report struct{ Checks []admin.Check }
+	_ = backendprocess.Command(ctx, control, http.MethodGet, "/status.json", &report) // the command's own request reports errors
+	return slices.DeleteFunc(report.Checks, func(c admin.Check) bool { return !strings.HasPrefix(path.Base(c.Name), kind+" ") })
+}
+
+// announceSlowStops prints which services the process at a control socket is waiting for, until stop is called.
+func announceSlowStops(ctx context.Context, out io.Writer, control string) (stop func()) {
+	return announce(ctx, out, func(ctx context.Context) (lines []string) {
+		for _, c := range checksOfKind(ctx, control, "stop") {
+			lines = append(lines, c.Name+": "+c.Text)
+		}
+		return lines
+	})
+}
+
+// announce prints each line that poll returns once, until stop is called. It stays silent during an ordinary stop, since
+// cron mails whatever a job prints.
+func announce(ctx context.Context, out io.Writer, poll func(context.Context) []string) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	lineStart := either(isTerminal(out), "\r\x1b[K", "") // a line of progress may be there
+	var printer sync.WaitGroup
+	printer.Go(func() {
+		var printed []string
+		for delay := 2 * graceful.PauseLimit; retry.Sleep(ctx, delay); delay = graceful.PauseLimit / 2 {
+			for _, line := range poll(ctx) {
+				if !slices.Contains(printed, line) {
+					fmt.Fprintln(out, lineStart+line)
+					printed = append(printed, line)
+				}
+			}
+		}
+	})
+	return func() {
+		cancel()
+		printer.Wait()
+	}
+}
