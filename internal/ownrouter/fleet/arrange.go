@@ -69,9 +69,7 @@ func (f *Fleet) offerLocked(r *router, now time.Time) {
 	isHome := r.inService() && r.ready()
 	publishes := isHome || len(leases) > 0
 	r.trackListed(leases, now)
-	if len(leases) > 0 {
-		r.hasHadLeases = true
-	}
+	r.trackHeld(leases, now)
 	if slices.Equal(leases, r.offeredLeases) && publishes == r.publishes {
 		return
 	}

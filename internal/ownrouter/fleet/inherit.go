@@ -51,7 +51,6 @@ func (f *Fleet) inheritLocked(r *router, now time.Time) {
 			p.spreadUntil = time.Time{}
 		}
 		r.contact = contactBoth
-		r.hasHadLeases = true
 		r.listedUntil = later(r.listedUntil, s.End)
 
 		l := &p.lanes[s.Lane]

@@ -25,22 +25,42 @@ const (
 type loss struct {
 	number  uint64      // starts at a random value, so that it differs from those of earlier leaders
 	pending bool        // no owner is known to have announced it
-	leases  []i2p.Lease // the routers' listed leases
+	leases  []i2p.Lease // those that visitors may hold
 }
 
 // NoteUnknownLoss records that a machine was lost before it could report to this leader. Visitors may hold
 // its leases, even if the last LeaseSet had none.
 func (f *Fleet) NoteUnknownLoss() { f.update(func() { f.addLossLocked(nil) }) }
 
-// noteLossLocked records that a router's leases are dead, or soon will be. That is no loss if no visitor can
-// hold one, as after a completed drain.
-func (f *Fleet) noteLossLocked(r *router, now time.Time) {
-	isUnknown := r.listedUntil.IsZero() // it has not reported to this leader
-	mayBeHeld := isUnknown || now.Before(r.listedUntil.Add(overuseTime))
-	if r.hasHadLeases && mayBeHeld {
-		f.addLossLocked(r.offeredLeases)
+// trackHeld records the leases that are being listed, and forgets those that no visitor uses any more.
+func (r *router) trackHeld(listed []i2p.Lease, now time.Time) {
+	margin := overuseTime
+	if r.drained { // a drain is complete when the leases end, and nothing may show after it
+		margin = 0
 	}
-	r.hasHadLeases = false
+	r.heldLeases = slices.DeleteFunc(r.heldLeases, func(l i2p.Lease) bool {
+		return now.Sub(l.End) >= margin || slices.ContainsFunc(listed, l.SameTunnel)
+	})
+	r.heldLeases = append(r.heldLeases, listed...)
+}
+
+// noteLossLocked records that a router's leases are dead, or soon will be. That is no loss if no visitor can
+// hold one.
+func (f *Fleet) noteLossLocked(r *router, now time.Time) {
+	r.trackHeld(nil, now)
+	hasUnknownLeases := r.inheritedWait && !r.heard && !r.drained
+	if len(r.heldLeases) > 0 || hasUnknownLeases {
+		f.addLossLocked(r.heldLeases)
+	}
+
+	// A lease stays in the LeaseSet after its end, until something else changes.
+	isStale := func(l i2p.Lease) bool { return !l.End.After(now) && f.isSignedLocked(l) }
+	if slices.ContainsFunc(r.heldLeases, isStale) {
+		f.plan.Invalidate()
+		f.renewalUrgent = true
+	}
+	r.heldLeases = nil
+	r.inheritedWait = false
 }
 
 func (f *Fleet) addLossLocked(leases []i2p.Lease) {
@@ -74,7 +94,10 @@ func (f *Fleet) passLossLocked(o *Owner) {
 // listsLostLeaseLocked reports whether the current LeaseSet has a lease of the pending loss. One that the
 // pool lists again does not count, since its router has returned with it.
 func (f *Fleet) listsLostLeaseLocked() bool {
-	return slices.ContainsFunc(f.loss.leases, func(l i2p.Lease) bool {
-		return slices.ContainsFunc(f.currentLeaseSet.Leases, l.SameTunnel) && !f.pool.lists(l)
-	})
+	return slices.ContainsFunc(f.loss.leases, func(l i2p.Lease) bool { return f.isSignedLocked(l) && !f.pool.lists(l) })
+}
+
+// isSignedLocked reports whether the current LeaseSet has a lease.
+func (f *Fleet) isSignedLocked(l i2p.Lease) bool {
+	return f.currentLeaseSet != nil && slices.ContainsFunc(f.currentLeaseSet.Leases, l.SameTunnel)
 }

@@ -96,6 +96,31 @@ func TestLossesAreOrdered(t *testing.T) {
 	}
 }
 
+// TestLossAfterTheEndOfALease loses a router whose only lease in the LeaseSet has just ended.
+func TestLossAfterTheEndOfALease(t *testing.T) {
+	runWorld(t, 1, 3, func(w *world) {
+		const victim = 2 // it has one lane
+		time.Sleep(spreadTime)
+		var lease i2p.Lease
+		for hasEnded := false; !hasEnded; time.Sleep(time.Second) {
+			leases := w.last().Leases
+			for _, l := range leases {
+				if slices.ContainsFunc(w.tunnelsOf(victim), l.SameTunnel) {
+					lease = l
+				}
+			}
+			hasEnded = time.Since(lease.End) > 0 && slices.ContainsFunc(leases, lease.SameTunnel)
+		}
+		w.setDown(victim, true)
+		time.Sleep(3 * time.Second)
+
+		got := w.announcements()
+		if len(got) != 1 || slices.ContainsFunc(got[0].Leases, lease.SameTunnel) {
+			w.t.Errorf("%d losses were ordered, want 1 with a LeaseSet that lacks the ended lease", len(got))
+		}
+	})
+}
+
 // TestPlannedChangesAreNoLoss checks that idle visitors are left alone while all their leases work.
 func TestPlannedChangesAreNoLoss(t *testing.T) {
 	for name, event := range map[string]func(*world){
@@ -110,7 +135,7 @@ func TestPlannedChangesAreNoLoss(t *testing.T) {
 		},
 		"a stop after a drain": func(w *world) {
 			w.drain("r01", true)
-			time.Sleep(i2p.MaxLeaseSetLife + overuseTime)
+			time.Sleep(time.Until(w.fleet.HeldTunnels()["r01"].ListedUntil))
 			w.beginStop(1)
 			w.setExited(1, true)
 		},

@@ -36,6 +36,7 @@ type router struct {
 	suspectedSince time.Time // zero unless suspected
 	stallsAt       time.Time // when a suspected router is stalled; zero if it need not be
 	awaitedUntil   time.Time // see stop.go
+	inheritedWait  bool      // an earlier leader has begun that wait
 	hasEdge        bool      // it was behind an edge when last seen
 
 	contact       contact
@@ -44,7 +45,7 @@ type router struct {
 	offeredLeases []i2p.Lease // the leases last reported to the plan
 	publishes     bool        // the plan may publish through it
 	listedUntil   time.Time   // when all leases that it has had, or was asked for, have expired
-	hasHadLeases  bool        // since its last loss; see loss.go
+	heldLeases    []i2p.Lease // those that visitors may hold, listed or not; see loss.go
 
 	supplier
 	survey

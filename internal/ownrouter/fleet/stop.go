@@ -38,7 +38,7 @@ func (r *router) noteStop(report *controlpb.RouterReport) {
 func (r *router) inheritWait(route *controlpb.OwnerReport_Route) {
 	if remaining := time.Duration(route.GetAwaitedMs()) * time.Millisecond; remaining > 0 {
 		r.awaitedUntil = time.Now().Add(min(remaining, restartTimeout))
-		r.hasHadLeases = true // as far as this leader knows
+		r.inheritedWait = true
 	}
 }
 
