@@ -40,7 +40,7 @@ type Choice struct {
 	// StandIn means that a command has replaced a lost backend with one that the machines' own lists lack.
 	StandIn bool
 	// DataDirectories is the number of the live copy's services that have data, if Counted is true. Each path with data
-	// that their settings name adds 1000.
+	// that their settings name adds 1000, so the number holds two counts that must be compared separately.
 	DataDirectories uint32
 	Counted         bool
 }

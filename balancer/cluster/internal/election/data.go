@@ -3,6 +3,7 @@ package election
 import (
 	"slices"
 
+	"github.com/onelease/onelease/internal/cluster/datacount"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -39,14 +40,19 @@ func (e *Election) withData(c ledger.Choice, r Result) ledger.Choice {
 		c.Lost = false
 	}
 
-	if r.Decision != Keep || holder == nil || !c.Exclusive() {
+	if r.Decision != Keep || holder == nil || !c.Exclusive() || holder.DataDirectories == nil {
 		return c
 	}
-	switch count := holder.DataDirectories; {
-	case count == nil:
-	case *count > c.DataDirectories, holder.Failed+holder.Busy == 0: // a plugin that is down has not asked for its directory
-		c.DataDirectories = *count
-		c.Counted = true
+
+	count := datacount.Decode(*holder.DataDirectories)
+	if isHealthy := holder.Failed+holder.Busy == 0; !isHealthy { // a plugin that is down has not asked for its directory
+		stored := datacount.Decode(c.DataDirectories)
+		if stored.Covers(count) {
+			return c
+		}
+		count = datacount.Max(count, stored)
 	}
+	c.DataDirectories = count.Encode()
+	c.Counted = true
 	return c
 }

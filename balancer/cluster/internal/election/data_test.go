@@ -72,7 +72,12 @@ func TestDataIsCounted(t *testing.T) {
 	for _, c := range []struct {
 		reported, want uint32
 		failed         int
-	}{{2, 2, 1}, {0, 2, 1}, {1, 1, 0}} {
+	}{
+		{2, 2, 1}, {0, 2, 1}, {1, 1, 0},
+		{1000, 1001, 1}, // a new named path hides no state directory
+		{3, 1003, 1},    // nor the reverse
+		{2, 2, 0},
+	} {
 		s.m1.DataDirectories, s.m1.Failed = &c.reported, c.failed
 		s.step()
 		if !s.Choice.Counted || s.Choice.DataDirectories != c.want {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/cluster/datacount"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
@@ -39,15 +40,15 @@ type dataGuard struct {
 	loss     atomic.Pointer[dataLoss] // nil unless the plugins are held
 
 	// Only Follow changes these.
-	brought   dataCount   // the data that was there before any service started
-	place     fence.Place // the last one before a loss
-	wasChosen bool        // the plugins may have visitors' writes in memory
-	isMarked  bool        // notLiveFile exists
+	brought   datacount.Count // the data that was there before any service started
+	place     fence.Place     // the last one before a loss
+	wasChosen bool            // the plugins may have visitors' writes in memory
+	isMarked  bool            // notLiveFile exists
 }
 
 // A dataLoss describes a lost live copy.
 type dataLoss struct {
-	needed  dataCount
+	needed  datacount.Count
 	command string // fence.LiveCopy.Command
 }
 
@@ -58,10 +59,10 @@ func (set *Set) GuardData() fence.DataGuard {
 	g.informed = make(chan struct{})
 	for _, data := range plugindata.InSite(set.config.Dir) {
 		if plugindata.ContainsFile(data) {
-			g.brought.stateDirs++
+			g.brought.StateDirs++
 		}
 	}
-	g.brought.namedPaths = set.countNamedData((*unit).configuredDataPaths)
+	g.brought.NamedPaths = set.countNamedData((*unit).configuredDataPaths)
 	g.isMarked = userfile.Exists(g.markPath())
 	return g
 }
@@ -106,11 +107,11 @@ func (g *dataGuard) Follow(live fence.LiveCopy) (report fence.DataReport) {
 	g.mark(live.Place == fence.Elsewhere && (g.set.linked || g.hasPlugins()))
 	if live.Place == fence.Here {
 		g.wasChosen = true
-		count := dataCount{
-			stateDirs:  uint32(len(g.set.ServicesWithData())),
-			namedPaths: g.set.countNamedData((*unit).confirmedDataPaths),
+		count := datacount.Count{
+			StateDirs:  uint32(len(g.set.ServicesWithData())),
+			NamedPaths: g.set.countNamedData((*unit).confirmedDataPaths),
 		}
-		report.Directories = new(count.encode())
+		report.Directories = new(count.Encode())
 	}
 	return report
 }
@@ -118,12 +119,12 @@ func (g *dataGuard) Follow(live fence.LiveCopy) (report fence.DataReport) {
 func (g *dataGuard) followLoss(live fence.LiveCopy) fence.DataReport {
 	needed := g.neededData(live)
 	hasSurvived := g.place == fence.Here // only the balancers were restored
-	if needed == (dataCount{}) || hasSurvived {
+	if needed == (datacount.Count{}) || hasSurvived {
 		return fence.DataReport{Prepared: true}
 	}
 
 	isListedStandby := g.place == fence.Shared
-	hasBroughtData := g.place == fence.Unknown && !g.isMarked && g.brought.covers(needed)
+	hasBroughtData := g.place == fence.Unknown && !g.isMarked && g.brought.Covers(needed)
 	lacksData := !isListedStandby && !hasBroughtData
 	g.mark(lacksData)
 	isNew := g.loss.Swap(&dataLoss{needed: needed, command: live.Command}) == nil
@@ -135,14 +136,14 @@ func (g *dataGuard) followLoss(live fence.LiveCopy) fence.DataReport {
 }
 
 // neededData returns how much data a lost copy had. Release 0.8 did not count it, so any plugin may have had some.
-func (g *dataGuard) neededData(live fence.LiveCopy) dataCount {
+func (g *dataGuard) neededData(live fence.LiveCopy) datacount.Count {
 	switch {
 	case live.Directories != nil:
-		return decodeDataCount(*live.Directories)
+		return datacount.Decode(*live.Directories)
 	case g.hasPlugins():
-		return dataCount{stateDirs: 1}
+		return datacount.Count{StateDirs: 1}
 	}
-	return dataCount{}
+	return datacount.Count{}
 }
 
 // mark creates or removes notLiveFile. After a failure, which the check of the disk reports, the next call tries again.
@@ -189,7 +190,7 @@ func (u *unit) awaitedData() error {
 // awaitedPaths returns the paths at which a plugin may have had data in the lost copy.
 func (u *unit) awaitedPaths(loss *dataLoss) []string {
 	named := u.configuredDataPaths()
-	if len(named) > 0 && loss.needed.stateDirs == 0 {
+	if len(named) > 0 && loss.needed.StateDirs == 0 {
 		return named
 	}
 	return slices.Insert(named, 0, u.set.dirOf(u.Name).Data())

@@ -12,33 +12,15 @@ import (
 
 // A live copy also consists of the data at paths that its plugins' settings name: see confine.DataPaths.
 
-// A dataCount says how much data a site has on a machine. The two kinds are compared separately, so that a named
-// file, which may be a mere template, never makes up for a state directory.
-type dataCount struct{ stateDirs, namedPaths uint32 }
-
-// namedPathWeight fits a dataCount into the one number that clusters and backups store. Release 0.9 counts only state
-// directories: its numbers keep their meaning, and it waits for a choice if there is a named path.
-const namedPathWeight = 1000
-
-func (c dataCount) encode() uint32 { return c.stateDirs + c.namedPaths*namedPathWeight }
-
-func decodeDataCount(n uint32) dataCount {
-	return dataCount{stateDirs: n % namedPathWeight, namedPaths: n / namedPathWeight}
-}
-
-func (c dataCount) covers(needed dataCount) bool {
-	return c.stateDirs >= needed.stateDirs && c.namedPaths >= needed.namedPaths
-}
-
-// namedPaths returns the paths in a plugin's settings and variables.
-func (s *Service) namedPaths(plugins string) []string {
+// NamedPaths returns the paths in a plugin's settings and variables, given the default catalog.
+func (s *Service) NamedPaths(plugins string) []string {
 	return confine.PathsIn(s.effectiveSettings(plugins), s.Env)
 }
 
 // configuredDataPaths returns the named paths at which the plugin's next start would look for data.
 func (u *unit) configuredDataPaths() []string {
 	s := u.snapshot()
-	return u.set.dataPathsAmong(s.namedPaths(u.set.config.Plugins))
+	return u.set.dataPathsAmong(s.NamedPaths(u.set.config.Plugins))
 }
 
 // confirmedDataPaths is like configuredDataPaths for the version that runs, whose settings file may have been edited.

@@ -74,7 +74,7 @@ func (c *Config) ConfinementNotes(secrets []string) (notes []string) {
 		if s.Builtin != "" || s.isUnconfined() || !confine.Supported() {
 			continue
 		}
-		named := s.namedPaths(c.Plugins)
+		named := s.NamedPaths(c.Plugins)
 		hidden := slices.AppendSeq(c.hiddenWith(secrets), maps.Keys(userfile.ProtectedPaths()))
 		view := confine.NewView(hidden, []string{plugindata.Of(c.Dir, s.Name).Data()}, named)
 		staysConfined := s.Unconfined != nil || !view.LosesWrites(confine.PathsIn(s.Env))
