@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -140,6 +141,36 @@ func TestPluginBackupUnderRequests(t *testing.T) {
 	if got := code(t, cmd.Run()); got != exitUsage {
 		t.Errorf("exit code of a backup to a terminal = %d, want %d", got, exitUsage)
 	}
+}
+
+// TestPluginBackupSparesKeptCopies writes an archive to Onelease's small disk, while the data is on a volume.
+func TestPluginBackupSparesKeptCopies(t *testing.T) {
+	skipDeployments(t)
+	w := sitesOnStockRouters(t)
+	testkit.Check(t, os.MkdirAll(w.dir, 0o700))
+	if err := syscall.Mount("test", w.dir, "tmpfs", 0, "size=100m,mode=700"); err != nil {
+		t.Skip("needs root:", err)
+	}
+	defer syscall.Unmount(w.dir, syscall.MNT_DETACH)
+
+	dir, volume := filepath.Join(w.dir, "sites/app/services/notes"), t.TempDir()
+	fillData(t, volume, 1, 50e6)
+	kept := dir + "/data.before-release-20270104T091500.000Z"
+	testkit.Check(t, os.MkdirAll(dir, 0o700))
+	testkit.Check(t, os.Symlink(volume+"/data", dir+"/data"))
+	w.follow(w.notesSite(scriptPlugin(t, "notes", writesNote), ""))
+	awaitStatus(t, w.dir, "up is ready")
+	testkit.WriteFile(t, kept+"/db", strings.Repeat("x", 10e6), 0o600)
+
+	file := filepath.Join(w.dir, "notes.tar")
+	fails(t, exitFailed, []string{"nearly full"}, "", w.backingUp(file)...)
+	if _, err := os.Stat(kept + "/db"); err != nil {
+		t.Errorf("kept copy after the backup: %v", err)
+	}
+	if _, err := os.Stat(file); err == nil {
+		t.Errorf("%s exists, want no part of an archive", file)
+	}
+	do(t, w.backingUp(filepath.Join(volume, "notes.tar"))...)
 }
 
 func TestPluginBackupWithASlowReader(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -23,8 +24,8 @@ type Archiver struct {
 	To *tarstream.Writer
 	// Secrets make Archive fail if the directory has one of them.
 	Secrets Inodes
-	// Follows reports whether a symbolic link out of the directory is replaced by the folder that it leads to.
-	Follows func(link string) bool
+	// Linked are the folders elsewhere that take the place of their links. They must not overlap.
+	Linked []LinkedFolder
 	// SecretKind returns a description of a file in such a folder that must be left out, and otherwise "".
 	SecretKind func(io.ReaderAt, fs.FileInfo) string
 	// Warn is called for each entry that a restore may not bring back.
@@ -32,14 +33,14 @@ type Archiver struct {
 	// Files counts the archived entries other than directories.
 	Files int64
 
-	ctx     context.Context
-	dir     string
-	folders []archivedFolder
-	names   map[[2]uint64]string // of the files that have several
+	ctx   context.Context
+	dir   string
+	names map[[2]uint64]string // of the files that have several
 }
 
-// An archivedFolder is a linked folder, and its name in the archive.
-type archivedFolder struct{ path, name string }
+// A LinkedFolder is a directory, and a symbolic link that leads to it from the archived one. Both paths are
+// absolute, and have no other links.
+type LinkedFolder struct{ Link, Path string }
 
 // An entry is a file or directory that is to be archived.
 type entry struct {
@@ -171,33 +172,46 @@ func (a *Archiver) addLink(e entry) error {
 	name := a.nameOf(target)
 	switch {
 	case err != nil && !filepath.IsAbs(text): // as some programs use for a lock
+	case slices.Contains(a.Linked, LinkedFolder{Link: e.path, Path: target}):
+		return a.addTree(target, e.name)
 	case name != "" && a.staysValid(e, text):
 	case name != "": // it must also work in another directory
 		text, _ = filepath.Rel(filepath.Dir(e.name), name) // both are below "."
-	case err == nil && IsWithin(e.path, a.dir) && a.Follows(e.path):
-		a.folders = append(a.folders, archivedFolder{target, e.name})
-		return a.addTree(target, e.name)
 	default:
 		a.Warn(fmt.Sprintf("the archive has the link %q, but not its target %q", e.path, text))
 	}
 	return a.addHeader(headerOf(e, e.name, text))
 }
 
-// staysValid reports whether the text of a link leads to the same entry in the archive as on the disk.
+// staysValid reports whether each step in the text of a link leads to the same entry in the archive as on the disk.
 func (a *Archiver) staysValid(link entry, text string) bool {
-	onDisk := a.nameOf(filepath.Join(filepath.Dir(link.path), text))
-	inArchive := filepath.Join(filepath.Dir(link.name), text)
-	return !filepath.IsAbs(text) && onDisk != "" && filepath.Clean(onDisk) == inArchive
+	if filepath.IsAbs(text) {
+		return false
+	}
+
+	dir := filepath.Dir(link.path)
+	for step := range strings.SplitSeq(text, string(filepath.Separator)) {
+		next, err := filepath.EvalSymlinks(filepath.Join(dir, step))
+		if err != nil || a.nameOf(next) == "" {
+			return false
+		}
+		dir = next
+	}
+	return true
 }
 
-// nameOf returns the name that a path has in the archive, or "".
+// nameOf returns the name that a path without links has in the archive, or "".
 func (a *Archiver) nameOf(path string) string {
-	for _, folder := range append(a.folders, archivedFolder{a.dir, "."}) {
-		if IsWithin(path, folder.path) {
-			return folder.name + strings.TrimPrefix(path, folder.path)
+	for _, folder := range a.Linked {
+		if IsWithin(path, folder.Path) {
+			path = folder.Link + strings.TrimPrefix(path, folder.Path)
+			break
 		}
 	}
-	return ""
+	if !IsWithin(path, a.dir) {
+		return ""
+	}
+	return "." + strings.TrimPrefix(path, a.dir)
 }
 
 func (a *Archiver) addFile(e entry) error {

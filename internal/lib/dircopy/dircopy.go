@@ -14,6 +14,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -33,8 +34,6 @@ type Tree struct {
 	Content int64
 	// Device identifies the file system of the directory itself.
 	Device uint64
-	// Links are the paths of its symbolic links.
-	Links []string
 	// IsPinned means that a copy cannot take its place: it has a mount point, or an entry that is reserved or belongs
 	// to another user.
 	IsPinned bool
@@ -76,9 +75,6 @@ func Scan(dir string) (t Tree) {
 		} else {
 			t.Files++
 		}
-		if entry.Type() == fs.ModeSymlink {
-			t.Links = append(t.Links, path)
-		}
 		if !seen[node.id] {
 			t.Bytes += roomFor(info)
 			t.Content += contentOf(info)
@@ -90,6 +86,37 @@ func Scan(dir string) (t Tree) {
 	})
 	t.IsPinned = t.IsPinned || len(devices) > 1 // as with a subvolume
 	return t
+}
+
+// Links returns the sorted paths of the symbolic links below a directory. Unlike Scan it reads only directories, and
+// does not hold their entries. Unreadable parts count as empty.
+func Links(dir string) []string {
+	links := appendLinks(nil, dir)
+	slices.Sort(links)
+	return links
+}
+
+func appendLinks(links []string, dir string) []string {
+	listing, err := os.Open(dir)
+	if err != nil {
+		return links
+	}
+	defer listing.Close()
+
+	for {
+		entries, err := listing.ReadDir(listingBatch)
+		if err != nil {
+			return links
+		}
+		for _, entry := range entries {
+			switch entry.Type() {
+			case fs.ModeSymlink:
+				links = append(links, filepath.Join(dir, entry.Name()))
+			case fs.ModeDir:
+				links = appendLinks(links, filepath.Join(dir, entry.Name()))
+			}
+		}
+	}
 }
 
 // IsOwn reports whether a file belongs to the user of this process.

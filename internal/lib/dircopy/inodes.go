@@ -59,11 +59,13 @@ func (all Inodes) find(info fs.FileInfo) string {
 // SameDisk reports whether two files are on one file system.
 func SameDisk(a, b fs.FileInfo) bool { return inodeOf(a).id[0] == inodeOf(b).id[0] }
 
+// listingBatch is how many entries of a directory are read at a time.
+const listingBatch = 256
+
 // eachName calls f with the names in a directory, until that fails. Unlike os.ReadDir it does not hold all of them.
 func eachName(dir *os.File, f func(name string) error) error {
-	const batch = 256
 	for {
-		names, err := dir.Readdirnames(batch)
+		names, err := dir.Readdirnames(listingBatch)
 		if err == io.EOF {
 			return nil
 		}

@@ -110,11 +110,10 @@ func (b *Backup) createFile() (err error) {
 
 // archive writes the archive, or only measures it if out is nil. It follows the same links as a release.
 func (b *Backup) archive(ctx context.Context, out io.Writer, warn func(string)) error {
-	foreign := append(slices.Clone(b.secrets.Paths), b.data)
 	a := dircopy.Archiver{
 		To:         tarstream.NewWriter(out),
 		Secrets:    b.inodes,
-		Follows:    func(link string) bool { return len(b.dir.linkedFolders([]string{link}, slices.Clone(foreign))) > 0 },
+		Linked:     b.dir.linkedFolders(b.data, b.secrets.Paths),
 		SecretKind: b.secrets.Kind,
 		Warn:       warn,
 	}
@@ -234,7 +233,7 @@ func endBackupsOnFullDisks() (found bool) {
 
 // SparingRoom returns w. If that is a file on the disk of dir, its writes fail before copies there would give way.
 func SparingRoom(w io.Writer, dir string) io.Writer {
-	f, isFile := w.(fs.File)
+	f, isFile := w.(interface{ Stat() (fs.FileInfo, error) }) // an atomicfile.Pending is no fs.File
 	if !isFile {
 		return w
 	}

@@ -34,18 +34,24 @@ func (d Dir) SetNamedPaths(paths []string) error {
 // ContainsFile reports whether a path is a regular file, or a directory with more than empty folders, such as a new
 // volume's lost+found.
 func ContainsFile(path string) bool {
-	const maxDepth = 12 // ends a loop of links
-	return containsFile(path, maxDepth)
+	return containsFile(path, map[string]bool{})
 }
 
-func containsFile(path string, depth int) bool {
+// containsFile searches each directory once, however many links lead to it.
+func containsFile(path string, searched map[string]bool) bool {
 	info, err := os.Stat(path)
 	if err != nil {
 		return false
 	}
-	if !info.IsDir() || depth == 0 {
+	if !info.IsDir() {
 		return info.Mode().IsRegular()
 	}
+
+	path, err = filepath.EvalSymlinks(path)
+	if err != nil || searched[path] {
+		return false
+	}
+	searched[path] = true
 
 	dir, err := os.Open(path)
 	if err != nil {
@@ -58,7 +64,7 @@ func containsFile(path string, depth int) bool {
 		if err != nil {
 			return false
 		}
-		if containsFile(filepath.Join(path, names[0]), depth-1) {
+		if containsFile(filepath.Join(path, names[0]), searched) {
 			return true
 		}
 	}

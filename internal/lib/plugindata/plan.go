@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -34,7 +33,11 @@ type Plan struct {
 func (d Dir) Plan(hidden []string) (*Plan, error) {
 	data, _ := filepath.EvalSymlinks(d.Data()) // if it is missing, Restore comes first
 	tree := dircopy.Scan(data)
-	p := &Plan{dir: d, Size: tree.Size, Content: tree.Content, Linked: d.linkedFolders(tree.Links, append(slices.Clone(hidden), data))}
+	p := &Plan{dir: d, Size: tree.Size, Content: tree.Content}
+	for _, folder := range d.linkedFolders(data, hidden) {
+		p.Linked = append(p.Linked, folder.Path)
+	}
+
 	extra := int64(reserve)
 	if d.has(nextName) {
 		p.From = d.nextCopy()
@@ -83,32 +86,6 @@ func (p *Plan) findRoom(needed int64) error {
 			needed>>20, d.Data(), free>>20)
 	}
 	return nil
-}
-
-// linkedFolders returns the targets of the links that lead to a folder of the plugin's own.
-func (d Dir) linkedFolders(links, foreign []string) (folders []string) {
-	foreign = append(foreign, string(d))
-	if parent := filepath.Dir(string(d)); parent == ServicesDir(filepath.Dir(parent)) {
-		foreign = append(foreign, filepath.Dir(parent))
-	}
-	var taken []string
-	for _, path := range slices.DeleteFunc(foreign, func(path string) bool { return path == "" }) {
-		path, _ = filepath.Abs(path)
-		if resolved, err := filepath.EvalSymlinks(path); err == nil {
-			taken = append(taken, resolved)
-		}
-	}
-
-	for _, link := range links {
-		target, _ := filepath.EvalSymlinks(link)
-		info, err := os.Stat(target)
-		isPrivateDir := err == nil && info.IsDir() && dircopy.IsOwn(info) && info.Mode()&fs.ModeSticky == 0
-		overlaps := func(other string) bool { return dircopy.IsWithin(target, other) || dircopy.IsWithin(other, target) }
-		if isPrivateDir && !slices.ContainsFunc(taken, overlaps) {
-			folders, taken = append(folders, target), append(taken, target)
-		}
-	}
-	return folders
 }
 
 // linkedPath returns where a copy has a linked folder. A link beside that, with originSuffix, says where it belongs.
@@ -209,7 +186,7 @@ func (d Dir) Lend(ctx context.Context, to Dir) error {
 	}
 
 	data, err := filepath.EvalSymlinks(to.Data())
-	for _, link := range dircopy.Scan(data).Links {
+	for _, link := range dircopy.Links(data) {
 		target, _ := filepath.EvalSymlinks(link)
 		info, statErr := os.Stat(target)
 		if statErr != nil || dircopy.IsWithin(target, data) || !dircopy.IsOwn(info) {
