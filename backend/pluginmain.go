@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/internal/lib/hlog"
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/textcodec"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
@@ -174,6 +175,9 @@ func indent(text string) string {
 // initialLogger is the default logger of a program that sets none.
 var initialLogger = slog.Default()
 
+// pluginCodec keeps a bad string from failing a call. Its limit suits the longest string, the example settings.
+var pluginCodec = textcodec.Codec{MaxString: 1 << 20}
+
 // runPlugin serves the plugin protocol until the service or the host process has stopped, and
 // returns the exit code.
 func (s *pluginProgram) runPlugin() int {
@@ -207,7 +211,7 @@ func (s *pluginProgram) runPlugin() int {
 		},
 		Plugins: plugin.PluginSet{"service": grpcPlugin{server: p}},
 		GRPCServer: func(options []grpc.ServerOption) *grpc.Server {
-			server = grpc.NewServer(options...)
+			server = grpc.NewServer(append(options, grpc.ForceServerCodecV2(pluginCodec))...)
 			go p.stopAfter(server)
 			return server
 		},
@@ -404,7 +408,7 @@ func runError(err error) error {
 	case err == nil:
 		return nil
 	}
-	return status.Error(codes.Unknown, "service: "+err.Error())
+	return status.Error(codes.Unknown, "service: "+pluginwire.Text(err.Error()))
 }
 
 // receive handles the host's messages until it disconnects.

@@ -69,8 +69,7 @@ type careless struct {
 
 func serveCareless(version string) {
 	text := badText(version)
-	name := strings.ToValidUTF8(text, "?") // no visitor chooses it
-	backend.Serve(&careless{name, text}, backend.ServeName(name), backend.ServeVersion(name))
+	backend.Serve(&careless{text, text}, backend.ServeName(text), backend.ServeVersion(text))
 }
 
 func (c *careless) Serve(ctx context.Context, node backend.Node) error {
@@ -86,7 +85,7 @@ func (c *careless) Serve(ctx context.Context, node backend.Node) error {
 	visitor.Close()
 
 	testkit.Must(ln.Accept()).Close()
-	return fmt.Errorf("%.5000s", c.Text) // megabytes may not reach the host before the process exits
+	return errors.New(c.Text)
 }
 
 func TestBadTextsOfAService(t *testing.T) {
