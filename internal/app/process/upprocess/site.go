@@ -235,8 +235,7 @@ func (s *Site) Address() string { return s.view.address() }
 // URL returns an http URL if a service speaks HTTP, and otherwise Address.
 func (s *Site) URL() string {
 	for _, service := range s.Services() {
-		target, _ := service.Settings["target"].(string)
-		scheme, _, _ := strings.Cut(target, ":")
+		scheme, _, _ := strings.Cut(targetOf(service), ":")
 		if service.Builtin == "site" || (service.Builtin == "proxy" && scheme != "tcp" && scheme != "tls" && scheme != "udp") {
 			return "http://" + s.Address() + "/"
 		}
