@@ -3,7 +3,9 @@ package faults
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"sync"
 	"syscall"
@@ -12,8 +14,12 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 )
+
+// medianProfile has the median round trip and rate of the public network's visitors.
+var medianProfile = netprofile.Profile{RoundTrip: 1600 * time.Millisecond, Rate: 50_000}
 
 // audienceLead is how long an audience takes to gather.
 const audienceLead = time.Minute
@@ -49,6 +55,10 @@ type download struct {
 	lastProgress time.Time
 	longestPause time.Duration
 	err          error // io.EOF if it is complete
+}
+
+func (d *download) String() string {
+	return fmt.Sprintf("the download of %s from %s", d.began.UTC().Format(time.TimeOnly), d.machine)
 }
 
 func newAudience(t *testing.T, w *mt.World, site *mt.Site, newVisitor func() *mt.Visitor) *audience {
@@ -113,14 +123,14 @@ func (a *audience) noteLeasesLocked(v *mt.Visitor) {
 	}
 }
 
-// leasesOf returns the leases of a machine that idle visitors hold. Call it just before the loss.
-func (a *audience) leasesOf(m *mt.Machine) []i2p.Lease {
+// leasesByMachine returns the leases that idle visitors hold. Call it just before the loss.
+func (a *audience) leasesByMachine() map[*mt.Machine][]i2p.Lease {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, v := range a.idle {
 		a.noteLeasesLocked(v)
 	}
-	return slices.Clone(a.leases[m])
+	return maps.Clone(a.leases)
 }
 
 func (a *audience) browse(v *mt.Visitor) {
@@ -190,21 +200,23 @@ func (a *audience) checkNotices(lost []i2p.Lease) {
 	}
 }
 
-// checkWaits checks that no visitor has waited for longer than limit, or does so when it returns now.
-func (a *audience) checkWaits(limit time.Duration) {
+// checkServed checks that no visitor has been waiting for longer than limit, and that the idle ones get a page.
+func (a *audience) checkServed(limit time.Duration) {
 	a.t.Helper()
 	a.mu.Lock()
 	for i, b := range a.browsers {
-		wait := b.longestWait
-		if !b.waitingSince.IsZero() {
-			wait = max(wait, time.Since(b.waitingSince))
-		}
-		if wait > limit {
-			a.t.Errorf("browsing visitor %d waited %v for a page, want at most %v", i, wait, limit)
+		if !b.waitingSince.IsZero() && time.Since(b.waitingSince) > limit {
+			a.t.Errorf("browsing visitor %d has been waiting for %v, want a page within %v", i, time.Since(b.waitingSince), limit)
 		}
 	}
 	for _, d := range a.downloads {
-		a.checkDownloadLocked(d, limit)
+		isReset := errors.Is(d.err, syscall.ECONNRESET)
+		switch pause := time.Since(d.lastProgress); {
+		case d.err == nil && pause > limit:
+			a.t.Errorf("%v has been hanging for %v, want data or a reset within %v", d, pause, limit)
+		case d.err != nil && d.err != io.EOF && !isReset:
+			a.t.Errorf("%v ended with %q, want a reset", d, d.err)
+		}
 	}
 	idle := slices.Clone(a.idle)
 	a.mu.Unlock()
@@ -212,19 +224,22 @@ func (a *audience) checkWaits(limit time.Duration) {
 	expectPages(a.t, a.site, "its rest", idle...)
 }
 
-func (a *audience) checkDownloadLocked(d *download, limit time.Duration) {
+// checkWaits is like checkServed, and also checks the waits that are over.
+func (a *audience) checkWaits(limit time.Duration) {
 	a.t.Helper()
-	pause := d.longestPause
-	if d.err == nil {
-		pause = max(pause, time.Since(d.lastProgress))
-	}
-	began := d.began.UTC().Format(time.TimeOnly)
+	a.checkServed(limit)
 
-	if pause > limit {
-		a.t.Errorf("the download of %s from %s paused for %v, want data or a reset within %v", began, d.machine, pause, limit)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i, b := range a.browsers {
+		if b.longestWait > limit {
+			a.t.Errorf("browsing visitor %d waited %v for a page, want at most %v", i, b.longestWait, limit)
+		}
 	}
-	if d.err != nil && d.err != io.EOF && !errors.Is(d.err, syscall.ECONNRESET) {
-		a.t.Errorf("the download of %s from %s ended with %q, want a reset", began, d.machine, d.err)
+	for _, d := range a.downloads {
+		if d.longestPause > limit {
+			a.t.Errorf("%v paused for %v, want data or a reset within %v", d, d.longestPause, limit)
+		}
 	}
 }
 
@@ -235,7 +250,7 @@ func (a *audience) checkSurvivors(lost *mt.Machine) {
 	defer a.mu.Unlock()
 	for _, d := range a.downloads {
 		if d.machine != lost.Name && d.err != nil {
-			a.t.Errorf("a download from %s ended with %q, want it to outlast the loss of %s", d.machine, d.err, lost.Name)
+			a.t.Errorf("%v ended with %q, want it to outlast the loss of %s", d, d.err, lost.Name)
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -64,8 +65,12 @@ var events = []event{
 	{"concurrent joins", (*trial).joinConcurrently},
 }
 
-// applyEvent applies a random event, preferably to the leader or to the machine with the live copy.
-func (r *trial) applyEvent() {
+// sharedEvents are those that may affect other machines than the chosen one.
+var sharedEvents = []string{"shared outage", "slow disks", "new address", "hand-over"}
+
+// applyEvent applies a random event, preferably to the leader or to the machine with the live copy. It returns
+// that machine, or nil if the event concerns others.
+func (r *trial) applyEvent() *mt.Machine {
 	e := pick(r, events...)
 	m := cmp.Or(pick(r, r.Leader(), r.Holder(r.site), nil, nil), pick(r, r.Machines...))
 	r.Logf("EVENT %s: %s", e.name, m.Name)
@@ -75,6 +80,10 @@ func (r *trial) applyEvent() {
 	r.random = rand.New(rand.NewPCG(outer.Uint64(), 0))
 	e.apply(r, m)
 	r.random = outer
+	if slices.Contains(sharedEvents, e.name) {
+		return nil
+	}
+	return m
 }
 
 func (r *trial) crash(m *mt.Machine) {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 	"github.com/onelease/onelease/test/switches"
@@ -115,12 +114,11 @@ func (c *webCluster) assign(role victimRole, seed uint64) *mt.Machine {
 	return other
 }
 
-// newAudience returns an audience whose round trips and rates are at the median of the public profile.
 func (c *webCluster) newAudience() *audience {
 	var seed uint64
 	return newAudience(c.t, c.World, c.site, func() *mt.Visitor {
 		seed++
-		return c.NewPublicVisitor(netprofile.Profile{RoundTrip: 1600 * time.Millisecond, Rate: 50_000}, seed)
+		return c.NewPublicVisitor(medianProfile, seed)
 	})
 }
 
@@ -153,7 +151,7 @@ func (c *webCluster) loseBefore(a *audience, victim *mt.Machine, kind lossKind) 
 	if len(a.idle) == 0 || len(a.browsers) == 0 || len(a.downloads) == 0 {
 		c.t.Fatalf("the audience has %d idle, %d browsing and %d downloading visitors, want some of each", len(a.idle), len(a.browsers), len(a.downloads))
 	}
-	leases := a.leasesOf(victim)
+	leases := a.leasesByMachine()[victim]
 	gone := make(chan struct{})
 	go func() {
 		defer close(gone)

@@ -1,12 +1,14 @@
 package faults
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
@@ -105,11 +107,7 @@ func (r *trial) newVisitor() *mt.Visitor {
 func (r *trial) run() {
 	defer r.newVisitor().Browse(r.site, 4*time.Second)()
 	for range 3 {
-		for range 1 + r.random.IntN(4) {
-			r.applyEvent()
-			time.Sleep(r.upTo(4 * time.Second))
-		}
-		r.awaitRecovery()
+		r.runRound()
 		if r.toss() {
 			r.repair()
 		}
@@ -117,9 +115,90 @@ func (r *trial) run() {
 
 	r.repair()
 	r.checkHealthy()
+	r.loseAtAnyMoment()
 	r.moveSessions()
 	r.checkProtections()
 	r.t.Logf("moves: %v", r.Moves(r.site))
+}
+
+// runRound applies some events before an audience. If they concern one machine of a cluster without other faults,
+// each visitor must get its page, its notice or its reset.
+func (r *trial) runRound() {
+	a := r.gatherAudience()
+	defer a.close()
+	wasIntact := r.isIntact()
+	leases := a.leasesByMachine()
+
+	victims := map[*mt.Machine]bool{}
+	for range 1 + r.random.IntN(4) {
+		victims[r.applyEvent()] = true
+		time.Sleep(r.upTo(4 * time.Second))
+	}
+	r.awaitRecovery()
+
+	hasOneVictim := len(victims) == 1 && !victims[nil]
+	if wasIntact && hasOneVictim && r.mustServe() {
+		r.checkAudience(a, leases)
+	}
+}
+
+// loseAtAnyMoment loses one machine of a healthy cluster, so that every seed checks an audience.
+func (r *trial) loseAtAnyMoment() {
+	time.Sleep(r.upTo(3 * time.Minute))
+	a := r.gatherAudience()
+	defer a.close()
+	leases := a.leasesByMachine()
+
+	kind := pick(r, lossKinds...)
+	m := cmp.Or(pick(r, r.Leader(), r.Owner(r.site), nil), pick(r, r.Machines...))
+	r.Logf("EVENT %s: %s", kind.name, m.Name)
+	kind.lose(r.World, m)
+	r.awaitRecovery()
+	if r.mustServe() {
+		r.checkAudience(a, leases)
+	}
+
+	m.Edge.Kill()
+	r.brokenEdges[m] = killedEdge
+	r.repair()
+	r.checkHealthy()
+}
+
+func (r *trial) gatherAudience() *audience {
+	var seed uint64
+	a := newAudience(r.t, r.World, r.site, func() *mt.Visitor {
+		if r.site.Private != "" {
+			return r.newVisitor()
+		}
+		seed++
+		return r.NewPublicVisitor(medianProfile, seed)
+	})
+	a.gather()
+	return a
+}
+
+// checkAudience checks the visitors of a site that has recovered, given the leases that they held before.
+func (r *trial) checkAudience(a *audience, leases map[*mt.Machine][]i2p.Lease) {
+	r.t.Helper()
+	r.Logf("the audience is checked")
+	time.Sleep(noticeLimit)
+	for m, held := range leases {
+		if !m.Runs() {
+			a.checkNotices(held)
+		}
+	}
+
+	time.Sleep(waitLimit)
+	a.checkServed(waitLimit)
+}
+
+// isIntact reports whether no fault is in effect.
+func (r *trial) isIntact() bool {
+	isFaulty := func(m *mt.Machine) bool {
+		isCutOff := slices.ContainsFunc(r.Machines, func(other *mt.Machine) bool { return !r.LAN.Connected(m.Name, other.Name) })
+		return isCutOff || !m.Runs() || !m.DiskWorks() || m.Application(r.site).Condition() != mt.Healthy
+	}
+	return !slices.ContainsFunc(r.Machines, isFaulty) && len(r.brokenEdges)+len(r.drained)+len(r.removed) == 0
 }
 
 // checkHealthy waits until the three machines are one cluster that serves visitors.

@@ -59,7 +59,7 @@ func TestNewestCopiesTakeOver(t *testing.T) {
 					t.Errorf("%s took over after %v, want %s within %v", got.Name, took, want.Name, test.limit)
 				}
 				if test.delay != forGood {
-					time.Sleep(waitLimit)
+					time.Sleep(waitLimit + time.Second)
 					a.checkWaits(waitLimit)
 				}
 			})
