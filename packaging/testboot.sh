@@ -13,9 +13,9 @@ fail() { echo "FAIL: $*" >&2; exit 1; }
 install_system() {
 	local dir
 	chmod 755 . # tmpfs is for all to write
-	mkdir -p usr etc/systemd/system var/lib/dpkg/{info,updates,triggers} var/log proc sys dev run tmp result old srv/www upper work
+	mkdir -p usr etc/systemd/system var/lib/dpkg/{info,updates,triggers} var/{log,tmp} proc sys dev run tmp result old srv/www upper work
 	touch var/lib/dpkg/{status,available}
-	chmod 1777 tmp
+	chmod 1777 tmp var/tmp
 	for dir in bin sbin lib lib64; do ln -s usr/$dir $dir; done
 	cp -a /etc/{passwd,group,nsswitch.conf,hosts,ld.so.cache} etc/
 	tr -d - </proc/sys/kernel/random/uuid >etc/machine-id

@@ -65,11 +65,18 @@ func (p *Plan) planRestore(o Options, text string) (string, error) {
 		return "", err
 	}
 
+	restored, err := p.inForce(cfg)
+	if err != nil {
+		return "", fmt.Errorf("--restore: %w", err)
+	}
+	p.data = p.findAwaitedData(restored)
+	p.planDataDirs()
+
 	p.notef("the lost machines must never return, since they would publish the same addresses")
 	for _, omitted := range r.Omitted {
 		p.notef("the backup lacks %s", omitted)
 	}
-	for _, note := range r.Notes(into) {
+	for _, note := range r.NotesWith(into, p.data.stateDirs) {
 		p.notef("%s", note)
 	}
 	isEncrypted := into.Secret != nil || len(r.Backup.Origin.GetSealedKeys()) > 0

@@ -21,12 +21,21 @@ import (
 // Notes describes the data directories that a restore leaves empty, the clients that it admits, and how it stores the keys.
 // Prepare must have accepted r.
 func (f *File) Notes(r *clustermember.Restoration) []string {
+	var dataDirs map[string][]string
+	if f.Manifest != nil {
+		dataDirs, _ = upprocess.DataDirectories(r.Dir, f.Manifest) // the start reports an invalid definition
+	}
+	return f.NotesWith(r, dataDirs)
+}
+
+// NotesWith is like Notes, given the data directories of the sites whose services are known.
+func (f *File) NotesWith(r *clustermember.Restoration, dataDirs map[string][]string) []string {
 	notes := f.keyNotes(r)
 	state := f.Backup.State
 	for _, hash := range append([]i2p.Hash{r.Keys.Destination.Hash()}, state.Added()...) {
 		d := state.Destination(hash)
 		site := cmp.Or(d.Name, f.Backup.Origin.GetFirstSite(), upprocess.MainSite)
-		for _, note := range append(f.dataNotes(r, site, d.Choice), f.clientNotes(r.Keys, hash)...) {
+		for _, note := range append(f.dataNotes(r, site, dataDirs, d.Choice), f.clientNotes(r.Keys, hash)...) {
 			notes = append(notes, "site "+site+": "+note)
 		}
 	}
@@ -48,12 +57,8 @@ func (f *File) keyNotes(r *clustermember.Restoration) []string {
 	return nil
 }
 
-func (f *File) dataNotes(r *clustermember.Restoration, site string, choice ledger.Choice) (notes []string) {
-	var defined map[string][]string
-	if f.Manifest != nil {
-		defined, _ = upprocess.DataDirectories(r.Dir, f.Manifest) // the start reports an invalid definition
-	}
-	dirs, isDefined := defined[site]
+func (f *File) dataNotes(r *clustermember.Restoration, site string, dataDirs map[string][]string, choice ledger.Choice) (notes []string) {
+	dirs, isDefined := dataDirs[site]
 	for _, dir := range dirs {
 		notes = append(notes, dir+" is empty: if its plugin had data, copy that there before the start")
 	}
@@ -75,7 +80,7 @@ func (f *File) dataNotes(r *clustermember.Restoration, site string, choice ledge
 	}
 
 	hadNoData := choice.Counted && choice.DataDirectories == 0
-	if hadNoData {
+	if hadNoData && len(notes) > 0 {
 		notes = append(notes, "no plugin had data at the time of the backup, so the site does not wait for any: put newer data in place before the start")
 	}
 	needsNoChoice := hadNoData && slices.Contains(choice.Machines, r.Name)

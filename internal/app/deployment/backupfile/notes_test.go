@@ -17,7 +17,7 @@ func TestNotesSayWhetherASiteWaits(t *testing.T) {
 	f.Backup.Origin = &statepb.BackupOrigin{FirstSite: "app"}
 	for directories, waits := range map[uint32]bool{0: false, 1: true} {
 		choice := ledger.Choice{Machines: []string{"east"}, Chosen: "east", Counted: true, DataDirectories: directories}
-		text := strings.Join(f.dataNotes(&clustermember.Restoration{Dir: "site", Name: "east"}, "app", choice), "\n")
+		text := strings.Join(f.dataNotes(&clustermember.Restoration{Dir: "site", Name: "east"}, "app", nil, choice), "\n")
 		if strings.Contains(text, "cluster choose east") != waits || strings.Contains(text, "does not wait") == waits {
 			t.Errorf("notes for %d directories:\n%s\nwant those of a site that waits: %v", directories, text, waits)
 		}
