@@ -1,0 +1,9 @@
+// Plugin is the application of package stops as a plugin.
+package main
+
+import (
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/test/stops"
+)
+
+func main() { backend.Serve(backend.ServiceFunc(stops.Serve)) }
