@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"time"
 )
 
 // maxTags is the number of files whose tags are cached. When it is reached, the cache is cleared.
@@ -46,16 +47,37 @@ func (t *tags) get(name string, f io.ReaderAt, info fs.FileInfo) (*tag, error) {
 func (t *tags) entry(name string, info fs.FileInfo) *tag {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if e := t.known[name]; e != nil && e.info.Size() == info.Size() &&
-		e.info.ModTime().Equal(info.ModTime()) && os.SameFile(e.info, info) {
+	if e := t.known[name]; e != nil && isSameVersion(e.info, info) {
+		return e
+	}
+
+	e := &tag{info: info}
+	if !hasSettled(info) {
 		return e
 	}
 	if len(t.known) >= maxTags {
 		clear(t.known)
 	}
-	e := &tag{info: info}
 	t.known[name] = e
 	return e
+}
+
+// isSameVersion reports whether a file is unchanged. Its size and modification time do not show that: "cp -p" of a
+// reproducible build keeps both.
+func isSameVersion(a, b fs.FileInfo) bool {
+	looksSame := os.SameFile(a, b) && a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
+	return looksSame && changeTime(a).Equal(changeTime(b))
+}
+
+// hasSettled reports whether a further change would give a file another change time. That advances only with the
+// kernel's tick, and on some file systems in whole seconds.
+func hasSettled(info fs.FileInfo) bool {
+	changed := changeTime(info)
+	tick := 20 * time.Millisecond
+	if changed.Nanosecond() == 0 {
+		tick = 2 * time.Second
+	}
+	return time.Since(changed).Abs() > tick
 }
 
 func (t *tags) forget(name string) {
