@@ -69,8 +69,11 @@ func (i *instance) lostFile() string {
 	if tempdir.IsGone(i.data.path) { // the plugin connects to it for each stream
 		return i.data.path
 	}
-	// The plugin may have removed this one itself, and would do so again after each restart.
-	if i.tempDir != nil && !i.s.wasJustRenewed() && tempdir.IsGone(i.tempDir.Path()) {
+
+	// The plugin may not need this one, so no stream is reset for it. It may also have removed it itself, and would
+	// do so again after each restart.
+	mayRestart := i.traffic.streamsOpen.Load() == 0 && !i.s.wasJustRenewed()
+	if i.tempDir != nil && mayRestart && tempdir.IsGone(i.tempDir.Path()) {
 		return i.tempDir.Path()
 	}
 	return ""

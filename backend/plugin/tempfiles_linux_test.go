@@ -67,14 +67,15 @@ func (r *rig) untilReplaced(pid int) {
 	})
 }
 
+// TestVanishedTMPDIRIsReplaced is not parallel, since a secret that another test registers would restart its plugin.
 func TestVanishedTMPDIRIsReplaced(t *testing.T) {
-	t.Parallel()
 	key := testkit.Must(os.CreateTemp("/tmp", "onelease-key-")) // it freezes /tmp
 	defer os.Remove(key.Name())
 	defer key.Close()
 	c := Config{Path: smallProgram(t, "serial"), Dir: testkit.SocketDir(t), Hidden: func() []string { return []string{key.Name()} }}
 	r := start(t, c, watchOften)
-	r.node.await(t, webPort).Close()
+	stream := r.node.await(t, webPort)
+	defer stream.Close()
 	pid := r.untilRunning()
 	dirs := func() []string { return testkit.Must(filepath.Glob(filepath.Join(c.Dir, "tmp-*"))) }
 	if !confine.Supported() {
@@ -84,7 +85,14 @@ func TestVanishedTMPDIRIsReplaced(t *testing.T) {
 		return
 	}
 
+	testkit.Until(t, "the stream is open", func() bool { return r.sup.Stats().StreamsOpen == 1 })
 	moveAway(t, dirs()[0])
+	time.Sleep(20 * r.sup.timing.view)
+	if r.pid() != pid {
+		t.Error("the plugin was restarted while it had a stream")
+	}
+
+	stream.Close()
 	r.untilReplaced(pid)
 	pid = r.untilRunning()
 	environment := string(testkit.Must(os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid))))
