@@ -33,7 +33,8 @@ func (c *Config) checkNewNames() error {
 	hasServed := func(s SiteConfig) bool {
 		return userfile.Exists(filepath.Join(SiteDir(c.Dir, s.Name), ledger.SoloFile))
 	}
-	if c.Replaces != "" || slices.ContainsFunc(c.sites(), hasServed) {
+	mayShareFile := c.Replaces != "" || c.Join != "" // with an earlier process, or with the cluster's other machines
+	if mayShareFile || slices.ContainsFunc(c.sites(), hasServed) {
 		return nil
 	}
 	for _, name := range c.routerNames() {
