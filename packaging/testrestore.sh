@@ -100,6 +100,7 @@ restore() {
 	task back up, and lose the machine
 	block '#!/bin/sh' | on east install_nightly_job
 	on east run_nightly_job
+	on east await "no warning after the example's stops" onelease status --check
 	on east tar -c -C / "${backups#/}" root/backup-passphrase | on north tar -xp -C /
 	on east lose_everything
 
