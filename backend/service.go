@@ -164,9 +164,9 @@ func Packets(kind Kind, port uint16, serve func(ctx context.Context, conn net.Pa
 }
 
 // ignoreClosed returns nil if err results from using a connection that was closed because ctx was
-// canceled, and err otherwise.
+// canceled, and err otherwise. It keeps an error that was joined with that, such as a failed save's.
 func ignoreClosed(ctx context.Context, err error) error {
-	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) {
+	if ctx.Err() != nil && errors.Is(err, net.ErrClosed) && graceful.OnlyReportsStop(ctx, err) {
 		return nil
 	}
 	return err
