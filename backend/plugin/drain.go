@@ -27,7 +27,11 @@ func (s *Supervisor) pauseLimit() time.Duration {
 
 // stop drains an instance whose visitors wait for the next, and waits until it has exited.
 func (i *instance) stop() {
-	i.drain(i.s.pauseLimit())
+	limit := i.s.pauseLimit()
+	if i.getState() == Running {
+		defer i.s.ports.excuseWait(min(limit+graceful.WorkTimeout, i.s.cfg.DrainLimit))()
+	}
+	i.drain(limit)
 	<-i.done
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p/streaming"
@@ -30,6 +31,8 @@ type portTable struct {
 	waiting    map[uint64]*incoming // by the stream ID that is announced to the plugin
 	lastID     uint64               // the most recently assigned ID
 	unaccepted uint64
+	// handlersEnd is when a stopping instance's handlers have ended, or must have. See excuseWait.
+	handlersEnd time.Time
 }
 
 type portKey struct {

@@ -138,6 +138,10 @@ func (t *portTable) takeLocked(w *incoming) {
 func (t *portTable) expire(w *incoming) {
 	t.mu.Lock()
 	pending := t.waiting[w.id] == w
+	if remaining := time.Until(t.handlersEnd.Add(t.s.timing.accept)); pending && remaining > 0 && w.checks == nil {
+		w.timeout.Reset(remaining)
+		pending = false
+	}
 	if pending {
 		t.takeLocked(w)
 		t.unaccepted++
@@ -145,6 +149,22 @@ func (t *portTable) expire(w *incoming) {
 	t.mu.Unlock()
 	if pending {
 		reset(w.stream)
+	}
+}
+
+// excuseWait keeps the time until end is called, but at most limit, from counting against the waiting streams.
+// Otherwise one handler that uses all of its time would cost other visitors their pages.
+func (t *portTable) excuseWait(limit time.Duration) (end func()) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.handlersEnd = time.Now().Add(limit)
+
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if now := time.Now(); now.Before(t.handlersEnd) {
+			t.handlersEnd = now
+		}
 	}
 }
 

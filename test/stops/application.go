@@ -63,6 +63,7 @@ func (a *application) pages(node backend.Node) http.Handler {
 		http.NewResponseController(w).Flush()
 		select {}
 	})
+	handle("/stuck", func(http.ResponseWriter, *http.Request) { select {} })
 	handle("/feed", func(w http.ResponseWriter, r *http.Request) {
 		http.NewResponseController(w).Flush()
 		<-r.Context().Done()

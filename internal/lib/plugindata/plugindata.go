@@ -77,7 +77,7 @@ func (d Dir) HasFiles() bool {
 
 // InSite returns the state directories in a site's directory that have files.
 func InSite(siteDir string) (paths []string) {
-	for _, d := range allIn(siteDir) {
+	for _, d := range AllIn(siteDir) {
 		if d.HasFiles() {
 			paths = append(paths, d.Data())
 		}
@@ -85,8 +85,8 @@ func InSite(siteDir string) (paths []string) {
 	return paths
 }
 
-// allIn returns the Dirs in a site's directory.
-func allIn(siteDir string) (dirs []Dir) {
+// AllIn returns the Dirs in a site's directory.
+func AllIn(siteDir string) (dirs []Dir) {
 	if siteDir == "" {
 		return nil
 	}

@@ -124,7 +124,7 @@ type scannedCopies map[datedCopy]dircopy.Tree
 // update brings s up to date, and returns its copies, the oldest first.
 func (s scannedCopies) update(siteDirs []string) (copies []datedCopy) {
 	for _, siteDir := range siteDirs {
-		for _, d := range allIn(siteDir) {
+		for _, d := range AllIn(siteDir) {
 			if d.isNearlyFull() {
 				copies = append(copies, d.expendable()...)
 			}

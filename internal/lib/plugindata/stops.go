@@ -87,6 +87,18 @@ func (s *Stop) markSlow() {
 	}
 }
 
+// InterruptStops records that this process exits during the stops in progress.
+func (d Dir) InterruptStops() {
+	state := d.stopState()
+	state.mu.Lock()
+	pending := slices.Clone(state.pending)
+	state.mu.Unlock()
+
+	for _, s := range pending {
+		s.markSlow()
+	}
+}
+
 // End records the result of the stop, which is nil if it was clean. It returns an error if a restart would forget that.
 func (s *Stop) End(result error) (err error) {
 	if s.dir == "" {

@@ -77,12 +77,18 @@ func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Sit
 			continue
 		}
 		check := "data site " + cmp.Or(name, MainSite)
-		switch dirs := strings.Join(plugindata.InSite(SiteDir(p.cfg.Dir, name)), ", "); {
-		case dirs == "":
-		case slices.ContainsFunc(draining, hasName): // its plugins may still write
+		dirs := strings.Join(plugindata.InSite(SiteDir(p.cfg.Dir, name)), ", ")
+		isStopping := slices.ContainsFunc(draining, hasName) // its plugins may still write
+		warnings := serviceset.UncleanStopsIn(SiteDir(p.cfg.Dir, name))
+		if dirs != "" && !isStopping {
+			warnings = append(warnings, "no site uses the data in "+dirs+": configure its site again, or move the data away")
+		}
+
+		switch {
+		case len(warnings) > 0:
+			snap.Advise(check, false, "", strings.Join(warnings, "; "))
+		case dirs != "":
 			snap.Advise(check, true, "the site is stopping, and its data stays in "+dirs, "")
-		default:
-			snap.Advise(check, false, "", "no site uses the data in "+dirs+": configure its site again, or move the data away")
 		}
 	}
 }
@@ -97,11 +103,14 @@ func (p *Process) storedSiteDirs() (dirs []string) {
 
 // awaitExits calls serviceset.AwaitExits for all sites.
 func (p *Process) awaitExits(ctx context.Context) {
-	var sets []*serviceset.Set
+	var sets, removed []*serviceset.Set
 	for _, s := range p.Sites() {
 		sets = append(sets, s.set)
 	}
-	serviceset.AwaitExits(ctx, sets...)
+	for _, s := range p.removedSites() {
+		removed = append(removed, s.set)
+	}
+	serviceset.AwaitExits(ctx, sets, removed)
 }
 
 // DataCopies names the copies of plugins' data, in a line for each service.

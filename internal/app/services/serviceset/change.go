@@ -64,7 +64,7 @@ func (set *Set) Reload(ctx context.Context, next []Service, onValid func() error
 
 // run prepares a Change, and ends it.
 func (c *Change) run(ctx context.Context) error {
-	defer AwaitExits(ctx, c.set)
+	defer AwaitExits(ctx, []*Set{c.set}, nil)
 	if err := c.Prepare(ctx); err != nil {
 		return c.Abort(err)
 	}

@@ -175,11 +175,14 @@ func (u *unit) pause() string {
 const exitTimeout = 2 * time.Second
 
 // AwaitExits waits briefly for replaced processes, so that a command can say how they have stopped, and whether
-// they have left files.
-func AwaitExits(ctx context.Context, sets ...*Set) {
+// they have left files. It also waits for all plugins of the removed Sets.
+func AwaitExits(ctx context.Context, sets, removed []*Set) {
 	ctx, cancel := context.WithTimeout(ctx, exitTimeout)
 	defer cancel()
-	for slices.ContainsFunc(sets, (*Set).isStopping) && retry.Sleep(ctx, startPollInterval) {
+	isPending := func() bool {
+		return slices.ContainsFunc(sets, (*Set).isStopping) || slices.ContainsFunc(removed, (*Set).runsPlugin)
+	}
+	for isPending() && retry.Sleep(ctx, startPollInterval) {
 	}
 }
 

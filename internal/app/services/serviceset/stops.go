@@ -3,6 +3,7 @@ package serviceset
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
@@ -60,6 +62,35 @@ func (set *Set) isStopping() bool {
 	return set.retiring.Load() > 0 || slices.ContainsFunc(set.current(), func(u *unit) bool { return set.dirOf(u.Name).IsStopping() })
 }
 
+// runsPlugin reports whether any plugin has yet to exit.
+func (set *Set) runsPlugin() bool {
+	return slices.ContainsFunc(set.current(), func(u *unit) bool { return u.plugin != nil && !syncutil.IsClosed(u.done) })
+}
+
+// reportInterruptedStops reports the services that are still stopping, since this process is about to exit. It does not
+// wait for a disk that hangs.
+func (set *Set) reportInterruptedStops() {
+	recorded := make(chan struct{})
+	var stopping []plugindata.Dir
+	for _, u := range set.current() {
+		if dir := set.dirOf(u.Name); dir.IsStopping() {
+			set.log.Error(graceful.UncleanMessage, "service", u.Name, "err", "Onelease exits before the service has stopped")
+			stopping = append(stopping, dir)
+		}
+	}
+	go func() {
+		defer close(recorded)
+		for _, dir := range stopping {
+			dir.InterruptStops()
+		}
+	}()
+
+	select {
+	case <-recorded:
+	case <-time.After(time.Second):
+	}
+}
+
 // checkStops names the services that take long to stop.
 func (set *Set) checkStops(s *admin.Snapshot) {
 	for _, name := range set.storedNames() {
@@ -67,6 +98,17 @@ func (set *Set) checkStops(s *admin.Snapshot) {
 			s.Advise("stop "+name, true, notice, "")
 		}
 	}
+}
+
+// UncleanStopsIn describes the unclean stops of the services in the directory of a site that has been removed.
+func UncleanStopsIn(siteDir string) (warnings []string) {
+	for _, dir := range plugindata.AllIn(siteDir) {
+		if record := dir.UncleanStop(); record != "" {
+			const format = "service %s did not stop cleanly (%s); removing %s ends this warning"
+			warnings = append(warnings, fmt.Sprintf(format, filepath.Base(string(dir)), record, dir.StopRecord()))
+		}
+	}
+	return warnings
 }
 
 // describeUncleanStop returns the warning of the check of a service's data, or "".

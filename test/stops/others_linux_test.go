@@ -1,0 +1,84 @@
+package stops
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
+)
+
+// TestOtherStops has the cases that fit no cell of the table.
+func TestOtherStops(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	w, plugin := newWorld(t), kinds[0]
+	program := plugin.build(t)
+
+	var sites sync.WaitGroup // they mostly wait
+	for name, test := range map[string]func(*site){
+		"a visitor outlasts a stuck handler": (*site).visitDuringBackup,
+		"a second signal ends a save":        (*site).interruptSave,
+		"a removed site cannot save":         (*site).removeFailingSite,
+	} {
+		sites.Go(func() { t.Run(name, func(t *testing.T) { test(w.startSite(t, plugin, program)) }) })
+	}
+	sites.Wait()
+}
+
+func (s *site) visitDuringBackup() {
+	s.prepare("/stuck")
+	var backup sync.WaitGroup
+	defer backup.Wait()
+	backup.Go(func() { s.backUp() })
+	testkit.Until(s.t, "the stop", func() bool { return strings.Contains(s.log(), "stopping plugin") })
+
+	ctx, cancel := context.WithTimeout(s.t.Context(), testkit.HangLimit)
+	defer cancel()
+	if !s.get(ctx, "/") {
+		s.t.Error("a visitor at the beginning of the pause got no page")
+	}
+}
+
+func (s *site) interruptSave() {
+	s.prepare("/slow-save")
+	s.terminate()
+	testkit.Until(s.t, "the save", func() bool { return strings.Contains(s.log(), "saving") })
+	s.terminate()
+	<-s.exited
+	if !strings.Contains(s.log(), graceful.UncleanMessage) {
+		s.t.Errorf("the log lacks %q", graceful.UncleanMessage)
+	}
+
+	s.launch()
+	if check := s.check("data"); check.OK || !strings.Contains(check.Text, "Onelease exited before") {
+		s.t.Errorf("check after the restart = %+v, want a warning of the interrupted stop", check)
+	}
+}
+
+func (s *site) removeFailingSite() {
+	s.terminate()
+	<-s.exited
+	file, keys := filepath.Join(s.home, "up.toml"), filepath.Join(s.home, "app.dat")
+	address := testkit.Keys(s.t)
+	testkit.WriteFile(s.t, keys, address.Bytes(), 0o600)
+	s.address = address.Destination.Base32()
+
+	const others = "own-router = [{ name = 'a', network = %q }]\nhops = 1\ntunnels = 2\n[[site]]\nname = 'other'\nservice = [{ builtin = 'echo' }]\n"
+	const app = "[[site]]\nname = 'app'\nkeys = %q\nservice = [{ name = 'notes', path = %q, unmanaged-data = true }]\n"
+	testkit.WriteFile(s.t, file, fmt.Sprintf(others+app, s.network, keys, s.program), 0o600)
+	s.home = testkit.SocketDir(s.t)
+	s.process = start(s.t, filepath.Join(s.home, "log"), s.onelease, "up", "--dir", s.dir(), "--config", file)
+	s.visit("/failed-save")
+
+	testkit.WriteFile(s.t, file, fmt.Sprintf(others, s.network), 0o600)
+	printed := s.run("reload")
+	s.until("the warning", func() bool { return strings.Contains(s.check("data").Text, "cannot save the notes") })
+	if !strings.Contains(printed, "cannot save the notes") && !strings.Contains(printed, "the site is stopping") {
+		s.t.Errorf("reload printed %q, want the failed save, or that the site is still stopping", printed)
+	}
+}
