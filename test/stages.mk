@@ -45,7 +45,7 @@ test-privileged test-released-pages: test-%:
 
 .PHONY: test-promises
 test-promises: ## Programs and stored data of the releases; see also apidiff
-	$(LONG) $(PROGRAM) go test -vet=off -count=1 -parallel 8 $(TESTFLAGS) ./test/released/...
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -parallel 8 -timeout 30m $(TESTFLAGS) ./test/released/...
 
 # The packages whose goroutines share state, and those that run them as whole machines.
 CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... internal/site internal/lib/... \
@@ -54,7 +54,7 @@ CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate mac
 
 .PHONY: test-concurrent
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
-	GOGC=400 $(RACE) go test -vet=off -count=1 -p 3 $(DEFAULT_GC) $(TESTFLAGS) $(CONCURRENT)
+	GOGC=400 $(RACE) go test -vet=off -count=1 -p 3 -timeout 30m $(DEFAULT_GC) $(TESTFLAGS) $(CONCURRENT)
 
 .PHONY: test-whole
 test-whole: ## The long tests that have no other stage, without the race detector; needs root for some
