@@ -138,7 +138,7 @@ func (r *run) endBeforeStart(ctx context.Context) error {
 			return err
 		}
 	}
-	r.data.askForData(r.out)
+	r.data.printNextSteps(r.out)
 	return nil
 }
 

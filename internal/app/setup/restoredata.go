@@ -78,8 +78,8 @@ func (p *Plan) planDataDirs() {
 	}
 }
 
-// askForData tells the operator how to continue.
-func (d awaitedData) askForData(out io.Writer) {
+// printNextSteps prints where the data belongs, and the command that then starts the sites.
+func (d awaitedData) printNextSteps(out io.Writer) {
 	fmt.Fprintln(out, "Restored, but not started. Put the plugins' data in these places, as docs/plugin-data.md shows:")
 	for _, path := range append(d.allStateDirs(), d.named...) {
 		fmt.Fprintln(out, "    "+path)

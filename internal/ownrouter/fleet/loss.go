@@ -9,7 +9,7 @@ import (
 )
 
 // Leases leave the LeaseSet all the time, and idle visitors need not learn of that. They must if a router
-// is lost with all of its leases. An owner cannot tell the two apart: it may have been appointed after the
+// is lost with all of its leases. An owner cannot distinguish the two: it may have been appointed after the
 // loss, and a lease that died young looks like one that was renewed early. So the leader numbers the losses,
 // and sends the latest number with the first LeaseSet that reflects it.
 
