@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/lib/lru"
 	"github.com/onelease/onelease/internal/ownrouter/dispatch"
+	"github.com/onelease/onelease/internal/protocol/download"
 )
 
 // viaOwner is the transport of one of several backends on Onelease routers. The Destination's owner
@@ -170,7 +171,10 @@ func (l ownerLink) PeerDone(to *streaming.Remote) {
 	l.cfg.Owner.Notify(sam.PeerEvent{Type: sam.PeerDone, Peer: to.Hash})
 }
 
+func (l ownerLink) Downloads() *download.Backend { return l.cfg.Owner.Downloads() }
+
 var (
+	_ download.Link = ownerLink{}
 	_ transport     = (*viaOwner)(nil)
 	_ dispatch.User = (*viaOwner)(nil)
 )

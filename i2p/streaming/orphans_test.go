@@ -236,7 +236,7 @@ func TestOrphansOfNobody(t *testing.T) {
 		w.set(func() { w.drop = func(from *end, _ *Packet) bool { return from == visitor } })
 		visitor.Close()
 		s.mu.Lock()
-		s.records[1], s.records[2], s.records[3] = nil, []byte{recordVersion + 1}, make([]byte, 500)
+		s.records[1], s.records[2], s.records[3] = nil, []byte{2}, make([]byte, 500)
 		s.mu.Unlock()
 		s.restart()
 		time.Sleep(3 * time.Minute)

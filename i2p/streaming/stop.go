@@ -162,11 +162,14 @@ func (st *Stream) ackTimes(now time.Duration) (owed, heard time.Duration) {
 	return st.queue.at(0).firstSentAt, st.lastReceived
 }
 
-// cut ends a stream on Onelease's initiative, with a reset unless it has delivered everything.
+// cut ends a stream on Onelease's initiative, with a reset unless it has delivered everything, or an heir continues it.
 func (st *Stream) cut(err error) {
 	st.endIfDelivered()
 	st.mu.Lock()
 	defer st.unlock(nil)
+	if st.releaseAtStopLocked() {
+		return
+	}
 	if st.buffered > 0 || st.isInServiceLocked() {
 		st.countCutLocked()
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/download"
 	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
@@ -60,7 +61,11 @@ type end struct {
 	line     *line              // which it may share with other ends
 	// vias holds the via argument of each call to Heard.
 	vias []any
+	// backend is nil unless its downloads can pass to other ends.
+	backend *download.Backend
 }
+
+func (e *end) Downloads() *download.Backend { return e.backend }
 
 // A line transmits at the wire's rate.
 type line struct{ busyUntil time.Time }
@@ -98,10 +103,15 @@ func (w *wire) passLocked(from, to *end, at time.Time, size int) (arrival time.T
 
 func (w *wire) add(t testing.TB, cfg Config) *end {
 	t.Helper()
+	return w.addBackend(t, cfg, nil)
+}
+
+func (w *wire) addBackend(t testing.TB, cfg Config, backend *download.Backend) *end {
+	t.Helper()
 	if cfg.Origin.Destination.IsZero() {
 		cfg.Origin = newOrigin(t, i2p.SigEd25519)
 	}
-	e := &end{wire: w, line: &line{}, dropped: map[uint32]bool{}, remote: NewRemote(cfg.Origin.Destination)}
+	e := &end{wire: w, line: &line{}, dropped: map[uint32]bool{}, remote: NewRemote(cfg.Origin.Destination), backend: backend}
 	cfg.Link = e
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	stack, err := New(cfg)

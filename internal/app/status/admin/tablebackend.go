@@ -16,6 +16,7 @@ var backendMetrics = []Metric{
 	gauge("onelease_backend_router_load_ratio", "Used fraction of the Onelease router's capacity.", "router", "direction"),
 	gauge("onelease_backend_sessions", "Encrypted sessions (Onelease routers)."),
 	counter("onelease_backend_idle_notices_total", "Idle visitors that were sent the LeaseSet after a router's loss (Onelease routers)."),
+	counter("onelease_backend_downloads_total", "Downloads of another machine that this one has continued or refused.", "result"),
 	counter("onelease_backend_path_trials_total", "Alternative paths tried (Onelease routers)."),
 	counter("onelease_backend_path_trials_won_total", "Trials that found a faster path."),
 	gauge("onelease_backend_draining", "1 while refusing new streams."),

@@ -5,6 +5,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/protocol/download"
 )
 
 // Measure adds the metrics of a backend, except those of its services, and the checks of its load. own is
@@ -69,6 +70,10 @@ func measureStreams(s *admin.Snapshot, streams streaming.Stats) {
 		"onelease_streams_shed_total": streams.Shed,
 	})
 	admin.MeasureIf(s, "onelease_streams_overloaded", streams.Overloaded)
+
+	continued, refused := download.Outcomes(streams.Downloads)
+	admin.Measure(s, "onelease_backend_downloads_total", continued, "continued")
+	admin.Measure(s, "onelease_backend_downloads_total", refused, "refused")
 }
 
 // MeasureOwn adds the metrics that a backend has only on Onelease routers.

@@ -1,0 +1,111 @@
+package dispatch
+
+import (
+	"log/slog"
+
+	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/protocol/download"
+	"github.com/onelease/onelease/internal/protocol/streamrecord"
+)
+
+// The events with which downloads change hands. A Hub of release 0.10 ignores them, and sends none.
+const (
+	// eventHeir asks a Hub whether it continues downloads. From the Hub it means that it does, and eventNoHeir
+	// that it does not.
+	eventHeir   sam.PeerEventType = "HEIR"
+	eventNoHeir sam.PeerEventType = "NO_HEIR"
+	// eventTaken has the Hub's record of a stream that it has taken from its backend.
+	eventTaken sam.PeerEventType = "TAKEN"
+)
+
+// updateHeir reads Config.ContinuesDownloads, and announces a change.
+func (h *Hub) updateHeir() {
+	isHeir := h.config.ContinuesDownloads != nil && h.config.ContinuesDownloads()
+	if h.isHeir.Swap(isHeir) != isHeir {
+		h.announceHeir()
+	}
+}
+
+func (h *Hub) announceHeir() {
+	h.heirMu.Lock()
+	defer h.heirMu.Unlock()
+	h.server.Notify(h.heirEvent())
+}
+
+func (h *Hub) heirEvent() sam.PeerEvent {
+	if h.isHeir.Load() {
+		return sam.PeerEvent{Type: eventHeir}
+	}
+	return sam.PeerEvent{Type: eventNoHeir}
+}
+
+// EnableDownloads lets downloads pass between this backend and others. It must precede Bind. Their records have
+// their requests, so no Hub of the Port may store them on a disk.
+func (p *Port) EnableDownloads(log *slog.Logger) { p.downloads = download.NewBackend(p.hasHeir, log) }
+
+// Downloads returns nil without EnableDownloads.
+func (p *Port) Downloads() *download.Backend { return p.downloads }
+
+func (p *Port) hasHeir() bool {
+	a := p.current.Load()
+	return a != nil && a.client != nil && a.heirAnswer() == eventHeir
+}
+
+// heirAnswer returns the Hub's latest answer to eventHeir, or "".
+func (a *attachment) heirAnswer() sam.PeerEventType {
+	if answer := a.heir.Load(); answer != nil {
+		return *answer
+	}
+	return ""
+}
+
+// setHeir records a Hub's answer, and sends the records that depend on it.
+func (p *Port) setHeir(a *attachment, answer sam.PeerEventType) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if a.heirAnswer() == answer {
+		return
+	}
+	a.heir.Store(&answer)
+	if p.current.Load() != a {
+		return
+	}
+
+	for id, record := range p.records {
+		if r, _ := streamrecord.Parse(record); len(r.Download) > 0 {
+			p.sendRecordLocked(id, record)
+		}
+	}
+}
+
+// recordForHub returns as much of a record as the current Hub can use, or nil if it must not get any.
+func (p *Port) recordForHub(record []byte) []byte {
+	a := p.current.Load()
+	if a == nil || p.downloads == nil || a.heirAnswer() == eventHeir {
+		return record
+	}
+
+	r, err := streamrecord.Parse(record)
+	switch {
+	case err != nil:
+		return record
+	case r.Released && a.heirAnswer() == "":
+		return nil // a Hub of release 0.10 would take it for a claim, and never reset the stream
+	}
+	return withoutDownload(r)
+}
+
+// disown handles eventTaken.
+func (p *Port) disown(id uint32, record []byte) {
+	owners, err := streamrecord.Parse(record)
+	if err != nil || p.downloads == nil {
+		return
+	}
+	p.downloads.Streams().Disown(id, owners)
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if own, err := streamrecord.Parse(p.records[id]); err == nil && owners.Supersedes(own) {
+		delete(p.records, id)
+	}
+}

@@ -1,0 +1,91 @@
+package download
+
+import (
+	"errors"
+	"log/slog"
+	"sync/atomic"
+
+	"github.com/onelease/onelease/internal/protocol/streamrecord"
+)
+
+// The reasons for which an heir refuses a download. They are logged, so none has a part of its request.
+var (
+	ErrNoAnswer    = errors.New("the visitor does not answer")
+	ErrNotCovered  = errors.New("the visitor has received more than the last checkpoint covers")
+	ErrNotAdmitted = errors.New("the visitor is blocked, or a limit of streams is reached")
+	ErrNoService   = errors.New("no service accepts streams on the port")
+	ErrResponse    = errors.New("the service's response is no download of the same length")
+	ErrContent     = errors.New("the service's content differs")
+	ErrBrokenOff   = errors.New("the service has broken its response off")
+	ErrStreamEnded = errors.New("the stream has ended meanwhile")
+	ErrTooSlow     = errors.New("the service cannot repeat the bytes so far within a minute")
+	ErrBusy        = errors.New("this machine cannot reread that much within a minute")
+)
+
+// A Link is a streaming.Link whose downloads may continue on another backend.
+type Link interface {
+	// Downloads returns nil if they may not.
+	Downloads() *Backend
+}
+
+// Streams is the view that a Backend has of its streaming.Stack.
+type Streams interface {
+	// HasDownloads reports whether an heir could continue any stream.
+	HasDownloads() bool
+	// ReleaseDownloads ends those streams without a reset, if there is an heir.
+	ReleaseDownloads()
+	// Disown ends a stream without a reset, if the owner's record supersedes its own.
+	Disown(id uint32, owners streamrecord.Record)
+}
+
+// A Backend holds what the downloads of one backend share. It is safe for concurrent use.
+type Backend struct {
+	// HasHeir reports whether another backend would continue a download now. It does not block.
+	HasHeir func() bool
+	// Inherited receives a value when this backend has continued a download.
+	Inherited chan struct{}
+
+	log                *slog.Logger
+	streams            atomic.Pointer[Streams]
+	continued, refused atomic.Uint64
+	replays            scheduler
+}
+
+// NewBackend returns a Backend without streams.
+func NewBackend(hasHeir func() bool, log *slog.Logger) *Backend {
+	b := &Backend{HasHeir: hasHeir, Inherited: make(chan struct{}, 1), log: log}
+	b.Bind(noStreams{})
+	return b
+}
+
+// Bind sets the result of Streams.
+func (b *Backend) Bind(s Streams) { b.streams.Store(&s) }
+
+// Streams returns the backend's streams.
+func (b *Backend) Streams() Streams { return *b.streams.Load() }
+
+type noStreams struct{}
+
+func (noStreams) HasDownloads() bool                 { return false }
+func (noStreams) ReleaseDownloads()                  {}
+func (noStreams) Disown(uint32, streamrecord.Record) {}
+
+// Counts holds the outcomes of inherited downloads. It is opaque, because streaming.Stats is public.
+type Counts struct{ continued, refused uint64 }
+
+// Counts returns the outcomes so far. b may be nil.
+func (b *Backend) Counts() Counts {
+	if b == nil {
+		return Counts{}
+	}
+	return Counts{b.continued.Load(), b.refused.Load()}
+}
+
+// Outcomes returns how many downloads were continued, and how many were refused.
+func Outcomes(c Counts) (continued, refused uint64) { return c.continued, c.refused }
+
+// NoteRefusal counts and logs a download that is reset.
+func (b *Backend) NoteRefusal(reason error) {
+	b.refused.Add(1)
+	b.log.Info("cannot continue a download", "reason", reason)
+}
