@@ -223,7 +223,11 @@ type leaseSet struct {
 
 // parseInstall reads and verifies a LeaseSet from the leader.
 func parseInstall(m *controlpb.Install) (*leaseSet, error) {
-	l := &leaseSet{token: fencingToken{m.GetGeneration(), m.GetTerm(), m.GetSeq()}, merged: m.GetMerged(), raw: m.GetLeaseSet()}
+	l := &leaseSet{
+		token:  fencingToken{m.GetGeneration(), m.GetTerm(), m.GetSeq()},
+		merged: m.GetMerged(),
+		raw:    m.GetLeaseSet(),
+	}
 	for _, key := range m.GetKeys() {
 		l.keys = append(l.keys, i2cp.PrivateKey{Type: i2p.CryptoType(key.GetType()), Key: key.GetKey()})
 	}
@@ -333,7 +337,11 @@ func (s *leaseSets) report() *controlpb.Pool {
 	defer s.mu.Unlock()
 	m := &controlpb.Pool{Up: s.up, Requested: s.requested}
 	for _, l := range s.pool {
-		m.Leases = append(m.Leases, &controlpb.Lease{Gateway: l.Gateway[:], TunnelId: l.Tunnel, EndMs: l.End.UnixMilli()})
+		m.Leases = append(m.Leases, &controlpb.Lease{
+			Gateway:  l.Gateway[:],
+			TunnelId: l.Tunnel,
+			EndMs:    l.End.UnixMilli(),
+		})
 	}
 	return m
 }

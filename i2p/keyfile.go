@@ -227,7 +227,8 @@ func (k *Keys) parseOffline(b []byte) ([]byte, error) {
 	if len(b) < end {
 		return nil, fmt.Errorf("offline signature and transient key have %d bytes, want %d: %w", len(b), end, ErrTruncated)
 	}
-	k.Offline, k.Signing = offline, bytes.Clone(b[n:end])
+	k.Offline = offline
+	k.Signing = bytes.Clone(b[n:end])
 	return b[end:], nil
 }
 

@@ -293,7 +293,8 @@ func (ls *LeaseSet2) Sign(signer Signer) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign LeaseSet2: %w", err)
 	}
-	ls.Signature, ls.original = signature, nil
+	ls.Signature = signature
+	ls.original = nil
 	return append(signed[1:], signature...), nil
 }
 

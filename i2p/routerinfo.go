@@ -207,7 +207,8 @@ func parseRouterAddress(b []byte) (a RouterAddress, rest []byte, err error) {
 		return a, nil, fmt.Errorf("address: %w", ErrTruncated)
 	}
 	style := b[fixed+1:][:b[fixed]]
-	a.Cost, a.Style = b[0], string(style)
+	a.Cost = b[0]
+	a.Style = string(style)
 	b = b[fixed+1+len(style):]
 	options, n, err := ParseMapping(b)
 	if err != nil {

@@ -62,7 +62,11 @@ func (s TunnelSpec) Options() Mapping {
 
 func (s *TunnelSpec) fields() map[string]*int {
 	return map[string]*int{
-		"inbound.length": &s.Inbound.Length, "inbound.lengthVariance": &s.Inbound.Variance, "inbound.quantity": &s.Inbound.Quantity,
-		"outbound.length": &s.Outbound.Length, "outbound.lengthVariance": &s.Outbound.Variance, "outbound.quantity": &s.Outbound.Quantity,
+		"inbound.length":          &s.Inbound.Length,
+		"inbound.lengthVariance":  &s.Inbound.Variance,
+		"inbound.quantity":        &s.Inbound.Quantity,
+		"outbound.length":         &s.Outbound.Length,
+		"outbound.lengthVariance": &s.Outbound.Variance,
+		"outbound.quantity":       &s.Outbound.Quantity,
 	}
 }

@@ -69,7 +69,8 @@ func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
 	status := backendstatus.StatusOf(parts.Backend, since)
 	status.Destination = node.Destination().Base32()
 	if own := parts.Own; own != nil {
-		status.Owner, status.Copies = own.Owner, own.Copies
+		status.Owner = own.Owner
+		status.Copies = own.Copies
 		if !own.StandsBy {
 			status.Name = cmp.Or(status.Name, own.Owner)
 		}

@@ -87,14 +87,17 @@ func (s *Store) takeBackup() (*Backup, error) {
 		return nil, err
 	}
 
-	return &Backup{State: state, BackupInfo: BackupInfo{
-		Cluster:    s.cluster,
-		Node:       s.id,
-		Index:      meta.Index,
-		Term:       meta.Term,
-		Generation: state.Generation,
-		Created:    time.UnixMilli(time.Now().UnixMilli()),
-	}}, nil
+	return &Backup{
+		State: state,
+		BackupInfo: BackupInfo{
+			Cluster:    s.cluster,
+			Node:       s.id,
+			Index:      meta.Index,
+			Term:       meta.Term,
+			Generation: state.Generation,
+			Created:    time.UnixMilli(time.Now().UnixMilli()),
+		},
+	}, nil
 }
 
 // newestSnapshot takes a snapshot and opens it. If nothing was applied since the node started, it

@@ -124,7 +124,11 @@ func raftConfiguration(members []Member) raft.Configuration {
 		if m.Voter {
 			suffrage = raft.Voter
 		}
-		c.Servers = append(c.Servers, raft.Server{Suffrage: suffrage, ID: raft.ServerID(m.ID), Address: raft.ServerAddress(m.Addr)})
+		c.Servers = append(c.Servers, raft.Server{
+			Suffrage: suffrage,
+			ID:       raft.ServerID(m.ID),
+			Address:  raft.ServerAddress(m.Addr),
+		})
 	}
 	return c
 }

@@ -84,7 +84,11 @@ func ReadMembers(dir, id string) ([]Member, error) {
 	stored, err := raft.GetConfiguration(c.raftConfig(logger), newReplica(c.maxVersion()), f.logs, f.stable, f.snapshots, transport)
 	var members []Member
 	for _, server := range stored.Servers {
-		members = append(members, Member{ID: string(server.ID), Addr: string(server.Address), Voter: server.Suffrage == raft.Voter})
+		members = append(members, Member{
+			ID:    string(server.ID),
+			Addr:  string(server.Address),
+			Voter: server.Suffrage == raft.Voter,
+		})
 	}
 	return members, wrapError(err, "read the members in %s", dir)
 }

@@ -67,7 +67,8 @@ func NewShared(dest i2p.Destination, name string, idKey []byte) *Frontend {
 
 func newFrontend(dest i2p.Destination, cfg sam.ServerConfig) *Frontend {
 	f := &Frontend{dest: dest, names: make(map[string]i2p.Destination)}
-	cfg.Host, cfg.Logger = host{f}, slog.New(slog.DiscardHandler)
+	cfg.Host = host{f}
+	cfg.Logger = slog.New(slog.DiscardHandler)
 	f.server = sam.NewServer(cfg)
 	return f
 }
@@ -91,7 +92,8 @@ func (f *Frontend) attached() *Frontend { return cmp.Or(f.owner, f) }
 
 func (f *Frontend) markDownLocked() {
 	if !f.down {
-		f.down, f.downAt = true, time.Now()
+		f.down = true
+		f.downAt = time.Now()
 	}
 }
 
@@ -135,7 +137,8 @@ func (f *Frontend) Status(after time.Duration, err error) {
 	f = f.attached()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.statusDelay, f.status = after, err
+	f.statusDelay = after
+	f.status = err
 }
 
 // Name makes lookups of name return dest.
@@ -220,7 +223,9 @@ func (h host) Destination() (i2p.Destination, bool) {
 
 func (h host) Send(p sam.Packet) error {
 	h.f.mu.Lock()
-	onSend, delay, status := h.f.onSend, h.f.statusDelay, h.f.status
+	onSend := h.f.onSend
+	delay := h.f.statusDelay
+	status := h.f.status
 	if onSend == nil {
 		p.Data = append([]byte(nil), p.Data...)
 		h.f.sent = append(h.f.sent, p)

@@ -88,7 +88,8 @@ func (n *Net) remote(dest i2p.Destination) *peer {
 func (n *Net) Lose(probability float64, seed uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.loss, n.rng = probability, rand.New(rand.NewPCG(seed, seed))
+	n.loss = probability
+	n.rng = rand.New(rand.NewPCG(seed, seed))
 }
 
 // UsePublicProfile gives each later peer a path like a visitor's on the public network, beside Latency: a

@@ -36,8 +36,15 @@ func (n *Net) newPeer(frontend int, unpublished bool) *peer {
 		n.t.Fatal(err)
 	}
 	return &peer{
-		Keys: keys, net: n, unpublished: unpublished, path: n.newPath(), in: newWire(), out: newWire(),
-		frontend: frontend, sessionStart: time.Now(), sent: make([]int, len(n.frontends)),
+		Keys:         keys,
+		net:          n,
+		unpublished:  unpublished,
+		path:         n.newPath(),
+		in:           newWire(),
+		out:          newWire(),
+		frontend:     frontend,
+		sessionStart: time.Now(),
+		sent:         make([]int, len(n.frontends)),
 	}
 }
 
@@ -64,7 +71,8 @@ func (r *peer) receive(frontend int, p sam.Packet) {
 			return
 		}
 		if time.Since(r.sessionStart) > SessionAge {
-			r.frontend, r.sessionStart = frontend, time.Now()
+			r.frontend = frontend
+			r.sessionStart = time.Now()
 		}
 	}
 	r.mu.Unlock()
@@ -102,7 +110,8 @@ func (r *peer) send(p sam.Packet) {
 func (r *peer) Use(frontend int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.frontend, r.sessionStart = frontend, time.Now()
+	r.frontend = frontend
+	r.sessionStart = time.Now()
 }
 
 // Frontend returns the frontend that r sends through.

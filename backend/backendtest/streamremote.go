@@ -30,7 +30,8 @@ func (n *Net) NewRemote(frontend int, unpublished bool) *StreamRemote {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	r.Stack, r.stop = stack, func() { stack.Close() }
+	r.Stack = stack
+	r.stop = func() { stack.Close() }
 	r.deliver = func(p sam.Packet) {
 		if p.Protocol == protocolStreaming {
 			stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort})
@@ -70,7 +71,8 @@ func (n *Net) NewHostRemote(frontend int, unpublished bool) *HostRemote {
 			r.send(p)
 		}
 	})
-	r.deliver, r.stop = r.Own.Deliver, r.Own.Close
+	r.deliver = r.Own.Deliver
+	r.stop = r.Own.Close
 	n.join(r.peer)
 	return r
 }

@@ -14,7 +14,8 @@ import (
 // updateDeadline applies the leader's announcement of the owner, before it is recorded. An exclusive
 // owner that stays one keeps its permit.
 func (c *Client) updateDeadline(l *leaderConn, exclusive, owns bool) {
-	permitted, last := exclusive && owns, c.Status()
+	permitted := exclusive && owns
+	last := c.Status()
 	switch {
 	case !exclusive && !c.config.Exclusive:
 		c.config.ServeUntil(time.Time{})

@@ -72,7 +72,8 @@ func (c *Client) returnSessions(ctx context.Context) {
 	var u *unreturned
 	var m *clusterpb.Sessions
 	prepare := func() bool {
-		l, u = c.conn, c.unreturned
+		l = c.conn
+		u = c.unreturned
 		switch {
 		case l == nil || u == nil:
 			return false

@@ -44,7 +44,9 @@ func (a archive) open(entry string) *spec {
 		return nil
 	}
 	config := *a.source
-	config.Catalog, config.Entry, config.Edit = c, entry, nil
+	config.Catalog = c
+	config.Entry = entry
+	config.Edit = nil
 	stored, _ := config.resolve()
 	return stored
 }
@@ -91,7 +93,13 @@ func (a archive) put(entry string, s *spec) error {
 
 	// Each program has its own file of settings, so that a crash cannot pair it with another's.
 	old, _ := c.Info(entry)
-	e := catalog.Entry{Name: entry, SHA256: s.sum, NoTLS: s.noTLS, Limits: s.limits, Settings: entry + "-" + s.sum[:16] + ".toml"}
+	e := catalog.Entry{
+		Name:     entry,
+		SHA256:   s.sum,
+		NoTLS:    s.noTLS,
+		Limits:   s.limits,
+		Settings: entry + "-" + s.sum[:16] + ".toml",
+	}
 	if err := atomicfile.Replace(filepath.Join(a.dir, e.Settings), []byte(s.settings), 0o600); err != nil {
 		return err
 	}

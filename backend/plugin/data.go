@@ -46,8 +46,14 @@ func (i *instance) listenData() (*dataSocket, error) {
 	streams := i.spec.limits.Streams
 	streams = cmp.Or(streams, defaultStreams)
 	return &dataSocket{
-		i: i, path: path, ln: accept.WithRetry(ln, i.log), conns: make(map[net.Conn]struct{}), pipes: make(map[*pipe]struct{}),
-		limit: streams, streams: admission.NewPool(streams, &i.s.history), slots: make(chan struct{}, streams+streams/8),
+		i:       i,
+		path:    path,
+		ln:      accept.WithRetry(ln, i.log),
+		conns:   make(map[net.Conn]struct{}),
+		pipes:   make(map[*pipe]struct{}),
+		limit:   streams,
+		streams: admission.NewPool(streams, &i.s.history),
+		slots:   make(chan struct{}, streams+streams/8),
 	}, nil
 }
 
@@ -135,7 +141,8 @@ func (i *instance) logMisuse(err error) {
 	if !errors.Is(err, pluginwire.ErrProtocol) {
 		return
 	}
-	now, loggedAt := time.Now().Unix(), i.misuseLoggedAt.Load()
+	now := time.Now().Unix()
+	loggedAt := i.misuseLoggedAt.Load()
 	if now-loggedAt >= 10 && i.misuseLoggedAt.CompareAndSwap(loggedAt, now) {
 		i.log.Warn("plugin violated the protocol; closing connection", "err", err)
 	}

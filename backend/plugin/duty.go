@@ -16,8 +16,12 @@ const dutyPollInterval = 250 * time.Millisecond
 func (i *instance) duty() *pluginpb.Duty {
 	d := backend.DutyOf(i.s.node)
 	return &pluginpb.Duty{
-		NotChosen: !d.Chosen, Drained: d.Drained, Unhealthy: i.healthError() != "", OneAtATime: d.OneAtATime, Candidate: d.Candidate,
-		Address: backend.AddressOf(i.s.node),
+		NotChosen:  !d.Chosen,
+		Drained:    d.Drained,
+		Unhealthy:  i.healthError() != "",
+		OneAtATime: d.OneAtATime,
+		Candidate:  d.Candidate,
+		Address:    backend.AddressOf(i.s.node),
 	}
 }
 

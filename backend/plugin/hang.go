@@ -99,7 +99,8 @@ func (i *instance) owesResponse(since time.Time) bool {
 
 // judgeSilence reports whether a silence has shown that the plugin hangs.
 func (i *instance) judgeSilence(ctx context.Context, q *silence, isComputing bool) bool {
-	limit, elapsed := i.s.timing.hang, time.Since(q.began)
+	limit := i.s.timing.hang
+	elapsed := time.Since(q.began)
 	state := i.getState()
 	if state == Running && q.cancelCheck == nil && elapsed >= limit/checkDivisor {
 		ctx, q.cancelCheck = context.WithCancel(ctx)
@@ -213,7 +214,9 @@ func (r *pendingRequest) add(b []byte) {
 func (r *pendingRequest) clear() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.head, r.size, r.began = r.head[:0], 0, time.Time{}
+	r.head = r.head[:0]
+	r.size = 0
+	r.began = time.Time{}
 }
 
 func (r *pendingRequest) beganAfter(t time.Time) bool {

@@ -85,10 +85,21 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 		return nil, err
 	}
 	i := &instance{
-		s: s, spec: spec.use(), dir: dir, startTime: time.Now(), state: Starting,
-		log: s.log, logs: &logs{log: s.log, limit: &s.logLimit},
-		out: newOutbox(), lookups: make(chan struct{}, maxLookups), updated: make(chan *pluginpb.Updated, 1),
-		outdated: make(chan struct{}), opened: make(chan struct{}, 1), closing: make(chan struct{}), done: make(chan struct{}), cleanedUp: make(chan struct{}),
+		s:         s,
+		spec:      spec.use(),
+		dir:       dir,
+		startTime: time.Now(),
+		state:     Starting,
+		log:       s.log,
+		logs:      &logs{log: s.log, limit: &s.logLimit},
+		out:       newOutbox(),
+		lookups:   make(chan struct{}, maxLookups),
+		updated:   make(chan *pluginpb.Updated, 1),
+		outdated:  make(chan struct{}),
+		opened:    make(chan struct{}, 1),
+		closing:   make(chan struct{}),
+		done:      make(chan struct{}),
+		cleanedUp: make(chan struct{}),
 	}
 	rand.Read(i.token[:])
 	i.confinement.Store(new(confinement))
@@ -267,7 +278,12 @@ func (i *instance) exit() Exit {
 	if i.err != nil {
 		reason = fmt.Sprintf("%v (%s)", i.err, reason)
 	}
-	return Exit{At: time.Now(), Reason: reason, Lines: i.logs.last(), Planned: i.exitedCleanly() && i.getState() == Draining}
+	return Exit{
+		At:      time.Now(),
+		Reason:  reason,
+		Lines:   i.logs.last(),
+		Planned: i.exitedCleanly() && i.getState() == Draining,
+	}
 }
 
 // startLimit returns the StartLimit of the instance's version.

@@ -199,7 +199,8 @@ func (i *instance) startMessage() *pluginpb.ToPlugin {
 		Duty:        i.duty(),
 		Settings:    i.spec.settings,
 		Name:        i.s.cfg.Name,
-		Failover:    backend.HasFailover(i.s.node), Debug: i.log.Enabled(context.Background(), slog.LevelDebug),
+		Failover:    backend.HasFailover(i.s.node),
+		Debug:       i.log.Enabled(context.Background(), slog.LevelDebug),
 	}}}
 }
 
@@ -227,7 +228,8 @@ func (s *Supervisor) describe(ctx context.Context) (*pluginpb.Description, error
 		defer dir.Remove()
 		s.cfg.Dir = dir.Path()
 	}
-	s.log, s.ports = s.cfg.logger(slog.Default()), newPortTable(s)
+	s.log = s.cfg.logger(slog.Default())
+	s.ports = newPortTable(s)
 	i, err := s.newInstance(spec)
 	if err != nil {
 		return nil, err

@@ -38,7 +38,9 @@ func (l *logLimit) allow(now time.Time) (ok bool, report uint64) {
 		l.total++
 	}
 	if l.suppressed > 0 && now.Sub(l.reportedAt) >= time.Second {
-		report, l.suppressed, l.reportedAt = l.suppressed, 0, now
+		report = l.suppressed
+		l.suppressed = 0
+		l.reportedAt = now
 	}
 	return ok, report
 }

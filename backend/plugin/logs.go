@@ -138,7 +138,9 @@ func (w *lineWriter) Write(p []byte) (int, error) {
 		if !w.logs.logLine(w.partial, w.cut) {
 			time.Sleep(throttle(at))
 		}
-		w.partial, w.cut, p = w.partial[:0], 0, p[at+1:]
+		w.partial = w.partial[:0]
+		w.cut = 0
+		p = p[at+1:]
 	}
 	w.add(p)
 	return n, nil

@@ -120,7 +120,9 @@ func (p *packetPort) await() *packetSink {
 			return sink
 		}
 		p.mu.Lock()
-		sink, change, closed := p.sink.Load(), p.sinkChanged, p.closed
+		sink := p.sink.Load()
+		change := p.sinkChanged
+		closed := p.closed
 		p.mu.Unlock()
 		if sink != nil || closed {
 			return sink
@@ -138,7 +140,8 @@ func (i *instance) servePackets(raw net.Conn, id uint64) {
 	}
 	p := b.port.packets
 	sink := &packetSink{
-		conn: pluginwire.NewPacketConn(raw, addrOf(p.conn.LocalAddr())), traffic: &i.traffic,
+		conn:    pluginwire.NewPacketConn(raw, addrOf(p.conn.LocalAddr())),
+		traffic: &i.traffic,
 		pending: make(chan struct{}, maxPending),
 	}
 	defer sink.conn.Close()

@@ -50,7 +50,9 @@ func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs) 
 	if err := p.pipes(); err != nil {
 		return nil, err
 	}
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = nil, p.in[0], p.in[1]
+	cmd.Stdin = nil
+	cmd.Stdout = p.in[0]
+	cmd.Stderr = p.in[1]
 	p.readers.Go(p.readOutput)
 	p.readers.Go(func() { logs.readFrom(p.out[1]) })
 	started := make(chan error)

@@ -49,8 +49,11 @@ func (c Config) resolve() (*spec, error) {
 		return nil, fmt.Errorf("plugin %s: %w", c.Name, err)
 	}
 	s.users.Store(1)
-	s.startLimit, s.unmanagedData, s.hidden = c.StartLimit, c.UnmanagedData, c.Hidden
-	s.mayRunUnconfined, s.env = c.MayRunUnconfined, c.Env
+	s.startLimit = c.StartLimit
+	s.unmanagedData = c.UnmanagedData
+	s.hidden = c.Hidden
+	s.mayRunUnconfined = c.MayRunUnconfined
+	s.env = c.Env
 	if c.Edit != nil {
 		s.settings, err = c.Edit(s.settings)
 	}
@@ -113,8 +116,12 @@ func (c Config) fromCatalog() (*spec, error) {
 		return nil, err
 	}
 	return &spec{
-		path: held.Path(), sum: strings.ToLower(held.SHA256), settings: settings,
-		noTLS: held.NoTLS, limits: held.Limits, held: held,
+		path:     held.Path(),
+		sum:      strings.ToLower(held.SHA256),
+		settings: settings,
+		noTLS:    held.NoTLS,
+		limits:   held.Limits,
+		held:     held,
 	}, nil
 }
 

@@ -30,7 +30,8 @@ type attempt struct {
 
 // newAttempt prepares the replacement of old, which may be nil.
 func (s *Supervisor) newAttempt(ctx context.Context, old *instance) attempt {
-	a, judge := attempt{old: old}, s.judgeFor(ctx, old)
+	a := attempt{old: old}
+	judge := s.judgeFor(ctx, old)
 	wasUnhealthy := old == nil || old.Health() != nil
 	if old != nil {
 		a.ports = s.ports.openedBy(old)
@@ -63,10 +64,15 @@ func (s *Supervisor) judgeFor(ctx context.Context, old *instance) func(context.C
 
 // startAttempt prepares the first start of a version. It must respond to requests, whatever the last one did.
 func (s *Supervisor) startAttempt(copy *plugindata.Plan) attempt {
-	return attempt{alone: true, atStart: true, copy: copy, judge: func(ctx context.Context, c trial.Candidate) error {
-		c.MayBeUnhealthy = func() bool { return true }
-		return runTrial(ctx, s.newTrial(), c)
-	}}
+	return attempt{
+		alone:   true,
+		atStart: true,
+		copy:    copy,
+		judge: func(ctx context.Context, c trial.Candidate) error {
+			c.MayBeUnhealthy = func() bool { return true }
+			return runTrial(ctx, s.newTrial(), c)
+		},
+	}
 }
 
 func (s *Supervisor) newTrial() *trial.Trial {
@@ -74,7 +80,8 @@ func (s *Supervisor) newTrial() *trial.Trial {
 }
 
 func runTrial(ctx context.Context, t *trial.Trial, c trial.Candidate) error {
-	t.After, t.Candidates = []trial.Service{c.Service}, []trial.Candidate{c}
+	t.After = []trial.Service{c.Service}
+	t.Candidates = []trial.Candidate{c}
 	return t.Run(ctx)
 }
 
@@ -133,10 +140,14 @@ func (s *Supervisor) offer(i *instance, a attempt) trial.Candidate {
 		s.setPhase("the new version is on trial")
 		return trial.Candidate{Service: i, IsNewProcess: true, KeepsWaiting: s.ports.hasWaiting}
 	}
-	return trial.Candidate{Service: i, IsNewProcess: true, Promote: func() {
-		s.activate(i)
-		s.log.Info("plugin on probation", "pid", i.pid(), "duration", s.cfg.Probation)
-	}}
+	return trial.Candidate{
+		Service:      i,
+		IsNewProcess: true,
+		Promote: func() {
+			s.activate(i)
+			s.log.Info("plugin on probation", "pid", i.pid(), "duration", s.cfg.Probation)
+		},
+	}
 }
 
 // awaitPorts waits until a new instance has opened the wanted ports. It may migrate its data before the first one, and

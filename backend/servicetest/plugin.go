@@ -24,7 +24,8 @@ const stepTimeout = 2 * time.Minute
 // the service itself use Start, which also accepts the result of plugin.New. Conform does not work
 // inside testing/synctest, since a process has its own clock.
 func Conform(t *testing.T, cfg plugin.Config) {
-	cfg.MustStart, cfg.Probation = true, cmp.Or(cfg.Probation, time.Second)
+	cfg.MustStart = true
+	cfg.Probation = cmp.Or(cfg.Probation, time.Second)
 	t.Run("describes itself", func(t *testing.T) { checkDescription(t, cfg) })
 	t.Run("rejects unknown settings", func(t *testing.T) { checkUnknownSettings(t, cfg) })
 	t.Run("lifecycle", func(t *testing.T) { checkLifecycle(t, cfg) })
@@ -45,7 +46,8 @@ func checkDescription(t *testing.T, cfg plugin.Config) {
 }
 
 func checkUnknownSettings(t *testing.T, cfg plugin.Config) {
-	cfg.Settings, cfg.SettingsFile = "no-plugin-has-this-setting = 1", ""
+	cfg.Settings = "no-plugin-has-this-setting = 1"
+	cfg.SettingsFile = ""
 	s := supervise(t, cfg)
 	var serveErr error
 	w := Start(t, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
@@ -67,7 +69,8 @@ func checkLifecycle(t *testing.T, cfg plugin.Config) {
 	s := supervise(t, cfg)
 	w := Start(t, s, Options{})
 	waitForStats(t, s, "open a port", func(st plugin.Stats) bool { return hasNewProcess(st, 0) && st.Ports > 0 })
-	ports, firstPID := s.Stats().Ports, s.Stats().Instances[0].PID
+	ports := s.Stats().Ports
+	firstPID := s.Stats().Instances[0].PID
 	if err := syscall.Kill(firstPID, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}

@@ -34,7 +34,8 @@ func (n *Node) followDestinations() {
 	defer ticker.Stop()
 	var failures quietlog.Repeats
 	for {
-		keysChanged, elected := n.memory.Changed(), n.store.LeaderChanged()
+		keysChanged := n.memory.Changed()
+		elected := n.store.LeaderChanged()
 		n.changeMu.Lock()
 		missing, unused := n.reconcileLocked()
 		n.changeMu.Unlock()
@@ -56,7 +57,8 @@ func (n *Node) followDestinations() {
 // Destinations that lack a usable key file, and the key files that the state does not list. The
 // caller must hold n.changeMu.
 func (n *Node) reconcileLocked() (missing, unused []i2p.Hash) {
-	state, files := n.store.State(), n.keyDir.List()
+	state := n.store.State()
+	files := n.keyDir.List()
 	first, unlocked := n.memory.Keys()
 	running := maps.Clone(*n.added.Load())
 	for hash, d := range running {
@@ -130,7 +132,8 @@ func (n *Node) fetchKeys(missing []i2p.Hash) error {
 				if i >= len(reply.GetSealed()) || len(reply.GetSealed()[i]) == 0 {
 					stillMissing = append(stillMissing, hash)
 				} else if err := n.storeKeys(hash, reply.GetSealed()[i]); err != nil {
-					stillMissing, errs = append(stillMissing, hash), append(errs, err)
+					stillMissing = append(stillMissing, hash)
+					errs = append(errs, err)
 				} else {
 					n.wakeSync()
 				}

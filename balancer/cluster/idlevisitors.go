@@ -27,7 +27,8 @@ func (l *nodeList) addLeaseHistoryLocked(list *nodepb.NodeList, s *survey) {
 	}
 
 	for i, scope := range append([]i2p.Hash{{}}, s.state.Added()...) {
-		d, status := list.Destinations[i], s.statuses[scope]
+		d := list.Destinations[i]
+		status := s.statuses[scope]
 		history := continueHistory(earlier[d.GetAddress()], listingRouters(status, s.heldTunnels[scope]), s.now)
 		if isOnOneMachine(status, machines) {
 			history.FragileUntil = max(history.FragileUntil, status.GetMerged().GetExpires())
@@ -53,7 +54,11 @@ func (n *Node) heldTunnels(hash i2p.Hash, status *controlpb.Status) map[string]f
 func listingRouters(status *controlpb.Status, held map[string]fleet.Held) (routers []*nodepb.LeaseHistory_Router) {
 	for _, f := range status.GetFrontends() {
 		own := held[f.GetName()]
-		r := &nodepb.LeaseHistory_Router{Name: f.GetName(), Tunnels: own.IDs, ListedUntil: max(own.ListedUntil.Unix(), 0)}
+		r := &nodepb.LeaseHistory_Router{
+			Name:        f.GetName(),
+			Tunnels:     own.IDs,
+			ListedUntil: max(own.ListedUntil.Unix(), 0),
+		}
 		for _, lease := range f.GetLeases() {
 			if !status.GetOwnRouters() {
 				r.Tunnels = append(r.Tunnels, lease.GetTunnelId())
@@ -79,7 +84,12 @@ func continueHistory(earlier *nodepb.LeaseHistory, present []*nodepb.LeaseHistor
 		switch {
 		case old.ListedUntil <= now.Unix():
 		case at < 0:
-			next.Routers = append(next.Routers, &nodepb.LeaseHistory_Router{Name: old.Name, Tunnels: old.Tunnels, ListedUntil: old.ListedUntil, Absent: true})
+			next.Routers = append(next.Routers, &nodepb.LeaseHistory_Router{
+				Name:        old.Name,
+				Tunnels:     old.Tunnels,
+				ListedUntil: old.ListedUntil,
+				Absent:      true,
+			})
 		case slices.ContainsFunc(present[at].Tunnels, wasHeld):
 			present[at].ListedUntil = max(present[at].ListedUntil, old.ListedUntil)
 		default:

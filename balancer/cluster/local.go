@@ -87,7 +87,8 @@ func (l *Local) startExisting(_ context.Context, name string) error {
 
 // addNew creates and starts a balancer unless it exists, and waits until it is a voter.
 func (l *Local) addNew(ctx context.Context, name string) (err error) {
-	dir, addr := l.dirOf(pki.Balancer, name), localAddr(name)
+	dir := l.dirOf(pki.Balancer, name)
+	addr := localAddr(name)
 	if _, readErr := nodedir.Read(dir); readErr != nil {
 		if name == "b1" {
 			err = Init(InitConfig{Dir: dir, ID: name, Address: addr, Keys: l.cfg.Keys})
@@ -116,7 +117,13 @@ func isVoter(m *clusterpb.MembersReply, name string) bool {
 func (l *Local) start(dir, addr string) error {
 	ln := memconn.Listen(addr)
 	config := Config{
-		Dir: dir, Listener: ln, Dial: l.Dial, Policy: l.cfg.Policy, Preset: l.cfg.Preset, LookEvery: l.cfg.LookEvery, Logger: l.cfg.Logger,
+		Dir:       dir,
+		Listener:  ln,
+		Dial:      l.Dial,
+		Policy:    l.cfg.Policy,
+		Preset:    l.cfg.Preset,
+		LookEvery: l.cfg.LookEvery,
+		Logger:    l.cfg.Logger,
 		inProcess: true,
 	}
 	if l.cfg.Configure != nil {
@@ -233,7 +240,11 @@ func (l *Local) JoinBackend(ctx context.Context, destination, name string) (dir 
 		dir += "@" + destination
 	}
 	if _, readErr := nodedir.Read(dir); readErr != nil {
-		err = l.join(ctx, &clusterpb.InviteRequest{Role: string(pki.Backend), Name: name, Destination: destination}, dir, "")
+		err = l.join(ctx, &clusterpb.InviteRequest{
+			Role:        string(pki.Backend),
+			Name:        name,
+			Destination: destination,
+		}, dir, "")
 	}
 	return dir, err
 }
@@ -291,7 +302,9 @@ func (l *Local) Control(ctx context.Context, name string) (control.Config, error
 		return control.Config{}, err
 	}
 	return control.Config{
-		Balancers: l.Addresses(), Dial: l.Dial, TLS: pki.ClientTLS(creds, pki.Balancer, ""),
+		Balancers: l.Addresses(),
+		Dial:      l.Dial,
+		TLS:       pki.ClientTLS(creds, pki.Balancer, ""),
 	}, nil
 }
 

@@ -45,8 +45,11 @@ func (n *Node) inviteMachines(ctx context.Context, r *clusterpb.InviteRequest, l
 	}
 	for use := range uses {
 		_, err := n.store.Apply(ctx, ledger.PutInvite(ledger.Invite{
-			ID: useID(token.Invite, use), SecretDigest: token.Digest(), Role: ledger.RoleBalancer,
-			Voter: !r.GetNonVoter(), Expires: uint32(token.Expires.Unix()),
+			ID:           useID(token.Invite, use),
+			SecretDigest: token.Digest(),
+			Role:         ledger.RoleBalancer,
+			Voter:        !r.GetNonVoter(),
+			Expires:      uint32(token.Expires.Unix()),
 		}, now))
 		if err != nil {
 			return nil, grpcError(err)

@@ -29,7 +29,8 @@ func (o *outageLog) continues(log *slog.Logger, list func() *nodepb.NodeList, no
 	if now.Before(o.next) {
 		return
 	}
-	o.next, o.logged = now.Add(outageLogInterval), true
+	o.next = now.Add(outageLogInterval)
+	o.logged = true
 	first := roster.FirstToExpire(list())
 	switch expires := time.Unix(first.GetExpires(), 0).UTC(); {
 	case first == nil:

@@ -34,7 +34,11 @@ type permit struct {
 // predecessor has just granted a permit.
 func (o *owners) permitLocked() *permit {
 	if term := o.node.store.Term(); o.permit.term != term {
-		o.permit = permit{term: term, lastRecall: o.permit.lastRecall, endsAt: time.Now().Add(ctlwire.PermitLifetime + permitMargin)}
+		o.permit = permit{
+			term:       term,
+			lastRecall: o.permit.lastRecall,
+			endsAt:     time.Now().Add(ctlwire.PermitLifetime + permitMargin),
+		}
 	}
 	return &o.permit
 }
@@ -44,17 +48,21 @@ func (o *owners) permitLocked() *permit {
 func (o *owners) recallLocked(last ownership, next *backendConn) time.Duration {
 	p := o.permitLocked()
 	if next == nil || next.name == last.backend || !o.dest.isExclusive() {
-		p.recall, p.recalledOn = 0, nil
+		p.recall = 0
+		p.recalledOn = nil
 		return 0
 	}
 	left := time.Until(p.endsAt)
 	if left <= 0 {
-		p.recall, p.recalledOn, p.void = 0, nil, last
+		p.recall = 0
+		p.recalledOn = nil
+		p.void = last
 		return 0
 	}
 	if current := o.conns[last.backend]; p.recall == 0 || current != p.recalledOn {
 		p.lastRecall++
-		p.recall, p.recalledOn = p.lastRecall, current
+		p.recall = p.lastRecall
+		p.recalledOn = current
 		if current != nil {
 			o.sendLocked(current, permitMessage(&clusterpb.Permit{Recall: p.recall}))
 		}
@@ -98,13 +106,15 @@ func (o *owners) grant(l *backendConn, request *clusterpb.Permit) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	p, current := o.permitLocked(), o.dest.ownership()
+	p := o.permitLocked()
+	current := o.dest.ownership()
 	owns := o.conns[l.name] == l && l.heldOwnership == current && o.dest.isExclusive()
 	e := o.factsLocked(current, time.Now())
 	chosen := owns && e.Choice.Chosen == l.name && e.Objection(e.Find(l.name)) == ""
 	granting := p.term == term && p.recall == 0 && p.void != current
 	if chosen && granting {
-		p.granted, p.endsAt = current, time.Now().Add(ctlwire.PermitLifetime+permitMargin)
+		p.granted = current
+		p.endsAt = time.Now().Add(ctlwire.PermitLifetime + permitMargin)
 		o.sendLocked(l, permitMessage(request))
 		if e.Choice.Awaited {
 			o.wakeUp()

@@ -79,9 +79,14 @@ func newPort(ln net.Listener, creds *pki.Reloader, forward func(net.Conn, tls.Co
 		protocols = append(protocols, dialer.ForwardProtocol, dialer.MachineProtocol)
 	}
 	p := &port{
-		ln: accept.WithRetry(ln, log), tls: pki.ServerTLS(creds, protocols...), forward: forward, log: log,
-		raft: newQueue(ln.Addr()), grpc: newQueue(ln.Addr()),
-		closed: make(chan struct{}), conns: map[net.Conn]client{},
+		ln:      accept.WithRetry(ln, log),
+		tls:     pki.ServerTLS(creds, protocols...),
+		forward: forward,
+		log:     log,
+		raft:    newQueue(ln.Addr()),
+		grpc:    newQueue(ln.Addr()),
+		closed:  make(chan struct{}),
+		conns:   map[net.Conn]client{},
 	}
 	p.observer, _ = ln.(foreignCallObserver)
 	p.handshakes.Go(p.accept)

@@ -46,7 +46,8 @@ func Recover(dir string, members []raftstate.Member) error {
 
 // saveMembers writes the members' addresses to the node's directory.
 func saveMembers(dir string, info nodedir.Info, members []raftstate.Member) error {
-	info.Balancers, info.Recovered = nil, time.Now().Unix()
+	info.Balancers = nil
+	info.Recovered = time.Now().Unix()
 	for _, m := range members {
 		if m.ID == info.Name {
 			info.Address = m.Addr

@@ -159,7 +159,11 @@ type ReloadResult struct {
 // that the backend's own configuration names. It returns after the new version's probation. The Conn
 // must be an operator's connection to the leader.
 func (c *Conn) ReloadPlugin(ctx context.Context, destination, backend, service string) (ReloadResult, error) {
-	r, err := reloadpb.NewReloadsClient(c.conn).Reload(ctx, &reloadpb.ReloadRequest{Destination: destination, Backend: backend, Service: service})
+	r, err := reloadpb.NewReloadsClient(c.conn).Reload(ctx, &reloadpb.ReloadRequest{
+		Destination: destination,
+		Backend:     backend,
+		Service:     service,
+	})
 	return ReloadResult{
 		Absent:  r.GetAbsent(),
 		Error:   graphicText(r.GetError(), 2000),
@@ -172,7 +176,11 @@ func (c *Conn) ReloadPlugin(ctx context.Context, destination, backend, service s
 // PluginPrograms returns the checksums of the program that a backend's service runs, and of the one that a
 // rollback would run. Each is empty if there is none. The arguments are those of ReloadPlugin.
 func (c *Conn) PluginPrograms(ctx context.Context, destination, backend, service string) (running, earlier string, err error) {
-	request := &reloadpb.ReloadRequest{Destination: destination, Backend: backend, Service: reload.Inspect.Order(service)}
+	request := &reloadpb.ReloadRequest{
+		Destination: destination,
+		Backend:     backend,
+		Service:     reload.Inspect.Order(service),
+	}
 	r, err := reloadpb.NewReloadsClient(c.conn).Reload(ctx, request)
 	return graphicText(r.GetSha256(), 64), graphicText(r.GetRollbackSha256(), 64), plainError(err)
 }

@@ -72,7 +72,8 @@ func (s *visitorService) commit(ctx context.Context, destination i2p.Hash, chang
 	if len(change.GetVisitor()) != i2p.HashSize {
 		return status.Error(codes.InvalidArgument, "the visitor is not a hash")
 	}
-	visitor, now := i2p.Hash(change.GetVisitor()), time.Now()
+	visitor := i2p.Hash(change.GetVisitor())
+	now := time.Now()
 	var until time.Time
 	if seconds := change.GetSeconds(); seconds > 0 {
 		until = now.Add(time.Duration(seconds) * time.Second)
@@ -184,7 +185,8 @@ func (s *visitorService) exchange(destination i2p.Hash, backend string, report *
 			q.reports[backend] = &visitorpb.Report{Usage: report.GetUsage()[:min(len(report.GetUsage()), visitors.MaxListed)]}
 			s.notifyLocked()
 		default:
-			order.Query, order.Limit = id, q.limit
+			order.Query = id
+			order.Limit = q.limit
 		}
 	}
 	return order, s.changed
@@ -199,7 +201,8 @@ func (s *visitorService) addBlocks(ctx context.Context, order *visitorpb.Order, 
 	if err := s.node.store.Barrier(ctx); err != nil {
 		return grpcError(err)
 	}
-	order.ReplacesBlocks, order.Blocks = true, visitors.EncodeBlocks(s.blocks(destination))
+	order.ReplacesBlocks = true
+	order.Blocks = visitors.EncodeBlocks(s.blocks(destination))
 	return nil
 }
 

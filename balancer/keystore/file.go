@@ -225,9 +225,10 @@ func IdentityFile(path string) (*Secret, error) {
 		return nil, fmt.Errorf("identity %s: %w", path, err)
 	}
 	return &Secret{
-		kind: identityKind, source: path,
-		seal: func() (age.Recipient, error) { return recipient, nil },
-		open: func() (age.Identity, error) { return identity, nil },
+		kind:   identityKind,
+		source: path,
+		seal:   func() (age.Recipient, error) { return recipient, nil },
+		open:   func() (age.Identity, error) { return identity, nil },
 	}, nil
 }
 

@@ -202,9 +202,11 @@ func listRevisions(ctx context.Context, out io.Writer, client rollout.Client) er
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "REVISION\tSTATE\tMADE\tFROM")
 	for _, r := range all {
-		made, from := "-", either(r.Digest.IsZero(), "each machine's own file", "-")
+		made := "-"
+		from := either(r.Digest.IsZero(), "each machine's own file", "-")
 		if file := r.Origin.File; file.Path != "" {
-			made, from = r.Origin.At.UTC().Format("2006-01-02 15:04Z"), strings.TrimPrefix(file.Machine+":"+file.Path, ":")
+			made = r.Origin.At.UTC().Format("2006-01-02 15:04Z")
+			from = strings.TrimPrefix(file.Machine+":"+file.Path, ":")
 		}
 		fmt.Fprintf(table, "%d\t%s\t%s\t%s\n", r.Number, either(r.InForce, "in force", "stored"), made, from)
 	}

@@ -251,14 +251,16 @@ func (f *restoreFlags) run(cmd *cobra.Command, args []string) error {
 
 // restoreNew creates a directory from a backup.
 func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (err error) {
-	r, backup := &f.into, file.Backup
+	r := &f.into
+	backup := file.Backup
 	if r.Name != backup.Node {
 		if err := checkNewName(cmd, r.Name); err != nil {
 			return err
 		}
 	}
 
-	r.Dir, r.Dial = f.access.dir, longhaul.Dial
+	r.Dir = f.access.dir
+	r.Dial = longhaul.Dial
 	r.Keys, r.Secret, err = readBackupSecrets(cmd, file, f.keys, &f.secret)
 	if err != nil {
 		return err
@@ -266,9 +268,11 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (er
 	if err := file.Restore(r); err != nil {
 		return startError(cmd, err)
 	}
-	out, dir := cmd.OutOrStdout(), userfile.Quote(r.Dir)
+	out := cmd.OutOrStdout()
+	dir := userfile.Quote(r.Dir)
 	created := backup.Created.UTC().Format("2006-01-02 15:04:05 MST")
-	needs, secretArgs := "your routers and services", either(r.Secret != nil, f.secret.args(), "")
+	needs := "your routers and services"
+	secretArgs := either(r.Secret != nil, f.secret.args(), "")
 	if file.Manifest != nil {
 		needs = "your routers"
 		dir += " --follow-revisions"

@@ -21,7 +21,8 @@ func overviewText(o *rolestatus.Overview, w io.Writer) {
 	machinesText(o, w)
 	rows := [][]string{{"DESTINATION", "STATE", "BACKENDS", "EXPIRES IN", "ADDRESS"}}
 	for _, d := range o.Destinations {
-		backends, expires := fmt.Sprintf("%d of %d", d.BackendsUp, d.Backends), "-"
+		backends := fmt.Sprintf("%d of %d", d.BackendsUp, d.Backends)
+		expires := "-"
 		if d.Expires != nil {
 			expires = span(max(0, time.Until(*d.Expires)))
 		}

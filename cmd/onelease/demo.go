@@ -80,7 +80,9 @@ var demoFlagGroups = []flagGroup{
 
 func demoCommand() *cobra.Command {
 	var keep bool
-	cfg, sam, adminAddr := demo.Config{}, demoSAM{}, admin.Address{}
+	cfg := demo.Config{}
+	sam := demoSAM{}
+	adminAddr := admin.Address{}
 	cmd := &cobra.Command{
 		Use:     "demo",
 		Short:   "Show a cluster, a release and a failover on a private network",
@@ -92,7 +94,12 @@ func demoCommand() *cobra.Command {
 			defer stop()
 			stockFlag := stockRouterFlag(cmd)
 			if stockFlag == "" {
-				return tour.Run(cmd.Context(), tour.Config{Keep: keep, JSON: cfg.JSON, Out: demoOutput(cmd, cfg.JSON), Progress: cmd.ErrOrStderr()})
+				return tour.Run(cmd.Context(), tour.Config{
+					Keep:     keep,
+					JSON:     cfg.JSON,
+					Out:      demoOutput(cmd, cfg.JSON),
+					Progress: cmd.ErrOrStderr(),
+				})
 			}
 			if keep {
 				return wrongUse(cmd, fmt.Errorf("--%s belongs to the demo of stock routers: give --keep alone, which prints how to use its cluster", stockFlag))
@@ -189,8 +196,13 @@ func (d *demoSAM) run(cmd *cobra.Command, cfg demo.Config, adminAddr string) err
 	}
 	show := jsonFlag{cfg.JSON}
 	sam := demo.SAMConfig{
-		Routers: cfg.Routers, Listen: d.listen, UDP: d.udp, Seed: cfg.Seed, KillEvery: d.killEvery, Admin: adminAddr,
-		Logger: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelError})),
+		Routers:   cfg.Routers,
+		Listen:    d.listen,
+		UDP:       d.udp,
+		Seed:      cfg.Seed,
+		KillEvery: d.killEvery,
+		Admin:     adminAddr,
+		Logger:    slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelError})),
 		Ready: func(sam []string, udp string, names map[string]string) error {
 			return show.show(cmd, samView{sam, udp, names})
 		},

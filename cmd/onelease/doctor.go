@@ -147,7 +147,14 @@ func (f *doctorFlags) config(cmd *cobra.Command) (cfg doctor.Config, err error) 
 				"SAM is not encrypted, so forward a distant router's port with ssh", addr))
 		}
 	}
-	cfg = doctor.Config{Dir: f.dir, SAM: f.sam, Balancers: f.balancers, Keys: f.keys, Consoles: f.consoles, Quick: f.quick}
+	cfg = doctor.Config{
+		Dir:       f.dir,
+		SAM:       f.sam,
+		Balancers: f.balancers,
+		Keys:      f.keys,
+		Consoles:  f.consoles,
+		Quick:     f.quick,
+	}
 	if err := f.addRouters(cmd, &cfg); err != nil {
 		return cfg, err
 	}

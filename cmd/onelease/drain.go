@@ -215,7 +215,8 @@ const (
 // awaitDrained waits until a router can be stopped, and prints the progress meanwhile.
 func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (drainProgress, error)) error {
 	var lastReport time.Time
-	drainSeen, start := false, time.Now()
+	drainSeen := false
+	start := time.Now()
 	for {
 		d, err := poll(cmd.Context())
 		drainSeen = drainSeen || d.draining
@@ -242,7 +243,8 @@ func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (d
 
 // slowestDrain returns the drain progress of the Destination that is furthest behind.
 func slowestDrain(all []rolestatus.DestinationSummary, name string) drainProgress {
-	d, known := drainProgress{visitors: -1}, false
+	d := drainProgress{visitors: -1}
+	known := false
 	for _, s := range all {
 		progress, uses := drainProgressIn(s, name)
 		if done, _ := d.done(); uses && (!known || (d.draining && (done || !progress.draining))) {
@@ -271,13 +273,16 @@ func upDrain(status upprocess.Status, name string) drainProgress {
 	if d := slowestDrain(summaries, name); d.isOwnRouter {
 		return d
 	}
-	d, open := drainProgress{visitors: -1}, false
+	d := drainProgress{visitors: -1}
+	open := false
 	for _, s := range sites {
 		for _, f := range s.Frontends {
 			if f.Name != name {
 				continue
 			}
-			d.draining, d.sessionClosed, open = d.draining || f.Draining, !open && !f.RouterUp, open || f.RouterUp
+			d.draining = d.draining || f.Draining
+			d.sessionClosed = !open && !f.RouterUp
+			open = open || f.RouterUp
 			if f.DrainUntil != nil && (d.until == nil || f.DrainUntil.After(*d.until)) {
 				d.until = f.DrainUntil
 			}

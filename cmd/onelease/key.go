@@ -169,7 +169,13 @@ type offlineView struct {
 // keyViewOf returns the view of keys that were read from or written to path.
 func keyViewOf(path string, keys *i2p.Keys, format i2p.KeyFormat) keyView {
 	dest := keys.Destination
-	v := keyView{File: path, Format: format.String(), Address: dest.Base32(), Destination: dest.Base64(), SignatureType: dest.SigType().Code()}
+	v := keyView{
+		File:          path,
+		Format:        format.String(),
+		Address:       dest.Base32(),
+		Destination:   dest.Base64(),
+		SignatureType: dest.SigType().Code(),
+	}
 	if info, err := os.Stat(path); err == nil && path != "-" {
 		v.Mode = fmt.Sprintf("%04o", info.Mode().Perm())
 		if err := i2p.CheckKeyFile(path); err != nil {
@@ -335,7 +341,8 @@ func findVanity(cmd *cobra.Command, search *vanity.Search, keys *i2p.Keys) (*i2p
 	}
 	p := progress{out: unescaped(cmd.ErrOrStderr()), search: search, started: time.Now(), interval: logInterval}
 	if isTerminal(p.out) {
-		p.interval, p.inPlace = terminalInterval, true
+		p.interval = terminalInterval
+		p.inPlace = true
 	}
 	fmt.Fprintf(p.out, "Searching about %s addresses on %s: %s on average.\n",
 		roughCount(search.Expected()), quantity.Of(cores, "core"), longDuration(search.Takes(rate)))
@@ -614,7 +621,12 @@ func transientKeys(master *i2p.Keys, kind i2p.SigType, expires time.Time) (*i2p.
 	if err != nil {
 		return nil, err
 	}
-	return &i2p.Keys{Destination: master.Destination, Encryption: master.Encryption, Signing: transient.Signing, Offline: offline}, nil
+	return &i2p.Keys{
+		Destination: master.Destination,
+		Encryption:  master.Encryption,
+		Signing:     transient.Signing,
+		Offline:     offline,
+	}, nil
 }
 
 func keyOfflineCommand() *cobra.Command {

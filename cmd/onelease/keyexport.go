@@ -58,13 +58,18 @@ func (f *siteKeysFlags) read(cmd *cobra.Command) (*i2p.Keys, error) {
 	if _, err := nodedir.Read(f.dir); errors.Is(err, fs.ErrNotExist) {
 		return f.readSingle(paths)
 	}
-	export := clustermember.Export{Dir: f.dir, Files: paths.Keys, Read: readKeys, Secret: func() (*keystore.Secret, error) {
-		secret, err := f.secret.read(cmd)
-		if secret == nil && err == nil && atTerminal() {
-			return askPassphrase(cmd)
-		}
-		return secret, err
-	}}
+	export := clustermember.Export{
+		Dir:   f.dir,
+		Files: paths.Keys,
+		Read:  readKeys,
+		Secret: func() (*keystore.Secret, error) {
+			secret, err := f.secret.read(cmd)
+			if secret == nil && err == nil && atTerminal() {
+				return askPassphrase(cmd)
+			}
+			return secret, err
+		},
+	}
 	return export.Keys(f.site)
 }
 

@@ -92,7 +92,8 @@ func (v rolloutView) spareUnreached(cmd *cobra.Command, access *accessFlags) err
 		if step.Result != stepPending {
 			continue
 		}
-		running[i].destination, earlier[i].destination = step.Destination, step.Destination
+		running[i].destination = step.Destination
+		earlier[i].destination = step.Destination
 		err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
 			running[i].sum, earlier[i].sum, err = leader.PluginPrograms(ctx, step.Destination, step.Name, v.Service)
 			return err
@@ -141,11 +142,14 @@ func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service strin
 		r, err = leader.ReloadPlugin(ctx, s.Destination, s.Name, service)
 		return err
 	})
-	s.Version, s.SHA256, s.Error = r.Version, r.SHA256, r.Error
+	s.Version = r.Version
+	s.SHA256 = r.SHA256
+	s.Error = r.Error
 	s.Copies = r.Copies
 	switch {
 	case err != nil:
-		s.Result, s.Error = stepFailed, err.Error()
+		s.Result = stepFailed
+		s.Error = err.Error()
 	case r.Error != "":
 		s.Result = stepFailed
 	case r.Absent:

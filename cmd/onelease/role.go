@@ -217,7 +217,8 @@ type keyFlags struct {
 // add adds the flags. The values argument points to the role's configuration struct, whose fields
 // hold the defaults that --help shows.
 func (k *keyFlags) add(cmd *cobra.Command, values any) {
-	k.keys, k.values = tomlconf.Keys(values), reflect.ValueOf(values).Elem()
+	k.keys = tomlconf.Keys(values)
+	k.values = reflect.ValueOf(values).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil {
 			addKeyFlag(cmd, &key, tomlconf.Field(k.values, key.Name))

@@ -148,7 +148,9 @@ func (f *simnetFlags) setPlugin(cmd *cobra.Command) error {
 	}
 
 	service := parseProgram(f.plugin)
-	service.SettingsFile, service.NoTLS, service.Env = f.settings, f.noTLS, map[string]any{}
+	service.SettingsFile = f.settings
+	service.NoTLS = f.noTLS
+	service.Env = map[string]any{}
 	if cmd.Flags().Changed("unconfined") {
 		service.Unconfined = &f.unconfined
 	}
@@ -160,7 +162,11 @@ func (f *simnetFlags) setPlugin(cmd *cobra.Command) error {
 		}
 		service.Env[name] = value
 	}
-	f.Plugin = &simnetprocess.Plugin{Service: service, Dir: f.dir, Logger: slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))}
+	f.Plugin = &simnetprocess.Plugin{
+		Service: service,
+		Dir:     f.dir,
+		Logger:  slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
+	}
 	if len(f.Proxy) == 0 {
 		f.Proxy = []string{pluginProxy}
 	}
@@ -196,8 +202,11 @@ it by its --i2cp address. It builds tunnels as slowly as a real one.`,
 
 func newNetworkCommand(f networkCommand) *cobra.Command {
 	return &cobra.Command{
-		Use: f.name + " HOST:PORT", Short: f.short, Long: f.long, Example: "  onelease simnet " + f.name + " 127.0.0.1:7654",
-		Args: oneArg("router's address"),
+		Use:     f.name + " HOST:PORT",
+		Short:   f.short,
+		Long:    f.long,
+		Example: "  onelease simnet " + f.name + " 127.0.0.1:7654",
+		Args:    oneArg("router's address"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !dialer.Loopback(args[0]) {
 				return wrongUse(cmd, fmt.Errorf("%q is not a simulated router: give its --i2cp, such as 127.0.0.1:7654", args[0]))

@@ -161,7 +161,8 @@ func stateDirOf(cmd *cobra.Command) string {
 
 // defaultToSetup points a command without a subject at the sites that onelease setup has prepared.
 func defaultToSetup(cmd *cobra.Command) error {
-	flags, name := cmd.Flags(), commandName(cmd)
+	flags := cmd.Flags()
+	name := commandName(cmd)
 	hasSubject := slices.ContainsFunc(subjectFlags, flags.Changed) || (name == "doctor" && flags.Changed("site"))
 	if hasSubject || slices.Contains(ownDirCommands, name) {
 		return nil

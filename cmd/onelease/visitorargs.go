@@ -24,7 +24,8 @@ func standIns(visitor string) []string {
 // findByStandIn returns the only recent or blocked visitor that has the address.
 func (f visitorFlags) findByStandIn(cmd *cobra.Command, ip netip.Addr) (string, error) {
 	f.Top = visitors.MaxListed
-	f.Unblock, f.For = false, 0
+	f.Unblock = false
+	f.For = 0
 	v, err := f.send(cmd)
 	if err != nil {
 		return "", err

@@ -147,7 +147,13 @@ func (b *board) login(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	// Expires, unlike MaxAge, would reveal this machine's clock.
-	http.SetCookie(w, &http.Cookie{Name: cookieName, Value: id, MaxAge: int(sessionLifetime.Seconds()), HttpOnly: true, SameSite: http.SameSiteLaxMode})
+	http.SetCookie(w, &http.Cookie{
+		Name:     cookieName,
+		Value:    id,
+		MaxAge:   int(sessionLifetime.Seconds()),
+		HttpOnly: true,
+		SameSite: http.SameSiteLaxMode,
+	})
 	http.Redirect(w, r, "/", http.StatusSeeOther)
 	return nil
 }

@@ -41,7 +41,8 @@ func (n *news) set(newest int64) {
 	defer n.mu.Unlock()
 	if newest != n.newest {
 		close(n.changed)
-		n.newest, n.changed = newest, make(chan struct{})
+		n.newest = newest
+		n.changed = make(chan struct{})
 	}
 }
 

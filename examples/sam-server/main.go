@@ -67,7 +67,8 @@ func serve(keyFile, page string) error {
 
 	server := http.Server{
 		// A drain cannot close a SAM program's idle connections, so they must not last long.
-		ReadHeaderTimeout: time.Minute, IdleTimeout: 15 * time.Second,
+		ReadHeaderTimeout: time.Minute,
+		IdleTimeout:       15 * time.Second,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header()["Date"] = nil // the clock would identify the machine
 			io.WriteString(w, page)

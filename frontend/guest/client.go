@@ -148,7 +148,8 @@ var errOtherPort = errors.New("this port of the frontend is not for guests: use 
 func (c *Client) set(session *yamux.Session, reason error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.session, c.reason = session, reason
+	c.session = session
+	c.reason = reason
 	close(c.changed)
 	c.changed = make(chan struct{})
 }
@@ -353,14 +354,16 @@ func (g *Guest) remove() {
 	g.client.mu.Lock()
 	defer g.client.mu.Unlock()
 	delete(g.client.guests, g.id)
-	g.session, g.stopped = nil, true
+	g.session = nil
+	g.stopped = true
 	g.notifyLocked()
 }
 
 func (g *Guest) set(session *yamux.Session, reason error) {
 	g.client.mu.Lock()
 	defer g.client.mu.Unlock()
-	g.session, g.reason = session, reason
+	g.session = session
+	g.reason = reason
 	g.notifyLocked()
 }
 
@@ -421,8 +424,11 @@ func (g *Guest) Open() (bool, error) {
 // cannot serve.
 func (g *Guest) Status() frontend.Status {
 	s := frontend.Status{
-		Name: g.client.cfg.Name, Mode: frontend.ModeOneLease,
-		Member: g.cfg.Member || g.cfg.Refuge, Publisher: g.cfg.Publisher, Refuge: g.cfg.Refuge,
+		Name:      g.client.cfg.Name,
+		Mode:      frontend.ModeOneLease,
+		Member:    g.cfg.Member || g.cfg.Refuge,
+		Publisher: g.cfg.Publisher,
+		Refuge:    g.cfg.Refuge,
 	}
 	if _, reason := g.Open(); reason != nil {
 		s.RouterError = reason.Error()

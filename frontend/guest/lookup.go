@@ -41,7 +41,14 @@ func (b *backendConn) lookup(st stream) error {
 	st.SetDeadline(time.Now().Add(lookupTimeout + handshakeTimeout))
 	r := cfg.Router
 	var found Found
-	err = i2cp.Visit(ctx, i2cp.Config{Addr: r.Addr, Dial: r.Dial, TLS: r.TLS, User: r.User, Password: r.Password, Logger: b.server.log},
+	err = i2cp.Visit(ctx, i2cp.Config{
+		Addr:     r.Addr,
+		Dial:     r.Dial,
+		TLS:      r.TLS,
+		User:     r.User,
+		Password: r.Password,
+		Logger:   b.server.log,
+	},
 		func(ctx context.Context, c *i2cp.Client) (err error) {
 			if options {
 				found.Destination, found.Options, err = c.LookupOptions(ctx, name)

@@ -55,8 +55,10 @@ const (
 )
 
 func (c ServerConfig) withDefaults() (ServerConfig, error) {
-	c.MaxGuests, c.Grace = cmp.Or(c.MaxGuests, defaultMaxGuests), cmp.Or(c.Grace, defaultGrace)
-	c.MaxPerBackend, c.Logger = cmp.Or(c.MaxPerBackend, c.MaxGuests), cmp.Or(c.Logger, slog.Default())
+	c.MaxGuests = cmp.Or(c.MaxGuests, defaultMaxGuests)
+	c.Grace = cmp.Or(c.Grace, defaultGrace)
+	c.MaxPerBackend = cmp.Or(c.MaxPerBackend, c.MaxGuests)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	switch {
 	case c.Frontend == nil:
 		return c, fmt.Errorf("%w: Frontend is not set: it selects the router to use", ErrConfig)
@@ -473,8 +475,14 @@ func (s *Server) startLocked(b *backendConn, h header) (*guest, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.Name, cfg.Dir, cfg.SAM, cfg.SAMTLS, cfg.BackendName = s.cfg.Name, "", nil, nil, nil
-	cfg.Member, cfg.Publisher, cfg.Refuge = h.roles&roleMember != 0, h.roles&rolePublisher != 0, h.roles&roleRefuge != 0
+	cfg.Name = s.cfg.Name
+	cfg.Dir = ""
+	cfg.SAM = nil
+	cfg.SAMTLS = nil
+	cfg.BackendName = nil
+	cfg.Member = h.roles&roleMember != 0
+	cfg.Publisher = h.roles&rolePublisher != 0
+	cfg.Refuge = h.roles&roleRefuge != 0
 	cfg.Control = frontend.ControlConfig{
 		Balancers: []string{"backend-" + b.backend},
 		Dial:      func(context.Context, string) (net.Conn, error) { return s.dial(g) },

@@ -221,8 +221,10 @@ const (
 // minimum that yamux allows, and a buffer that grows with unread data.
 func muxConfig() *yamux.Config {
 	c := yamux.DefaultConfig()
-	c.KeepAliveInterval, c.ConnectionWriteTimeout = keepAliveInterval, keepAliveTimeout
-	c.StreamOpenTimeout, c.StreamCloseTimeout = 3*keepAliveTimeout, streamCloseTimeout
+	c.KeepAliveInterval = keepAliveInterval
+	c.ConnectionWriteTimeout = keepAliveTimeout
+	c.StreamOpenTimeout = 3 * keepAliveTimeout
+	c.StreamCloseTimeout = streamCloseTimeout
 	c.LogOutput = io.Discard // the returned errors are sufficient
 	return c
 }

@@ -278,7 +278,9 @@ func ParseDatagram2(b []byte) (Datagram2, error) {
 		if err != nil {
 			return Datagram2{}, fmt.Errorf("datagram2: %w", err)
 		}
-		d.Offline, rest, sig = offline, rest[n:], offline.Key.Type
+		d.Offline = offline
+		rest = rest[n:]
+		sig = offline.Key.Type
 	}
 	size := len(rest) - sig.SignatureSize()
 	if size < 0 {

@@ -29,7 +29,8 @@ func (q *holdQueue) push(m heldMessage, d *drops) {
 		d.add(dropQueueFull)
 		return
 	}
-	q.messages, q.bytes = append(q.messages, m), q.bytes+len(m.framed)
+	q.messages = append(q.messages, m)
+	q.bytes += len(m.framed)
 }
 
 // pop removes the oldest message. The queue must not be empty.

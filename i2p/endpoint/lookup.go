@@ -68,7 +68,8 @@ func (e *Endpoint) Deliver(remote i2p.Hash, payload payload.Payload) error {
 
 // Deliver is like Endpoint.Deliver, for this path.
 func (path Path) Deliver(payload payload.Payload) error {
-	e, remote := path.endpoint, path.remote
+	e := path.endpoint
+	remote := path.remote
 	framed := frame(&payload)
 	defer buffers.Put(framed)
 	err := e.send(remote, path.number, *framed)
@@ -136,7 +137,9 @@ func (e *Endpoint) runLookup(remote i2p.Hash, l *lookup) {
 	}
 	e.lookups.mu.Lock()
 	held := l.held
-	l.err, l.finishedAt, l.held = err, time.Now(), holdQueue{}
+	l.err = err
+	l.finishedAt = time.Now()
+	l.held = holdQueue{}
 	e.lookups.mu.Unlock()
 	if p := e.peer(remote); p != nil && err == nil && oldLeaseSet != nil && ls.Published.After(oldLeaseSet.Published) {
 		p.onNewLeaseSet()
@@ -161,7 +164,8 @@ func (p *Peer) onNewLeaseSet() {
 	p.mu.Lock()
 	unresponsive := p.unresponsiveLocked(now)
 	if unresponsive {
-		p.renewSession, p.handshakeAt = true, time.Time{}
+		p.renewSession = true
+		p.handshakeAt = time.Time{}
 	}
 	p.flushLocked(now)
 	p.mu.Unlock()
@@ -183,7 +187,8 @@ func (e *Endpoint) queryRouters(ctx context.Context, q query) (*i2p.LeaseSet2, e
 		ls  *i2p.LeaseSet2
 		err error
 	}
-	results, start := make(chan result, len(links)), time.Now()
+	results := make(chan result, len(links))
+	start := time.Now()
 	for _, l := range links {
 		go func() {
 			ls, err := q(ctx, l.router)

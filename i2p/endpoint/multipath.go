@@ -74,7 +74,8 @@ func (path Path) Open() bool {
 		return false
 	}
 	target.moveTo(found, now)
-	target.opened, target.selection = true, nil
+	target.opened = true
+	target.selection = nil
 	return true
 }
 

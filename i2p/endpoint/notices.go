@@ -48,7 +48,8 @@ func (q *noticeQueue) push(p *Peer, n notice) {
 		return // a retransmission does not replace a newer notice
 	}
 	if queued {
-		n.affected, n.priority = n.affected || old.affected, min(n.priority, old.priority)
+		n.affected = n.affected || old.affected
+		n.priority = min(n.priority, old.priority)
 		n.cause = max(n.cause, old.cause)
 	}
 	if !queued || n.priority < old.priority {
@@ -84,7 +85,8 @@ func (q *noticeQueue) pop(cost time.Duration, resume func()) (*Peer, notice) {
 		}
 	}
 	if len(q.pending) == 0 {
-		q.pending, q.order = nil, [numPriorities][]*Peer{}
+		q.pending = nil
+		q.order = [numPriorities][]*Peer{}
 	} else if !q.scheduled {
 		q.scheduled = true
 		time.AfterFunc(noticeInterval, func() {
@@ -99,7 +101,8 @@ func (q *noticeQueue) pop(cost time.Duration, resume func()) (*Peer, notice) {
 
 // sendNotices sends the queued notices that the routers have room for.
 func (e *Endpoint) sendNotices() {
-	now, rate := time.Now(), 0.0
+	now := time.Now()
+	rate := 0.0
 	for _, l := range *e.links.Load() {
 		rate += l.load.offer(now).capacity
 	}

@@ -66,7 +66,8 @@ func (p *Peer) ensureSearchLocked() *search {
 
 // noteRoundTrip records the round trip of a transfer.
 func (s *search) noteRoundTrip(rtt time.Duration) {
-	s.rtt, s.minRTT = rtt, min(cmp.Or(s.minRTT, rtt), rtt)
+	s.rtt = rtt
+	s.minRTT = min(cmp.Or(s.minRTT, rtt), rtt)
 }
 
 // searchLocked starts a search, unless the previous one is still running or the peer's allowance is
@@ -78,7 +79,8 @@ func (p *Peer) searchLocked(now time.Time) {
 	if running || !allowance.Allow(now, rate.Limit{Cost: searchInterval, Capacity: searchBurst * searchInterval}) {
 		return
 	}
-	s.probes, s.ends = nil, now.Add(searchRounds*s.rtt)
+	s.probes = nil
+	s.ends = now.Add(searchRounds * s.rtt)
 	used := p.coursesLocked(now)
 	for range candidates {
 		if c, ok := p.disjointCourseLocked(used, now); ok {

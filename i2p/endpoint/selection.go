@@ -41,7 +41,9 @@ func (m *measurement) add(r Round) {
 	rate := r.Rate * (1 - r.Loss)
 	m.rateKnown = r.Saturated && (m.saturated || rate < minGain*m.lastRate)
 	m.rate, m.lastRate = max(rate, m.lastRate), rate
-	m.rtt, m.rounds, m.saturated = r.RTT, m.rounds+1, r.Saturated
+	m.rtt = r.RTT
+	m.rounds++
+	m.saturated = r.Saturated
 }
 
 // A selection looks for a fast path to a peer, by moving its transfers:
@@ -79,14 +81,17 @@ func (path Path) Measured(r Round) (changed, chosen bool) {
 	p.ensureSearchLocked().noteRoundTrip(r.RTT)
 	s := current.selection
 	if now.Sub(s.reportedAt) > exchangeGap {
-		s.current, s.fallback = measurement{course: s.current.course}, nil
+		s.current = measurement{course: s.current.course}
+		s.fallback = nil
 	}
 	limited := current.turnWait > r.RTT/2
-	current.turnWait, s.reportedAt = 0, now
+	current.turnWait = 0
+	s.reportedAt = now
 	s.current.add(r)
 	switch {
 	case !s.current.same(current.course):
-		changed, s.fallback = true, nil
+		changed = true
+		s.fallback = nil
 	case limited && s.fallback == nil:
 		chosen = s.current.rounds > 1 && p.rebalanceLocked(current, r, now)
 	case p.endpoint.selectPaths:

@@ -120,7 +120,8 @@ func (e *Endpoint) Usage() Usage {
 	u := Usage{PathTrials: e.trials.Load(), PathTrialsWon: e.trialsWon.Load(), IdleNotices: e.idleNotices.Load()}
 	u.Refusing = time.Since(time.Unix(e.sessionLimitAt.Load(), 0)) < time.Minute
 	if sessions := e.sessions.Load(); sessions != nil {
-		u.Sessions, u.MaxSessions = sessions.Len(), sessions.Cap()
+		u.Sessions = sessions.Len()
+		u.MaxSessions = sessions.Cap()
 	}
 	// Weighting each router's load by itself gives the load that the average message encounters.
 	var sum, squares float64
@@ -148,8 +149,15 @@ func (e *Endpoint) Stats() []RouterStats {
 		t := &l.traffic
 		in, out := l.load.utilisation(time.Now())
 		stats = append(stats, RouterStats{
-			Name: l.name, Since: l.connectedAt, Remotes: remotes[l], LoadIn: in, LoadOut: out,
-			MessagesIn: t.messagesIn.Load(), MessagesOut: t.messagesOut.Load(), BytesIn: t.bytesIn.Load(), BytesOut: t.bytesOut.Load(),
+			Name:        l.name,
+			Since:       l.connectedAt,
+			Remotes:     remotes[l],
+			LoadIn:      in,
+			LoadOut:     out,
+			MessagesIn:  t.messagesIn.Load(),
+			MessagesOut: t.messagesOut.Load(),
+			BytesIn:     t.bytesIn.Load(),
+			BytesOut:    t.bytesOut.Load(),
 		})
 	}
 	return stats

@@ -81,7 +81,8 @@ func (e *Endpoint) upkeep() {
 func (p *Peer) needsKeepAlive(now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	silence, leaseRemaining := now.Sub(p.receivedAt), p.leasesEnd().Sub(now)
+	silence := now.Sub(p.receivedAt)
+	leaseRemaining := p.leasesEnd().Sub(now)
 	switch {
 	case p.receivedAt.IsZero(), min(silence, now.Sub(p.sentAt)) < upkeepInterval*9/10, leaseRemaining < -leaseGrace:
 		return false

@@ -149,7 +149,8 @@ func (f *FrameReader) fill() {
 	for range maxEmptyReads {
 		n, err := f.src.Read(f.buf[f.to:])
 		f.to += n
-		f.filled, f.err = f.to == len(f.buf), err
+		f.filled = f.to == len(f.buf)
+		f.err = err
 		if n > 0 || err != nil {
 			return
 		}
@@ -165,7 +166,9 @@ func (f *FrameReader) makeRoom() {
 		target = make([]byte, min(max(minBuffer, 2*len(f.buf)), maxBuffer))
 	}
 	copy(target, f.buf[f.from:f.to])
-	f.buf, f.from, f.to = target, 0, unread
+	f.buf = target
+	f.from = 0
+	f.to = unread
 }
 
 // midFrame returns io.ErrUnexpectedEOF for an end of input within a frame.

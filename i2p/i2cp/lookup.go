@@ -104,7 +104,8 @@ func (c *Client) query(ctx context.Context, m HostLookup) (HostReply, error) {
 		defer cancel()
 	}
 	deadline, _ := ctx.Deadline()
-	m.Session, m.Timeout = s.id, time.Until(deadline)
+	m.Session = s.id
+	m.Timeout = time.Until(deadline)
 	return s.lookup(ctx, m)
 }
 

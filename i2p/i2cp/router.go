@@ -155,8 +155,13 @@ func (m BandwidthLimits) AppendFrame(b []byte) ([]byte, error) {
 func ParseBandwidthLimits(body []byte) (BandwidthLimits, error) {
 	c := cursor{rest: body}
 	m := BandwidthLimits{
-		ClientIn: c.uint32(), ClientOut: c.uint32(), RouterIn: c.uint32(), RouterInBurst: c.uint32(),
-		RouterOut: c.uint32(), RouterOutBurst: c.uint32(), BurstTime: c.uint32(),
+		ClientIn:       c.uint32(),
+		ClientOut:      c.uint32(),
+		RouterIn:       c.uint32(),
+		RouterInBurst:  c.uint32(),
+		RouterOut:      c.uint32(),
+		RouterOutBurst: c.uint32(),
+		BurstTime:      c.uint32(),
 	}
 	return m, c.done(TypeBandwidthLimits)
 }

@@ -27,7 +27,8 @@ func (s *FileStore) Convert(config Config) (map[uint64][]byte, error) {
 		return nil, fmt.Errorf("convert sessions: %w", err)
 	}
 	creator := config.Owner - 1
-	config.Owner, config.Store = 0, NewCopyStore(values)
+	config.Owner = 0
+	config.Store = NewCopyStore(values)
 	loaded, err := New(config)
 	if err != nil {
 		return nil, err
@@ -38,7 +39,8 @@ func (s *FileStore) Convert(config Config) (map[uint64][]byte, error) {
 	loaded.mu.Unlock()
 	resumed := map[uint64]bool{}
 	for _, x := range loaded.All() {
-		values[storeKey(x.number, sessionValue)], resumed[x.number] = x.stateAsCreator(), true
+		values[storeKey(x.number, sessionValue)] = x.stateAsCreator()
+		resumed[x.number] = true
 	}
 	maps.DeleteFunc(values, func(key uint64, _ []byte) bool { return key&3 == positionValue && !resumed[key>>2] })
 	return values, nil
@@ -50,7 +52,8 @@ func (x *Session) stateAsCreator() []byte {
 	defer x.mu.Unlock()
 	for _, p := range append([]*pair{x.pair}, x.otherPairs...) {
 		if p != nil {
-			p.out.share, p.sending.share = creatorShare, creatorShare
+			p.out.share = creatorShare
+			p.sending.share = creatorShare
 		}
 	}
 	for _, in := range x.initiators {

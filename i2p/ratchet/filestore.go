@@ -93,12 +93,14 @@ func (s *FileStore) Take() (map[uint64][]byte, error) {
 			return nil, errors.Join(err, file.Close())
 		}
 		if found != nil || err != nil {
-			values, s.discarded = found, err
+			values = found
+			s.discarded = err
 			break
 		}
 	}
 	s.taken = true
-	s.file, s.values = file, map[uint64][]byte{}
+	s.file = file
+	s.values = map[uint64][]byte{}
 	for key, value := range values {
 		s.values[key] = slices.Clone(value)
 	}
@@ -241,7 +243,8 @@ func (s *FileStore) sync(written uint64) error {
 		return nil
 	}
 	s.mu.Lock()
-	file, upTo := s.file, s.written
+	file := s.file
+	upTo := s.written
 	if file == nil {
 		s.mu.Unlock()
 		return errNotTaken

@@ -72,6 +72,7 @@ func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
 // loadLeaseSet restores a LeaseSet stored by setLeaseSet.
 func (x *Session) loadLeaseSet(value []byte) {
 	if ls, size, err := i2p.ParseLeaseSet2(value); err == nil {
-		x.leaseSet, x.vouched = ls, size < len(value)
+		x.leaseSet = ls
+		x.vouched = size < len(value)
 	}
 }

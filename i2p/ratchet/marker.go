@@ -45,7 +45,8 @@ func (m *marker) advance(count uint64) error {
 // listMarkers returns the counts of a file's markers by path. Errors are ignored, because a missing
 // marker only causes sessions to be discarded.
 func listMarkers(file string) map[string]uint64 {
-	dir, name := filepath.Dir(file), filepath.Base(markerPrefix(file))
+	dir := filepath.Dir(file)
+	name := filepath.Base(markerPrefix(file))
 	entries, _ := os.ReadDir(dir)
 	counts := map[string]uint64{}
 	for _, entry := range entries {

@@ -101,7 +101,8 @@ func (e *exchange) offer(block nextKey) (err error) {
 		}
 		copy(block.key[:], e.privateKey.PublicKey().Bytes())
 	}
-	e.block, e.pending = block, true
+	e.block = block
+	e.pending = true
 	return nil
 }
 

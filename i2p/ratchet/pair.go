@@ -104,7 +104,8 @@ func (x *Session) onReceive(in *inbound, m *Message, now time.Time) {
 
 // choose makes a proposal live, and drops the other proposals of the same handshake.
 func (x *Session) choose(p *pair) {
-	p.state, p.secret = live, [32]byte{}
+	p.state = live
+	p.secret = [32]byte{}
 	x.dropPairs(func(other *pair) bool { return other.state == proposed && other.handshake == p.handshake })
 	if x.pair == nil || x.superseded || p.created.Sub(x.pair.created) > siblingAge {
 		x.adopt(p)
@@ -125,7 +126,9 @@ func (x *Session) adopt(p *pair) {
 		}
 	}
 	x.otherPairs = slices.DeleteFunc(x.otherPairs, func(other *pair) bool { return other == p })
-	x.pair, x.ackRequests, x.unacked = p, x.ackRequests[:0], unackedState{}
+	x.pair = p
+	x.ackRequests = x.ackRequests[:0]
+	x.unacked = unackedState{}
 	if old != nil {
 		x.addOtherPair(old)
 	}
@@ -141,7 +144,9 @@ func (x *Session) end() {
 	}
 	x.pair.retire()
 	x.addOtherPair(x.pair)
-	x.pair, x.ackRequests, x.superseded = nil, x.ackRequests[:0], false
+	x.pair = nil
+	x.ackRequests = x.ackRequests[:0]
+	x.superseded = false
 	x.confirmed.Store(false)
 }
 
@@ -217,14 +222,23 @@ func (x *Session) newPair(secret [32]byte, initiator bool, now time.Time) *pair 
 	}
 	x.pairCount++
 	localShare := x.sessions.shareOf(x.sessions.owner)
-	p := &pair{number: x.pairCount, created: now, receivedAt: now, initiated: initiator, out: &outbound{chain: sendChain, root: roots[0], share: localShare}, sending: exchange{share: localShare}}
+	p := &pair{
+		number:     x.pairCount,
+		created:    now,
+		receivedAt: now,
+		initiated:  initiator,
+		out:        &outbound{chain: sendChain, root: roots[0], share: localShare},
+		sending:    exchange{share: localShare},
+	}
 	x.listen(p, &inbound{root: roots[1], chain: receiveChain}, firstWindow, now)
 	return p
 }
 
 // listen adds an inbound tag set to a pair, and listens for its first lookahead messages.
 func (x *Session) listen(p *pair, in *inbound, lookahead int, now time.Time) {
-	in.session, in.pair, in.receivedAt = x, p, now
+	in.session = x
+	in.pair = p
+	in.receivedAt = now
 	p.in = append(p.in, in)
 	if len(p.in) > maxSets {
 		p.in[0].stop(&x.sessions.index)

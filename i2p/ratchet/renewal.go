@@ -45,8 +45,12 @@ func (x *Session) appendInitiators(b []byte) []byte {
 			continue
 		}
 		s := savedInitiator{
-			Hash: h.state.Hash, Chain: h.state.Chain, Ephemeral: [32]byte(h.ephemeral.Bytes()), Sent: h.sentAt.Unix(),
-			OneKey: h.staticKey == x.sessions.key, Overtaken: h.overtaken,
+			Hash:      h.state.Hash,
+			Chain:     h.state.Chain,
+			Ephemeral: [32]byte(h.ephemeral.Bytes()),
+			Sent:      h.sentAt.Unix(),
+			OneKey:    h.staticKey == x.sessions.key,
+			Overtaken: h.overtaken,
 		}
 		if kem, ok := h.kem.(interface{ Bytes() []byte }); ok {
 			copy(s.KEM[:], kem.Bytes())

@@ -72,7 +72,9 @@ func (f *replayFilter) startBatch(number uint64) {
 // add adds a key to the newest batch, and returns the batch.
 func (f *replayFilter) add(key uint64, sent int64, now time.Time) *replayBatch {
 	b := f.batches[len(f.batches)-1]
-	b.keys, b.newest, b.updated = append(b.keys, key), max(b.newest, sent), now
+	b.keys = append(b.keys, key)
+	b.newest = max(b.newest, sent)
+	b.updated = now
 	f.seen[key] = struct{}{}
 	return b
 }

@@ -111,7 +111,8 @@ func (o *outbound) extend(n int) (chain, []messageKey) {
 	keys := make([]messageKey, 0, n)
 	for len(keys) < n && o.share <= lastShare && next.NextTag < maxMessages {
 		key := messageKey{number: next.NextTag}
-		key.tag, key.key = next.nextTag(), next.nextKey()
+		key.tag = next.nextTag()
+		key.key = next.nextKey()
 		if o.share.has(key.number) {
 			keys = append(keys, key)
 		}
@@ -190,7 +191,8 @@ func (x *Session) awaitSaver() {
 
 // save starts storing the session, and reserves more numbers for p unless p is nil.
 func (x *Session) save(p *pair) {
-	state, out := x.saver.state, (*outbound)(nil)
+	state := x.saver.state
+	var out *outbound
 	var next chain
 	var keys []messageKey
 	if p != nil {
@@ -209,7 +211,8 @@ func (x *Session) save(p *pair) {
 		x.saver.stored = state
 		if out != nil {
 			out.beforeReady = storedChain
-			out.chain, out.ready = next, append(out.ready, keys...)
+			out.chain = next
+			out.ready = append(out.ready, keys...)
 		}
 	}
 	if !x.isStored() {

@@ -102,7 +102,8 @@ func (in *inbound) shrink(index *tagIndex, lookahead int) {
 	for int(in.marks[at].number) > end {
 		at--
 	}
-	in.chain.Tag, in.chain.NextTag = in.marks[at].tag, in.marks[at].number
+	in.chain.Tag = in.marks[at].tag
+	in.chain.NextTag = in.marks[at].number
 	for int(in.chain.NextTag) < end {
 		in.chain.nextTag()
 	}
@@ -113,7 +114,8 @@ func (in *inbound) shrink(index *tagIndex, lookahead int) {
 func (in *inbound) position() chain {
 	c := in.chain
 	if len(in.marks) > 0 {
-		c.Tag, c.NextTag = in.marks[0].tag, in.marks[0].number
+		c.Tag = in.marks[0].tag
+		c.NextTag = in.marks[0].number
 	}
 	return c
 }
@@ -157,7 +159,8 @@ func (in *inbound) stop(index *tagIndex) {
 	for _, m := range in.late {
 		index.remove(in, m.tag)
 	}
-	in.ahead, in.late = tagQueue{}, nil
+	in.ahead = tagQueue{}
+	in.late = nil
 	index.leave(in)
 }
 
@@ -186,7 +189,8 @@ func (in *inbound) open(index *tagIndex, n int, message []byte) ([]byte, error) 
 		in.late = append(in.late, m)
 	}
 	in.ahead.pop()
-	in.chain.Key, in.chain.NextKey = chain.Key, chain.NextKey
+	in.chain.Key = chain.Key
+	in.chain.NextKey = chain.NextKey
 	in.forgetMarks()
 	index.remove(in, tag)
 	in.listen(index, window(in.id, n))

@@ -63,7 +63,8 @@ func createFile(dir string, number uint64, key [32]byte) (*valueFile, error) {
 	}
 	salt := make([]byte, saltSize)
 	rand.Read(salt)
-	identity, boot := identityOf(f), bootID()
+	identity := identityOf(f)
+	boot := bootID()
 	header := slices.Concat([]byte(fileMagic), salt, identity[:], boot[:])
 	if _, err := f.Write(header); err != nil { // remove the file, so that another attempt can use the number
 		return nil, errors.Join(err, f.Close(), os.Remove(f.Name()))
@@ -139,7 +140,8 @@ func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error
 		return nil, err
 	}
 	header, rest := content[:headerSize], content[headerSize:]
-	identity, boot := identityOf(f), bootID()
+	identity := identityOf(f)
+	boot := bootID()
 	if !bytes.HasPrefix(header, []byte(fileMagic)) || !bytes.HasPrefix(header[len(fileMagic)+saltSize:], identity[:]) {
 		return nil, fmt.Errorf("%w, or a copy of one: %s", errDamaged, f.Name())
 	}
@@ -147,7 +149,9 @@ func readFile(dir string, number uint64, key [32]byte) (map[uint64][]byte, error
 		return nil, fmt.Errorf("%w: this system cannot tell %s from a restored copy", errDamaged, f.Name())
 	}
 	aead := fileCipher(key, header[len(fileMagic):][:saltSize])
-	values, inUse, closed := map[uint64][]byte{}, false, false
+	values := map[uint64][]byte{}
+	inUse := false
+	closed := false
 	var count uint64
 	var marker string
 	for ; len(rest) >= 4; count++ {

@@ -169,7 +169,8 @@ func awaitMost(ctx context.Context, results <-chan error, n int) (succeeded bool
 		select {
 		case err := <-results:
 			if err == nil && !succeeded {
-				succeeded, settled = true, time.After(settleDelay)
+				succeeded = true
+				settled = time.After(settleDelay)
 			}
 		case <-settled:
 			return true

@@ -36,9 +36,16 @@ type echo struct {
 func (s *edgeSession) sendEcho(edgeInfo []byte) error {
 	token := 1 + i2np.RandomID()>>1
 	s.echo.mu.Lock()
-	s.echo.token, s.echo.sentAt = token, time.Now()
+	s.echo.token = token
+	s.echo.sentAt = time.Now()
 	s.echo.mu.Unlock()
-	store := i2np.DatabaseStore{Key: s.hash, Type: i2p.StoreRouterInfo, Token: token, Gateway: s.info.Load().Hash(), Data: edgeInfo}
+	store := i2np.DatabaseStore{
+		Key:     s.hash,
+		Type:    i2p.StoreRouterInfo,
+		Token:   token,
+		Gateway: s.info.Load().Hash(),
+		Data:    edgeInfo,
+	}
 	m := i2np.New(i2np.TypeDatabaseStore, store.Body())
 	m.Urgent = true
 	return s.SendConnected(s.hash, m)

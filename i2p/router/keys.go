@@ -90,7 +90,15 @@ func newKeyFile() keyFile {
 		secret = secret[n:]
 		return part
 	}
-	return keyFile{Version: keyFileVersion, Encryption: take(32), Signing: take(32), Padding: take(32), NTCP2: take(32), IV: take(16), Pool: take(32)}
+	return keyFile{
+		Version:    keyFileVersion,
+		Encryption: take(32),
+		Signing:    take(32),
+		Padding:    take(32),
+		NTCP2:      take(32),
+		IV:         take(16),
+		Pool:       take(32),
+	}
 }
 
 func createKeys(path string) (*keys, error) {

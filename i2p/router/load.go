@@ -56,7 +56,8 @@ func (m *monitor) measure(stats transport.Stats, now time.Time) {
 
 	m.measureLoad(m.tunnels.Stats(), now)
 	if accepted := m.tcp.Stats().Accepted; accepted != m.accepted {
-		m.accepted, m.acceptedAt = accepted, now
+		m.accepted = accepted
+		m.acceptedAt = now
 	}
 	if silent := now.Sub(m.acceptedAt) > tcpOpenTimeout; silent != m.tcpSilent {
 		m.tcpSilent = silent

@@ -60,7 +60,12 @@ func (t trigger) wait(ctx context.Context, d time.Duration) bool {
 // directRoute returns a route without tunnels. It is used for our RouterInfo, whose origin is not
 // secret.
 func (r *Router) directRoute() (netdb.Route, error) {
-	return netdb.Route{Gateway: r.Hash(), Send: r.transport.Send, Reachable: r.transport.Reachable, Worked: r.onlineSince}, nil
+	return netdb.Route{
+		Gateway:   r.Hash(),
+		Send:      r.transport.Send,
+		Reachable: r.transport.Reachable,
+		Worked:    r.onlineSince,
+	}, nil
 }
 
 // onlineSince reports whether the monitor has had time to notice a local outage at t, and has found none.
@@ -85,7 +90,8 @@ func (r *Router) publish() {
 		}
 		_, err := r.client.Store(r.ctx, r.hash, i2p.StoreRouterInfo, i2np.StoredRouterInfo(r.Info()), r.directRoute)
 		if err == nil {
-			pause, failures = publishInterval-r.machine.Now().Sub(r.Info().Published)+rand.N(publishJitter), 0
+			pause = publishInterval - r.machine.Now().Sub(r.Info().Published) + rand.N(publishJitter)
+			failures = 0
 			continue
 		}
 		pause = min(pause<<min(failures, 3), maxPublishRetryDelay)
@@ -99,7 +105,8 @@ func (r *Router) publish() {
 func (r *Router) explore() {
 	for {
 		known, _ := r.db.Usable()
-		pause, lookups := exploreInterval+rand.N(exploreJitter), 1
+		pause := exploreInterval + rand.N(exploreJitter)
+		lookups := 1
 		if known < manyRouters {
 			pause = (exploreInterval + rand.N(exploreInterval)) / 2
 			lookups = min(max(1, 800/max(known, 1)), 9)

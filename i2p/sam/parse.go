@@ -88,7 +88,9 @@ func (r *Reader) Payload(n int) ([]byte, error) {
 // stays valid.
 func (r *Reader) Detach() []byte {
 	rest := bytes.Clone(r.buf[r.from:r.to])
-	r.buf, r.from, r.to = nil, 0, 0
+	r.buf = nil
+	r.from = 0
+	r.to = 0
 	return rest
 }
 
@@ -158,7 +160,8 @@ type option struct{ key, value []byte }
 // clone returns a copy that outlives the line.
 func (c *Command) clone() *Command {
 	copied := *c
-	copied.Text, copied.options = bytes.Clone(c.Text), make([]option, len(c.options))
+	copied.Text = bytes.Clone(c.Text)
+	copied.options = make([]option, len(c.options))
 	for i, o := range c.options {
 		copied.options[i] = option{bytes.Clone(o.key), bytes.Clone(o.value)}
 	}
@@ -314,7 +317,8 @@ func (c *Command) Parse(line []byte) error {
 func (c *Command) setWords(verb, action []byte) {
 	c.Kind = kinds[words{string(verb), string(action)}]
 	if c.Kind != KindUnknown {
-		c.Verb, c.Action = commands[c.Kind].Verb, commands[c.Kind].Action
+		c.Verb = commands[c.Kind].Verb
+		c.Action = commands[c.Kind].Action
 		return
 	}
 	c.Verb, c.Action = string(verb), string(action)

@@ -353,7 +353,8 @@ func (c *conn) onHello() error {
 	if err != nil {
 		return err
 	}
-	c.Greeted, c.Minor = true, minor
+	c.Greeted = true
+	c.Minor = minor
 	c.w.Append(func(b []byte) []byte { return AppendHello(b, minor) })
 	return nil
 }

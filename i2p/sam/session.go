@@ -218,7 +218,8 @@ func (ss *session) readFilters(cmd *Command) error {
 		return err
 	}
 	port, err := cmd.Number("LISTEN_PORT", int(ss.defaults.FromPort), 0xffff)
-	ss.listenProtocol, ss.listenPort = uint8(protocol), uint16(port)
+	ss.listenProtocol = uint8(protocol)
+	ss.listenPort = uint16(port)
 	return err
 }
 
@@ -357,7 +358,8 @@ func (s *Server) Deliver(p Packet) int {
 		return 0
 	}
 	live := s.live.Load()
-	matched, n := false, 0
+	matched := false
+	n := 0
 	for _, ss := range live.unnamed {
 		if ss.matches(&p) {
 			matched = true
@@ -396,9 +398,14 @@ func (s *Server) Sessions() []SessionInfo {
 	infos := make([]SessionInfo, len(live))
 	for i, ss := range live {
 		infos[i] = SessionInfo{
-			ID: ss.id, ListenProtocol: ss.listenProtocol, ListenPort: ss.listenPort,
-			Delivered: ss.delivered.Load(), Dropped: ss.dropped.Load(),
-			Sent: ss.sent.Load(), Refused: ss.refused.Load(), Backend: ss.backendInfo(live),
+			ID:             ss.id,
+			ListenProtocol: ss.listenProtocol,
+			ListenPort:     ss.listenPort,
+			Delivered:      ss.delivered.Load(),
+			Dropped:        ss.dropped.Load(),
+			Sent:           ss.sent.Load(),
+			Refused:        ss.refused.Load(),
+			Backend:        ss.backendInfo(live),
 		}
 	}
 	return infos
@@ -421,8 +428,10 @@ type counters struct{ unmatched, badDatagrams, orphaned, unserved atomic.Uint64 
 // Stats returns the counters since the Server's start.
 func (s *Server) Stats() Stats {
 	return Stats{
-		Unmatched: s.stats.unmatched.Load(), BadDatagrams: s.stats.badDatagrams.Load(),
-		Orphaned: s.stats.orphaned.Load(), Unserved: s.stats.unserved.Load(),
+		Unmatched:    s.stats.unmatched.Load(),
+		BadDatagrams: s.stats.badDatagrams.Load(),
+		Orphaned:     s.stats.orphaned.Load(),
+		Unserved:     s.stats.unserved.Load(),
 	}
 }
 

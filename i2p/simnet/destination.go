@@ -150,7 +150,13 @@ func (d *destination) afterLocked(delay time.Duration, f func()) *event {
 func (d *destination) profile() *Profile { return &d.router.cfg.Profile }
 
 func (d *destination) observeLocked(kind EventKind, leaseSet []byte, detail string) {
-	d.net.observeLocked(Event{Kind: kind, Router: d.router.cfg.Name, Destination: d.hash, LeaseSet: leaseSet, Detail: detail})
+	d.net.observeLocked(Event{
+		Kind:        kind,
+		Router:      d.router.cfg.Name,
+		Destination: d.hash,
+		LeaseSet:    leaseSet,
+		Detail:      detail,
+	})
 }
 
 // requestLeasesLocked asks the client for a LeaseSet of the present tunnels. While a request is

@@ -49,7 +49,8 @@ func (d *destination) publishAfterLocked(delay time.Duration) {
 // While a store is unconfirmed a newer LeaseSet is ignored: the verification later finds the
 // difference (i2pd Destination.cpp, Publish).
 func (d *destination) publishNowLocked() {
-	p, rules := &d.publisher, &d.profile().Publish
+	p := &d.publisher
+	rules := &d.profile().Publish
 	if d.leaseSet == nil || !d.public || (p.confirmTimer != nil && !rules.Resends) {
 		return
 	}
@@ -74,7 +75,8 @@ func (d *destination) publishNowLocked() {
 // when another publication is sent in the meantime, and then publishes the same LeaseSet again.
 // That counts as a store too, and delays others within the following interval.
 func (d *destination) publishDelayLocked() time.Duration {
-	rules, last := &d.profile().Publish, d.publisher.lastStoreAt
+	rules := &d.profile().Publish
+	last := d.publisher.lastStoreAt
 	if !rules.WholeInterval {
 		return time.Until(last.Add(rules.MinInterval))
 	}
@@ -105,7 +107,8 @@ func (d *destination) storeLocked(f *Floodfill) {
 		p.excluded = map[*Floodfill]bool{}
 	}
 	p.excluded[f] = true
-	p.lastStoreAt, p.sentLeaseSet = time.Now(), d.leaseSet
+	p.lastStoreAt = time.Now()
+	p.sentLeaseSet = d.leaseSet
 	token := d.awaitConfirmLocked()
 	link := d.net.cfg.Link
 	if link.loses(d.rng) {
@@ -155,7 +158,8 @@ func (d *destination) storedLocked(f *Floodfill, raw []byte, token *event) {
 
 // confirmedLocked handles a confirmation. It ignores the confirmation of an earlier store.
 func (d *destination) confirmedLocked(token *event) {
-	p, rules := &d.publisher, &d.profile().Publish
+	p := &d.publisher
+	rules := &d.profile().Publish
 	if p.confirmTimer != token {
 		return
 	}

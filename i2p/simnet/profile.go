@@ -355,7 +355,9 @@ var I2PD260 = func() Profile {
 
 // asVersion returns p as another version with no other difference.
 func asVersion(p Profile, name, api string, inverted bool) Profile {
-	p.Name, p.APIVersion, p.I2CP.DontPublishInverted = name, api, inverted
+	p.Name = name
+	p.APIVersion = api
+	p.I2CP.DontPublishInverted = inverted
 	return p
 }
 
@@ -375,7 +377,15 @@ var JavaI2P = Profile{
 		FailedLookups:  3,
 		ForgetFailures: 2 * minute,
 		// client/ClientMessageEventListener, handleGetBWLimits
-		Limits:      i2cp.BandwidthLimits{ClientIn: 200, ClientOut: 40, RouterIn: 300, RouterInBurst: 330, RouterOut: 60, RouterOutBurst: 66, BurstTime: 1},
+		Limits: i2cp.BandwidthLimits{
+			ClientIn:       200,
+			ClientOut:      40,
+			RouterIn:       300,
+			RouterInBurst:  330,
+			RouterOut:      60,
+			RouterOutBurst: 66,
+			BurstTime:      1,
+		},
 		Loopback:    true, // client/ClientManager, distributeMessage
 		Offline:     true, // data/i2cp/SessionConfig, verifySignature; i2pd I2CP.cpp, CreateSessionMessageHandler: by the Destination's key only
 		Disconnects: true, // client/ClientConnectionRunner, disconnectClient
@@ -432,7 +442,8 @@ var JavaI2P = Profile{
 var JavaI2P23 = func() Profile {
 	p := asVersion(JavaI2P, "Java I2P 2.3.0", "0.9.59", false)
 	p.I2CP.SharedStore = true
-	p.I2CP.LooksUpOptions, p.I2CP.LookupEnds = false, true
+	p.I2CP.LooksUpOptions = false
+	p.I2CP.LookupEnds = true
 	p.I2CP.Limits = i2cp.BandwidthLimits{ClientIn: 200, ClientOut: 40}
 	return p
 }()

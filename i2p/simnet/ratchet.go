@@ -97,7 +97,13 @@ const (
 func (d *destination) newRatchetLocked(remote *peerLeaseSet) *ratchet {
 	d.net.lastSessionID++
 	d.net.countLocked(d.router, func(s *Stats) { s.NewSessions++ })
-	return &ratchet{owner: d, id: d.net.lastSessionID, remote: remote.static, hybrid: d.hybrid && remote.hybrid, leaseSetState: leaseSetUpdated}
+	return &ratchet{
+		owner:         d,
+		id:            d.net.lastSessionID,
+		remote:        remote.static,
+		hybrid:        d.hybrid && remote.hybrid,
+		leaseSetState: leaseSetUpdated,
+	}
 }
 
 // ratchetForLocked returns the session for sending. Sessions are indexed by static key, so a new
@@ -149,7 +155,8 @@ func (s *ratchet) ackTimedOut() bool {
 	if s.pendingAckNumber == 0 || s.ackAttempts <= s.owner.profile().Ratchet.AckAttempts {
 		return false
 	}
-	s.pendingAckNumber, s.ackAttempts = 0, 0
+	s.pendingAckNumber = 0
+	s.ackAttempts = 0
 	return true
 }
 
@@ -163,7 +170,8 @@ func (s *ratchet) onAck(number uint32) {
 		}
 	}
 	if number == s.pendingAckNumber {
-		s.pendingAckNumber, s.ackAttempts = 0, 0
+		s.pendingAckNumber = 0
+		s.ackAttempts = 0
 	}
 }
 
@@ -311,7 +319,10 @@ func (d *destination) storeLeaseSetLocked(raw []byte, from *ratchet) {
 // update replaces the LeaseSet. Leases that are in both keep their pointers, so that paths keep
 // using them; the others expire.
 func (r *peerLeaseSet) update(raw []byte, ls *i2p.LeaseSet2, static staticKey, grace time.Duration) {
-	r.raw, r.published, r.expires, r.static = raw, ls.Published, ls.Expires, static
+	r.raw = raw
+	r.published = ls.Published
+	r.expires = ls.Expires
+	r.static = static
 	r.hybrid = listsHybrid(ls)
 	old := map[tunnelKey]*peerLease{}
 	for _, lease := range r.leases {

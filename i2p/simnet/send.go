@@ -134,7 +134,10 @@ func (s *ratchet) wrapLocked(payload []byte) *message {
 	s.bundleLocked(m, s.state != ratchetEstablished)
 	switch s.state {
 	case ratchetNew, ratchetNewSent:
-		m.kind, m.to, m.from, m.hybrid = kindNewSession, s.remote, d.static, s.hybrid
+		m.kind = kindNewSession
+		m.to = s.remote
+		m.from = d.static
+		m.hybrid = s.hybrid
 		s.state = ratchetNewSent
 		d.tags[s.id] = s
 		d.observeLocked(EventNewSession, nil, "begun")
@@ -173,7 +176,9 @@ func (s *ratchet) bundleLocked(m *message, handshaking bool) {
 	case s.leaseSetState == leaseSetSubmitted && m.leaseSet != nil: // the LeaseSet is retransmitted
 		m.ackRequested = true
 	case m.leaseSet != nil:
-		s.leaseSetState, s.leaseSetMsg, s.leaseSetSent = leaseSetSubmitted, m.number, now
+		s.leaseSetState = leaseSetSubmitted
+		s.leaseSetMsg = m.number
+		s.leaseSetSent = now
 		if s.ackInterval() > 0 {
 			s.pendingAckNumber = m.number
 		}
@@ -186,7 +191,8 @@ func (s *ratchet) bundleLocked(m *message, handshaking bool) {
 	if m.ackRequested {
 		s.ackRequestedAt = now
 	}
-	m.acks, s.acksDue = slices.Clone(s.acksDue), s.acksDue[:0]
+	m.acks = slices.Clone(s.acksDue)
+	s.acksDue = s.acksDue[:0]
 }
 
 // ackDue reports whether it is time to request an acknowledgement.
@@ -240,7 +246,14 @@ func (d *destination) receiveNewLocked(m *message) {
 		return
 	}
 	d.lastNewSessionAt = time.Now()
-	s := &ratchet{owner: d, id: m.session, remote: m.from, hybrid: m.hybrid, state: ratchetReceived, lastReceived: d.lastNewSessionAt}
+	s := &ratchet{
+		owner:        d,
+		id:           m.session,
+		remote:       m.from,
+		hybrid:       m.hybrid,
+		state:        ratchetReceived,
+		lastReceived: d.lastNewSessionAt,
+	}
 	d.addLocked(s)
 	d.observeLocked(EventNewSession, nil, "received")
 	d.processLocked(m, s)
@@ -255,7 +268,8 @@ func (d *destination) processReplyLocked(s *ratchet) {
 		d.net.countLocked(d.router, func(stats *Stats) { stats.Replies++ })
 		d.addLocked(s)
 	}
-	s.leaseSetState, s.leaseSetMsg = leaseSetUpToDate, 0
+	s.leaseSetState = leaseSetUpToDate
+	s.leaseSetMsg = 0
 }
 
 // processLocked handles the content of a message on session s.

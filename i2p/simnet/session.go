@@ -390,7 +390,8 @@ func (s *session) hostReply(request i2cp.HostLookup, known bool, raw []byte) {
 	dest, _, err := i2p.ParseDestination(raw)
 	switch {
 	case err == nil:
-		m.Result, m.Destination = i2cp.HostFound, dest
+		m.Result = i2cp.HostFound
+		m.Destination = dest
 	case known && request.Kind.Options():
 		m.Result = i2cp.HostNoLeaseSet
 	}

@@ -60,8 +60,15 @@ func (d *destination) streamLocked(to i2p.Hash, id uint32, p streamPacket) *stre
 	s := d.streams[id]
 	if s == nil {
 		s = &streamPath{
-			owner: d, to: to, dialled: p.initialSYN, shareOnAck: true,
-			highestSent: -1, highestAcked: -1, lastInOrder: -1, lastDuplicate: -1, outOfOrder: map[int64]bool{},
+			owner:         d,
+			to:            to,
+			dialled:       p.initialSYN,
+			shareOnAck:    true,
+			highestSent:   -1,
+			highestAcked:  -1,
+			lastInOrder:   -1,
+			lastDuplicate: -1,
+			outOfOrder:    map[int64]bool{},
 		}
 		if !p.initialSYN {
 			s.lastInOrder = 0 // the other side's SYN
@@ -127,11 +134,13 @@ func (s *streamPath) noteSentLocked(p streamPacket) {
 	case p.seq < 0:
 		if r := s.session; r != nil && r.leaseSetState == leaseSetSubmitted &&
 			time.Since(r.leaseSetSent) > s.rules().Unconfirmed {
-			s.hasSent, s.lease = false, nil
+			s.hasSent = false
+			s.lease = nil
 		}
 	case p.seq > s.highestSent:
 		if s.highestSent == s.highestAcked {
-			s.waitingSince, s.reselections = time.Now(), 0
+			s.waitingSince = time.Now()
+			s.reselections = 0
 		}
 		s.highestSent = p.seq
 	default:
@@ -168,7 +177,9 @@ func (s *streamPath) leaseLocked() *peerLease {
 		s.reselectLocked(true)
 	}
 	if s.nextLease != nil && now.Sub(s.leaseChangedAt) > s.rules().Handover {
-		s.lease, s.nextLease, s.shareOnAck = s.nextLease, nil, s.rules().SharesAlways
+		s.lease = s.nextLease
+		s.nextLease = nil
+		s.shareOnAck = s.rules().SharesAlways
 	}
 	minExpiry := now.Add(s.owner.profile().Leases.NearEnd)
 	if s.lease == nil || s.nextLease != nil || s.lease.end.After(minExpiry) {
@@ -193,8 +204,10 @@ func (s *streamPath) handOverLocked() *peerLease {
 // to expire, it prefers one with the same gateway. It uses expiring leases only if there are no
 // others, and then also looks up the LeaseSet (i2pd Streaming.cpp, UpdateCurrentRemoteLease).
 func (s *streamPath) reselectLocked(nearEnd bool) {
-	d, now := s.owner, time.Now()
-	s.nextLease, s.shareOnAck = nil, s.shareOnAck || s.rules().SharesAlways
+	d := s.owner
+	now := time.Now()
+	s.nextLease = nil
+	s.shareOnAck = s.shareOnAck || s.rules().SharesAlways
 	if s.leaseSet == nil || now.After(s.leaseSet.expires) {
 		s.findLeasesLocked()
 	}
@@ -210,7 +223,8 @@ func (s *streamPath) reselectLocked(nearEnd bool) {
 		leases = s.leaseSet.endingAfter(now.Add(-rules.Grace))
 	}
 	if len(leases) == 0 {
-		s.leaseSet, s.lease = nil, nil
+		s.leaseSet = nil
+		s.lease = nil
 		return
 	}
 	s.lease = s.randomLeaseLocked(leases, nearEnd)
@@ -268,7 +282,9 @@ func (d *destination) receiveStreamLocked(p *streaming.Packet) bool {
 // onAckLocked handles an ack, and makes new streams start with the lease that worked (i2pd
 // Streaming.cpp, ProcessAck).
 func (s *streamPath) onAckLocked(seq int64) {
-	s.highestAcked, s.waitingSince, s.reselections = seq, time.Now(), 0
+	s.highestAcked = seq
+	s.waitingSince = time.Now()
+	s.reselections = 0
 	if s.shareOnAck && s.session != nil && s.lease != nil {
 		s.shareOnAck = false
 		s.session.path = path{lease: s.lease, chosenAt: time.Now()}

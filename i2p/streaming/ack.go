@@ -5,7 +5,9 @@ import "time"
 // sendAckLocked sends an ack with NACKs for all missing packets.
 func (st *Stream) sendAckLocked(now time.Duration) {
 	st.due.ack = 0
-	st.unacked, st.heldAck, st.ackedAt = 0, 0, now
+	st.unacked = 0
+	st.heldAck = 0
+	st.ackedAt = now
 	if st.remoteID == 0 || st.receiver.next == 0 {
 		return
 	}
@@ -13,7 +15,8 @@ func (st *Stream) sendAckLocked(now time.Duration) {
 	p := Packet{SendID: st.remoteID, ReceiveID: st.id}
 	p.AckThrough, p.NACKs = st.receiver.ackThrough(scratch[:0], MaxNACKs)
 	if st.receiver.unread > st.stack.receiveLimit()*3/4 {
-		p.Flags, p.Delay = FlagDelay, ChokeDelay
+		p.Flags = FlagDelay
+		p.Delay = ChokeDelay
 		st.receiver.choking = true
 	}
 	st.sendPacketLocked(&p)

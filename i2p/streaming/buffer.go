@@ -245,7 +245,8 @@ func (r *ring[T]) push(item T) {
 		for i := range r.count {
 			items[i] = r.at(i)
 		}
-		r.items, r.first = items, 0
+		r.items = items
+		r.first = 0
 	}
 	r.items[(r.first+r.count)&(len(r.items)-1)] = item
 	r.count++

@@ -53,6 +53,7 @@ func (r *lateResets) take(p *Packet, now time.Duration) (seq uint32, ok bool) {
 		return 0, false
 	}
 	r.count++
-	r.seq, r.at = seq, now
+	r.seq = seq
+	r.at = now
 	return seq, true
 }

@@ -272,7 +272,8 @@ func (p *Packet) AppendSigned(b []byte, o *datagram.Origin) ([]byte, error) {
 	if o.Offline != nil {
 		b = o.Offline.AppendTo(b)
 	}
-	signAt, size := len(b), o.Signer.SigType().SignatureSize()
+	signAt := len(b)
+	size := o.Signer.SigType().SignatureSize()
 	b = append(b, make([]byte, size)...)
 	binary.BigEndian.PutUint16(b[sizeAt:], uint16(len(b)-sizeAt-2))
 	b = append(b, p.Payload...)

@@ -30,7 +30,8 @@ func (c *roundTripCensus) record(visitor *censusEntry, rtt, now time.Duration) {
 	defer c.mu.Unlock()
 	switch {
 	case !visitor.isCounted:
-		visitor.isCounted, visitor.since = true, now
+		visitor.isCounted = true
+		visitor.since = now
 	case bucket >= visitor.bucket, now-visitor.since > roundTripPeriod:
 		return
 	default:

@@ -143,7 +143,8 @@ func (s gracefulStop) watchSilence(timeout, notBefore time.Duration) {
 // silenceOf returns how long the peer of the streams has owed an ack without sending anything. Its streams
 // share a window, so some may have sent nothing yet.
 func silenceOf(streams []*Stream, now time.Duration) time.Duration {
-	firstOwed, lastHeard := now, time.Duration(0)
+	firstOwed := now
+	lastHeard := time.Duration(0)
 	for _, st := range streams {
 		owed, heard := st.ackTimes(now)
 		firstOwed = min(firstOwed, owed)

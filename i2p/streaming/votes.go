@@ -60,6 +60,8 @@ func (b ballot) count() (t tally) {
 		t.resent += v.resent / votingPeers
 	}
 	slices.Sort(sorted[:])
-	t.fast, t.median, t.slow = sorted[fastPeers], sorted[votingPeers/2-1], sorted[votingPeers*3/4]
+	t.fast = sorted[fastPeers]
+	t.median = sorted[votingPeers/2-1]
+	t.slow = sorted[votingPeers*3/4]
 	return t
 }

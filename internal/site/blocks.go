@@ -210,7 +210,11 @@ func (s *Site) serveVisitors() error {
 	}
 	search := s.orderSearch()
 	s.upkeep.Go(func() {
-		visitors.Serve(s.upkeep.ctx, search, visitors.Backend{Blocks: s.storedBlocks, SetBlocks: s.receiveBlocks, Busiest: s.host.Visitors})
+		visitors.Serve(s.upkeep.ctx, search, visitors.Backend{
+			Blocks:    s.storedBlocks,
+			SetBlocks: s.receiveBlocks,
+			Busiest:   s.host.Visitors,
+		})
 	})
 	return nil
 }

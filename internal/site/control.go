@@ -40,7 +40,9 @@ func (s *Site) startBalancer() error {
 	}
 	spec := &s.spec
 	config := spec.Balancer
-	config.Keys, config.Store, config.Logger = spec.Keys, s.store, s.log
+	config.Keys = spec.Keys
+	config.Store = s.store
+	config.Logger = s.log
 	for _, r := range spec.Routers {
 		config.Expect += boolToInt(r.Member)
 	}
@@ -141,7 +143,8 @@ func (l *localLeader) listener() (*memconn.Listener, error) {
 		return nil, net.ErrClosed
 	}
 	if l.control == nil {
-		l.control, l.server = memconn.Listen("balancer"), grpc.NewServer(dialer.ServerOptions()...)
+		l.control = memconn.Listen("balancer")
+		l.server = grpc.NewServer(dialer.ServerOptions()...)
 		controlpb.RegisterControlServer(l.server, l.balancer.Control())
 		l.Go(func() { l.onExit("control service", l.server.Serve(l.control)) })
 	}

@@ -59,7 +59,8 @@ func (r Router) edgeID() string {
 // a router of this process connects directly without the operator's confirmation. Routers of other
 // processes are checked when they respond.
 func checkEdges(routers []Router) error {
-	mixed, names := slices.ContainsFunc(routers, Router.hasEdge), map[string]string{}
+	mixed := slices.ContainsFunc(routers, Router.hasEdge)
+	names := map[string]string{}
 	for _, r := range routers {
 		if mixed && !r.hasEdge() && r.Own.Dial == nil && !r.Own.AllowDirect {
 			return fmt.Errorf("router %s: %w", r.Name, ctlwire.ErrDirect)

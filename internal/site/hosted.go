@@ -174,7 +174,9 @@ var errExpired = errors.New("the transient key's delegation has expired: open th
 // Destination whose keys the caller supplied, since it may be published elsewhere, or may have been
 // published until just now.
 func (d *Hosted) spec(o Opening) (Spec, error) {
-	h, now, published := d.hosting, time.Now(), d.published
+	h := d.hosting
+	now := time.Now()
+	published := d.published
 	if d.keysSupplied {
 		published = max(published, publishedBefore(h.started, now))
 	}
@@ -187,17 +189,28 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 	}
 
 	spec := Spec{
-		Keys: d.keys, Unpublished: true, AllowShorterTunnels: h.cfg.AllowShorterTunnels, Logger: quietlog.New(h.cfg.Logger),
-		Backend: o.Backend, Backends: []Backend{{Name: o.Backend.Name, Weight: o.Backend.Weight, Standby: o.Backend.Standby}},
+		Keys:                d.keys,
+		Unpublished:         true,
+		AllowShorterTunnels: h.cfg.AllowShorterTunnels,
+		Logger:              quietlog.New(h.cfg.Logger),
+		Backend:             o.Backend,
+		Backends:            []Backend{{Name: o.Backend.Name, Weight: o.Backend.Weight, Standby: o.Backend.Standby}},
 		Balancer: balancer.Config{
-			Policy: h.cfg.Policy, LeaseSet: d.options.leaseSet, EncryptionTypes: d.options.encryption,
-			Unpublished: d.unpublished || (!o.Publish && !d.keysSupplied),
+			Policy:          h.cfg.Policy,
+			LeaseSet:        d.options.leaseSet,
+			EncryptionTypes: d.options.encryption,
+			Unpublished:     d.unpublished || (!o.Publish && !d.keysSupplied),
 		},
-		Privacy: privacy.Change{Auth: d.options.privacy.Auth, Initial: d.options.privacy.Clients}, ClientKeys: d.options.clientKeys,
-		store: solo.Memory(d.hash, published, epoch), kept: d.kept, links: h.links, open: d.openFrontend,
+		Privacy:    privacy.Change{Auth: d.options.privacy.Auth, Initial: d.options.privacy.Clients},
+		ClientKeys: d.options.clientKeys,
+		store:      solo.Memory(d.hash, published, epoch),
+		kept:       d.kept,
+		links:      h.links,
+		open:       d.openFrontend,
 	}
 	b := &spec.Balancer
-	spec.Backend.Neighbors, spec.Backend.Frontends = &h.neighbors, nil
+	spec.Backend.Neighbors = &h.neighbors
+	spec.Backend.Frontends = nil
 	if spec.Privacy.Auth != "" { // its neighbors must not reach it without a key
 		spec.Backend.Neighbors = nil
 	}
@@ -214,8 +227,10 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 	// Release 0.2 listed at least one lease of each router. That rule still applies to
 	// supplied keys, and to clients that request fewer tunnels than there are routers.
 	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // validated by parseOptions
-	b.ListAll, b.Policy.Leases = b.Policy.Leases == 0 && (d.keysSupplied || quantity > 0), cmp.Or(quantity, b.Policy.Leases, mimic.Tunnels)
-	spec.Routers, b.Session = h.cfg.Routers, d.options.divide(&b.Policy, len(h.cfg.Routers))
+	b.ListAll = b.Policy.Leases == 0 && (d.keysSupplied || quantity > 0)
+	b.Policy.Leases = cmp.Or(quantity, b.Policy.Leases, mimic.Tunnels)
+	spec.Routers = h.cfg.Routers
+	b.Session = d.options.divide(&b.Policy, len(h.cfg.Routers))
 	for _, r := range spec.Routers {
 		config := spec.Driver(r.Own)
 		if err := config.CheckTunnels(); err != nil {
@@ -231,7 +246,8 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 // roles returns the router with the roles that it has for this Destination.
 func (p *assignment) roles() Router {
 	r := p.router.Router
-	r.Member, r.Publisher = p.member, p.publisher
+	r.Member = p.member
+	r.Publisher = p.publisher
 	return r
 }
 

@@ -98,7 +98,8 @@ func (k *keptSessions) rewriteLocked() {
 	}
 
 	records := [][]byte{keptRecord(k.epoch, keptRecord(k.owner, nil))}
-	k.written, k.limit = 0, minKeptGrowth
+	k.written = 0
+	k.limit = minKeptGrowth
 	for key, value := range k.values {
 		records = append(records, keptRecord(key, value))
 		k.limit += len(value)

@@ -67,7 +67,8 @@ func (h *Hosting) lookup(ctx context.Context, q lookupRequest) lookupResult {
 		return h.lookupOwn(ctx, q)
 	}
 	defer context.AfterFunc(h.ctx, cancel)()
-	results, order := make(chan lookupResult, len(h.routers)), rand.Perm(len(h.routers))
+	results := make(chan lookupResult, len(h.routers))
+	order := rand.Perm(len(h.routers))
 	fallbackTimer := time.NewTimer(0)
 	defer fallbackTimer.Stop()
 	var last lookupResult // the last failure; it keeps the Destination if any router returned one

@@ -44,11 +44,15 @@ type sharedRouter struct {
 // roles, and lead is the Destination's balancer.
 func (s *sharedRouter) open(cfg frontend.Config, lead *localLeader) (routerFrontend, error) {
 	if s.guests == nil {
-		cfg.Quirk, cfg.Hybrid = s.testQuirk, s.testHybrid
+		cfg.Quirk = s.testQuirk
+		cfg.Hybrid = s.testHybrid
 		return frontend.New(cfg)
 	}
 	return s.guests.NewGuest(guest.Config{
-		Member: cfg.Member, Publisher: cfg.Publisher, Refused: cfg.Refused, Control: lead.serveConn,
+		Member:    cfg.Member,
+		Publisher: cfg.Publisher,
+		Refused:   cfg.Refused,
+		Control:   lead.serveConn,
 	}), nil
 }
 
@@ -161,7 +165,8 @@ func (s *sharedRouter) testQuirk(ctx context.Context) frontend.Quirk {
 		if quirk == frontend.Auto {
 			return quirk // ctx is done
 		}
-		s.quirkCache.quirk, s.quirkCache.router = quirk, router
+		s.quirkCache.quirk = quirk
+		s.quirkCache.router = router
 	}
 	return s.quirkCache.quirk
 }

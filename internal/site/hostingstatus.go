@@ -57,7 +57,8 @@ func (t *dropTotals) add(p dataPath) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.open == nil {
-		t.open, t.closed = map[dataPath]bool{}, map[string]uint64{}
+		t.open = map[dataPath]bool{}
+		t.closed = map[string]uint64{}
 	}
 	t.open[p] = true
 }

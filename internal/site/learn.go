@@ -28,7 +28,8 @@ func (s *Spec) learnsRouterKind() bool {
 // learnRouterKind sets Spec.StockRouters. The kind must be known before the Host is created.
 func (s *Site) learnRouterKind() {
 	if m, err := s.loadMember(s.spec.Cluster.Dir, pki.Backend, ""); err == nil { // joinCluster reports an error
-		s.kindLearned, s.spec.StockRouters = true, m.Routers(s.upkeep.ctx) == nodepb.Routers_ROUTERS_STOCK
+		s.kindLearned = true
+		s.spec.StockRouters = m.Routers(s.upkeep.ctx) == nodepb.Routers_ROUTERS_STOCK
 	}
 }
 
@@ -68,7 +69,8 @@ func (s *Site) receiveNodes(name string, list *nodepb.NodeList) {
 
 // followFrontends keeps the backend attached to the stock routers' frontends in the node list.
 func (p *stockPath) followFrontends(ctx context.Context) {
-	s, attached := p.site, map[string]string{} // addresses by name
+	s := p.site
+	attached := map[string]string{} // addresses by name
 	for {
 		var list *nodepb.NodeList
 		select {

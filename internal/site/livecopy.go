@@ -30,7 +30,8 @@ func (c *candidate) followLiveCopy(ctx context.Context) {
 
 // liveCopy returns what the leader has last reported.
 func (c *candidate) liveCopy() (live fence.LiveCopy, known bool) {
-	status, self := c.client.Status(), c.site.member.info
+	status := c.client.Status()
+	self := c.site.member.info
 	choice := status.Site.GetChoice()
 	switch {
 	case !status.Exclusive:

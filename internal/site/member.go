@@ -31,7 +31,8 @@ func (s *Site) openMember(dir string, role pki.Role, name string) (*member, erro
 	}
 	m.Report = func() *nodepb.Report { return &nodepb.Report{} }
 	if role == pki.Backend {
-		m.Report, m.Update = s.backendReport, func(list *nodepb.NodeList) { s.receiveNodes(m.info.Name, list) }
+		m.Report = s.backendReport
+		m.Update = func(list *nodepb.NodeList) { s.receiveNodes(m.info.Name, list) }
 	}
 	s.upkeep.Go(func() { m.Maintain(s.upkeep.ctx, s.log) })
 	return m, nil
@@ -66,13 +67,21 @@ func (s *Site) joinCluster() (err error) {
 	if err != nil {
 		return fmt.Errorf("backend: %w", err)
 	}
-	m, config := s.member, &s.spec.Backend
+	m := s.member
+	config := &s.spec.Backend
 	config.Destination, err = m.info.ParseDestination()
 	if err != nil {
 		return fmt.Errorf("%s: %w", m.Dir, err)
 	}
 	m.delegate, err = delegate.New(delegate.Config{
-		Name: m.info.Name, Balancers: m.Balancers, Discover: m.Stored, Dial: m.Dial, TLS: m.balancerTLS(), Destination: config.Destination, AcceptKeys: true, Logger: s.log,
+		Name:        m.info.Name,
+		Balancers:   m.Balancers,
+		Discover:    m.Stored,
+		Dial:        m.Dial,
+		TLS:         m.balancerTLS(),
+		Destination: config.Destination,
+		AcceptKeys:  true,
+		Logger:      s.log,
 	})
 	if err != nil {
 		return err
@@ -83,7 +92,9 @@ func (s *Site) joinCluster() (err error) {
 	config.Failover = true
 	if !s.spec.OwnRouters() || s.spec.Cluster.SAM != "" {
 		b := &s.spec.Backends[0] // frontends and the owner compare its name with the certificate
-		b.Name, b.Weight, b.Standby = m.info.Name, cmp.Or(b.Weight, s.spec.Cluster.Weight), b.Standby || s.spec.Cluster.Standby
+		b.Name = m.info.Name
+		b.Weight = cmp.Or(b.Weight, s.spec.Cluster.Weight)
+		b.Standby = b.Standby || s.spec.Cluster.Standby
 	}
 	s.upkeep.Go(func() { s.recordExit("delegation", m.delegate.Run(s.upkeep.ctx)) })
 	return nil

@@ -84,7 +84,11 @@ func (s *Site) openNames() (err error) {
 // transientConfig returns the configuration for a transient Destination on the Site's current
 // routers.
 func (s *Site) transientConfig() HostingConfig {
-	cfg := HostingConfig{Policy: balancer.Policy{Hops: s.spec.Balancer.Policy.Hops}, AllowShorterTunnels: s.spec.AllowShorterTunnels, Logger: s.log}
+	cfg := HostingConfig{
+		Policy:              balancer.Policy{Hops: s.spec.Balancer.Policy.Hops},
+		AllowShorterTunnels: s.spec.AllowShorterTunnels,
+		Logger:              s.log,
+	}
 	var routers []Router
 	if s.spec.SharedRouters != nil {
 		routers = s.spec.SharedRouters()
@@ -104,7 +108,9 @@ func (s *Site) transientConfig() HostingConfig {
 // openTransient opens a new, unpublished Destination. It has a Hosting to itself, so that it counts
 // against no quota and shares no state with the operator's Destinations.
 func openTransient(ctx context.Context, cfg HostingConfig) (addressbook.Dialer, func(), error) {
-	cfg.Names, cfg.Members, cfg.Logger = Names{}, 1, quietlog.New(cfg.Logger)
+	cfg.Names = Names{}
+	cfg.Members = 1
+	cfg.Logger = quietlog.New(cfg.Logger)
 	h, err := NewHosting(cfg)
 	if err != nil {
 		return nil, nil, err

@@ -13,7 +13,12 @@ const orderRetryDelay = 200 * time.Millisecond
 // orderSearch returns the search for the leader that gives a Cluster's backend its orders.
 func (s *Site) orderSearch() dialer.LeaderSearch {
 	m := s.member
-	return dialer.LeaderSearch{Dialer: dialer.Dialer{Dial: m.Dial, TLS: m.balancerTLS()}, Balancers: m.Balancers, Discover: m.Stored, MinDelay: orderRetryDelay}
+	return dialer.LeaderSearch{
+		Dialer:    dialer.Dialer{Dial: m.Dial, TLS: m.balancerTLS()},
+		Balancers: m.Balancers,
+		Discover:  m.Stored,
+		MinDelay:  orderRetryDelay,
+	}
 }
 
 // serveReloads lets an operator reload the plugins of a Cluster's backend through the leader.

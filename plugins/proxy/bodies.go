@@ -117,7 +117,9 @@ func (b *bodyBuffer) fill(ctx context.Context, r *http.Request) error {
 	err := b.read(ctx, source, r.ContentLength)
 	switch {
 	case err == io.EOF:
-		r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(&b.chunks), b.size, nil
+		r.Body = io.NopCloser(&b.chunks)
+		r.ContentLength = b.size
+		r.TransferEncoding = nil
 		return nil
 	case err == nil:
 	case errors.Is(context.Cause(ctx), errNoRoom):

@@ -65,7 +65,9 @@ func (p *proxy) runHealthChecks(ctx context.Context, node backend.Node) {
 		c.interval = tcpCheckInterval
 	}
 	if backend.HasFailover(node) {
-		c.connectInterval, c.interval, c.dialTimeout = c.interval, failoverInterval, failoverInterval
+		c.connectInterval = c.interval
+		c.interval = failoverInterval
+		c.dialTimeout = failoverInterval
 	}
 	c.interval = cmp.Or(time.Duration(p.CheckInterval), c.interval)
 	for {

@@ -64,7 +64,9 @@ func rewriteCookie(header string, now time.Time) (cookie, domain string) {
 	if secureCookie.MatchString(parts[0]) {
 		parts[0] = cookieAlias + parts[0]
 	}
-	kept, maxAge, hasMaxAge := parts[:1], "", false
+	kept := parts[:1]
+	maxAge := ""
+	hasMaxAge := false
 	for _, attribute := range parts[1:] {
 		name, value, _ := strings.Cut(attribute, "=")
 		name, value = strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(value)

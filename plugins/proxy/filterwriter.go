@@ -53,7 +53,8 @@ func (w *handlerWriter) WriteHeader(status int) {
 	case status == http.StatusSwitchingProtocols:
 		_ = w.begin()
 	case isRedirect(status, h):
-		w.head, w.replaced = []byte(announceStatusPage(status, h)), true
+		w.head = []byte(announceStatusPage(status, h))
+		w.replaced = true
 	}
 }
 

@@ -59,7 +59,8 @@ func (p *proxy) prepareGate() (err error) {
 	case p.target.network == "udp" && !r.empty():
 		return errors.New("access lists and rate limits cannot protect a UDP target: the senders of UDP tunnels are not authenticated")
 	}
-	p.gate.start, p.gate.open = time.Now(), map[*gatedConn]struct{}{}
+	p.gate.start = time.Now()
+	p.gate.open = map[*gatedConn]struct{}{}
 	p.gate.setRules(r)
 	return nil
 }
@@ -69,7 +70,9 @@ func (p *proxy) prepareGate() (err error) {
 func (g *gate) setRules(r streamRules) {
 	var unlisted []*gatedConn
 	g.mu.Lock()
-	g.rules, g.limiter.Each, g.limiter.Total = r, r.each, r.total
+	g.rules = r
+	g.limiter.Each = r.each
+	g.limiter.Total = r.total
 	for conn := range g.open {
 		if !r.lists(conn.visitor) {
 			unlisted = append(unlisted, conn)

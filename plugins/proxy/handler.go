@@ -215,8 +215,11 @@ func (b *body) Read(p []byte) (int, error) {
 // visitor's Connection header names, so a visitor cannot use that header to remove the headers that
 // rewrite adds.
 func (h *handler) rewrite(r *httputil.ProxyRequest) {
-	e, visitor := exchangeOf(r.In), backend.RemoteOf(r.In.Context())
-	r.Out.URL, r.Out.Host, r.Out.Trailer = e.url, e.targetHost, nil
+	e := exchangeOf(r.In)
+	visitor := backend.RemoteOf(r.In.Context())
+	r.Out.URL = e.url
+	r.Out.Host = e.targetHost
+	r.Out.Trailer = nil
 	r.Out.URL.Host = h.poolKey(visitor) // dial adds TLS
 	e.filterRequest(r.Out.Header, visitor)
 }

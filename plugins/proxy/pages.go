@@ -60,7 +60,8 @@ func replaceServerPage(r *http.Response) {
 	}
 	page := announceStatusPage(r.StatusCode, r.Header)
 	r.Body.Close()
-	r.Body, r.ContentLength = io.NopCloser(strings.NewReader(page)), int64(len(page))
+	r.Body = io.NopCloser(strings.NewReader(page))
+	r.ContentLength = int64(len(page))
 }
 
 func isRedirect(status int, h http.Header) bool {

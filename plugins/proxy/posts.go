@@ -86,7 +86,8 @@ func (c *postCount) add(now time.Time, limit int, window, ban backend.Duration) 
 		return false
 	}
 	if !now.Before(c.windowEnd) {
-		c.count, c.windowEnd = 0, now.Add(time.Duration(window))
+		c.count = 0
+		c.windowEnd = now.Add(time.Duration(window))
 	}
 	c.count++
 	if c.count > limit {

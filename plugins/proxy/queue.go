@@ -66,7 +66,8 @@ func (q *queue) add(t *turn) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.waiting == nil {
-		q.held, q.waiting = map[i2p.Hash]int{}, map[i2p.Hash][]*turn{}
+		q.held = map[i2p.Hash]int{}
+		q.waiting = map[i2p.Hash][]*turn{}
 	}
 	q.lastNumber++
 	t.number = q.lastNumber

@@ -64,7 +64,8 @@ func (h *health) onSilence() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.timing {
-		s.timing, s.quietUntil = false, time.Now().Add(quietInterval)
+		s.timing = false
+		s.quietUntil = time.Now().Add(quietInterval)
 		h.Suspect()
 	}
 }

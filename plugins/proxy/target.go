@@ -106,7 +106,8 @@ func (p *proxy) dialFor(ctx context.Context, source netip.Addr, stream net.Conn)
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	var dialer net.Dialer
-	network, local := p.target.network, netip.AddrPortFrom(source, 0)
+	network := p.target.network
+	local := netip.AddrPortFrom(source, 0)
 	switch {
 	case source.IsValid() && network == "udp":
 		dialer.LocalAddr = net.UDPAddrFromAddrPort(local)

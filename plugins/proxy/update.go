@@ -66,11 +66,24 @@ func (p *proxy) differsOnlyInLimits(other *proxy) bool {
 // withoutLimits returns the settings that cannot change in place.
 func (p *proxy) withoutLimits() Service {
 	s := p.Service
-	s.Allow, s.Block = nil, nil
-	s.MaxPerRemote, s.MaxBody, s.MaxRequests, s.MaxUploads, s.ResponseTimeout = 0, 0, 0, 0, 0
-	s.StreamsPerMinute, s.StreamsPerHour, s.StreamsPerDay = 0, 0, 0
-	s.TotalStreamsPerMinute, s.TotalStreamsPerHour, s.TotalStreamsPerDay = 0, 0, 0
-	s.MaxPosts, s.MaxTotalPosts, s.PostWindow, s.PostBan, s.TotalPostBan = 0, 0, 0, 0, 0
+	s.Allow = nil
+	s.Block = nil
+	s.MaxPerRemote = 0
+	s.MaxBody = 0
+	s.MaxRequests = 0
+	s.MaxUploads = 0
+	s.ResponseTimeout = 0
+	s.StreamsPerMinute = 0
+	s.StreamsPerHour = 0
+	s.StreamsPerDay = 0
+	s.TotalStreamsPerMinute = 0
+	s.TotalStreamsPerHour = 0
+	s.TotalStreamsPerDay = 0
+	s.MaxPosts = 0
+	s.MaxTotalPosts = 0
+	s.PostWindow = 0
+	s.PostBan = 0
+	s.TotalPostBan = 0
 	return s
 }
 

@@ -17,7 +17,8 @@ func (c *conn) authorize(name, password string) error {
 	valid, admin, known := c.b.cfg.Users.checkCached(name, password)
 	switch {
 	case valid:
-		c.user, c.admin = name, admin
+		c.user = name
+		c.admin = admin
 		return nil
 	case !required && !known:
 		return nil
@@ -46,7 +47,8 @@ func (c *conn) authorizeUncached(name, password string) error {
 		}
 		return sam.Refusef(sam.ResultI2PError, "Authorization failed")
 	}
-	c.user, c.admin = name, admin
+	c.user = name
+	c.admin = admin
 	return nil
 }
 

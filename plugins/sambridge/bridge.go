@@ -470,14 +470,21 @@ type Status struct {
 func (b *Bridge) Status() Status {
 	c := &b.stats
 	s := Status{
-		Conns:   b.conns.len(),
-		Created: c.sessions.Load(), Connected: c.connected.Load(), Accepted: c.accepted.Load(),
-		RefusedConns: c.refused.Load(), Evicted: c.evicted.Load(),
-		RefusedStreams: c.refusedStreams.Load(), ForwardsFailed: c.forwardsFailed.Load(),
-		WrongPasswords: c.wrongPasswords.Load(), DroppedDatagrams: c.droppedDatagrams.Load(),
-		DeliveredDatagrams: c.deliveredDatagrams.Load(), SentDatagrams: c.sentDatagrams.Load(),
-		UnsentDatagrams: c.unsentDatagrams.Load(), BadDatagrams: c.badDatagrams.Load(),
-		Sessions: map[string]int{},
+		Conns:              b.conns.len(),
+		Created:            c.sessions.Load(),
+		Connected:          c.connected.Load(),
+		Accepted:           c.accepted.Load(),
+		RefusedConns:       c.refused.Load(),
+		Evicted:            c.evicted.Load(),
+		RefusedStreams:     c.refusedStreams.Load(),
+		ForwardsFailed:     c.forwardsFailed.Load(),
+		WrongPasswords:     c.wrongPasswords.Load(),
+		DroppedDatagrams:   c.droppedDatagrams.Load(),
+		DeliveredDatagrams: c.deliveredDatagrams.Load(),
+		SentDatagrams:      c.sentDatagrams.Load(),
+		UnsentDatagrams:    c.unsentDatagrams.Load(),
+		BadDatagrams:       c.badDatagrams.Load(),
+		Sessions:           map[string]int{},
 	}
 	for _, ss := range b.sessions.all() {
 		s.Sessions[ss.Style.String()]++

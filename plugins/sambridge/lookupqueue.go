@@ -96,7 +96,8 @@ func (s *session) sendQueued(name string, peer *i2p.Addr) (failed []queuedPacket
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, p := range w.takeLocked(name) {
-		p.out.name, p.out.message.Peer = "", peer
+		p.out.name = ""
+		p.out.message.Peer = peer
 		p.err = s.sendPacket(p.out, p.payload, nil)
 		if p.err != nil {
 			failed = append(failed, p)

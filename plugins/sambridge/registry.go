@@ -31,8 +31,10 @@ type registry struct {
 
 func newRegistry() *registry {
 	return &registry{
-		byKey: map[key]*session{}, byHash: map[i2p.Hash]*session{},
-		closing: map[i2p.Hash]chan struct{}{}, kept: map[i2p.Hash]*keptDestination{},
+		byKey:   map[key]*session{},
+		byHash:  map[i2p.Hash]*session{},
+		closing: map[i2p.Hash]chan struct{}{},
+		kept:    map[i2p.Hash]*keptDestination{},
 	}
 }
 
@@ -158,7 +160,8 @@ func (r *registry) awaitClosed(ctx context.Context, hash i2p.Hash) bool {
 		return awaitRetired(other)
 	}
 	r.mu.Lock()
-	done, kept := r.closing[hash], r.kept[hash] != nil
+	done := r.closing[hash]
+	kept := r.kept[hash] != nil
 	r.mu.Unlock()
 	if done == nil {
 		return kept

@@ -39,7 +39,8 @@ func (s *State) apply(term uint64, cmd *statepb.Command) (*State, Result, error)
 	case *statepb.Command_Issue:
 		err = next.issue(term, op.Issue)
 		d := next.Destinations[i2p.Hash(op.Issue.GetDestinationHash())]
-		result.Seq, result.Published = d.LastSeq, d.LastPublished
+		result.Seq = d.LastSeq
+		result.Published = d.LastPublished
 	case *statepb.Command_SetBlock:
 		err = next.setBlock(op.SetBlock)
 	case *statepb.Command_PutPrivacy:
@@ -95,7 +96,8 @@ func (s *State) applyVersion2(cmd *statepb.Command) error {
 func (s *State) clone(version uint32) *State {
 	next := *s
 	next.Version = max(s.Version, version)
-	next.Frontends, next.Destinations = maps.Clone(s.Frontends), maps.Clone(s.Destinations)
+	next.Frontends = maps.Clone(s.Frontends)
+	next.Destinations = maps.Clone(s.Destinations)
 	return &next
 }
 
@@ -111,7 +113,9 @@ func (s *State) putFrontend(cmd *statepb.PutFrontend) error {
 	if !exists && len(s.Frontends) >= MaxFrontends {
 		return fmt.Errorf("frontend %q: the limit of %d frontends is reached: %w", cmd.GetName(), MaxFrontends, ErrInvalid)
 	}
-	f.Name, f.Destination, f.Roles = cmd.GetName(), hash, rolesFromPB(cmd.GetRoles())
+	f.Name = cmd.GetName()
+	f.Destination = hash
+	f.Roles = rolesFromPB(cmd.GetRoles())
 	s.Frontends[f.Name] = f
 	return s.setDestination(hash, s.Destinations[hash])
 }
@@ -144,7 +148,8 @@ func (s *State) setEpoch(cmd *statepb.SetEpoch) error {
 	if cmd.GetEpoch() <= d.Epoch {
 		return fmt.Errorf("epoch %d of Destination %v is not later than the current epoch %d: %w", cmd.GetEpoch(), hash, d.Epoch, ErrStale)
 	}
-	d.Epoch, d.EpochReason = cmd.GetEpoch(), cmd.GetReason()
+	d.Epoch = cmd.GetEpoch()
+	d.EpochReason = cmd.GetReason()
 	return s.setDestination(hash, d)
 }
 
@@ -182,7 +187,9 @@ func (d *Destination) addRecord(r Record) error {
 		return fmt.Errorf("seq %d, published %d, term %d do not follow the last issued, seq %d, published %d, term %d: %w",
 			r.Seq, r.Published, r.Term, d.LastSeq, d.LastPublished, d.LastTerm, ErrStale)
 	}
-	d.LastSeq, d.LastPublished, d.LastTerm = r.Seq, r.Published, r.Term
+	d.LastSeq = r.Seq
+	d.LastPublished = r.Published
+	d.LastTerm = r.Term
 	d.setRecord(r)
 	return nil
 }
@@ -232,13 +239,15 @@ func (s *State) setGeneration(gen uint64) error {
 
 func (s *State) putPolicy(cmd *statepb.PutPolicy) error {
 	hash := i2p.Hash(cmd.GetDestinationHash())
-	d, p := s.Destinations[hash], policyFromPB(cmd.GetPolicy())
+	d := s.Destinations[hash]
+	p := policyFromPB(cmd.GetPolicy())
 	d.Policy = &p
 	return s.setDestination(hash, d)
 }
 
 func (s *State) delegate(cmd *statepb.Delegate) error {
-	hash, delegation := i2p.Hash(cmd.GetDestinationHash()), delegationFromPB(cmd.GetDelegation())
+	hash := i2p.Hash(cmd.GetDestinationHash())
+	delegation := delegationFromPB(cmd.GetDelegation())
 	d := s.Destinations[hash]
 	if _, known := d.Delegations[delegation.Backend]; !known && s.delegationCount() >= s.maxDelegations() {
 		return fmt.Errorf("delegation for backend %q: the limit of %d delegations is reached: %w",
@@ -357,9 +366,11 @@ func (s *State) RestoredAlone(now time.Time) *State {
 // those of last.
 func (d Destination) forNewGeneration(last Destination) Destination {
 	d.LastTerm = 0
-	d.LastSeq, d.LastPublished = max(d.LastSeq, last.LastSeq), max(d.LastPublished, last.LastPublished)
+	d.LastSeq = max(d.LastSeq, last.LastSeq)
+	d.LastPublished = max(d.LastPublished, last.LastPublished)
 	if last.Epoch > d.Epoch {
-		d.Epoch, d.EpochReason = last.Epoch, last.EpochReason
+		d.Epoch = last.Epoch
+		d.EpochReason = last.EpochReason
 	}
 	if last.Private() {
 		d.Privacy = last.Privacy

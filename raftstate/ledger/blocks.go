@@ -22,14 +22,19 @@ const MaxBlocks = 10_000
 // zero. It also drops the Destination's blocks that have expired at now.
 func Block(destination, visitor i2p.Hash, until, now time.Time) *statepb.Command {
 	return setBlock(&statepb.SetBlock{
-		DestinationHash: destination[:], Block: &statepb.Block{Visitor: visitor[:], UntilUnix: unix32(until)}, NowUnix: unix32(now),
+		DestinationHash: destination[:],
+		Block:           &statepb.Block{Visitor: visitor[:], UntilUnix: unix32(until)},
+		NowUnix:         unix32(now),
 	})
 }
 
 // Unblock is like Block, but removes the visitor's block if it has one.
 func Unblock(destination, visitor i2p.Hash, now time.Time) *statepb.Command {
 	return setBlock(&statepb.SetBlock{
-		DestinationHash: destination[:], Block: &statepb.Block{Visitor: visitor[:]}, NowUnix: unix32(now), Remove: true,
+		DestinationHash: destination[:],
+		Block:           &statepb.Block{Visitor: visitor[:]},
+		NowUnix:         unix32(now),
+		Remove:          true,
 	})
 }
 
@@ -38,7 +43,8 @@ func setBlock(op *statepb.SetBlock) *statepb.Command {
 }
 
 func (s *State) setBlock(cmd *statepb.SetBlock) error {
-	hash, visitor := i2p.Hash(cmd.GetDestinationHash()), i2p.Hash(cmd.GetBlock().GetVisitor())
+	hash := i2p.Hash(cmd.GetDestinationHash())
+	visitor := i2p.Hash(cmd.GetBlock().GetVisitor())
 	d := s.Destinations[hash]
 	blocks := map[i2p.Hash]time.Time{}
 	for other, until := range d.Blocks {

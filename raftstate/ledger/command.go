@@ -18,37 +18,53 @@ func PutFrontend(name string, destination i2p.Hash, roles Roles) *statepb.Comman
 	if roles.Refuge {
 		version = 2
 	}
-	return &statepb.Command{Version: version, Op: &statepb.Command_PutFrontend{
-		PutFrontend: &statepb.PutFrontend{
-			Name: name, DestinationHash: destination[:], Roles: rolesToPB(roles),
+	return &statepb.Command{
+		Version: version,
+		Op: &statepb.Command_PutFrontend{
+			PutFrontend: &statepb.PutFrontend{
+				Name:            name,
+				DestinationHash: destination[:],
+				Roles:           rolesToPB(roles),
+			},
 		},
-	}}
+	}
 }
 
 // RemoveFrontend returns the command that removes a frontend, with its pool and the record of its
 // per-router LeaseSet. The Destination's counters are kept.
 func RemoveFrontend(name string) *statepb.Command {
-	return &statepb.Command{Version: 1, Op: &statepb.Command_RemoveFrontend{
-		RemoveFrontend: &statepb.RemoveFrontend{Name: name},
-	}}
+	return &statepb.Command{
+		Version: 1,
+		Op: &statepb.Command_RemoveFrontend{
+			RemoveFrontend: &statepb.RemoveFrontend{Name: name},
+		},
+	}
 }
 
 // ReportPool returns the command that replaces a frontend's pool.
 func ReportPool(frontend string, pool Pool) *statepb.Command {
-	return &statepb.Command{Version: 1, Op: &statepb.Command_ReportPool{
-		ReportPool: &statepb.ReportPool{
-			Frontend: frontend, Up: pool.Up, Leases: leasesToPB(pool.Leases),
+	return &statepb.Command{
+		Version: 1,
+		Op: &statepb.Command_ReportPool{
+			ReportPool: &statepb.ReportPool{
+				Frontend: frontend,
+				Up:       pool.Up,
+				Leases:   leasesToPB(pool.Leases),
+			},
 		},
-	}}
+	}
 }
 
 // SetEpoch returns the command that begins a key epoch. It fails with ErrStale unless epoch is
 // later than the last one. The reason is a text for operators: up to MaxReasonLength bytes,
 // without control characters.
 func SetEpoch(destination i2p.Hash, epoch uint64, reason string) *statepb.Command {
-	return &statepb.Command{Version: 1, Op: &statepb.Command_SetEpoch{
-		SetEpoch: &statepb.SetEpoch{DestinationHash: destination[:], Epoch: epoch, Reason: reason},
-	}}
+	return &statepb.Command{
+		Version: 1,
+		Op: &statepb.Command_SetEpoch{
+			SetEpoch: &statepb.SetEpoch{DestinationHash: destination[:], Epoch: epoch, Reason: reason},
+		},
+	}
 }
 
 // Issue returns the command that authorizes the caller to sign the LeaseSets of records. It is
@@ -68,31 +84,43 @@ func Issue(destination i2p.Hash, records ...Record) *statepb.Command {
 // SetGeneration returns the command that begins a generation: gen is when the state was created or
 // restored, in Unix milliseconds. It fails with ErrStale unless gen is later than the last one.
 func SetGeneration(gen uint64) *statepb.Command {
-	return &statepb.Command{Version: 2, Op: &statepb.Command_SetGeneration{
-		SetGeneration: &statepb.SetGeneration{Generation: gen},
-	}}
+	return &statepb.Command{
+		Version: 2,
+		Op: &statepb.Command_SetGeneration{
+			SetGeneration: &statepb.SetGeneration{Generation: gen},
+		},
+	}
 }
 
 // PutPolicy returns the command that replaces the policy of a Destination.
 func PutPolicy(destination i2p.Hash, p Policy) *statepb.Command {
-	return &statepb.Command{Version: policyVersion(policyToPB(p)), Op: &statepb.Command_PutPolicy{
-		PutPolicy: &statepb.PutPolicy{DestinationHash: destination[:], Policy: policyToPB(p)},
-	}}
+	return &statepb.Command{
+		Version: policyVersion(policyToPB(p)),
+		Op: &statepb.Command_PutPolicy{
+			PutPolicy: &statepb.PutPolicy{DestinationHash: destination[:], Policy: policyToPB(p)},
+		},
+	}
 }
 
 // Delegate returns the command that authorizes the caller to sign a backend's transient key. It
 // replaces the backend's previous delegation.
 func Delegate(destination i2p.Hash, d Delegation) *statepb.Command {
-	return &statepb.Command{Version: 2, Op: &statepb.Command_Delegate{
-		Delegate: &statepb.Delegate{DestinationHash: destination[:], Delegation: delegationToPB(d)},
-	}}
+	return &statepb.Command{
+		Version: 2,
+		Op: &statepb.Command_Delegate{
+			Delegate: &statepb.Delegate{DestinationHash: destination[:], Delegation: delegationToPB(d)},
+		},
+	}
 }
 
 // RemoveDelegation returns the command that removes a backend's delegation, if there is one.
 func RemoveDelegation(destination i2p.Hash, backend string) *statepb.Command {
-	return &statepb.Command{Version: 2, Op: &statepb.Command_RemoveDelegation{
-		RemoveDelegation: &statepb.RemoveDelegation{DestinationHash: destination[:], Backend: backend},
-	}}
+	return &statepb.Command{
+		Version: 2,
+		Op: &statepb.Command_RemoveDelegation{
+			RemoveDelegation: &statepb.RemoveDelegation{DestinationHash: destination[:], Backend: backend},
+		},
+	}
 }
 
 // PutInvite returns the command that adds an invite, and removes expired ones. It fails with
@@ -102,25 +130,34 @@ func PutInvite(i Invite, now time.Time) *statepb.Command {
 	if i.Destination != (i2p.Hash{}) {
 		version = destinationsVersion
 	}
-	return &statepb.Command{Version: version, Op: &statepb.Command_PutInvite{
-		PutInvite: &statepb.PutInvite{Invite: inviteToPB(i), NowUnix: unix32(now)},
-	}}
+	return &statepb.Command{
+		Version: version,
+		Op: &statepb.Command_PutInvite{
+			PutInvite: &statepb.PutInvite{Invite: inviteToPB(i), NowUnix: unix32(now)},
+		},
+	}
 }
 
 // UseInvite returns the command that consumes an invite. It fails with ErrUnknownInvite if there is
 // none or it was already used, and with ErrInviteExpired.
 func UseInvite(id string, now time.Time) *statepb.Command {
-	return &statepb.Command{Version: 2, Op: &statepb.Command_UseInvite{
-		UseInvite: &statepb.UseInvite{Id: id, NowUnix: unix32(now)},
-	}}
+	return &statepb.Command{
+		Version: 2,
+		Op: &statepb.Command_UseInvite{
+			UseInvite: &statepb.UseInvite{Id: id, NowUnix: unix32(now)},
+		},
+	}
 }
 
 // RemoveInvite returns the command that removes an invite. It fails with ErrUnknownInvite if
 // there is none.
 func RemoveInvite(id string) *statepb.Command {
-	return &statepb.Command{Version: 2, Op: &statepb.Command_RemoveInvite{
-		RemoveInvite: &statepb.RemoveInvite{Id: id},
-	}}
+	return &statepb.Command{
+		Version: 2,
+		Op: &statepb.Command_RemoveInvite{
+			RemoveInvite: &statepb.RemoveInvite{Id: id},
+		},
+	}
 }
 
 // policyVersion returns the lowest version that supports every field set in p.
@@ -133,21 +170,37 @@ func policyVersion(p *statepb.Policy) uint32 {
 
 func policyToPB(p Policy) *statepb.Policy {
 	return &statepb.Policy{
-		Tunnels: p.Tunnels, Hops: p.Hops, Rotation: p.Rotation, HandOverKeys: p.HandOverKeys,
-		MergedLifeMs: millis(p.MergedLife), MergedRefreshMs: millis(p.MergedRefresh),
-		OwnLifeMs: millis(p.OwnLife), OwnRefreshMs: millis(p.OwnRefresh),
-		DrainLimitMs: millis(p.DrainLimit), DelegationLifeMs: millis(p.DelegationLife),
-		Leases: p.Leases, SelectHops: p.SelectHops, Gateways: p.Gateways,
+		Tunnels:          p.Tunnels,
+		Hops:             p.Hops,
+		Rotation:         p.Rotation,
+		HandOverKeys:     p.HandOverKeys,
+		MergedLifeMs:     millis(p.MergedLife),
+		MergedRefreshMs:  millis(p.MergedRefresh),
+		OwnLifeMs:        millis(p.OwnLife),
+		OwnRefreshMs:     millis(p.OwnRefresh),
+		DrainLimitMs:     millis(p.DrainLimit),
+		DelegationLifeMs: millis(p.DelegationLife),
+		Leases:           p.Leases,
+		SelectHops:       p.SelectHops,
+		Gateways:         p.Gateways,
 	}
 }
 
 func policyFromPB(pb *statepb.Policy) Policy {
 	return Policy{
-		Tunnels: pb.GetTunnels(), Hops: pb.GetHops(), Rotation: pb.GetRotation(), HandOverKeys: pb.GetHandOverKeys(),
-		MergedLife: fromMillis(pb.GetMergedLifeMs()), MergedRefresh: fromMillis(pb.GetMergedRefreshMs()),
-		OwnLife: fromMillis(pb.GetOwnLifeMs()), OwnRefresh: fromMillis(pb.GetOwnRefreshMs()),
-		DrainLimit: fromMillis(pb.GetDrainLimitMs()), DelegationLife: fromMillis(pb.GetDelegationLifeMs()),
-		Leases: pb.GetLeases(), SelectHops: pb.GetSelectHops(), Gateways: pb.GetGateways(),
+		Tunnels:        pb.GetTunnels(),
+		Hops:           pb.GetHops(),
+		Rotation:       pb.GetRotation(),
+		HandOverKeys:   pb.GetHandOverKeys(),
+		MergedLife:     fromMillis(pb.GetMergedLifeMs()),
+		MergedRefresh:  fromMillis(pb.GetMergedRefreshMs()),
+		OwnLife:        fromMillis(pb.GetOwnLifeMs()),
+		OwnRefresh:     fromMillis(pb.GetOwnRefreshMs()),
+		DrainLimit:     fromMillis(pb.GetDrainLimitMs()),
+		DelegationLife: fromMillis(pb.GetDelegationLifeMs()),
+		Leases:         pb.GetLeases(),
+		SelectHops:     pb.GetSelectHops(),
+		Gateways:       pb.GetGateways(),
 	}
 }
 
@@ -158,21 +211,30 @@ func fromMillis(ms uint64) time.Duration { return time.Duration(ms) * time.Milli
 
 func delegationToPB(d Delegation) *statepb.Delegation {
 	return &statepb.Delegation{
-		Backend: d.Backend, Key: slices.Clone(d.Key), SigType: uint32(d.SigType), ExpiresUnix: d.Expires,
+		Backend:     d.Backend,
+		Key:         slices.Clone(d.Key),
+		SigType:     uint32(d.SigType),
+		ExpiresUnix: d.Expires,
 	}
 }
 
 func delegationFromPB(pb *statepb.Delegation) Delegation {
 	return Delegation{
-		Backend: pb.GetBackend(), Key: slices.Clone(pb.GetKey()),
-		SigType: uint16(pb.GetSigType()), Expires: pb.GetExpiresUnix(),
+		Backend: pb.GetBackend(),
+		Key:     slices.Clone(pb.GetKey()),
+		SigType: uint16(pb.GetSigType()),
+		Expires: pb.GetExpiresUnix(),
 	}
 }
 
 func inviteToPB(i Invite) *statepb.Invite {
 	pb := &statepb.Invite{
-		Id: i.ID, SecretDigest: i.SecretDigest[:], Role: i.Role, Name: i.Name,
-		Voter: i.Voter, ExpiresUnix: i.Expires,
+		Id:           i.ID,
+		SecretDigest: i.SecretDigest[:],
+		Role:         i.Role,
+		Name:         i.Name,
+		Voter:        i.Voter,
+		ExpiresUnix:  i.Expires,
 	}
 	if i.Destination != (i2p.Hash{}) {
 		pb.DestinationHash = i.Destination[:]
@@ -182,8 +244,12 @@ func inviteToPB(i Invite) *statepb.Invite {
 
 func inviteFromPB(pb *statepb.Invite) Invite {
 	i := Invite{
-		ID: pb.GetId(), SecretDigest: [32]byte(pb.GetSecretDigest()), Role: pb.GetRole(), Name: pb.GetName(),
-		Voter: pb.GetVoter(), Expires: pb.GetExpiresUnix(),
+		ID:           pb.GetId(),
+		SecretDigest: [32]byte(pb.GetSecretDigest()),
+		Role:         pb.GetRole(),
+		Name:         pb.GetName(),
+		Voter:        pb.GetVoter(),
+		Expires:      pb.GetExpiresUnix(),
 	}
 	copy(i.Destination[:], pb.GetDestinationHash())
 	return i
@@ -212,7 +278,9 @@ func leasesToPB(leases []i2p.Lease) []*statepb.Lease {
 	var pb []*statepb.Lease
 	for _, l := range leases {
 		pb = append(pb, &statepb.Lease{
-			Gateway: l.Gateway[:], TunnelId: l.Tunnel, EndUnix: unix32(l.End),
+			Gateway:  l.Gateway[:],
+			TunnelId: l.Tunnel,
+			EndUnix:  unix32(l.End),
 		})
 	}
 	return pb
@@ -236,14 +304,22 @@ func recordToPB(r Record) *statepb.Record {
 		kind = statepb.Kind_KIND_OWN
 	}
 	return &statepb.Record{
-		Seq: r.Seq, PublishedUnix: r.Published, ExpiresUnix: r.Expires,
-		Kind: kind, Frontend: r.Frontend, Digest: r.Digest[:],
+		Seq:           r.Seq,
+		PublishedUnix: r.Published,
+		ExpiresUnix:   r.Expires,
+		Kind:          kind,
+		Frontend:      r.Frontend,
+		Digest:        r.Digest[:],
 	}
 }
 
 func recordFromPB(pb *statepb.Record, term uint64) Record {
 	return Record{
-		Seq: pb.GetSeq(), Published: pb.GetPublishedUnix(), Expires: pb.GetExpiresUnix(),
-		Frontend: pb.GetFrontend(), Digest: [32]byte(pb.GetDigest()), Term: term,
+		Seq:       pb.GetSeq(),
+		Published: pb.GetPublishedUnix(),
+		Expires:   pb.GetExpiresUnix(),
+		Frontend:  pb.GetFrontend(),
+		Digest:    [32]byte(pb.GetDigest()),
+		Term:      term,
 	}
 }

@@ -24,18 +24,24 @@ const MaxAttachments = 8192
 // or the Destination is in use. Frontends that are drained for the first Destination start out
 // drained.
 func AddDestination(destination i2p.Hash, name string) *statepb.Command {
-	return &statepb.Command{Version: destinationsVersion, Op: &statepb.Command_AddDestination{
-		AddDestination: &statepb.AddDestination{DestinationHash: destination[:], Name: name},
-	}}
+	return &statepb.Command{
+		Version: destinationsVersion,
+		Op: &statepb.Command_AddDestination{
+			AddDestination: &statepb.AddDestination{DestinationHash: destination[:], Name: name},
+		},
+	}
 }
 
 // RemoveDestination returns the command that removes an added Destination. Its counters remain, so
 // that no number is reused if it is added again, and so do its Privacy and Choice, and from
 // ChoiceVersion on its Blocks. It fails with ErrUnknownDestination.
 func RemoveDestination(destination i2p.Hash) *statepb.Command {
-	return &statepb.Command{Version: destinationsVersion, Op: &statepb.Command_RemoveDestination{
-		RemoveDestination: &statepb.RemoveDestination{DestinationHash: destination[:]},
-	}}
+	return &statepb.Command{
+		Version: destinationsVersion,
+		Op: &statepb.Command_RemoveDestination{
+			RemoveDestination: &statepb.RemoveDestination{DestinationHash: destination[:]},
+		},
+	}
 }
 
 // InScope returns cmd scoped to an added Destination. The command fails with ErrUnknownDestination
@@ -98,7 +104,9 @@ func (s *State) addDestination(cmd *statepb.AddDestination) error {
 		}
 	}
 	d := s.Destinations[hash]
-	d.Name, d.Own, d.Frontends = cmd.GetName(), nil, map[string]Frontend{}
+	d.Name = cmd.GetName()
+	d.Own = nil
+	d.Frontends = map[string]Frontend{}
 	for name, f := range s.Frontends {
 		if f.Roles == (Roles{}) {
 			d.Frontends[name] = Frontend{Name: name, Destination: hash}
@@ -115,7 +123,14 @@ func (s *State) removeDestination(hash i2p.Hash) error {
 	if d.Name == "" {
 		return fmt.Errorf("%v: %w", hash, ErrUnknownDestination)
 	}
-	kept := Destination{LastSeq: d.LastSeq, LastPublished: d.LastPublished, LastTerm: d.LastTerm, Epoch: d.Epoch, Privacy: d.Privacy, Choice: d.Choice}
+	kept := Destination{
+		LastSeq:       d.LastSeq,
+		LastPublished: d.LastPublished,
+		LastTerm:      d.LastTerm,
+		Epoch:         d.Epoch,
+		Privacy:       d.Privacy,
+		Choice:        d.Choice,
+	}
 	if d.Choice.Exclusive() {
 		kept.EpochReason = d.EpochReason // it names the owner, whose permit may still last
 	}
@@ -204,6 +219,7 @@ func (s *State) restoreAdded(d *Destination, pb *statepb.Destination) (*State, e
 			return nil, err
 		}
 	}
-	d.Name, d.Frontends = pb.GetName(), scope.Frontends
+	d.Name = pb.GetName()
+	d.Frontends = scope.Frontends
 	return scope, nil
 }

@@ -43,16 +43,26 @@ func (s *State) ToPB() *statepb.Snapshot {
 
 func frontendToPB(f Frontend) *statepb.Frontend {
 	return &statepb.Frontend{
-		Name: f.Name, DestinationHash: f.Destination[:], Roles: rolesToPB(f.Roles),
-		Up: f.Pool.Up, Leases: leasesToPB(f.Pool.Leases),
+		Name:            f.Name,
+		DestinationHash: f.Destination[:],
+		Roles:           rolesToPB(f.Roles),
+		Up:              f.Pool.Up,
+		Leases:          leasesToPB(f.Pool.Leases),
 	}
 }
 
 func destinationToPB(hash i2p.Hash, d Destination) *statepb.Destination {
 	pb := &statepb.Destination{
-		Hash: hash[:], LastSeq: d.LastSeq, LastPublishedUnix: d.LastPublished, LastTerm: d.LastTerm,
-		Epoch: d.Epoch, EpochReason: d.EpochReason, Name: d.Name, Blocks: d.blocksToPB(), Privacy: d.Privacy.toPB(),
-		Choice: d.Choice.toPB(),
+		Hash:              hash[:],
+		LastSeq:           d.LastSeq,
+		LastPublishedUnix: d.LastPublished,
+		LastTerm:          d.LastTerm,
+		Epoch:             d.Epoch,
+		EpochReason:       d.EpochReason,
+		Name:              d.Name,
+		Blocks:            d.blocksToPB(),
+		Privacy:           d.Privacy.toPB(),
+		Choice:            d.Choice.toPB(),
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Frontends)) {
 		pb.Frontends = append(pb.Frontends, frontendToPB(d.Frontends[name]))
@@ -113,7 +123,8 @@ func FromPB(pb *statepb.Snapshot) (*State, error) {
 		return nil, fmt.Errorf("snapshot has %d frontends and %d Destinations, want at most %d and %d: %w", f, d, MaxFrontends, MaxDestinations, ErrInvalid)
 	}
 	s := New()
-	s.Version, s.Generation = pb.GetVersion(), pb.GetGeneration()
+	s.Version = pb.GetVersion()
+	s.Generation = pb.GetGeneration()
 	for _, f := range pb.GetFrontends() {
 		if err := s.restoreFrontend(f); err != nil {
 			return nil, err
@@ -142,8 +153,10 @@ func (s *State) restoreFrontend(pb *statepb.Frontend) error {
 		return err
 	}
 	s.Frontends[pb.GetName()] = Frontend{
-		Name: pb.GetName(), Destination: i2p.Hash(pb.GetDestinationHash()), Roles: rolesFromPB(pb.GetRoles()),
-		Pool: Pool{Up: pb.GetUp(), Leases: leasesFromPB(pb.GetLeases())},
+		Name:        pb.GetName(),
+		Destination: i2p.Hash(pb.GetDestinationHash()),
+		Roles:       rolesFromPB(pb.GetRoles()),
+		Pool:        Pool{Up: pb.GetUp(), Leases: leasesFromPB(pb.GetLeases())},
 	}
 	return nil
 }
@@ -154,8 +167,11 @@ func (s *State) restoreDestination(pb *statepb.Destination) error {
 	}
 	hash := i2p.Hash(pb.GetHash())
 	d := Destination{
-		LastSeq: pb.GetLastSeq(), LastPublished: pb.GetLastPublishedUnix(), LastTerm: pb.GetLastTerm(),
-		Epoch: pb.GetEpoch(), EpochReason: pb.GetEpochReason(),
+		LastSeq:       pb.GetLastSeq(),
+		LastPublished: pb.GetLastPublishedUnix(),
+		LastTerm:      pb.GetLastTerm(),
+		Epoch:         pb.GetEpoch(),
+		EpochReason:   pb.GetEpochReason(),
 	}
 	scope, err := s.restoreAdded(&d, pb)
 	if err != nil {

@@ -136,7 +136,14 @@ func validWord(field, text string, limit int) error {
 }
 
 func nodeToPB(n Node) *statepb.Node {
-	pb := &statepb.Node{Role: n.Role, Name: n.Name, Address: n.Address, Version: n.Version, OwnRouter: n.OwnRouter, Edge: n.Edge}
+	pb := &statepb.Node{
+		Role:      n.Role,
+		Name:      n.Name,
+		Address:   n.Address,
+		Version:   n.Version,
+		OwnRouter: n.OwnRouter,
+		Edge:      n.Edge,
+	}
 	if n.Destination != (i2p.Hash{}) {
 		pb.DestinationHash = n.Destination[:]
 	}
@@ -144,7 +151,13 @@ func nodeToPB(n Node) *statepb.Node {
 }
 
 func nodeFromPB(pb *statepb.Node) Node {
-	n := Node{NodeID: NodeID{Role: pb.GetRole(), Name: pb.GetName()}, Address: pb.GetAddress(), Version: pb.GetVersion(), OwnRouter: pb.GetOwnRouter(), Edge: pb.GetEdge()}
+	n := Node{
+		NodeID:    NodeID{Role: pb.GetRole(), Name: pb.GetName()},
+		Address:   pb.GetAddress(),
+		Version:   pb.GetVersion(),
+		OwnRouter: pb.GetOwnRouter(),
+		Edge:      pb.GetEdge(),
+	}
 	copy(n.Destination[:], pb.GetDestinationHash())
 	return n
 }

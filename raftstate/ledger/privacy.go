@@ -32,13 +32,17 @@ func (d Destination) Private() bool { return d.Privacy.Revision != 0 }
 // PutPrivacy returns the command that replaces a Destination's Privacy. It fails with ErrStale unless
 // p.Revision is one more than the current revision.
 func PutPrivacy(destination i2p.Hash, p Privacy) *statepb.Command {
-	return &statepb.Command{Version: PrivacyVersion, Op: &statepb.Command_PutPrivacy{
-		PutPrivacy: &statepb.PutPrivacy{DestinationHash: destination[:], Privacy: p.toPB()},
-	}}
+	return &statepb.Command{
+		Version: PrivacyVersion,
+		Op: &statepb.Command_PutPrivacy{
+			PutPrivacy: &statepb.PutPrivacy{DestinationHash: destination[:], Privacy: p.toPB()},
+		},
+	}
 }
 
 func (s *State) putPrivacy(cmd *statepb.PutPrivacy) error {
-	hash, next := i2p.Hash(cmd.GetDestinationHash()), privacyFromPB(cmd.GetPrivacy())
+	hash := i2p.Hash(cmd.GetDestinationHash())
+	next := privacyFromPB(cmd.GetPrivacy())
 	d := s.Destinations[hash]
 	if next.Revision != d.Privacy.Revision+1 {
 		return fmt.Errorf("privacy revision %d does not follow revision %d: %w", next.Revision, d.Privacy.Revision, ErrStale)

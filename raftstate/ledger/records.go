@@ -70,7 +70,12 @@ func Deferral(balancer string) Invite {
 // Erasure returns the record of an erasure that is agreed at the given time.
 func Erasure(destination i2p.Hash, now time.Time) Invite {
 	expires := uint32(now.Add(erasureLifetime).Unix())
-	return Invite{ID: erasurePrefix + hex.EncodeToString(destination[:16]), Role: RoleBalancer, Name: "erased", Expires: expires}
+	return Invite{
+		ID:      erasurePrefix + hex.EncodeToString(destination[:16]),
+		Role:    RoleBalancer,
+		Name:    "erased",
+		Expires: expires,
+	}
 }
 
 func digestOf(name string) string {

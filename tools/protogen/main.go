@@ -106,7 +106,8 @@ func run(plugin string, req *pluginpb.CodeGeneratorRequest) (*pluginpb.CodeGener
 		return nil, err
 	}
 	cmd := exec.Command("go", "tool", plugin)
-	cmd.Stdin, cmd.Stderr = bytes.NewReader(in), os.Stderr
+	cmd.Stdin = bytes.NewReader(in)
+	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, err

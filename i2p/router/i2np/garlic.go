@@ -111,7 +111,8 @@ func parseCloves(b []byte) (cloves []Clove, err error) {
 		if len(b) < blockHeaderSize {
 			return nil, fmt.Errorf("garlic block: %w", i2p.ErrTruncated)
 		}
-		kind, size := b[0], int(binary.BigEndian.Uint16(b[1:]))
+		kind := b[0]
+		size := int(binary.BigEndian.Uint16(b[1:]))
 		if b = b[blockHeaderSize:]; len(b) < size {
 			return nil, fmt.Errorf("garlic block of %d bytes, want %d: %w", len(b), size, i2p.ErrTruncated)
 		}

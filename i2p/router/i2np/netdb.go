@@ -50,7 +50,8 @@ func ParseDatabaseStore(b []byte) (DatabaseStore, error) {
 		if len(b) < reply {
 			return DatabaseStore{}, fmt.Errorf("DatabaseStore without its reply address: %w", i2p.ErrTruncated)
 		}
-		s.Tunnel, s.Gateway = binary.BigEndian.Uint32(b), i2p.Hash(b[4:reply])
+		s.Tunnel = binary.BigEndian.Uint32(b)
+		s.Gateway = i2p.Hash(b[4:reply])
 		b = b[reply:]
 	}
 	s.Data = b
@@ -173,7 +174,8 @@ func ParseDatabaseLookup(b []byte) (l DatabaseLookup, err error) {
 	if len(b) < 2*i2p.HashSize+1 {
 		return l, errShort
 	}
-	l.Key, l.Gateway = i2p.Hash(b[:i2p.HashSize]), i2p.Hash(b[i2p.HashSize:2*i2p.HashSize])
+	l.Key = i2p.Hash(b[:i2p.HashSize])
+	l.Gateway = i2p.Hash(b[i2p.HashSize : 2*i2p.HashSize])
 	flags := b[2*i2p.HashSize]
 	l.Kind = LookupKind(flags & 0x0c)
 	b = b[2*i2p.HashSize+1:]

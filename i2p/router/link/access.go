@@ -98,7 +98,8 @@ func keepAccess(path, address string, edge bool) (*Access, error) {
 	case err != nil:
 		return nil, err
 	}
-	a.Address, a.HasEdge = address, edge
+	a.Address = address
+	a.HasEdge = edge
 	text, err := json.MarshalIndent(accessFile{Version: 1, Address: address, Key: a.key[:], Edge: edge}, "", "  ")
 	if err != nil {
 		return nil, err
@@ -172,7 +173,11 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	cert := x509.Certificate{SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0), NotAfter: time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC)}
+	cert := x509.Certificate{
+		SerialNumber: big.NewInt(1),
+		NotBefore:    time.Unix(0, 0),
+		NotAfter:     time.Date(9999, 12, 31, 0, 0, 0, 0, time.UTC),
+	}
 	der, err := x509.CreateCertificate(rand.Reader, &cert, &cert, localKey.Public(), localKey)
 	if err != nil {
 		return nil, err

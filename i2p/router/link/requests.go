@@ -51,7 +51,8 @@ func (s *Server) serveRequest(ctx context.Context, d *servedPool, q request) rep
 		err = fmt.Errorf("unknown method %.20q", q.Method)
 	}
 	if err != nil {
-		r.Error, r.NotFound = err.Error(), errors.Is(err, netdb.ErrNotFound)
+		r.Error = err.Error()
+		r.NotFound = errors.Is(err, netdb.ErrNotFound)
 		r.Unsupported = errors.Is(err, i2p.ErrUnsupported)
 	}
 	return r

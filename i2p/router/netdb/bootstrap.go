@@ -20,7 +20,8 @@ func (c *Client) ConfirmFloodfills(ctx context.Context, untrusted *Database, rou
 	rand.Read(key[:])
 	l := c.newLookup(key, i2np.LookupRouterInfo, route)
 	defer l.close()
-	l.floodfills, l.budget = untrusted.selection(key), witnesses
+	l.floodfills = untrusted.selection(key)
+	l.budget = witnesses
 	for range witnesses {
 		l.queryNext()
 	}

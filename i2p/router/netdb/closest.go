@@ -83,12 +83,16 @@ func (db *Database) update(floodfill i2p.Hash, change func(r *record, now time.T
 	}
 }
 
-func (r *record) noteReply(now time.Time) { r.repliedAt, r.failures = now, 0 }
+func (r *record) noteReply(now time.Time) {
+	r.repliedAt = now
+	r.failures = 0
+}
 
 // noteTimeout records that a query got no reply, unless a later one has had one.
 func (r *record) noteTimeout(sentAt time.Time) {
 	if !r.repliedAt.After(sentAt) {
-		r.failedAt, r.failures = sentAt, r.failures+1
+		r.failedAt = sentAt
+		r.failures++
 	}
 }
 
@@ -142,8 +146,11 @@ func (db *Database) selection(key i2p.Hash) *selection {
 
 func (db *Database) selectionAt(routingKey i2p.Hash) *selection {
 	return &selection{
-		db: db, target: routingKey,
-		used: map[i2p.Hash]bool{}, networks: traits.Census{}, referrals: map[i2p.Hash]*entry{},
+		db:        db,
+		target:    routingKey,
+		used:      map[i2p.Hash]bool{},
+		networks:  traits.Census{},
+		referrals: map[i2p.Hash]*entry{},
 	}
 }
 

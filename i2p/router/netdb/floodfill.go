@@ -87,7 +87,11 @@ func (f *Floodfill) save(s i2np.DatabaseStore) bool {
 }
 
 func (f *Floodfill) handleLookup(l i2np.DatabaseLookup) {
-	m := i2np.New(i2np.TypeSearchReply, i2np.SearchReply{Key: l.Key, Peers: f.referrals(l), From: f.db.config.Self}.Body())
+	m := i2np.New(i2np.TypeSearchReply, i2np.SearchReply{
+		Key:   l.Key,
+		Peers: f.referrals(l),
+		From:  f.db.config.Self,
+	}.Body())
 	if s, ok := f.find(l); ok {
 		m = i2np.New(i2np.TypeDatabaseStore, s.Body())
 	}

@@ -96,7 +96,8 @@ func (n *neighbourhood) reaches(floodfill i2p.Hash) bool { return n.reach()(floo
 
 // reach is like reaches for many floodfills. Its result takes no lock.
 func (n *neighbourhood) reach() func(floodfill i2p.Hash) bool {
-	known, now := n.referrals(), n.db.config.Now()
+	known := n.referrals()
+	now := n.db.config.Now()
 	n.db.mu.RLock()
 	for hash, e := range n.db.floodfills {
 		if e.eligible && !e.seemsGone(now) {

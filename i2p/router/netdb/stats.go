@@ -30,10 +30,16 @@ type counters struct {
 func (db *Database) Stats() Stats {
 	c := db.counters
 	return Stats{
-		LookupsFound: c.lookupsFound.Load(), LookupsNotFound: c.lookupsNotFound.Load(), LookupsFailed: c.lookupsFailed.Load(),
-		StoresConfirmed: c.storesConfirmed.Load(), StoresFailed: c.storesFailed.Load(),
-		PublicationsConfirmed: c.publicationsConfirmed.Load(), PublicationsUnconfirmed: c.publicationsUnconfirmed.Load(),
-		Queries: c.queries.Load(), Timeouts: c.timeouts.Load(),
-		InvalidReplies: c.invalidReplies.Load(), RoutersRejected: c.routersRejected.Load(),
+		LookupsFound:            c.lookupsFound.Load(),
+		LookupsNotFound:         c.lookupsNotFound.Load(),
+		LookupsFailed:           c.lookupsFailed.Load(),
+		StoresConfirmed:         c.storesConfirmed.Load(),
+		StoresFailed:            c.storesFailed.Load(),
+		PublicationsConfirmed:   c.publicationsConfirmed.Load(),
+		PublicationsUnconfirmed: c.publicationsUnconfirmed.Load(),
+		Queries:                 c.queries.Load(),
+		Timeouts:                c.timeouts.Load(),
+		InvalidReplies:          c.invalidReplies.Load(),
+		RoutersRejected:         c.routersRejected.Load(),
 	}
 }

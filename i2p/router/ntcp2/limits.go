@@ -33,7 +33,8 @@ const (
 // admit decides whether to accept a new connection. The caller must call established when the
 // handshake has finished, and connTracker.leave when the connection has closed.
 func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(error), ok bool) {
-	c, site := &t.incoming, transport.Site(from)
+	c := &t.incoming
+	site := transport.Site(from)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !t.cfg.Private && (!IsPublic(from) || c.sites[site] >= t.cfg.MaxPerAddress || c.failures.count(site) >= maxFailures) {
@@ -43,7 +44,8 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 		return nil, false
 	}
 	if c.sites == nil {
-		c.sites, c.handshakes = map[netip.Prefix]int{}, map[net.Conn]time.Time{}
+		c.sites = map[netip.Prefix]int{}
+		c.handshakes = map[net.Conn]time.Time{}
 	}
 	c.sites[site]++
 	c.total++
@@ -97,7 +99,9 @@ func (r *recentCounter[K]) count(k K) int { return int(r.current[k]) + int(r.pre
 // add counts k, and remembers it for at least d, unless more than limit others arrive meanwhile.
 func (r *recentCounter[K]) add(k K, d time.Duration, limit int) {
 	if now := time.Now(); r.current == nil || now.Sub(r.rotatedAt) > d || len(r.current) >= limit {
-		r.previous, r.current, r.rotatedAt = r.current, map[K]uint8{}, now
+		r.previous = r.current
+		r.current = map[K]uint8{}
+		r.rotatedAt = now
 	}
 	if r.current[k] < 100 {
 		r.current[k]++

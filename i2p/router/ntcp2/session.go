@@ -345,7 +345,9 @@ func (r *frameReader) next() ([]byte, error) {
 func (r *frameReader) readN(n int) ([]byte, error) {
 	if r.from == r.to {
 		r.free()
-		r.buf, r.from, r.to = r.small[:], 0, 0
+		r.buf = r.small[:]
+		r.from = 0
+		r.to = 0
 	}
 	if r.from+n > len(r.buf) {
 		buffered := r.buf[r.from:r.to]

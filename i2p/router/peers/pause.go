@@ -48,7 +48,8 @@ func (t *Table) Agreed(routers []i2p.Hash) {
 
 // pausedLocked returns the peers that must not be asked now.
 func (t *Table) pausedLocked() map[i2p.Hash]bool {
-	now, paused := t.now(), map[i2p.Hash]bool{}
+	now := t.now()
+	paused := map[i2p.Hash]bool{}
 	maps.DeleteFunc(t.streaks, func(_ i2p.Hash, s streak) bool { return now.Sub(s.pausedUntil) > streakLifetime })
 	for router, s := range t.streaks {
 		if now.Before(s.pausedUntil) {

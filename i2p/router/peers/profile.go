@@ -58,7 +58,8 @@ func (p *profile) counts(now time.Time) (accepted, refused float64) {
 func (p *profile) decay(now time.Time) {
 	p.Accepted, p.Refused = p.counts(now)
 	if p.Accepted+p.Refused > maxCount {
-		p.Accepted, p.Refused = p.Accepted/2, p.Refused/2
+		p.Accepted /= 2
+		p.Refused /= 2
 	}
 	p.Updated = now
 }

@@ -50,8 +50,12 @@ func newPeer(ri *i2p.RouterInfo, ssu2 bool) *peer {
 	}
 	caps := ri.Options["caps"]
 	return &peer{
-		Addresses: traits.Of(ri), info: ri, hash: ri.Hash(), bandwidth: strings.LastIndexAny(bandwidthClasses, caps),
-		slow: !strings.ContainsAny(caps, "OPX") || strings.Contains(caps, "D"), outdated: !traits.VersionAtLeast(ri, 0, 9, 62),
+		Addresses: traits.Of(ri),
+		info:      ri,
+		hash:      ri.Hash(),
+		bandwidth: strings.LastIndexAny(bandwidthClasses, caps),
+		slow:      !strings.ContainsAny(caps, "OPX") || strings.Contains(caps, "D"),
+		outdated:  !traits.VersionAtLeast(ri, 0, 9, 62),
 	}
 }
 
@@ -159,7 +163,8 @@ func (t *Table) tiersLocked() tiers {
 		}
 	}
 	var reliable, reserve, declined []*rankedPeer
-	taken, failed := make(traits.Census, len(all)), traits.Census{}
+	taken := make(traits.Census, len(all))
+	failed := traits.Census{}
 	for _, r := range all {
 		slow := r.slow && notSlow > 0
 		if !r.profile.usable(now) {
@@ -177,11 +182,14 @@ func (t *Table) tiersLocked() tiers {
 		case slow, r.age > staleAge && fresh >= minFast && !r.profile.proven(now):
 			next.spare = append(next.spare, r.peer)
 		case rank > usablePerNetwork:
-			next.spare, reserve = append(next.spare, r.peer), append(reserve, r)
+			next.spare = append(next.spare, r.peer)
+			reserve = append(reserve, r)
 		case rank > 1 || next.census.Crowded(r.Addresses) || len(reliable) == maxReliable:
-			next.usable, reserve = append(next.usable, r.peer), append(reserve, r)
+			next.usable = append(next.usable, r.peer)
+			reserve = append(reserve, r)
 		default:
-			next.usable, reliable = append(next.usable, r.peer), append(reliable, r)
+			next.usable = append(next.usable, r.peer)
+			reliable = append(reliable, r)
 		}
 	}
 	if !t.config.Strict && len(reliable) < minFast { // a small network needs all peers that answer

@@ -91,7 +91,12 @@ func retryAddresses[T any](start func() (T, error)) (started T, err error) {
 
 func startNetwork(ctx context.Context, config Config) (*Network, error) {
 	// The port and addresses are random because the networks of several tests run concurrently.
-	n := &Network{config: config, port: uint16(20_000 + rand.IntN(10_000)), addrIndex: rand.IntN(200), lastOctet: byte(1 + rand.IntN(254))}
+	n := &Network{
+		config:    config,
+		port:      uint16(20_000 + rand.IntN(10_000)),
+		addrIndex: rand.IntN(200),
+		lastOctet: byte(1 + rand.IntN(254)),
+	}
 	configs := make([]router.Config, config.Routers)
 	for i := range configs {
 		configs[i] = n.complete(router.Config{}, fmt.Sprint("router-", i+1))
@@ -105,7 +110,8 @@ func startNetwork(ctx context.Context, config Config) (*Network, error) {
 	started := make(chan struct{})
 	defer close(started)
 	for _, c := range configs {
-		c.Network.Infos, c.Network.Started = n.infos, started
+		c.Network.Infos = n.infos
+		c.Network.Started = started
 		if _, err := n.start(ctx, c); err != nil {
 			return nil, errors.Join(err, n.Close())
 		}

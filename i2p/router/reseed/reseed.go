@@ -125,7 +125,8 @@ func Fetch(ctx context.Context, cfg Config) ([]*i2p.RouterInfo, error) {
 	client.CheckRedirect = cfg.checkRedirect
 	var errs []error
 	infos := map[i2p.Hash]*i2p.RouterInfo{}
-	answered, reached := 0, false
+	answered := 0
+	reached := false
 	for _, i := range rand.Perm(len(cfg.Servers)) {
 		if ctx.Err() != nil || (len(infos) >= minInfos && answered >= minServers) {
 			break

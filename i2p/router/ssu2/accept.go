@@ -109,13 +109,15 @@ func (l *listener) count(from netip.AddrPort, n int) {
 }
 
 func (t *Transport) hasRoomLocked(from netip.AddrPort) bool {
-	l, ip := &t.listener, from.Addr()
+	l := &t.listener
+	ip := from.Addr()
 	return l.total < maxIncoming && (t.cfg.Private || (l.counts[transport.Site(ip)] < maxPerSite && l.counts[traits.Network(ip)] < maxPerNetwork))
 }
 
 // allowExchangeLocked reports whether a validated address may cause another key exchange.
 func (t *Transport) allowExchangeLocked(from netip.AddrPort, now time.Time) bool {
-	l, network := &t.listener, traits.Network(from.Addr())
+	l := &t.listener
+	network := traits.Network(from.Addr())
 	bucket, _ := l.rates.Get(network)
 	ok := t.cfg.Private || bucket.Allow(now, perSecond(networkHandshakeRate))
 	l.rates.Put(network, bucket)
@@ -142,7 +144,8 @@ func (t *Transport) abortLocked(in *inbound) {
 // retryLocked replies to a request of the given size with a token, or with the reason for a
 // refusal. Padding never makes the reply longer than the request.
 func (t *Transport) retryLocked(request header, size int, to netip.AddrPort, refusal byte, now time.Time) {
-	h, payload := newLongHeader(typeRetry, t.cfg.Network, request.source, request.dest, 0), timeAndAddress(to)
+	h := newLongHeader(typeRetry, t.cfg.Network, request.source, request.dest, 0)
+	payload := timeAndAddress(to)
 	if refusal == reasonNormal {
 		h.token = t.listener.retryToken(to, now)
 	} else {
@@ -190,7 +193,15 @@ func (t *Transport) requestLocked(h header, p []byte, from netip.AddrPort, now t
 		return true
 	}
 
-	in := &inbound{handshake: hs, id: h.dest, peerID: h.source, from: from, deadline: now.Add(handshakeTimeout), skew: skew, requestTag: tagOf(p)}
+	in := &inbound{
+		handshake:  hs,
+		id:         h.dest,
+		peerID:     h.source,
+		from:       from,
+		deadline:   now.Add(handshakeTimeout),
+		skew:       skew,
+		requestTag: tagOf(p),
+	}
 	reply := timeAndAddress(from)
 	if payload.find(blockTagRequest, 0) != nil {
 		in.tag = t.newTagLocked(FamilyOf(from))
@@ -205,7 +216,8 @@ func (t *Transport) requestLocked(h header, p []byte, from netip.AddrPort, now t
 	if err != nil {
 		return false
 	}
-	in.createdPacket, in.confirmKey = protect(created, &t.cfg.Keys.Intro, k2), hs.headerKey(labelConfirmed)
+	in.createdPacket = protect(created, &t.cfg.Keys.Intro, k2)
+	in.confirmKey = hs.headerKey(labelConfirmed)
 	l.replays.Put(ephemeral, struct{}{})
 	l.issued.Put(from, next)
 	l.pending[in.id] = in
@@ -252,7 +264,8 @@ func (t *Transport) confirmLocked(in *inbound, p []byte, now time.Time) bool {
 	delete(t.listener.pending, in.id)
 	s := t.newSessionLocked(ri, a, in.from, in.id, in.peerID, now)
 	s.rx, s.tx = in.split()
-	s.incoming, s.confirmedTag = true, tagOf(p)
+	s.incoming = true
+	s.confirmedTag = tagOf(p)
 	s.history.add(0)
 	s.establish()
 	s.grantTag(in.tag)

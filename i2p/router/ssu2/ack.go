@@ -46,7 +46,8 @@ func (h *history) has(n int64) bool {
 // add records a number that the history does not have.
 func (h *history) add(n int64) {
 	i := h.above(n)
-	left, right := i > 0 && h.spans[i-1].last == n-1, i < len(h.spans) && h.spans[i].first == n+1
+	left := i > 0 && h.spans[i-1].last == n-1
+	right := i < len(h.spans) && h.spans[i].first == n+1
 	switch {
 	case left && right:
 		h.spans[i-1].last = h.spans[i].last
@@ -80,7 +81,8 @@ func (h *history) appendAck(b []byte, room int) []byte {
 				break
 			}
 		}
-		missing, received := min(max(next-h.spans[i].last, 0), 255), int64(0)
+		missing := min(max(next-h.spans[i].last, 0), 255)
+		received := int64(0)
 		if next -= missing; next <= h.spans[i].last {
 			received = min(next-h.spans[i].first+1, 255)
 		}

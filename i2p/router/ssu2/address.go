@@ -65,7 +65,8 @@ type Introducer struct {
 // introductions. An mtu of 0 is omitted.
 func (k Keys) Address(host netip.AddrPort, mtu int) i2p.RouterAddress {
 	a := k.address(costPublished, "BC", mtu)
-	a.Options["host"], a.Options["port"] = host.Addr().Unmap().String(), strconv.Itoa(int(host.Port()))
+	a.Options["host"] = host.Addr().Unmap().String()
+	a.Options["port"] = strconv.Itoa(int(host.Port()))
 	return a
 }
 
@@ -82,12 +83,16 @@ func (k Keys) HiddenAddress(f Family, mtu int, introducers []Introducer) i2p.Rou
 }
 
 func (k Keys) address(cost byte, caps string, mtu int) i2p.RouterAddress {
-	a := i2p.RouterAddress{Cost: cost, Style: Style, Options: i2p.Mapping{
-		"caps": caps,
-		"i":    i2p.Base64.EncodeToString(k.Intro[:]),
-		"s":    i2p.Base64.EncodeToString(k.Static.PublicKey().Bytes()),
-		"v":    "2",
-	}}
+	a := i2p.RouterAddress{
+		Cost:  cost,
+		Style: Style,
+		Options: i2p.Mapping{
+			"caps": caps,
+			"i":    i2p.Base64.EncodeToString(k.Intro[:]),
+			"s":    i2p.Base64.EncodeToString(k.Static.PublicKey().Bytes()),
+			"v":    "2",
+		},
+	}
 	if mtu != 0 {
 		a.Options["mtu"] = strconv.Itoa(min(max(mtu, minMTU), maxMTU))
 	}
@@ -113,7 +118,11 @@ func addressOf(ri *i2p.RouterInfo, f Family) *address {
 			continue
 		}
 		caps := o["caps"]
-		a := address{family: f, offersTests: strings.Contains(caps, "B"), offersIntroductions: strings.Contains(caps, "C")}
+		a := address{
+			family:              f,
+			offersTests:         strings.Contains(caps, "B"),
+			offersIntroductions: strings.Contains(caps, "C"),
+		}
 		matches := strings.Contains(caps, f.digit()) || (f == IPv4 && !strings.Contains(caps, "6"))
 		if ip, err := netip.ParseAddr(o["host"]); err == nil {
 			port, err := strconv.ParseUint(o["port"], 10, 16)

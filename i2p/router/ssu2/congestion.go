@@ -84,13 +84,16 @@ func (c *congestion) onLoss(sent, now time.Time) {
 	c.lossRate += (1 - c.lossRate) / lossMemory
 	if sent.After(c.reducedAt) && (c.queueing() || c.lossRate > heavyLoss) {
 		c.window = max(c.window*backoffFactor, minWindow)
-		c.threshold, c.reducedAt = c.window, now
+		c.threshold = c.window
+		c.reducedAt = now
 	}
 }
 
 // collapse returns to slow start after repeated timeouts.
 func (c *congestion) collapse(now time.Time) {
-	c.window, c.threshold, c.reducedAt = minWindow, max(c.window*backoffFactor, initialWindow), now
+	c.threshold = max(c.window*backoffFactor, initialWindow)
+	c.window = minWindow
+	c.reducedAt = now
 }
 
 // interval returns the pacing time per packet.

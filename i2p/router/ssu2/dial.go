@@ -124,7 +124,15 @@ func (t *Transport) attemptLocked(to *i2p.RouterInfo, routes []*address) (*attem
 		ctx, cancel := context.WithTimeoutCause(t.ctx, handshakeTimeout, errTimeout)
 		defer cancel()
 		_, err := stagger.First(ctx, routeDelay, routes, func(ctx context.Context, addr *address) (struct{}, error) {
-			d := &dial{t: t, to: to, addr: addr, remote: addr.host, id: randomID(), peerID: randomID(), packets: make(chan []byte, 8)}
+			d := &dial{
+				t:       t,
+				to:      to,
+				addr:    addr,
+				remote:  addr.host,
+				id:      randomID(),
+				peerID:  randomID(),
+				packets: make(chan []byte, 8),
+			}
 			return struct{}{}, d.run(ctx, a)
 		})
 		if err != nil {
@@ -158,7 +166,8 @@ func (d *dial) run(ctx context.Context, a *attempt) error {
 		if err != nil {
 			return fmt.Errorf("introduction: %w", err)
 		}
-		d.remote, d.token = in.endpoint, in.token
+		d.remote = in.endpoint
+		d.token = in.token
 	}
 	defer d.register()()
 	hs, created, err := d.request(ctx)
@@ -246,7 +255,8 @@ func receiveWithin[T any](ctx context.Context, timeout time.Duration, replies <-
 
 // request obtains a token if necessary, sends Session Request, and returns Session Created.
 func (d *dial) request(ctx context.Context) (*handshake, blocks, error) {
-	t, intro := d.t, &d.addr.intro
+	t := d.t
+	intro := &d.addr.intro
 	for range 1 + maxRetries {
 		hs, packet, err := d.firstPacket()
 		if err != nil {
@@ -285,7 +295,8 @@ func (d *dial) request(ctx context.Context) (*handshake, blocks, error) {
 // firstPacket returns Session Request, or Token Request and no handshake if we have no token.
 func (d *dial) firstPacket() (*handshake, []byte, error) {
 	const tokenRequestSize, requestSize = 25, 40 // i2pd's largest payloads
-	intro, payload := &d.addr.intro, dateTimeBlock()
+	intro := &d.addr.intro
+	payload := dateTimeBlock()
 	h := newLongHeader(typeRequest, d.t.cfg.Network, d.peerID, d.id, d.token)
 	if d.token == 0 {
 		h.kind = typeTokenRequest
@@ -317,7 +328,9 @@ func (d *dial) confirm(ctx context.Context, hs *handshake, created blocks, intro
 	}
 	s := t.newSessionLocked(d.to, d.addr, d.remote, d.id, d.peerID, time.Now())
 	s.tx, s.rx = hs.split()
-	s.nextNumber, s.introduced, s.observed = 1, introduced, parseEndpoint(created.find(blockAddress, 0))
+	s.nextNumber = 1
+	s.introduced = introduced
+	s.observed = parseEndpoint(created.find(blockAddress, 0))
 	if tag := created.find(blockTag, 4); tag != nil {
 		s.tag = be.Uint32(tag)
 	}

@@ -61,7 +61,8 @@ func (hs *handshake) sealHello(h header, remote key, payload []byte) (p []byte, 
 // openHello decrypts a Session Request or Session Created packet, as returned by unprotectLong, and
 // returns its payload.
 func (hs *handshake) openHello(p []byte, privateKey *ecdh.PrivateKey) (blocks, error) {
-	state, remote := hs.state, key(p[longHeader:])
+	state := hs.state
+	remote := key(p[longHeader:])
 	state.MixHash(p[:longHeader])
 	state.MixHash(remote[:])
 	if err := state.MixDH(privateKey, remote[:]); err != nil {
@@ -69,7 +70,8 @@ func (hs *handshake) openHello(p []byte, privateKey *ecdh.PrivateKey) (blocks, e
 	}
 	payload, err := state.Open(nil, p[longHeader+keySize:])
 	if err == nil {
-		hs.state, hs.remote = state, remote
+		hs.state = state
+		hs.remote = remote
 	}
 	return payload, err
 }

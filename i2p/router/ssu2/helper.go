@@ -86,7 +86,8 @@ func (s *session) deliverResponse(kind byte, nonce uint32, data []byte) bool {
 // serve handles a request in a goroutine, once per nonce. helpRate bounds the number of goroutines.
 // If handle succeeds, it is counted in served, which may be nil.
 func (s *session) serve(nonce uint32, served *uint64, handle func(from party) bool) bool {
-	t, from := s.t, s.party()
+	t := s.t
+	from := s.party()
 	if _, duplicate := t.helper.served.Get(nonce); duplicate || t.cfg.OutboundOnly || !t.helper.rate.Allow(time.Now(), perSecond(helpRate)) {
 		return false
 	}
@@ -136,7 +137,11 @@ func (p *peer) forward(ri *i2p.RouterInfo, block []byte) {
 	case len(info) <= chunkSize:
 		p.sendControl(info)
 	default: // only messages can be fragmented
-		m := i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{Key: ri.Hash(), Type: i2p.StoreRouterInfo, Data: i2np.StoredRouterInfo(ri)}.Body())
+		m := i2np.New(i2np.TypeDatabaseStore, i2np.DatabaseStore{
+			Key:  ri.Hash(),
+			Type: i2p.StoreRouterInfo,
+			Data: i2np.StoredRouterInfo(ri),
+		}.Body())
 		m.Urgent = true
 		if p.queue.push(m) != nil {
 			p.current.t.stats.Dropped++
@@ -267,7 +272,8 @@ func (l layout) fields(nonce uint32, endpoint netip.AddrPort) []byte {
 	b := append(make([]byte, l.endpoint), endpointBytes(endpoint)...)
 	be.PutUint32(b[l.nonce:], nonce)
 	be.PutUint32(b[l.time:], uint32(time.Now().Unix()))
-	b[l.version], b[l.endpoint-1] = protocolVersion, byte(len(b)-l.endpoint)
+	b[l.version] = protocolVersion
+	b[l.endpoint-1] = byte(len(b) - l.endpoint)
 	return b
 }
 

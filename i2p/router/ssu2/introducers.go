@@ -35,7 +35,8 @@ type introducerSet struct {
 
 // update replaces introducers that are lost or old.
 func (set *introducerSet) update() {
-	t, now := set.t, time.Now()
+	t := set.t
+	now := time.Now()
 	t.mu.Lock()
 	needed := t.wantsIntroducers(set.family) && (t.surveys[set.family].External.IsValid() || t.cfg.Fixed[set.family].IsValid())
 	oldCount := len(set.sessions)
@@ -101,8 +102,10 @@ func (set *introducerSet) useIntroducer(c candidate) *session {
 	if p == nil || !p.current.canIntroduce() || p.current.remote != c.addr.host {
 		return nil
 	}
-	s, now := p.current, time.Now()
-	s.introducerUntil, s.keepAliveDue = now.Add(introducerLifetime), now
+	s := p.current
+	now := time.Now()
+	s.introducerUntil = now.Add(introducerLifetime)
+	s.keepAliveDue = now
 	p.used = true
 	s.schedule()
 	return s

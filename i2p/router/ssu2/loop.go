@@ -36,7 +36,8 @@ func (o *outbox) add(to netip.AddrPort) *datagram {
 	all := &o[FamilyOf(to)]
 	*all = slices.Grow(*all, 1)[:len(*all)+1]
 	d := &(*all)[len(*all)-1]
-	d.addr, d.data = to, slices.Grow(d.data[:0], maxPacket)
+	d.addr = to
+	d.data = slices.Grow(d.data[:0], maxPacket)
 	return d
 }
 
@@ -187,7 +188,8 @@ func (t *Transport) flush() {
 	defer t.flushMu.Unlock()
 	t.mu.Lock()
 	t.delivering++
-	now, polled := time.Now(), 0
+	now := time.Now()
+	polled := 0
 	for ; polled < len(t.ready) && t.outbox.len() < batchSize; polled++ {
 		t.ready[polled].poll(now)
 	}

@@ -134,7 +134,8 @@ func unprotectLong(p []byte, id uint64, k2 *key, network byte) (header, []byte) 
 	}
 	plain := slices.Clone(p)
 	xorStream(plain[shortHeader:size], k2, make([]byte, chacha20.NonceSize))
-	h.source, h.token = be.Uint64(plain[16:]), be.Uint64(plain[24:])
+	h.source = be.Uint64(plain[16:])
+	h.token = be.Uint64(plain[24:])
 	return h, plain
 }
 

@@ -80,7 +80,10 @@ func (s *session) migrate(response []byte, from netip.AddrPort) {
 	if from.Addr() != s.remote.Addr() { // a new port alone is the same path (RFC 9000, 9.4)
 		s.congestion = newCongestion()
 	}
-	s.remote, s.path, s.timeouts, s.ackDue = from, pathProbe{}, 0, s.lastReceived
+	s.remote = from
+	s.path = pathProbe{}
+	s.timeouts = 0
+	s.ackDue = s.lastReceived
 	s.requeue()
 	t.counters.Migrated++
 }

@@ -50,7 +50,8 @@ func testBlock(number, code byte, parts ...[]byte) []byte {
 
 // testPacket returns message 5, 6 or 7.
 func (t *Transport) testPacket(number byte, nonce uint32, to netip.AddrPort, intro *key, signed []byte) []byte {
-	id, payload := nonceID(nonce), timeAndAddress(to)
+	id := nonceID(nonce)
+	payload := timeAndAddress(to)
 	switch number {
 	case 5:
 		payload = dateTimeBlock()

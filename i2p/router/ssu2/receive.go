@@ -43,7 +43,8 @@ func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 		s.schedule()
 		return true
 	}
-	number, highest := int64(h.number), s.history.highest()
+	number := int64(h.number)
+	highest := s.history.highest()
 	if s.history.has(number) {
 		s.t.counters.Duplicate++
 		return true
@@ -70,7 +71,8 @@ func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 		}
 		s.establish()
 	}
-	s.lastReceived, s.awaitingSince = now, time.Time{}
+	s.lastReceived = now
+	s.awaitingSince = time.Time{}
 	s.bytesReceived += uint64(len(p))
 	s.schedule()
 	if !s.chargeReceived(len(p), now) && termination == nil {
@@ -101,7 +103,8 @@ func (s *session) receive(p []byte, from netip.AddrPort, now time.Time) bool {
 // the limit.
 func (s *session) chargeReceived(size int, now time.Time) bool {
 	if !now.Before(s.throttledUntil) {
-		s.throttledUntil, s.unpaidReceived = s.t.cfg.In.Reserve(now, s.unpaidReceived+size), 0
+		s.throttledUntil = s.t.cfg.In.Reserve(now, s.unpaidReceived+size)
+		s.unpaidReceived = 0
 		return true
 	}
 	if s.unpaidReceived+size > receiveCredit {
@@ -116,7 +119,8 @@ func (s *session) chargeReceived(size int, now time.Time) bool {
 func (s *session) appendAck(b []byte, room int) []byte {
 	start := len(b)
 	if b = s.history.appendAck(b, room); len(b)-start+2 <= room || len(s.history.spans) == 1 {
-		s.unacked, s.ackDue = 0, time.Time{}
+		s.unacked = 0
+		s.ackDue = time.Time{}
 	}
 	return b
 }

@@ -200,8 +200,10 @@ func (t *Transport) invite(bob party, router i2p.Hash, request statement) bool {
 	if !relayRequest.verify(request, alice, bob.hash, t.hash) {
 		return refuse(codeCharlieSignature)
 	}
-	to, f := request.endpoint, FamilyOf(request.endpoint)
-	a, localAddr := addressOf(alice, f), t.endpoint(f, bob)
+	to := request.endpoint
+	f := FamilyOf(request.endpoint)
+	a := addressOf(alice, f)
+	localAddr := t.endpoint(f, bob)
 	if a == nil || !localAddr.IsValid() || !t.targetable(to) {
 		return refuse(codeBadAddress)
 	}
@@ -211,7 +213,8 @@ func (t *Transport) invite(bob party, router i2p.Hash, request statement) bool {
 	t.mu.Lock()
 	t.listener.issued.Put(to, invited)
 	t.mu.Unlock()
-	response, id := t.responseBlock(codeAccepted, request.nonce, bob.hash, invitation{localAddr, invited.value}), nonceID(request.nonce)
+	response := t.responseBlock(codeAccepted, request.nonce, bob.hash, invitation{localAddr, invited.value})
+	id := nonceID(request.nonce)
 	t.post(to, sealIntro(newLongHeader(typeHolePunch, t.cfg.Network, id, ^id, randomID()), &a.intro, pad(append(timeAndAddress(to), response...), maxPayload)))
 	bob.send(nil, response)
 	return true
@@ -227,7 +230,8 @@ func (t *Transport) newTagLocked(f Family) uint32 {
 
 func (s *session) grantTag(tag uint32) {
 	if tag != 0 && s.t.helper.tags[tag] == nil {
-		s.tag, s.t.helper.tags[tag] = tag, s
+		s.tag = tag
+		s.t.helper.tags[tag] = s
 	}
 }
 

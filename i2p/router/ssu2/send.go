@@ -39,7 +39,12 @@ type sender struct {
 // transmit sends one data packet.
 func (s *session) transmit(to netip.AddrPort, flags byte, payload []byte) {
 	d := s.t.outbox.add(to)
-	d.data = s.tx.seal(d.data, header{dest: s.peerID, number: uint32(s.nextNumber), kind: typeData, flags: flags}, &s.addr.intro, payload)
+	d.data = s.tx.seal(d.data, header{
+		dest:   s.peerID,
+		number: uint32(s.nextNumber),
+		kind:   typeData,
+		flags:  flags,
+	}, &s.addr.intro, payload)
 	s.nextNumber++
 	s.unpaidSent += len(d.data)
 	s.bytesSent += uint64(len(d.data))
@@ -52,7 +57,8 @@ func (s *session) transmit(to netip.AddrPort, flags byte, payload []byte) {
 func (s *session) chargeSent(now time.Time) {
 	turnOver := s.unpaidSent >= turnSize || (s.unpaidSent > 0 && s.peer.queue.len() == 0)
 	if turnOver && !now.Before(s.limitedUntil) {
-		s.limitedUntil, s.unpaidSent = s.t.cfg.Out.Reserve(now, s.unpaidSent), 0
+		s.limitedUntil = s.t.cfg.Out.Reserve(now, s.unpaidSent)
+		s.unpaidSent = 0
 	}
 }
 
@@ -109,9 +115,12 @@ func (s *session) sendChunk(c *chunk, now time.Time) {
 	} else {
 		s.t.stats.MessagesSent += uint64(c.messages)
 	}
-	c.number, c.sentAt = s.nextNumber, now
+	c.number = s.nextNumber
+	c.sentAt = now
 	s.inFlight.push(c)
-	s.lastSent, s.pacedUntil, s.overdraft = now, s.pacedUntil.Add(s.interval()), max(s.overdraft-1, 0)
+	s.lastSent = now
+	s.pacedUntil = s.pacedUntil.Add(s.interval())
+	s.overdraft = max(s.overdraft-1, 0)
 	s.expectReply(now)
 
 	var flags byte
@@ -167,7 +176,8 @@ func (s *session) detectLoss(now time.Time) {
 		if s.timeouts == 2 && !s.inFlight.tail.control {
 			s.collapse(now)
 		}
-		s.lastSent, s.overdraft = now, min(2, s.inFlight.len)
+		s.lastSent = now
+		s.overdraft = min(2, s.inFlight.len)
 		for range s.overdraft {
 			lost.push(s.inFlight.remove(nil))
 		}

@@ -108,7 +108,14 @@ type session struct {
 
 func (t *Transport) newSessionLocked(ri *i2p.RouterInfo, a *address, remote netip.AddrPort, id, peerID uint64, now time.Time) *session {
 	s := &session{
-		t: t, info: ri, addr: a, remote: remote, id: id, peerID: peerID, createdAt: now, idleTimeout: idleTimeout + rand.N(idleJitter),
+		t:             t,
+		info:          ri,
+		addr:          a,
+		remote:        remote,
+		id:            id,
+		peerID:        peerID,
+		createdAt:     now,
+		idleTimeout:   idleTimeout + rand.N(idleJitter),
 		confirmResult: make(chan error, 1),
 		sender:        sender{congestion: newCongestion(), highestAcked: -1},
 		receiver:      receiver{lastReceived: now},
@@ -119,11 +126,13 @@ func (t *Transport) newSessionLocked(ri *i2p.RouterInfo, a *address, remote neti
 
 // establish makes s the current session of its peer.
 func (s *session) establish() {
-	t, hash := s.t, s.info.Hash()
+	t := s.t
+	hash := s.info.Hash()
 	p := t.peers[hash]
 	if p == nil {
 		p = &peer{reassembly: reassembly{budget: &t.reassembly}}
-		p.delivered.Size, p.delivered.MaxAge = deliveredMemory, reassemblyTimeout
+		p.delivered.Size = deliveredMemory
+		p.delivered.MaxAge = reassemblyTimeout
 		t.peers[hash] = p
 	} else {
 		if p.previous != nil {
@@ -132,7 +141,8 @@ func (s *session) establish() {
 		p.current.requeue()
 	}
 	p.current, p.previous = s, p.current
-	s.peer, s.state = p, established
+	s.peer = p
+	s.state = established
 	s.confirmResult <- nil
 	if a := t.attempts[hash]; a != nil {
 		a.connected()
@@ -145,8 +155,12 @@ func (s *session) close(reason byte, cause error) {
 	if s.state >= closing {
 		return
 	}
-	t, p := s.t, s.peer
-	s.state, s.reason, s.closedAt, s.retransmits = closing, reason, time.Now(), 0
+	t := s.t
+	p := s.peer
+	s.state = closing
+	s.reason = reason
+	s.closedAt = time.Now()
+	s.retransmits = 0
 	if cause != terminatedError(reasonReceived) {
 		s.sendTermination()
 	}
@@ -285,6 +299,7 @@ func (s *session) checkLiveness(now time.Time) {
 
 func (s *session) expectReply(now time.Time) {
 	if s.awaitingSince.IsZero() {
-		s.awaitingSince, s.probes = now, 0
+		s.awaitingSince = now
+		s.probes = 0
 	}
 }

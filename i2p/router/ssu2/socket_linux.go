@@ -57,7 +57,9 @@ func newBatcher(conn PacketConn) batcher {
 func (v *vector) init(trap uintptr) {
 	for i := range v.headers {
 		h := &v.headers[i]
-		h.Name, h.Namelen, h.Iov = &v.names[i][0], unix.SizeofSockaddrInet6, &v.iovecs[i]
+		h.Name = &v.names[i][0]
+		h.Namelen = unix.SizeofSockaddrInet6
+		h.Iov = &v.iovecs[i]
 		h.SetIovlen(1)
 	}
 	v.call = func(fd uintptr) bool {

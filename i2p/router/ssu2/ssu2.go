@@ -77,7 +77,8 @@ func (c *Config) setDefaults() error {
 	if c.Router == nil || c.Keys.Static == nil || c.Info == nil || len(c.Conns) == 0 {
 		return errors.New("ssu2: Config needs Router, Keys, Info and Conns")
 	}
-	c.Network, c.Logger = cmp.Or(c.Network, 2), cmp.Or(c.Logger, slog.Default())
+	c.Network = cmp.Or(c.Network, 2)
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.Find == nil {
 		c.Find = func(context.Context, i2p.Hash) (*i2p.RouterInfo, error) { return nil, transport.ErrNoAddress }
 	}
@@ -168,10 +169,16 @@ func New(cfg Config) (*Transport, error) {
 		return nil, err
 	}
 	t := &Transport{
-		cfg: cfg, hash: cfg.Router.Identity.Hash(), wake: newSignal(),
-		peers: map[i2p.Hash]*peer{}, sessions: map[uint64]*session{}, attempts: map[i2p.Hash]*attempt{},
-		dials: map[netip.AddrPort][]*dial{}, exchanges: map[uint64]*exchange{},
-		listener: newListener(), helper: helperState{tags: map[uint32]*session{}},
+		cfg:       cfg,
+		hash:      cfg.Router.Identity.Hash(),
+		wake:      newSignal(),
+		peers:     map[i2p.Hash]*peer{},
+		sessions:  map[uint64]*session{},
+		attempts:  map[i2p.Hash]*attempt{},
+		dials:     map[netip.AddrPort][]*dial{},
+		exchanges: map[uint64]*exchange{},
+		listener:  newListener(),
+		helper:    helperState{tags: map[uint32]*session{}},
 	}
 	for _, conn := range cfg.Conns {
 		local := conn.LocalAddr().(*net.UDPAddr).AddrPort()
@@ -298,8 +305,13 @@ func (t *Transport) Peers() (peers []transport.Peer) {
 	for hash, p := range t.peers {
 		s := p.current
 		peers = append(peers, transport.Peer{
-			Router: hash, Address: s.remote, Incoming: s.incoming, Since: s.createdAt,
-			Received: s.bytesReceived, Sent: s.bytesSent, Queued: p.queue.messages(),
+			Router:   hash,
+			Address:  s.remote,
+			Incoming: s.incoming,
+			Since:    s.createdAt,
+			Received: s.bytesReceived,
+			Sent:     s.bytesSent,
+			Queued:   p.queue.messages(),
 		})
 	}
 	return peers
@@ -326,7 +338,8 @@ func (t *Transport) localAddress(f Family) *address {
 	if t.sockets[f] == nil {
 		return nil
 	}
-	info, s := t.cfg.Info(), t.self.Load()
+	info := t.cfg.Info()
+	s := t.self.Load()
 	if s == nil || s.info != info {
 		s = &self{info, [2]*address{addressOf(info, IPv4), addressOf(info, IPv6)}}
 		t.self.Store(s)

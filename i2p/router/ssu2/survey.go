@@ -71,7 +71,8 @@ type survey struct {
 }
 
 func (s *survey) invalidate() {
-	s.stale, s.dissenter = true, netip.Prefix{}
+	s.stale = true
+	s.dissenter = netip.Prefix{}
 	s.wake.notify()
 }
 
@@ -137,7 +138,8 @@ func (t *Transport) network(a netip.AddrPort) netip.Prefix {
 func (t *Transport) surveyLoop(f Family) {
 	s := &t.surveys[f]
 	introducers := introducerSet{t: t, family: f}
-	next, pause := time.Now().Add(surveyDelay), minSurveyPause
+	next := time.Now().Add(surveyDelay)
+	pause := minSurveyPause
 	if t.cfg.Fixed[f].IsValid() {
 		next = time.Now().Add(fixedSurveyDelay)
 	}
@@ -165,7 +167,8 @@ func (t *Transport) surveyLoop(f Family) {
 			default:
 				wait, pause = min(pause, maxAddressPause), min(2*pause, maxAddressPause)
 			}
-			earliest, next = time.Now().Add(minSurveyPause), time.Now().Add(wait)
+			earliest = time.Now().Add(minSurveyPause)
+			next = time.Now().Add(wait)
 		}
 		introducers.update()
 	}
@@ -196,10 +199,12 @@ func (t *Transport) candidates(f Family, suitable func(*address) bool) (candidat
 	if t.localAddress(f) == nil {
 		return nil
 	}
-	routers, taken := t.cfg.Candidates(), map[netip.Prefix]bool{}
+	routers := t.cfg.Candidates()
+	taken := map[netip.Prefix]bool{}
 	for _, i := range rand.Perm(len(routers)) {
 		if a := addressOf(routers[i], f); a != nil && suitable(a) && t.usable(a.host) && !taken[t.network(a.host)] && routers[i].Hash() != t.hash {
-			candidates, taken[t.network(a.host)] = append(candidates, candidate{routers[i], a}), true
+			candidates = append(candidates, candidate{routers[i], a})
+			taken[t.network(a.host)] = true
 		}
 	}
 	rand.Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
@@ -284,7 +289,9 @@ func (t *Transport) locate(f Family, all []candidate) (responders []candidate, a
 	for batch := range slices.Chunk(all, surveyPeers) {
 		for i, observed := range mapConcurrently(batch, t.redial) {
 			if t.usable(observed) && FamilyOf(observed) == f {
-				responders, ips, endpoints = append(responders, batch[i]), append(ips, observed.Addr()), append(endpoints, observed)
+				responders = append(responders, batch[i])
+				ips = append(ips, observed.Addr())
+				endpoints = append(endpoints, observed)
 			}
 		}
 		ip, agreed := majority(ips)
@@ -298,12 +305,19 @@ func (t *Transport) locate(f Family, all []candidate) (responders []candidate, a
 				s.State = Untested
 				t.contacted = lru.Cache[netip.Addr, time.Time]{} // the pinholes were at the old address
 			}
-			s.External, s.mapped, s.Symmetric = external, cmp.Or(mapped, external), !stable
-			s.stale, s.noMajority, s.dissenter = false, false, netip.Prefix{}
+			s.External = external
+			s.mapped = cmp.Or(mapped, external)
+			s.Symmetric = !stable
+			s.stale = false
+			s.noMajority = false
+			s.dissenter = netip.Prefix{}
 		})
 		return responders[:min(len(responders), surveyPeers)], true
 	}
-	t.update(f, func(s *survey) { s.State, s.noMajority = Untested, true })
+	t.update(f, func(s *survey) {
+		s.State = Untested
+		s.noMajority = true
+	})
 	return nil, false
 }
 

@@ -106,7 +106,8 @@ func (d *dial) push(m i2np.Message) error {
 		return ErrFull
 	}
 	m.Body = slices.Clone(m.Body)
-	d.waiting, d.bytes = append(d.waiting, m), d.bytes+len(m.Body)
+	d.waiting = append(d.waiting, m)
+	d.bytes += len(m.Body)
 	return nil
 }
 
@@ -118,7 +119,8 @@ func (x *Mux) flushLocked(to i2p.Hash, d *dial) (dropped bool) {
 			dropped = true
 		}
 	}
-	d.waiting, d.bytes = nil, 0
+	d.waiting = nil
+	d.bytes = 0
 	return dropped
 }
 
@@ -221,7 +223,8 @@ func (x *Mux) Peers() (all []Peer) {
 	for _, t := range x.transports {
 		for _, p := range t.Peers() {
 			if !listed[p.Router] {
-				all, listed[p.Router] = append(all, p), true
+				all = append(all, p)
+				listed[p.Router] = true
 			}
 		}
 	}

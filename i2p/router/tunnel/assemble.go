@@ -110,7 +110,9 @@ var errShortFragment = fmt.Errorf("tunnel message: fragment: %w", i2p.ErrTruncat
 func parseFragment(b []byte) (f fragment, size int, err error) {
 	flag, n := b[0], 1
 	if flag&flagFollowing != 0 {
-		f.fragmented, f.number, f.last = true, int(flag>>1&(maxFragments-1)), flag&flagLast != 0
+		f.fragmented = true
+		f.number = int(flag >> 1 & (maxFragments - 1))
+		f.last = flag&flagLast != 0
 		if f.number == 0 {
 			return f, 0, fmt.Errorf("tunnel message: a following fragment with number 0: %w", i2p.ErrInvalid)
 		}

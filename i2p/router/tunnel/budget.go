@@ -84,6 +84,7 @@ func (p *Pool) neededLocked(s *side) bool {
 func (p *Pool) resetRetriesLocked(maxFailures int) {
 	for _, s := range p.sides() {
 		s.failures = min(s.failures, maxFailures)
-		s.retryAt, s.budget = time.Time{}, budget{}
+		s.retryAt = time.Time{}
+		s.budget = budget{}
 	}
 }

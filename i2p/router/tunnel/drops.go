@@ -28,8 +28,12 @@ type dropCounters struct {
 
 func (c *dropCounters) load() Drops {
 	return Drops{
-		UnknownTunnel: c.unknownTunnel.Load(), Invalid: c.invalid.Load(), Replayed: c.replayed.Load(),
-		Expired: c.expired.Load(), Incomplete: c.incomplete.Load(),
-		TransitLimit: c.transitLimit.Load(), BuildLimit: c.buildLimit.Load(),
+		UnknownTunnel: c.unknownTunnel.Load(),
+		Invalid:       c.invalid.Load(),
+		Replayed:      c.replayed.Load(),
+		Expired:       c.expired.Load(),
+		Incomplete:    c.incomplete.Load(),
+		TransitLimit:  c.transitLimit.Load(),
+		BuildLimit:    c.buildLimit.Load(),
 	}
 }

@@ -69,9 +69,11 @@ func (p *pacer) reserve(now time.Time) time.Duration {
 	defer p.mu.Unlock()
 	switch {
 	case now.Sub(p.last) > buildPause:
-		p.last, p.burst = now, 0
+		p.last = now
+		p.burst = 0
 	case p.burst == buildBurst:
-		p.last, p.burst = p.last.Add(buildPause), 0
+		p.last = p.last.Add(buildPause)
+		p.burst = 0
 	case now.After(p.last):
 		p.last = now
 	}

@@ -27,7 +27,8 @@ type peerCounter struct {
 func (c *peerCounter) atLimit(limit int) map[i2p.Hash]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	limitedPeers, now := map[i2p.Hash]bool{}, time.Now()
+	limitedPeers := map[i2p.Hash]bool{}
+	now := time.Now()
 	for peer := range c.times {
 		if len(c.recentLocked(peer, now)) >= limit {
 			limitedPeers[peer] = true

@@ -69,7 +69,8 @@ func (t *Tunnels) park(saved []savedTunnel) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, s := range saved {
-		k, family := &parkedTunnel{s, t}, s.Pool.family()
+		k := &parkedTunnel{s, t}
+		family := s.Pool.family()
 		t.parked[family] = append(t.parked[family], k)
 		if k.Inbound {
 			t.receivers[k.LastID] = k
@@ -138,7 +139,9 @@ func (p *Pool) adopt() []heldMessage {
 		if err != nil {
 			continue // a new tunnel has just drawn its number
 		}
-		path.listed, path.manual, path.replaced = k.Listed, k.Manual, k.Replaced
+		path.listed = k.Listed
+		path.manual = k.Manual
+		path.replaced = k.Replaced
 		path.renewed = k.Replaced
 		path.buildRTT = k.BuildRTT
 		path.used.Store(k.Used)
@@ -166,7 +169,8 @@ func (p *Pool) sideForLocked(k *parkedTunnel) *side {
 		return nil
 	}
 
-	s, hops := p.sides()[k.Side], k.publicHops()
+	s := p.sides()[k.Side]
+	hops := k.publicHops()
 	fits := len(hops) >= s.length && len(hops) <= s.length+max(p.cfg.variance(s.inbound), 0)
 	if len(s.fixedHops) > 0 {
 		fits = slices.Equal(hops, s.fixedHops)

@@ -53,7 +53,9 @@ func monotonic(unixNano int64) time.Time {
 // saved returns the parts of a savedTunnel that the hops have agreed to.
 func (p *plan) saved() (s savedTunnel) {
 	s.Inbound = p.inbound
-	s.FirstID, s.LastHopID, s.LastID = p.firstTunnelID, p.lastHopID, p.number
+	s.FirstID = p.firstTunnelID
+	s.LastHopID = p.lastHopID
+	s.LastID = p.number
 	s.RouteLength = uint8(len(p.hops))
 	for i, hop := range p.hops {
 		s.route = append(s.route, savedHop{hop, p.keys[i].layer, p.keys[i].iv})
@@ -114,7 +116,9 @@ func (p *Pool) saveLocked() (all []savedTunnel) {
 			s.HasEdge = len(path.route) > len(path.hops)
 			s.SavedAt = now.UnixNano()
 			s.RequestedAt = s.SavedAt - int64(now.Sub(path.requestedAt)) // the clock may have been set since
-			s.Listed, s.Manual, s.Replaced = path.listed, path.manual, path.replaced
+			s.Listed = path.listed
+			s.Manual = path.manual
+			s.Replaced = path.replaced
 			s.Used = path.used.Load()
 			s.Order = path.order
 			s.BuildRTT = path.buildRTT

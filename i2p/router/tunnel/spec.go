@@ -22,10 +22,14 @@ func CheckSpec(spec i2p.TunnelSpec) error {
 // WithSpec returns c with the lengths and quantities of a spec that has passed CheckSpec.
 func (c PoolConfig) WithSpec(spec i2p.TunnelSpec) PoolConfig {
 	shortest, longest := spec.Inbound.Lengths()
-	c.InboundLength, c.inboundVariance = shortest, longest-shortest
+	c.InboundLength = shortest
+	c.inboundVariance = longest - shortest
 	shortest, longest = spec.Outbound.Lengths()
-	c.OutboundLength, c.outboundVariance = shortest, longest-shortest
-	c.Inbound, c.Outbound, c.Variance = spec.Inbound.Quantity, spec.Outbound.Quantity, 0
+	c.OutboundLength = shortest
+	c.outboundVariance = longest - shortest
+	c.Inbound = spec.Inbound.Quantity
+	c.Outbound = spec.Outbound.Quantity
+	c.Variance = 0
 	return c
 }
 

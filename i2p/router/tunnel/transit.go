@@ -78,9 +78,12 @@ func (x *transits) start(t *Tunnels, cfg Transit) {
 	if cfg.Bandwidth == 0 {
 		cfg.Bandwidth = defaultBandwidth
 	}
-	x.t, x.cfg = t, cfg
-	x.builds, x.flushQueue = make(chan buildMessage, buildQueue), make(chan *transit, gatewayQueue)
-	x.requests.window, x.accepted.window = requestsWindow, neighbourWindow
+	x.t = t
+	x.cfg = cfg
+	x.builds = make(chan buildMessage, buildQueue)
+	x.flushQueue = make(chan *transit, gatewayQueue)
+	x.requests.window = requestsWindow
+	x.accepted.window = neighbourWindow
 	x.records = replayFilter{window: maxRequestAge + maxRequestAhead, capacity: replayMemory}
 	x.fragments.Store(maxTransitFragments)
 	t.running.Go(x.flush)
@@ -116,7 +119,8 @@ func (x *transits) serveBuilds() {
 // handleBuild replies to one build request. A request that no honest creator would send gets no
 // reply.
 func (x *transits) handleBuild(from i2p.Hash, m i2np.Message) {
-	t, now := x.t, time.Now()
+	t := x.t
+	now := time.Now()
 	records, err := parseRecords(m.Body)
 	if err != nil {
 		t.drops.invalid.Add(1)
@@ -158,7 +162,13 @@ func (x *transits) handleBuild(from i2p.Hash, m i2np.Message) {
 		code = accepted
 	}
 	records.writeReply(index, &keys, code)
-	reply := i2np.Message{Type: i2np.TypeShortBuild, ID: q.messageID, Expires: now.Add(i2np.Lifetime), Body: records, Urgent: true}
+	reply := i2np.Message{
+		Type:    i2np.TypeShortBuild,
+		ID:      q.messageID,
+		Expires: now.Add(i2np.Lifetime),
+		Body:    records,
+		Urgent:  true,
+	}
 	if q.endpoint {
 		reply.Type = i2np.TypeShortBuildReply
 		reply = GatewayMessage(q.nextID, i2np.SealTagged(keys.garlic, i2np.Clove{Message: reply}))
@@ -189,7 +199,12 @@ func (x *transits) join(from i2p.Hash, q request, keys *hopKeys) bool {
 		hop.packer = newPacker(hop.forward)
 	}
 	if q.endpoint {
-		hop.assembler = &assembler{deliver: hop.deliver, limit: maxEndpointFragments, shared: &x.fragments, incomplete: &x.t.drops.incomplete}
+		hop.assembler = &assembler{
+			deliver:    hop.deliver,
+			limit:      maxEndpointFragments,
+			shared:     &x.fragments,
+			incomplete: &x.t.drops.incomplete,
+		}
 	}
 	if !x.t.add(q.receiveID, hop) {
 		return false

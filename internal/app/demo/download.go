@@ -51,7 +51,8 @@ func (d *download) run(ctx context.Context, served <-chan struct{}) {
 	err := d.attempt(ctx)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.done, d.err = err == nil, err
+	d.done = err == nil
+	d.err = err
 }
 
 func (d *download) attempt(ctx context.Context) error {
@@ -101,7 +102,8 @@ func expectEnd(conn net.Conn) error {
 func (d *download) recordData(got, want []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.opened, d.last = true, time.Now()
+	d.opened = true
+	d.last = time.Now()
 	d.bytes += int64(len(got))
 	d.corrupt = d.corrupt || !bytes.Equal(got, want)
 }
@@ -111,7 +113,8 @@ func (d *download) recordLoss(unreachable bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.opened && !d.done && d.err == nil {
-		d.routerLost, d.unreachable = true, d.unreachable || unreachable
+		d.routerLost = true
+		d.unreachable = d.unreachable || unreachable
 	}
 }
 

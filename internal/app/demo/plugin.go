@@ -32,8 +32,13 @@ const maxFailures = 6
 // newPlugin creates the plugin service configured by --plugin and --settings, with its data in dir.
 func (c Config) newPlugin(dir string) (*plugin.Supervisor, error) {
 	return plugin.New(plugin.Config{
-		Name: c.pluginName(), Path: c.Plugin, SettingsFile: c.Settings, MustStart: true, Dir: dir,
-		StartLimit: pluginStartLimit, DrainLimit: pluginDrainLimit,
+		Name:         c.pluginName(),
+		Path:         c.Plugin,
+		SettingsFile: c.Settings,
+		MustStart:    true,
+		Dir:          dir,
+		StartLimit:   pluginStartLimit,
+		DrainLimit:   pluginDrainLimit,
 	})
 }
 

@@ -175,13 +175,17 @@ func (p PluginReport) writeText(w io.Writer) {
 }
 
 func (e EventReport) writeText(w io.Writer) {
-	gone, recovered := formatMS(e.LeasesGoneMS), formatMS(e.RecoveredMS)
-	subject, outcome := e.Target+" killed", "all visitors served again after "+recovered
+	gone := formatMS(e.LeasesGoneMS)
+	recovered := formatMS(e.RecoveredMS)
+	subject := e.Target + " killed"
+	outcome := "all visitors served again after " + recovered
 	switch e.Kind {
 	case killDrain:
-		subject, outcome = e.Target, fmt.Sprintf("its leases left the netDB after %s, its last visitor left after %s", gone, formatMS(e.EmptiedMS))
+		subject = e.Target
+		outcome = fmt.Sprintf("its leases left the netDB after %s, its last visitor left after %s", gone, formatMS(e.EmptiedMS))
 	case killLeader:
-		subject, outcome = "balancer "+subject, "the next leader signed after "+recovered
+		subject = "balancer " + subject
+		outcome = "the next leader signed after " + recovered
 	case killPlugin:
 		outcome = "a new stream was answered after " + recovered
 	case killRouter, killFrontend:

@@ -60,8 +60,11 @@ func RunSAM(ctx context.Context, c SAMConfig) error {
 	defer network.Close()
 	bridge, err := samprocess.New(samprocess.Config{
 		Settings: samport.Settings{Apart: true}, // otherwise traffic would bypass the routers
-		Embedded: network.Routers(), Listen: []string{c.Listen}, UDP: c.UDP, Logger: c.Logger,
-		Address: admin.Address{Admin: c.Admin},
+		Embedded: network.Routers(),
+		Listen:   []string{c.Listen},
+		UDP:      c.UDP,
+		Logger:   c.Logger,
+		Address:  admin.Address{Admin: c.Admin},
 	})
 	if err != nil {
 		return err

@@ -66,9 +66,13 @@ func newWorld(cfg Config) (*world, error) {
 	}
 	discardLog := slog.New(slog.DiscardHandler)
 	w := &world{
-		network: simnet.New(simnet.Config{Seed: cfg.Seed, Tunnels: simnet.TunnelTimes{Opening: cfg.firstTunnelDelay}, Logger: discardLog}),
-		dir:     dir,
-		dest:    keys.Destination,
+		network: simnet.New(simnet.Config{
+			Seed:    cfg.Seed,
+			Tunnels: simnet.TunnelTimes{Opening: cfg.firstTunnelDelay},
+			Logger:  discardLog,
+		}),
+		dir:  dir,
+		dest: keys.Destination,
 	}
 	if err := w.start(cfg, keys, discardLog); err != nil {
 		return nil, errors.Join(err, w.close())
@@ -86,14 +90,19 @@ func (w *world) start(cfg Config, keys *i2p.Keys, discardLog *slog.Logger) (err 
 		return err
 	}
 	if cfg.Balancers == 1 {
-		node.Dir, node.Policy = w.dir.Path(), policy
+		node.Dir = w.dir.Path()
+		node.Policy = policy
 		w.node, err = onelease.Start(node)
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
 	w.local, err = cluster.StartLocal(ctx, cluster.LocalConfig{
-		Dir: w.dir.Path(), Balancers: cfg.Balancers, Keys: keys, Policy: policy, Logger: discardLog,
+		Dir:       w.dir.Path(),
+		Balancers: cfg.Balancers,
+		Keys:      keys,
+		Policy:    policy,
+		Logger:    discardLog,
 	})
 	if err != nil {
 		return err

@@ -115,9 +115,18 @@ func Local() (*Host, error) {
 	uid, uidErr := strconv.Atoi(account.Uid)
 	gid, gidErr := strconv.Atoi(account.Gid)
 	return &Host{
-		service: owner{uid, gid}, systemctl: systemctl, siteLog: siteLog, readEdge: edgedir.ReadProcess,
-		addresses: routerenv.Host{}.Addresses, doctor: doctor.Run, status: upprocess.Ask,
-		listen: listen, dial: dial, connect: longhaul.Dial, unitMay: owner{uid, gid}.may, clockIsSynchronized: clockIsSynchronized,
+		service:             owner{uid, gid},
+		systemctl:           systemctl,
+		siteLog:             siteLog,
+		readEdge:            edgedir.ReadProcess,
+		addresses:           routerenv.Host{}.Addresses,
+		doctor:              doctor.Run,
+		status:              upprocess.Ask,
+		listen:              listen,
+		dial:                dial,
+		connect:             longhaul.Dial,
+		unitMay:             owner{uid, gid}.may,
+		clockIsSynchronized: clockIsSynchronized,
 		report: func(ctx context.Context, control string) (admin.Report, error) {
 			client := admin.Client{Addr: admin.Unix + control}
 			return client.Report(ctx)

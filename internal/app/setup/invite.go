@@ -73,7 +73,12 @@ func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte,
 	fmt.Fprintln(log, "The invitation is valid for an hour. Anyone with it can obtain the private keys of all sites.\n"+
 		"Copy it to each machine, and run there:\n"+
 		"  onelease setup --cluster HOST:PORT --join FILE")
-	content, err := json.MarshalIndent(invitation{Token: strings.TrimSpace(string(token)), Addresses: addressesOf(status), Config: text, Revision: manifest}, "", "\t")
+	content, err := json.MarshalIndent(invitation{
+		Token:     strings.TrimSpace(string(token)),
+		Addresses: addressesOf(status),
+		Config:    text,
+		Revision:  manifest,
+	}, "", "\t")
 	return append(content, '\n'), err
 }
 
@@ -155,7 +160,13 @@ func (p *Plan) planJoin(invited invitation, dir string) (bool, error) {
 	if userfile.Exists(path) {
 		p.add(removal{path})
 	}
-	p.add(&creation{path: path, content: invited.Token + "\n", mode: 0o600, owner: p.host.service, secret: "the token, until the machine has joined"})
+	p.add(&creation{
+		path:    path,
+		content: invited.Token + "\n",
+		mode:    0o600,
+		owner:   p.host.service,
+		secret:  "the token, until the machine has joined",
+	})
 	p.usesToken = true
 	p.peers = invited.token.Balancers
 	return true, nil

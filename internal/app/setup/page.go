@@ -26,7 +26,13 @@ func (p *Plan) addPage(text string) string {
 		}
 		path := p.host.path(pageTokenFile)
 		if !userfile.Exists(path) {
-			p.add(&creation{path: path, content: rand.Text() + rand.Text() + "\n", mode: 0o600, owner: p.host.service, secret: "the token of the status page"})
+			p.add(&creation{
+				path:    path,
+				content: rand.Text() + rand.Text() + "\n",
+				mode:    0o600,
+				owner:   p.host.service,
+				secret:  "the token of the status page",
+			})
 		}
 		return setKey(setKey(text, "admin-token-file", path), "admin", address)
 	}

@@ -80,7 +80,8 @@ func (p *Plan) omitLocalSites(text string, share []string) (string, error) {
 // withoutSites returns a configuration without the [[site]] tables for whose index omit reports true.
 func withoutSites(text string, omit func(int) bool) string {
 	var kept strings.Builder
-	index, inSite := -1, false
+	index := -1
+	inSite := false
 	for line := range strings.Lines(text) {
 		if m := tableHeader.FindStringSubmatch(line); m != nil {
 			if m[1] == "site" {

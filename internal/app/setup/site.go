@@ -74,7 +74,8 @@ func (p *Plan) planSite(o Options, edgeAddress netip.AddrPort, files []string, t
 		return err
 	}
 	if address := p.resumedCluster(cfg); address != "" {
-		text, cfg.Cluster = setKey(text, "cluster", address), address
+		text = setKey(text, "cluster", address)
+		cfg.Cluster = address
 	}
 	if p.definition != nil {
 		if err := p.planDefinition(cfg); err != nil {
@@ -90,7 +91,8 @@ func (p *Plan) planSite(o Options, edgeAddress netip.AddrPort, files []string, t
 			return err
 		}
 		if joins {
-			text, cfg.Join = setKey(text, "join", p.host.path(tokenFile)), p.host.path(tokenFile)
+			text = setKey(text, "join", p.host.path(tokenFile))
+			cfg.Join = p.host.path(tokenFile)
 		}
 	}
 	if err := p.adopt(cfg); err != nil {
@@ -151,7 +153,8 @@ func (o Options) service() (builtin, key, value string) {
 // importTunnels converts i2pd's server tunnels, and copies their keys. A tunnel with transient keys has
 // no address to keep, and stays with i2pd.
 func (p *Plan) importTunnels(o Options, files []string, tunnels []tunnelconf.Tunnel) (string, error) {
-	skip, found := slices.Clone(o.Skip), false
+	skip := slices.Clone(o.Skip)
+	found := false
 	for _, t := range tunnels {
 		transient := t.KeyFile == "" && t.Err == nil
 		if t.Server && transient {
@@ -183,8 +186,13 @@ func (p *Plan) importTunnels(o Options, files []string, tunnels []tunnelconf.Tun
 
 func (p *Plan) convert(files, skip, drop []string) (*tunnelconf.Result, error) {
 	result, err := tunnelconf.Convert(tunnelconf.Options{
-		Dir: p.host.path(stateDir), OwnRouters: []upprocess.OwnRouter{{Name: routerName}}, DataDir: p.edge.Dir, CopyKeys: p.host.path(etcDir),
-		Skip: skip, Drop: drop, NoAdvice: true,
+		Dir:        p.host.path(stateDir),
+		OwnRouters: []upprocess.OwnRouter{{Name: routerName}},
+		DataDir:    p.edge.Dir,
+		CopyKeys:   p.host.path(etcDir),
+		Skip:       skip,
+		Drop:       drop,
+		NoAdvice:   true,
 	}, files...)
 	if err != nil {
 		return nil, fmt.Errorf("cannot take over i2pd's tunnels:\n%w", err)
@@ -194,7 +202,13 @@ func (p *Plan) convert(files, skip, drop []string) (*tunnelconf.Result, error) {
 
 func (p *Plan) copyClients(path, content string) error {
 	if !userfile.Exists(path) {
-		p.add(&creation{path: path, content: content, mode: 0o600, owner: p.host.service, secret: "the clients of a private site"})
+		p.add(&creation{
+			path:    path,
+			content: content,
+			mode:    0o600,
+			owner:   p.host.service,
+			secret:  "the clients of a private site",
+		})
 		return nil
 	}
 	if old, err := readText(path); err != nil || old != content {
@@ -205,7 +219,13 @@ func (p *Plan) copyClients(path, content string) error {
 
 func (p *Plan) copyKeys(path string, keys *i2p.Keys) error {
 	if !userfile.Exists(path) {
-		p.add(&creation{path: path, content: string(keys.Bytes()), mode: 0o600, owner: p.host.service, secret: "a copy of the key of " + keys.Destination.Base32()})
+		p.add(&creation{
+			path:    path,
+			content: string(keys.Bytes()),
+			mode:    0o600,
+			owner:   p.host.service,
+			secret:  "a copy of the key of " + keys.Destination.Base32(),
+		})
 		return nil
 	}
 	if old, err := i2p.ReadKeyFile(path); err != nil || old.Destination.Hash() != keys.Destination.Hash() {
@@ -253,7 +273,8 @@ func setKey(text, key, value string) string {
 
 // setValue is like setKey, for a value in TOML.
 func setValue(text, key, value string) string {
-	lines, setting := slices.Collect(strings.Lines(text)), key+" = "+value+"\n"
+	lines := slices.Collect(strings.Lines(text))
+	setting := key + " = " + value + "\n"
 	at := 0
 	for i, line := range lines {
 		if tableHeader.MatchString(line) {

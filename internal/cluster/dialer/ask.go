@@ -22,11 +22,13 @@ func AskInTurn[R any](ctx context.Context, balancers []string, ask func(ctx cont
 	defer asking.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	replies, errs := make(chan *R, len(balancers)), make([]error, len(balancers))
+	replies := make(chan *R, len(balancers))
+	errs := make([]error, len(balancers))
 	for next, answered := 0, 0; answered < len(balancers); {
 		var hedge <-chan time.Time
 		if i := next; i < len(balancers) {
-			next, hedge = next+1, time.After(HedgeDelay)
+			next++
+			hedge = time.After(HedgeDelay)
 			asking.Go(func() {
 				reply, err := ask(ctx, balancers[i])
 				if err != nil {

@@ -61,7 +61,8 @@ type Attempt struct {
 func (s LeaderSearch) Run(ctx context.Context, try func(balancer string) Attempt) {
 	c := newCursor(s)
 	for ctx.Err() == nil {
-		balancer, start := c.next(), time.Now()
+		balancer := c.next()
+		start := time.Now()
 		a := try(balancer)
 		switch {
 		case a.Done || ctx.Err() != nil:
@@ -154,7 +155,8 @@ func (c *cursor) follow(leader string) error {
 func (c *cursor) lose(leader string, uptime time.Duration) {
 	c.lost = leader
 	if uptime > minUptime {
-		c.delay, c.skips = c.MinDelay, len(c.known)
+		c.delay = c.MinDelay
+		c.skips = len(c.known)
 	}
 }
 

@@ -59,7 +59,11 @@ func (ca *CA) sealed(s Seal) ([]byte, error) {
 	}
 	nonce := make([]byte, nonceLen)
 	rand.Read(nonce)
-	return pem.EncodeToMemory(&pem.Block{Type: pemSealed, Headers: map[string]string{formatHeader: sealedFormat}, Bytes: aead.Seal(nonce, nonce, der, ca.cert.Raw)}), nil
+	return pem.EncodeToMemory(&pem.Block{
+		Type:    pemSealed,
+		Headers: map[string]string{formatHeader: sealedFormat},
+		Bytes:   aead.Seal(nonce, nonce, der, ca.cert.Raw),
+	}), nil
 }
 
 // sealedBlock returns the content of a sealed key's PEM block. It checks the format without the

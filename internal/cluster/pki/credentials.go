@@ -94,7 +94,9 @@ func (c *Credentials) CAPin() Pin { return pinOf(c.issuer) }
 // can compare that with its token.
 func (c *Credentials) certificate() *tls.Certificate {
 	return &tls.Certificate{
-		Certificate: [][]byte{c.leaf.Raw, c.issuer.Raw}, PrivateKey: c.key(), Leaf: c.leaf,
+		Certificate: [][]byte{c.leaf.Raw, c.issuer.Raw},
+		PrivateKey:  c.key(),
+		Leaf:        c.leaf,
 	}
 }
 

@@ -159,7 +159,9 @@ func (r *tokenReader) token(t *Token) {
 	if b := r.next(8); b != nil {
 		t.Expires = time.Unix(int64(binary.BigEndian.Uint64(b)), 0).UTC()
 	}
-	t.Invite, t.Node.Role, t.Node.Name = r.text(), Role(r.text()), r.text()
+	t.Invite = r.text()
+	t.Node.Role = Role(r.text())
+	t.Node.Name = r.text()
 	for n := r.byte(); n > 0 && !r.short; n-- {
 		t.Balancers = append(t.Balancers, r.text())
 	}

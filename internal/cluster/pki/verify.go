@@ -47,7 +47,10 @@ func (w requirements) verifyChain(leaf *x509.Certificate) error {
 	now := time.Now()
 	for _, usage := range usages {
 		_, err := leaf.Verify(x509.VerifyOptions{
-			Roots: w.roots, Intermediates: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
+			Roots:         w.roots,
+			Intermediates: x509.NewCertPool(),
+			CurrentTime:   now,
+			KeyUsages:     []x509.ExtKeyUsage{usage},
 		})
 		if err != nil {
 			return chainError(err, now)

@@ -95,7 +95,8 @@ func (s *Settings) apply(c Change) error {
 	}
 	var added []Client
 	if c.Initial != nil && (s.Clients == nil || c.Replace) {
-		s.Clients, added = []Client{}, slices.Clone(c.Initial)
+		s.Clients = []Client{}
+		added = slices.Clone(c.Initial)
 	}
 	if c.Add != nil {
 		added = append(added, *c.Add)
@@ -185,7 +186,8 @@ func Read(keys *i2p.Keys, state *ledger.State) (Settings, error) {
 // Apply commits a change, unless it changes nothing, and returns the resulting Settings. The errors are
 // ErrRefused and those of the Store.
 func Apply(ctx context.Context, store Store, keys *i2p.Keys, c Change) (Settings, error) {
-	state, hash := store.State(), keys.Destination.Hash()
+	state := store.State()
+	hash := keys.Destination.Hash()
 	current, err := Read(keys, state)
 	if err != nil {
 		return current, err
@@ -198,7 +200,9 @@ func Apply(ctx context.Context, store Store, keys *i2p.Keys, c Change) (Settings
 		return current, fmt.Errorf("%w: %w", ErrRefused, err)
 	}
 	_, err = store.Apply(ctx, ledger.PutPrivacy(hash, ledger.Privacy{
-		Revision: state.Destination(hash).Privacy.Revision + 1, Auth: string(next.Auth), Clients: sealClients(keys, next.Clients),
+		Revision: state.Destination(hash).Privacy.Revision + 1,
+		Auth:     string(next.Auth),
+		Clients:  sealClients(keys, next.Clients),
 	}))
 	return next, err
 }
@@ -210,7 +214,8 @@ func Reserve(ctx context.Context, store Store, destination i2p.Hash, auth blind.
 	if err != nil || string(next.Auth) == stored.Auth {
 		return err
 	}
-	stored.Revision, stored.Auth = stored.Revision+1, string(next.Auth)
+	stored.Revision++
+	stored.Auth = string(next.Auth)
 	_, err = store.Apply(ctx, ledger.PutPrivacy(destination, stored))
 	return err
 }

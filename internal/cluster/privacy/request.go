@@ -15,7 +15,12 @@ func (c Change) OnlyAuth() bool {
 
 // Request returns c as a request about the named Destination. It omits Replace, and an empty Initial.
 func (c Change) Request(destination string) *nodepb.PrivacyRequest {
-	r := &nodepb.PrivacyRequest{Destination: destination, Auth: string(c.Auth), Initial: FormatClients(c.Initial), Revoke: c.Revoke}
+	r := &nodepb.PrivacyRequest{
+		Destination: destination,
+		Auth:        string(c.Auth),
+		Initial:     FormatClients(c.Initial),
+		Revoke:      c.Revoke,
+	}
 	if c.Add != nil {
 		r.Add = FormatClients([]Client{*c.Add})
 	}

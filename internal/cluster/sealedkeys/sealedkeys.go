@@ -75,7 +75,8 @@ func Seal(first, keys *i2p.Keys) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	plain, hash := keys.Bytes(), keys.Destination.Hash()
+	plain := keys.Bytes()
+	hash := keys.Destination.Hash()
 	defer clear(plain)
 	return aead.Seal([]byte{format}, nil, plain, hash[:]), nil
 }

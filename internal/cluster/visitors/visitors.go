@@ -51,7 +51,8 @@ func (b Backend) poll(ctx context.Context, d dialer.Dialer, balancer string) (le
 		return "", false
 	}
 	defer conn.Close()
-	client, report := visitorpb.NewVisitorsClient(conn), new(visitorpb.Report)
+	client := visitorpb.NewVisitorsClient(conn)
+	report := new(visitorpb.Report)
 	for ; ; led = true {
 		report.BlocksDigest = Digest(EncodeBlocks(b.Blocks()))
 		request, cancel := context.WithTimeout(ctx, PollInterval+requestTimeout)
@@ -69,7 +70,12 @@ func (b Backend) poll(ctx context.Context, d dialer.Dialer, balancer string) (le
 		}
 		for _, u := range b.Busiest(int(min(order.GetLimit(), MaxListed))) {
 			report.Usage = append(report.Usage, &visitorpb.Usage{
-				Visitor: u.Peer[:], Streams: uint32(u.Streams), Opened: u.Opened, Refused: u.Refused, BytesIn: u.BytesIn, BytesOut: u.BytesOut,
+				Visitor:  u.Peer[:],
+				Streams:  uint32(u.Streams),
+				Opened:   u.Opened,
+				Refused:  u.Refused,
+				BytesIn:  u.BytesIn,
+				BytesOut: u.BytesOut,
 			})
 		}
 	}
@@ -78,7 +84,13 @@ func (b Backend) poll(ctx context.Context, d dialer.Dialer, balancer string) (le
 // DecodeUsage returns the usage in a backend's report.
 func DecodeUsage(report *visitorpb.Report) (all []streaming.Usage) {
 	for _, m := range report.GetUsage() {
-		u := streaming.Usage{Streams: int(m.GetStreams()), Opened: m.GetOpened(), Refused: m.GetRefused(), BytesIn: m.GetBytesIn(), BytesOut: m.GetBytesOut()}
+		u := streaming.Usage{
+			Streams:  int(m.GetStreams()),
+			Opened:   m.GetOpened(),
+			Refused:  m.GetRefused(),
+			BytesIn:  m.GetBytesIn(),
+			BytesOut: m.GetBytesOut(),
+		}
 		copy(u.Peer[:], m.GetVisitor())
 		all = append(all, u)
 	}

@@ -52,7 +52,8 @@ func (l *Limiter) Len() int {
 // evictionIndexLocked returns the index of the oldest connection of the host with the most
 // connections.
 func (l *Limiter) evictionIndexLocked() int {
-	count, busiest := map[string]int{}, ""
+	count := map[string]int{}
+	busiest := ""
 	for _, s := range l.waiting {
 		if count[s.host]++; count[s.host] > count[busiest] {
 			busiest = s.host

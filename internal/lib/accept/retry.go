@@ -53,7 +53,8 @@ func (p *retryListener) Accept() (net.Conn, error) {
 }
 
 func (p *retryListener) logError(hint string, err error) {
-	now, last := time.Now(), p.lastLogged.Load()
+	now := time.Now()
+	last := p.lastLogged.Load()
 	if (last != 0 && now.Sub(time.Unix(0, last)) < logInterval) || !p.lastLogged.CompareAndSwap(last, now.UnixNano()) {
 		return
 	}

@@ -240,8 +240,10 @@ func (c *Writer) take(spareCuts []int) (batch []byte, cuts []int) {
 		c.cuts = append(c.cuts, len(c.pending))
 	}
 	batch, cuts = c.pending, c.cuts
-	c.pending, c.cuts = c.spare, spareCuts
-	c.writingSince, c.pendingSince = c.pendingSince, time.Time{}
+	c.pending = c.spare
+	c.cuts = spareCuts
+	c.writingSince = c.pendingSince
+	c.pendingSince = time.Time{}
 	return batch, cuts
 }
 
@@ -250,7 +252,8 @@ func (c *Writer) fail(err error) {
 	defer c.mu.Unlock()
 	c.writeErr = err
 	c.closeErr = fmt.Errorf("%w: %w", ErrClosed, err)
-	c.pending, c.urgent = nil, nil
+	c.pending = nil
+	c.urgent = nil
 }
 
 var _ io.Closer = (*Writer)(nil)

@@ -88,7 +88,11 @@ func peerInode(socket int) (uint32, error) {
 	defer kernel.Close()
 
 	request := diagRequest{Family: unix.AF_UNIX, Inode: uint32(stat.Ino), Show: diagShowPeer, Cookie: diagNoCookie}
-	request.Header = unix.NlMsghdr{Len: uint32(binary.Size(request)), Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST}
+	request.Header = unix.NlMsghdr{
+		Len:   uint32(binary.Size(request)),
+		Type:  unix.SOCK_DIAG_BY_FAMILY,
+		Flags: unix.NLM_F_REQUEST,
+	}
 	if err := binary.Write(kernel, binary.NativeEndian, request); err != nil {
 		return 0, err
 	}

@@ -145,7 +145,8 @@ func readOutput(dir string) (c Crash, found bool) {
 		return Crash{}, false
 	}
 	c = summarize(traceback)
-	c.Version, c.At = releaseNumber.FindString(version), modified
+	c.Version = releaseNumber.FindString(version)
+	c.At = modified
 	return c, true
 }
 

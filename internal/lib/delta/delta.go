@@ -111,7 +111,8 @@ func appendStep(change, added []byte, length, offset int) []byte {
 
 // Apply returns the bytes that a change makes of old, which it does not modify. The error is ErrMalformed.
 func Apply(old, change []byte) ([]byte, error) {
-	next, r := make([]byte, 0, len(old)), bytes.NewBuffer(change)
+	next := make([]byte, 0, len(old))
+	r := bytes.NewBuffer(change)
 	for r.Len() > 0 {
 		added, err := binary.ReadUvarint(r)
 		if err != nil || added > uint64(r.Len()) {

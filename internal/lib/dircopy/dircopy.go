@@ -248,7 +248,8 @@ func (c *Copier) copyFile(to, from string, info fs.FileInfo) (err error) {
 	}
 	defer func() { err = errors.Join(err, out.Close()) }()
 
-	size, total := info.Size(), c.done.Bytes+roomFor(info)
+	size := info.Size()
+	total := c.done.Bytes + roomFor(info)
 	isSparse := inodeOf(info).bytes < size
 	for offset := int64(0); offset < size; {
 		length := size - offset

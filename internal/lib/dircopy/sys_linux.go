@@ -31,8 +31,11 @@ func Free(dir string) (bytes int64, known bool) {
 func inodeOf(info fs.FileInfo) inode {
 	stat := info.Sys().(*syscall.Stat_t)
 	return inode{
-		id: [2]uint64{uint64(stat.Dev), stat.Ino}, isShared: stat.Nlink > 1 && !info.IsDir(),
-		uid: int(stat.Uid), gid: int(stat.Gid), bytes: stat.Blocks * 512,
+		id:       [2]uint64{uint64(stat.Dev), stat.Ino},
+		isShared: stat.Nlink > 1 && !info.IsDir(),
+		uid:      int(stat.Uid),
+		gid:      int(stat.Gid),
+		bytes:    stat.Blocks * 512,
 	}
 }
 

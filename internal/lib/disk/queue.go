@@ -56,7 +56,8 @@ func (q *Queue) next() func() {
 	if len(q.writes) > 0 {
 		return q.writes[0]
 	}
-	q.writes, q.late = nil, false
+	q.writes = nil
+	q.late = false
 	close(q.empty)
 	return nil
 }

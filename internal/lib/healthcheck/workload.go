@@ -140,7 +140,9 @@ func (l *workload) clear() {
 	}
 	l.ahead = nil
 	l.abandoned = 0
-	l.since, l.heldUntil, l.slowAt = time.Time{}, time.Time{}, time.Time{}
+	l.since = time.Time{}
+	l.heldUntil = time.Time{}
+	l.slowAt = time.Time{}
 }
 
 // hasUnchecked reports whether there is work that no check has passed.

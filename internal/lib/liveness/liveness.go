@@ -81,11 +81,13 @@ func (p *Pulse) check() (ping bool) {
 	if at := p.answered.Swap(nil); at != nil {
 		p.rtt.Add(min(at.Sub(p.pingedAt), p.sincePing))
 		p.lastRTT.Store(int64(p.rtt.Smoothed()))
-		p.pingPending, p.suspected = false, false
+		p.pingPending = false
+		p.suspected = false
 	}
 	measured := p.rtt.Smoothed() > 0
 	if p.received.Swap(false) || !p.pingPending {
-		p.longestSilence, p.silence = max(p.silence, p.longestSilence-p.longestSilence/decayChecks), 0
+		p.longestSilence = max(p.silence, p.longestSilence-p.longestSilence/decayChecks)
+		p.silence = 0
 	} else {
 		p.silence += CheckInterval
 		if measured && p.silence >= p.suspectTimeout() {
@@ -117,7 +119,8 @@ func (p *Pulse) Watch(done <-chan struct{}, ping func(lossTimeout time.Duration)
 	for range beat.Ticks(done, CheckInterval) {
 		wasSuspected := p.suspected
 		if p.check() {
-			p.pingedAt, p.sincePing = time.Now(), 0
+			p.pingedAt = time.Now()
+			p.sincePing = 0
 			p.pingPending = ping(p.lossTimeout()) == nil // the queue may be full
 		}
 		if p.suspected != wasSuspected {

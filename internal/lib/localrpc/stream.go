@@ -29,10 +29,16 @@ type stream struct {
 }
 
 func newStream(ctx, conn context.Context) *stream {
-	s := &stream{toServer: make(chan []byte, queueSize), toClient: make(chan []byte, queueSize), closed: make(chan struct{}), done: make(chan struct{})}
+	s := &stream{
+		toServer: make(chan []byte, queueSize),
+		toClient: make(chan []byte, queueSize),
+		closed:   make(chan struct{}),
+		done:     make(chan struct{}),
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	stop := context.AfterFunc(conn, cancel)
-	s.ctx, s.cancel = ctx, func() { stop(); cancel() }
+	s.ctx = ctx
+	s.cancel = func() { stop(); cancel() }
 	return s
 }
 

@@ -72,8 +72,10 @@ const (
 
 // emptyLocked resets buf, and releases it if it is larger than needed.
 func (p *pipe) emptyLocked() {
-	underused, large := len(p.buf) <= cap(p.buf)/4, cap(p.buf) > smallBufferSize
-	p.buf, p.next = p.buf[:0], 0
+	underused := len(p.buf) <= cap(p.buf)/4
+	large := cap(p.buf) > smallBufferSize
+	p.buf = p.buf[:0]
+	p.next = 0
 	switch {
 	case !large:
 	case !underused:
@@ -158,7 +160,8 @@ func (p *pipe) setDeadline(d *deadline, t time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	left := time.Until(t)
-	d.at, d.expired = t, !t.IsZero() && left <= 0
+	d.at = t
+	d.expired = !t.IsZero() && left <= 0
 	switch {
 	case t.IsZero() || d.expired:
 		if d.timer != nil {

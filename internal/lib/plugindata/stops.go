@@ -162,7 +162,8 @@ func (d Dir) SlowStop() string {
 func (d Dir) UncleanStop() string {
 	state := d.stopState()
 	state.mu.Lock()
-	pending, unstored := slices.Clone(state.pending), state.unstored
+	pending := slices.Clone(state.pending)
+	unstored := state.unstored
 	state.mu.Unlock()
 	if unstored != "" {
 		return unstored

@@ -21,7 +21,8 @@ const (
 // debug for the rest.
 func (r *Repeats) Level() slog.Level {
 	if time.Since(r.windowStart) >= repeatInterval {
-		r.windowStart, r.warnings = time.Now(), 0
+		r.windowStart = time.Now()
+		r.warnings = 0
 	}
 	r.warnings++
 	if r.warnings > repeatBurst {

@@ -48,7 +48,9 @@ func (c codec) appendRecord(b []byte, index uint64, record []byte) []byte {
 // parse returns a file's records. It ignores an incomplete last one, which a crash can leave.
 func (c codec) parse(b []byte) (records [][]byte, err error) {
 	for len(b) >= headerSize {
-		size, nonce, rest := binary.BigEndian.Uint32(b), b[lengthSize:headerSize], b[headerSize:]
+		size := binary.BigEndian.Uint32(b)
+		nonce := b[lengthSize:headerSize]
+		rest := b[headerSize:]
 		if uint64(size) > uint64(len(rest)) {
 			break
 		}

@@ -165,7 +165,8 @@ func (f *File) Replace(records ...[]byte) error {
 
 	f.release()
 	f.file = file
-	f.count, f.size = uint64(len(records)), len(content)
+	f.count = uint64(len(records))
+	f.size = len(content)
 	return nil
 }
 
@@ -225,5 +226,6 @@ func (f *File) release() {
 		f.file.Close()
 	}
 	f.file = nil
-	f.count, f.size = 0, 0
+	f.count = 0
+	f.size = 0
 }

@@ -69,7 +69,8 @@ func checkedOut(info *debug.BuildInfo) string {
 
 // String returns the version with the start of the commit, as one word such as "0.5+1a2b3c4d".
 func (b Build) String() string {
-	version, commit := strings.Join(strings.Fields(b.Version), "-"), b.Commit[:min(len(b.Commit), 8)]
+	version := strings.Join(strings.Fields(b.Version), "-")
+	commit := b.Commit[:min(len(b.Commit), 8)]
 	if strings.Contains(version, commit) { // as a package's does
 		return version
 	}

@@ -64,5 +64,12 @@ func (h *Histogram) Summary() *Summary {
 		}
 		return bounds[i]
 	}
-	return &Summary{Visitors: float64(total), P5: quantile(5), P25: quantile(25), Median: quantile(50), P75: quantile(75), P95: quantile(95)}
+	return &Summary{
+		Visitors: float64(total),
+		P5:       quantile(5),
+		P25:      quantile(25),
+		Median:   quantile(50),
+		P75:      quantile(75),
+		P95:      quantile(95),
+	}
 }

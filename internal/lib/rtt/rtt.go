@@ -18,7 +18,8 @@ type Estimator struct {
 func (e *Estimator) Add(sample time.Duration) {
 	sample = max(sample, time.Microsecond) // zero means no sample
 	if e.smoothed == 0 {
-		e.smoothed, e.variation = sample, sample/2
+		e.smoothed = sample
+		e.variation = sample / 2
 		return
 	}
 	e.variation += ((e.smoothed - sample).Abs() - e.variation) / 4

@@ -37,7 +37,9 @@ type Manager struct {
 // variables from the environment, so that child processes cannot send notifications on this
 // process's behalf.
 func FromEnv(log *slog.Logger) (*Manager, error) {
-	path, usec, pid := takeEnv("NOTIFY_SOCKET"), takeEnv("WATCHDOG_USEC"), takeEnv("WATCHDOG_PID")
+	path := takeEnv("NOTIFY_SOCKET")
+	usec := takeEnv("WATCHDOG_USEC")
+	pid := takeEnv("WATCHDOG_PID")
 	if path == "" {
 		return nil, nil
 	}

@@ -265,7 +265,8 @@ var errNoPath = errors.New("want the path of a file, not its content, which othe
 // resolvePaths resolves the paths in v, which are relative to dir.
 func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
 	for _, sf := range visibleFields(v.Type()) {
-		field, tag := v.FieldByIndex(sf.Index), sf.Tag
+		field := v.FieldByIndex(sf.Index)
+		tag := sf.Tag
 		at := append(path[:len(path):len(path)], nameOf(sf))
 		switch {
 		case tag.Get("empty") != "" && field.IsZero():
@@ -337,7 +338,8 @@ func checkAddresses(v reflect.Value, path []any) error {
 		if nameOf(sf) == "" {
 			continue
 		}
-		field, at := v.FieldByIndex(sf.Index), append(path[:len(path):len(path)], nameOf(sf))
+		field := v.FieldByIndex(sf.Index)
+		at := append(path[:len(path):len(path)], nameOf(sf))
 		if isTables(field.Type()) {
 			for n := range field.Len() {
 				if err := checkAddresses(field.Index(n), append(at, n)); err != nil {

@@ -50,13 +50,20 @@ func keys(t reflect.Type) (all []Key) {
 		}
 		tag := field.Tag
 		key := Key{
-			Name: name, Flag: tag.Get("flag"), Value: tag.Get("value"), Comment: tag.Get("comment"),
-			Shown: tag.Get("shown") != "", Reload: tag.Get("reload") != "", Empty: tag.Get("empty"), Type: field.Type,
+			Name:    name,
+			Flag:    tag.Get("flag"),
+			Value:   tag.Get("value"),
+			Comment: tag.Get("comment"),
+			Shown:   tag.Get("shown") != "",
+			Reload:  tag.Get("reload") != "",
+			Empty:   tag.Get("empty"),
+			Type:    field.Type,
 		}
 		if field.Type.Kind() == reflect.Pointer { // it distinguishes an omitted key from a zero value
 			key.Type = field.Type.Elem()
 		}
-		key.Default, key.Example = tomlValue(field.Type, tag.Get("default")), tomlValue(field.Type, tag.Get("example"))
+		key.Default = tomlValue(field.Type, tag.Get("default"))
+		key.Example = tomlValue(field.Type, tag.Get("example"))
 		key.Flag = cmp.Or(key.Flag, name)
 		if isTables(field.Type) {
 			key.Table = keys(field.Type)

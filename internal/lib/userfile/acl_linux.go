@@ -35,7 +35,9 @@ func hasPrivateACL(path string) bool {
 		return false
 	}
 	for entry := list[aclHeader:n]; len(entry) >= aclEntry; entry = entry[aclEntry:] {
-		tag, rights, id := binary.LittleEndian.Uint16(entry), binary.LittleEndian.Uint16(entry[2:]), binary.LittleEndian.Uint32(entry[4:])
+		tag := binary.LittleEndian.Uint16(entry)
+		rights := binary.LittleEndian.Uint16(entry[2:])
+		id := binary.LittleEndian.Uint32(entry[4:])
 		switch {
 		case rights == 0:
 		case tag == aclGroup || tag == aclGroups || tag == aclOther:

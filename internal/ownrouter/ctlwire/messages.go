@@ -89,7 +89,11 @@ func SuppliedMessages(tunnels []tunnel.Supplied) (messages []*controlpb.Supplied
 // ParseOrders reads a leader's tunnel orders.
 func ParseOrders(m *controlpb.TunnelOrders) (orders []tunnel.Order) {
 	for _, o := range m.GetOrders() {
-		orders = append(orders, tunnel.Order{ID: o.GetId(), Within: time.Duration(o.GetWithinMs()) * time.Millisecond, Gateways: ParseHashes(o.GetGateways())})
+		orders = append(orders, tunnel.Order{
+			ID:       o.GetId(),
+			Within:   time.Duration(o.GetWithinMs()) * time.Millisecond,
+			Gateways: ParseHashes(o.GetGateways()),
+		})
 	}
 	return orders
 }
@@ -115,7 +119,11 @@ func HashMessages(hashes []i2p.Hash) (messages [][]byte) {
 // ParseSpec reads a TunnelSpec, without checking it.
 func ParseSpec(m *controlpb.TunnelSpec) i2p.TunnelSpec {
 	side := func(s *controlpb.TunnelSpec_Side) i2p.TunnelSide {
-		return i2p.TunnelSide{Length: int(s.GetLength()), Variance: int(s.GetVariance()), Quantity: int(s.GetQuantity())}
+		return i2p.TunnelSide{
+			Length:   int(s.GetLength()),
+			Variance: int(s.GetVariance()),
+			Quantity: int(s.GetQuantity()),
+		}
 	}
 	return i2p.TunnelSpec{Inbound: side(m.GetInbound()), Outbound: side(m.GetOutbound())}
 }
@@ -123,7 +131,11 @@ func ParseSpec(m *controlpb.TunnelSpec) i2p.TunnelSpec {
 // SpecMessage is the inverse of ParseSpec.
 func SpecMessage(spec i2p.TunnelSpec) *controlpb.TunnelSpec {
 	side := func(s i2p.TunnelSide) *controlpb.TunnelSpec_Side {
-		return &controlpb.TunnelSpec_Side{Length: int32(s.Length), Variance: int32(s.Variance), Quantity: int32(s.Quantity)}
+		return &controlpb.TunnelSpec_Side{
+			Length:   int32(s.Length),
+			Variance: int32(s.Variance),
+			Quantity: int32(s.Quantity),
+		}
 	}
 	return &controlpb.TunnelSpec{Inbound: side(spec.Inbound), Outbound: side(spec.Outbound)}
 }

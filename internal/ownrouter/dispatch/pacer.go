@@ -81,7 +81,8 @@ func (p *pacer) admitLocked(path endpoint.Path, q *queue, packet payload.Payload
 	}
 	wait := path.Admit(q.burstCount < burstPackets)
 	if wait == 0 {
-		q.burstCount, q.sentAt = q.burstCount+1, time.Now()
+		q.burstCount++
+		q.sentAt = time.Now()
 	}
 	return wait
 }

@@ -27,7 +27,8 @@ type commands interface {
 // no leader: the router then chooses its own hops, and all other orders stay in effect.
 func (d *Driver) SetLeader(send func(*controlpb.FromRouter)) {
 	d.update(func() {
-		d.leader, d.edges.inherited = send, d.edges.siteHasEdge
+		d.leader = send
+		d.edges.inherited = d.edges.siteHasEdge
 		d.cancelRequestsLocked()
 	})
 	d.report()
@@ -56,13 +57,16 @@ func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
 		if spec, raised := d.config.Spec(int(o.GetTunnels()), int(o.GetHops())); raised && (d.orders == nil || d.orders.GetHops() != o.GetHops()) {
 			d.log.Warn(ShorterTunnelsWarning, "inbound", spec.Inbound.Length, "outbound", spec.Outbound.Length)
 		}
-		d.orders, d.status.Draining = o, o.GetDraining()
+		d.orders = o
+		d.status.Draining = o.GetDraining()
 		d.edges.applyOrders(o)
 		if isNewest {
-			d.status.Generation, d.status.LeaseSet = o.GetGeneration(), ls
+			d.status.Generation = o.GetGeneration()
+			d.status.LeaseSet = ls
 		}
 		if bytes.Compare(o.GetFence(), d.status.Fence) > 0 {
-			d.status.Owner, d.status.Fence = o.GetOwner(), o.GetFence()
+			d.status.Owner = o.GetOwner()
+			d.status.Fence = o.GetFence()
 		}
 		// A new leader discovers the routers one at a time, so siblings are removed from the list
 		// only after the leader has signed a LeaseSet. They must be removed then; otherwise a
@@ -94,7 +98,9 @@ func (d *Driver) handleRequest(q *controlpb.RouterRequest) {
 		defer cancel()
 		reply := &controlpb.RouterReply{Id: q.GetId()}
 		err := d.execute(ctx, q, reply)
-		reply.Error, reply.NotFound, reply.NotNeeded = ctlwire.Text(err), errors.Is(err, i2p.ErrNotFound), errors.Is(err, link.ErrNotNeeded)
+		reply.Error = ctlwire.Text(err)
+		reply.NotFound = errors.Is(err, i2p.ErrNotFound)
+		reply.NotNeeded = errors.Is(err, link.ErrNotNeeded)
 		d.mu.Lock()
 		delete(d.requests, q.GetId())
 		d.mu.Unlock()
@@ -120,7 +126,8 @@ func (d *Driver) execute(ctx context.Context, q *controlpb.RouterRequest, reply 
 		return s.BuildNext(ctx, ctlwire.ParseHashes(q.GetHops()), q.GetInbound())
 	case controlpb.RouterRequest_METHOD_GET_TUNNEL_POOL:
 		in, out, err := s.Tunnels(ctx)
-		reply.Inbound, reply.Outbound = tunnelMessages(in), tunnelMessages(out)
+		reply.Inbound = tunnelMessages(in)
+		reply.Outbound = tunnelMessages(out)
 		return err
 	case controlpb.RouterRequest_METHOD_PUBLISH_LEASE_SET:
 		ls := q.GetInstall()

@@ -15,7 +15,9 @@ func (o *Owner) AddFrontend(name string, d *driver.Driver) {
 	o.update(func() {
 		frontends := map[string]*driver.Driver{name: d}
 		maps.Copy(frontends, o.config.Frontends)
-		o.config.Frontends, r, send = frontends, o.addLocked(name, ""), o.leader
+		o.config.Frontends = frontends
+		r = o.addLocked(name, "")
+		send = o.leader
 	})
 	d.SetSink(r)
 	setLeader(name, d, send)

@@ -50,7 +50,13 @@ func (w *wire) expectOK() error {
 // It then closes conn, calls Down, and reports whether the session was up.
 func Run(ctx context.Context, conn net.Conn, fence []byte, sink Sink) (wasUp bool) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	c := &client{wire: newWire(conn), sink: sink, ctx: ctx, changed: make(chan struct{}, 1), lookups: map[uint32]chan lookupResult{}}
+	c := &client{
+		wire:    newWire(conn),
+		sink:    sink,
+		ctx:     ctx,
+		changed: make(chan struct{}, 1),
+		lookups: map[uint32]chan lookupResult{},
+	}
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer func() { sink.Down(context.Cause(ctx)) }()
@@ -152,7 +158,8 @@ func (c *client) readPacket() (err error) {
 }
 
 func (c *client) readLookupReply() (err error) {
-	id, result := uint32(c.number("ID", 32, &err)), c.result()
+	id := uint32(c.number("ID", 32, &err))
+	result := c.result()
 	if err != nil {
 		return err
 	}

@@ -22,7 +22,8 @@ const (
 func Keep(ctx context.Context, use func() (wasUp bool)) {
 	flapping := retry.Backoff{Min: retryDelay, Max: maxFlapDelay}
 	for ctx.Err() == nil {
-		start, delay := time.Now(), retryDelay
+		start := time.Now()
+		delay := retryDelay
 		if wasUp := use(); time.Since(start) > maxFlapDelay {
 			flapping.Reset()
 		} else if wasUp {

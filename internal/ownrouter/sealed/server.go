@@ -111,8 +111,10 @@ func (s *server) pong() {
 
 func (s *server) send() (err error) {
 	p := link.Packet{
-		To:   i2p.Lease{Tunnel: uint32(s.number("TUNNEL", 32, &err))},
-		Flow: s.number("FLOW", 64, &err), Outbound: uint32(s.number("OUTBOUND", 32, &err)), ID: uint32(s.number("ID", 32, &err)),
+		To:       i2p.Lease{Tunnel: uint32(s.number("TUNNEL", 32, &err))},
+		Flow:     s.number("FLOW", 64, &err),
+		Outbound: uint32(s.number("OUTBOUND", 32, &err)),
+		ID:       uint32(s.number("ID", 32, &err)),
 	}
 	if err != nil {
 		return err

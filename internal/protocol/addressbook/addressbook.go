@@ -78,8 +78,13 @@ func Open(c Names, edges Edges, connect Connect, log *slog.Logger) (*Book, error
 		return nil, err
 	}
 	b := &Book{
-		config: c, edges: edges, connect: connect, log: log.With("part", "names"), fetched: make(chan struct{}),
-		subscribed: map[string]i2p.Destination{}, edgeBooks: map[string]*edgeBook{},
+		config:     c,
+		edges:      edges,
+		connect:    connect,
+		log:        log.With("part", "names"),
+		fetched:    make(chan struct{}),
+		subscribed: map[string]i2p.Destination{},
+		edgeBooks:  map[string]*edgeBook{},
 	}
 	for _, path := range c.Hosts {
 		f := &hostsFile{path: path}

@@ -60,7 +60,9 @@ func (e *edgeBook) refresh() error {
 	info, err := os.Stat(filepath.Join(e.dir, edgeIndex))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		e.info, e.addresses, e.former = nil, nil, nil
+		e.info = nil
+		e.addresses = nil
+		e.former = nil
 		return nil
 	case err != nil || isSameVersion(e.info, info):
 		return err
@@ -73,7 +75,8 @@ func (e *edgeBook) refresh() error {
 	if e.info != nil && info.ModTime().Sub(e.info.ModTime()).Abs() >= rewriteTime {
 		e.former = e.addresses
 	}
-	e.info, e.addresses = info, parseIndex(string(content))
+	e.info = info
+	e.addresses = parseIndex(string(content))
 	return nil
 }
 

@@ -130,7 +130,8 @@ func takeSignature(head string, options map[string]string, key string, signer i2
 		return fmt.Errorf("%s: %w", key, err)
 	}
 	delete(options, key)
-	signed, separator := []byte(head), "#!"
+	signed := []byte(head)
+	separator := "#!"
 	for _, k := range slices.Sorted(maps.Keys(options)) {
 		signed = fmt.Appendf(signed, "%s%s=%s", separator, k, options[k])
 		separator = "#"

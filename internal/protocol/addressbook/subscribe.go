@@ -126,7 +126,11 @@ func (b *Book) get(request *http.Request) (string, error) {
 		}
 		return dialer.DialContext(ctx, network, address)
 	}
-	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}}
+	client := http.Client{Transport: &http.Transport{
+		DialContext:            dial,
+		DisableKeepAlives:      true,
+		MaxResponseHeaderBytes: 64 << 10,
+	}}
 	response, err := client.Do(request)
 	if err != nil {
 		return "", errors.Unwrap(err) // without the URL, whose path may be a secret

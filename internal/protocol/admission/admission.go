@@ -104,7 +104,8 @@ func (c *counts) within(limits Rates, now time.Duration) bool {
 	ok := true
 	for i, length := range periods {
 		if now >= c.end[i] {
-			c.end[i], c.count[i] = now+length, 0
+			c.end[i] = now + length
+			c.count[i] = 0
 		}
 		ok = ok && (limits[i] <= 0 || c.count[i] < limits[i])
 	}

@@ -144,7 +144,8 @@ func (p *Pool) victimLocked(visitor i2p.Hash, want int) (victim *Hold) {
 func (p *Pool) standingLocked(visitor i2p.Hash) Standing {
 	s := Standing{KnownSince: p.history.Since(visitor)}
 	if h := p.holders[visitor]; h != nil {
-		s.Held, s.HeldSince = h.held, h.holds[0].since
+		s.Held = h.held
+		s.HeldSince = h.holds[0].since
 	}
 	return s
 }

@@ -76,7 +76,8 @@ func ofStreaming(data []byte) Affinity {
 	if len(data) < header || len(data) < header+4*int(data[16]) {
 		return Affinity{}
 	}
-	id, echo := binary.BigEndian.Uint32(data), IsEcho(data)
+	id := binary.BigEndian.Uint32(data)
+	echo := IsEcho(data)
 	switch {
 	case id != 0 && !echo:
 		return Affinity{Kind: ByStreamID, ID: id}

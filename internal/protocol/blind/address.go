@@ -80,7 +80,9 @@ func ParseAddress(name string) (Address, error) {
 		return Address{}, fmt.Errorf("b33 address %.70q: want 56 characters a-z2-7: %w", name, i2p.ErrInvalid)
 	}
 	maskHeader(raw)
-	flags, sigType, blindedType := raw[0], i2p.SigType(raw[1]), i2p.SigType(raw[2])
+	flags := raw[0]
+	sigType := i2p.SigType(raw[1])
+	blindedType := i2p.SigType(raw[2])
 	if flags&^(flagSecret|flagClientKey) != 0 || blindedType != i2p.SigRedDSAEd25519 {
 		return Address{}, fmt.Errorf("b33 address %.70q has a wrong checksum: check it for typing errors: %w", name, i2p.ErrInvalid)
 	}

@@ -158,7 +158,9 @@ func decodeTable(b []byte, keys []Key, input []byte) (cookie, rest []byte, err e
 	if len(b) < 1+tableHeaderSize {
 		return nil, nil, fmt.Errorf("client table: %w", i2p.ErrTruncated)
 	}
-	flags, salt, size := b[0], b[1:1+keySize], rowSize*int(binary.BigEndian.Uint16(b[1+keySize:]))
+	flags := b[0]
+	salt := b[1 : 1+keySize]
+	size := rowSize * int(binary.BigEndian.Uint16(b[1+keySize:]))
 	b = b[1+tableHeaderSize:]
 	if flags != flagsX25519 && flags != flagsPSK {
 		return nil, nil, fmt.Errorf("client table with flags %#x: %w", flags, i2p.ErrUnsupported)

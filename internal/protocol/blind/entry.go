@@ -44,10 +44,13 @@ func Parse(b []byte) (*Entry, error) {
 	if len(b) < headerSize+signatureSize {
 		return nil, fmt.Errorf("encrypted LeaseSet of %d bytes: %w", len(b), i2p.ErrTruncated)
 	}
-	keyType, key, fields := b[:2], b[2:2+keySize], b[2+keySize:headerSize]
+	keyType := b[:2]
+	key := b[2 : 2+keySize]
+	fields := b[2+keySize : headerSize]
 	published := time.Unix(int64(binary.BigEndian.Uint32(fields)), 0)
 	lifetime := time.Duration(binary.BigEndian.Uint16(fields[4:])) * time.Second
-	flags, size := binary.BigEndian.Uint16(fields[6:]), int(binary.BigEndian.Uint16(fields[8:]))
+	flags := binary.BigEndian.Uint16(fields[6:])
+	size := int(binary.BigEndian.Uint16(fields[8:]))
 	switch {
 	case !slices.Equal(keyType, blindedKeyType):
 		return nil, fmt.Errorf("encrypted LeaseSet with a key that is not RedDSA: %w", i2p.ErrUnsupported)
@@ -61,7 +64,12 @@ func Parse(b []byte) (*Entry, error) {
 	if err := signer.Verify(signedBytes(body), signature); err != nil {
 		return nil, fmt.Errorf("encrypted LeaseSet: %w", err)
 	}
-	return &Entry{Key: storeKey([keySize]byte(key)), Published: published, Expires: published.Add(lifetime), Bytes: b}, nil
+	return &Entry{
+		Key:       storeKey([keySize]byte(key)),
+		Published: published,
+		Expires:   published.Add(lifetime),
+		Bytes:     b,
+	}, nil
 }
 
 func signedBytes(body []byte) []byte { return append([]byte{i2p.StoreEncryptedLeaseSet}, body...) }

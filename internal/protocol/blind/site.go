@@ -109,5 +109,10 @@ func (s *Site) seal(signed []byte, published, expires time.Time) (*Entry, error)
 	if err != nil {
 		return nil, err
 	}
-	return &Entry{Key: storeKey(blindedKey), Published: published, Expires: expires, Bytes: append(b, signature...)}, nil
+	return &Entry{
+		Key:       storeKey(blindedKey),
+		Published: published,
+		Expires:   expires,
+		Bytes:     append(b, signature...),
+	}, nil
 }

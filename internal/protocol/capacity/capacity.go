@@ -35,7 +35,8 @@ func (m *Meter) Add(now time.Time, n float64) { m.rate = m.Rate(now) + n/MeterSe
 // Rate returns bytes per second.
 func (m *Meter) Rate(now time.Time) float64 {
 	if passed := now.Sub(m.at); passed >= 20*time.Millisecond {
-		m.rate, m.at = m.rate*math.Exp(-passed.Seconds()/MeterSeconds), now
+		m.rate *= math.Exp(-passed.Seconds() / MeterSeconds)
+		m.at = now
 	}
 	return m.rate
 }
@@ -81,7 +82,9 @@ func (d *Divider[User]) advanceLocked() {
 	for _, n := range d.used {
 		maxUsed = max(maxUsed, n)
 	}
-	d.users, d.heavy, d.lightRate = len(d.used), 0, 0
+	d.users = len(d.used)
+	d.heavy = 0
+	d.lightRate = 0
 	for _, n := range d.used {
 		if n >= maxUsed/4*3 {
 			d.heavy++
@@ -89,5 +92,6 @@ func (d *Divider[User]) advanceLocked() {
 			d.lightRate += float64(n) / passed.Seconds()
 		}
 	}
-	d.used, d.since = map[User]int{}, time.Now()
+	d.used = map[User]int{}
+	d.since = time.Now()
 }

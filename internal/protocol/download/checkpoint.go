@@ -48,7 +48,8 @@ func (c *Checkpoint) Offset(seq uint32) int64 {
 
 // End returns the first sequence number that c does not cover. With the whole body it covers the CLOSE too.
 func (c *Checkpoint) End() uint32 {
-	size, covered := int64(c.SegmentSize), c.Covered-c.FirstOffset
+	size := int64(c.SegmentSize)
+	covered := c.Covered - c.FirstOffset
 	if c.Covered < c.Length {
 		return c.FirstSeq + uint32(covered/size)
 	}

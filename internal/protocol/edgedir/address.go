@@ -119,7 +119,8 @@ func (e *Edge) linkHost(port uint16) netip.Addr {
 // Source returns the address from which to connect to a result of Target: the link address if the edge
 // would refuse the system's choice, and otherwise nothing. The link address is never used towards another machine.
 func (e *Edge) Source(target *i2p.RouterInfo, local []netip.Addr) []netip.Addr {
-	host, link := Endpoint(target).Addr(), linkaddr.Find(local)
+	host := Endpoint(target).Addr()
+	link := linkaddr.Find(local)
 	isLocal := host.IsLoopback() || slices.Contains(local, host)
 	if !link.IsValid() || !isLocal || transport.IsPublic(host) {
 		return nil

@@ -149,7 +149,8 @@ func (e *Edge) Target(at netip.AddrPort, local []netip.Addr) (*i2p.RouterInfo, e
 	options := maps.Clone(addresses[0].Options)
 	var published []netip.Addr
 	for _, a := range addresses {
-		options["i"], options["port"] = cmp.Or(options["i"], a.Options["i"]), cmp.Or(options["port"], a.Options["port"])
+		options["i"] = cmp.Or(options["i"], a.Options["i"])
+		options["port"] = cmp.Or(options["port"], a.Options["port"])
 		if host, err := netip.ParseAddr(a.Options["host"]); err == nil && host.Is4() {
 			published = append(published, host)
 		}
@@ -171,7 +172,9 @@ func (e *Edge) Target(at netip.AddrPort, local []netip.Addr) (*i2p.RouterInfo, e
 		}
 		options["i"] = i2p.Base64.EncodeToString(iv)
 	}
-	options["host"], options["port"], options["v"] = at.Addr().Unmap().String(), strconv.Itoa(int(at.Port())), "2"
+	options["host"] = at.Addr().Unmap().String()
+	options["port"] = strconv.Itoa(int(at.Port()))
+	options["v"] = "2"
 	target := *e.Info
 	target.Addresses = []i2p.RouterAddress{{Style: "NTCP2", Options: options}}
 	return &target, nil

@@ -99,7 +99,8 @@ func (e *Edge) HasPortArgument() bool { return e.arguments.ntcp2Port() != 0 }
 // set returns text with a new value for key. The new line replaces the one that sets the key, or else
 // stands beside the comment that shows its default, or else at the top, where any key is valid.
 func set(text, key, value string) string {
-	lines, newline := parseLines(text), "\n"
+	lines := parseLines(text)
+	newline := "\n"
 	if strings.Contains(text, "\r\n") {
 		newline = "\r\n"
 	}

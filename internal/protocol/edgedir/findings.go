@@ -81,7 +81,8 @@ func (e *Edge) Findings(now time.Time) (all []*Finding) {
 			all = append(all, &Finding{kind, refused, problem, fix})
 		}
 	}
-	caps, version := e.Info.Options["caps"], e.Info.Options["router.version"]
+	caps := e.Info.Options["caps"]
+	version := e.Info.Options["router.version"]
 	_, hasKey := e.Info.Identity.EncryptionKey()
 	add(e.compareVersion(minVersion) < 0 || !hasKey, TooOld, true,
 		fmt.Sprintf("the edge is older than i2pd 2.54 (API %.20s), and would reveal the Onelease router to the network", version),

@@ -60,7 +60,13 @@ type NetDB struct {
 func (p *Plan) Status() Status {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := Status{Current: p.current, Listed: map[any]int{}, Leases: len(p.listed), Unpublished: p.config.Unpublished, NetDB: p.netDB}
+	s := Status{
+		Current:     p.current,
+		Listed:      map[any]int{},
+		Leases:      len(p.listed),
+		Unpublished: p.config.Unpublished,
+		NetDB:       p.netDB,
+	}
 	for router, r := range p.routers {
 		for _, lease := range p.listed {
 			if slices.ContainsFunc(r.leases, lease.SameTunnel) {

@@ -56,14 +56,16 @@ type publication struct {
 // Config.Now.
 func (p *publication) begin(ls *Signed, urgent bool, now, date time.Time) time.Duration {
 	if ls != p.next {
-		p.next, p.dueAt = ls, now.Add(mimic.PublishIn(p.sentAt, now))
+		p.next = ls
+		p.dueAt = now.Add(mimic.PublishIn(p.sentAt, now))
 	}
 	wait := p.dueAt.Sub(now)
 	leavesGap := p.last != nil && p.last.Expires.Before(date.Add(wait))
 	if wait > 0 && !urgent && !leavesGap {
 		return wait
 	}
-	p.last, p.sentAt = ls, now
+	p.last = ls
+	p.sentAt = now
 	return 0
 }
 
@@ -96,12 +98,15 @@ func (p *Plan) publish(ctx context.Context, presumed bool) {
 		for _, router := range p.responsiveRouters() {
 			now := p.config.Now()
 			p.mu.Lock()
-			r, signed, leases := p.routers[router], p.current, p.listed
+			r := p.routers[router]
+			signed := p.current
+			leases := p.listed
 			if r == nil {
 				p.mu.Unlock()
 				continue
 			}
-			publish, expiring := r.publish, !p.anyLiveLocked(p.confirmed, now.Add(verifyInterval))
+			publish := r.publish
+			expiring := !p.anyLiveLocked(p.confirmed, now.Add(verifyInterval))
 			p.publisher = router
 			if p.lookUpAt.IsZero() {
 				p.lookUpAt = time.Now().Add(unconfirmedTimeout)
@@ -115,7 +120,9 @@ func (p *Plan) publish(ctx context.Context, presumed bool) {
 			}
 			if err == nil {
 				p.mu.Lock()
-				p.netDB.Stored, p.netDB.StoredBy, p.netDB.StoredAt = signed, router, now
+				p.netDB.Stored = signed
+				p.netDB.StoredBy = router
+				p.netDB.StoredAt = now
 				p.lookUpAt = time.Time{}
 				if soon := time.Now().Add(crossCheckDelay); expiring || p.auditAt.Before(soon) {
 					p.auditAt = soon
@@ -129,7 +136,9 @@ func (p *Plan) publish(ctx context.Context, presumed bool) {
 				continue
 			}
 			p.mu.Lock()
-			p.netDB.Err, p.netDB.By, p.netDB.At = err, router, now
+			p.netDB.Err = err
+			p.netDB.By = router
+			p.netDB.At = now
 			p.mu.Unlock()
 			if failures.add() {
 				p.config.Log.Warn("LeaseSet not published yet, retrying", "err", err)
@@ -147,7 +156,8 @@ func (p *Plan) lookUpIfDueLocked(ctx context.Context, now time.Time) {
 	}
 	next := now.Add(lookupTimeout)
 	p.lookUpAt = next
-	destination, publisher := p.current.Destination.Hash(), p.publisher
+	destination := p.current.Destination.Hash()
+	publisher := p.publisher
 	go func() {
 		ctx, cancel := context.WithDeadline(ctx, next)
 		defer cancel()
@@ -188,7 +198,10 @@ func (p *Plan) adopt(ctx context.Context) {
 		return
 	}
 	p.mu.Lock()
-	p.netDB.Stored, p.netDB.StoredBy, p.netDB.StoredAt, p.publisher = signed, by, found.Published, by
+	p.netDB.Stored = signed
+	p.netDB.StoredBy = by
+	p.netDB.StoredAt = found.Published
+	p.publisher = by
 	p.lookUpAt = time.Time{}
 	if p.publication.last == signed {
 		p.publication.sentAt = time.Now().Add(min(found.Published.Sub(now), 0))
@@ -233,7 +246,8 @@ func (p *Plan) responsiveRouters() []any {
 func (p *Plan) watch(ctx context.Context, ls *i2p.LeaseSet2, publisher any) {
 	for verifyAt := time.Now().Add(verifyInterval); ; {
 		p.mu.Lock()
-		at, audit := verifyAt, len(p.routers) > 1 && p.auditAt.Before(verifyAt)
+		at := verifyAt
+		audit := len(p.routers) > 1 && p.auditAt.Before(verifyAt)
 		if audit {
 			at = p.auditAt
 		}
@@ -294,9 +308,13 @@ func (p *Plan) confirm(leases []i2p.Lease, by any) {
 
 func (p *Plan) confirmLocked(leases []i2p.Lease, by any, now time.Time) {
 	p.trackFindableLocked(now)
-	p.confirmed, p.netDB.By, p.netDB.At = leases, by, now
+	p.confirmed = leases
+	p.netDB.By = by
+	p.netDB.At = now
 	p.netDB.Misses++
 	if leases != nil {
-		p.netDB.Found, p.netDB.Err, p.netDB.Misses = now, nil, 0
+		p.netDB.Found = now
+		p.netDB.Err = nil
+		p.netDB.Misses = 0
 	}
 }

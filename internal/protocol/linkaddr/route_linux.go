@@ -40,7 +40,11 @@ func dumpRoutes() (routes []syscall.NetlinkMessage, err error) {
 		unix.NlMsghdr
 		unix.RtMsg
 	}{
-		unix.NlMsghdr{Len: unix.SizeofNlMsghdr + unix.SizeofRtMsg, Type: unix.RTM_GETROUTE, Flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP},
+		unix.NlMsghdr{
+			Len:   unix.SizeofNlMsghdr + unix.SizeofRtMsg,
+			Type:  unix.RTM_GETROUTE,
+			Flags: unix.NLM_F_REQUEST | unix.NLM_F_DUMP,
+		},
 		unix.RtMsg{Family: unix.AF_INET, Table: unix.RT_TABLE_LOCAL, Protocol: routeProtocol},
 	})
 	if err != nil {

@@ -41,7 +41,8 @@ func (c *Conn) writeState() error {
 // completes that frame from p instead.
 func (c *Conn) writeFrame(p []byte) (int, error) {
 	if c.payloadLeft == 0 {
-		c.payloadLeft, c.headerLeft = min(len(p), MaxFrame), headerSize
+		c.payloadLeft = min(len(p), MaxFrame)
+		c.headerLeft = headerSize
 		putHeader(c.header[:], typeData, c.payloadLeft)
 	}
 	c.vec = [2][]byte{c.header[headerSize-c.headerLeft:], p[:min(len(p), c.payloadLeft)]}

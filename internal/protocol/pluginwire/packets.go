@@ -50,7 +50,8 @@ func NewPacketConn(raw net.Conn, local *i2p.Addr) *PacketConn {
 		local = &i2p.Addr{}
 	}
 	return &PacketConn{
-		raw: raw, local: local,
+		raw:    raw,
+		local:  local,
 		reader: bufio.NewReaderSize(raw, packetBatch),
 		out:    coalesce.New(raw, packetQueue),
 	}

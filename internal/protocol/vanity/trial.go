@@ -34,7 +34,13 @@ func newTrial(dest i2p.Destination, offset uint64) *trial {
 	raw := dest.Bytes()
 	end := keysSize - min(dest.SigType().PublicSize(), signingField)
 	block := (end - 8) / sha256.BlockSize * sha256.BlockSize
-	t := &trial{destination: raw, counter: raw[end-8 : end], rest: raw[block:], hash: sha256.New(), sum: make([]byte, 0, sha256.Size)}
+	t := &trial{
+		destination: raw,
+		counter:     raw[end-8 : end],
+		rest:        raw[block:],
+		hash:        sha256.New(),
+		sum:         make([]byte, 0, sha256.Size),
+	}
 	rand.Read(t.counter)
 	t.set(t.count() ^ offset)
 	t.hash.Write(raw[:block])
@@ -58,7 +64,8 @@ func (t *trial) next() uint64 {
 // milliseconds, with a Destination like dest.
 func Rate(dest i2p.Destination) float64 {
 	t := newTrial(dest, 0)
-	start, tried := time.Now(), 0
+	start := time.Now()
+	tried := 0
 	for time.Since(start) < 20*time.Millisecond {
 		for range batch {
 			t.next()

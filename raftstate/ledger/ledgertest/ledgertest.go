@@ -21,8 +21,11 @@ func Hash(n int) i2p.Hash { return i2p.Hash(sha256.Sum256(fmt.Append(nil, "desti
 func Record(seq uint64, frontend string) ledger.Record {
 	published := uint32(1_700_000_000 + seq)
 	return ledger.Record{
-		Seq: seq, Published: published, Expires: published + 600, Frontend: frontend,
-		Digest: sha256.Sum256(fmt.Append(nil, seq)),
+		Seq:       seq,
+		Published: published,
+		Expires:   published + 600,
+		Frontend:  frontend,
+		Digest:    sha256.Sum256(fmt.Append(nil, seq)),
 	}
 }
 
@@ -46,7 +49,14 @@ func Leases(n int) []i2p.Lease {
 
 // Invite returns a balancer's invite that is valid for 100 s from InviteTime.
 func Invite(id string) ledger.Invite {
-	return ledger.Invite{ID: id, SecretDigest: Hash(77), Role: ledger.RoleBalancer, Name: "node-7", Voter: true, Expires: 1_700_000_100}
+	return ledger.Invite{
+		ID:           id,
+		SecretDigest: Hash(77),
+		Role:         ledger.RoleBalancer,
+		Name:         "node-7",
+		Voter:        true,
+		Expires:      1_700_000_100,
+	}
 }
 
 // Delegation returns a backend's delegation.
@@ -56,8 +66,16 @@ func Delegation(backend string) ledger.Delegation {
 
 // FullPolicy is a policy with every field of version 2 set.
 var FullPolicy = ledger.Policy{
-	Tunnels: 3, Hops: -1, MergedLife: 10 * time.Minute, MergedRefresh: time.Minute, OwnLife: 90 * time.Second,
-	OwnRefresh: 1500 * time.Millisecond, Rotation: "after-hello", DrainLimit: time.Hour, HandOverKeys: true, DelegationLife: 24 * time.Hour,
+	Tunnels:        3,
+	Hops:           -1,
+	MergedLife:     10 * time.Minute,
+	MergedRefresh:  time.Minute,
+	OwnLife:        90 * time.Second,
+	OwnRefresh:     1500 * time.Millisecond,
+	Rotation:       "after-hello",
+	DrainLimit:     time.Hour,
+	HandOverKeys:   true,
+	DelegationLife: 24 * time.Hour,
 }
 
 // InviteTime is the time at which the test invites are created and used.

@@ -48,18 +48,32 @@ func Start(ctx context.Context, r *router.Router, c Config) (*Visitor, error) {
 		return nil, err
 	}
 	ep := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
-	host, err := backend.NewHost(backend.Config{Endpoint: ep, Destination: keys.Destination, Signer: keys, Logger: quiet})
+	host, err := backend.NewHost(backend.Config{
+		Endpoint:    ep,
+		Destination: keys.Destination,
+		Signer:      keys,
+		Logger:      quiet,
+	})
 	if err != nil {
 		return nil, err
 	}
 	//lint:ignore SA1019 a visitor needs no balancer
-	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Unpublished: true, Log: quiet})
+	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{
+		Keys:        keys,
+		Endpoint:    ep,
+		Unpublished: true,
+		Log:         quiet,
+	})
 
 	v := &Visitor{Host: host, Endpoint: ep, wire: c.Wire}
 	tunnels := cmp.Or(c.Tunnels, 3)
 	link := ep.Connect("visitor", wiredRouter{v})
 	v.Pool = r.NewPool(router.PoolConfig{
-		Key: [32]byte(keys.Destination.Hash()), Inbound: tunnels, Outbound: tunnels, InboundLength: c.Length, OutboundLength: c.Length,
+		Key:            [32]byte(keys.Destination.Hash()),
+		Inbound:        tunnels,
+		Outbound:       tunnels,
+		InboundLength:  c.Length,
+		OutboundLength: c.Length,
 		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
 			if garlic, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {
 				v.wire.ToVisitor(garlic, link.Receive)

@@ -86,7 +86,8 @@ func (c *cluster) start(ctx context.Context, service string) error {
 func (c *cluster) command(ctx context.Context, args ...string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, c.dir.executable, args...)
-	cmd.Env, cmd.Stderr = c.dir.environ(), &stderr
+	cmd.Env = c.dir.environ()
+	cmd.Stderr = &stderr
 	output, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("onelease %s: %w:\n%s", args[0], err, lastLines(stderr.String()))

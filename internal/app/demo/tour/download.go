@@ -88,7 +88,8 @@ func (d *download) received() int {
 func (d *download) restartClock() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.lastData, d.pause = time.Now(), 0
+	d.lastData = time.Now()
+	d.pause = 0
 }
 
 // wait returns the longest pause once the download has ended.

@@ -66,7 +66,8 @@ func (t *tour) restore(ctx context.Context) (leader *status, err error) {
 func (t *tour) instructions(proxy string, leader *machine) string {
 	others := slices.DeleteFunc(t.cluster.running(), func(m *machine) bool { return m == leader })
 	other := others[len(others)-1] // the first has usually just restarted, so its page has no history
-	onelease, dir := t.dir.commandName(), userfile.Quote(other.dir())
+	onelease := t.dir.commandName()
+	dir := userfile.Quote(other.dir())
 
 	var b strings.Builder
 	fmt.Fprintf(&b, "\nThe cluster runs until Ctrl-C, which removes all of its files.\n")

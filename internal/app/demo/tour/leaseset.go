@@ -16,8 +16,10 @@ func (t *tour) showLeaseSet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	leases, routers := len(t.leaseSet.Leases), len(t.cluster.machines)
-	t.report.LeaseSet.Leases, t.report.LeaseSet.Routers = leases, routers
+	leases := len(t.leaseSet.Leases)
+	routers := len(t.cluster.machines)
+	t.report.LeaseSet.Leases = leases
+	t.report.LeaseSet.Routers = routers
 	t.printf("The leader, %s, has signed one LeaseSet: %d tunnels of all %d routers.", signer.name, leases, routers)
 	return nil
 }

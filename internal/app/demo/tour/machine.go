@@ -36,7 +36,8 @@ func (m *machine) start() error {
 	cmd := exec.Command(m.work.executable, "up", "--name", m.name, "--dir", m.dir(), "--config", m.work.join(configFile),
 		"--cluster", m.clusterAddr, "--admin", m.adminAddr, "--plugins", m.dir()+".plugins")
 	cmd.Args = append(cmd.Args, m.flags...)
-	cmd.Env, cmd.SysProcAttr = m.work.environ(), machineAttributes()
+	cmd.Env = m.work.environ()
+	cmd.SysProcAttr = machineAttributes()
 	cmd.Stdout, cmd.Stderr = log, log
 
 	started, exited := make(chan error), make(chan struct{})
@@ -49,7 +50,8 @@ func (m *machine) start() error {
 	if err := <-started; err != nil {
 		return fmt.Errorf("start machine %s: %w", m.name, err)
 	}
-	m.process, m.exited = cmd.Process, exited
+	m.process = cmd.Process
+	m.exited = exited
 	return os.WriteFile(m.pidFile(), fmt.Appendln(nil, m.process.Pid), 0o600)
 }
 

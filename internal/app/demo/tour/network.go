@@ -71,7 +71,9 @@ func (n *network) newBridge(prefersUsualPorts bool) (*samprocess.Bridge, error) 
 	open := func(listen, udp string) (*samprocess.Bridge, error) {
 		return samprocess.New(samprocess.Config{
 			Embedded: []onelease.Router{{Name: "visitors", Own: &onelease.OwnRouter{Running: n.visitorsRouter}}},
-			Listen:   []string{listen}, UDP: udp, Logger: slog.New(slog.DiscardHandler),
+			Listen:   []string{listen},
+			UDP:      udp,
+			Logger:   slog.New(slog.DiscardHandler),
 		})
 	}
 	if prefersUsualPorts {

@@ -170,7 +170,8 @@ func verify(file io.ReaderAt, end int64) error {
 	if end < headerOffset {
 		return errDamaged
 	}
-	hash, want := sha256.New(), make([]byte, sha256.Size)
+	hash := sha256.New()
+	want := make([]byte, sha256.Size)
 	if _, err := io.Copy(hash, io.NewSectionReader(file, 0, end)); err != nil {
 		return err
 	}

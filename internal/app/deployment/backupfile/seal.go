@@ -82,7 +82,8 @@ func (f *File) unseal(first *i2p.Keys) error {
 	}
 
 	writeSealed := f.objects
-	f.Sealed, f.first = nil, first
+	f.Sealed = nil
+	f.first = first
 	f.objects = func(w io.Writer) error {
 		sealed, pipe := io.Pipe()
 		defer sealed.Close()

@@ -45,7 +45,8 @@ func (m Machine) Plan(ctx context.Context, path string) (*rollout.Plan, error) {
 	if err != nil {
 		return nil, userfile.Mistake(err)
 	}
-	bundle, next := p.Bundle, p.Manifest
+	bundle := p.Bundle
+	next := p.Manifest
 	if m.Manifest != nil && m.Manifest.ServesAs(&next) {
 		bundle.Manifest = *m.Manifest
 	}
@@ -84,7 +85,11 @@ func (m Machine) pack(ctx context.Context, path string) (*packer, error) {
 	}
 
 	p := &packer{Bundle: revision.NewBundle(definition), machine: m, dir: filepath.Dir(file), text: text, stamp: stamp}
-	p.Origin = revision.Origin{At: time.Now().UTC(), File: revision.Place{Machine: m.Name, Path: file}, Places: map[string]revision.Place{}}
+	p.Origin = revision.Origin{
+		At:     time.Now().UTC(),
+		File:   revision.Place{Machine: m.Name, Path: file},
+		Places: map[string]revision.Place{},
+	}
 	if stamp != nil {
 		p.Origin.Base = &stamp.revision
 	}

@@ -106,8 +106,11 @@ func (p *packer) checkSkipped(ctx context.Context, old revision.Part, path strin
 		return nil
 	}
 	skip := func(what, remedy string) {
-		p.skipped = append(p.skipped, safeguard.Loss{Name: SkippedLoss, Text: fmt.Sprintf(
-			"%s differs from %v, and would not be published. To publish it, %s. Otherwise it is skipped", what, p.machine.Record.Confirmed, remedy)})
+		p.skipped = append(p.skipped, safeguard.Loss{
+			Name: SkippedLoss,
+			Text: fmt.Sprintf(
+				"%s differs from %v, and would not be published. To publish it, %s. Otherwise it is skipped", what, p.machine.Record.Confirmed, remedy),
+		})
 	}
 
 	isOnThisMachine := origin.Path != "" && p.machine.isHere(origin, origin.Path)

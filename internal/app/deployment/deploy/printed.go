@@ -134,6 +134,9 @@ func (m Machine) checkBase(p *rollout.Plan, next *revision.Manifest) {
 			return
 		}
 	}
-	p.Losses = append(p.Losses, safeguard.Loss{Name: OutdatedLoss, Text: fmt.Sprintf(
-		"the definition was printed from revision %d, and would undo what %v has changed; print it again with onelease apply --show", *base, m.Record.Confirmed)})
+	p.Losses = append(p.Losses, safeguard.Loss{
+		Name: OutdatedLoss,
+		Text: fmt.Sprintf(
+			"the definition was printed from revision %d, and would undo what %v has changed; print it again with onelease apply --show", *base, m.Record.Confirmed),
+	})
 }

@@ -37,7 +37,9 @@ type Bundle struct {
 func NewBundle(definition string) *Bundle {
 	return &Bundle{
 		Manifest: Manifest{Format: format, Definition: definition},
-		paths:    map[Digest]string{}, inline: map[Digest][]byte{}, buffer: make([]byte, bufferSize),
+		paths:    map[Digest]string{},
+		inline:   map[Digest][]byte{},
+		buffer:   make([]byte, bufferSize),
 	}
 }
 
@@ -79,7 +81,8 @@ func (b *Bundle) AddDirectory(ctx context.Context, p *Part, s *site.Service) err
 		secrets  []string
 		hasFiles bool
 	)
-	isHidden, visited := b.hiddenIn(s.Root), map[string]bool{".": true} // true for a directory
+	isHidden := b.hiddenIn(s.Root)
+	visited := map[string]bool{".": true} // true for a directory
 	err := s.Walk(func(name string, info fs.FileInfo, open func() (*os.File, error)) (err error) {
 		visited[name] = info.IsDir()
 		if isHidden(name, info) {

@@ -73,7 +73,8 @@ func (s *Store) installPart(ctx context.Context, p Part) error {
 	}
 	defer os.RemoveAll(temp)
 
-	path, files := filepath.Join(temp, string(p.Kind)), 1
+	path := filepath.Join(temp, string(p.Kind))
+	files := 1
 	switch p.Kind {
 	case Directory:
 		files, err = s.installDirectory(ctx, p.Digest, path)

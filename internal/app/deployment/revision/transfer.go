@@ -122,7 +122,8 @@ func (s *Store) Receive(stream io.Reader) error {
 	}
 	defer os.RemoveAll(temp)
 
-	batch, buffer := map[Digest]bool{}, make([]byte, bufferSize)
+	batch := map[Digest]bool{}
+	buffer := make([]byte, bufferSize)
 	err = readStream(stream, func(d Digest, size int64, content io.Reader) error {
 		if batch[d] {
 			return copyObject(io.Discard, content, d, size, buffer)

@@ -136,7 +136,8 @@ func (c Client) await(ctx context.Context, p *Plan, announced int) error {
 		if time.Since(shown) >= pauseInterval {
 			now := c.data(ctx, p).Pauses
 			c.printExcept(now, pauses)
-			pauses, shown = now, time.Now()
+			pauses = now
+			shown = time.Now()
 		}
 	}
 	return markUnknown(fmt.Errorf("no leader has responded for %v", leaderlessTimeout))

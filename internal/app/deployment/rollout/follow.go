@@ -26,7 +26,11 @@ func (a *Agent) goalLocked(r Record) goal {
 	if !slices.Contains(t.admitted(), a.name) || a.failed.ID == t.ID || isInOtherTrial {
 		return goal{Revision: r.Confirmed}
 	}
-	return goal{t.Revision, t.ID, Terms{OnTrial: true, MayLosePages: t.MayLosePages, First: cmp.Or(t.First, t.Machines[0]) == a.name}}
+	return goal{t.Revision, t.ID, Terms{
+		OnTrial:      true,
+		MayLosePages: t.MayLosePages,
+		First:        cmp.Or(t.First, t.Machines[0]) == a.name,
+	}}
 }
 
 // follow makes the Host serve the machine's goal, until ctx is canceled.
@@ -99,7 +103,8 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 			return err
 		}
 	}
-	r, terms := a.record(), g.terms
+	r := a.record()
+	terms := g.terms
 	var former []replaced
 	a.update(func() {
 		terms.Confirms = g.trial == 0 && a.served.trial != 0 && a.served.Revision == g.Revision
@@ -124,7 +129,11 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 	if g.trial != 0 {
 		return nil
 	}
-	return a.save(func(s *state) { s.Start, s.Replaced, s.Withdrawn = g.Revision, former, r.Withdrawn })
+	return a.save(func(s *state) {
+		s.Start = g.Revision
+		s.Replaced = former
+		s.Withdrawn = r.Withdrawn
+	})
 }
 
 func (a *Agent) noteResult(g goal, err error) {

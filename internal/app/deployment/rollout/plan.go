@@ -99,7 +99,8 @@ func (a *Agent) plan(ctx context.Context, request planRequest) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, next := a.record(), request.Revision
+	r := a.record()
+	next := request.Revision
 	if err := r.checkIdle(request.Seq); err != nil {
 		return nil, err
 	}
@@ -171,7 +172,13 @@ func (p *Plan) chooseMachines(reports []Report) error {
 
 func (a *Agent) checkEverywhere(ctx context.Context, p *Plan, r Record) error {
 	machines := p.Trial.Machines
-	request := checkRequest{Digest: p.Trial.Revision.Digest, Number: p.Trial.Revision.Number, Record: r, Source: a.name, First: machines[0]}
+	request := checkRequest{
+		Digest: p.Trial.Revision.Digest,
+		Number: p.Trial.Revision.Number,
+		Record: r,
+		Source: a.name,
+		First:  machines[0],
+	}
 	p.Effects = make([]Effects, len(machines))
 	errs := make([]error, len(machines))
 
@@ -204,12 +211,15 @@ func (a *Agent) checkEverywhere(ctx context.Context, p *Plan, r Record) error {
 // putLiveCopiesLast reorders the machines, so that visitors do not wait for the trials of the others.
 func (p *Plan) putLiveCopiesLast() {
 	p.Trial.First = p.Trial.Machines[0]
-	machines, effects := p.Trial.Machines, p.Effects
-	p.Trial.Machines, p.Effects = nil, nil
+	machines := p.Trial.Machines
+	effects := p.Effects
+	p.Trial.Machines = nil
+	p.Effects = nil
 	for _, pauses := range []bool{false, true} {
 		for i, e := range effects {
 			if e.PausesLiveCopy == pauses {
-				p.Trial.Machines, p.Effects = append(p.Trial.Machines, machines[i]), append(p.Effects, e)
+				p.Trial.Machines = append(p.Trial.Machines, machines[i])
+				p.Effects = append(p.Effects, e)
 			}
 		}
 	}

@@ -99,7 +99,8 @@ func (r Record) confirm() Record {
 	if i := slices.Index(line, r.Trial.Revision); i >= 0 { // a return to a stored one
 		r.Earlier, r.Undone = line[:i:i], line[i+1:]
 	} else {
-		r.Earlier, r.Undone = appendWithin(r.Earlier, r.Confirmed, keptRevisions), nil
+		r.Earlier = appendWithin(r.Earlier, r.Confirmed, keptRevisions)
+		r.Undone = nil
 	}
 
 	r.Confirmed = r.Trial.Revision

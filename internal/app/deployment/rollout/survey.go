@@ -50,7 +50,13 @@ func (m Report) hasReached(r Record) bool { return m.Settled && m.Record.Seq >= 
 func (m Report) isCatchingUp(r Record) bool { return m.Follows && m.Problem == "" && !m.hasReached(r) }
 
 func (a *Agent) report() Report {
-	m := Report{Name: a.name, Follows: a.Follows, Leads: a.leads(), Record: a.record(), Settings: a.Host.Settings().digest()}
+	m := Report{
+		Name:     a.name,
+		Follows:  a.Follows,
+		Leads:    a.leads(),
+		Record:   a.record(),
+		Settings: a.Host.Settings().digest(),
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	reached := a.settled && a.served == a.goalLocked(m.Record)
@@ -126,7 +132,8 @@ func summarize(reports []Report) summary {
 	brief := slices.Clone(reports)
 	for i := range brief {
 		m := &brief[i]
-		m.Record, m.Summary = Record{Seq: m.Record.Seq}, revision.Digest{}
+		m.Record = Record{Seq: m.Record.Seq}
+		m.Summary = revision.Digest{}
 		if m.Unreachable != "" {
 			m.Unreachable = "no response" // the reason may differ each time
 		}

@@ -130,7 +130,11 @@ func (s Service) lossesTo(next Service) (all []Loss) {
 	for _, name := range limits {
 		isLooser := next.number(name) <= 0 || next.number(name) > s.number(name)
 		if s.number(name) > 0 && isLooser {
-			all = append(all, Loss{Name: name, Text: fmt.Sprintf("service %s would lose its limit %s = %d", s.Name, name, s.number(name)), Raised: next.number(name) > 0})
+			all = append(all, Loss{
+				Name:   name,
+				Text:   fmt.Sprintf("service %s would lose its limit %s = %d", s.Name, name, s.number(name)),
+				Raised: next.number(name) > 0,
+			})
 		}
 	}
 	for _, name := range switches {

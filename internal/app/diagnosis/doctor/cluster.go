@@ -97,7 +97,11 @@ func (r *run) noLeader(target string, err error) []Result {
 
 // clusterFaults maps the checks of a cluster's node list to faults.
 var clusterFaults = map[string]string{
-	"balancers": "balancer-down", "locked": "balancer-locked", "voters": "two-voters", "sites": "machines-differ", "settings": "machines-differ",
+	"balancers": "balancer-down",
+	"locked":    "balancer-locked",
+	"voters":    "two-voters",
+	"sites":     "machines-differ",
+	"settings":  "machines-differ",
 }
 
 // evaluateSite checks the leader's status.
@@ -139,7 +143,13 @@ func evaluateUnreachable(target, reason string) []Result {
 func evaluateCluster(target string, all []rolestatus.ClusterFrontend) (results []Result) {
 	var routers []Router
 	for _, f := range all {
-		routers = append(routers, Router{Name: f.Name, Addr: f.Name, Member: f.Member, Publisher: f.Publisher, Own: f.OwnRouter})
+		routers = append(routers, Router{
+			Name:      f.Name,
+			Addr:      f.Name,
+			Member:    f.Member,
+			Publisher: f.Publisher,
+			Own:       f.OwnRouter,
+		})
 		if !f.Attached || !f.RouterUp || (f.OwnRouter && f.Error != "") {
 			reason := f.Error
 			reason = cmp.Or(reason, "not connected to the leader")
@@ -175,7 +185,8 @@ func evaluateLeases(target string, leases []Tunnel, frontends []rolestatus.Clust
 	if len(frontendOf) == 0 {
 		return unknown(checkLeases, target, fmt.Sprintf("leases: %d; pass --dir to compare them with the running site's", len(leases)))
 	}
-	unmatched, owners := 0, map[string]bool{}
+	unmatched := 0
+	owners := map[string]bool{}
 	for _, t := range leases {
 		if owner, ok := frontendOf[t]; ok {
 			owners[owner] = true

@@ -44,7 +44,13 @@ func (r *run) connectEdge(ctx context.Context, edge *edgedir.Edge, at netip.Addr
 	if err != nil {
 		return edgeFault(edge.Dir, err)
 	}
-	p := &edgeProbe{edge: edge, target: target, addr: edgedir.Endpoint(target).String(), from: edge.Source(target, local), dial: r.dialFrom}
+	p := &edgeProbe{
+		edge:   edge,
+		target: target,
+		addr:   edgedir.Endpoint(target).String(),
+		from:   edge.Source(target, local),
+		dial:   r.dialFrom,
+	}
 	err = r.cfg.greetEdge(p, ctx)
 	for start := time.Now(); p.mayBePending(err) && time.Since(start) < edgePendingTimeout; {
 		if !retry.Sleep(ctx, edgeRetryDelay) {
@@ -96,11 +102,18 @@ func (p *edgeProbe) greet(ctx context.Context) error {
 	}
 	outcome := make(chan error, 1)
 	transport, err := ntcp2.New(ntcp2.Config{
-		Network: byte(p.edge.Network()), Private: true, Local: true, Router: self.Hash(), Keys: keys, Source: p.from, Sockets: p,
+		Network: byte(p.edge.Network()),
+		Private: true,
+		Local:   true,
+		Router:  self.Hash(),
+		Keys:    keys,
+		Source:  p.from,
+		Sockets: p,
 		Info:    func() *i2p.RouterInfo { return self },
 		Receive: func(i2p.Hash, i2np.Message) { offer(outcome, nil) },
 		Closed:  func(i2p.Hash, error) { offer(outcome, errSessionClosed) },
-		Skew:    p.setClockOffset, Logger: slog.New(slog.DiscardHandler),
+		Skew:    p.setClockOffset,
+		Logger:  slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err
@@ -110,7 +123,13 @@ func (p *edgeProbe) greet(ctx context.Context) error {
 		return err
 	}
 	// This is the router's echo request: the edge acknowledges its own RouterInfo.
-	echo := i2np.DatabaseStore{Key: p.target.Hash(), Type: i2p.StoreRouterInfo, Token: 1, Gateway: self.Hash(), Data: i2np.StoredRouterInfo(p.edge.Info)}
+	echo := i2np.DatabaseStore{
+		Key:     p.target.Hash(),
+		Type:    i2p.StoreRouterInfo,
+		Token:   1,
+		Gateway: self.Hash(),
+		Data:    i2np.StoredRouterInfo(p.edge.Info),
+	}
 	if transport.SendConnected(p.target.Hash(), i2np.New(i2np.TypeDatabaseStore, echo.Body())) != nil {
 		return errSessionClosed
 	}
@@ -135,8 +154,9 @@ func newHiddenRouter(network int) (keys ntcp2.Keys, info *i2p.RouterInfo, err er
 		return keys, nil, err
 	}
 	info, err = i2p.SignRouterInfo(i2p.RouterInfo{
-		Published: time.Now(), Addresses: []i2p.RouterAddress{keys.HiddenAddress(true, false)},
-		Options: i2p.Mapping{"caps": edgedir.HiddenCaps, "netId": strconv.Itoa(network), "router.version": mimic.RouterVersion},
+		Published: time.Now(),
+		Addresses: []i2p.RouterAddress{keys.HiddenAddress(true, false)},
+		Options:   i2p.Mapping{"caps": edgedir.HiddenCaps, "netId": strconv.Itoa(network), "router.version": mimic.RouterVersion},
 	}, identity)
 	return keys, info, err
 }

@@ -35,7 +35,8 @@ func (r *run) routers() {
 	for _, router := range r.cfg.Routers {
 		m := &checkedRouter{Router: router, done: make(chan struct{})}
 		m.dial = func(ctx context.Context) (net.Conn, error) { return r.cfg.Dial(ctx, router.Addr) }
-		all, handshakesDone = append(all, m), append(handshakesDone, m.done)
+		all = append(all, m)
+		handshakesDone = append(handshakesDone, m.done)
 		r.start(checkRouter, m.Name, m.connect)
 	}
 	if len(all) > 0 {
@@ -130,7 +131,13 @@ func describeOffset(offset time.Duration) string {
 
 // config returns the configuration of an I2CP client of the router.
 func (m *checkedRouter) config() i2cp.Config {
-	return i2cp.Config{Addr: m.Addr, Dial: m.dial, User: m.User, Password: m.Password, HandshakeTimeout: handshakeTimeout}
+	return i2cp.Config{
+		Addr:             m.Addr,
+		Dial:             m.dial,
+		User:             m.User,
+		Password:         m.Password,
+		HandshakeTimeout: handshakeTimeout,
+	}
 }
 
 // frontend returns the router's configuration for package frontend.

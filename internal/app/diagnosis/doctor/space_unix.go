@@ -17,7 +17,8 @@ func space(path string) (Space, error) {
 	// Bavail is signed on FreeBSD, and negative once root's reserve is in use.
 	free := max(int64(fs.Bavail), 0)
 	return Space{
-		Free: uint64(free) * uint64(fs.Bsize), Inodes: uint64(fs.Ffree),
+		Free:     uint64(free) * uint64(fs.Bsize),
+		Inodes:   uint64(fs.Ffree),
 		NoInodes: fs.Files == 0, // btrfs and others have no fixed number
 	}, nil
 }

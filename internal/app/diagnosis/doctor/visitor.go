@@ -52,9 +52,15 @@ func (r *run) visit(ctx context.Context, s proxy.Service, do func(*visitor)) err
 	if err != nil {
 		return err
 	}
-	s.Allow, s.Block, s.DefaultPort = nil, nil, false
-	s.StreamsPerMinute, s.StreamsPerHour, s.StreamsPerDay = 0, 0, 0
-	s.TotalStreamsPerMinute, s.TotalStreamsPerHour, s.TotalStreamsPerDay = 0, 0, 0
+	s.Allow = nil
+	s.Block = nil
+	s.DefaultPort = false
+	s.StreamsPerMinute = 0
+	s.StreamsPerHour = 0
+	s.StreamsPerDay = 0
+	s.TotalStreamsPerMinute = 0
+	s.TotalStreamsPerHour = 0
+	s.TotalStreamsPerDay = 0
 	v := &visitor{destination: keys.Destination, listener: memconn.Listen("doctor"), log: r.log}
 	ctx, cancel := context.WithCancelCause(ctx)
 	served := make(chan error, 1)
@@ -204,7 +210,8 @@ func (v *visitor) findRedirect(ctx context.Context, home page) page {
 func (r *run) findVirtualHosts(ctx context.Context, name string, s proxy.Service, home page) (results []Result) {
 	spoofHost := s.SpoofHost
 	for _, host := range append([]string{"localhost"}, r.cfg.Hostnames()...) {
-		s.SpoofHost, s.WebHosts = host, nil
+		s.SpoofHost = host
+		s.WebHosts = nil
 		_ = r.visit(ctx, s, func(v *visitor) { // a name that is not a valid Host selects nothing
 			p := v.fetch(ctx, "/")
 			if spoofHost != "" {

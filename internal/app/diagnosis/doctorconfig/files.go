@@ -25,9 +25,15 @@ func (f *Request) AddFile(cfg *doctor.Config, config any) (bridge samprocess.Con
 	case *samprocess.Config:
 		bridge = *of
 	case *upprocess.Config:
-		bridge.Routers, f.control = of.Written(), of.Control
+		bridge.Routers = of.Written()
+		f.control = of.Control
 		for _, r := range of.OwnRouters {
-			bridge.OwnRouters = append(bridge.OwnRouters, samprocess.OwnRouter{Name: r.Name, Edge: r.Edge, EdgeAddress: r.EdgeAddress, Access: r.Access})
+			bridge.OwnRouters = append(bridge.OwnRouters, samprocess.OwnRouter{
+				Name:        r.Name,
+				Edge:        r.Edge,
+				EdgeAddress: r.EdgeAddress,
+				Access:      r.Access,
+			})
 		}
 	case *backendprocess.Config:
 		for _, r := range of.OwnRouters {
@@ -112,7 +118,8 @@ func addRole(cfg *doctor.Config, config any) {
 			cfg.Keys = appendNonEmpty(cfg.Keys, s.Keys)
 		}
 		if clustermember.Is(c.Dir) { // the cluster supplies the keys that a machine lacks
-			dir, cfg.Site = c.Dir, ""
+			dir = c.Dir
+			cfg.Site = ""
 			cfg.Keys = slices.DeleteFunc(cfg.Keys, func(path string) bool { return isMissingKeyFile(c, path) })
 		}
 	case *routerprocess.Config:
@@ -127,9 +134,13 @@ func addRole(cfg *doctor.Config, config any) {
 // doctorRouter returns the frontend's router as a doctor.Router.
 func doctorRouter(f *frontendprocess.Config) doctor.Router {
 	return doctor.Router{
-		Name: filepath.Base(f.Dir), Addr: f.Router, Publisher: f.Publisher,
-		Member: f.Member || (!f.Publisher && !f.Refuge), DontPublish: frontend.Quirk(f.DontPublish),
-		User: f.RouterUser, Password: passwordFromFile(f.RouterPasswordFile),
+		Name:        filepath.Base(f.Dir),
+		Addr:        f.Router,
+		Publisher:   f.Publisher,
+		Member:      f.Member || (!f.Publisher && !f.Refuge),
+		DontPublish: frontend.Quirk(f.DontPublish),
+		User:        f.RouterUser,
+		Password:    passwordFromFile(f.RouterPasswordFile),
 	}
 }
 
@@ -148,8 +159,13 @@ func appendNonEmpty(to []string, paths ...string) []string {
 // toDoctorRouter converts r to a doctor.Router.
 func toDoctorRouter(r routers.Router) doctor.Router {
 	return doctor.Router{
-		Name: r.Name, Addr: r.Address, Member: r.Has(routers.Member), Publisher: r.Has(routers.Publisher),
-		DontPublish: frontend.Quirk(r.DontPublish), User: r.User, Password: passwordFromFile(r.PasswordFile),
+		Name:        r.Name,
+		Addr:        r.Address,
+		Member:      r.Has(routers.Member),
+		Publisher:   r.Has(routers.Publisher),
+		DontPublish: frontend.Quirk(r.DontPublish),
+		User:        r.User,
+		Password:    passwordFromFile(r.PasswordFile),
 	}
 }
 

@@ -97,7 +97,8 @@ func queryRouter(ctx context.Context, addr, name string, clientKeys []blind.Key)
 			})
 		})
 	}
-	r.Router, r.TookMS = addr, time.Since(start).Milliseconds()
+	r.Router = addr
+	r.TookMS = time.Since(start).Milliseconds()
 	if !dest.IsZero() {
 		r.Address = dest.Base32()
 	}
@@ -109,7 +110,8 @@ func queryRouter(ctx context.Context, addr, name string, clientKeys []blind.Key)
 	case errors.Is(err, i2cp.ErrNotFound):
 		r.Result = NotFound
 	default:
-		r.Result, r.Error = Failed, cmp.Or(err, context.Cause(ctx)).Error()
+		r.Result = Failed
+		r.Error = cmp.Or(err, context.Cause(ctx)).Error()
 	}
 	return r, dest
 }
@@ -166,10 +168,17 @@ func (f *FloodfillResult) query(ctx context.Context, hash i2p.Hash) {
 	if !ok {
 		return
 	}
-	f.LeaseSet = &LeaseSet{Type: i2p.StoreType(ls.StoreType).String(), Expires: ls.Expires.UTC(), Valid: ls.Valid, Leases: []Lease{}}
+	f.LeaseSet = &LeaseSet{
+		Type:    i2p.StoreType(ls.StoreType).String(),
+		Expires: ls.Expires.UTC(),
+		Valid:   ls.Valid,
+		Leases:  []Lease{},
+	}
 	for _, l := range ls.Leases {
 		f.LeaseSet.Leases = append(f.LeaseSet.Leases, Lease{
-			Gateway: i2p.Base64.EncodeToString(l.Gateway[:]), Tunnel: l.TunnelID, End: l.End.UTC(),
+			Gateway: i2p.Base64.EncodeToString(l.Gateway[:]),
+			Tunnel:  l.TunnelID,
+			End:     l.End.UTC(),
 		})
 	}
 }

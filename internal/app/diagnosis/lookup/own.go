@@ -48,7 +48,11 @@ func (r *RouterResult) lookupOwn(ctx context.Context, via, name string, clientKe
 	maps.Copy(r.Options, ls.Options)
 	r.LeaseSet = &LeaseSet{Type: kind.String(), Expires: ls.Expires.UTC(), Valid: true, Leases: []Lease{}}
 	for _, l := range ls.Leases {
-		r.LeaseSet.Leases = append(r.LeaseSet.Leases, Lease{Gateway: i2p.Base64.EncodeToString(l.Gateway[:]), Tunnel: l.Tunnel, End: l.End.UTC()})
+		r.LeaseSet.Leases = append(r.LeaseSet.Leases, Lease{
+			Gateway: i2p.Base64.EncodeToString(l.Gateway[:]),
+			Tunnel:  l.Tunnel,
+			End:     l.End.UTC(),
+		})
 	}
 	return ls.Destination, nil
 }

@@ -74,7 +74,9 @@ type ClusterResult struct {
 }
 
 func (v *Result) setDestination(dest i2p.Destination) {
-	v.Address, v.Destination, v.SignatureType = dest.Base32(), dest.Base64(), dest.SigType().Code()
+	v.Address = dest.Base32()
+	v.Destination = dest.Base64()
+	v.SignatureType = dest.SigType().Code()
 }
 
 // Err returns an error unless a router or the netDB has the Destination now.

@@ -190,7 +190,8 @@ func (v *visitor) dial() error {
 	}
 	v.hasStream.Store(true)
 	context.AfterFunc(v.streamCtx, func() { stream.Close() })
-	v.stream, v.response = stream, bufio.NewReader(stream)
+	v.stream = stream
+	v.response = bufio.NewReader(stream)
 	return nil
 }
 

@@ -94,8 +94,16 @@ func (t *Tunnels) newVisitor(router pinnedRouter) (*backend.Host, error) {
 	quiet := slog.New(slog.DiscardHandler)
 	e := endpoint.New(endpoint.Config{Sessions: sessions, Log: quiet})
 
-	now, leases := time.Now(), t.currentLeases()
-	own := i2p.LeaseSet2{Destination: keys.Destination, Published: now, Expires: endpoint.Expiry(now, leases), Keys: e.Keys(), Leases: leases, Flags: i2p.FlagUnpublished}
+	now := time.Now()
+	leases := t.currentLeases()
+	own := i2p.LeaseSet2{
+		Destination: keys.Destination,
+		Published:   now,
+		Expires:     endpoint.Expiry(now, leases),
+		Keys:        e.Keys(),
+		Leases:      leases,
+		Flags:       i2p.FlagUnpublished,
+	}
 	signed, err := own.Sign(keys)
 	if err != nil {
 		return nil, err

@@ -77,7 +77,11 @@ func Open(ctx context.Context, r *onelease.OwnRouter) (*Tunnels, error) {
 
 func (t *Tunnels) connect(ctx context.Context, r *onelease.OwnRouter) error {
 	side := i2p.TunnelSide{Quantity: tunnelCount, Length: hops}
-	config := link.Config{Tunnels: i2p.TunnelSpec{Inbound: side, Outbound: side}, ReceiveFrom: t.receive, Changed: t.setLeases}
+	config := link.Config{
+		Tunnels:     i2p.TunnelSpec{Inbound: side, Outbound: side},
+		ReceiveFrom: t.receive,
+		Changed:     t.setLeases,
+	}
 	rand.Read(config.Key[:])
 	if r.Running != nil {
 		t.session = link.OpenLocal(r.Running, config)

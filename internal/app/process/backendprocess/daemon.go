@@ -84,7 +84,12 @@ func (d *Daemon) siteAddress() string {
 func (d *Daemon) prepare() (err error) {
 	c := &d.cfg
 	d.set, err = serviceset.New(serviceset.Config{
-		Services: c.Services, Dir: c.Dir, Plugins: c.Plugins, DrainLimit: c.DrainLimit, SiteAddress: d.siteAddress, Logger: c.Logger,
+		Services:    c.Services,
+		Dir:         c.Dir,
+		Plugins:     c.Plugins,
+		DrainLimit:  c.DrainLimit,
+		SiteAddress: d.siteAddress,
+		Logger:      c.Logger,
 	})
 	if err != nil {
 		return err
@@ -119,7 +124,8 @@ func (d *Daemon) Address() string { return d.b32 }
 // its plugins. Run may be called only once.
 func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer d.set.Close()
-	d.spec.Backends[0].Service, d.spec.ReloadPlugin = d.set, d.set.ReloadPlugin
+	d.spec.Backends[0].Service = d.set
+	d.spec.ReloadPlugin = d.set.ReloadPlugin
 	d.spec.GuardData = d.set.GuardData
 	d.set.SetSurroundings(d.surroundings())
 	d.set.SetSecrets(d.secrets)
@@ -139,7 +145,13 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 	defer d.admin.Show(watcher)()
 	d.log.Info("backend started", "destination", d.Address(), "frontends", d.frontends(), "control", d.cfg.Control)
 	defer d.log.Info("backend stopped")
-	shutdown := serviceset.Shutdown{Limits: d.limits(), HasSuccessor: d.hasSuccessor, Leave: d.leave, Set: d.set, Host: running.Host()}
+	shutdown := serviceset.Shutdown{
+		Limits:       d.limits(),
+		HasSuccessor: d.hasSuccessor,
+		Leave:        d.leave,
+		Set:          d.set,
+		Host:         running.Host(),
+	}
 	return shutdown.Run(ctx, abort, func(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
@@ -203,7 +215,13 @@ func (d *Daemon) frontends() (names []string) {
 // configuration names.
 func (d *Daemon) buildSpec() error {
 	c := d.cfg
-	d.spec = site.Spec{Visitors: site.Visitors(c.Visitors), Names: site.Names{Hosts: c.Hosts}, AllowShorterTunnels: c.AllowShorterTunnels, Patience: d.limits().Site(), Logger: d.log}
+	d.spec = site.Spec{
+		Visitors:            site.Visitors(c.Visitors),
+		Names:               site.Names{Hosts: c.Hosts},
+		AllowShorterTunnels: c.AllowShorterTunnels,
+		Patience:            d.limits().Site(),
+		Logger:              d.log,
+	}
 	d.spec.Backends = []site.Backend{{}}
 	if len(c.Frontends) > 0 {
 		d.spec.Backends[0] = site.Backend{Name: c.Name, Weight: c.Weight, Standby: c.Standby}
@@ -259,7 +277,8 @@ func (d *Daemon) loadIdentity() (err error) {
 		if err != nil {
 			return err
 		}
-		d.name, d.b32 = c.Name, d.spec.Keys.Destination.Base32()
+		d.name = c.Name
+		d.b32 = d.spec.Keys.Destination.Base32()
 		return i2p.CheckKeyFile(c.Keys)
 	}
 	info, err := nodedir.Read(c.Dir)
@@ -277,7 +296,16 @@ func (d *Daemon) loadIdentity() (err error) {
 	if hash, _ := i2p.ParseBase32(c.Destination); c.Destination != "" && c.Destination != invited && hash != dest.Hash() {
 		return userfile.Mistake(fmt.Errorf("%s was invited for Destination %s: create a directory with onelease cluster invite --role backend --destination %s", c.Dir, invited, c.Destination))
 	}
-	d.name, d.b32, d.spec.Cluster = info.Name, dest.Base32(), &site.Cluster{Dir: c.Dir, Balancers: c.Balancers, Standby: c.Standby, Weight: c.Weight, SAM: c.SAM, Advertise: c.Advertise}
+	d.name = info.Name
+	d.b32 = dest.Base32()
+	d.spec.Cluster = &site.Cluster{
+		Dir:       c.Dir,
+		Balancers: c.Balancers,
+		Standby:   c.Standby,
+		Weight:    c.Weight,
+		SAM:       c.SAM,
+		Advertise: c.Advertise,
+	}
 	d.spec.Cluster.OneAtATime = c.OneAtATime
 	d.spec.Cluster.FailoverDelay = time.Duration(c.FailoverDelay)
 	_, err = pki.NewReloader(c.Dir)

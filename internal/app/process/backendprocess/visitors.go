@@ -75,7 +75,12 @@ func ListVisitors(site string, busiest []streaming.Usage, blocks admission.Block
 	list := SiteVisitors{Site: site, Busiest: []VisitorUsage{}, Blocked: []BlockedVisitor{}}
 	for _, u := range busiest {
 		list.Busiest = append(list.Busiest, VisitorUsage{
-			Visitor: u.Peer.Base32(), Streams: u.Streams, Opened: u.Opened, Refused: u.Refused, BytesIn: u.BytesIn, BytesOut: u.BytesOut,
+			Visitor:  u.Peer.Base32(),
+			Streams:  u.Streams,
+			Opened:   u.Opened,
+			Refused:  u.Refused,
+			BytesIn:  u.BytesIn,
+			BytesOut: u.BytesOut,
 		})
 	}
 	for visitor, until := range blocks.Current() {
@@ -107,8 +112,11 @@ func (r VisitorRequest) Apply(name string, site VisitorSite) (list SiteVisitors,
 // AskVisitors sends r to the process at a control socket.
 func AskVisitors(ctx context.Context, control string, r VisitorRequest) (all []SiteVisitors, err error) {
 	query := url.Values{
-		"site": {r.Site}, "top": {strconv.Itoa(r.Top)},
-		"visitor": {r.Visitor.Base32()}, "for": {r.For.String()}, "unblock": {strconv.FormatBool(r.Unblock)},
+		"site":    {r.Site},
+		"top":     {strconv.Itoa(r.Top)},
+		"visitor": {r.Visitor.Base32()},
+		"for":     {r.For.String()},
+		"unblock": {strconv.FormatBool(r.Unblock)},
 	}
 	err = Command(ctx, control, http.MethodPost, "/visitors?"+query.Encode(), &all)
 	return all, err

@@ -38,7 +38,11 @@ func (m *Machine) command(ctx context.Context, request func(*cluster.Conn) error
 // one of this machine's, or any frontend of the cluster. fast is as in clusterpb.DrainRequest.
 func (m *Machine) Drain(ctx context.Context, router string, on, fast bool) error {
 	return m.command(ctx, func(leader *cluster.Conn) error {
-		_, err := leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: FrontendName(m.cfg.Dir, router), Off: !on, Fast: fast})
+		_, err := leader.Drain(ctx, &clusterpb.DrainRequest{
+			Frontend: FrontendName(m.cfg.Dir, router),
+			Off:      !on,
+			Fast:     fast,
+		})
 		return err
 	})
 }
@@ -77,7 +81,11 @@ func (b *Backend) UnblockInCluster(ctx context.Context, visitor i2p.Hash) error 
 
 // changeBlocks commits a change, and waits briefly for this backend to apply it.
 func (b *Backend) changeBlocks(ctx context.Context, change *visitorpb.Change) error {
-	request := &visitorpb.SurveyRequest{Destination: b.dest.Base32(), Backends: []string{b.machine.Name()}, Change: change}
+	request := &visitorpb.SurveyRequest{
+		Destination: b.dest.Base32(),
+		Backends:    []string{b.machine.Name()},
+		Change:      change,
+	}
 	return b.machine.command(ctx, func(leader *cluster.Conn) error {
 		_, err := leader.Visitors().Survey(ctx, request)
 		return err

@@ -53,7 +53,13 @@ func (m *Machine) stageConversion(_ context.Context, staging string) error {
 		}
 		sites = append(sites, single)
 	}
-	init := cluster.InitConfig{Dir: staging, ID: cmp.Or(m.cfg.Name, newName()), Address: m.cfg.Address, Keys: sites[0].keys, Secret: m.cfg.Secret}
+	init := cluster.InitConfig{
+		Dir:     staging,
+		ID:      cmp.Or(m.cfg.Name, newName()),
+		Address: m.cfg.Address,
+		Keys:    sites[0].keys,
+		Secret:  m.cfg.Secret,
+	}
 	if err := init.Check(); err != nil {
 		return userfile.Mistake(err)
 	}
@@ -120,13 +126,16 @@ func (m *Machine) continueInCluster(s singleSite, machine string, tunnels Tunnel
 		d.Epoch = ctlwire.FirstOwnerEpoch(d.Epoch)
 	}
 	policy := tunnels.policy()
-	d.Policy, d.Merged, d.Own = &policy, ledger.Record{}, nil
+	d.Policy = &policy
+	d.Merged = ledger.Record{}
+	d.Own = nil
 	s.state.Destinations[hash] = d
 	frontends := map[string]ledger.Frontend{}
 	for router, f := range s.state.Frontends {
 		stock := f.Roles != (ledger.Roles{}) // on Onelease routers only drains are recorded
 		if slices.Contains(m.cfg.Routers, router) && !(stock && m.cfg.OwnRouters) {
-			f.Name, f.Pool = frontendName(machine, router), ledger.Pool{}
+			f.Name = frontendName(machine, router)
+			f.Pool = ledger.Pool{}
 			frontends[f.Name] = f
 		}
 	}
@@ -157,7 +166,8 @@ const policyVersion, destinationsVersion = 3, 4
 // backupOf merges the states of several sites into a backup, with sites[0] as the first Destination.
 func backupOf(sites []singleSite) (*raftstate.Backup, error) {
 	state := ledger.New()
-	state.Version, state.Frontends = policyVersion, sites[0].state.Frontends
+	state.Version = policyVersion
+	state.Frontends = sites[0].state.Frontends
 	backup := &raftstate.Backup{State: state, SealedKeys: map[i2p.Hash][]byte{}}
 	for i, s := range sites {
 		hash := s.keys.Destination.Hash()
@@ -167,8 +177,10 @@ func backupOf(sites []singleSite) (*raftstate.Backup, error) {
 			if err != nil {
 				return nil, err
 			}
-			d.Name, d.Frontends = s.name, s.state.Frontends
-			state.Version, backup.SealedKeys[hash] = max(state.Version, destinationsVersion), sealed
+			d.Name = s.name
+			d.Frontends = s.state.Frontends
+			state.Version = max(state.Version, destinationsVersion)
+			backup.SealedKeys[hash] = sealed
 		}
 		if len(d.Blocks) > 0 {
 			state.Version = max(state.Version, ledger.BlocksVersion)
@@ -176,7 +188,8 @@ func backupOf(sites []singleSite) (*raftstate.Backup, error) {
 		if d.Private() {
 			state.Version = max(state.Version, ledger.PrivacyVersion)
 		}
-		state.Generation, state.Destinations[hash] = max(state.Generation, s.state.Generation), d
+		state.Generation = max(state.Generation, s.state.Generation)
+		state.Destinations[hash] = d
 	}
 	return backup, nil
 }

@@ -72,7 +72,8 @@ func newName() string {
 // created in a staging directory and then moved, so that a start after a crash can either discard
 // or complete them.
 func (m *Machine) prepareDir(ctx context.Context) error {
-	dir, staging := m.cfg.Dir, filepath.Join(m.cfg.Dir, stagingName)
+	dir := m.cfg.Dir
+	staging := filepath.Join(m.cfg.Dir, stagingName)
 	if userfile.Exists(filepath.Join(dir, nodedir.FileName)) {
 		return nil
 	}
@@ -200,7 +201,11 @@ func (m *Machine) stageJoin(ctx context.Context, staging string) error {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	err = cluster.Join(ctx, cluster.JoinConfig{
-		Dir: staging, Token: token, Address: m.cfg.Address, Name: cmp.Or(m.cfg.Name, newName()), Dial: m.cfg.Network.Dial,
+		Dir:     staging,
+		Token:   token,
+		Address: m.cfg.Address,
+		Name:    cmp.Or(m.cfg.Name, newName()),
+		Dial:    m.cfg.Network.Dial,
 		StoreKeys: func(keys *i2p.Keys) error {
 			m.first = keys
 			if m.cfg.Secret != nil {

@@ -33,7 +33,8 @@ type Frontend struct {
 func (m *Machine) StartFrontend(r site.Router) (err error) {
 	m.membersMu.Lock()
 	defer m.membersMu.Unlock()
-	dir, name := m.frontendDir(r.Name), frontendName(m.info.Name, r.Name)
+	dir := m.frontendDir(r.Name)
+	name := frontendName(m.info.Name, r.Name)
 	if !isMemberDir(dir) {
 		if err := m.createMember(dir, pki.Frontend, name, m.first.Destination, ""); err != nil {
 			return fmt.Errorf("router %s: %w", r.Name, err)
@@ -50,13 +51,22 @@ func (m *Machine) StartFrontend(r site.Router) (err error) {
 	}
 	f := &Frontend{Router: r.Name}
 	config := m.frontendConfig(f, r)
-	config.Name, config.Dir, config.Logger, config.AllDestinations = name, dir, m.log, true
+	config.Name = name
+	config.Dir = dir
+	config.Logger = m.log
+	config.AllDestinations = true
 	config.MinHops = m.minHops
 	config.LeaderHeard = m.node.LeaderHeard
-	config.Control = frontend.ControlConfig{Balancers: member.Balancers, Discover: member.Stored, Dial: member.Dial, TLS: pki.ClientTLS(member.Credentials, pki.Balancer, "")}
+	config.Control = frontend.ControlConfig{
+		Balancers: member.Balancers,
+		Discover:  member.Stored,
+		Dial:      member.Dial,
+		TLS:       pki.ClientTLS(member.Credentials, pki.Balancer, ""),
+	}
 	if r.Own != nil || r.Member || r.Refuge {
 		config.SAM = []net.Listener{m.port.open(target{role: pki.Frontend, name: name})}
-		config.SAMTLS, config.BackendName = pki.DemandTLS(member.Credentials, []pki.Role{pki.Backend}), pki.NameOf
+		config.SAMTLS = pki.DemandTLS(member.Credentials, []pki.Role{pki.Backend})
+		config.BackendName = pki.NameOf
 	}
 	f.Frontend, err = frontend.New(config)
 	if err != nil {
@@ -97,7 +107,8 @@ func (m *Machine) frontendConfig(f *Frontend, r site.Router) frontend.Config {
 	}
 	// Machine.minHops confirms the lengths that the machine's own configuration asks for.
 	own := (&site.Spec{AllowShorterTunnels: true}).Driver(r.Own)
-	own.Address, own.Embedded = m.info.Address, r.Own.Running
+	own.Address = m.info.Address
+	own.Embedded = r.Own.Running
 	if r.Own.Dial != nil {
 		f.link = link.Share(r.Own.Dial)
 		own.Link = f.link
@@ -146,5 +157,11 @@ func (f *Frontend) statusFor(b32 string, first bool) frontend.Status {
 			return added.Status
 		}
 	}
-	return frontend.Status{Name: status.Name, Member: status.Member, Publisher: status.Publisher, Refuge: status.Refuge, Destination: b32}
+	return frontend.Status{
+		Name:        status.Name,
+		Member:      status.Member,
+		Publisher:   status.Publisher,
+		Refuge:      status.Refuge,
+		Destination: b32,
+	}
 }

@@ -42,7 +42,8 @@ func (m *Machine) checkToken(ctx context.Context) error {
 	if err != nil {
 		return nil
 	}
-	foreign, expired := token.Node.Cluster != m.info.Cluster, time.Now().After(token.Expires)
+	foreign := token.Node.Cluster != m.info.Cluster
+	expired := time.Now().After(token.Expires)
 	switch {
 	case foreign && expired:
 		m.log.Warn("ignoring --join: the token has expired, and is for another cluster than this directory")

@@ -58,7 +58,8 @@ func (m *Machine) keepGenerated(s Site, keys *i2p.Keys) error {
 // neither sign nor open other keys. With a Secret, it also makes sure that they are stored
 // encrypted.
 func (m *Machine) firstKeys(sites []Site) (*i2p.Keys, error) {
-	dir, sealedPath := m.cfg.Dir, filepath.Join(m.cfg.Dir, sealedkeys.FirstFile)
+	dir := m.cfg.Dir
+	sealedPath := filepath.Join(m.cfg.Dir, sealedkeys.FirstFile)
 	if m.cfg.Secret != nil && cluster.HasKeys(dir) {
 		keys, err := keystore.Open(sealedPath, m.cfg.Secret)
 		if errors.Is(err, keystore.ErrWrongSecret) { // its own advice is for balancers, which share a passphrase

@@ -112,9 +112,14 @@ func (m *Machine) obsoleteMembers() (dirs []string) {
 // deletes its directory. A backend's Destination and its keys stay in the cluster.
 func (m *Machine) removeMember(ctx context.Context, leader *cluster.Conn, dir string) error {
 	if info, err := nodedir.Read(dir); err == nil {
-		request := &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, Id: info.Name, Force: true}
+		request := &clusterpb.ChangeRequest{
+			Kind:  clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND,
+			Id:    info.Name,
+			Force: true,
+		}
 		if strings.HasPrefix(filepath.Base(dir), backendPrefix) {
-			request.Kind, request.Destination = clusterpb.ChangeRequest_KIND_REMOVE_BACKEND, info.DestinationName
+			request.Kind = clusterpb.ChangeRequest_KIND_REMOVE_BACKEND
+			request.Destination = info.DestinationName
 		}
 		if _, err := leader.Change(ctx, request); err != nil && status.Code(err) != codes.NotFound {
 			return fmt.Errorf("remove %s %s: %w", info.Role, info.Name, cluster.Plain(err))

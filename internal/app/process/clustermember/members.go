@@ -41,7 +41,13 @@ func (m *Machine) createMember(dir string, role pki.Role, name string, dest i2p.
 	if err := m.ca.Load().SaveCredentials(id, dir); err != nil {
 		return err
 	}
-	info := nodedir.Info{Cluster: id.Cluster, Role: string(role), Name: name, Destination: dest.Base64(), Balancers: m.balancers()}
+	info := nodedir.Info{
+		Cluster:     id.Cluster,
+		Role:        string(role),
+		Name:        name,
+		Destination: dest.Base64(),
+		Balancers:   m.balancers(),
+	}
 	if id.Destination != "" {
 		info.DestinationName = site
 	}

@@ -71,9 +71,13 @@ func listen(network sockets.Network, address, local string, log *slog.Logger) (*
 			"hint", "correct /etc/hosts, or add --listen with the address that the others use")
 	}
 	p := &port{
-		network: network, address: address, log: log, tcp: accept.WithRetry(tcp, log),
+		network:  network,
+		address:  address,
+		log:      log,
+		tcp:      accept.WithRetry(tcp, log),
 		balancer: &balancerListener{Listener: memconn.Listen(address), log: log, called: make(chan struct{})},
-		done:     make(chan struct{}), members: map[target]*memconn.Listener{},
+		done:     make(chan struct{}),
+		members:  map[target]*memconn.Listener{},
 	}
 	go p.accept()
 	return p, nil

@@ -34,7 +34,13 @@ type Tunnels struct {
 }
 
 func (t Tunnels) policy() ledger.Policy {
-	return ledger.Policy{Tunnels: t.Tunnels, Hops: t.Hops, Leases: t.Leases, SelectHops: t.SelectHops, Gateways: t.Gateways}
+	return ledger.Policy{
+		Tunnels:    t.Tunnels,
+		Hops:       t.Hops,
+		Leases:     t.Leases,
+		SelectHops: t.SelectHops,
+		Gateways:   t.Gateways,
+	}
 }
 
 // tunnelsOf returns the tunnel settings in a policy, which may be nil.
@@ -51,7 +57,8 @@ func (t Tunnels) withDefaults(ownRouters bool) Tunnels {
 	if ownRouters {
 		tunnels = mimic.Tunnels
 	}
-	t.Tunnels, t.Hops = cmp.Or(t.Tunnels, uint32(tunnels)), cmp.Or(t.Hops, defaultHops)
+	t.Tunnels = cmp.Or(t.Tunnels, uint32(tunnels))
+	t.Hops = cmp.Or(t.Hops, defaultHops)
 	return t
 }
 
@@ -129,7 +136,11 @@ func setTunnels(ctx context.Context, leader *cluster.Conn, dest i2p.Destination,
 	if !replace && current != (Tunnels{}) {
 		return nil
 	}
-	p.Tunnels, p.Hops, p.Leases, p.SelectHops, p.Gateways = t.Tunnels, t.Hops, t.Leases, t.SelectHops, t.Gateways
+	p.Tunnels = t.Tunnels
+	p.Hops = t.Hops
+	p.Leases = t.Leases
+	p.SelectHops = t.SelectHops
+	p.Gateways = t.Gateways
 	_, err = leader.SetPolicy(ctx, &clusterpb.SetPolicyRequest{Destination: dest.Base32(), Policy: p})
 	return cluster.Plain(err)
 }
@@ -149,7 +160,8 @@ func (b *Backend) Tunnels() (Tunnels, bool) {
 // machine.
 func (b *Backend) CheckTunnels() error {
 	ownRouters := b.machine.cfg.OwnRouters
-	policy, configured := b.policyTunnels().withDefaults(ownRouters), b.config.Tunnels.withDefaults(ownRouters)
+	policy := b.policyTunnels().withDefaults(ownRouters)
+	configured := b.config.Tunnels.withDefaults(ownRouters)
 	switch inForce, known := b.Tunnels(); {
 	case !known:
 		return errors.New("unknown until this machine has received the cluster's state")

@@ -30,10 +30,17 @@ func (g *guestServer) server(f *frontend.Frontend, cfg frontend.Config, creds *p
 	ln, tlsConfig := f.Guard(ln, guestTLS(creds, guest.ALPN))
 	status := f.Status()
 	server, err = guest.NewServer(guest.ServerConfig{
-		Frontend: func() (frontend.Config, error) { return guestTemplate(f.Status(), cfg) },
-		Name:     cfg.Name, Member: status.Member && !status.Refuge, Publisher: status.Publisher, Refuge: status.Refuge,
-		TLS: tlsConfig, BackendName: guestName,
-		Backends: g.GuestsOf, MaxGuests: g.GuestsMax, MaxPerBackend: g.GuestsPerBackend, Logger: cfg.Logger,
+		Frontend:      func() (frontend.Config, error) { return guestTemplate(f.Status(), cfg) },
+		Name:          cfg.Name,
+		Member:        status.Member && !status.Refuge,
+		Publisher:     status.Publisher,
+		Refuge:        status.Refuge,
+		TLS:           tlsConfig,
+		BackendName:   guestName,
+		Backends:      g.GuestsOf,
+		MaxGuests:     g.GuestsMax,
+		MaxPerBackend: g.GuestsPerBackend,
+		Logger:        cfg.Logger,
 	})
 	if err != nil {
 		ln.Close()
@@ -63,7 +70,9 @@ func guestTemplate(status frontend.Status, cfg frontend.Config) (frontend.Config
 		return frontend.Config{}, errors.New("the frontend is still testing how its router reads i2cp.dontPublishLeaseSet")
 	}
 	return frontend.Config{
-		Router: cfg.Router, DontPublish: status.Quirk, Hybrid: func(context.Context) bool { return status.Hybrid },
+		Router:      cfg.Router,
+		DontPublish: status.Quirk,
+		Hybrid:      func(context.Context) bool { return status.Hybrid },
 	}, nil
 }
 

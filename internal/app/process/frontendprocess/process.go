@@ -100,18 +100,29 @@ func configure(file *Config, log *slog.Logger) (cfg frontend.Config, client *clu
 		return cfg, nil, userfile.Mistake(fmt.Errorf("%s is the directory of a %s: create a frontend's with onelease cluster invite --role frontend", file.Dir, id.Role))
 	}
 	cfg.Logger = log
-	cfg.Member, cfg.Publisher, cfg.Refuge = file.Member, file.Publisher, file.Refuge
-	cfg.Router.Addr, cfg.Router.User = file.Router, file.RouterUser
+	cfg.Member = file.Member
+	cfg.Publisher = file.Publisher
+	cfg.Refuge = file.Refuge
+	cfg.Router.Addr = file.Router
+	cfg.Router.User = file.RouterUser
 	cfg.Router.Password, err = file.password()
 	if err != nil {
 		return cfg, nil, err
 	}
-	cfg.Name, cfg.Dir, cfg.DontPublish = id.Name, file.Dir, frontend.Quirk(file.DontPublish)
+	cfg.Name = id.Name
+	cfg.Dir = file.Dir
+	cfg.DontPublish = frontend.Quirk(file.DontPublish)
 	cfg.Hybrid = cfg.Router.HybridTest(cfg.Logger)
-	cfg.Control = frontend.ControlConfig{Balancers: client.Balancers(), Discover: client.Discover, TLS: pki.ClientTLS(creds, pki.Balancer, "")}
+	cfg.Control = frontend.ControlConfig{
+		Balancers: client.Balancers(),
+		Discover:  client.Discover,
+		TLS:       pki.ClientTLS(creds, pki.Balancer, ""),
+	}
 	cfg.Advertise = file.Advertise
 	cfg.SAM, err = listenSAM(file.SAM)
-	cfg.SAMTLS, cfg.BackendName, cfg.AllDestinations = backendTLS(creds), pki.NameOf, true
+	cfg.SAMTLS = backendTLS(creds)
+	cfg.BackendName = pki.NameOf
+	cfg.AllDestinations = true
 	return cfg, client, err
 }
 
@@ -128,7 +139,9 @@ func listenSAM(addrs []string) (listeners []net.Listener, err error) {
 
 // Run serves until ctx is done, and renews the certificate in the background. It calls reload for each SIGHUP.
 func (p *Process) Run(ctx context.Context, reload func() error) error {
-	cfg, client, guests := p.config, p.client, &guestServer{p.settings}
+	cfg := p.config
+	client := p.client
+	guests := &guestServer{p.settings}
 	f, err := frontend.New(cfg)
 	if err != nil {
 		return err
@@ -153,7 +166,13 @@ func (p *Process) Run(ctx context.Context, reload func() error) error {
 	defer renewing.Wait()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	node := renew.Node{Dir: cfg.Dir, Credentials: client.Credentials(), Balancers: client.Balancers(), Pinned: len(guests.Balancers) > 0, Report: f.NodeReport}
+	node := renew.Node{
+		Dir:         cfg.Dir,
+		Credentials: client.Credentials(),
+		Balancers:   client.Balancers(),
+		Pinned:      len(guests.Balancers) > 0,
+		Report:      f.NodeReport,
+	}
 	renewing.Go(func() { node.Maintain(ctx, cfg.Logger) })
 	cfg.Logger.Info("frontend started", "name", cfg.Name, "router", guests.Router, "sam", addresses(cfg.SAM))
 	defer cfg.Logger.Info("frontend stopped")
@@ -179,14 +198,18 @@ func (f *Config) openOwnRouter(cfg *frontend.Config) (io.Closer, error) {
 		return nil, err
 	}
 	own := &frontend.OwnConfig{Address: cmp.Or(f.Advertise, cfg.SAM[0].Addr().String()), AllowShorterTunnels: f.AllowShorterTunnels}
-	own.HasEdge, own.AllowDirect = opened.Own.HasEdge, f.AllowDirect
-	cfg.Router, cfg.Hybrid, cfg.Advertise = frontend.RouterConfig{Own: own}, nil, ""
+	own.HasEdge = opened.Own.HasEdge
+	own.AllowDirect = f.AllowDirect
+	cfg.Router = frontend.RouterConfig{Own: own}
+	cfg.Hybrid = nil
+	cfg.Advertise = ""
 	if opened.Own.Dial != nil {
 		own.Link = link.Share(opened.Own.Dial)
 		return own.Link, nil
 	}
 	config := opened.Own.Config
-	config.Dir, config.Log = filepath.Join(f.Dir, "router"), cfg.Logger
+	config.Dir = filepath.Join(f.Dir, "router")
+	config.Log = cfg.Logger
 	own.Embedded, err = router.Start(context.Background(), config)
 	return own.Embedded, err
 }

@@ -57,10 +57,15 @@ func check(s *admin.Snapshot, r router.Status) {
 }
 
 func measure(s *admin.Snapshot, r router.Status) {
-	transport, db, drops := r.Transport, r.NetDB, r.Tunnels.Drops
+	transport := r.Transport
+	db := r.NetDB
+	drops := r.Tunnels.Drops
 	admin.MeasureAll(s, map[string]int{
-		"onelease_router_known": r.Known, "onelease_router_floodfills": r.Floodfills, "onelease_router_fast": r.Fast,
-		"onelease_router_connected": r.Connected, "onelease_router_carried_tunnels": r.Tunnels.Transit,
+		"onelease_router_known":           r.Known,
+		"onelease_router_floodfills":      r.Floodfills,
+		"onelease_router_fast":            r.Fast,
+		"onelease_router_connected":       r.Connected,
+		"onelease_router_carried_tunnels": r.Tunnels.Transit,
 	})
 	admin.Measure(s, "onelease_router_carried_load", r.Tunnels.TransitLoad)
 	admin.MeasureSeconds(s, "onelease_router_clock_ahead_seconds", r.ClockAhead)
@@ -76,23 +81,38 @@ func measure(s *admin.Snapshot, r router.Status) {
 	})
 	admin.MeasureBy(s, "onelease_router_tunnels", map[string]int{"inbound": r.Inbound, "outbound": r.Outbound})
 	admin.MeasureBy(s, "onelease_router_builds_total", map[string]uint64{
-		"succeeded": r.Builds.Succeeded, "refused": r.Builds.Refused, "timed_out": r.Builds.TimedOut,
-		"no_connection": r.Builds.NoConnection, "failed": r.Builds.Failed,
+		"succeeded":     r.Builds.Succeeded,
+		"refused":       r.Builds.Refused,
+		"timed_out":     r.Builds.TimedOut,
+		"no_connection": r.Builds.NoConnection,
+		"failed":        r.Builds.Failed,
 	})
 	admin.MeasureBy(s, "onelease_router_lookups_total", map[string]uint64{
-		"found": db.LookupsFound, "not_found": db.LookupsNotFound, "failed": db.LookupsFailed,
+		"found":     db.LookupsFound,
+		"not_found": db.LookupsNotFound,
+		"failed":    db.LookupsFailed,
 	})
 	admin.MeasureBy(s, "onelease_router_stores_total", map[string]uint64{"confirmed": db.StoresConfirmed, "failed": db.StoresFailed})
 	admin.MeasureBy(s, "onelease_router_publications_total", map[string]uint64{
-		"confirmed": db.PublicationsConfirmed, "unconfirmed": db.PublicationsUnconfirmed,
+		"confirmed":   db.PublicationsConfirmed,
+		"unconfirmed": db.PublicationsUnconfirmed,
 	})
 	admin.MeasureBy(s, "onelease_router_reseeds_total", map[string]uint64{"succeeded": r.Reseeds, "failed": r.ReseedsFailed})
 	admin.MeasureBy(s, "onelease_router_dropped_total", map[string]uint64{
-		"queue_expired": transport.Expired, "peer_lost": transport.Dropped,
-		"unreadable": r.Drops.Unreadable, "unexpected": r.Drops.Unexpected, "no_route": r.Drops.NoRoute, "send_failed": r.Drops.SendFailed,
-		"tunnel_unknown": drops.UnknownTunnel, "tunnel_invalid": drops.Invalid, "tunnel_replayed": drops.Replayed,
-		"tunnel_expired": drops.Expired, "tunnel_incomplete": drops.Incomplete,
-		"transit_limit": drops.TransitLimit, "build_limit": drops.BuildLimit,
-		"netdb_invalid": db.InvalidReplies, "netdb_rejected": db.RoutersRejected,
+		"queue_expired":     transport.Expired,
+		"peer_lost":         transport.Dropped,
+		"unreadable":        r.Drops.Unreadable,
+		"unexpected":        r.Drops.Unexpected,
+		"no_route":          r.Drops.NoRoute,
+		"send_failed":       r.Drops.SendFailed,
+		"tunnel_unknown":    drops.UnknownTunnel,
+		"tunnel_invalid":    drops.Invalid,
+		"tunnel_replayed":   drops.Replayed,
+		"tunnel_expired":    drops.Expired,
+		"tunnel_incomplete": drops.Incomplete,
+		"transit_limit":     drops.TransitLimit,
+		"build_limit":       drops.BuildLimit,
+		"netdb_invalid":     db.InvalidReplies,
+		"netdb_rejected":    db.RoutersRejected,
 	})
 }

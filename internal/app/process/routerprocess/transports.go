@@ -59,7 +59,8 @@ func reachability(r router.Status) (text string, ok bool) {
 			part += fmt.Sprintf(", %d introducers", f.Introducers)
 		}
 		if f.State == ssu2.Firewalled && r.Exposure != router.ExposureIntroducers {
-			part, ok = part+fmt.Sprintf(": open or forward port %d for UDP and TCP", f.Port), false
+			part += fmt.Sprintf(": open or forward port %d for UDP and TCP", f.Port)
+			ok = false
 		}
 		parts = append(parts, part)
 	}
@@ -71,7 +72,8 @@ func measureTransports(s *admin.Snapshot, r router.Status) {
 	if r.Exposure == router.ExposureEdge {
 		return // it has one peer, and no SSU2
 	}
-	states, introducers := map[string]int{ssu2.Untested.String(): 0, ssu2.Reachable.String(): 0, ssu2.Firewalled.String(): 0}, 0
+	states := map[string]int{ssu2.Untested.String(): 0, ssu2.Reachable.String(): 0, ssu2.Firewalled.String(): 0}
+	introducers := 0
 	for _, f := range r.Reachability {
 		states[f.State.String()]++
 		introducers += f.Introducers
@@ -81,10 +83,18 @@ func measureTransports(s *admin.Snapshot, r router.Status) {
 	admin.MeasureBy(s, "onelease_router_peers", map[string]int{"ntcp2": r.NTCP2Peers, "ssu2": r.SSU2Peers})
 	c := r.UDP
 	admin.MeasureBy(s, "onelease_router_ssu2_events_total", map[string]uint64{
-		"retransmitted": c.Retransmitted, "migrated": c.Migrated, "introduced": c.Introduced, "relayed": c.Relayed, "tested": c.Tested,
+		"retransmitted": c.Retransmitted,
+		"migrated":      c.Migrated,
+		"introduced":    c.Introduced,
+		"relayed":       c.Relayed,
+		"tested":        c.Tested,
 	})
 	admin.MeasureBy(s, "onelease_router_dropped_total", map[string]uint64{
-		"ssu2_invalid": c.Invalid, "ssu2_duplicate": c.Duplicate, "ssu2_throttled": c.Throttled, "ssu2_unsent": c.Unsent,
-		"ssu2_incomplete": c.Incomplete, "ssu2_declined": c.Declined,
+		"ssu2_invalid":    c.Invalid,
+		"ssu2_duplicate":  c.Duplicate,
+		"ssu2_throttled":  c.Throttled,
+		"ssu2_unsent":     c.Unsent,
+		"ssu2_incomplete": c.Incomplete,
+		"ssu2_declined":   c.Declined,
 	})
 }

@@ -163,8 +163,13 @@ func (r *Router) Has(role string) bool { return slices.Contains(r.Roles, role) }
 // Open reads r's password file, and converts r to a router for onelease.Config.
 func (r *Router) Open() (onelease.Router, error) {
 	opened := onelease.Router{
-		Name: r.Name, Addr: r.Address, Member: r.Has(Member), Publisher: r.Has(Publisher), Refuge: r.Has(Refuge),
-		DontPublish: frontend.Quirk(r.DontPublish), User: r.User,
+		Name:        r.Name,
+		Addr:        r.Address,
+		Member:      r.Has(Member),
+		Publisher:   r.Has(Publisher),
+		Refuge:      r.Has(Refuge),
+		DontPublish: frontend.Quirk(r.DontPublish),
+		User:        r.User,
 	}
 	if r.PasswordFile == "" {
 		return opened, nil

@@ -67,8 +67,14 @@ func (b *Bridge) prepare() error {
 		return err
 	}
 	b.hosting, err = onelease.NewHosting(onelease.HostingConfig{
-		Routers: append(hosts, ownRouters...), Frontends: frontends, Near: !b.cfg.Apart, AllowShorterTunnels: b.cfg.AllowShorterTunnels,
-		Max: b.cfg.MaxSessions, MaxPerOwner: b.cfg.MaxSessionsPerUser, Logger: b.cfg.Logger, Names: b.cfg.Names,
+		Routers:             append(hosts, ownRouters...),
+		Frontends:           frontends,
+		Near:                !b.cfg.Apart,
+		AllowShorterTunnels: b.cfg.AllowShorterTunnels,
+		Max:                 b.cfg.MaxSessions,
+		MaxPerOwner:         b.cfg.MaxSessionsPerUser,
+		Logger:              b.cfg.Logger,
+		Names:               b.cfg.Names,
 	})
 	if err != nil {
 		return userfile.Mark(err, ErrConfig)
@@ -149,8 +155,13 @@ type RouterStatus struct {
 
 func (b *Bridge) statusOf(bridge sambridge.Status, hosts []onelease.RouterStatus) Status {
 	s := Status{
-		SAM: b.Addrs(), UDP: b.UDPAddr(), Destinations: b.hosting.Destinations(),
-		Connections: bridge.Conns, Sessions: bridge.Sessions, Streams: bridge.Streams, Routers: []RouterStatus{},
+		SAM:          b.Addrs(),
+		UDP:          b.UDPAddr(),
+		Destinations: b.hosting.Destinations(),
+		Connections:  bridge.Conns,
+		Sessions:     bridge.Sessions,
+		Streams:      bridge.Streams,
+		Routers:      []RouterStatus{},
 	}
 	for _, r := range hosts {
 		s.Routers = append(s.Routers, RouterStatus{r.Name, b.rolesOf(r.Name), r.Up, r.Destinations})
@@ -160,7 +171,8 @@ func (b *Bridge) statusOf(bridge sambridge.Status, hosts []onelease.RouterStatus
 
 // Watch returns the bridge's checks, metrics and status.
 func (b *Bridge) Watch() *admin.Snapshot {
-	bridge, hosts := b.bridge.Status(), b.hosting.Routers()
+	bridge := b.bridge.Status()
+	hosts := b.hosting.Routers()
 	s := &admin.Snapshot{Role: admin.RoleSAM, Status: b.statusOf(bridge, hosts)}
 	s.Brief = fmt.Sprintf("%d Destinations, %d connections, %d streams", b.hosting.Destinations(), bridge.Conns, bridge.Streams)
 	if own := b.hosting.OwnRouters(); own != nil {
@@ -193,7 +205,8 @@ func watchOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
 // checkRouters adds the checks of the routers: the bridge is ready while a new session could be
 // served and found.
 func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) {
-	upByRole, downHint := map[string]int{}, "unreachable: check that it is running with I2CP enabled"
+	upByRole := map[string]int{}
+	downHint := "unreachable: check that it is running with I2CP enabled"
 	reasons := map[string]string{}
 	if own := b.hosting.OwnRouters(); own != nil {
 		downHint = "unreachable: check that it is running and its access file is current"

@@ -105,7 +105,8 @@ func (e *edgeRouters) open(c *Config) (all []onelease.Router, err error) {
 			}
 		}
 		config := r.Own.Config
-		config.Dir, config.Log = e.dir.of(r.Name), c.Logger.With("router", r.Name)
+		config.Dir = e.dir.of(r.Name)
+		config.Log = c.Logger.With("router", r.Name)
 		r.Own.Running, err = router.Start(context.Background(), config)
 		if err != nil {
 			return nil, fmt.Errorf("router %s: %w", r.Name, err)

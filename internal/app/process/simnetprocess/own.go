@@ -98,9 +98,13 @@ func (f *Config) startVisitor(ctx context.Context, network *privatenet.Network, 
 		return visitor.DialContext, visitor.Close, nil
 	}
 
-	node, err := onelease.Start(onelease.Config{Dir: filepath.Join(dir, name+"-state"), Logger: slog.New(slog.DiscardHandler), Routers: []onelease.Router{
-		{Name: name, Own: &onelease.OwnRouter{Config: network.Config(name, router.Config{})}},
-	}})
+	node, err := onelease.Start(onelease.Config{
+		Dir:    filepath.Join(dir, name+"-state"),
+		Logger: slog.New(slog.DiscardHandler),
+		Routers: []onelease.Router{
+			{Name: name, Own: &onelease.OwnRouter{Config: network.Config(name, router.Config{})}},
+		},
+	})
 	if err != nil {
 		return nil, nil, err
 	}

@@ -54,7 +54,12 @@ type Plugin struct {
 // routers have tunnels within a second, and take no processor time while they are idle.
 func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 	network := embedded.Start(embedded.Config{
-		Members: 1, Link: simnet.Link{Latency: f.Latency}, Slow: f.Slow, Seed: f.Seed, Names: demo.Names, PublicProfile: f.PublicProfile,
+		Members:       1,
+		Link:          simnet.Link{Latency: f.Latency},
+		Slow:          f.Slow,
+		Seed:          f.Seed,
+		Names:         demo.Names,
+		PublicProfile: f.PublicProfile,
 	})
 	defer network.Close()
 	temp, err := makeSiteDir()
@@ -63,8 +68,11 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 	}
 	defer temp.Remove()
 	site := upprocess.Default()
-	site.Dir, site.Embedded, site.Services = temp.Path(), network.Routers(), []serviceset.Service{f.Plugin.Service}
-	site.DrainLimit, site.Logger = backend.Duration(drainLimit), slog.New(pluginLog{Handler: f.Plugin.Logger.Handler()})
+	site.Dir = temp.Path()
+	site.Embedded = network.Routers()
+	site.Services = []serviceset.Service{f.Plugin.Service}
+	site.DrainLimit = backend.Duration(drainLimit)
+	site.Logger = slog.New(pluginLog{Handler: f.Plugin.Logger.Handler()})
 	services := plugindata.ServicesDir(temp.Path())
 	if f.Plugin.Dir != "" {
 		services, err = keep(&site, f.Plugin.Dir)

@@ -54,7 +54,12 @@ func (f *Config) Run(ctx context.Context, out io.Writer) error {
 // runStock serves simulated stock routers until ctx is canceled.
 func (f *Config) runStock(ctx context.Context, out io.Writer) error {
 	network := embedded.Start(embedded.Config{
-		Members: len(f.I2CP), Profile: simnet.I2PD245, Link: simnet.Link{Latency: f.Latency}, Slow: f.Slow, Seed: f.Seed, Names: demo.Names,
+		Members:       len(f.I2CP),
+		Profile:       simnet.I2PD245,
+		Link:          simnet.Link{Latency: f.Latency},
+		Slow:          f.Slow,
+		Seed:          f.Seed,
+		Names:         demo.Names,
 		PublicProfile: f.PublicProfile,
 	})
 	defer network.Close()

@@ -27,7 +27,8 @@ func MarkReplaced(dir, successor string) error {
 		return err
 	}
 
-	path, content := filepath.Join(dir, replacedFile), successor+"\n"
+	path := filepath.Join(dir, replacedFile)
+	content := successor + "\n"
 	if old, _ := os.ReadFile(path); string(old) == content || !userfile.Exists(dir) {
 		return nil
 	}

@@ -106,7 +106,9 @@ func (c *Config) routerNames() (names []string) {
 // clusterTunnels expresses t as a cluster's policy, which has one length for both directions and
 // no variance.
 func (t *TunnelSettings) clusterTunnels(ownRouters bool) (clustermember.Tunnels, error) {
-	hops, tunnels, leases := cmp.Or(t.InboundLength, t.Hops), cmp.Or(t.OutboundQuantity, t.Tunnels), t.Leases
+	hops := cmp.Or(t.InboundLength, t.Hops)
+	tunnels := cmp.Or(t.OutboundQuantity, t.Tunnels)
+	leases := t.Leases
 	switch {
 	case t.InboundVariance != 0 || t.OutboundVariance != 0:
 		return clustermember.Tunnels{}, errors.New("a cluster's tunnels have no variance: remove inbound-variance and outbound-variance")
@@ -117,7 +119,13 @@ func (t *TunnelSettings) clusterTunnels(ownRouters bool) (clustermember.Tunnels,
 	case tunnels != cmp.Or(t.InboundQuantity, t.Tunnels):
 		return clustermember.Tunnels{}, errors.New("in a cluster, stock routers build as many tunnels in each direction: replace inbound-quantity and outbound-quantity with tunnels")
 	}
-	return clustermember.Tunnels{Tunnels: uint32(tunnels), Hops: int32(hops), Leases: uint32(leases), SelectHops: t.SelectHops, Gateways: uint32(t.Gateways)}, nil
+	return clustermember.Tunnels{
+		Tunnels:    uint32(tunnels),
+		Hops:       int32(hops),
+		Leases:     uint32(leases),
+		SelectHops: t.SelectHops,
+		Gateways:   uint32(t.Gateways),
+	}, nil
 }
 
 // maxToken is an upper bound on the size of a token file, in bytes.
@@ -162,9 +170,16 @@ func (c *Config) warnOfOpenToken() {
 func (p *Process) startMachine(ctx context.Context) (err error) {
 	c := &p.cfg
 	config := clustermember.Config{
-		Dir: c.Dir, Address: c.Cluster, Listen: c.Listen, Name: c.Name, Logger: p.log,
-		Sites: c.machineSites(p.sites), Routers: c.routerNames(), OwnRouters: c.hasOwnRouters(),
-		Network: c.Environment.TCP, Now: c.Environment.Now,
+		Dir:        c.Dir,
+		Address:    c.Cluster,
+		Listen:     c.Listen,
+		Name:       c.Name,
+		Logger:     p.log,
+		Sites:      c.machineSites(p.sites),
+		Routers:    c.routerNames(),
+		OwnRouters: c.hasOwnRouters(),
+		Network:    c.Environment.TCP,
+		Now:        c.Environment.Now,
 	}
 	if c.Preset == "lan" {
 		config.Preset = raftstate.LAN()
@@ -191,8 +206,14 @@ func (c *Config) machineSites(sites []*Site) (all []clustermember.Site) {
 	for _, s := range sites {
 		tunnels, _ := s.cfg.clusterTunnels(c.hasOwnRouters()) // checkCluster has accepted them
 		all = append(all, clustermember.Site{
-			Name: s.Name(), Dir: s.dir, Keys: s.keys, KeyFile: s.cfg.Keys, KeysErr: s.keysErr,
-			Tunnels: tunnels, Privacy: s.privacy, AccessLists: s.accessLists(),
+			Name:        s.Name(),
+			Dir:         s.dir,
+			Keys:        s.keys,
+			KeyFile:     s.cfg.Keys,
+			KeysErr:     s.keysErr,
+			Tunnels:     tunnels,
+			Privacy:     s.privacy,
+			AccessLists: s.accessLists(),
 		})
 	}
 	return all
@@ -235,17 +256,27 @@ func (p *Process) startInCluster(ctx context.Context, s *Site) (err error) {
 		return s.wrap(err)
 	}
 	spec := p.cfg.siteSpec(s)
-	spec.Backends, spec.ReloadPlugin = []site.Backend{{Service: backend.ServiceFunc(s.serve)}}, s.set.ReloadPlugin
+	spec.Backends = []site.Backend{{Service: backend.ServiceFunc(s.serve)}}
+	spec.ReloadPlugin = s.set.ReloadPlugin
 	spec.GuardData = s.set.GuardData
-	spec.Logger, spec.DrainLimit = s.log, s.limits.Drain
-	spec.Balancer.Policy, spec.AllowShorterTunnels = balancer.Policy{Hops: int(config.Tunnels.Hops)}, true
-	spec.Cluster = &site.Cluster{OneAtATime: s.cfg.OneAtATime, FailoverDelay: time.Duration(s.cfg.FailoverDelay), Weight: s.cfg.Weight, Standby: s.cfg.Standby}
+	spec.Logger = s.log
+	spec.DrainLimit = s.limits.Drain
+	spec.Balancer.Policy = balancer.Policy{Hops: int(config.Tunnels.Hops)}
+	spec.AllowShorterTunnels = true
+	spec.Cluster = &site.Cluster{
+		OneAtATime:    s.cfg.OneAtATime,
+		FailoverDelay: time.Duration(s.cfg.FailoverDelay),
+		Weight:        s.cfg.Weight,
+		Standby:       s.cfg.Standby,
+	}
 	spec.SharedRouters = func() []site.Router { return mirror.Copy[[]site.Router](routersOf(p.routers.current())) }
 	s.member, err = p.machine.StartBackend(ctx, config, spec)
 	if err != nil {
 		return s.wrap(err)
 	}
-	s.running, s.b32, s.newKeys = s.member, s.member.Destination().Base32(), p.machine.Generated(s.Name())
+	s.running = s.member
+	s.b32 = s.member.Destination().Base32()
+	s.newKeys = p.machine.Generated(s.Name())
 	s.view = View{Destination: s.b32, Address: s.member.Address, Since: s.since}
 	if p.cfg.Linked == nil { // a program has no settings that the cluster could compare
 		s.announceServices()

@@ -136,7 +136,8 @@ func (p *Process) siteWith(service string) (name string, err error) {
 func (p *Process) serveDrain(on bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var err error
-		name, fast := r.PathValue("name"), on && r.URL.Query().Has("fast")
+		name := r.PathValue("name")
+		fast := on && r.URL.Query().Has("fast")
 		if p.machine != nil {
 			err = p.machine.Drain(r.Context(), name, on, fast)
 		} else if err = p.drain(name, on); err == nil && fast {

@@ -50,15 +50,22 @@ func StartLinked(ctx context.Context, l Linked) (*Process, error) {
 // config returns the Config with which "onelease up" would be the same machine. It has the command's
 // defaults, so that both kinds of machine agree on the tunnels.
 func (l *Linked) config() Config {
-	c, policy := Default(), l.Spec.Balancer.Policy
-	c.Linked, c.ClusterSettings, c.Address = l, l.ClusterSettings, l.Address
-	c.Dir, c.Control = l.Spec.Dir, backendprocess.ControlPath(l.Spec.Dir)
+	c := Default()
+	policy := l.Spec.Balancer.Policy
+	c.Linked = l
+	c.ClusterSettings = l.ClusterSettings
+	c.Address = l.Address
+	c.Dir = l.Spec.Dir
+	c.Control = backendprocess.ControlPath(l.Spec.Dir)
 	c.Embedded = mirror.Copy[[]onelease.Router](l.Spec.Routers)
 	c.Logger = redact.Logger(cmp.Or(l.Spec.Logger, site.DefaultLog()))
 	c.DrainLimit = backend.Duration(l.Spec.Limits().Drain)
 	c.TunnelSettings = TunnelSettings{
-		Tunnels: cmp.Or(policy.Tunnels, c.Tunnels), Hops: cmp.Or(policy.Hops, c.Hops),
-		Leases: policy.Leases, SelectHops: policy.SelectHops, Gateways: policy.Gateways,
+		Tunnels:    cmp.Or(policy.Tunnels, c.Tunnels),
+		Hops:       cmp.Or(policy.Hops, c.Hops),
+		Leases:     policy.Leases,
+		SelectHops: policy.SelectHops,
+		Gateways:   policy.Gateways,
 	}
 	c.Sites = []SiteConfig{{Name: l.siteName(), ServingSettings: l.ServingSettings}}
 	return c
@@ -73,7 +80,8 @@ func (l *Linked) siteName() string {
 }
 
 func (l *Linked) checkSite() error {
-	name, dir := l.siteName(), l.Spec.Dir
+	name := l.siteName()
+	dir := l.Spec.Dir
 	if name == "" {
 		return nil
 	}
@@ -90,13 +98,16 @@ func (l *Linked) checkSite() error {
 // backendSpec returns Spec without the parts that the machine runs.
 func (l *Linked) backendSpec() site.Spec {
 	spec := l.Spec
-	spec.Routers, spec.Unpublished, spec.Privacy = nil, false, privacy.Change{}
+	spec.Routers = nil
+	spec.Unpublished = false
+	spec.Privacy = privacy.Change{}
 	return spec
 }
 
 // link is the part of newSite that differs for a linked program.
 func (s *Site) link(l *Linked) error {
-	s.keys, s.privacy = l.Spec.Keys, l.Spec.Privacy
+	s.keys = l.Spec.Keys
+	s.privacy = l.Spec.Privacy
 	stored, err := i2p.ReadKeyFile(s.keysFile())
 	if err == nil && s.keys != nil && stored.Destination.Hash() != s.keys.Destination.Hash() {
 		return userfile.Mistake(fmt.Errorf("%s holds the keys of another Destination, %s: use another directory, or omit --keys", s.dir, stored.Destination.Base32()))

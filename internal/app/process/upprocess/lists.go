@@ -46,7 +46,8 @@ func (h *host) listState(cfg SiteConfig) (unbound, waiting string) {
 // compareList describes how the cluster differs from a site's settings. It returns unbound if the cluster allows what
 // those forbid, so that writes may miss the live copy, and waiting if the cluster is merely stricter.
 func compareList(cfg SiteConfig, stored ledger.Choice, needsPermit bool) (unbound, waiting string) {
-	list, delay := cfg.OneAtATime, time.Duration(cfg.FailoverDelay).Truncate(time.Millisecond)
+	list := cfg.OneAtATime
+	delay := time.Duration(cfg.FailoverDelay).Truncate(time.Millisecond)
 	isExcluded := func(name string) bool { return name != stored.Chosen && !slices.Contains(list, name) }
 	subject := "site " + cfg.Called() + ": "
 	inForce := subject + "the list in force is still " + strings.Join(stored.Machines, ", ")

@@ -66,7 +66,8 @@ func (c Config) with(r *revision.Installed) (Config, error) {
 
 // merge combines the machine's own file with the sites of a revision.
 func (c *Config) merge(r *revision.Installed, d *Definition, deployed []SiteConfig) *merge {
-	m, tables := &merge{revision: r}, c.tables()
+	m := &merge{revision: r}
+	tables := c.tables()
 	for _, s := range deployed {
 		own := SiteConfig{TunnelSettings: c.TunnelSettings}
 		i := indexOfSite(tables, s.Called())

@@ -83,7 +83,8 @@ func WithoutSites(ownFile string, m *revision.Manifest, share func(site string) 
 	text, err := toml.Marshal(table)
 
 	for _, s := range sites {
-		isShort, needsName := s.Shortest() < min(c.Hops, Default().Hops), s.IsLocal() && !slices.Contains(d.Share, s.Called())
+		isShort := s.Shortest() < min(c.Hops, Default().Hops)
+		needsName := s.IsLocal() && !slices.Contains(d.Share, s.Called())
 		switch {
 		case needsName && !share(s.Called()):
 		case isShort:

@@ -130,7 +130,9 @@ func (r *OwnRouter) Open(edges ...string) (onelease.Router, error) {
 
 // config returns the settings of an embedded router, or the invalid key with the error.
 func (r *OwnRouter) config(edges []string) (c router.Config, key string, err error) {
-	c.Bandwidth, c.SSU2, c.AutoAddress = r.Bandwidth<<10, router.SSU2Mode(r.SSU2), routerprocess.IsAuto(r.Addresses)
+	c.Bandwidth = r.Bandwidth << 10
+	c.SSU2 = router.SSU2Mode(r.SSU2)
+	c.AutoAddress = routerprocess.IsAuto(r.Addresses)
 	c.Addresses, err = r.addresses()
 	if err != nil {
 		return c, "address", err

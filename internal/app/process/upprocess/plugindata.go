@@ -178,7 +178,9 @@ func (h *host) splitDataNotes(next SiteConfig) []string {
 	members, _ := h.machine.Store().Members() // fails only when the process stops
 	machines := len(members)
 	if s := h.runningSite(next.Name); s != nil {
-		running, withData, machines = s.Services(), s.set.ServicesWithData(), len(h.backendsOf(s))
+		running = s.Services()
+		withData = s.set.ServicesWithData()
+		machines = len(h.backendsOf(s))
 	}
 
 	var names []string

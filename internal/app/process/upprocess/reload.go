@@ -145,7 +145,8 @@ func (r *reload) add(next *Config, cfg SiteConfig) error {
 	}
 	s, err := newSite(next, cfg, policy)
 	if err == nil {
-		r.next, r.added = append(r.next, s), append(r.added, s)
+		r.next = append(r.next, s)
+		r.added = append(r.added, s)
 	}
 	return err
 }
@@ -222,7 +223,8 @@ func (r *reload) abort(reason error) error {
 }
 
 func (p *Process) commit(r *reload, next *Config) (err error) {
-	old, drained := p.Sites(), p.drainedRouters()
+	old := p.Sites()
+	drained := p.drainedRouters()
 	for _, s := range r.kept {
 		if r.terms.Strict && s.change.IsOnTrial() {
 			s.open = s.change

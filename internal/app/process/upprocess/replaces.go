@@ -60,8 +60,13 @@ type predecessorSite struct {
 func (s *Site) openPredecessor(dir, name string, keys *i2p.Keys) (*predecessorSite, error) {
 	destination := keys.Destination.Hash()
 	r := &predecessorSite{
-		dir: SiteDir(dir, name), successor: s.dir, control: backendprocess.ControlPath(dir), query: "?site=" + cmp.Or(name, MainSite),
-		destination: destination, keys: keys, log: s.log,
+		dir:         SiteDir(dir, name),
+		successor:   s.dir,
+		control:     backendprocess.ControlPath(dir),
+		query:       "?site=" + cmp.Or(name, MainSite),
+		destination: destination,
+		keys:        keys,
+		log:         s.log,
 	}
 	if _, err := os.Stat(r.dir); err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--replaces: %w: name the directory of the running site, or omit the flag if that site is gone", err))
@@ -113,7 +118,8 @@ func (r *predecessorSite) readState() error {
 	if !known && len(store.State().Destinations) > 0 {
 		return r.wrongKeysError()
 	}
-	r.last, r.exited = time.Unix(int64(last.LastPublished), 0), true
+	r.last = time.Unix(int64(last.LastPublished), 0)
+	r.exited = true
 	r.log.Info("replaced site is not running", "dir", r.dir, "hint", "--replaces can be omitted from now on")
 	return nil
 }
@@ -153,7 +159,9 @@ func (r *predecessorSite) Retire(ctx context.Context, published time.Time) (time
 	if !r.retired {
 		r.log.Info("replaced site stopped publishing, and serves its remaining visitors", "dir", r.dir)
 	}
-	r.retired, r.exited, r.last = true, false, time.Unix(answer.Published, 0)
+	r.retired = true
+	r.exited = false
+	r.last = time.Unix(answer.Published, 0)
 	r.markReplaced()
 	return r.last, nil
 }
@@ -185,7 +193,9 @@ func (s *Site) findPredecessor(dir string) error {
 
 	r, err := s.predecessor(dir, name)
 	if err == nil {
-		s.replaces, s.newKeys, s.b32 = r, false, r.destination.Base32()
+		s.replaces = r
+		s.newKeys = false
+		s.b32 = r.destination.Base32()
 	}
 	return err
 }
@@ -260,7 +270,8 @@ func (r *retirement) begin(now time.Time) bool {
 	if !r.since.IsZero() {
 		return false
 	}
-	r.since, r.lastPacket = now, now
+	r.since = now
+	r.lastPacket = now
 	return true
 }
 
@@ -270,7 +281,8 @@ func (r *retirement) recordTraffic(messages uint64, now time.Time) (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if messages != r.messages {
-		r.messages, r.lastPacket = messages, now
+		r.messages = messages
+		r.lastPacket = now
 	}
 	return !r.since.IsZero() && now.Sub(r.lastPacket) >= idleTimeout
 }

@@ -45,7 +45,8 @@ const joinTimeout = 30 * time.Second
 
 // openRevisions creates the Agent. If the machine has missed a revision, the sites are left for that to start.
 func (p *Process) openRevisions(ctx context.Context) (err error) {
-	h, c := &p.revisions, &p.cfg
+	h := &p.revisions
+	c := &p.cfg
 	h.Process = p
 	h.config.Store(c)
 	config := rollout.Config{Dir: c.Dir, Follows: c.FollowRevisions, Host: h, Log: p.log}
@@ -156,7 +157,13 @@ type Paths struct {
 
 func (h *host) servePaths(w http.ResponseWriter, _ *http.Request) {
 	c := h.config.Load()
-	paths := Paths{File: absolute(c.File), Protected: userfile.ProtectedPaths(), Name: h.Machine(), Alone: h.machine == nil, Follows: c.FollowRevisions}
+	paths := Paths{
+		File:      absolute(c.File),
+		Protected: userfile.ProtectedPaths(),
+		Name:      h.Machine(),
+		Alone:     h.machine == nil,
+		Follows:   c.FollowRevisions,
+	}
 	stored, _ := filepath.Glob(filepath.Join(SiteDir(absolute(c.Dir), "*"), filepath.Base(c.KeptKeys())))
 	paths.Keys = append(stored, absolute(c.KeptKeys()))
 	paths.SiteKeys = map[string]string{}

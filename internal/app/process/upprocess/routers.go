@@ -49,7 +49,8 @@ func (c *Config) configuredRouters() (all []sharedRouter, err error) {
 		if err != nil {
 			return nil, err
 		}
-		opened.Own.Config.Dir, opened.Own.Config.Log = filepath.Join(c.Dir, "router-"+r.Name), c.Logger
+		opened.Own.Config.Dir = filepath.Join(c.Dir, "router-"+r.Name)
+		opened.Own.Config.Log = c.Logger
 		opened.Own.AllowDirect = c.AllowDirect
 		opened.Own.Config.Network = cmp.Or(c.Environment.I2P, opened.Own.Config.Network)
 		if r.Edge != "" && c.Logger != nil {
@@ -185,7 +186,8 @@ func (t *TunnelSettings) adapt(routers []onelease.Router) []onelease.Router {
 	for i, r := range routers {
 		if r.Own != nil {
 			own := *r.Own
-			own.Length, own.Tunnels = t.Hops, t.Tunnels
+			own.Length = t.Hops
+			own.Tunnels = t.Tunnels
 			routers[i].Own = &own
 		}
 	}

@@ -11,7 +11,8 @@ import (
 // surroundings returns what a site's service sam needs of the process.
 func (p *Process) surroundings(s *Site) samport.Surroundings {
 	return samport.Surroundings{
-		Address: s.Address, IsSite: p.isSite,
+		Address: s.Address,
+		IsSite:  p.isSite,
 		Routers: func() []onelease.Router { return routersOf(p.routers.current()) },
 	}
 }

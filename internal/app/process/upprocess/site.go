@@ -87,8 +87,15 @@ type runningSite interface {
 // close the Site.
 func newSite(c *Config, cfg SiteConfig, onFailure serviceset.FailurePolicy) (_ *Site, err error) {
 	s := &Site{
-		name: cfg.Name, dir: SiteDir(c.Dir, cfg.Name), limits: c.limits(), log: c.Logger, cfg: cfg, since: time.Now(),
-		begin: make(chan context.Context, 1), served: make(chan struct{}), done: make(chan struct{}),
+		name:   cfg.Name,
+		dir:    SiteDir(c.Dir, cfg.Name),
+		limits: c.limits(),
+		log:    c.Logger,
+		cfg:    cfg,
+		since:  time.Now(),
+		begin:  make(chan context.Context, 1),
+		served: make(chan struct{}),
+		done:   make(chan struct{}),
 	}
 	s.retirement.idle = make(chan struct{})
 	if s.name != "" {
@@ -128,8 +135,13 @@ func (s *Site) readProtected(c *Config) (err error) {
 // prepareServices creates the site's services, with their data in dir.
 func (s *Site) prepareServices(c *Config, dir string, onFailure serviceset.FailurePolicy) (err error) {
 	s.set, err = serviceset.New(serviceset.Config{
-		Services: s.cfg.Services, Dir: dir, Plugins: c.Plugins, DrainLimit: c.DrainLimit, OnFailure: onFailure,
-		SiteAddress: s.Address, Logger: s.log,
+		Services:    s.cfg.Services,
+		Dir:         dir,
+		Plugins:     c.Plugins,
+		DrainLimit:  c.DrainLimit,
+		OnFailure:   onFailure,
+		SiteAddress: s.Address,
+		Logger:      s.log,
 	})
 	return err
 }
@@ -182,9 +194,19 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	}
 
 	s.node, err = onelease.Start(onelease.Config{
-		Keys: s.keys, Dir: s.dir, Replaces: s.replaces, Routers: s.cfg.adapt(routers), Service: backend.ServiceFunc(s.serve), Logger: s.log,
-		Policy: s.cfg.policy(), Tunnels: s.cfg.spec(), Visitors: s.cfg.Visitors, Names: s.cfg.Names,
-		Patience: s.limits.Site(), Private: s.cfg.Private, Clients: s.initialClients(),
+		Keys:     s.keys,
+		Dir:      s.dir,
+		Replaces: s.replaces,
+		Routers:  s.cfg.adapt(routers),
+		Service:  backend.ServiceFunc(s.serve),
+		Logger:   s.log,
+		Policy:   s.cfg.policy(),
+		Tunnels:  s.cfg.spec(),
+		Visitors: s.cfg.Visitors,
+		Names:    s.cfg.Names,
+		Patience: s.limits.Site(),
+		Private:  s.cfg.Private,
+		Clients:  s.initialClients(),
 	})
 	if errors.Is(err, onelease.ErrKeysLost) {
 		err = userfile.Mistake(fmt.Errorf("%s has the state of a Destination but not its keys: name their file with --keys or keys, or use another directory for a new Destination", s.dir))
@@ -192,7 +214,8 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	if err != nil {
 		return s.wrap(err)
 	}
-	s.running, s.b32 = s.node, s.node.Destination().Base32()
+	s.running = s.node
+	s.b32 = s.node.Destination().Base32()
 	s.view = View{Node: s.node, Destination: s.b32, Address: s.node.Address, Since: s.since}
 	return nil
 }
@@ -280,7 +303,13 @@ func (s *Site) run(ctx, abort context.Context, mayDrain func() bool) error {
 	if s.node != nil {
 		go s.watchVisitors(watching)
 	}
-	shutdown := serviceset.Shutdown{Limits: s.limits, HasSuccessor: mayDrain, Leave: s.leave, Set: s.set, Host: s.running.Host()}
+	shutdown := serviceset.Shutdown{
+		Limits:       s.limits,
+		HasSuccessor: mayDrain,
+		Leave:        s.leave,
+		Set:          s.set,
+		Host:         s.running.Host(),
+	}
 	return s.wrap(shutdown.Run(ctx, abort, s.runServices))
 }
 

@@ -32,10 +32,12 @@ type TunnelSettings struct {
 // does not inherit a variance.
 func (t TunnelSettings) inherit(from TunnelSettings) TunnelSettings {
 	if t.Hops == 0 && t.InboundLength == 0 {
-		t.InboundLength, t.InboundVariance = from.InboundLength, cmp.Or(t.InboundVariance, from.InboundVariance)
+		t.InboundLength = from.InboundLength
+		t.InboundVariance = cmp.Or(t.InboundVariance, from.InboundVariance)
 	}
 	if t.Hops == 0 && t.OutboundLength == 0 {
-		t.OutboundLength, t.OutboundVariance = from.OutboundLength, cmp.Or(t.OutboundVariance, from.OutboundVariance)
+		t.OutboundLength = from.OutboundLength
+		t.OutboundVariance = cmp.Or(t.OutboundVariance, from.OutboundVariance)
 	}
 	if t.Tunnels == 0 {
 		t.OutboundQuantity = cmp.Or(t.OutboundQuantity, from.OutboundQuantity)
@@ -46,13 +48,21 @@ func (t TunnelSettings) inherit(from TunnelSettings) TunnelSettings {
 	if t.InboundQuantity == 0 || from.InboundQuantity == t.InboundQuantity {
 		t.Leases = cmp.Or(t.Leases, from.Leases)
 	}
-	t.Tunnels, t.Hops = cmp.Or(t.Tunnels, from.Tunnels), cmp.Or(t.Hops, from.Hops)
-	t.SelectHops, t.Gateways = t.SelectHops || from.SelectHops, cmp.Or(t.Gateways, from.Gateways)
+	t.Tunnels = cmp.Or(t.Tunnels, from.Tunnels)
+	t.Hops = cmp.Or(t.Hops, from.Hops)
+	t.SelectHops = t.SelectHops || from.SelectHops
+	t.Gateways = cmp.Or(t.Gateways, from.Gateways)
 	return t
 }
 
 func (t *TunnelSettings) policy() balancer.Policy {
-	return balancer.Policy{Tunnels: t.Tunnels, Hops: t.Hops, Leases: t.Leases, SelectHops: t.SelectHops, Gateways: t.Gateways}
+	return balancer.Policy{
+		Tunnels:    t.Tunnels,
+		Hops:       t.Hops,
+		Leases:     t.Leases,
+		SelectHops: t.SelectHops,
+		Gateways:   t.Gateways,
+	}
 }
 
 // spec returns onelease.Config.Tunnels, which is nil unless a direction has a setting of its own.
@@ -64,7 +74,8 @@ func (t *TunnelSettings) spec() *i2p.TunnelSpec {
 	if spec == (i2p.TunnelSpec{}) {
 		return nil
 	}
-	spec.Inbound.Length, spec.Outbound.Length = max(cmp.Or(t.InboundLength, t.Hops), 0), max(cmp.Or(t.OutboundLength, t.Hops), 0)
+	spec.Inbound.Length = max(cmp.Or(t.InboundLength, t.Hops), 0)
+	spec.Outbound.Length = max(cmp.Or(t.OutboundLength, t.Hops), 0)
 	return &spec
 }
 

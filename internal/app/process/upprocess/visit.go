@@ -99,9 +99,12 @@ func (s *Site) visitTarget() visit.Result {
 		settings, _ := d.Open() // the check "service" reports an error
 		switch service := settings.(type) {
 		case *site.Service:
-			target.Port, target.NeedsPort, target.WantsPage = service.Port, service.Port != 0, true
+			target.Port = service.Port
+			target.NeedsPort = service.Port != 0
+			target.WantsPage = true
 		case *proxy.Service:
-			target.Port, target.NeedsPort = service.Port, service.Port != 0 && !service.DefaultPort
+			target.Port = service.Port
+			target.NeedsPort = service.Port != 0 && !service.DefaultPort
 			target.WantsPage = strings.HasPrefix(service.Target, "http") || strings.HasPrefix(service.Target, "unix:")
 		}
 		if target.WantsPage {

@@ -95,9 +95,14 @@ func listenTCP(ctx context.Context, addr string) (net.Listener, error) {
 func (p *Port) Config(log *slog.Logger) sambridge.Config {
 	s := &p.settings
 	config := sambridge.Config{
-		Listeners: p.listeners, Packets: p.packets, Users: p.users, Logger: log,
-		AllowPlain: s.AllowPlain, Auth: s.Auth, ForwardAnywhere: s.ForwardAnywhere,
-		Limits: sambridge.Limits{Conns: s.MaxConnections, Streams: s.MaxStreams},
+		Listeners:       p.listeners,
+		Packets:         p.packets,
+		Users:           p.users,
+		Logger:          log,
+		AllowPlain:      s.AllowPlain,
+		Auth:            s.Auth,
+		ForwardAnywhere: s.ForwardAnywhere,
+		Limits:          sambridge.Limits{Conns: s.MaxConnections, Streams: s.MaxStreams},
 	}
 	if s.TLSCert != "" {
 		config.TLS = &tls.Config{

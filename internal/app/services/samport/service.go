@@ -107,12 +107,24 @@ func (s *Service) Serve(ctx context.Context, n backend.Node) error {
 	}
 	defer port.Close()
 
-	others := &sharedHosting{routers: node.Routers, config: onelease.HostingConfig{
-		Near: !s.Apart, Max: s.MaxSessions, MaxPerOwner: s.MaxSessionsPerUser, Logger: log,
-	}}
+	others := &sharedHosting{
+		routers: node.Routers,
+		config: onelease.HostingConfig{
+			Near:        !s.Apart,
+			Max:         s.MaxSessions,
+			MaxPerOwner: s.MaxSessionsPerUser,
+			Logger:      log,
+		},
+	}
 	defer others.close()
 	config := port.Config(log)
-	config.Site = &sambridge.Site{Host: node.Host, Address: node.Surroundings.Address, Reserved: node.IsSite, Hosting: others.get, Ports: node.Ports}
+	config.Site = &sambridge.Site{
+		Host:     node.Host,
+		Address:  node.Surroundings.Address,
+		Reserved: node.IsSite,
+		Hosting:  others.get,
+		Ports:    node.Ports,
+	}
 	bridge, err := sambridge.New(config)
 	if err != nil {
 		return err
@@ -189,7 +201,8 @@ func (s *Service) EndDrain() {
 
 // PrepareUpdate implements backend.Updater, for the users and the certificate.
 func (s *Service) PrepareUpdate(service backend.Service) (apply func()) {
-	next, r := service.(*Service), s.running.Load()
+	next := service.(*Service)
+	r := s.running.Load()
 	fixed := next.Settings
 	if fixed.TLSCert != "" && s.TLSCert != "" {
 		fixed.TLSCert, fixed.TLSKey = s.TLSCert, s.TLSKey

@@ -155,7 +155,8 @@ func (c *Change) start(ctx context.Context) error {
 		u.onTrial.Store(true)
 		c.forgetNamedPaths(u)
 		if !c.terms.Force && u.hasData() {
-			releases, started = append(releases, c.startOnData(u)), without(started, []*unit{u})
+			releases = append(releases, c.startOnData(u))
+			started = without(started, []*unit{u})
 			continue
 		}
 		u.inheritsPorts = c.trial.KeepsHome && c.trial.Standard.HasHome() && len(c.added) == 1 && c.takesHomeAway()

@@ -108,7 +108,8 @@ func (c *Change) planUpdate(u *unit, s Service) bool {
 
 	from := &unit{Service: u.snapshot(), applied: u.applied, activeFingerprint: u.activeFingerprint}
 	c.updates = append(c.updates, &builtinUpdate{
-		unit: u, to: to,
+		unit:  u,
+		to:    to,
 		apply: func() { apply(); u.takeSettings(to) },
 		undo:  func() { undo(); u.takeSettings(from) },
 	})
@@ -120,5 +121,6 @@ func (u *unit) takeSettings(from *unit) {
 	u.setSettings(&from.Service)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.applied, u.activeFingerprint = from.applied, from.activeFingerprint
+	u.applied = from.applied
+	u.activeFingerprint = from.activeFingerprint
 }

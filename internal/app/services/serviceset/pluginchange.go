@@ -32,8 +32,13 @@ type reloadMethod func(*plugin.Supervisor, context.Context, plugin.Config) error
 
 func newPluginChange(u *unit, to Service, method reloadMethod) *pluginChange {
 	return &pluginChange{
-		unit: u, from: u.snapshot(), to: to, method: method,
-		offers: make(chan trial.Candidate, 1), verdict: make(chan error, 1), done: make(chan struct{}),
+		unit:    u,
+		from:    u.snapshot(),
+		to:      to,
+		method:  method,
+		offers:  make(chan trial.Candidate, 1),
+		verdict: make(chan error, 1),
+		done:    make(chan struct{}),
 	}
 }
 
@@ -41,7 +46,8 @@ func newPluginChange(u *unit, to Service, method reloadMethod) *pluginChange {
 func (r *pluginChange) launch() {
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancelCause(context.Background())
-	r.hadProcess, r.wasRolledBack = r.unit.hasProcess(), r.unit.rolledBack() != ""
+	r.hadProcess = r.unit.hasProcess()
+	r.wasRolledBack = r.unit.rolledBack() != ""
 	r.unit.obsoleteRefusal.Store(0)
 	r.unit.change.Store(r)
 	r.unit.setSettings(&r.to)

@@ -53,7 +53,8 @@ func (t *portTable) deliver(conn net.Conn, port uint16) {
 	}
 	for {
 		t.mu.Lock()
-		h, changed := cmp.Or(t.activeLocked(port), t.activeLocked(0)), t.changed
+		h := cmp.Or(t.activeLocked(port), t.activeLocked(0))
+		changed := t.changed
 		if h != nil {
 			h.inTransit.Add(1)
 		}
@@ -86,7 +87,12 @@ func (t *portTable) listen(u *unit, port uint16) (net.Listener, error) {
 	if err := t.add(h); err != nil {
 		return nil, err
 	}
-	l := &listener{addr: i2p.NewAddr(t.node.Destination(), port), hold: h, hostGone: t.hostGone, closed: make(chan struct{})}
+	l := &listener{
+		addr:     i2p.NewAddr(t.node.Destination(), port),
+		hold:     h,
+		hostGone: t.hostGone,
+		closed:   make(chan struct{}),
+	}
 	l.close = sync.OnceFunc(func() {
 		t.remove(h)
 		close(l.closed)
@@ -197,7 +203,8 @@ func (c *packetConn) ReadFrom(b []byte) (int, net.Addr, error) {
 // awaitChange waits until the hold may be active, and reports false if it is closed instead.
 func (c *packetConn) awaitChange() bool {
 	c.table.mu.Lock()
-	changed, isActive := c.table.changed, c.conn.Load() != nil
+	changed := c.table.changed
+	isActive := c.conn.Load() != nil
 	c.table.mu.Unlock()
 	if isActive {
 		return true

@@ -62,8 +62,11 @@ type hold struct {
 func (t *portTable) init(node backend.Node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.node, t.listeners = node, map[uint16]net.Listener{}
-	t.changed, t.hostGone, t.started = make(chan struct{}), make(chan struct{}), make(chan struct{})
+	t.node = node
+	t.listeners = map[uint16]net.Listener{}
+	t.changed = make(chan struct{})
+	t.hostGone = make(chan struct{})
+	t.started = make(chan struct{})
 }
 
 // add adds a hold, unless another service has the port and keeps it.

@@ -96,7 +96,8 @@ func (set *Set) replacePlaceholder(ctx context.Context, u *unit) error {
 	if at < 0 {
 		return c.Abort(nil)
 	}
-	c.next[at], c.added = next, []*unit{next}
+	c.next[at] = next
+	c.added = []*unit{next}
 	if err := checkPorts(c.next); err != nil {
 		return c.Abort(err)
 	}

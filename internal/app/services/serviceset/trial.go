@@ -35,7 +35,8 @@ func (set *Set) newTrial(t Terms) *trial.Trial {
 
 func (c *Change) newTrial() *trial.Trial {
 	t := c.set.newTrial(c.terms)
-	t.Before, t.Promote = asServices(c.prev), c.promote
+	t.Before = asServices(c.prev)
+	t.Promote = c.promote
 	return t
 }
 
@@ -128,7 +129,8 @@ func (c *Change) promoteWithoutTrial() {
 func (c *Change) startPreviews() {
 	for _, update := range c.updates {
 		if _, isStatic := update.to.impl.(*site.Service); isStatic && !c.trial.Lenient {
-			update.to.isPreview, update.to.retired = true, true
+			update.to.isPreview = true
+			update.to.retired = true
 			update.to.onTrial.Store(true)
 			c.set.start(update.to)
 		}
@@ -183,7 +185,8 @@ func (set *Set) AwaitServing(ctx context.Context) {
 // Prove runs the trial for the services of a Set that has just started. check then shows whether they still pass.
 func (set *Set) Prove(ctx context.Context, before trial.Standard, terms Terms) (check func() error, err error) {
 	t := set.newTrial(terms)
-	t.Standard, t.Probation = before, set.probation
+	t.Standard = before
+	t.Probation = set.probation
 	t.KeepsHome = false // a Change has judged that; a SAM program may not have returned yet
 	select {
 	case <-set.serving:
@@ -198,7 +201,11 @@ func (set *Set) Prove(ctx context.Context, before trial.Standard, terms Terms) (
 			return nil, fmt.Errorf("service %s: %w", u.Name, err)
 		}
 		t.After = append(t.After, u)
-		t.Candidates = append(t.Candidates, trial.Candidate{Service: u, Name: u.Name, MayBeUnhealthy: u.mayLackApplication})
+		t.Candidates = append(t.Candidates, trial.Candidate{
+			Service:        u,
+			Name:           u.Name,
+			MayBeUnhealthy: u.mayLackApplication,
+		})
 	}
 	return t.Check, t.Run(ctx)
 }
@@ -260,7 +267,11 @@ func (u *unit) Ports() (all []trial.Port) {
 		return (*process).Ports()
 	}
 	for _, c := range u.set.ports.heldBy(u) {
-		all = append(all, trial.Port{Number: c.port, Protocol: uint8(c.kind), HTTP: c.kind == streams && u.maySpeakHTTP(c.port)})
+		all = append(all, trial.Port{
+			Number:   c.port,
+			Protocol: uint8(c.kind),
+			HTTP:     c.kind == streams && u.maySpeakHTTP(c.port),
+		})
 	}
 	return all
 }

@@ -69,7 +69,8 @@ type unit struct {
 // prepareUnit prepares a service. It creates plugin sockets in the directory temp. mustStart is as in
 // plugin.Config.
 func (set *Set) prepareUnit(s Service, temp string, mustStart bool) (*unit, error) {
-	c, u := &set.config, &unit{Service: s, set: set}
+	c := &set.config
+	u := &unit{Service: s, set: set}
 	if s.Builtin != "" {
 		return u, u.initBuiltin()
 	}
@@ -97,9 +98,15 @@ func (set *Set) prepareUnit(s Service, temp string, mustStart bool) (*unit, erro
 // source returns the Config with which a supervisor finds the program of s, and u's settings.
 func (u *unit) source(s *Service) (cfg plugin.Config, err error) {
 	cfg = plugin.Config{
-		Name: s.Name, Path: s.Path, Entry: s.Plugin, StartLimit: s.startLimit(), UnmanagedData: s.UnmanagedData,
-		Env: s.environment(), NoTLS: s.NoTLS, MayRunUnconfined: s.Unconfined == nil,
-		Edit: func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) },
+		Name:             s.Name,
+		Path:             s.Path,
+		Entry:            s.Plugin,
+		StartLimit:       s.startLimit(),
+		UnmanagedData:    s.UnmanagedData,
+		Env:              s.environment(),
+		NoTLS:            s.NoTLS,
+		MayRunUnconfined: s.Unconfined == nil,
+		Edit:             func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) },
 	}
 	if !s.isUnconfined() {
 		cfg.Hidden = u.set.hidden
@@ -206,8 +213,13 @@ func (u *unit) changed(s *Service) (bool, error) {
 func (u *unit) setSettings(s *Service) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.Plugin, u.Path, u.Settings, u.SettingsFile = s.Plugin, s.Path, s.Settings, s.SettingsFile
-	u.StartLimit, u.UnmanagedData, u.Unconfined = s.StartLimit, s.UnmanagedData, s.Unconfined
+	u.Plugin = s.Plugin
+	u.Path = s.Path
+	u.Settings = s.Settings
+	u.SettingsFile = s.SettingsFile
+	u.StartLimit = s.StartLimit
+	u.UnmanagedData = s.UnmanagedData
+	u.Unconfined = s.Unconfined
 	u.Env = s.Env
 	u.Catalog = s.Catalog
 	u.Deployed = s.Deployed

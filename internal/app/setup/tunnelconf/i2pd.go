@@ -50,7 +50,8 @@ func (t tunnel) convertI2pd() {
 		t.unsupported(kind, "irc", plainIRC)
 	}
 	host, port := t.text("host"), t.number("port", 1, 1, 65535)
-	s.address, s.port = net.JoinHostPort(host, strconv.Itoa(port)), t.number("inport", port, 0, 65535)
+	s.address = net.JoinHostPort(host, strconv.Itoa(port))
+	s.port = t.number("inport", port, 0, 65535)
 	t.checkHost(t.take("host"), s.address, "target")
 	t.i2pdSource(s, host)
 	if s.scheme != "udp" {
@@ -86,7 +87,8 @@ func (t tunnel) skipI2pdClient(kind string) {
 
 // i2pdSource converts the options that set the source address of connections to the target.
 func (t tunnel) i2pdSource(s *service, host string) {
-	unique, source := t.flag("enableuniquelocal", host != "::1"), t.take("address")
+	unique := t.flag("enableuniquelocal", host != "::1")
+	source := t.take("address")
 	switch {
 	case source == nil:
 	case source.value == "127.0.0.1" || source.value == "::1": // the default source for a loopback target

@@ -165,7 +165,8 @@ func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 	}
 	address := net.JoinHostPort(strings.Trim(t.text("targetHost"), "[]"), strconv.Itoa(t.number("targetPort", 1, 1, 65535)))
 	t.checkHost(t.take("targetHost"), address, "target")
-	useTLS, unique := t.flag("useSSL", false), t.flag("enableUniqueLocal", false)
+	useTLS := t.flag("useSSL", false)
+	unique := t.flag("enableUniqueLocal", false)
 	rejectInproxy := scheme == "http" && t.flag("rejectInproxy", false)
 	for _, port := range ports {
 		suffix := "." + strconv.Itoa(port)

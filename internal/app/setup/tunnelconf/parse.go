@@ -89,7 +89,8 @@ func parse(file string, content []byte) ([]*section, error) {
 	}
 	for _, s := range p.sections {
 		if name := s.find("name"); s.java && name != nil && name.value != "" {
-			s.name, name.used = name.value, true
+			s.name = name.value
+			name.used = true
 		}
 	}
 	if outside := p.byPrefix[""]; p.java && outside != nil && outside.find("type") == nil && len(p.sections) == 1 {

@@ -56,10 +56,15 @@ var protections = map[string]protection{
 	"rejectreferer":            {falseValues, "Onelease does not reject requests by Referer; the web server can"},
 	"rejectuseragents":         {falseValues, "Onelease does not reject requests by User-Agent; the web server can"},
 
-	"accesslist": {nil, reasonMisplaced}, "whitelist": {nil, reasonMisplaced}, "blacklist": {nil, reasonMisplaced},
-	"i2cp.enableaccesslist": {falseValues, reasonMisplaced}, "i2cp.enableblacklist": {falseValues, reasonMisplaced},
-	"rejectinproxy": {falseValues, reasonMisplaced}, "enableuniquelocal": {falseValues, reasonMisplaced},
-	"ssl": {falseValues, reasonMisplaced}, "usessl": {falseValues, reasonMisplaced},
+	"accesslist":            {nil, reasonMisplaced},
+	"whitelist":             {nil, reasonMisplaced},
+	"blacklist":             {nil, reasonMisplaced},
+	"i2cp.enableaccesslist": {falseValues, reasonMisplaced},
+	"i2cp.enableblacklist":  {falseValues, reasonMisplaced},
+	"rejectinproxy":         {falseValues, reasonMisplaced},
+	"enableuniquelocal":     {falseValues, reasonMisplaced},
+	"ssl":                   {falseValues, reasonMisplaced},
+	"usessl":                {falseValues, reasonMisplaced},
 }
 
 // checkProtections reports an error for each protection that was not carried over.

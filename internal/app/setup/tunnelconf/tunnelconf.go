@@ -111,7 +111,8 @@ func Convert(o Options, paths ...string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	result.Keys, result.Clients = map[string]*i2p.Keys{}, map[string]string{}
+	result.Keys = map[string]*i2p.Keys{}
+	result.Clients = map[string]string{}
 	for _, s := range c.sites {
 		if s.clientsPath != "" {
 			result.Clients[s.clientsPath] = s.clientsFile()

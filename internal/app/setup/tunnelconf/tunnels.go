@@ -55,7 +55,8 @@ func describe(dataDir string, s *section) Tunnel {
 		t.Err = err
 		return t
 	}
-	t.KeyFile, t.Destination = found.path, found.keys.Destination.Hash()
+	t.KeyFile = found.path
+	t.Destination = found.keys.Destination.Hash()
 	return t
 }
 

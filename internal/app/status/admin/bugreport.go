@@ -86,7 +86,11 @@ var (
 
 // NewBugReport returns the report of a node that does not run.
 func NewBugReport() BugReport {
-	return BugReport{Version: release.Number, Go: releaseNumber.FindString(strings.TrimPrefix(runtime.Version(), "go")), System: runtime.GOOS + " " + runtime.GOARCH}
+	return BugReport{
+		Version: release.Number,
+		Go:      releaseNumber.FindString(strings.TrimPrefix(runtime.Version(), "go")),
+		System:  runtime.GOOS + " " + runtime.GOARCH,
+	}
 }
 
 // AddVersion adds the release number of another program.
@@ -126,7 +130,8 @@ func (o *Watcher) ServeBugReport(complete func(*BugReport)) http.HandlerFunc {
 }
 
 func (r *BugReport) addSnapshot(s *Snapshot) {
-	r.Role, r.Ready = s.Role, s.Ready()
+	r.Role = s.Role
+	r.Ready = s.Ready()
 	r.Checks = map[string]CheckCount{}
 	for _, c := range s.Checks {
 		count := r.Checks[kindOf(c.Name)]

@@ -71,14 +71,16 @@ var (
 // writeSamples writes samples in Prometheus's text format, version 0.0.4, sorted by name and labels.
 // It fails for a sample that is repeated, or is not in the table.
 func writeSamples(w *bytes.Buffer, samples []sample) error {
-	metrics, series := map[string]Metric{}, map[string]map[string]float64{}
+	metrics := map[string]Metric{}
+	series := map[string]map[string]float64{}
 	for _, s := range samples {
 		m, ok := families[family{s.metric, len(s.labels)}]
 		if !ok {
 			return fmt.Errorf("the table has no metric %s with that number of labels", s.metric)
 		}
 		if series[m.Name] == nil {
-			metrics[m.Name], series[m.Name] = m, map[string]float64{}
+			metrics[m.Name] = m
+			series[m.Name] = map[string]float64{}
 		}
 		labels := s.formatLabels(m.Labels)
 		if _, repeated := series[m.Name][labels]; repeated {

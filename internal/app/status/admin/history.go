@@ -132,7 +132,8 @@ func (l *line) record(kind Kind, value float64, snapshot int, first bool) {
 	if first {
 		before = value
 	}
-	l.value, l.seen = value, snapshot
+	l.value = value
+	l.seen = snapshot
 	switch kind {
 	case Level:
 		l.fineMean.add(value)

@@ -60,18 +60,27 @@ func (p Points) MarshalJSON() ([]byte, error) {
 // past returns the History for a span, which is "hour" or "day". It reports false for any other
 // span.
 func (h *history) past(s *Snapshot, span string, now time.Time) (History, bool) {
-	step, steps, ring := fineStep, h.steps, func(l *line) *[points]float32 { return &l.fine }
+	step := fineStep
+	steps := h.steps
+	ring := func(l *line) *[points]float32 { return &l.fine }
 	switch span {
 	case "", "hour":
 	case "day":
-		step, steps, ring = coarse*fineStep, h.steps/coarse, func(l *line) *[points]float32 { return &l.coarse }
+		step = coarse * fineStep
+		steps = h.steps / coarse
+		ring = func(l *line) *[points]float32 { return &l.coarse }
 	default:
 		return History{}, false
 	}
 	ago := now.Sub(h.start) - time.Duration(steps)*step // monotonic, so correct even if the clock was set
 	p := History{
-		Role: s.Role, Name: s.Name, At: now.Add(-ago).UTC().Truncate(time.Millisecond), Step: int(step.Seconds()),
-		Points: points, Truncated: h.full, Charts: []ChartLines{},
+		Role:      s.Role,
+		Name:      s.Name,
+		At:        now.Add(-ago).UTC().Truncate(time.Millisecond),
+		Step:      int(step.Seconds()),
+		Points:    points,
+		Truncated: h.full,
+		Charts:    []ChartLines{},
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(h.lines), lineKey.compare) {
 		known, ok := pointsOf(ring(h.lines[key]), steps)

@@ -34,7 +34,9 @@ func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 // Its readiness is computed from those checks.
 func (r Report) OfSite(name string) Report {
 	all := r.Checks
-	r.Checks, r.Ready, r.NotReadySince = nil, true, nil
+	r.Checks = nil
+	r.Ready = true
+	r.NotReadySince = nil
 	for _, c := range all {
 		site, check, named := strings.Cut(c.Name, "/")
 		if !named {

@@ -183,8 +183,15 @@ type Report struct {
 // Report returns the JSON form of s.
 func (s *Snapshot) Report() Report {
 	return Report{
-		Role: s.Role, Name: s.Name, At: s.at, Ready: s.Ready(), NotReadySince: s.notReadySince,
-		Checks: s.Checks, Status: s.Status, Version: release.Current.Version, Commit: release.Current.Commit,
+		Role:          s.Role,
+		Name:          s.Name,
+		At:            s.at,
+		Ready:         s.Ready(),
+		NotReadySince: s.notReadySince,
+		Checks:        s.Checks,
+		Status:        s.Status,
+		Version:       release.Current.Version,
+		Commit:        release.Current.Commit,
 	}
 }
 

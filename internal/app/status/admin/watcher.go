@@ -168,7 +168,8 @@ func (o *Watcher) recordSnapshotLocked(s *Snapshot, now time.Time) *Snapshot {
 		return nil
 	}
 	seen := *s
-	seen.at, seen.Checks = now.UTC().Truncate(time.Millisecond), slices.Clone(s.Checks)
+	seen.at = now.UTC().Truncate(time.Millisecond)
+	seen.Checks = slices.Clone(s.Checks)
 	o.faults.record(&seen)
 	if o.history != nil {
 		o.recordLocked(now, append(seen.common(), seen.samples...))
@@ -198,7 +199,8 @@ func (l *faultTimes) record(s *Snapshot) {
 			since = s.at
 			l.addEvent(*c, s.at)
 		}
-		l.checks[c.Name], c.Since = since, &since
+		l.checks[c.Name] = since
+		c.Since = &since
 	}
 	for _, name := range slices.Sorted(maps.Keys(before)) {
 		if _, fails := l.checks[name]; !fails {

@@ -34,8 +34,10 @@ func measureHost(s *admin.Snapshot, stats backend.Stats) {
 	admin.Measure(s, "onelease_backend_weight", stats.Weight)
 	admin.MeasureTime(s, "onelease_backend_signs_until_timestamp_seconds", stats.SignsUntil)
 	admin.MeasureAll(s, map[string]uint64{
-		"onelease_backend_remotes": uint64(stats.Remotes), "onelease_backend_stranded": uint64(stats.Stranded),
-		"onelease_backend_remotes_lost_total": stats.Lost, "onelease_backend_remotes_moved_total": stats.Moved,
+		"onelease_backend_remotes":                  uint64(stats.Remotes),
+		"onelease_backend_stranded":                 uint64(stats.Stranded),
+		"onelease_backend_remotes_lost_total":       stats.Lost,
+		"onelease_backend_remotes_moved_total":      stats.Moved,
 		"onelease_backend_remotes_stalled_total":    stats.Stalled,
 		"onelease_backend_stalls_resumed_total":     stats.Stalls.Resumed,
 		"onelease_backend_stalls_unreachable_total": stats.Stalls.Unreachable,
@@ -58,16 +60,25 @@ func measureStreams(s *admin.Snapshot, streams streaming.Stats) {
 		s.Advise("stream-limit", false, "", "streams were refused or displaced in the last minute: raise --max-streams")
 	}
 	admin.MeasureAll(s, map[string]uint64{
-		"onelease_streams_open": uint64(streams.Open), "onelease_streams_accepted_total": streams.Accepted,
-		"onelease_streams_dialled_total": streams.Dialled, "onelease_streams_refused_total": streams.Refused,
-		"onelease_streams_bytes_in_total": streams.BytesIn, "onelease_streams_bytes_out_total": streams.BytesOut,
-		"onelease_streams_packets_in_total": streams.PacketsIn, "onelease_streams_packets_out_total": streams.PacketsOut,
-		"onelease_streams_retransmits_total": streams.Retransmits, "onelease_streams_duplicates_total": streams.Duplicates,
-		"onelease_streams_resets_total": streams.Resets, "onelease_streams_timeouts_total": streams.Timeouts,
-		"onelease_streams_invalid_total": streams.Invalid, "onelease_streams_unsigned_total": streams.Unsigned,
-		"onelease_streams_unclaimed_total": streams.Unclaimed, "onelease_streams_choked_total": streams.Choked,
-		"onelease_streams_faults_total": streams.Faults, "onelease_streams_displaced_total": streams.Displaced,
-		"onelease_streams_shed_total": streams.Shed,
+		"onelease_streams_open":              uint64(streams.Open),
+		"onelease_streams_accepted_total":    streams.Accepted,
+		"onelease_streams_dialled_total":     streams.Dialled,
+		"onelease_streams_refused_total":     streams.Refused,
+		"onelease_streams_bytes_in_total":    streams.BytesIn,
+		"onelease_streams_bytes_out_total":   streams.BytesOut,
+		"onelease_streams_packets_in_total":  streams.PacketsIn,
+		"onelease_streams_packets_out_total": streams.PacketsOut,
+		"onelease_streams_retransmits_total": streams.Retransmits,
+		"onelease_streams_duplicates_total":  streams.Duplicates,
+		"onelease_streams_resets_total":      streams.Resets,
+		"onelease_streams_timeouts_total":    streams.Timeouts,
+		"onelease_streams_invalid_total":     streams.Invalid,
+		"onelease_streams_unsigned_total":    streams.Unsigned,
+		"onelease_streams_unclaimed_total":   streams.Unclaimed,
+		"onelease_streams_choked_total":      streams.Choked,
+		"onelease_streams_faults_total":      streams.Faults,
+		"onelease_streams_displaced_total":   streams.Displaced,
+		"onelease_streams_shed_total":        streams.Shed,
 	})
 	admin.MeasureIf(s, "onelease_streams_overloaded", streams.Overloaded)
 

@@ -16,7 +16,8 @@ func checkChoice(snap *admin.Snapshot, s *controlpb.Status) {
 	if !s.GetExclusive() {
 		return
 	}
-	text, problems := describeChoice(s), listProblems(s)
+	text := describeChoice(s)
+	problems := listProblems(s)
 	serves := s.GetOwner() != "" && !s.GetChoice().GetAwaited() && !s.GetChoice().GetLost()
 	snap.Advise("chosen", serves && len(problems) == 0, text, strings.Join(append([]string{text}, problems...), "; "))
 }

@@ -87,7 +87,8 @@ func summarize(name string, checks []admin.Check, okText string) admin.Check {
 		}
 	}
 	if len(problems) > 0 {
-		summary.OK, summary.Text = false, strings.Join(problems, "; ")
+		summary.OK = false
+		summary.Text = strings.Join(problems, "; ")
 		summary.Paused = !slices.ContainsFunc(checks, func(c admin.Check) bool { return !c.OK && !c.Paused })
 	}
 	return summary

@@ -115,7 +115,14 @@ func frontendStatus(s frontend.Status, guests *guest.Status) FrontendStatus {
 		v.Tunnels = append(v.Tunnels, Tunnel{Gateway: l.Gateway.String(), Tunnel: l.Tunnel, Ends: l.End.UTC()})
 	}
 	for _, b := range s.Named {
-		v.Named = append(v.Named, Backend{Name: b.Name, Weight: b.Weight, Standby: b.Standby, Quiet: b.Quiet, Unhealthy: b.Unhealthy, Begun: b.Begun})
+		v.Named = append(v.Named, Backend{
+			Name:      b.Name,
+			Weight:    b.Weight,
+			Standby:   b.Standby,
+			Quiet:     b.Quiet,
+			Unhealthy: b.Unhealthy,
+			Begun:     b.Begun,
+		})
 	}
 	if guests != nil {
 		v.Guests = &guests.Guests

@@ -24,7 +24,8 @@ func init() {
 	mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
 	mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
 	mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
-	admin.Diagnostics.Profiles, admin.Diagnostics.Metrics = mux, writeMetrics
+	admin.Diagnostics.Profiles = mux
+	admin.Diagnostics.Metrics = writeMetrics
 }
 
 // registry is private, so that metrics that libraries register globally are not exposed.
