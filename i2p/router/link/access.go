@@ -67,6 +67,7 @@ func ReadAccess(path string) (*Access, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var f accessFile
 	err = userfile.ParseJSON(text, &f)
 	switch {
@@ -98,6 +99,7 @@ func keepAccess(path, address string, edge bool) (*Access, error) {
 	case err != nil:
 		return nil, err
 	}
+
 	a.Address = address
 	a.HasEdge = edge
 	text, err := json.MarshalIndent(accessFile{Version: 1, Address: address, Key: a.key[:], Edge: edge}, "", "  ")
@@ -119,6 +121,7 @@ func (a *Access) Listen() (net.Listener, error) {
 		}
 		return rawio.Listener(ln), nil
 	}
+
 	config, err := a.tls(serverSide)
 	if err != nil {
 		return nil, err
@@ -136,6 +139,7 @@ func (a *Access) Dial(ctx context.Context) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
 		return rawio.Conn(conn), err
 	}
+
 	config, err := a.tls(clientSide)
 	if err != nil {
 		return nil, err
@@ -144,6 +148,7 @@ func (a *Access) Dial(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	config.ServerName, _, _ = net.SplitHostPort(a.Address) // cannot fail: the address was just dialed
 	encrypted := tls.Client(rawio.Conn(conn), config)
 	if err := encrypted.HandshakeContext(ctx); err != nil {
@@ -173,6 +178,7 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cert := x509.Certificate{
 		SerialNumber: big.NewInt(1),
 		NotBefore:    time.Unix(0, 0),
@@ -182,6 +188,7 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &tls.Config{
 		MinVersion:   tls.VersionTLS13,
 		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: localKey}},
@@ -190,7 +197,8 @@ func (a *Access) tls(side string) (*tls.Config, error) {
 		InsecureSkipVerify:     true,
 		SessionTicketsDisabled: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
-			if len(s.PeerCertificates) != 1 || !peer.Public().(ed25519.PublicKey).Equal(s.PeerCertificates[0].PublicKey) {
+			hasKey := len(s.PeerCertificates) == 1 && peer.Public().(ed25519.PublicKey).Equal(s.PeerCertificates[0].PublicKey)
+			if !hasKey {
 				return errors.New("the peer has a different access key: copy the router's access file again")
 			}
 			return nil

@@ -15,15 +15,20 @@ func (l *Local) HasEdge() bool { return l.router.HasEdge() }
 // cause when the edge is lost, or nil when done is closed. If wait is true, it first waits for the
 // edge to connect.
 func watchEdge(r *router.Router, done <-chan struct{}, wait bool, suspect func(bool)) error {
-	for suspected := false; ; {
+	suspected := false
+	for {
 		state, changed := r.Availability()
-		if wait = wait && state.Err != nil; state.Err != nil && !wait {
+		if state.Err == nil {
+			wait = false
+		} else if !wait {
 			return state.Err
 		}
+
 		if state.Suspected != suspected {
 			suspected = state.Suspected
 			suspect(suspected)
 		}
+
 		select {
 		case <-changed:
 		case <-done:

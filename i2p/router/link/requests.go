@@ -17,11 +17,13 @@ func (s *Server) handleRequest(ctx context.Context, c *client, body []byte) erro
 	if err := json.Unmarshal(body, &q); err != nil {
 		return err
 	}
+
 	select {
 	case c.pending <- struct{}{}:
 	default:
 		return c.wire.writeJSON(frameReply, c.number, reply{ID: q.ID, Error: "too many pending requests"})
 	}
+
 	go func() {
 		defer func() { <-c.pending }()
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -50,6 +52,7 @@ func (s *Server) serveRequest(ctx context.Context, d *servedPool, q request) rep
 	default:
 		err = fmt.Errorf("unknown method %.20q", q.Method)
 	}
+
 	if err != nil {
 		r.Error = err.Error()
 		r.NotFound = errors.Is(err, netdb.ErrNotFound)
@@ -70,10 +73,14 @@ func (s *Server) build(ctx context.Context, d *servedPool, q request) error {
 	if len(q.Hops) == 0 || len(q.Hops) > i2p.MaxTunnelLength {
 		return fmt.Errorf("tunnel of %d hops, want 1 to %d: %w", len(q.Hops), i2p.MaxTunnelLength, i2p.ErrInvalid)
 	}
+
 	defer d.builds.Add(-1)
-	if in, out := d.pool.Tunnels(); d.builds.Add(1) > maxBuilds || len(in)+len(out) >= maxPoolTunnels {
+	in, out := d.pool.Tunnels()
+	builds := d.builds.Add(1)
+	if builds > maxBuilds || len(in)+len(out) >= maxPoolTunnels {
 		return errTooManyTunnels
 	}
+
 	hops := make([]i2p.Hash, 0, len(q.Hops))
 	for _, b := range q.Hops {
 		hash, err := parseHash(b)
@@ -85,6 +92,7 @@ func (s *Server) build(ctx context.Context, d *servedPool, q request) error {
 		}
 		hops = append(hops, hash)
 	}
+
 	if q.Method == methodNext {
 		return d.BuildNext(ctx, hops, q.Inbound)
 	}

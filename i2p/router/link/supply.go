@@ -73,6 +73,7 @@ func (s *Session) handleSupplied(b []byte) {
 		s.supplied.Store(nil)
 		return
 	}
+
 	var tunnels []tunnel.Supplied
 	for b = b[1:]; len(b) >= suppliedSize && len(tunnels) < maxSupplied; b = b[suppliedSize:] {
 		if lease, err := i2p.ParseLease2(b[8:]); err == nil {
@@ -89,6 +90,7 @@ func (c *client) reportSupplied() bool {
 	if !ok {
 		return !c.supplying.Load() || c.write(frameSupplied, []byte{0})
 	}
+
 	c.supplying.Store(true)
 	b := []byte{1}
 	for _, t := range tunnels {
@@ -106,6 +108,7 @@ func parseOrders(body []byte) (orders []tunnel.Order, err error) {
 	if len(requests) > maxOrders {
 		return nil, fmt.Errorf("%d tunnel orders, want at most %d: %w", len(requests), maxOrders, i2p.ErrInvalid)
 	}
+
 	for _, q := range requests {
 		if q.ID == 0 || len(q.Gateways) > maxOrderGateways {
 			return nil, fmt.Errorf("tunnel order %d with %d gateways, want an ID and at most %d: %w", q.ID, len(q.Gateways), maxOrderGateways, i2p.ErrInvalid)

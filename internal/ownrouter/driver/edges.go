@@ -49,7 +49,8 @@ func (d *Driver) checkEdge(s session) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.edges.routerHasEdge = s.HasEdge()
-	if d.edges.siteHasEdge && !d.edges.routerHasEdge && !d.config.AllowDirect {
+	exposesSite := d.edges.siteHasEdge && !d.edges.routerHasEdge
+	if exposesSite && !d.config.AllowDirect {
 		return ctlwire.ErrDirect
 	}
 	return nil

@@ -53,10 +53,14 @@ func (d *Driver) Handle(m *controlpb.ToRouter) {
 func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
 	ls := o.GetLeaseSet()
 	isNewest := ls != nil && d.accept(o.GetGeneration(), ls.GetTerm(), ls.GetSeq()) == nil
+
 	d.update(func() {
-		if spec, raised := d.config.Spec(int(o.GetTunnels()), int(o.GetHops())); raised && (d.orders == nil || d.orders.GetHops() != o.GetHops()) {
+		spec, raised := d.config.Spec(int(o.GetTunnels()), int(o.GetHops()))
+		hasNewHops := d.orders == nil || d.orders.GetHops() != o.GetHops()
+		if raised && hasNewHops {
 			d.log.Warn(ShorterTunnelsWarning, "inbound", spec.Inbound.Length, "outbound", spec.Outbound.Length)
 		}
+
 		d.orders = o
 		d.status.Draining = o.GetDraining()
 		d.edges.applyOrders(o)
@@ -68,6 +72,7 @@ func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
 			d.status.Owner = o.GetOwner()
 			d.status.Fence = o.GetFence()
 		}
+
 		// A new leader discovers the routers one at a time, so siblings are removed from the list
 		// only after the leader has signed a LeaseSet. They must be removed then; otherwise a
 		// hostile frontend could exclude any number of peers by reporting them as siblings.
@@ -88,10 +93,12 @@ func (d *Driver) handleRequest(q *controlpb.RouterRequest) {
 	if cancel := d.requests[q.GetId()]; cancel != nil {
 		cancel()
 	}
+
 	leader := d.leader
 	if leader == nil || q.GetMethod() == controlpb.RouterRequest_METHOD_CANCEL {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	d.requests[q.GetId()] = cancel
 	go func() {
@@ -101,6 +108,7 @@ func (d *Driver) handleRequest(q *controlpb.RouterRequest) {
 		reply.Error = ctlwire.Text(err)
 		reply.NotFound = errors.Is(err, i2p.ErrNotFound)
 		reply.NotNeeded = errors.Is(err, link.ErrNotNeeded)
+
 		d.mu.Lock()
 		delete(d.requests, q.GetId())
 		d.mu.Unlock()
@@ -113,6 +121,7 @@ func (d *Driver) execute(ctx context.Context, q *controlpb.RouterRequest, reply 
 	if current == nil {
 		return link.ErrNoTunnel
 	}
+
 	switch s := *current; q.GetMethod() {
 	case controlpb.RouterRequest_METHOD_GET_FAST_TIER:
 		peers, err := s.FastTier(ctx)

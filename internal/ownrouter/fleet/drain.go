@@ -32,7 +32,9 @@ func (f *Fleet) drainUntilMsLocked(r *router, now time.Time) int64 {
 	if until.IsZero() { // the router has not reported its leases to this leader yet
 		until = now.Add(i2p.MaxLeaseSetLife - time.Since(f.startTime))
 	}
-	if lost := !r.usable() && !r.ownerConnected(); !r.drained || lost || !now.Before(until) {
+
+	isLost := !r.usable() && !r.ownerConnected()
+	if !r.drained || isLost || !now.Before(until) {
 		return 0
 	}
 	return until.UnixMilli()
