@@ -18,7 +18,7 @@ func TestImports(t *testing.T) {
 		unwanted []string
 	}{
 		// HashiCorp's go-plugin is allowed: backend.Serve needs it.
-		{"a program that links onelease", []string{".", "./backend/...", "./plugins/...", "./examples/...", "./monitor"},
+		{"a program that links onelease", append([]string{".", "./backend/...", "./plugins/...", "./monitor"}, examplesWithoutRaft(t)...),
 			[]string{"hashicorp/raft", "bbolt", "boltdb", "spf13/cobra", "prometheus", "filippo.io/age", "onelease/cmd", "net/http/pprof", "expvar"}},
 		{"the root package", []string{"."}, []string{"onelease/internal/app", "onelease/monitor"}},
 		// These packages register handlers that a program's http.DefaultServeMux would show to visitors.
@@ -42,6 +42,15 @@ func TestImports(t *testing.T) {
 			}
 		}
 	}
+}
+
+// examplesWithoutRaft returns the packages of all examples but assembly, which runs a Raft cluster.
+func examplesWithoutRaft(t *testing.T) []string {
+	out, err := exec.Command("go", "list", "-buildvcs=false", "./examples/...").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.DeleteFunc(strings.Fields(string(out)), func(pkg string) bool { return strings.HasSuffix(pkg, "/assembly") })
 }
 
 // TestSAM3Version guards against an upgrade of sam3. In its v0.33 releases, package initialization

@@ -17,6 +17,8 @@
 //	controlpb.RegisterControlServer(grpcServer, b.Control())
 //	err = b.Run(ctx)
 //
+// examples/assembly connects three such balancers to frontends and a backend by hand.
+//
 // The runnable example of [github.com/onelease/onelease/balancer/cluster] starts three balancers, and
 // kills the leader. The script examples/ha-cluster/run.sh does that with whole machines.
 //

@@ -17,16 +17,20 @@
 // [github.com/onelease/onelease.Start] and [github.com/onelease/onelease/machine.Run] call [New] and
 // [Frontend.Run] for each router, with RouterConfig.Own. For a runnable example, examples/hello has one
 // frontend, and examples/ha-cluster/run.sh starts three on a private network and kills each one's machine.
+// examples/assembly connects frontends to balancers and a backend by hand, on stock routers.
 //
 // # Another mode: stock routers
 //
-// On i2pd or Java I2P alone, the frontend holds the Destination's I2CP session:
+// On i2pd or Java I2P alone, the frontend holds the Destination's I2CP session. One of a site's frontends must be
+// a Publisher, or no visitor can look the site up. With a single router, that frontend is the Member too:
 //
 //	f, err := frontend.New(frontend.Config{
-//		Name:    "router-1",
-//		Router:  frontend.RouterConfig{Addr: "127.0.0.1:7654"},
-//		Control: frontend.ControlConfig{Balancers: []string{"127.0.0.1:7660"}},
-//		SAM:     []net.Listener{listener},
+//		Name:      "router-1",
+//		Member:    true,
+//		Publisher: true,
+//		Router:    frontend.RouterConfig{Addr: "127.0.0.1:7654"},
+//		Control:   frontend.ControlConfig{Balancers: []string{"127.0.0.1:7660"}},
+//		SAM:       []net.Listener{listener},
 //	})
 //	err = f.Run(ctx)
 //

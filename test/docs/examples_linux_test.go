@@ -61,6 +61,10 @@ var examples = map[string]example{
 		then: []string{"onelease sam --router a=127.0.0.1:7654", samVisit},
 		Plan: Plan{Notes: []Note{curlWaits, samGetsPage}},
 	},
+	"examples/assembly/main.go": {
+		then: []string{"onelease sam --router a=127.0.0.1:7664", samVisit},
+		Plan: Plan{Notes: []Note{curlWaits, samGetsPage}},
+	},
 	"examples/board/main.go": {
 		needs: "ls /usr/lib/postgresql/*/bin/initdb && go -C examples/board list -export", // also compiles it, which may outlast a step
 		then:  visitPlugin(`path = "examples/board/board", settings-file = "board.toml"`),

@@ -43,13 +43,17 @@ type Module struct {
 	env []string
 }
 
-// New creates a module with the examples that are not modules themselves. Call Get or Require next.
+// New creates a module with the examples that are not modules themselves, and need no Raft. Call Get or
+// Require next.
 func New(t testing.TB) *Module {
 	t.Helper()
 	m := newModule(t)
 	examples := os.DirFS(filepath.Join(repository, "examples"))
 	err := fs.WalkDir(examples, ".", func(name string, _ fs.DirEntry, err error) error {
 		if _, statErr := fs.Stat(examples, name+"/go.mod"); statErr == nil {
+			return fs.SkipDir
+		}
+		if name == raftExample {
 			return fs.SkipDir
 		}
 		if err != nil || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
@@ -84,6 +88,9 @@ func newModule(t testing.TB) *Module {
 	m.serveLibrary()
 	return m
 }
+
+// raftExample is the example that runs a Raft cluster.
+const raftExample = "assembly"
 
 const modulePath = "example.com/site"
 

@@ -65,6 +65,19 @@ func TestModule(t *testing.T) {
 	}
 }
 
+// TestAssemblyNeedsOnlyPublicPackages checks the imports of the example that TestModule leaves out.
+func TestAssemblyNeedsOnlyPublicPackages(t *testing.T) {
+	program, err := parser.ParseFile(token.NewFileSet(), filepath.Join(repository, "examples", raftExample, "main.go"), nil, parser.ImportsOnly)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, spec := range program.Imports {
+		if strings.Contains(spec.Path.Value, "/internal/") {
+			t.Errorf("the example imports %s, which another module cannot", spec.Path.Value)
+		}
+	}
+}
+
 func (m *Module) checkDependencies() {
 	m.t.Helper()
 	goMod := m.Read("go.mod")
