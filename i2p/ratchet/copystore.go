@@ -13,7 +13,7 @@ import (
 // Config.Owner is set.
 //
 //	store := ratchet.NewCopyStore(copied)
-//	sessions, err := ratchet.New(ratchet.Config{Key: key, Store: store, Owner: number})
+//	sessions, err := ratchet.New(ratchet.Config{Key: private, Store: store, Owner: number})
 //	for range store.Changed() {
 //		changes, whole := store.Changes(64 << 10)
 //		...

@@ -57,7 +57,14 @@ func TestAPI(t *testing.T) {
 var typeName = regexp.MustCompile(`[\w./-]+\.\w+`)
 
 // publicPackages returns the packages that programs can import.
-func publicPackages(t *testing.T) (packages []*types.Package) {
+func publicPackages(t *testing.T) []*types.Package {
+	t.Helper()
+	packages, _ := loadPublicPackages(t)
+	return packages
+}
+
+// loadPublicPackages also returns an importer for all packages that this module builds with.
+func loadPublicPackages(t *testing.T) (packages []*types.Package, imports types.Importer) {
 	t.Helper()
 	list := exec.CommandContext(t.Context(), "go", "list", "-buildvcs=false", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}} {{.Name}}", "./...")
 	list.Dir, list.Env, list.Stderr = "../..", programs.Environ(), t.Output()
@@ -77,11 +84,11 @@ func publicPackages(t *testing.T) (packages []*types.Package) {
 			ours = append(ours, fields[0])
 		}
 	}
-	imports := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
+	imports = importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(files[path]) })
 	for _, path := range ours {
 		packages = append(packages, testkit.Must(imports.Import(path)))
 	}
-	return packages
+	return packages, imports
 }
 
 // exportedAPI returns a description of each item in the public API, and the targets of type

@@ -2,7 +2,7 @@
 // signed files (su3) from servers that volunteers run, or from a path.
 //
 //	infos, err := reseed.Fetch(ctx, reseed.Config{})
-//	infos, err := reseed.ReadFile("i2pseeds.su3", reseed.Config{})
+//	infos, err = reseed.ReadFile("i2pseeds.su3", reseed.Config{}) // without a server
 //
 // A stock router's netDb folder needs no signature: package netdb loads it.
 package reseed
