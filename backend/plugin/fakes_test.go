@@ -52,6 +52,9 @@ func TestMain(m *testing.M) {
 	if kind == "http2" {
 		backend.Serve(http2App())
 	}
+	if kind == "grpc" {
+		backend.Serve(grpcApp())
+	}
 	if kind == "serial" {
 		backend.Serve(serialApp())
 	}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -32,16 +33,15 @@ func TestMain(m *testing.M) {
 	os.Exit(panictest.Run(m))
 }
 
-// TestSecondSignalEndsStop repeats a signal while the stop waits for a new connection's first request.
-func TestSecondSignalEndsStop(t *testing.T) {
-	switches.SkipUnlessLong(t)
+// start runs the example on a private network, and returns its process, its address and a visitor.
+func start(t *testing.T) (hello *exec.Cmd, address string, visitor *onelease.Node) {
 	network := testkit.Must(privatenet.Start(t.Context(), privatenet.Config{Dir: t.TempDir()}))
-	defer network.Close()
+	t.Cleanup(func() { network.Close() })
 	dir := t.TempDir()
 	networkFile := filepath.Join(dir, "network.toml")
 	testkit.Check(t, network.WriteFile(networkFile))
 
-	hello := exec.CommandContext(t.Context(), testkit.Must(os.Executable()))
+	hello = exec.CommandContext(t.Context(), testkit.Must(os.Executable()))
 	hello.Dir = dir
 	hello.Env = append(os.Environ(), runsMain+"=1")
 	hello.Stderr = os.Stderr
@@ -49,10 +49,17 @@ func TestSecondSignalEndsStop(t *testing.T) {
 	testkit.Check(t, hello.Start())
 	url, err := bufio.NewReader(out).ReadString('\n')
 	testkit.Check(t, err)
-	address := strings.TrimPrefix(strings.TrimSpace(url), "http://")
+	address = strings.TrimPrefix(strings.TrimSpace(url), "http://")
 
-	visitor := testkit.Must(onelease.Start(onelease.Config{Dir: t.TempDir(), OwnRouter: true, Network: networkFile}))
-	defer visitor.Close()
+	visitor = testkit.Must(onelease.Start(onelease.Config{Dir: t.TempDir(), OwnRouter: true, Network: networkFile}))
+	t.Cleanup(func() { visitor.Close() })
+	return hello, address, visitor
+}
+
+// TestSecondSignalEndsStop repeats a signal while the stop waits for a new connection's first request.
+func TestSecondSignalEndsStop(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	hello, address, visitor := start(t)
 	conn, err := visitor.DialContext(t.Context(), "i2p", address+":80")
 	testkit.Check(t, err)
 	defer conn.Close()
@@ -66,6 +73,31 @@ func TestSecondSignalEndsStop(t *testing.T) {
 	if status := hello.ProcessState.Sys().(syscall.WaitStatus); status.Signal() != syscall.SIGTERM {
 		t.Errorf("exit after repeated signals = %v, want termination by SIGTERM", err)
 	}
+}
+
+// TestServesAfterADebuggersPause pauses a linked program for longer than a plugin survives, as docs/plugins.md advises.
+func TestServesAfterADebuggersPause(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	hello, address, visitor := start(t)
+	defer hello.Wait()
+	defer hello.Process.Kill()
+
+	transport := &http.Transport{DialContext: visitor.DialContext, DisableKeepAlives: true}
+	browser := &http.Client{Transport: transport, Timeout: 10 * time.Second}
+	isServed := func() bool {
+		response, err := browser.Get("http://" + address)
+		if err != nil {
+			return false
+		}
+		response.Body.Close()
+		return response.StatusCode == http.StatusOK
+	}
+	testkit.Until(t, "a page before the pause", isServed)
+
+	testkit.Check(t, hello.Process.Signal(syscall.SIGSTOP))
+	time.Sleep(35 * time.Second)
+	testkit.Check(t, hello.Process.Signal(syscall.SIGCONT))
+	testkit.Until(t, "a page after the pause", isServed)
 }
 
 func TestFailedNodeEndsTheWait(t *testing.T) {

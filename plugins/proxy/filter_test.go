@@ -68,6 +68,10 @@ func TestFilters(t *testing.T) {
 		w.Header().Set("Etag", `"v1"`)
 		http.ServeContent(w, r, "a.html", time.Unix(1e9, 0), strings.NewReader(page))
 	}
+	fileDate := time.Unix(1e9, 0).UTC().Format(http.TimeFormat)
+	untagged := func(w http.ResponseWriter, r *http.Request) { // like http.FileServer
+		http.ServeContent(w, r, "a.html", time.Unix(1e9, 0), strings.NewReader(page))
+	}
 	toWeb := http.RedirectHandler("https://alice.example/a", http.StatusFound).ServeHTTP
 	lines := func(all ...string) []string { return all }
 
@@ -87,12 +91,16 @@ func TestFilters(t *testing.T) {
 		{name: "own origin", filter: Filter{Names: lines("blog.i2p")}, handler: echo, header: lines("Origin: http://blog.i2p"), want: lines("Origin:[http://B32]")},
 		{name: "other origin", handler: echo, header: lines("Origin: http://evil.i2p"), want: lines("Origin:[http://evil.i2p]")},
 		{name: "HTTP/2", handler: echo, header: lines("Connection: Upgrade", "Upgrade: h2c"), unwanted: lines("h2c")},
+		{name: "CONNECT", handler: echo, request: "CONNECT alice.example:443", want: lines(" 405 ")},
 		{name: "TRACE", handler: echo, request: "TRACE /", want: lines(" 405 ")},
 
 		{name: "clock", handler: set("Date: "+testDate, "expires: Mon, 02 Jan 2006 15:05:05 GMT", "last-modified: "+testDate, "Set-Cookie: a=b; Expires=Mon, 02 Jan 2006 15:05:05 GMT"),
 			want: lines("Cache-Control: max-age=60", "a=b; Max-Age=60"), unwanted: lines("GMT")},
 		{name: "file's date", handler: file, header: lines("If-Modified-Since: " + testDate), want: lines(" 200 "), unwanted: lines("GMT")},
 		{name: "file-dates", filter: Filter{FileDates: true}, handler: file, header: lines("If-Modified-Since: " + testDate), want: lines(" 304 ")},
+		{name: "resumption by date", handler: untagged, header: lines("Range: bytes=6-8", "If-Range: "+fileDate), want: lines(" 200 ", "<html>")},
+		{name: "resumption with file-dates", filter: Filter{FileDates: true}, handler: untagged, header: lines("Range: bytes=6-8", "If-Range: "+fileDate), want: lines(" 206 ")},
+		{name: "resumption by tag", handler: file, header: lines("Range: bytes=6-8", `If-Range: "v1"`), want: lines(" 206 ")},
 		{name: "software", handler: set("Server: alice", "x-powered-by: alice", "Strict-Transport-Security: alice"), unwanted: lines("alice")},
 		{name: "redirect", handler: toWeb, want: lines("Location: /a\r\n"), unwanted: lines("alice")},
 		{name: "web-hosts", filter: Filter{WebHosts: lines("alice.example")}, handler: toWeb, want: lines("Location: https://alice.example/a")},
