@@ -54,6 +54,24 @@ func TestOtherModesStayApart(t *testing.T) {
 	}
 }
 
+// secondMeaning matches "release" for a version of Onelease, and "live copy" for a running application.
+var secondMeaning = regexp.MustCompile(`(?i)\breleases? (before )?0\.\d+|\b(mixed|each|latest|your) releases?\b|\blive copy (moves|waits|serves|to serve)\b`)
+
+// TestTermsHaveOneMeaning checks that the pages for operators use two terms as the glossary defines them.
+func TestTermsHaveOneMeaning(t *testing.T) {
+	readme, manual := readManual(t)
+	others, err := read("../..", []string{"../../CHANGELOG.md", "../../SECURITY.md"})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, page := range slices.Concat(manual, others, []Page{readme}) {
+		for _, found := range secondMeaning.FindAllString(strings.Join(strings.Fields(page.Text), " "), -1) {
+			t.Errorf("%s has %q: use the term as the glossary in docs/concepts.md does", page.Path, found)
+		}
+	}
+}
+
 func TestIndexListsEveryPage(t *testing.T) {
 	pages, err := Pages("../..")
 	if err != nil {
