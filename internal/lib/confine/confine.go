@@ -127,12 +127,16 @@ func (v *View) isHardLink(info fs.FileInfo) bool {
 
 func (v *View) allows(path string) bool { return v.allowed[v.ruleFor(path)] != nil }
 
-// ruleFor returns the allowed file or directory that covers a path, or else the root.
+// ruleFor returns the outermost allowed file or directory that covers a path, or else the root. A file that has a
+// rule of its own may be replaced within an allowed directory.
 func (v *View) ruleFor(path string) string {
-	for v.allowed[path] == nil && path != "/" {
-		path = filepath.Dir(path)
+	rule := "/"
+	for ; path != "/"; path = filepath.Dir(path) {
+		if v.allowed[path] != nil {
+			rule = path
+		}
 	}
-	return path
+	return rule
 }
 
 // Lacks returns the first of the paths that has appeared or was replaced, so that only a new View would let the
