@@ -9,13 +9,16 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
 // reportStop records the stop that begins now for the status, unless it is already recorded. Its streams get limit.
 // Only a process with visitors counts: a refused candidate has lost nothing, and must not end a warning.
+// A process that has exited by itself is not stopped.
 func (i *instance) reportStop(limit time.Duration) {
-	if i.getState() != Running || i.isStopReported.Swap(true) {
+	hasVisitors := i.getState() == Running && !syncutil.IsClosed(i.closing)
+	if !hasVisitors || i.isStopReported.Swap(true) {
 		return
 	}
 
