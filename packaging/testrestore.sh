@@ -46,8 +46,8 @@ is_waiting() {
 
 # The functions below run in the world.
 
-# block TEXT prints the block of commands in docs/plugin-data.md that contains the text.
-block() {
+# block_with TEXT prints the block of commands in docs/plugin-data.md that contains the text.
+block_with() {
 	awk -v RS= -v text="$1" '/^    / && index($0, text) { print; exit }' "$here/../docs/plugin-data.md" | sed 's/^    //' | grep . ||
 		fail "docs/plugin-data.md has no commands with \"$1\""
 }
@@ -93,24 +93,24 @@ restore() {
 	done
 
 	task move the data to a volume
-	volume_recipe=$(block ReadWritePaths)
+	volume_recipe=$(block_with ReadWritePaths)
 	type_block east "$volume_recipe"
 	counts_on east "$app" /mnt/volume/notes/count "$app_count"
 
 	task back up, and lose the machine
-	block '#!/bin/sh' | on east install_nightly_job
+	block_with '#!/bin/sh' | on east install_nightly_job
 	on east run_nightly_job
 	on east await "no warning after the example's stops" onelease status --check
 	on east tar -c -C / "${backups#/}" root/backup-passphrase | on north tar -xp -C /
 	on east lose_everything
 
 	task restore
-	type_block north "$(block 'setup --restore')" | tee "$tmp/restored"
+	type_block north "$(block_with 'setup --restore')" | tee "$tmp/restored"
 	grep -F "    $named_file" "$tmp/restored" || fail "setup does not ask for $named_file"
 	on north is_waiting
 	type_block north "$(sed '$d' <<<"$volume_recipe")"
 	on north install -o onelease -g onelease -m 600 $backups/count $named_file
-	type_block north "$(block 'tar -xpf /var/backups/onelease/notes-2027-01-04.tar -C data ')"
+	type_block north "$(block_with 'tar -xpf /var/backups/onelease/notes-2027-01-04.tar -C data ')"
 	new_visitor
 	counts_on north "$app" /mnt/volume/notes/count "$app_count"
 	counts_on north "$blog" $named_file "$blog_count"
