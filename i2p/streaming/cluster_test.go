@@ -163,7 +163,9 @@ func (c *connection) request(line string, fields ...string) io.Reader {
 	return response.Body
 }
 
-func randomFile(seed uint64, size int) []byte { return testkit.Must(io.ReadAll(noise(byte(seed), size))) }
+func randomFile(seed uint64, size int) []byte {
+	return testkit.Must(io.ReadAll(noise(byte(seed), size)))
+}
 
 // A fileServer serves a page at /, and elsewhere a file in pieces of random sizes.
 type fileServer struct {

@@ -35,6 +35,7 @@ func (c Condition) Failed() bool { return c == Failing || c == Down }
 const (
 	pagePath     = "/page"
 	downloadPath = "/download"
+	filePath     = "/file"
 )
 
 // A download has a chunk of downloadChunk bytes for each second.
@@ -52,6 +53,7 @@ type Application struct {
 	condition Condition
 	failedAt  time.Time // zero unless the condition is a failure
 	conns     []net.Conn
+	fileGets  int
 }
 
 // target returns the address of the site's application on each machine.
@@ -131,8 +133,12 @@ func (a *Application) dial(ctx context.Context) (net.Conn, error) {
 }
 
 func (a *Application) serve(w http.ResponseWriter, r *http.Request) {
-	if r.URL.Path == downloadPath {
+	switch r.URL.Path {
+	case downloadPath:
 		a.serveDownload(w, r)
+		return
+	case filePath:
+		a.serveFile(w, r)
 		return
 	}
 

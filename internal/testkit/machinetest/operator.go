@@ -192,7 +192,7 @@ func (w *World) changePrivacy(s *Site, change privacy.Change) error {
 
 // Block blocks a visitor of a site on all machines, for good.
 func (w *World) Block(s *Site, v *Visitor) error {
-	hash := v.Host().Destination().Hash()
+	hash := v.host.Destination().Hash()
 	return w.Command("block", func(ctx context.Context, conn *cluster.Conn) error {
 		_, err := conn.Visitors().Survey(ctx, &visitorpb.SurveyRequest{Destination: s.Keys.Destination.Base32(), Change: &visitorpb.Change{Visitor: hash[:]}})
 		return err

@@ -55,6 +55,7 @@ type World struct {
 	visitorsRouter *router.Router
 	records        records
 	secrets        []string // must not be logged
+	cookies        []string // of Visitor.GetFile
 	running        sync.WaitGroup
 
 	// mu guards what the referee reads: the lists above, and the marked fields of their elements.

@@ -1,0 +1,169 @@
+package download
+
+import (
+	"bytes"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const (
+	get  = "GET /file HTTP/1.1\r\nHost: site\r\n\r\n"
+	file = "HTTP/1.1 200 OK\r\nContent-Length: 2000000\r\n\r\n"
+	page = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
+)
+
+// with adds a field to a header.
+func with(header, field string) string {
+	return strings.TrimSuffix(header, "\r\n") + field + "\r\n\r\n"
+}
+
+// watch passes reads and writes by turns, in pieces of the given size, and returns the last write's result.
+func watch(size int, turns ...string) (body *Body) {
+	var w Watcher
+	for i, turn := range turns {
+		for piece := range slices.Chunk([]byte(turn), size) {
+			if i%2 == 0 {
+				w.NoteRead(piece)
+			} else {
+				body = w.NoteWrite(piece)
+			}
+		}
+	}
+	return body
+}
+
+func TestWatcherFindsDownloads(t *testing.T) {
+	whole := file + strings.Repeat("x", 2_000_000)
+	for name, turns := range map[string][]string{
+		"plain":            {get, file},
+		"HTTP/1.0":         {"GET / HTTP/1.0\r\n\r\n", "HTTP/1.0 200 OK\r\ncontent-length:2000000\r\n\r\n"},
+		"range":            {with(get, "Range: bytes=5-"), "HTTP/1.1 206 Partial Content\r\nContent-Length: 1048576\r\n\r\n"},
+		"no-cache":         {with(get, "Cache-Control: no-cache"), with(file, "Cache-Control: no-cache")},
+		"empty body":       {with(get, "Content-Length: 0"), file},
+		"after a page":     {get, page, get, file},
+		"after a POST":     {"POST / HTTP/1.1\r\nContent-Length: 9000\r\n\r\n" + strings.Repeat("x", 9000), page, get, file},
+		"after a download": {get, whole, get, file},
+	} {
+		turns[len(turns)-1] += "abc"
+		for _, size := range []int{1, 7, 1 << 30} {
+			if body := watch(size, turns...); body == nil || body.Written != 3 || string(body.request) != turns[len(turns)-2] {
+				t.Errorf("%s, in pieces of %d: body = %+v, want a download of the last request with 3 bytes", name, size, body)
+			}
+		}
+	}
+}
+
+func TestWatcherIgnoresOtherExchanges(t *testing.T) {
+	for name, turns := range map[string][]string{
+		"HEAD":               {"HEAD /file HTTP/1.1\r\n\r\n", file},
+		"POST":               {"POST /file HTTP/1.1\r\n\r\n", file},
+		"GET with a body":    {with(get, "Content-Length: 5"), file},
+		"GET with chunks":    {with(get, "Transfer-Encoding: chunked"), file},
+		"two requests":       {get + get, file},
+		"unfinished request": {strings.TrimSuffix(get, "\r\n"), file},
+		"long request":       {with(get, "Cookie: "+strings.Repeat("x", MaxRequest)), file},
+		"no-store request":   {with(get, "Cache-Control: no-store"), file},
+		"no-store response":  {get, with(with(file, "Cache-Control: private"), "CACHE-CONTROL: NO-STORE")},
+		"short body":         {get, "HTTP/1.1 200 OK\r\nContent-Length: 1048575\r\n\r\n"},
+		"no length":          {get, "HTTP/1.1 200 OK\r\n\r\n"},
+		"two lengths":        {get, with(file, "Content-Length: 3000000")},
+		"chunks":             {get, with(file, "Transfer-Encoding: chunked")},
+		"error":              {get, strings.Replace(file, "200", "404", 1)},
+		"long header":        {get, with(file, "X: "+strings.Repeat("x", maxHeader))},
+		"too long a body":    {get, file + strings.Repeat("x", 2_000_001)},
+		"within a page":      {get, page + file},
+		"within CONNECT":     {"CONNECT host:80 HTTP/1.1\r\n\r\n", "HTTP/1.1 200 OK\r\n\r\n", get, file},
+		"within a WebSocket": {get, "HTTP/1.1 101 Switching Protocols\r\n\r\n", get, file},
+		"within SOCKS":       {"\x05\x01\x00", "\x05\x00", get, file},
+		"after a greeting":   {"", "220 ready\r\n", get, file},
+		"another protocol":   {"GET file\r\n\r\n", file},
+	} {
+		for _, size := range []int{7, 1 << 30} {
+			if body := watch(size, turns...); body != nil {
+				t.Errorf("%s, in pieces of %d: found a download, want none", name, size)
+			}
+		}
+	}
+}
+
+// TestCheckpointMatchesOnlyTheSameBytes also checks that the fields which differ between machines do not count.
+func TestCheckpointMatchesOnlyTheSameBytes(t *testing.T) {
+	part := func(first string) string {
+		return with(strings.Replace(file, "200", "206", 1), "Content-Range: bytes "+first+"/9000000") + "abc"
+	}
+	var c Checkpoint
+	c.Cover(watch(100, get, part("0-1999999")))
+	for response, want := range map[string]bool{
+		part("0-1999999"): true,
+		strings.Replace(part("0-1999999"), "\r\n", "\r\nETag: \"other\"\r\n", 1): true,
+		part("0-1999999") + "d":                             false,
+		strings.Replace(part("0-1999999"), "abc", "abd", 1): false,
+		part("1-2000000"):                                   false,
+		file + "abc":                                        false,
+	} {
+		if got := c.Matches(watch(3, get, response)); got != want {
+			t.Errorf("Matches(%q) = %v, want %v", response, got, want)
+		}
+	}
+}
+
+func TestCheckpointCoversWholeSegments(t *testing.T) {
+	for covered, want := range map[int64]uint32{100: 7, 1099: 7, 1100: 8, 3599: 10, 3600: 12} {
+		c := Checkpoint{Progress: Progress{FirstSeq: 7, FirstOffset: 100, SegmentSize: 1000, Length: 3600, Covered: covered}}
+		if got := c.End(); got != want {
+			t.Errorf("End with %d bytes covered = %d, want %d", covered, got, want)
+		}
+	}
+}
+
+// FuzzWatcher checks that the size of the pieces does not change the hash of a download.
+func FuzzWatcher(f *testing.F) {
+	f.Add(get, file+"abc", uint8(2))
+	f.Add(with(get, "Cache-Control: no-store"), page, uint8(0))
+	f.Fuzz(func(t *testing.T, request, response string, size uint8) {
+		whole, pieces := watch(1<<30, request, response), watch(int(size)+1, request, response)
+		if (whole == nil) != (pieces == nil) {
+			t.Fatalf("whole: %+v; in pieces: %+v; want the same", whole, pieces)
+		}
+		if whole == nil {
+			return
+		}
+		var c Checkpoint
+		c.Cover(whole)
+		if !c.Matches(pieces) {
+			t.Error("the hash depends on the pieces")
+		}
+	})
+}
+
+func FuzzParseCheckpoint(f *testing.F) {
+	seed := Checkpoint{Progress{1, 2, 3, 4, 1730, 2_000_000, 500_000, 5}, []byte(get)}
+	if got, err := ParseCheckpoint(seed.Bytes()); err != nil || !reflect.DeepEqual(*got, seed) {
+		f.Fatalf("ParseCheckpoint = %+v, %v; want %+v", got, err, seed)
+	}
+	f.Add(seed.Bytes())
+	f.Fuzz(func(t *testing.T, b []byte) {
+		c, err := ParseCheckpoint(b)
+		if err != nil {
+			return
+		}
+		c.Offset(c.End())
+		if !bytes.Equal(c.Bytes(), b) {
+			t.Errorf("encoding = %x, want %x", c.Bytes(), b)
+		}
+	})
+}
+
+// BenchmarkPage measures what a page pays for being watched.
+func BenchmarkPage(b *testing.B) {
+	request := []byte(with(get, "User-Agent: MYOB/6.66 (AN/ON)\r\nAccept: */*\r\nAccept-Encoding: gzip"))
+	response := []byte("HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nETag: \"abc\"\r\nContent-Length: 4000\r\n\r\n" + strings.Repeat("x", 4000))
+	b.ReportAllocs()
+	var w Watcher
+	for b.Loop() {
+		w.NoteRead(request)
+		w.NoteWrite(response)
+	}
+}
