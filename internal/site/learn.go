@@ -54,9 +54,6 @@ func (s *Site) receiveNodes(name string, list *nodepb.NodeList) {
 	default:
 	}
 	s.drained <- slices.Contains(list.GetDrained(), name)
-	s.hasOtherBackends.Store(slices.ContainsFunc(list.GetNodes(), func(n *nodepb.Node) bool {
-		return n.GetRole() == string(pki.Backend) && n.GetName() != name
-	}))
 	if kind := list.GetRouters(); s.kindLearned && kind != nodepb.Routers_ROUTERS_UNKNOWN && (kind == nodepb.Routers_ROUTERS_STOCK) != s.spec.StockRouters {
 		s.fail(ErrRouterKind)
 	}
