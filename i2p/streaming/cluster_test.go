@@ -27,7 +27,7 @@ import (
 // A cluster is a site with several backends, of which one gets the visitors' packets. It stands for the owner too,
 // which has their records.
 type cluster struct {
-	t       *testing.T
+	t       testing.TB
 	wire    *wire
 	origin  datagram.Origin
 	visitor *end
@@ -46,7 +46,7 @@ type member struct {
 	requests atomic.Int64 // that have reached its handler
 }
 
-func newCluster(t *testing.T, w *wire) *cluster {
+func newCluster(t testing.TB, w *wire) *cluster {
 	c := &cluster{t: t, wire: w, origin: newOrigin(t, i2p.SigEd25519), records: map[uint32][]byte{}}
 	c.hasHeir.Store(true)
 	c.visitor = w.add(t, Config{})
@@ -55,8 +55,13 @@ func newCluster(t *testing.T, w *wire) *cluster {
 		defer c.mu.Unlock()
 		return c.current == nil || (from.backend != nil && from != c.current.end)
 	}
-	t.Cleanup(func() { time.Sleep(time.Hour) }) // until all handlers and probes have ended
 	return c
+}
+
+// newSimulatedCluster is newCluster for a test in virtual time.
+func newSimulatedCluster(t *testing.T, w *wire) *cluster {
+	t.Cleanup(func() { time.Sleep(time.Hour) }) // until all handlers and probes have ended
+	return newCluster(t, w)
 }
 
 // Write collects the backends' log.
@@ -142,7 +147,7 @@ func (c *cluster) checkpoints() (n int) {
 // A connection is a visitor's stream.
 type connection struct {
 	net.Conn
-	t  *testing.T
+	t  testing.TB
 	in *bufio.Reader
 }
 

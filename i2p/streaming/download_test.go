@@ -24,7 +24,7 @@ func clusterBubble(t *testing.T, test func(*testing.T, *cluster)) {
 		w.rate = 200_000
 		w.queue = time.Second
 		w.strict = true
-		test(t, newCluster(t, w))
+		test(t, newSimulatedCluster(t, w))
 	})
 }
 

@@ -111,7 +111,7 @@ func (s lossScene) run(t *testing.T, seed uint64) string {
 		return server
 	}
 
-	c := newCluster(t, roughWire(seed))
+	c := newSimulatedCluster(t, roughWire(seed))
 	first := c.start(Config{}, service(file))
 	conn := c.connect()
 	io.Copy(io.Discard, conn.request("GET /"))

@@ -73,7 +73,7 @@ func ParseCheckpoint(b []byte) (*Checkpoint, error) {
 	}
 	c.Request = b[size:]
 
-	isOrdered := 0 <= c.FirstOffset && c.FirstOffset <= c.Covered && c.Covered <= c.Length
+	isOrdered := 0 <= c.FirstOffset && c.FirstOffset < c.Covered && c.Covered <= c.Length
 	if !isOrdered || c.SegmentSize == 0 || !isRepeatable(c.Request) {
 		return nil, errCheckpoint
 	}

@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -41,7 +42,7 @@ func (a *Application) FileGets() (n int) {
 // ErrWrongBytes means that a visitor has received bytes that its file does not have.
 var ErrWrongBytes = errors.New("the visitor has received wrong bytes")
 
-// GetFile downloads a file on one stream, and calls progress whenever a part has arrived. Its request has a cookie
+// GetFile downloads a file on one stream, and calls progress whenever a part has arrived. Its request has a long cookie
 // that no log may contain; see also Machine.CheckSecrets.
 func (v *Visitor) GetFile(ctx context.Context, s *Site, size int64, progress func()) error {
 	cookie := rand.Text()
@@ -51,7 +52,7 @@ func (v *Visitor) GetFile(ctx context.Context, s *Site, size int64, progress fun
 	v.w.mu.Unlock()
 
 	request := testkit.Must(http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint("http://", s.Address(), filePath, "?", size), nil))
-	request.Header.Set("Cookie", "session="+cookie)
+	request.Header.Set("Cookie", "session="+cookie+"; padding="+strings.Repeat("x", 3500))
 	transport := &http.Transport{DialContext: v.host.DialContext}
 	defer transport.CloseIdleConnections()
 	response, err := transport.RoundTrip(request)
