@@ -67,8 +67,10 @@ func (set *Set) runsPlugin() bool {
 	return slices.ContainsFunc(set.current(), func(u *unit) bool { return u.plugin != nil && !syncutil.IsClosed(u.done) })
 }
 
-// reportInterruptedStops reports the services that are still stopping, since this process is about to exit. It does not
-// wait for a disk that hangs.
+// ReportInterruptedStops reports the services that are still stopping, since this process is about to exit. Further
+// calls only wait for the first. None waits for a disk that hangs.
+func (set *Set) ReportInterruptedStops() { set.interruption.Do(set.reportInterruptedStops) }
+
 func (set *Set) reportInterruptedStops() {
 	recorded := make(chan struct{})
 	var stopping []plugindata.Dir
