@@ -137,7 +137,11 @@ func (s lossScene) run(t *testing.T, seed uint64) string {
 	}
 
 	outcome := p.outcome(file, heirsFile)
-	if limit := 100 * time.Second; outcome == "reset" && p.longestPause > limit {
+	limit := 45 * time.Second
+	if s.stalls {
+		limit += time.Minute
+	}
+	if outcome == "reset" && p.longestPause > limit {
 		return fmt.Sprint("reset after ", p.longestPause)
 	}
 	return outcome
