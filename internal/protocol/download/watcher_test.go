@@ -88,7 +88,7 @@ func TestWatcherIgnoresOtherExchanges(t *testing.T) {
 	}
 }
 
-// TestCheckpointMatchesOnlyTheSameBytes also checks that the fields which differ between machines do not count.
+// TestCheckpointMatchesOnlyTheSameBytes also checks the fields that say which bytes those are.
 func TestCheckpointMatchesOnlyTheSameBytes(t *testing.T) {
 	part := func(first string) string {
 		return with(strings.Replace(file, "200", "206", 1), "Content-Range: bytes "+first+"/9000000") + "abc"
@@ -96,15 +96,39 @@ func TestCheckpointMatchesOnlyTheSameBytes(t *testing.T) {
 	var c Checkpoint
 	c.Cover(watch(100, get, part("0-1999999")))
 	for response, want := range map[string]bool{
-		part("0-1999999"): true,
-		strings.Replace(part("0-1999999"), "\r\n", "\r\nETag: \"other\"\r\n", 1): true,
-		part("0-1999999") + "d":                             false,
+		part("0-1999999"):       true,
+		part("0-1999999") + "d": false,
 		strings.Replace(part("0-1999999"), "abc", "abd", 1): false,
-		part("1-2000000"):                                   false,
-		file + "abc":                                        false,
+		part("1-2000000"): false,
+		file + "abc":      false,
 	} {
 		if got := c.Matches(watch(3, get, response)); got != want {
 			t.Errorf("Matches(%q) = %v, want %v", response, got, want)
+		}
+	}
+}
+
+// TestCheckpointComparesTags checks that only the fields which identify the content count.
+func TestCheckpointComparesTags(t *testing.T) {
+	part := with(strings.Replace(file, "200", "206", 1), "Content-Range: bytes 0-1999999/9000000")
+	for _, test := range []struct {
+		header, first, second string
+		want                  bool
+	}{
+		{file, `ETag: "xs4u-Z"`, `ETag: "xs4u-Z"`, true},
+		{file, `ETag: "xs4u-Z"`, `ETag: "AQTQ-c"`, false},
+		{part, `ETag: "xs4u-Z"`, `ETag: "AQTQ-c"`, false},
+		{file, "Repr-Digest: sha-256=:a:", "Repr-Digest: sha-256=:b:", false},
+		{file, `ETag: "6553f100-1e8480"`, `ETag: "6553f1ff-1e8480"`, true},              // nginx
+		{part, `ETag: "895440-60a24181e4000"`, `ETag: "895440-60a24181e4fff"`, true},    // Apache
+		{file, `ETag: "1700000000.0-2000000-123"`, `ETag: "17000.5-2000000-456"`, true}, // Flask
+		{file, `ETag: W/"a"`, `ETag: W/"b"`, true},
+		{file, "Last-Modified: Sun, 03 Jan 2027 00:00:00 GMT", "Set-Cookie: a=b", true},
+	} {
+		var c Checkpoint
+		c.Cover(watch(100, get, with(test.header, test.first)+"abc"))
+		if got := c.Matches(watch(100, get, with(test.header, test.second)+"abc")); got != test.want {
+			t.Errorf("a response with %s matches one with %s: %v, want %v", test.second, test.first, got, test.want)
 		}
 	}
 }
