@@ -27,12 +27,13 @@ import (
 // A cluster is a site with several backends, of which one gets the visitors' packets. It stands for the owner too,
 // which has their records.
 type cluster struct {
-	t       testing.TB
-	wire    *wire
-	origin  datagram.Origin
-	visitor *end
-	hasHeir atomic.Bool
-	saves   atomic.Int64
+	t         testing.TB
+	wire      *wire
+	origin    datagram.Origin
+	visitor   *end
+	hasHeir   atomic.Bool
+	isDrained atomic.Bool
+	saves     atomic.Int64
 
 	mu      sync.Mutex
 	current *member // nil while it is lost
@@ -93,7 +94,9 @@ func (c *cluster) start(cfg Config, h http.Handler) *member {
 			c.records[id] = record
 		}
 	}
-	m.end = c.wire.addBackend(c.t, cfg, download.NewBackend(c.hasHeir.Load, slog.New(slog.NewTextHandler(c, nil))))
+	backend := download.NewBackend(c.hasHeir.Load, slog.New(slog.NewTextHandler(c, nil)))
+	backend.IsDrained = c.isDrained.Load
+	m.end = c.wire.addBackend(c.t, cfg, backend)
 	if h != nil {
 		go http.Serve(testkit.Must(m.Listen(80)), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			m.requests.Add(1)

@@ -309,6 +309,38 @@ func TestStopReleasesDownloads(t *testing.T) {
 	}
 }
 
+// TestLostResetOfAStopIsRepeated checks a response that cannot be continued, whose service resets it as its machine exits.
+func TestLostResetOfAStopIsRepeated(t *testing.T) {
+	clusterBubble(t, func(t *testing.T, c *cluster) {
+		first, p := c.begin("Cache-Control: no-store")
+		first.GracefulStop().Begin()
+		c.wire.set(func() { c.wire.cut = true })
+		first.openStreams()[0].Reset()
+		first.Close()
+
+		c.wire.set(func() { c.wire.cut = false })
+		time.Sleep(5 * time.Second)
+		c.takeOver(Config{}, nil)
+		expectOutcome(t, p, "reset", testFile)
+	})
+}
+
+// TestDrainedHeirRepeatsNoRequest checks a drained owner that finds no successor.
+func TestDrainedHeirRepeatsNoRequest(t *testing.T) {
+	clusterBubble(t, func(t *testing.T, c *cluster) {
+		_, p := c.begin()
+		c.lose()
+		c.hasHeir.Store(false)
+		c.isDrained.Store(true)
+		heir := c.takeOver(Config{}, http.HandlerFunc(serveTestFile))
+		expectOutcome(t, p, "reset", testFile)
+		expectCounts(t, heir, 0, 1)
+		if n := heir.requests.Load(); n != 0 || p.longestPause > 10*time.Second {
+			t.Errorf("the service got %d requests, and the reset took %v; want none, and at most 10s", n, p.longestPause)
+		}
+	})
+}
+
 // TestStopLetsADownloadFinish checks that a stop releases nothing before its limit.
 func TestStopLetsADownloadFinish(t *testing.T) {
 	clusterBubble(t, func(t *testing.T, c *cluster) {

@@ -174,6 +174,11 @@ func (st *Stream) cut(err error) {
 	if st.buffered > 0 || st.isInServiceLocked() {
 		st.countCutLocked()
 	}
+	st.abortAsOrphanLocked(err)
+}
+
+// abortAsOrphanLocked resets the stream, and keeps its record until its peer has been probed.
+func (st *Stream) abortAsOrphanLocked(err error) {
 	wasEstablished := st.state == open && st.gotReply
 	st.abortLocked(err)
 	if wasEstablished {

@@ -38,8 +38,7 @@ func (s *Site) startedHost() *backend.Host {
 	return s.host
 }
 
-// followDrains applies the drains of the node list, and ends the streams that outlast the limit. A drained owner
-// is still the heir of downloads, and their limit counts from then.
+// followDrains applies the drains of the node list, and ends the streams that outlast the limit.
 func (s *Site) followDrains(ctx context.Context) {
 	var drainedAt time.Time // zero unless streams are waiting for the limit
 	for {
@@ -50,10 +49,6 @@ func (s *Site) followDrains(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.inheritedDownloads():
-			if drainedAt.IsZero() && s.host.Duty().Drained {
-				drainedAt = time.Now()
-			}
 		case <-limit:
 			s.releaseDownloads(ctx)
 			s.resetStreams("the drain limit has passed")

@@ -218,7 +218,7 @@ func TestDownloadThatCanFinishStays(t *testing.T) {
 	})
 }
 
-// TestDrainedHeirPassesDownloadsOn checks that a drained owner keeps an inherited download only for its drain limit.
+// TestDrainedHeirPassesDownloadsOn checks that a drained owner keeps its application free of visitors.
 func TestDrainedHeirPassesDownloadsOn(t *testing.T) {
 	runWorld(t, func(t *testing.T, w *mt.World) {
 		c := newFileCluster(t, w, 3)
@@ -229,11 +229,10 @@ func TestDrainedHeirPassesDownloadsOn(t *testing.T) {
 		time.Sleep(20 * time.Second)
 
 		victim.Kill()
-		time.Sleep(35 * time.Second)
-		if !owner.Backend(c.site).Host().Idle() {
-			c.t.Error("the drained machine still has streams")
-		}
 		c.expectEnd(d, nil, 20*time.Second)
+		if gets, refused := owner.Application(c.site).FileGets(), downloadsMetric(owner, "refused"); gets != 0 || refused != 0 {
+			t.Errorf("the drained machine got %d requests, and refused %d downloads; want none", gets, refused)
+		}
 	})
 }
 

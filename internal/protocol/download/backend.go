@@ -1,10 +1,13 @@
 package download
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/streamrecord"
 )
 
@@ -13,6 +16,7 @@ var (
 	ErrNoAnswer    = errors.New("the visitor does not answer")
 	ErrNotCovered  = errors.New("the visitor has received more than the last checkpoint covers")
 	ErrNotAdmitted = errors.New("the visitor is blocked, or a limit of streams is reached")
+	ErrDrained     = errors.New("this machine is drained, and no other one has taken the site over")
 	ErrNoService   = errors.New("no service accepts streams on the port")
 	ErrResponse    = errors.New("the service's response is no download of the same length")
 	ErrContent     = errors.New("the service's content differs")
@@ -21,6 +25,9 @@ var (
 	ErrTooSlow     = errors.New("the service cannot repeat the bytes so far within a minute")
 	ErrBusy        = errors.New("this machine cannot reread that much within a minute")
 )
+
+// ErrPassedOn ends a Replay without a refusal, since the download goes to a further heir.
+var ErrPassedOn = errors.New("the download passes to another machine")
 
 // A Link is a streaming.Link whose downloads may continue on another backend.
 type Link interface {
@@ -42,8 +49,10 @@ type Streams interface {
 type Backend struct {
 	// HasHeir reports whether another backend would continue a download now. It does not block.
 	HasHeir func() bool
-	// Inherited receives a value when this backend has continued a download.
-	Inherited chan struct{}
+	// IsDrained reports whether this backend's services must get no visitors.
+	IsDrained func() bool
+	// Unwanted receives a value when a drained backend has inherited a download, which needs another owner.
+	Unwanted chan struct{}
 
 	log                *slog.Logger
 	streams            atomic.Pointer[Streams]
@@ -51,9 +60,14 @@ type Backend struct {
 	replays            scheduler
 }
 
-// NewBackend returns a Backend without streams.
+// NewBackend returns a Backend that has no streams, and is not drained.
 func NewBackend(hasHeir func() bool, log *slog.Logger) *Backend {
-	b := &Backend{HasHeir: hasHeir, Inherited: make(chan struct{}, 1), log: log}
+	b := &Backend{
+		HasHeir:   hasHeir,
+		IsDrained: func() bool { return false },
+		Unwanted:  make(chan struct{}, 1),
+		log:       log,
+	}
 	b.Bind(noStreams{})
 	return b
 }
@@ -83,6 +97,19 @@ func (b *Backend) Counts() Counts {
 
 // Outcomes returns how many downloads were continued, and how many were refused.
 func Outcomes(c Counts) (continued, refused uint64) { return c.continued, c.refused }
+
+// AwaitHeir waits until the successor of an owner that has resigned offers to be an heir, and reports whether it has.
+func (b *Backend) AwaitHeir(ctx context.Context) bool {
+	const (
+		timeout      = 5 * time.Second
+		pollInterval = 20 * time.Millisecond
+	)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for !b.HasHeir() && retry.Sleep(ctx, pollInterval) {
+	}
+	return b.HasHeir()
+}
 
 // NoteRefusal counts and logs a download that is reset.
 func (b *Backend) NoteRefusal(reason error) {

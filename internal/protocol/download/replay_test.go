@@ -48,7 +48,7 @@ func replayAll(rate int, sizes ...int64) (results []result, mostReading int) {
 				results[i].requested = true
 				all.Go(func() { serve(r, size) })
 				return true
-			})
+			}) == nil
 			results[i].took = time.Since(began)
 		})
 		time.Sleep(time.Millisecond)
