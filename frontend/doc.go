@@ -32,7 +32,9 @@
 //		Control:   frontend.ControlConfig{Balancers: []string{"127.0.0.1:7660"}},
 //		SAM:       []net.Listener{listener},
 //	})
-//	err = f.Run(ctx)
+//	if err == nil {
+//		err = f.Run(ctx)
+//	}
 //
 // The router decrypts messages, and the frontend passes each packet to a backend. When it detects a
 // new visitor's first packet, it installs the LeaseSet again, so that the router bundles it with the

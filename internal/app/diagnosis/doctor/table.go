@@ -92,7 +92,7 @@ var Table = []Check{
 	{checkFiles, "Secrets can be read by their owner only", fileTimeout, []Fault{
 		{"file-open", Fail, "Other users can access a secret file",
 			"chmod 600 FILE. On a shared machine, treat the secret as leaked"},
-		{"ca-open", Warn, "An earlier release left the CA key unencrypted",
+		{"ca-open", Warn, "An earlier version left the CA key unencrypted",
 			"Start and unlock the balancer, which encrypts it. Back up ca.key.sealed, then delete copies of ca.key"},
 	}},
 	{checkDisk, "The disk has free space", fileTimeout, []Fault{
@@ -249,7 +249,7 @@ var Table = []Check{
 		{"service-invalid", Fail, "The service's settings are invalid",
 			"Correct the reported setting; see docs/services.md"},
 		{"root-secret", Fail, "A key, state directory, token or configuration file is inside the site's root",
-			"Move it out of root. It is not served now, but if an earlier release served it, treat it as leaked"},
+			"Move it out of root. It is not served now, but if an earlier version served it, treat it as leaked"},
 		{"root-repository", Fail, "A Git repository is served, because hidden = true",
 			"Move .git out of root, or set hidden = false"},
 		{"target-down", Fail, "The proxy's target gives no valid HTTP response",
