@@ -65,6 +65,9 @@ func newSimulatedCluster(t *testing.T, w *wire) *cluster {
 	return newCluster(t, w)
 }
 
+func (c *cluster) HasHeir() bool      { return c.hasHeir.Load() }
+func (c *cluster) Serves(uint16) bool { return !c.isDrained.Load() }
+
 // Write collects the backends' log.
 func (c *cluster) Write(b []byte) (int, error) {
 	c.mu.Lock()
@@ -94,9 +97,7 @@ func (c *cluster) start(cfg Config, h http.Handler) *member {
 			c.records[id] = record
 		}
 	}
-	backend := download.NewBackend(c.hasHeir.Load, slog.New(slog.NewTextHandler(c, nil)))
-	backend.IsDrained = c.isDrained.Load
-	m.end = c.wire.addBackend(c.t, cfg, backend)
+	m.end = c.wire.addBackend(c.t, cfg, download.NewBackend(c, slog.New(slog.NewTextHandler(c, nil))))
 	if h != nil {
 		go http.Serve(testkit.Must(m.Listen(80)), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			m.requests.Add(1)

@@ -218,22 +218,29 @@ func TestDownloadThatCanFinishStays(t *testing.T) {
 	})
 }
 
-// TestDrainedHeirPassesDownloadsOn checks that a drained owner keeps its application free of visitors.
-func TestDrainedHeirPassesDownloadsOn(t *testing.T) {
-	runWorld(t, func(t *testing.T, w *mt.World) {
-		c := newFileCluster(t, w, 3)
-		w.StartAll()
-		owner, victim := c.Machines[0], c.Machines[1]
-		d := c.beginFile(c.visitorOf(victim), 100*time.Second)
-		testkit.Check(c.t, owner.Drain())
-		time.Sleep(20 * time.Second)
+// TestHeirOffDutyPassesDownloadsOn checks that an owner which takes no new visitors gets no repeated request either.
+func TestHeirOffDutyPassesDownloadsOn(t *testing.T) {
+	for name, leaveDuty := range map[string]func(*webCluster, *mt.Machine){
+		"drained":   func(c *webCluster, m *mt.Machine) { testkit.Check(c.t, m.Drain()) },
+		"unhealthy": func(c *webCluster, m *mt.Machine) { m.Application(c.site).Set(mt.Down) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorld(t, func(t *testing.T, w *mt.World) {
+				c := newFileCluster(t, w, 3)
+				w.StartAll()
+				owner, victim := c.Machines[0], c.Machines[1]
+				d := c.beginFile(c.visitorOf(victim), 100*time.Second)
+				leaveDuty(c, owner)
+				time.Sleep(30 * time.Second)
 
-		victim.Kill()
-		c.expectEnd(d, nil, 20*time.Second)
-		if gets, refused := owner.Application(c.site).FileGets(), downloadsMetric(owner, "refused"); gets != 0 || refused != 0 {
-			t.Errorf("the drained machine got %d requests, and refused %d downloads; want none", gets, refused)
-		}
-	})
+				victim.Kill()
+				c.expectEnd(d, nil, 20*time.Second)
+				if gets, refused := owner.Application(c.site).FileGets(), downloadsMetric(owner, "refused"); gets != 0 || refused != 0 {
+					t.Errorf("the first owner got %d requests, and refused %d downloads; want none", gets, refused)
+				}
+			})
+		})
+	}
 }
 
 func TestBlockedVisitorsDownloadIsReset(t *testing.T) {

@@ -41,14 +41,32 @@ func (h *Hub) heirEvent() sam.PeerEvent {
 
 // EnableDownloads lets downloads pass between this backend and others. It must precede Bind. Their records have
 // their requests, so no Hub of the Port may store them on a disk.
-func (p *Port) EnableDownloads(log *slog.Logger) { p.downloads = download.NewBackend(p.hasHeir, log) }
+func (p *Port) EnableDownloads(log *slog.Logger) { p.downloads = download.NewBackend(portDuty{p}, log) }
 
 // Downloads returns nil without EnableDownloads.
 func (p *Port) Downloads() *download.Backend { return p.downloads }
 
-func (p *Port) hasHeir() bool {
+// portDuty implements download.Duty.
+type portDuty struct{ *Port }
+
+func (p portDuty) HasHeir() bool {
 	a := p.current.Load()
 	return a != nil && a.client != nil && a.heirAnswer() == eventHeir
+}
+
+func (p portDuty) Serves(port uint16) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	works, isListed := p.ports[port]
+	switch {
+	case p.weight == 0:
+		return false
+	case p.ports == nil:
+		return p.healthy
+	case isListed:
+		return works
+	}
+	return p.ports[0]
 }
 
 // heirAnswer returns the Hub's latest answer to eventHeir, or "".

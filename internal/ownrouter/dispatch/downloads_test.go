@@ -194,8 +194,8 @@ func TestOnlyAnHeirGetsRequests(t *testing.T) {
 		whole, plain := len(record.Bytes()), len(withoutDownload(record))
 		expect := func(step string, wantHeir bool, want ...int) {
 			t.Helper()
-			if got := hub.take(); !slices.Equal(got, want) || port.hasHeir() != wantHeir {
-				t.Errorf("%s: the Hub got records of %v bytes, and is an heir: %v; want %v and %v", step, got, port.hasHeir(), want, wantHeir)
+			if got := hub.take(); !slices.Equal(got, want) || port.Downloads().HasHeir() != wantHeir {
+				t.Errorf("%s: the Hub got records of %v bytes, and is an heir: %v; want %v and %v", step, got, port.Downloads().HasHeir(), want, wantHeir)
 			}
 		}
 
@@ -209,4 +209,27 @@ func TestOnlyAnHeirGetsRequests(t *testing.T) {
 		server.Notify(sam.PeerEvent{Type: eventNoHeir})
 		expect("its withdrawal", false, plain)
 	})
+}
+
+func TestHeirServesOnlyWorkingPorts(t *testing.T) {
+	for _, test := range []struct {
+		weight  int
+		healthy bool
+		ports   map[uint16]bool
+		want    bool
+	}{
+		{1, true, nil, true},
+		{0, true, nil, false},
+		{1, false, nil, false},
+		{1, false, map[uint16]bool{80: true, 81: false}, true},
+		{1, false, map[uint16]bool{80: false, 0: true}, false},
+		{1, true, map[uint16]bool{0: true}, true},
+		{1, true, map[uint16]bool{81: true}, false},
+	} {
+		port := NewPort(new(Drops))
+		port.SetShare(test.weight, test.healthy, test.ports)
+		if got := (portDuty{port}).Serves(80); got != test.want {
+			t.Errorf("%+v: Serves(80) = %v", test, got)
+		}
+	}
 }

@@ -16,7 +16,7 @@ var (
 	ErrNoAnswer    = errors.New("the visitor does not answer")
 	ErrNotCovered  = errors.New("the visitor has received more than the last checkpoint covers")
 	ErrNotAdmitted = errors.New("the visitor is blocked, or a limit of streams is reached")
-	ErrDrained     = errors.New("this machine is drained, and no other one has taken the site over")
+	ErrOffDuty     = errors.New("this machine is drained or unhealthy, and no other one has taken the site over")
 	ErrNoService   = errors.New("no service accepts streams on the port")
 	ErrResponse    = errors.New("the service's response is no download of the same length")
 	ErrContent     = errors.New("the service's content differs")
@@ -45,13 +45,19 @@ type Streams interface {
 	Disown(id uint32, owners streamrecord.Record)
 }
 
+// A Duty is what a Backend knows of its place in the cluster.
+type Duty interface {
+	// HasHeir reports whether another backend would continue a download now. It does not block.
+	HasHeir() bool
+	// Serves reports whether this backend takes new visitors on a port. It does not if it is drained or unhealthy.
+	Serves(port uint16) bool
+}
+
 // A Backend holds what the downloads of one backend share. It is safe for concurrent use.
 type Backend struct {
-	// HasHeir reports whether another backend would continue a download now. It does not block.
-	HasHeir func() bool
-	// IsDrained reports whether this backend's services must get no visitors.
-	IsDrained func() bool
-	// Unwanted receives a value when a drained backend has inherited a download, which needs another owner.
+	Duty
+	// Unwanted receives a value when the backend has inherited a download that it does not serve. That needs
+	// another owner.
 	Unwanted chan struct{}
 
 	log                *slog.Logger
@@ -60,14 +66,9 @@ type Backend struct {
 	replays            scheduler
 }
 
-// NewBackend returns a Backend that has no streams, and is not drained.
-func NewBackend(hasHeir func() bool, log *slog.Logger) *Backend {
-	b := &Backend{
-		HasHeir:   hasHeir,
-		IsDrained: func() bool { return false },
-		Unwanted:  make(chan struct{}, 1),
-		log:       log,
-	}
+// NewBackend returns a Backend without streams.
+func NewBackend(duty Duty, log *slog.Logger) *Backend {
+	b := &Backend{Duty: duty, Unwanted: make(chan struct{}, 1), log: log}
 	b.Bind(noStreams{})
 	return b
 }

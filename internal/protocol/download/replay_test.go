@@ -8,6 +8,10 @@ import (
 	"time"
 )
 
+type onDuty struct{ Duty }
+
+func (onDuty) Serves(uint16) bool { return true }
+
 // A result is the outcome of a replay.
 type result struct {
 	continued, requested bool
@@ -18,7 +22,7 @@ type result struct {
 // second. It also returns the most that were read at a time.
 func replayAll(rate int, sizes ...int64) (results []result, mostReading int) {
 	const chunk = 4 << 20
-	b := NewBackend(nil, slog.New(slog.DiscardHandler))
+	b := NewBackend(onDuty{}, slog.New(slog.DiscardHandler))
 	results = make([]result, len(sizes))
 	var mu sync.Mutex
 	var reading int
@@ -43,7 +47,7 @@ func replayAll(rate int, sizes ...int64) (results []result, mostReading int) {
 
 	for i, size := range sizes {
 		all.Go(func() {
-			began, r := time.Now(), b.NewReplay(&Checkpoint{Progress: Progress{Covered: size}})
+			began, r := time.Now(), b.NewReplay(&Checkpoint{Progress: Progress{Covered: size}}, 80)
 			results[i].continued = r.Run(func() bool {
 				results[i].requested = true
 				all.Go(func() { serve(r, size) })
