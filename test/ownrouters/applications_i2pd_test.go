@@ -163,17 +163,6 @@ func (m *applicationMachine) startAll(flags ...string) {
 	m.powerOn(flags...)
 }
 
-func (m *applicationMachine) onelease(args ...string) string {
-	m.t.Helper()
-	return run(m.t, m.ns, append(append([]string{m.program}, args...), "--dir", m.dir)...)
-}
-
-// ask requests a path from the control socket, and returns "" unless that succeeds.
-func (m *applicationMachine) ask(path string) string {
-	out, _ := m.ns.Command("curl", "--fail", "--silent", "--noproxy", "*", "--unix-socket", filepath.Join(m.dir, "control.sock"), "http://localhost"+path).Output()
-	return string(out)
-}
-
 func (m *applicationMachine) isChosen() bool { return m.ask("/chosen?site=chat") == "chosen\n" }
 
 // startApplicationMachines starts three machines with ngircd and Django, as a cluster behind edges.

@@ -3,6 +3,7 @@ package ownrouters
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -42,27 +43,33 @@ func (w *testNetwork) newMachine(number int, service ...string) *machine {
 	m.args = append(m.args, service...)
 	testkit.Must(m.edge.MakeIdentity(t.Context()))
 	testkit.Check(t, m.edge.Learn(testkit.Must(w.net.RouterInfos())))
-	i2pd.Namespace(0).Shell(t, `ip addr del %[3]v/32 dev lo
-		ip link add machine%[1]d type veth peer name eth netns %[2]d
-		ip addr add 10.0.0.254/32 dev machine%[1]d
-		ip link set machine%[1]d up
-		ip route add %[3]v dev machine%[1]d
-		ip route add 10.0.0.%[1]d dev machine%[1]d
-		echo 1 >/proc/sys/net/ipv4/conf/machine%[1]d/forwarding`, number, m.ns, public)
-	m.ns.Shell(t, `ip link set lo up
-		ip addr add %v/32 dev eth
-		ip addr add 10.0.0.%d/32 dev eth
-		ip link set eth up
-		ip route add default via 10.0.0.254 dev eth onlink
-		nft add table ip power
+	connect(t, m.ns, number, public)
+	m.ns.Shell(t, `nft add table ip power
 		nft add chain ip power in '{ type filter hook input priority 0; }'
-		nft add chain ip power out '{ type filter hook output priority 0; }'`, public, number)
+		nft add chain ip power out '{ type filter hook output priority 0; }'`)
 	t.Cleanup(func() {
 		if m.up.Kill(); t.Failed() {
 			t.Logf("last output of %v:\n%s", m.up, strings.Join(m.up.LastWords(40), "\n"))
 		}
 	})
 	return m
+}
+
+// connect joins ns to the test's namespace, in which its interface is "machineNUMBER". It moves the public
+// address there, and adds the private one 10.0.0.NUMBER.
+func connect(t testing.TB, ns i2pd.Namespace, number int, public netip.Addr) {
+	i2pd.Namespace(0).Shell(t, `ip addr del %[3]v/32 dev lo
+		ip link add machine%[1]d type veth peer name eth netns %[2]d
+		ip addr add 10.0.0.254/32 dev machine%[1]d
+		ip link set machine%[1]d up
+		ip route add %[3]v dev machine%[1]d
+		ip route add 10.0.0.%[1]d dev machine%[1]d
+		echo 1 >/proc/sys/net/ipv4/conf/machine%[1]d/forwarding`, number, ns, public)
+	ns.Shell(t, `ip link set lo up
+		ip addr add %v/32 dev eth
+		ip addr add 10.0.0.%d/32 dev eth
+		ip link set eth up
+		ip route add default via 10.0.0.254 dev eth onlink`, public, number)
 }
 
 // powerOn starts i2pd and "onelease up" with further flags, which apply to later starts too.
@@ -82,6 +89,17 @@ func (m *machine) powerOff() {
 	m.ns.Shell(m.t, "nft add rule ip power in drop; nft add rule ip power out drop")
 	m.up.Kill()
 	m.edge.Kill()
+}
+
+func (m *machine) onelease(args ...string) string {
+	m.t.Helper()
+	return run(m.t, m.ns, append(append([]string{m.program}, args...), "--dir", m.dir)...)
+}
+
+// ask requests a path from the control socket, and returns "" unless that succeeds.
+func (m *machine) ask(path string) string {
+	out, _ := m.ns.Command("curl", "--fail", "--silent", "--noproxy", "*", "--unix-socket", filepath.Join(m.dir, "control.sock"), "http://localhost"+path).Output()
+	return string(out)
 }
 
 // awaitStatus waits until the machine's status has all of the texts.
