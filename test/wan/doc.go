@@ -3,7 +3,8 @@
 //
 // TestWAN is the short functional run that is part of "make test-i2pd". TestLongRun, run by
 // "make test-longrun", lets three sites live for 70 minutes; it takes -logs, -program, -seed and -lifetime.
-// BenchmarkFailover, run by "make bench-failover", compares a cluster with classic multihoming when a machine goes away.
+// BenchmarkFailover, run by "make bench-failover", compares a cluster with classic multihoming when a machine goes away:
+// how long visitors wait for pages, and how many downloads of a file arrive intact, break or are wrong, with their pauses.
 // BenchmarkWAN, run by "make bench-wan", compares Onelease with an i2pd server tunnel. BenchmarkDisturbances,
 // run by "make bench-disturbances", does so after pauses, cuts, restarts and wrong clocks. DESIGN.md describes the methods,
 // and docs/performance.md has the results. All need root, ip and /dev/net/tun, and the public profile gcc. Each router runs in a network namespace,

@@ -64,6 +64,20 @@ func interruptedRun(t *testing.T) *failoverResults {
 		}
 		write(failoverSample{Request: &sample})
 	}
+	for _, r := range []requestSample{
+		{Event: "t0.0", Machine: "a", OK: true, Pause: 8},
+		{Event: "t0.0", Machine: "a", OK: true, Pause: 21},
+		{Event: "t0.0", Machine: "a", Pause: 50},
+		{Event: "t0.0", Machine: "a", Wrong: true},
+		{Event: "t0.0", Machine: "a", Classic: true},
+		{Event: "t0.0", Machine: "b", OK: true, Pause: 5},
+		{Event: "t0.0"}, // never began
+		{Event: "t1.0", Machine: "b", OK: true, Pause: 9},
+	} {
+		r.Role = fileRole
+		r.Start, r.End = at(-30), at(60)
+		write(failoverSample{Request: &r})
+	}
 	for _, e := range []eventSample{
 		{Name: "t0.0", eventKind: eventKinds["cut-owner"], Victim: "a", Start: at(0), Off: at(0), Late: 0.03, Notified: 27},
 		{Name: "t1.0", eventKind: eventKinds["cut-other"], Victim: "b", Start: at(0), Off: at(0)},
@@ -94,6 +108,9 @@ func TestFailoverTables(t *testing.T) {
 		"| during the stop | 1 / - | 3.0 / - |",
 		"| after the stop | 1 / - | 21.0 / - |",
 		"| power cut | 1 of 1 / 1 of 1 | 100 to 100 / 100 to 100 | 1 of 3 / 0 of 0 | 0 to 50 / - |",
+		"| **power cut** (events: 2) | the lost machine | 3 / 0 | 1 / 1 | 1 / 0 | 9.0 / - | 21.0 / - |",
+		"| cut-other (events: 1) | the lost machine | 1 / 0 | 0 / 0 | 0 / 0 | 9.0 / - | 9.0 / - |",
+		"| cut-owner (events: 1) | a surviving machine | 1 / 0 | 0 / 0 | 0 / 0 | 5.0 / - | 5.0 / - |",
 		"| 0 | 27 | 4 / 1 |",
 		"| 3.00 **(too many)** |",
 		"| t0.0 | site ssssssss | visitor vvvvvvvv | idle | none | 01:00:30 | 30 | **gave up** |",
@@ -107,7 +124,8 @@ func TestFailoverTables(t *testing.T) {
 	for _, cells := range results.traceTable()[1:] {
 		traced = append(traced, cells[len(cells)-2])
 	}
-	if want := []string{"31 s, from b", "**gave up**", "40 s, from b", "**broke** on c"}; !slices.Equal(traced, want) {
+	want := []string{"31 s, from b", "**gave up**", "40 s, from b", "**broke** on c", "**broke** on a", "**wrong bytes** after a start on a"}
+	if !slices.Equal(traced, want) {
 		t.Errorf("traced results = %q, want %q", traced, want)
 	}
 }

@@ -15,13 +15,15 @@ func isCounted(e eventSample, r requestSample) bool { return isPage(r) && !r.Sta
 // isInterruptedPage selects the pages that were loading at the event's start.
 func isInterruptedPage(e eventSample, r requestSample) bool { return isPage(r) && wasOpen(e, r) }
 
-func isPage(r requestSample) bool { return r.Role != downloadRole && r.Role != warmUpRole }
+func isPage(r requestSample) bool {
+	return r.Role == browsingRole || r.Role == idleRole || r.Role == newRole
+}
 
 func wasOpen(e eventSample, r requestSample) bool {
 	return r.Start.Before(e.Start) && r.End.After(e.Start)
 }
 
-// isOpenDownload selects the downloads that a machine was serving at the event's start.
+// isOpenDownload selects the feeds that a machine was serving at the event's start.
 func isOpenDownload(e eventSample, r requestSample) bool {
 	return r.Role == downloadRole && r.Machine != "" && wasOpen(e, r)
 }
@@ -32,6 +34,46 @@ func isVictimsDownload(e eventSample, r requestSample) bool {
 
 func isSurvivorsDownload(e eventSample, r requestSample) bool {
 	return isOpenDownload(e, r) && r.Machine != e.Victim
+}
+
+// isOpenFile selects the files that a machine was sending at the event's start.
+func isOpenFile(e eventSample, r requestSample) bool {
+	return r.Role == fileRole && r.Machine != "" && wasOpen(e, r)
+}
+
+func isVictimsFile(e eventSample, r requestSample) bool {
+	return isOpenFile(e, r) && r.Machine == e.Victim
+}
+
+func isSurvivorsFile(e eventSample, r requestSample) bool {
+	return isOpenFile(e, r) && r.Machine != e.Victim
+}
+
+// A fileTally has the outcomes of some downloads of the file.
+type fileTally struct {
+	pauses        []float64 // of the intact ones, sorted
+	broken, wrong int
+}
+
+// tallyFiles counts the selected files, at the classic sites or at Onelease's.
+func tallyFiles(events []eventResult, selects selector, classic bool) (tally fileTally) {
+	for _, e := range events {
+		for _, r := range e.requests {
+			if r.Classic != classic || !selects(e.eventSample, r) {
+				continue
+			}
+			switch {
+			case r.OK:
+				tally.pauses = append(tally.pauses, r.Pause)
+			case r.Wrong:
+				tally.wrong++
+			default:
+				tally.broken++
+			}
+		}
+	}
+	slices.Sort(tally.pauses)
+	return tally
 }
 
 // A waitList has the sorted waits of some requests, in seconds. A request that has failed waits for never.

@@ -24,7 +24,7 @@ type failoverSample struct {
 	Event   *eventSample   `json:"event,omitempty"`
 }
 
-// A requestSample is a page with all its reloads, or a download.
+// A requestSample is a page with all its reloads, a feed or a file.
 type requestSample struct {
 	Event       string    `json:"event"`
 	Site        string    `json:"site"`
@@ -37,10 +37,14 @@ type requestSample struct {
 	Start       time.Time `json:"start"`
 	End         time.Time `json:"end"`
 	OK          bool      `json:"ok"`
-	Machine     string    `json:"machine"`            // that answered the last attempt, if any did
+	Machine     string    `json:"machine"`            // that answered the last attempt, if any did; the first one of a file
 	Failures    []string  `json:"failures,omitempty"` // a line for each failed attempt
 	LastPage    time.Time `json:"last_page,omitzero"` // when the visitor's previous page arrived
 	LastMachine string    `json:"last_machine,omitempty"`
+
+	// These are set only for a file.
+	Wrong bool    `json:"wrong,omitempty"` // the visitor has received other bytes than the file's
+	Pause float64 `json:"pause,omitempty"` // the longest since the event's start, in seconds
 }
 
 // wait returns the seconds until the page had arrived, or never.
@@ -129,6 +133,11 @@ func readFailoverResults(path string) (*failoverResults, error) {
 	slices.SortFunc(results.events, func(a, b eventResult) int { return strings.Compare(a.Name, b.Name) })
 	results.unfinished = slices.Sorted(maps.Keys(pending))
 	return results, nil
+}
+
+// eventsOf returns the finished events of a kind.
+func (r *failoverResults) eventsOf(kind eventKind) []eventResult {
+	return slices.DeleteFunc(slices.Clone(r.events), func(e eventResult) bool { return e.eventKind != kind })
 }
 
 // eventsWith returns the finished events that have an action.

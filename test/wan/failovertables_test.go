@@ -5,6 +5,7 @@ package wan
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -62,7 +63,7 @@ func (c waitColumn) rangeCell(events []eventResult, selects selector) string {
 	})
 }
 
-// brokenCell returns how many of the selected downloads broke.
+// brokenCell returns how many of the selected feeds broke.
 func brokenCell(events []eventResult, selects selector) string {
 	return sideBySide(func(classic bool) string {
 		downloads := waitsOf(events, selects, classic)
@@ -84,9 +85,10 @@ func (r *failoverResults) markdown() string {
 			writeTable(&b, fmt.Sprintf("%s (events: %d)", actionTitles[a], len(events)), waitTable(a, events))
 		}
 	}
-	writeTable(&b, "Broken downloads", r.downloadTable())
+	writeTable(&b, "Downloads of the file", r.fileTable())
+	writeTable(&b, "Broken feeds", r.downloadTable())
 	writeTable(&b, "Events", r.eventTable())
-	writeTable(&b, fmt.Sprintf("Onelease's waits over %d s, and its downloads that broke on a surviving machine", tracedWait), r.traceTable())
+	writeTable(&b, fmt.Sprintf("Onelease's waits over %d s, its files that failed, and its feeds that broke on a surviving machine", tracedWait), r.traceTable())
 	return b.String()
 }
 
@@ -138,6 +140,56 @@ func waitTable(a action, events []eventResult) (rows [][]string) {
 	return rows
 }
 
+// fileTable has rows for each kind of event that the run had, and for all events with the same action.
+func (r *failoverResults) fileTable() [][]string {
+	rows := [][]string{{"event", "served by", "intact", "broken", "wrong", "median pause, s", "longest pause, s"}}
+	addRows := func(title string, events []eventResult) {
+		if len(events) == 0 {
+			return
+		}
+		title = fmt.Sprintf("%s (events: %d)", title, len(events))
+		if events[0].Action != noAction {
+			rows = append(rows, append([]string{title, "the lost machine"}, fileCells(events, isVictimsFile)...))
+		}
+		rows = append(rows, append([]string{title, "a surviving machine"}, fileCells(events, isSurvivorsFile)...))
+	}
+
+	for _, a := range []action{powerCut, reboot} {
+		addRows("**"+string(a)+"**", r.eventsWith(a))
+		for _, name := range slices.Sorted(maps.Keys(eventKinds)) {
+			if kind := eventKinds[name]; kind.Action == a {
+				addRows(name, r.eventsOf(kind))
+			}
+		}
+	}
+	addRows("**"+string(noAction)+"**", r.eventsWith(noAction))
+	return rows
+}
+
+// fileCells returns the figures of a row of fileTable.
+func fileCells(events []eventResult, selects selector) []string {
+	count := func(figure func(fileTally) int) string {
+		return sideBySide(func(classic bool) string { return fmt.Sprint(figure(tallyFiles(events, selects, classic))) })
+	}
+	pause := func(figure func([]float64) float64) string {
+		return sideBySide(func(classic bool) string {
+			pauses := tallyFiles(events, selects, classic).pauses
+			if len(pauses) == 0 {
+				return "-"
+			}
+			return fmt.Sprintf("%.1f", figure(pauses))
+		})
+	}
+
+	return []string{
+		count(func(t fileTally) int { return len(t.pauses) }),
+		count(func(t fileTally) int { return t.broken }),
+		count(func(t fileTally) int { return t.wrong }),
+		pause(medianOf),
+		pause(slices.Max),
+	}
+}
+
 func (r *failoverResults) downloadTable() [][]string {
 	rows := [][]string{{"event", "on the lost machine", "range over the events, %", "on surviving machines", "range over the events, %"}}
 	for _, a := range []action{powerCut, reboot, noAction} {
@@ -154,7 +206,7 @@ func (r *failoverResults) downloadTable() [][]string {
 func (r *failoverResults) eventTable() [][]string {
 	rows := [][]string{{
 		"event", "what", "start, UTC", "leader", "owners", "stop, s", "idle visitors notified", "requests", "over 30 s, %", "over 60 s, %", "gave up",
-		"broken on survivors", "late packets, %", "load average",
+		"feeds broken on survivors", "late packets, %", "load average",
 	}}
 	for _, e := range r.events {
 		one := []eventResult{e}
@@ -176,7 +228,7 @@ func needsTrace(e eventSample, r requestSample) bool {
 	switch {
 	case r.Classic:
 		return false
-	case isSurvivorsDownload(e, r):
+	case isSurvivorsDownload(e, r), isOpenFile(e, r):
 		return !r.OK
 	case isCounted(e, r), isInterruptedPage(e, r):
 		return r.wait() > tracedWait
@@ -212,7 +264,9 @@ func describeResult(r requestSample) string {
 	switch {
 	case r.OK:
 		return fmt.Sprintf("%.0f s, from %s", r.wait(), r.Machine)
-	case r.Role == downloadRole:
+	case r.Wrong:
+		return "**wrong bytes** after a start on " + r.Machine
+	case r.Role == downloadRole, r.Role == fileRole:
 		return "**broke** on " + r.Machine
 	}
 	return "**gave up**"

@@ -38,6 +38,7 @@ type trio struct {
 	cluster *site   // has the machines, but no address
 	sites   []*site // on the cluster
 	classic []*site // as many, each with one key file on all three edges
+	files   fileServer
 }
 
 func (r *failoverRun) newTrio(index int, plan []eventKind) *trio {
@@ -59,7 +60,11 @@ func (r *failoverRun) newTrio(index int, plan []eventKind) *trio {
 
 	configFile := r.write(t.cluster.name+"/up.toml", []byte(config.String()))
 	for i := range t.cluster.machines() {
-		edge := r.addMachine(t.cluster, machineOrigin(machineLabel(i)), "--config", configFile).edge
+		origin := http.NewServeMux()
+		origin.Handle("/", machineOrigin(machineLabel(i)))
+		origin.Handle(filePath, t.files.handler(machineLabel(i)))
+
+		edge := r.addMachine(t.cluster, origin, "--config", configFile).edge
 		r.check(edge.router.Hide()) // or visitors would lose their own tunnels with it
 		r.write(edge.String()+"/tunnels.conf", []byte(tunnels.String()))
 		for name, keys := range classicKeys {
@@ -132,13 +137,13 @@ func (t *trio) stateDir(machine *node) string { return filepath.Join(t.dir, mach
 
 const (
 	failoverPageSize = 5 * kB
-	// A download has a chunk of chunkSize every chunkInterval.
+	// A feed has a chunk of chunkSize every chunkInterval.
 	chunkSize     = kB
 	chunkInterval = 2 * time.Second
 )
 
 // A machineOrigin is the web server of the machine with that label. It answers /N with a line that names the
-// machine and the visitor, a page, and N chunks of a download.
+// machine and the visitor, a page, and N chunks of a feed.
 type machineOrigin string
 
 func (o machineOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {

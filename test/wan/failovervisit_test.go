@@ -34,7 +34,10 @@ const (
 	browsingRole role = "browsing"
 	idleRole     role = "idle"
 	newRole      role = "new"
+	// downloadRole receives a feed, which trickles and names its machine. No other machine can continue that.
 	downloadRole role = "download"
+	// fileRole downloads a file that all machines have.
+	fileRole role = "file"
 	// warmUpRole marks the page with which an idle or downloading visitor gets its session.
 	warmUpRole role = "warm-up"
 )
@@ -43,7 +46,7 @@ const (
 // Destination, so every pair of a Destination and a site is a visitor of its own.
 var roleCycle = []role{
 	browsingRole, idleRole, newRole, newRole, idleRole, downloadRole, idleRole,
-	browsingRole, newRole, newRole, idleRole, idleRole, newRole, newRole,
+	browsingRole, newRole, newRole, idleRole, idleRole, newRole, newRole, fileRole, fileRole,
 }
 
 // A failoverVisit is what one visitor does at one site during one event.
@@ -81,6 +84,8 @@ func (v *failoverVisit) play(ctx context.Context, r role) {
 		v.arrive(ctx)
 	case downloadRole:
 		v.downloadAcrossEvent(ctx)
+	case fileRole:
+		v.downloadFileAcrossEvent(ctx)
 	}
 }
 
@@ -180,8 +185,13 @@ func (v *failoverVisit) fetch(ctx context.Context, sample *requestSample, chunks
 	machine, address := parseOriginLine(body.String())
 	sample.OK, sample.Machine, sample.Address = err == nil, machine, cmp.Or(address, sample.Address)
 	if err != nil {
-		sample.Failures = append(sample.Failures, fmt.Sprintf("%.0f s, %d bytes: %s", time.Since(sample.Start).Seconds(), body.Len(), describeFailure(ctx, err)))
+		sample.addFailure(ctx, body.Len(), err)
 	}
+}
+
+// addFailure records an attempt that has failed after that many bytes.
+func (r *requestSample) addFailure(ctx context.Context, received int, err error) {
+	r.Failures = append(r.Failures, fmt.Sprintf("%.0f s, %d bytes: %s", time.Since(r.Start).Seconds(), received, describeFailure(ctx, err)))
 }
 
 func describeFailure(ctx context.Context, err error) string {
