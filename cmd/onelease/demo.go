@@ -19,7 +19,7 @@ import (
 
 const demoLong = `Demo shows all of Onelease in under a minute. It starts a private I2P network and three machines,
 each a process of "onelease up --cluster" with a plugin. It checks their LeaseSet, visits the
-site, releases a second version of the plugin, and kills the leader's machine during a download.
+site, releases a second version of the plugin, and kills the leader while it serves a download.
 Packets and encryption are real, and stay on loopback. It needs no Go, i2pd or root.
 
 With --keep the cluster then keeps running until Ctrl-C, and the demo prints commands to try.

@@ -12,8 +12,9 @@ import (
 	"github.com/onelease/onelease/internal/app/demo"
 )
 
-// sampleSize is the part of a download that shows in the machines' counters, beside the browsers' pages.
-const sampleSize = 4 * partSize
+// sampleSize is the part of a download that arrives before the loss. Another machine can continue only a
+// download that is well under way.
+const sampleSize = 256 << 10
 
 // A download is a visitor's request for the large file.
 type download struct {

@@ -10,23 +10,17 @@ import (
 	"github.com/onelease/onelease/internal/app/demo"
 )
 
-// A route is the way of a download.
-type route struct {
-	server *machine // its application sends the file
-	router *machine // its router carries that to the visitor
-}
-
-// loseLeader kills the leader's machine during a download, and checks that the site recovers.
+// loseLeader kills the leader's machine while that serves a download, and checks that the site recovers.
 func (t *tour) loseLeader(ctx context.Context) error {
-	d, r, err := t.downloadThroughLeader(ctx)
+	d, lost, err := t.downloadFromLeader(ctx)
 	if err != nil {
 		return err
 	}
 	defer d.close()
-	lost := r.router
+
 	d.restartClock()
 	lossAt := t.browsers.undergo(lost.kill)
-	t.printf("%s serves a download of %d MB, through the router of %s.", r.server.name, downloadSize>>20, lost.name)
+	t.printf("A visitor downloads a file of %d MB, which %s serves.", downloadSize>>20, lost.name)
 	t.printf("Killed %s with -9: the leader, its router and its application.", lost.name)
 
 	if err := t.cluster.await(ctx, t.noteSignature); err != nil {
@@ -44,7 +38,13 @@ func (t *tour) loseLeader(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.printf("The download has arrived intact. Its longest pause was %.1f s.", pause.Seconds())
+	heir, err := t.findHeir(ctx)
+	if err != nil {
+		return err
+	}
+	t.printf("%s has continued the download, on the same connection.", heir.name)
+	t.printf("The file has arrived intact. Its longest pause was %.1f s.", pause.Seconds())
+
 	if err := t.browsers.awaitPage(ctx, "2"); err != nil {
 		return err
 	}
@@ -63,13 +63,13 @@ func (t *tour) loseLeader(ctx context.Context) error {
 	return nil
 }
 
-// findDownloader looks for a visitor with the route that loseLeader needs, until stop is called. That only saves
-// time: loseLeader checks the route again, and reports any failure.
+// findDownloader looks for a visitor whom the leader's machine serves, until stop is called. That only saves
+// time: loseLeader checks the machine again, and reports any failure.
 func (t *tour) findDownloader(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var search sync.WaitGroup
 	search.Go(func() {
-		d, _, err := t.downloadThroughLeader(ctx)
+		d, _, err := t.downloadFromLeader(ctx)
 		if err != nil {
 			return
 		}
@@ -83,16 +83,17 @@ func (t *tour) findDownloader(ctx context.Context) (stop func()) {
 	}
 }
 
-// downloadThroughLeader returns a download that the leader's router carries, and that another machine serves. The
-// cluster chooses both for each visitor, so t.downloader is replaced until it has such a route.
-func (t *tour) downloadThroughLeader(ctx context.Context) (d *download, r route, err error) {
+// downloadFromLeader returns a download that the leader's machine serves, and that machine. The cluster chooses
+// a machine for each visitor, so t.downloader is replaced until it gets the leader's.
+func (t *tour) downloadFromLeader(ctx context.Context) (d *download, leader *machine, err error) {
 	err = await(ctx, func() error {
-		before, err := t.cluster.traffic(ctx)
+		before, err := t.cluster.readCounter(ctx, bytesServed)
 		if err != nil {
 			return err
 		}
+
 		if t.downloader == nil {
-			t.downloader, err = t.network.newVisitor()
+			t.downloader, err = t.network.newDownloader()
 			if err != nil {
 				return finalError{err}
 			}
@@ -101,7 +102,8 @@ func (t *tour) downloadThroughLeader(ctx context.Context) (d *download, r route,
 		if err != nil {
 			return finalError{err}
 		}
-		r, err = t.routeThroughLeader(ctx, before, d)
+
+		leader, err = t.servingLeader(ctx, before, d)
 		if err != nil {
 			d.close()
 			t.downloader.Close()
@@ -109,27 +111,40 @@ func (t *tour) downloadThroughLeader(ctx context.Context) (d *download, r route,
 		}
 		return err
 	})
-	return d, r, err
+	return d, leader, err
 }
 
-// routeThroughLeader returns the route of a download that has just begun, or the reason why it would prove nothing.
-func (t *tour) routeThroughLeader(ctx context.Context, before traffic, d *download) (route, error) {
-	after, err := t.cluster.traffic(ctx)
+// servingLeader returns the leader's machine if that serves a download that has just begun. Otherwise it returns
+// the reason why the download would prove nothing.
+func (t *tour) servingLeader(ctx context.Context, before counter, d *download) (*machine, error) {
+	after, err := t.cluster.readCounter(ctx, bytesServed)
 	if err != nil {
-		return route{}, err
+		return nil, err
 	}
 	leader, err := t.cluster.awaitLeader(ctx)
 	if err != nil {
-		return route{}, err
+		return nil, err
 	}
-	r := route{server: after.served.busiestSince(before.served), router: after.routed.busiestSince(before.routed)}
+
 	switch {
-	case r.router != leader.machine:
-		return r, fmt.Errorf("no download uses the router of %s", leader.machine.name)
-	case r.server == nil || r.server == leader.machine:
-		return r, fmt.Errorf("no machine but %s serves a download", leader.machine.name)
+	case after.busiestSince(before) != leader.machine:
+		return nil, fmt.Errorf("%s serves no download", leader.machine.name)
 	case d.received() > downloadSize/2:
-		return r, errors.New("the download is over too soon")
+		return nil, errors.New("the download is over too soon")
 	}
-	return r, nil
+	return leader.machine, nil
+}
+
+// findHeir returns the machine that has continued the download.
+func (t *tour) findHeir(ctx context.Context) (*machine, error) {
+	continued, err := t.cluster.readCounter(ctx, downloadsContinued)
+	if err != nil {
+		return nil, err
+	}
+
+	heir := continued.busiestSince(nil)
+	if heir == nil {
+		return nil, errors.New("no machine reports that it has continued the download")
+	}
+	return heir, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/internal/app/demo/simvisitor"
 	"github.com/onelease/onelease/internal/app/process/samprocess"
+	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 const (
@@ -21,6 +22,9 @@ const (
 	usualSAM   = "127.0.0.1:7656"
 	usualUDP   = "127.0.0.1:7655"
 )
+
+// downloadRate, in bytes per second, makes the download last some seconds on any computer.
+const downloadRate = 600_000
 
 // A network is all that is outside the cluster: the other routers, and the visitors' router with its SAM bridge.
 type network struct {
@@ -102,8 +106,16 @@ func (n *network) close() error {
 type visitor struct{ *simvisitor.Visitor }
 
 // newVisitor returns a visitor, which runs until it is closed.
-func (n *network) newVisitor() (*visitor, error) {
-	v, err := simvisitor.Start(context.Background(), n.visitorsRouter, simvisitor.Config{})
+func (n *network) newVisitor() (*visitor, error) { return n.startVisitor(simvisitor.Config{}) }
+
+// newDownloader is like newVisitor, for a visitor whose line has the speed downloadRate.
+func (n *network) newDownloader() (*visitor, error) {
+	line := netprofile.Profile{Rate: downloadRate}
+	return n.startVisitor(simvisitor.Config{Wire: line.NewWire(0)})
+}
+
+func (n *network) startVisitor(cfg simvisitor.Config) (*visitor, error) {
+	v, err := simvisitor.Start(context.Background(), n.visitorsRouter, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package tour
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -10,8 +11,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -19,7 +18,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/lib/fault/httpfault"
-	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
@@ -29,9 +27,6 @@ const (
 
 	downloadPath = "/download"
 	downloadSize = 2 << 20
-	// The site sends a part of the download in each interval, so that it lasts some seconds on any computer.
-	partSize     = 16 << 10
-	partInterval = 50 * time.Millisecond
 )
 
 // definitionFormat has hints for a user who deploys another plugin.
@@ -71,12 +66,7 @@ func newHandler(version string) http.Handler {
 }
 
 func serveDownload(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Content-Length", strconv.Itoa(downloadSize))
-	for part := range slices.Chunk(downloadContent(), partSize) {
-		if _, err := w.Write(part); err != nil || !retry.Sleep(r.Context(), partInterval) {
-			return
-		}
-	}
+	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(downloadContent()))
 }
 
 // A site is what the machines serve: keys, and the versions of an application.

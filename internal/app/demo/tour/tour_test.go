@@ -59,6 +59,7 @@ func TestLeasesMustMatchTheMachines(t *testing.T) {
 }
 
 func TestDownloadDetectsAMissingPart(t *testing.T) {
+	const partSize = 16 << 10
 	content := downloadContent()
 	d := &download{missing: content}
 	if _, err := d.Write(content[:partSize]); err != nil {
@@ -69,7 +70,17 @@ func TestDownloadDetectsAMissingPart(t *testing.T) {
 	}
 }
 
-func TestRouteNeedsAClearMajority(t *testing.T) {
+func TestRefusedDownloadIsNotContinued(t *testing.T) {
+	const page = `# TYPE onelease_backend_downloads_total counter
+onelease_backend_downloads_total{result="continued",site="main"} 1
+onelease_backend_downloads_total{result="refused",site="main"} 2
+`
+	if got, err := downloadsContinued.sum([]byte(page)); got != 1 || err != nil {
+		t.Errorf("continued downloads = %v, %v; want 1", got, err)
+	}
+}
+
+func TestServerNeedsAClearMajority(t *testing.T) {
 	a, b := &machine{name: "a"}, &machine{name: "b"}
 	before := counter{a: 1000, b: 0}
 	for _, test := range []struct {
