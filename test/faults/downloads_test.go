@@ -292,3 +292,35 @@ func TestLoneMachinesDownloadIsReset(t *testing.T) {
 		c.expectFileGets(2)
 	})
 }
+
+// TestInheritedDownloadsDisplaceNoPage checks that an heir does not take its new downloads for a crowd.
+func TestInheritedDownloadsDisplaceNoPage(t *testing.T) {
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		c := newFileCluster(t, w, 3)
+		w.StartAll()
+		owner := c.Owner(c.site)
+		var visitors []*mt.Visitor
+		for range 12 {
+			visitors = append(visitors, c.visitorOf(owner))
+		}
+		downloads := make([]*fileDownload, len(visitors))
+		var beginning sync.WaitGroup
+		for i, v := range visitors {
+			beginning.Go(func() { downloads[i] = c.beginFile(v, 40*time.Second) })
+		}
+		beginning.Wait()
+
+		owner.Kill()
+		time.Sleep(10 * time.Second)
+		var pages sync.WaitGroup
+		for seed := range uint64(20) {
+			v := c.NewPublicVisitor(medianProfile, seed)
+			pages.Go(func() { c.expectPage(v) })
+			time.Sleep(time.Second)
+		}
+		pages.Wait()
+		for _, d := range downloads {
+			c.expectEnd(d, nil, 20*time.Second)
+		}
+	})
+}
