@@ -300,8 +300,8 @@ func TestStopReleasesDownloads(t *testing.T) {
 					}
 					c.takeOver(Config{}, http.HandlerFunc(serveTestFile))
 					expectOutcome(t, p, "intact", testFile)
-					if cuts := first.GracefulStop().Cuts(); cuts.Total() != 0 {
-						t.Errorf("cuts = %+v, want none", cuts)
+					if stop := first.GracefulStop(); stop.Cuts().Total() != 0 || stop.PassedOn() != 1 {
+						t.Errorf("the stop has cut %+v, and passed on %d; want no cut, and 1", stop.Cuts(), stop.PassedOn())
 					}
 				})
 			})

@@ -31,6 +31,7 @@ type stopState struct {
 	deadline             atomic.Int64 // on the Stack's clock; 0 until the limit is set
 	extraDelivery        atomic.Int64 // how long written data is delivered after the deadline
 	cutEarly, cutAtLimit atomic.Int64
+	passedOn             atomic.Int64
 }
 
 // isPastLimit reports whether a stop has reached its limit.
@@ -57,6 +58,8 @@ func (s gracefulStop) SetLimits(limits graceful.Limits) {
 func (s gracefulStop) Cuts() graceful.Cuts {
 	return graceful.Cuts{Early: int(s.stop.cutEarly.Load()), AtLimit: int(s.stop.cutAtLimit.Load())}
 }
+
+func (s gracefulStop) PassedOn() int { return int(s.stop.passedOn.Load()) }
 
 func (s gracefulStop) Deliver() {
 	left := time.Duration(s.stop.deadline.Load()+s.stop.extraDelivery.Load()) - s.now()

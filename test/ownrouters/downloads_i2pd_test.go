@@ -36,8 +36,13 @@ type machineLoss struct {
 
 var machineLosses = []machineLoss{
 	{
-		name:    "stop",
-		cause:   func(m *fileMachine) { m.up.Terminate(testkit.HangLimit) },
+		name: "stop",
+		cause: func(m *fileMachine) {
+			m.up.Terminate(testkit.HangLimit)
+			if err := m.up.ExitError(); err != nil {
+				m.t.Errorf("the stop of %s ended with %v, want success, since it has passed its downloads on", m.name, err)
+			}
+		},
 		restore: func(m *fileMachine) { m.startUp() },
 	},
 	{

@@ -32,6 +32,8 @@ type Stop interface {
 	ResetIdle() int
 	// Cuts counts the streams that the stop has cut so far.
 	Cuts() Cuts
+	// PassedOn counts the downloads that it has left to another machine instead.
+	PassedOn() int
 }
 
 // Cuts counts the streams that were cut while a service used them, or with data still to deliver.
@@ -55,4 +57,5 @@ func (none) SetLimit(time.Duration) {}
 func (none) SetLimits(Limits)       {}
 func (none) Deliver()               {}
 func (none) ResetIdle() int         { return 0 }
+func (none) PassedOn() int          { return 0 }
 func (none) Cuts() Cuts             { return Cuts{} }
