@@ -27,8 +27,9 @@ func (p *pipe) Send(_ *Remote, _, _ uint16, packet []byte) error {
 	}
 }
 
+// run delivers packets until it gets nil.
 func (p *pipe) run() {
-	for b := range p.full {
+	for b := <-p.full; b != nil; b = <-p.full {
 		p.to.Receive(Inbound{Data: b, ToPort: 80})
 		p.free <- b
 	}
@@ -39,7 +40,7 @@ func pipedStacks(b *testing.B) (x, y *Stack) {
 	links := [2]*pipe{}
 	stacks := [2]*Stack{}
 	for i := range links {
-		links[i] = &pipe{full: make(chan []byte, 1024), free: make(chan []byte, 1024)}
+		links[i] = &pipe{full: make(chan []byte, 1024+1), free: make(chan []byte, 1024)}
 		for range 1024 {
 			links[i].free <- make([]byte, 0, 4096)
 		}
@@ -56,7 +57,7 @@ func pipedStacks(b *testing.B) (x, y *Stack) {
 	b.Cleanup(func() {
 		for i, stack := range stacks {
 			stack.Close()
-			close(links[i].full)
+			links[i].full <- nil // late answers may still be sent
 		}
 	})
 	return stacks[0], stacks[1]

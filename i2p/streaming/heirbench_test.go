@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -168,9 +169,17 @@ func BenchmarkWatchedResponse(b *testing.B) {
 			}()
 
 			b.SetBytes(int64(len(buffer)))
+			before := processorTime(b)
 			for b.Loop() {
 				testkit.Must(io.ReadFull(in, buffer))
 			}
+			b.ReportMetric((processorTime(b)-before).Seconds()*1000/float64(b.N), "CPU-ms/MB")
 		})
 	}
+}
+
+func processorTime(b *testing.B) time.Duration {
+	var usage syscall.Rusage
+	testkit.Check(b, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }

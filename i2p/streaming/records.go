@@ -44,11 +44,12 @@ func (r *records) has(id uint32) bool {
 	return r.saved[id]
 }
 
-// put schedules replacing a stream's record.
+// put replaces a stream's record without saveDelay, since the stream may wait for that.
 func (r *records) put(id uint32, o *orphan) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.changeLocked(id, o)
+	go r.write()
 }
 
 // forget leaves a stream's record to another backend.
