@@ -235,7 +235,7 @@ func follow(body io.Reader) *progress {
 	return p
 }
 
-// reach returns once that many bytes have arrived, or the body has ended.
+// reach returns once that many bytes have arrived, or reading has stopped.
 func (p *progress) reach(size int) {
 	for p.received.Load() < int64(size) {
 		select {

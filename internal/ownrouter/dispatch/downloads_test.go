@@ -58,15 +58,15 @@ func (t *testTable) claim(c claimant, r streamrecord.Record) bool {
 	return t.claimLocked(c, streamID, newStream(r.Bytes()))
 }
 
-// sweep lets time pass, and returns the record that a is given, and the one that backends are told.
+// sweep lets time pass, and returns the record that the adopter receives, and the one that is sent to the backends.
 func (t *testTable) sweep(d time.Duration, a adopter, attached ...string) (orphan, taken []byte) {
 	sessions := map[string]bool{a.session: true}
 	for _, session := range attached {
 		sessions[session] = true
 	}
 	t.now = t.now.Add(d)
-	orphans, told := t.adopt(sessions, t.now, timeout, a)
-	return orphans[streamID], told[streamID]
+	orphans, notices := t.adopt(sessions, t.now, timeout, a)
+	return orphans[streamID], notices[streamID]
 }
 
 func packet(to, from uint32) []byte {
@@ -106,7 +106,7 @@ func TestHeirKeepsItsDownload(t *testing.T) {
 	}
 	_, taken := table.sweep(0, heir, first.session)
 	if r := testkit.Must(streamrecord.Parse(taken)); !r.Supersedes(downloadRecord(0)) || len(r.Download) > 0 {
-		t.Errorf("that backend is told generation %d with a checkpoint of %d bytes, want 1 without any", r.Generation, len(r.Download))
+		t.Errorf("that backend receives generation %d with a checkpoint of %d bytes, want 1 without any", r.Generation, len(r.Download))
 	}
 
 	sameID := downloadRecord(0)

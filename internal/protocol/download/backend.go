@@ -21,7 +21,7 @@ var (
 	ErrResponse    = errors.New("the service's response is no download of the same length")
 	ErrContent     = errors.New("the service's content differs")
 	ErrBrokenOff   = errors.New("the service has broken its response off")
-	ErrStreamEnded = errors.New("the stream has ended meanwhile")
+	ErrStreamEnded = errors.New("the stream was closed or reset")
 	ErrTooSlow     = errors.New("the service cannot repeat the bytes so far within a minute")
 	ErrBusy        = errors.New("this machine cannot reread that much within a minute")
 )
