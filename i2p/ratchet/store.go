@@ -56,6 +56,12 @@ func (s *Sessions) Save(id uint32, record []byte) error {
 	return s.store.Put(key, record, false)
 }
 
+// RecordID reports whether a key of the Store holds a record that was passed to Save, and returns its id.
+func RecordID(key uint64) (id uint32, ok bool) {
+	number := key >> 2
+	return uint32(number), key&3 == leaseSetValue && number >= recordNumber
+}
+
 // Saved returns the previous process's records, on the first call only. They remain in the Store.
 func (s *Sessions) Saved() map[uint32][]byte {
 	if records := s.records.Swap(nil); records != nil {

@@ -173,6 +173,19 @@ func (a *audience) download(v *mt.Visitor) {
 	}
 }
 
+// downloadFrom adds downloads until one comes from m.
+func (a *audience) downloadFrom(m *mt.Machine) {
+	a.w.Await("a download from "+m.Name, 10*time.Minute, func() bool {
+		v := a.w.NewVisitor()
+		a.visits.Go(func() { a.download(v) })
+		time.Sleep(time.Second)
+
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		return slices.ContainsFunc(a.downloads, func(d *download) bool { return d.machine == m.Name })
+	})
+}
+
 func (a *audience) update(change func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

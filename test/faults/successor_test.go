@@ -75,3 +75,40 @@ func (c *webCluster) cutOffFor(m *mt.Machine, d time.Duration) {
 		c.LAN.Unblock("", m.Name)
 	})
 }
+
+// cutOffUntilReplaced holds back all traffic between the owner and the others until one of those has taken over.
+func (c *webCluster) cutOffUntilReplaced(owner *mt.Machine) {
+	isSuccessor := func(m *mt.Machine) bool { return m != owner && m.Runs() && !m.Backend(c.site).OwnRouters().StandsBy }
+	c.LAN.Hang(owner.Name)
+	c.Await("a successor", time.Minute, func() bool { return slices.ContainsFunc(c.Machines, isSuccessor) })
+	c.LAN.Unblock(owner.Name, "")
+	c.LAN.Unblock("", owner.Name)
+}
+
+// TestFormerOwnerReturnsStreams cuts the power of a machine whose stream is too young for the copies. The ownership then
+// moves before the owner has reset that stream.
+func TestFormerOwnerReturnsStreams(t *testing.T) {
+	for name, depose := range map[string]func(*webCluster, *mt.Machine){
+		"handover": func(c *webCluster, owner *mt.Machine) { owner.Backend(c.site).HandOver() },
+		"cut off":  (*webCluster).cutOffUntilReplaced,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			runWorld(t, func(t *testing.T, w *mt.World) {
+				c := &webCluster{w, t, w.NewSite(upprocess.MainSite)}
+				w.StartCluster(5, c.site)
+				owner, lost := w.Owner(c.site), w.Machines[4]
+				a := c.newAudience()
+				defer a.close()
+				a.downloadFrom(owner)
+				a.downloadFrom(lost)
+
+				cutPower(w, lost)
+				depose(c, owner)
+				time.Sleep(waitLimit + time.Second)
+				a.checkWaits(waitLimit)
+				a.checkSurvivors(lost)
+			})
+		})
+	}
+}
