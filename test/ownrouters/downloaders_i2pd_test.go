@@ -128,25 +128,30 @@ func (h *home) visitorOf(m *fileMachine, page string) (client *http.Client) {
 	h.t.Helper()
 	tried := 0
 	testkit.Within(h.t, 3*time.Minute, fmt.Sprintf("%s serves a visitor on %s", m.name, h.name), func() bool {
-		client = h.clients[tried%len(h.clients)]
+		visitor := tried % len(h.clients)
+		client = h.clients[visitor]
 		tried++
-		return textOfPage(h.t.Context(), client, page) == m.name
+
+		text, err := textOfPage(h.t.Context(), client, page)
+		if err != nil {
+			h.t.Logf("%s: visitor %d on %s: %v", time.Now().Format(time.TimeOnly), visitor, h.name, err)
+		}
+		return text == m.name
 	})
 	return client
 }
 
-// textOfPage returns a page's text, or "" if it does not arrive.
-func textOfPage(ctx context.Context, client *http.Client, url string) string {
+func textOfPage(ctx context.Context, client *http.Client, url string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 	response, err := client.Do(testkit.Must(http.NewRequestWithContext(ctx, http.MethodGet, url, nil)))
 	if err != nil {
-		return ""
+		return "", err
 	}
 	defer response.Body.Close()
 
-	text, _ := io.ReadAll(response.Body) // a part of a page names no machine
-	return string(text)
+	text, err := io.ReadAll(response.Body)
+	return string(text), err
 }
 
 var errWrongBytes = errors.New("received other bytes than those of the file")
