@@ -38,10 +38,9 @@ inbound.quantity = 2
 outbound.quantity = 2
 `
 
-// javaHomeSettings keeps the machines' tunnels off the slow line. Testing the tunnels of so many visitors
-// would take much of the processor time.
+// javaHomeSettings keeps the machines' tunnels off the slow line. The router must keep testing its own tunnels,
+// since i2pd 2.59 deletes one that has carried nothing in its first two minutes.
 const javaHomeSettings = `router.maxParticipatingTunnels=0
-router.disableTunnelTesting=true
 i2np.udp.enable=false
 `
 
