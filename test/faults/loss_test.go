@@ -141,8 +141,10 @@ func (c *webCluster) awaitLeaseAge(m *mt.Machine, age time.Duration, a *audience
 	a.gather()
 }
 
+// lastLeaseEnd waits until the machine has a lease. If the leader has changed while the leases were being
+// spread, that can take until their renewal.
 func (c *webCluster) lastLeaseEnd(m *mt.Machine) time.Time {
-	c.Await(m.Name+" to have a lease", settleTime, func() bool { return len(c.leasesOf(m)) > 0 })
+	c.Await(m.Name+" to have a lease", i2p.MaxLeaseSetLife, func() bool { return len(c.leasesOf(m)) > 0 })
 	return slices.MaxFunc(c.leasesOf(m), func(a, b i2p.Lease) int { return a.End.Compare(b.End) }).End
 }
 
