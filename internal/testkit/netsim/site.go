@@ -62,7 +62,7 @@ func (n *Network) newSite(keys *i2p.Keys, routers []*router.Router) *Site {
 	s := &Site{n: n, Keys: keys, log: n.log.With("site", keys.Destination.Hash()), replies: make(chan *controlpb.RouterReply, 1)}
 	s.store = solo.Memory(s.Keys.Destination.Hash(), 0, 1)
 	s.endpoint = endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: s.log})
-	s.endpoint.Attach(&responder{endpoint: s.endpoint})
+	s.endpoint.Attach(newResponder(s.endpoint))
 	s.owner = owner.New(owner.Config{Endpoint: s.endpoint, Publish: true, Log: s.log})
 	n.t.Cleanup(s.owner.Close)
 	s.Drivers, s.stops = make([]*driver.Driver, len(routers)), make([]func(), len(routers))

@@ -27,7 +27,9 @@ const (
 	// requestInterval is how often a visitor repeats a request without a reply.
 	requestInterval = time.Second
 	// activeTime is how long after a request the site counts a visitor as active.
-	activeTime       = 5 * time.Second
+	activeTime = 5 * time.Second
+	// responseTimeout is the first retransmission timeout of a stream.
+	responseTimeout  = 3 * time.Second
 	visitorLeaseLife = 10 * time.Minute
 	protocolRaw      = 18
 )
@@ -189,19 +191,52 @@ func (visitorRouter) Active(i2p.Hash) bool      { return false }
 func (visitorRouter) Moved(i2p.Hash, time.Time) {}
 
 // A responder is a Site's service. It returns each message to its sender.
+//
+// The endpoint takes a repeated request for a sign of life, and would keep replying through a dead
+// outbound tunnel. So the responder asks for another path after a timeout, as a stream does.
 type responder struct {
-	endpoint    *endpoint.Endpoint
-	requestedAt sync.Map // time.Time by visitor
+	endpoint *endpoint.Endpoint
+
+	mu       sync.Mutex
+	requests map[i2p.Hash]lastRequest // by visitor
+}
+
+// A lastRequest is a visitor's latest request, and when it has arrived.
+type lastRequest struct {
+	data          string
+	first, latest time.Time
+}
+
+func newResponder(e *endpoint.Endpoint) *responder {
+	return &responder{endpoint: e, requests: map[i2p.Hash]lastRequest{}}
+}
+
+// record notes a request, and returns how long ago it first arrived.
+func (r *responder) record(p endpoint.Packet) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	request := r.requests[p.From]
+	if request.data != string(p.Data) {
+		request = lastRequest{data: string(p.Data), first: now}
+	}
+	request.latest = now
+	r.requests[p.From] = request
+	return now.Sub(request.first)
 }
 
 func (r *responder) Receive(p endpoint.Packet) {
-	r.requestedAt.Store(p.From, time.Now())
+	if r.record(p) >= responseTimeout {
+		r.endpoint.Reroute(p.From)
+	}
 	_ = r.endpoint.Deliver(p.From, payload.Payload{Protocol: p.Protocol, Data: slices.Clone(p.Data)}) // the visitor repeats its request
 }
 
 func (r *responder) Active(visitor i2p.Hash) bool {
-	at, ok := r.requestedAt.Load(visitor)
-	return ok && time.Since(at.(time.Time)) < activeTime
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	request, ok := r.requests[visitor]
+	return ok && time.Since(request.latest) < activeTime
 }
 
 func (*responder) Moved(i2p.Hash, time.Time) {}
