@@ -234,10 +234,12 @@ for _ in range(20000):
 
 # The functions below run in the world.
 
-# peer N [FLAG...] runs a router of the network. The first four are floodfills.
+# peer N [FLAG...] runs a router of the network. The first four are floodfills. The last is the visitor, and carries
+# no tunnels of others: in so small a network it can be a hop of all the site's leases, which its restart would end.
 peer() {
 	local n=$1 flags=()
 	[ "$n" -gt 4 ] || flags=(--floodfill)
+	[ "$n" != "${peers[-1]}" ] || flags=(--notransit)
 	exec "$i2pd/i2pd" --datadir "$tmp/peer-$n" --conf "$tmp/peer.conf" --host "45.$n.0.1" --address4 "45.$n.0.1" --port 20000 \
 		"${private[@]}" "${flags[@]}" "${@:2}"
 }
