@@ -34,6 +34,8 @@ type crowdSite struct {
 	host
 	*sessiontest.Destination
 
+	routers []*limitedRouter // in the order of links
+
 	mu       sync.Mutex
 	sendHook func(to i2p.Hash, garlic []byte, leaves time.Time)
 }
@@ -41,8 +43,9 @@ type crowdSite struct {
 // A limitedRouter is a fake router that is limited to the default bandwidth.
 type limitedRouter struct {
 	sink
-	site      *crowdSite
-	busyUntil time.Time
+	site       *crowdSite
+	busyUntil  time.Time
+	recipients map[i2p.Hash]bool
 }
 
 func (r *limitedRouter) Capacity() (send, receive int) { return defaultBandwidth, defaultBandwidth }
@@ -51,6 +54,7 @@ func (r *limitedRouter) Send(to i2p.Lease, _ uint64, garlic []byte) error {
 	r.site.mu.Lock()
 	defer r.site.mu.Unlock()
 	r.busyUntil = time.Now().Add(max(time.Until(r.busyUntil), 0) + time.Duration(capacity.Cost(len(garlic)))*time.Second/defaultBandwidth)
+	r.recipients[to.Gateway] = true
 	r.site.sendHook(to.Gateway, garlic, r.busyUntil)
 	return nil
 }
@@ -68,7 +72,9 @@ func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
 	testkit.Must(s.stack.Listen(0))
 	s.endpoint.Attach(&s.host)
 	for range routers {
-		s.links = append(s.links, s.endpoint.Connect("", &limitedRouter{site: s}))
+		r := &limitedRouter{site: s, recipients: map[i2p.Hash]bool{}}
+		s.routers = append(s.routers, r)
+		s.links = append(s.links, s.endpoint.Connect("", r))
 	}
 	t.Cleanup(func() {
 		s.onSend(func(i2p.Hash, []byte, time.Time) {})
@@ -183,16 +189,22 @@ func TestNoticesInACrowd(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.onSend(func(i2p.Hash, []byte, time.Time) {})
 		var affected, all time.Duration
-		last := 0
+		// The lost router's visitors have arrived through it, or have been answered through it, which is a random choice.
+		last, users := 0, 0
 		for i, hash := range hashes {
+			if i%routers == 0 || s.routers[0].recipients[hash] {
+				users++
+			}
 			if all = max(all, notified[hash]); i%routers == 0 {
 				affected, last = max(affected, notified[hash]), max(last, order[hash])
 			}
 		}
 		t.Logf("lost router's visitors notified after %v (among the first %d), %d of %d visitors after %v; longest queue %v", affected, last+1, len(notified), visitors, all, queue)
-		// Some other visitors also got replies through the lost router, hence the factor of 2.
-		if affected > 3*time.Second || last > 2*visitors/routers || len(notified) != visitors || queue > 2*time.Second {
-			t.Errorf("lost router's visitors notified after %v and among the first %d, %d visitors notified, queue %v; want the lost router's visitors notified within 3s and among the first %d, all %d visitors notified, and a queue of at most 2s", affected, last+1, len(notified), queue, 2*visitors/routers, visitors)
+		if users > visitors/3 {
+			t.Errorf("%d of %d visitors have used one of %d routers, want at most a third", users, visitors, routers)
+		}
+		if affected > 3*time.Second || last >= users || len(notified) != visitors || queue > 2*time.Second {
+			t.Errorf("lost router's visitors notified after %v and among the first %d, %d visitors notified, queue %v; want the lost router's visitors notified within 3s and among the first %d, all %d visitors notified, and a queue of at most 2s", affected, last+1, len(notified), queue, users, visitors)
 		}
 	})
 }
