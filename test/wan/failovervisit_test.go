@@ -46,7 +46,7 @@ const (
 // Destination, so every pair of a Destination and a site is a visitor of its own.
 var roleCycle = []role{
 	browsingRole, idleRole, newRole, newRole, idleRole, downloadRole, idleRole,
-	browsingRole, newRole, newRole, idleRole, idleRole, newRole, newRole, fileRole, fileRole,
+	browsingRole, newRole, newRole, idleRole, idleRole, newRole, newRole, fileRole,
 }
 
 // A failoverVisit is what one visitor does at one site during one event.
