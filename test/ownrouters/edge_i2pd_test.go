@@ -77,6 +77,9 @@ func TestBehindEdges(t *testing.T) {
 			e.own.awaitReady()
 			e.checkNoPorts()
 		}
+		// The last fault may have left a dead route, and i2pd drops a stream whose first packets are lost.
+		testkit.Must(v.awaitPage(ctx))
+
 		var busiest *edge
 		pause, err := v.slowDownload(ctx, func() {
 			busiest = busiestOf(edges)
