@@ -122,6 +122,7 @@ keeps_manual_address() {
 	grep -q WARNING /tmp/dpkg || fail "the upgrade does not warn of the fixed address"
 	[ "$(old_address)" = "$fixed" ] || fail "the upgrade changed an address that was added by hand"
 	await "the warning in the status" status_warns
+	await "the site's readiness" onelease status
 	onelease doctor --quick >/tmp/out || fail "the doctor fails: $(cat /tmp/out)"
 	grep -qF $fixed /tmp/out || fail "the doctor does not warn: $(cat /tmp/out)"
 	mv /tmp/setup-address.conf $dropin
