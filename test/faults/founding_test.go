@@ -42,8 +42,7 @@ func TestReinstalledFounderMustJoin(t *testing.T) {
 
 		// These are the steps of the message. The directory stays the same.
 		awaitRemoval(w, founder)
-		testkit.Check(t, founder.RenewToken())
-		testkit.Check(t, founder.Start())
+		testkit.Check(t, founder.JoinWith(founder.Dir))
 		w.AwaitVoters(w.Machines...)
 		awaitNewVisitor(w, site, "m1")
 	})

@@ -72,10 +72,15 @@ func (m *Machine) ForgetToken() { m.tokenFile = "" }
 // Join starts a new or removed machine with an empty directory and a new token.
 func (m *Machine) Join() error {
 	m.Kill()
+	return m.JoinWith(m.NewDir())
+}
+
+// JoinWith starts a machine that does not run with that directory and a new token. It no longer counts as removed.
+func (m *Machine) JoinWith(dir string) error {
 	if err := m.RenewToken(); err != nil {
 		return err
 	}
-	m.Dir = m.NewDir()
+	m.Dir = dir
 	m.update(func() {
 		m.removedAt = time.Time{}
 		m.removing = false
