@@ -75,7 +75,7 @@ func (m *Machine) Join() error {
 	return m.JoinWith(m.NewDir())
 }
 
-// JoinWith starts a machine that does not run with that directory and a new token. It no longer counts as removed.
+// JoinWith starts a stopped machine in dir, with a new token. The machine then no longer counts as removed.
 func (m *Machine) JoinWith(dir string) error {
 	if err := m.RenewToken(); err != nil {
 		return err
