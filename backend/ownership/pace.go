@@ -5,11 +5,12 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p/ratchet"
+	"github.com/onelease/onelease/internal/protocol/streamrecord"
 )
 
 // A session's position changes with every message from its visitor, and copying each change would cost a tenth
 // of a page's bytes. The first change after a pause, which is usually a request, is copied immediately. So is
-// any change of a session itself, or of a value's size. Other changes wait.
+// any change of a session itself, of a value's size, or of a download's record. Other changes wait.
 
 const (
 	// holdTime is how long after a value was sent its next change waits. A successor may accept the messages
@@ -34,6 +35,24 @@ type hold struct {
 	size    int
 	latest  *clusterpb.SessionValue // nil unless it has changed since
 	changes int
+}
+
+// expedite makes the next admit send the downloads' records among changes, which are not encrypted. A visitor soon
+// passes the earlier checkpoint, and a successor with that one would have to reset the download.
+func (p *pacer) expedite(changes map[uint64][]byte) {
+	for key, value := range changes {
+		if isDownloadRecord(key, value) {
+			delete(p.holds, key)
+		}
+	}
+}
+
+func isDownloadRecord(key uint64, value []byte) bool {
+	if _, isRecord := ratchet.RecordID(key); !isRecord || len(value) == 0 {
+		return false
+	}
+	record, err := streamrecord.Parse(value)
+	return err == nil && len(record.Download) > 0
 }
 
 // admit returns the changes that must be sent now, and keeps the others.
