@@ -68,7 +68,10 @@ func TestDemo(t *testing.T) {
 	cmd.Env, cmd.Stderr = append(cmd.Env, "PATH="), &steps
 	object, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("demo: %v; output:\n%s", err, &steps)
+		for line := range strings.Lines(steps.String()) {
+			t.Log(line) // the summary of a stage has only the first line of each message
+		}
+		t.Fatalf("demo: %v", err)
 	}
 	expectNothingLeft(t, temp)
 
