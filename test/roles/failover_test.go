@@ -1,6 +1,7 @@
 package roles
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -200,5 +201,40 @@ func TestNextLeaderSignsPromptly(t *testing.T) {
 			ct.Check(ct.Command(c.Cluster, (*cluster.Conn).Change, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}))
 		})
 		expectLeaseSets("the leader's death", func() { c.Kill(c.Leader().Name()) })
+	})
+}
+
+// TestStandbyStaysFitUnderANewLeader moves the leadership at each part of a second. A new leader's first status may
+// list no frontend, and a standby that reported that would lose an election to one with older copies.
+func TestStandbyStaysFitUnderANewLeader(t *testing.T) {
+	runCluster(t, 3, 1, 2, func(t *testing.T, w *testCluster) {
+		// unfitWithin returns the first error that the standby reports to a leader in that time, or "".
+		unfitWithin := func(d time.Duration) string {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+				for _, b := range w.Status().GetBackends() {
+					if reason := b.GetHealth().GetRoutersError(); b.GetName() == "w2" && reason != "" {
+						return reason
+					}
+				}
+			}
+			return ""
+		}
+
+		for offset := time.Duration(0); offset < time.Second; offset += 50 * time.Millisecond {
+			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(5*time.Second + offset)))
+			next := balancers[(slices.Index(balancers, w.Leader().Name())+1)%len(balancers)]
+			w.LAN.Hang("f1") // so that the standby reaches the new leader first
+			ct.Check(w.change(clusterpb.ChangeRequest_KIND_TRANSFER, next))
+			time.AfterFunc(300*time.Millisecond, w.LAN.Heal)
+			if reason := unfitWithin(4 * time.Second); reason != "" {
+				t.Errorf("after a transfer at %v past a second, the standby is unfit: %s", offset, reason)
+			}
+		}
+
+		// A real outage must show before the standby could replace the owner for it.
+		w.Kill("f1")
+		if unfitWithin(3*time.Second) == "" {
+			t.Error("the standby is still fit without a frontend")
+		}
 	})
 }
