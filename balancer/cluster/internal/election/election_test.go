@@ -224,6 +224,10 @@ func TestNewLeaderAwaitsCurrentCopies(t *testing.T) {
 		restarted(s)
 		s.m1.LacksSessions = true
 	}
+	restartedUnfit := func(s *scene) {
+		restarted(s)
+		s.m1.NoRouter = true
+	}
 	removed := func(s *scene) { s.Known = []string{"m1", "m3"} }
 
 	for _, test := range []struct {
@@ -237,6 +241,8 @@ func TestNewLeaderAwaitsCurrentCopies(t *testing.T) {
 		{"a backend without copies comes first", []event{spared, connected(2, "m3")}, Result{Decision: AwaitSessions}},
 		{"the owner returns without its own", []event{restartedBlank, connected(2, "m3", "m1")}, Result{Decision: AwaitSessions}},
 		{"the owner returns with its own", []event{restarted, connected(2, "m3", "m1")}, Result{ReplaceRestarted, "m1"}},
+		{"the owner returns, but cannot serve yet", []event{restartedUnfit, connected(2, "m3", "m1")}, Result{Decision: AwaitSessions}},
+		{"the same, and both are connected", []event{restartedUnfit, connected(2, "m3", "m2", "m1")}, Result{ReplaceRestarted, "m2"}},
 		{"the current copies are lost too", []event{connected(5, "m3")}, Result{ReplaceLost, "m3"}},
 		{"no other backend exists", []event{removed, connected(2, "m3")}, Result{ReplaceLost, "m3"}},
 		{"there has been no owner", []event{spared, connected(2, "m3"), func(s *scene) { s.Owner = "" }}, Result{ReplaceLost, "m3"}},

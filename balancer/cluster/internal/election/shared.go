@@ -56,11 +56,12 @@ func (e *Election) succeed(why Decision) Result {
 	return appoint(e.Best(), why)
 }
 
-// awaitsCurrentCopies reports whether no candidate has current copies of the sessions, while a backend that may
-// have them can still connect.
+// awaitsCurrentCopies reports whether the best candidate lacks current copies of the sessions, while a backend that
+// may have them can still connect. Those of another candidate do not help, such as a restarted owner that cannot serve yet.
 func (e *Election) awaitsCurrentCopies() bool {
-	hasCurrentCopies := func(c *Candidate) bool { return !c.LacksSessions && !c.Lags }
-	if len(e.Candidates) == 0 || slices.ContainsFunc(e.Candidates, hasCurrentCopies) {
+	best := e.Best()
+	hasCurrentCopies := best != nil && !best.LacksSessions && !best.Lags
+	if len(e.Candidates) == 0 || hasCurrentCopies {
 		return false
 	}
 
