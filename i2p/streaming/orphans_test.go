@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/internal/protocol/streamrecord"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -180,6 +181,26 @@ func TestOrphansThatJustBegan(t *testing.T) {
 					t.Errorf("%d records remain, want 0", len(left))
 				}
 			})
+		})
+	}
+}
+
+// TestDisownedOrphanIsNotReset checks an orphan whose visitor has opened it again with another backend.
+func TestDisownedOrphanIsNotReset(t *testing.T) {
+	for _, isDisowned := range []bool{true, false} {
+		siteBubble(t, func(t *testing.T, w *wire, visitor *end, s *site) {
+			const id = 7
+			record := streamrecord.Record{PeerID: 8, Peer: visitor.remote.Destination}
+			s.EndOrphans(map[uint32][]byte{id: record.Bytes()})
+			time.Sleep(time.Second)
+			if isDisowned {
+				stackDownloads{s.Stack}.Disown(id, record)
+			}
+
+			time.Sleep(3 * time.Minute)
+			if n := s.packets(); (n == 0) != isDisowned {
+				t.Errorf("disowned: %v; the site sent %d packets", isDisowned, n)
+			}
 		})
 	}
 }

@@ -14,7 +14,8 @@ const (
 	// that it does not.
 	eventHeir   sam.PeerEventType = "HEIR"
 	eventNoHeir sam.PeerEventType = "NO_HEIR"
-	// eventTaken has the Hub's record of a stream that it has taken from its backend.
+	// eventTaken has the Hub's record of a stream that it has taken from its backend, or of an orphan that another
+	// backend has opened again.
 	eventTaken sam.PeerEventType = "TAKEN"
 )
 

@@ -42,3 +42,31 @@ func TestMergeSparesClaimedStreams(t *testing.T) {
 		}
 	}
 }
+
+// TestReopenedOrphanIsDisowned has a visitor that has missed its SYN reply, and repeats its SYN to another backend.
+func TestReopenedOrphanIsDisowned(t *testing.T) {
+	opening := streamrecord.Record{PeerID: peerID, Peer: visitor}
+	established := streamrecord.Record{GotReply: true, PeerID: peerID, Peer: visitor}
+	unrelated := streamrecord.Record{GotReply: true, PeerID: peerID + 1, Peer: visitor}
+	second := claimant{session: "second", hasTag: true}
+
+	for _, test := range []struct {
+		name          string
+		orphan, other streamrecord.Record
+		want          bool
+	}{
+		{"the same stream", opening, established, true},
+		{"another stream of the visitor", opening, unrelated, false},
+		{"an orphan whose visitor has its reply", established, established, false},
+	} {
+		table := newTestTable()
+		table.claim(first, test.orphan)
+		table.sweep(0, heir)
+		table.sweep(timeout, heir)
+		table.claimLocked(second, streamID+1, newStream(test.other.Bytes()))
+
+		if _, taken := table.sweep(0, heir, second.session); (taken != nil) != test.want {
+			t.Errorf("%s: the adopter must disown the orphan: %v, want %v", test.name, taken != nil, test.want)
+		}
+	}
+}

@@ -41,7 +41,8 @@ type Streams interface {
 	HasDownloads() bool
 	// ReleaseDownloads ends those streams without a reset, if there is an heir.
 	ReleaseDownloads()
-	// Disown ends a stream without a reset, if the owner's record supersedes its own.
+	// Disown ends a stream without a reset, if the owner's record supersedes its own. It also forgets an orphan
+	// whose peer lacked the SYN reply.
 	Disown(id uint32, owners streamrecord.Record)
 }
 
