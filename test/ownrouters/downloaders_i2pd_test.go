@@ -105,6 +105,12 @@ func (w *testNetwork) startI2pdHome(number int) *home {
 	testkit.Check(t, router.Learn(testkit.Must(w.net.RouterInfos())))
 	testkit.WriteFile(t, filepath.Join(router.Dir(), "tunnels.conf"), tunnels.String(), 0o600)
 	testkit.Check(t, router.StartIn(h.ns))
+	t.Cleanup(func() {
+		if t.Failed() {
+			lines, _ := router.Log(60) // the test has failed already
+			t.Logf("last warnings of the visitors' i2pd:\n%s", strings.Join(lines, "\n"))
+		}
+	})
 	return h
 }
 
