@@ -37,8 +37,8 @@ type hold struct {
 	changes int
 }
 
-// expedite makes the next admit send the downloads' records among changes, which are not encrypted. A visitor soon
-// passes the earlier checkpoint, and a successor with that one would have to reset the download.
+// expedite makes the next admit send the changed records of downloads. A visitor soon passes the earlier checkpoint,
+// and a successor with that one would have to reset the download. changes holds the values before their encryption.
 func (p *pacer) expedite(changes map[uint64][]byte) {
 	for key, value := range changes {
 		if isDownloadRecord(key, value) {
