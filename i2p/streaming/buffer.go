@@ -178,7 +178,8 @@ type segment struct {
 	queuedAt, sentAt time.Duration
 	firstSentAt      time.Duration // differs from sentAt after a retransmission
 	transmissions    int
-	flight           int // packets in flight to the peer, this one included
+	flight           int    // packets in flight to the peer, this one included
+	route            uint32 // flow.route when it was last sent or copied
 	acked, lost      bool
 	trailing         bool // in flight on a path that the stream has left
 	nacked           bool // a NACK of the current ack names it

@@ -13,6 +13,12 @@ import "time"
 //	reply, 1, reply, 2, 1, 3, 4, ...
 //
 // A copy must not follow its original directly, because i2pd then changes its tunnels.
+//
+// A change of route may leave both copies in a dead or slow tunnel. The lead is then sent again before the next
+// new packet.
+
+// leadPackets is the length of the lead.
+const leadPackets = 2
 
 // leadPayload is the largest payload of packet 1. It fits into one tunnel message.
 const leadPayload = 800
@@ -45,10 +51,28 @@ func (st *Stream) repeatLeadLocked(g *segment) {
 	if !followsLead || g.seq == st.una || !st.needsLeadLocked() {
 		return
 	}
-	lead := st.queue.at(int(g.seq - 1 - st.una))
+	st.copyLeadLocked(st.queue.at(int(g.seq - 1 - st.una)))
+}
+
+// rerouteLeadLocked sends the lead again if the new packet g would otherwise take a later route than the lead did.
+func (st *Stream) rerouteLeadLocked(g *segment) {
+	if st.una >= leadPackets || g.seq < leadPackets || !st.needsLeadLocked() {
+		return
+	}
+	for i := range int(leadPackets - st.una) {
+		if lead := st.queue.at(i); lead.route != st.flow.route.Load() {
+			st.copyLeadLocked(lead)
+		}
+	}
+}
+
+// copyLeadLocked sends a copy of a packet of the lead, unless that has been acked. The copy does not count as a
+// retransmission, because the original has usually arrived, and its ack gives the stream's first round trip.
+func (st *Stream) copyLeadLocked(lead *segment) {
 	if lead.acked || st.choked {
 		return
 	}
+	lead.route = st.flow.route.Load()
 	p := st.packetOfLocked(lead)
 	if lead.flags&FlagSync != 0 {
 		st.addSYNOptionsLocked(&p)

@@ -1,7 +1,10 @@
 package streaming
 
 import (
+	"context"
+	"fmt"
 	"io"
+	"net"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -71,6 +74,151 @@ func TestStreamSurvivesEarlyLosses(t *testing.T) {
 		for _, applicationDelay := range []time.Duration{0, 500 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) { fetchWithLosses(t, applicationDelay, lost) })
 		}
+	}
+}
+
+// A deadTunnel is a PathLink whose route, once it has died, loses packets until a stream reports that.
+type deadTunnel struct {
+	*end
+	isDead bool // guarded by the wire's lock
+}
+
+// newDeadTunnel returns a site with such a route, and a strict visitor. SYN replies are lost only if losesReplies is set.
+func newDeadTunnel(t *testing.T, delay time.Duration, losesReplies bool) (site *deadTunnel, visitor *end) {
+	w := newUniformWire(1)
+	w.delay, w.strict = delay, true
+	w.rate, w.queue = 10<<20, time.Second // keeps the packets in order
+	site = &deadTunnel{end: w.add(t, Config{})}
+	site.setLink(site)
+	w.drop = func(from *end, p *Packet) bool {
+		return from == site.end && site.isDead && (losesReplies || p.Flags&FlagSync == 0)
+	}
+	return site, w.add(t, Config{})
+}
+
+func (d *deadTunnel) die()               { d.wire.set(func() { d.isDead = true }) }
+func (d *deadTunnel) reroute()           { d.wire.set(func() { d.isDead = false }) }
+func (d *deadTunnel) PathFailed(*Remote) { d.reroute() }
+func (d *deadTunnel) PeerDone(*Remote)   {}
+
+// respondSlowly writes a small packet to the next stream at each interval, until that stream or the test ends.
+func respondSlowly(ctx context.Context, ln net.Listener, interval time.Duration) {
+	conn, err := ln.Accept()
+	for err == nil {
+		_, err = conn.Write(make([]byte, leadPayload))
+		select {
+		case <-time.After(interval):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// expectResponse opens a stream, and reads the given number of bytes from it.
+func expectResponse(t *testing.T, visitor, site *end, port uint16, size int) {
+	t.Helper()
+	conn, err := visitor.Dial(t.Context(), site.remote, 0, port)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.SetDeadline(time.Now().Add(time.Minute))
+	if n, err := io.ReadFull(conn, make([]byte, size)); err != nil {
+		t.Errorf("read %d of %d bytes: %v", n, size, err)
+	}
+}
+
+// TestResponseBeginsInADeadTunnel has a response that is longer than the first window, so new packets are ready
+// to overtake the lead after the timeout.
+func TestResponseBeginsInADeadTunnel(t *testing.T) {
+	const size = 80_000
+	for _, delay := range []time.Duration{20 * time.Millisecond, 700 * time.Millisecond} {
+		for _, losesReplies := range []bool{true, false} {
+			t.Run(fmt.Sprintf("delay %v, lost replies %t", delay, losesReplies), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					site, visitor := newDeadTunnel(t, delay, losesReplies)
+					go respondAndClose(testkit.Must(site.Listen(80)), make([]byte, size))
+					site.die()
+					expectResponse(t, visitor, site.end, 80, size)
+				})
+			})
+		}
+	}
+}
+
+// TestResponseBeginsInAnOutage is like TestResponseBeginsInADeadTunnel, but the router finds another route by itself.
+func TestResponseBeginsInAnOutage(t *testing.T) {
+	const size = 80_000
+	for _, outage := range []time.Duration{time.Second, 6 * time.Second, 12 * time.Second} {
+		t.Run(outage.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				site, visitor := newDeadTunnel(t, 700*time.Millisecond, true)
+				site.setLink(site.end)
+				go respondAndClose(testkit.Must(site.Listen(80)), make([]byte, size))
+				site.die()
+				time.AfterFunc(outage, site.reroute)
+				expectResponse(t, visitor, site.end, 80, size)
+			})
+		})
+	}
+}
+
+// TestOtherStreamChangesTheRoute begins a response at various times before an older stream's timeout.
+func TestOtherStreamChangesTheRoute(t *testing.T) {
+	const interval, size = 150 * time.Millisecond, 20 * leadPayload
+	for begin := time.Duration(0); begin < 2*time.Second; begin += 200 * time.Millisecond {
+		for _, losesReplies := range []bool{true, false} {
+			t.Run(fmt.Sprintf("after %v, lost replies %t", begin, losesReplies), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					site, visitor := newDeadTunnel(t, 100*time.Millisecond, losesReplies)
+					go respondSlowly(t.Context(), testkit.Must(site.Listen(80)), interval)
+					go respondSlowly(t.Context(), testkit.Must(site.Listen(81)), interval)
+					expectResponse(t, visitor, site.end, 80, size)
+
+					site.die()
+					time.Sleep(begin)
+					expectResponse(t, visitor, site.end, 81, size)
+				})
+			})
+		}
+	}
+}
+
+// TestLeadIsCopiedOnceForEachRoute counts the copies of packet 1, while many later packets precede its ack.
+func TestLeadIsCopiedOnceForEachRoute(t *testing.T) {
+	const delay, interval = 700 * time.Millisecond, 100 * time.Millisecond
+	tests := []struct {
+		name     string
+		changeAt time.Duration // since the SYN; 0 means never
+		want     int
+	}{
+		{"same route", 0, 2},
+		{"change before the ack", 2 * delay, 3},
+		{"change after the ack", 4 * delay, 2},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				site, visitor := newDeadTunnel(t, delay, false)
+				got := 0
+				site.wire.drop = func(from *end, p *Packet) bool {
+					if from == site.end && p.Seq == 1 {
+						got++
+					}
+					return false
+				}
+				go respondSlowly(t.Context(), testkit.Must(site.Listen(80)), interval)
+				if test.changeAt > 0 {
+					time.AfterFunc(test.changeAt, func() { site.eachStream((*Stream).pathFailedLocked) })
+				}
+
+				expectResponse(t, visitor, site.end, 80, 40*leadPayload)
+				site.wire.set(func() {
+					if got != test.want {
+						t.Errorf("packet 1 was sent %d times, want %d", got, test.want)
+					}
+				})
+			})
+		})
 	}
 }
 
