@@ -183,6 +183,25 @@ func TestOtherStreamChangesTheRoute(t *testing.T) {
 	}
 }
 
+// TestLeadFollowsAChosenRoute has a Link that reports a change of route without any timeout.
+func TestLeadFollowsAChosenRoute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const interval, size = 20 * time.Millisecond, 20 * leadPayload
+		site, visitor := newDeadTunnel(t, 100*time.Millisecond, false)
+		go respondAndClose(testkit.Must(site.Listen(80)), make([]byte, size))
+		go respondSlowly(t.Context(), testkit.Must(site.Listen(81)), interval)
+		expectResponse(t, visitor, site.end, 80, size)
+		time.Sleep(time.Second) // the site measures the round trip
+
+		site.die()
+		time.AfterFunc(400*time.Millisecond, func() {
+			site.reroute()
+			site.PathChanged(visitor.remote.Hash, 0, true)
+		})
+		expectResponse(t, visitor, site.end, 81, size)
+	})
+}
+
 // TestLeadIsCopiedOnceForEachRoute counts the copies of packet 1, while many later packets precede its ack.
 func TestLeadIsCopiedOnceForEachRoute(t *testing.T) {
 	const delay, interval = 700 * time.Millisecond, 100 * time.Millisecond
