@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -94,6 +95,25 @@ func TestLossesAreOrdered(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestLossWaitsForItsLeaseSet checks that idle visitors are not sent a LeaseSet that still has the lost leases.
+func TestLossWaitsForItsLeaseSet(t *testing.T) {
+	runWorld(t, 1, 3, func(w *world) {
+		time.Sleep(3 * time.Minute)
+		lost := w.tunnelsOf(1)
+		w.setSignError(errors.New("the commit has failed"))
+		w.setDown(1, true)
+		time.Sleep(5 * time.Second)
+		w.setSignError(nil)
+		time.Sleep(time.Minute)
+
+		got := w.announcements()
+		isLost := func(l i2p.Lease) bool { return slices.ContainsFunc(lost, l.SameTunnel) }
+		if len(got) != 1 || slices.ContainsFunc(got[0].Leases, isLost) {
+			w.t.Errorf("%d losses were ordered, want 1 with a LeaseSet that lacks the lost leases", len(got))
+		}
+	})
 }
 
 // TestLossAfterTheEndOfALease loses a router whose only lease in the LeaseSet has just ended.

@@ -158,7 +158,6 @@ func TestLeasesStaySpread(t *testing.T) {
 // the leases of a cold start end together.
 func TestFloodfillsKeepTheLeaseSet(t *testing.T) {
 	switches.SkipUnlessSlow(t)
-	const deletedBeforeExpiry = 51 * time.Second
 	for seed := range byte(8) {
 		all := runWorld(t, seed, 1, idle)
 		for i, next := range all[1:] {

@@ -38,6 +38,7 @@ type world struct {
 	drained   map[string]bool
 	published []publication
 	lastDate  time.Time
+	signErr   error            // if set, nothing can be signed
 	key       byte             // the owner's encryption key
 	announced []*i2p.LeaseSet2 // those with which an owner was ordered to announce a loss
 }
@@ -178,10 +179,37 @@ func (w *world) reportRoutesLocked() {
 func (w *world) sign(_ context.Context, ls *i2p.LeaseSet2) (*leaseplan.Signed, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.signErr != nil {
+		return nil, w.signErr
+	}
 	w.lastDate = later(time.Now().Truncate(time.Second), w.lastDate.Add(time.Second))
 	ls.Destination, ls.Published, ls.Expires = w.keys.Destination, w.lastDate, ls.Leases[0].End
 	signed, err := ls.Sign(w.keys)
 	return &leaseplan.Signed{LeaseSet2: ls, Bytes: signed}, err
+}
+
+func (w *world) setSignError(err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.signErr = err
+}
+
+// cutOff disconnects a router, which keeps its tunnels.
+func (w *world) cutOff(i int) (comeBack func()) {
+	var r *fakeRouter
+	w.do(func() {
+		r = w.routers[i]
+		w.routers = slices.Delete(w.routers, i, i+1)
+		r.conn.Detach()
+		w.reportRoutesLocked()
+	})
+	return func() {
+		w.do(func() {
+			w.routers = slices.Insert(w.routers, i, r)
+			w.attachLocked(r)
+			w.reportRoutesLocked()
+		})
+	}
 }
 
 func (w *world) add(name string) {

@@ -42,6 +42,9 @@ const (
 	// unconfirmedTimeout is how long publications may remain unconfirmed before a lookup checks whether
 	// visitors still find an earlier LeaseSet.
 	unconfirmedTimeout = 45 * time.Second
+	// deletionMargin is how long before its expiry a LeaseSet must be replaced. i2pd's floodfills delete it from 51 s
+	// before, and a store takes a few seconds.
+	deletionMargin = 55 * time.Second
 )
 
 // A publication schedules when LeaseSets are stored at floodfills. Storing each LeaseSet
@@ -52,15 +55,15 @@ type publication struct {
 }
 
 // begin returns how long to wait before publishing ls. If the result is 0, ls is recorded as
-// published. Unlike i2pd, it does not wait if the last LeaseSet would expire meanwhile. date is
-// Config.Now.
+// published. Unlike i2pd, it does not wait if floodfills could delete the last LeaseSet meanwhile.
+// date is Config.Now.
 func (p *publication) begin(ls *Signed, urgent bool, now, date time.Time) time.Duration {
 	if ls != p.next {
 		p.next = ls
 		p.dueAt = now.Add(mimic.PublishIn(p.sentAt, now))
 	}
 	wait := p.dueAt.Sub(now)
-	leavesGap := p.last != nil && p.last.Expires.Before(date.Add(wait))
+	leavesGap := p.last != nil && p.last.Expires.Before(date.Add(wait+deletionMargin))
 	if wait > 0 && !urgent && !leavesGap {
 		return wait
 	}

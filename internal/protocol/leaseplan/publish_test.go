@@ -56,3 +56,14 @@ func TestConfirmationDoesNotOutlastLookups(t *testing.T) {
 		})
 	}
 }
+
+// TestPublicationPrecedesDeletion checks that a LeaseSet is delayed only while floodfills keep its predecessor.
+func TestPublicationPrecedesDeletion(t *testing.T) {
+	now := time.Now()
+	for left, wantDelay := range map[time.Duration]bool{10 * time.Second: false, 70 * time.Second: false, 90 * time.Second: true} {
+		p := publication{last: &Signed{LeaseSet2: &i2p.LeaseSet2{Expires: now.Add(left)}}, sentAt: now.Add(-5 * time.Second)}
+		if delay := p.begin(new(Signed), false, now, now); (delay > 0) != wantDelay {
+			t.Errorf("delay with %v left = %v, want one: %v", left, delay, wantDelay)
+		}
+	}
+}
