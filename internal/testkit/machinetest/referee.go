@@ -22,6 +22,12 @@ func (w *World) startReferee() (stop func()) {
 			w.check()
 		}
 	})
+	w.running.Go(func() {
+		watches := map[*Site]*expiryWatch{}
+		for retry.Sleep(ctx, expiryInterval) {
+			w.checkExpiries(watches)
+		}
+	})
 	return stop
 }
 

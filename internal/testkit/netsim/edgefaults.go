@@ -99,6 +99,14 @@ func (e *Edge) faultLocked() string {
 	return ""
 }
 
+// Works reports whether the edge runs, and has none of the faults that a test can give it.
+func (e *Edge) Works() bool {
+	e.peer.n.mu.Lock()
+	defer e.peer.n.mu.Unlock()
+	canBuild := !e.refusing && !e.netDbEmpty && !e.netDBThread.shut
+	return !e.peer.stopped.Load() && e.faultLocked() == "" && canBuild
+}
+
 // Disconnect closes the connection to the router, as i2pd does if it is idle or its queue is full. (i2pd 2.59,
 // NTCP2.cpp: HandleTerminationTimer, PostI2NPMessages.)
 func (e *Edge) Disconnect() { e.change(e.disconnectLocked) }
