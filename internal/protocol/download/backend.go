@@ -18,6 +18,7 @@ var (
 	ErrNotAdmitted = errors.New("the visitor is blocked, or a limit of streams is reached")
 	ErrOffDuty     = errors.New("this machine is drained or unhealthy, and no other one has taken the site over")
 	ErrNoService   = errors.New("no service accepts streams on the port")
+	ErrNoResponse  = errors.New("the service has not begun its response in time")
 	ErrResponse    = errors.New("the service's response is no download of the same length")
 	ErrContent     = errors.New("the service's content differs")
 	ErrBrokenOff   = errors.New("the service has broken its response off")
