@@ -36,9 +36,7 @@ func (c *Checkpoint) Cover(b *Body) {
 }
 
 // Matches reports whether b has exactly the bytes that c covers.
-func (c *Checkpoint) Matches(b *Body) bool {
-	return b.Written == c.Covered && b.digest.Sum64() == c.Sum
-}
+func (c *Checkpoint) Matches(b *Body) bool { return b.digest.Sum64() == c.Sum }
 
 // Offset returns where a segment begins, or Length if it follows the body.
 func (c *Checkpoint) Offset(seq uint32) int64 {

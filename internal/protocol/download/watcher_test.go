@@ -57,34 +57,101 @@ func TestWatcherFindsDownloads(t *testing.T) {
 
 func TestWatcherIgnoresOtherExchanges(t *testing.T) {
 	for name, turns := range map[string][]string{
-		"HEAD":               {"HEAD /file HTTP/1.1\r\n\r\n", file},
-		"POST":               {"POST /file HTTP/1.1\r\n\r\n", file},
-		"GET with a body":    {with(get, "Content-Length: 5"), file},
-		"GET with chunks":    {with(get, "Transfer-Encoding: chunked"), file},
-		"two requests":       {get + get, file},
-		"unfinished request": {strings.TrimSuffix(get, "\r\n"), file},
-		"long request":       {with(get, "Cookie: "+strings.Repeat("x", MaxRequest)), file},
-		"no-store request":   {with(get, "Cache-Control: no-store"), file},
-		"no-store response":  {get, with(with(file, "Cache-Control: private"), "CACHE-CONTROL: NO-STORE")},
-		"short body":         {get, "HTTP/1.1 200 OK\r\nContent-Length: 1048575\r\n\r\n"},
-		"no length":          {get, "HTTP/1.1 200 OK\r\n\r\n"},
-		"two lengths":        {get, with(file, "Content-Length: 3000000")},
-		"chunks":             {get, with(file, "Transfer-Encoding: chunked")},
-		"error":              {get, strings.Replace(file, "200", "404", 1)},
-		"long header":        {get, with(file, "X: "+strings.Repeat("x", maxHeader))},
-		"too long a body":    {get, file + strings.Repeat("x", 2_000_001)},
-		"within a page":      {get, page + file},
-		"within CONNECT":     {"CONNECT host:80 HTTP/1.1\r\n\r\n", "HTTP/1.1 200 OK\r\n\r\n", get, file},
-		"within a WebSocket": {get, "HTTP/1.1 101 Switching Protocols\r\n\r\n", get, file},
-		"within SOCKS":       {"\x05\x01\x00", "\x05\x00", get, file},
-		"after a greeting":   {"", "220 ready\r\n", get, file},
-		"another protocol":   {"GET file\r\n\r\n", file},
+		"HEAD":                {"HEAD /file HTTP/1.1\r\n\r\n", file},
+		"POST":                {"POST /file HTTP/1.1\r\n\r\n", file},
+		"GET with a body":     {with(get, "Content-Length: 5"), file},
+		"GET with chunks":     {with(get, "Transfer-Encoding: chunked"), file},
+		"two requests":        {get + get, file},
+		"unfinished request":  {strings.TrimSuffix(get, "\r\n"), file},
+		"long request":        {with(get, "Cookie: "+strings.Repeat("x", MaxRequest)), file},
+		"no-store request":    {with(get, "Cache-Control: no-store"), file},
+		"no-store response":   {get, with(with(file, "Cache-Control: private"), "CACHE-CONTROL: NO-STORE")},
+		"short body":          {get, "HTTP/1.1 200 OK\r\nContent-Length: 1048575\r\n\r\n"},
+		"no length":           {get, "HTTP/1.1 200 OK\r\n\r\n"},
+		"two lengths":         {get, with(file, "Content-Length: 3000000")},
+		"chunks":              {get, with(file, "Transfer-Encoding: chunked")},
+		"error":               {get, strings.Replace(file, "200", "404", 1)},
+		"long header":         {get, with(file, "X: "+strings.Repeat("x", maxHeader))},
+		"too long a body":     {get, file + strings.Repeat("x", 2_000_001)},
+		"within a page":       {get, page + file},
+		"within CONNECT":      {"CONNECT host:80 HTTP/1.1\r\n\r\n", "HTTP/1.1 200 OK\r\n\r\n", get, file},
+		"within a WebSocket":  {get, "HTTP/1.1 101 Switching Protocols\r\n\r\n", get, file},
+		"within SOCKS":        {"\x05\x01\x00", "\x05\x00", get, file},
+		"after a greeting":    {"", "220 ready\r\n", get, file},
+		"another response":    {get, strings.Replace(file, "HTTP/1.1", "ICY", 1)},
+		"absurd length":       {get, strings.Replace(file, "2000000", "99999999999999999999", 1)},
+		"after a long header": {get, with(file, "X: "+strings.Repeat("x", maxHeader)), get, file},
+		"one byte too long":   {with(get, "X: "+strings.Repeat("x", MaxRequest+1-len(with(get, "X: ")))), file},
+		"another protocol":    {"GET file\r\n\r\n", file},
 	} {
 		for _, size := range []int{7, 1 << 30} {
 			if body := watch(size, turns...); body != nil {
 				t.Errorf("%s, in pieces of %d: found a download, want none", name, size)
 			}
 		}
+	}
+}
+
+// TestWatcherFollowsTheBody has writes and reads that must not end a download.
+func TestWatcherFollowsTheBody(t *testing.T) {
+	var w Watcher
+	w.NoteRead([]byte(get))
+	buffer := []byte(file[:20])
+	w.NoteWrite(buffer)
+	clear(buffer) // a service may reuse it
+	body := w.NoteWrite([]byte(file[20:]))
+
+	w.NoteRead([]byte(get)) // the visitor's next request
+	w.NoteWrite(make([]byte, 2_000_000))
+	if got := w.NoteWrite(nil); body == nil || got != body || !body.IsComplete() {
+		t.Errorf("body = %+v, and at first %+v; want one, and complete", got, body)
+	}
+}
+
+// TestWatcherGivesUp checks that an heir waits no longer for a header that cannot come.
+func TestWatcherGivesUp(t *testing.T) {
+	for _, response := range []string{"SSH-2.0", "HTTP/1.1 200 " + strings.Repeat("x", maxHeader)} {
+		var w Watcher
+		w.NoteRead([]byte(get))
+		w.NoteWrite([]byte(response))
+		if w.AwaitsResponse() {
+			t.Errorf("a response is still awaited after %.20q", response)
+		}
+	}
+}
+
+func TestParseCheckpoint(t *testing.T) {
+	valid := Checkpoint{Progress: Progress{FirstSeq: 2, FirstOffset: 1, SegmentSize: 1000}}
+	valid.Cover(watch(100, get, file+"abc"))
+	if got, err := ParseCheckpoint(valid.Bytes()); err != nil || got.Length != 2_000_000 || string(got.Request) != get {
+		t.Errorf("ParseCheckpoint = %+v, %v; want the body's length and request", got, err)
+	}
+
+	for name, damage := range map[string]func(*Checkpoint){
+		"negative offset":      func(c *Checkpoint) { c.FirstOffset = -1 },
+		"nothing covered":      func(c *Checkpoint) { c.FirstOffset = c.Covered },
+		"more than the body":   func(c *Checkpoint) { c.Covered = c.Length + 1 },
+		"segments of no bytes": func(c *Checkpoint) { c.SegmentSize = 0 },
+		"POST":                 func(c *Checkpoint) { c.Request = []byte("POST / HTTP/1.1\r\n\r\n") },
+	} {
+		c := valid
+		damage(&c)
+		if _, err := ParseCheckpoint(c.Bytes()); err == nil {
+			t.Errorf("%s: ParseCheckpoint succeeds, want an error", name)
+		}
+	}
+	for size := range len(valid.Bytes()) {
+		if _, err := ParseCheckpoint(valid.Bytes()[:size]); err == nil {
+			t.Errorf("ParseCheckpoint of the first %d bytes succeeds, want an error", size)
+		}
+	}
+}
+
+func TestCheckpointComparesTheStatus(t *testing.T) {
+	var c Checkpoint
+	c.Cover(watch(100, get, file+"abc"))
+	if c.Matches(watch(100, get, strings.Replace(file, "200", "206", 1)+"abc")) {
+		t.Error("a part of a file matches a whole one")
 	}
 }
 
