@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/lib/plaintext"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 )
@@ -44,7 +45,7 @@ func announce(ctx context.Context, out io.Writer, poll func(context.Context) []s
 		for delay := 2 * graceful.PauseLimit; retry.Sleep(ctx, delay); delay = graceful.PauseLimit / 2 {
 			for _, line := range poll(ctx) {
 				if !slices.Contains(printed, line) {
-					fmt.Fprintln(out, lineStart+line)
+					fmt.Fprintln(unescaped(out), lineStart+plaintext.Line(line))
 					printed = append(printed, line)
 				}
 			}
