@@ -94,6 +94,8 @@ type tap struct {
 	match   Match
 	deliver func(Message)
 	onStop  func() // called when the Host stops; may be nil
+	// endInput makes the port's ReadFrom fail with net.ErrClosed, while WriteTo still works. It may be nil.
+	endInput func()
 }
 
 // A portKey is a protocol and a port. In either field, 0 is a wildcard.
@@ -156,6 +158,17 @@ func (t *portTable) close(p *tap) {
 	defer t.mu.Unlock()
 	if t.taps[p.key()] == p { // the port may have been reopened by another tap
 		delete(t.taps, p.key())
+	}
+}
+
+// endInput ends the reading on all open ports.
+func (t *portTable) endInput() {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for _, p := range t.taps {
+		if p.endInput != nil {
+			p.endInput()
+		}
 	}
 }
 

@@ -43,6 +43,8 @@ type Host struct {
 	listening bool // at least one port has been opened
 	drained   bool // see SetDrained
 	health    hostHealth
+	// listeners has the latest listener of each port, which may be closed.
+	listeners map[uint16]net.Listener
 
 	deadline serveDeadline
 
@@ -97,12 +99,13 @@ func NewHost(cfg Config) (*Host, error) {
 		return nil, err
 	}
 	h := &Host{
-		cfg:     cfg,
-		log:     cfg.Logger.With("part", "backend"),
-		ready:   make(chan struct{}),
-		stop:    make(chan struct{}),
-		weight:  cfg.Weight,
-		tunnels: newUDPTunnels(),
+		cfg:       cfg,
+		log:       cfg.Logger.With("part", "backend"),
+		ready:     make(chan struct{}),
+		stop:      make(chan struct{}),
+		weight:    cfg.Weight,
+		tunnels:   newUDPTunnels(),
+		listeners: make(map[uint16]net.Listener),
 	}
 	if !cfg.Destination.IsZero() {
 		if err := h.adoptDestination(cfg.Destination); err != nil {

@@ -53,7 +53,8 @@ const (
 // Responses have no Date header unless h sets one, because a clock's offset reveals which services
 // share a host. Informational responses such as 103 are dropped, since visitors' proxies cannot carry them.
 //
-// A handler behind h2c.NewHandler serves HTTP/2, with prior knowledge or after an upgrade. Its responses lose
+// For HTTP/2, use http.Server.Protocols with [Listener], as docs/go-api.md shows. A handler behind the deprecated
+// h2c.NewHandler also serves it, with prior knowledge or after an upgrade. Its responses lose
 // every Date header, even one that h sets. The time limits for headers and bodies do not apply to its requests.
 //
 // When ctx is canceled, the service stops accepting connections and closes idle ones; a handler

@@ -26,6 +26,7 @@ type packetConn struct {
 
 	closeOnce                   sync.Once
 	closed                      chan struct{}
+	readClosed                  chan struct{} // see tap.endInput
 	readDeadline, writeDeadline *deadline
 	readable                    chan struct{} // signaled when the queue may be non-empty
 
@@ -38,6 +39,7 @@ func newPacketConn(h *Host, kind Kind, port uint16) *packetConn {
 	c := &packetConn{
 		host:          h,
 		closed:        make(chan struct{}),
+		readClosed:    make(chan struct{}),
 		readDeadline:  newDeadline(),
 		writeDeadline: newDeadline(),
 		readable:      make(chan struct{}, 1),
@@ -45,9 +47,10 @@ func newPacketConn(h *Host, kind Kind, port uint16) *packetConn {
 	}
 
 	c.tap = &tap{
-		match:   Match{Kind: kind, Protocol: uint8(kind), Port: port},
-		deliver: c.enqueue,
-		onStop:  func() { c.Close() },
+		match:    Match{Kind: kind, Protocol: uint8(kind), Port: port},
+		deliver:  c.enqueue,
+		onStop:   func() { c.Close() },
+		endInput: sync.OnceFunc(func() { close(c.readClosed) }),
 	}
 	return c
 }
@@ -93,6 +96,9 @@ func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 		// As in package net, a past deadline or a closed connection fails the read even if a
 		// datagram is queued.
 		expired := c.readDeadline.wait()
+		if syncutil.IsClosed(c.readClosed) {
+			return 0, nil, c.opError("read", nil, net.ErrClosed)
+		}
 		if err := c.interruptErr(expired); err != nil {
 			return 0, nil, c.opError("read", nil, err)
 		}
@@ -101,6 +107,7 @@ func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 		}
 		select {
 		case <-c.readable:
+		case <-c.readClosed:
 		case <-c.closed:
 		case <-expired:
 		}

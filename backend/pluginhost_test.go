@@ -281,8 +281,9 @@ func (h *fakeHost) stream(port *pluginpb.Open) *pluginwire.Conn {
 
 // testServices are the services that the test binary can run as a plugin.
 var testServices = map[string]func() Service{
-	"probe": func() Service { return &probe{} },
-	"plain": func() Service { return ServiceFunc(func(context.Context, Node) error { return nil }) },
+	"probe":   func() Service { return &probe{} },
+	"goodbye": func() Service { return ServiceFunc(sayGoodbye) },
+	"plain":   func() Service { return ServiceFunc(func(context.Context, Node) error { return nil }) },
 }
 
 // A probe executes commands received on streams to its port, and replies with the results.

@@ -50,7 +50,8 @@ import (
 // Host fails to send a datagram; that is counted, and logged at debug level.
 //
 // When the service's context is canceled, open connections have [TimeToEnd] to finish, and are then
-// reset. The service can save its state until 10 s after the setting drain-limit, even if its connections got
+// reset. Once the service has closed them, Accept and ReadFrom return net.ErrClosed, so it may end in http.Serve.
+// It can save its state until 10 s after the setting drain-limit, even if its connections got
 // less time. The program then exits, whether service.Serve has returned or not. Onelease reports that as an
 // unclean stop, like an error of the save: see docs/stops.md. If Onelease has exited, the service has 5 s.
 //
@@ -378,7 +379,10 @@ func (r *pluginRun) serve(service Service) error {
 	ctx, r.cancel = context.WithCancelCause(plugindata.WithFunc(context.Background(), sync.OnceValue(r.useDirectory)))
 	ctx, r.shorten = graceful.WithShortening(ctx)
 	ctx, r.outcome = graceful.Watch(ctx)
-	go r.receive()
+	limitReached, reachLimit := context.WithCancel(context.Background())
+	defer reachLimit()
+	context.AfterFunc(ctx, func() { r.node.endInputAfterStreams(ctx, limitReached) })
+	go r.receive(reachLimit)
 
 	done := make(chan error, 1)
 	go func() { done <- service.Serve(ctx, r.node) }()
@@ -411,8 +415,8 @@ func runError(err error) error {
 	return status.Error(codes.Unknown, "service: "+pluginwire.Text(err.Error()))
 }
 
-// receive handles the host's messages until it disconnects.
-func (r *pluginRun) receive() {
+// receive handles the host's messages until it disconnects. It calls reachLimit when a stop has reset the streams.
+func (r *pluginRun) receive(reachLimit func()) {
 	isDraining := false
 	for {
 		m, err := r.stream.Recv()
@@ -421,6 +425,7 @@ func (r *pluginRun) receive() {
 			time.Sleep(killWait())
 			r.stopService(errNoHost, graceful.FlushTimeout)
 			r.node.streams.reset()
+			time.AfterFunc(graceful.AloneLimit, reachLimit) // see endInputAfterStreams for the delay
 			return
 		}
 		if d := m.GetDrain(); d != nil {
@@ -433,7 +438,10 @@ func (r *pluginRun) receive() {
 			}
 			isDraining = true
 			r.stopService(&Ending{limit}, timeout)
-			time.AfterFunc(limit, r.node.streams.reset)
+			time.AfterFunc(limit, func() {
+				r.node.streams.reset()
+				reachLimit()
+			})
 			continue
 		}
 		if u := m.GetUpdate(); u != nil {

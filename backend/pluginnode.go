@@ -35,6 +35,7 @@ type pluginNode struct {
 	ctx         context.Context // canceled with net.ErrClosed at shutdown
 	cancel      context.CancelCauseFunc
 	streams     streamSet
+	accepted    acceptedSet
 	health      pluginHealth
 	work        inflight.Counter
 	lookupCache destinationCache
@@ -232,15 +233,10 @@ func (n *pluginNode) close() {
 	n.sendRequests()
 	n.cancel(net.ErrClosed)
 
-	n.mu.Lock()
-	listeners := slices.Collect(maps.Values(n.listeners))
-	packets := slices.Collect(maps.Values(n.packets))
-	n.mu.Unlock()
-
-	for _, l := range listeners {
+	for _, l := range n.openListeners() {
 		l.Close()
 	}
-	for _, c := range packets {
+	for _, c := range n.openPackets() {
 		c.Close()
 	}
 }
@@ -317,6 +313,12 @@ func (l *pluginListener) offer(stream uint64) {
 	}
 }
 
+func (l *pluginListener) hasPending() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.pendingStreams) > 0
+}
+
 // Accept returns the next stream, or net.ErrClosed.
 func (l *pluginListener) Accept() (net.Conn, error) {
 	for {
@@ -329,7 +331,7 @@ func (l *pluginListener) Accept() (net.Conn, error) {
 			err = l.node.streams.add(conn)
 		}
 		if err == nil {
-			return conn, nil
+			return l.node.accepted.add(conn), nil
 		}
 		if !isGone(err) {
 			return nil, err // may be Temporary, for example when there are too many open files

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
@@ -22,6 +23,9 @@ type Service interface {
 	// Serve runs until ctx is canceled. If Serve returns earlier, the Host stops too, and Run returns
 	// Serve's error. Ports and connections that Serve opened through node are closed after it returns,
 	// but streams that it has accepted may continue for TimeToEnd after a cancellation.
+	//
+	// A Serve that ignores ctx learns of a stop from its ports: at the latest when the streams' time is over, Accept and
+	// ReadFrom return net.ErrClosed. WriteTo and dials still work, and Serve can save its state.
 	//
 	// An error after the cancellation, such as that of a failed save, is logged as an unclean stop, and Run
 	// does not return it. Errors that only report the stop are clean, such as ctx.Err() and net.ErrClosed.
@@ -119,6 +123,7 @@ func serve(ctx context.Context, host *Host, service Service) error {
 	}
 
 	ctx, outcome := graceful.Watch(ctx)
+	defer endInputAtLimit(ctx, host)()
 	err := service.Serve(ctx, host)
 	if unclean := outcome.Err(err); unclean != nil && ctx.Err() != nil {
 		host.Logger().Error(graceful.UncleanMessage, "err", unclean)
@@ -127,6 +132,23 @@ func serve(ctx context.Context, host *Host, service Service) error {
 		return fmt.Errorf("service: %w", err)
 	}
 	return nil
+}
+
+// endInputAtLimit ends a service that only waits in Accept or ReadFrom, at the limit of its streams. Unlike a plugin,
+// it may get visitors until then. The caller must call stop once the service has returned.
+func endInputAtLimit(service context.Context, host *Host) (stop func()) {
+	serving, stop := context.WithCancel(context.Background())
+	go func() {
+		select {
+		case <-service.Done():
+		case <-serving.Done():
+			return
+		}
+		if retry.Sleep(serving, TimeToEnd(service)) {
+			host.endInput()
+		}
+	}()
+	return stop
 }
 
 var (

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -87,10 +89,27 @@ func (h *Host) Listen(port uint16) (net.Listener, error) {
 		return nil, fmt.Errorf("listen for streams on port %d: %w", port, err)
 	}
 	ln, err := stack.Listen(port)
-	if err == nil {
-		h.portOpened()
+	if err != nil {
+		return nil, err
 	}
-	return ln, err
+
+	h.mu.Lock()
+	h.listeners[port] = ln
+	h.mu.Unlock()
+	h.portOpened()
+	return ln, nil
+}
+
+// endInput closes the listeners, and ends the reading of datagrams. A service can still send them while it saves.
+func (h *Host) endInput() {
+	h.mu.Lock()
+	listeners := slices.Collect(maps.Values(h.listeners))
+	h.mu.Unlock()
+
+	for _, ln := range listeners {
+		ln.Close()
+	}
+	h.ports.endInput()
 }
 
 // Idle reports whether no stream is open or has data left to deliver.

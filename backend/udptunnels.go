@@ -187,8 +187,9 @@ func (h *Host) listenUDP(port uint16) (*udpPort, error) {
 	u.packetConn.kindOf = u.kindOf
 	for _, kind := range []Kind{Datagram, Datagram2, Datagram3, Raw} {
 		t := &tap{
-			match:   Match{Kind: kind, Protocol: uint8(kind), Port: port},
-			deliver: u.receive,
+			match:    Match{Kind: kind, Protocol: uint8(kind), Port: port},
+			deliver:  u.receive,
+			endInput: u.tap.endInput,
 		}
 		switch err := h.openTap(t); {
 		case errors.Is(err, errTransient):

@@ -26,7 +26,7 @@ func (c *PacketConn) ReadPacket(p []byte) (int, *i2p.Addr, error) {
 	c.rmu.Lock()
 	defer c.rmu.Unlock()
 	for {
-		if err := c.state(&c.readDeadline); err != nil {
+		if err := c.readState(); err != nil {
 			return 0, nil, err
 		}
 		t, content, err := c.readFrame()
@@ -73,7 +73,7 @@ func (c *PacketConn) readFrame() (frameType, []byte, error) {
 // readFailed converts a read error of raw to the error for ReadFrom. Any error except a timeout
 // means that the port is closed.
 func (c *PacketConn) readFailed(err error) error {
-	if state := c.state(&c.readDeadline); state != nil {
+	if state := c.readState(); state != nil {
 		return state
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {

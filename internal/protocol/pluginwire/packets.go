@@ -40,7 +40,7 @@ type PacketConn struct {
 
 	mu                          sync.Mutex
 	readDeadline, writeDeadline time.Time
-	closed                      bool
+	closed, readClosed          bool
 }
 
 // NewPacketConn returns a PacketConn for a connection whose preface has been read. It is called by
@@ -104,6 +104,25 @@ func (c *PacketConn) Close() error {
 	return nil
 }
 
+// CloseRead makes pending and further reads fail with net.ErrClosed. Writes continue to work.
+func (c *PacketConn) CloseRead() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.readClosed = true
+	c.raw.SetReadDeadline(time.Unix(1, 0))
+}
+
+// readState is like state, for a read.
+func (c *PacketConn) readState() error {
+	c.mu.Lock()
+	readClosed := c.readClosed
+	c.mu.Unlock()
+	if readClosed {
+		return net.ErrClosed
+	}
+	return c.state(&c.readDeadline)
+}
+
 // state returns an error if c is closed or the deadline has passed.
 func (c *PacketConn) state(deadline *time.Time) error {
 	c.mu.Lock()
@@ -127,7 +146,12 @@ func (c *PacketConn) SetDeadline(t time.Time) error {
 
 // SetReadDeadline sets when ReadFrom fails with os.ErrDeadlineExceeded.
 func (c *PacketConn) SetReadDeadline(t time.Time) error {
-	return c.setDeadline(func() { c.readDeadline = t; c.raw.SetReadDeadline(t) })
+	return c.setDeadline(func() {
+		c.readDeadline = t
+		if !c.readClosed {
+			c.raw.SetReadDeadline(t)
+		}
+	})
 }
 
 // SetWriteDeadline sets when WriteTo fails with os.ErrDeadlineExceeded.
