@@ -43,6 +43,9 @@ func TestMain(m *testing.M) {
 	if kind == "saver" {
 		backend.Serve(saverApp(f.version))
 	}
+	if kind == "plain" {
+		backend.Serve(plainApp(f.version))
+	}
 	if kind == "careless" {
 		serveCareless(f.version)
 	}

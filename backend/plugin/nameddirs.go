@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/dircopy"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A confined plugin cannot create a directory beside Onelease's, so it gets those that its settings name. Such a
@@ -52,6 +53,22 @@ func (s *Supervisor) savedElsewhere() []string {
 		resolved, err := filepath.EvalSymlinks(path)
 		return err != nil || dircopy.IsWithin(resolved, data) || !plugindata.ContainsFile(path)
 	})
+}
+
+// mayHaveData reports whether the instance has a state directory in use, or named files.
+func (i *instance) mayHaveData() bool {
+	dir := plugindata.Dir(i.s.cfg.Dir)
+	named := slices.Concat(i.spec.namedPaths(), dir.NamedPaths()) // an update in place may have added some
+	return i.usesDirectory.Load() || dir.HasData() || slices.ContainsFunc(named, maySaveAt)
+}
+
+// maySaveAt reports whether a plugin could change a named path, or create it when it stops.
+func maySaveAt(path string) bool {
+	if userfile.Exists(path) {
+		return len(confine.SavedPaths(nil, []string{path})) > 0
+	}
+	dir := filepath.Dir(path)
+	return dir != "/" && userfile.Exists(dir) // otherwise it is the path of a URL
 }
 
 // prepareConfinement is like confinementOf, but also creates the directories that the confined plugin could not.

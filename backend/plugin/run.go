@@ -51,7 +51,7 @@ func (s *Supervisor) run(ctx context.Context) error {
 			return nil
 		case ctx.Err() != nil:
 			return nil
-		case errors.Is(err, errOutdatedView):
+		case errors.Is(err, errPlannedRestart):
 			reloaded = nil
 			continue
 		case first && s.cfg.MustStart && errors.Is(err, errStart):
@@ -125,7 +125,10 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance) error {
 			}
 			return i.err
 		case <-i.outdated:
-			return s.stopForNewView(i)
+			i = s.renewView(ctx, i)
+			if i == nil {
+				return errPlannedRestart
+			}
 		case r := <-s.reloads:
 			i = s.handle(ctx, r, i)
 			if i == nil {

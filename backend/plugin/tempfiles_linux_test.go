@@ -55,7 +55,7 @@ func TestVanishedSocketsAreReplaced(t *testing.T) {
 }
 
 // moveAway makes a path vanish in one step, so that it does not overlap with the repair.
-func moveAway(t *testing.T, path string) {
+func moveAway(t testing.TB, path string) {
 	testkit.Check(t, os.Rename(path, filepath.Join(testkit.SocketDir(t), "gone")))
 }
 

@@ -23,8 +23,6 @@ import (
 // when that is worth a restart.
 
 var (
-	// errOutdatedView is no failure of the plugin.
-	errOutdatedView = errors.New("plugin needs a new view of the file system")
 	// errPausedForView keeps a slow save from moving the live copy.
 	errPausedForView = userfile.Mark(healthcheck.MarkBusy(errors.New("paused for a new view of the file system")), healthcheck.ErrPaused)
 	// errDataReplaced causes no restart, since the operator may still be copying.
@@ -204,11 +202,8 @@ func (s *Supervisor) wasJustRenewed() bool {
 	return last != nil && time.Since(*last) < s.timing.backoff.stable
 }
 
-// stopForNewView stops an instance, while new streams wait for the next.
-func (s *Supervisor) stopForNewView(i *instance) error {
-	defer s.ports.hold()()
-	defer s.beginPause(errPausedForView)()
-	i.stop()
-	s.renewedAt.Store(new(time.Now()))
-	return errOutdatedView
+// renewView is like restart, for an instance whose view is outdated.
+func (s *Supervisor) renewView(ctx context.Context, old *instance) *instance {
+	defer func() { s.renewedAt.Store(new(time.Now())) }()
+	return s.restart(ctx, old, errPausedForView)
 }

@@ -1,0 +1,157 @@
+package plugin
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
+)
+
+func startPlain(t *testing.T, kind string, c Config, change ...func(*Supervisor)) *rig {
+	c.Path = smallProgram(t, kind)
+	c.Dir = t.TempDir()
+	r := start(t, c, append(change, fast, func(s *Supervisor) { s.timing.saveGrace = testkit.HangLimit })...)
+	r.node.await(t, webPort).Close()
+	r.untilRunning()
+	return r
+}
+
+func (r *rig) wantCleanStops() {
+	r.t.Helper()
+	if record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop(); record != "" {
+		r.t.Errorf("unclean stop = %q, want none", record)
+	}
+}
+
+// TestPlainPluginSaves has a drain limit that exceeds the test's timeout.
+func TestPlainPluginSaves(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	for name, test := range map[string]struct {
+		prepare func(*rig)
+		want    string
+	}{
+		"idle": {func(*rig) {}, "a"},
+		"idle connection": {func(r *rig) {
+			testkit.Must(r.send("GET /?b HTTP/1.1\r\nHost: x\r\n\r\n").Read(make([]byte, 1)))
+		}, "ab"},
+		"working handler": {func(r *rig) {
+			r.send("GET /work?b HTTP/1.0\r\n\r\n")
+			r.untilLogged("work has begun")
+		}, "ab"},
+		"stuck feed": {func(r *rig) {
+			testkit.Must(r.send("GET /stuck-feed HTTP/1.0\r\n\r\n").Read(make([]byte, 1)))
+		}, "a"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startPlain(t, "plain", Config{})
+			r.get("/?a")
+			test.prepare(r)
+
+			testkit.Check(t, r.sup.Reload(t.Context()))
+			r.expectPage("after the release", test.want)
+			r.wantCleanStops()
+		})
+	}
+}
+
+func TestPlainPluginStopsWithItsLastStream(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	r := startPlain(t, "plain", Config{})
+	conn := r.node.await(t, webPort)
+	defer conn.Close()
+	responses := bufio.NewReader(conn)
+	post := func(word string) {
+		fmt.Fprintf(conn, "GET /?%s HTTP/1.1\r\nHost: x\r\n\r\n", word)
+		testkit.Must(io.ReadAll(testkit.Must(http.ReadResponse(responses, nil)).Body))
+	}
+	post("a")
+
+	r.cancel()
+	time.Sleep(2 * graceful.PauseLimit)
+	post("b")
+	conn.Close()
+	r.wait(nil)
+
+	if got := notesIn([]string{plugindata.Dir(r.sup.cfg.Dir).Data()}); got[0] != "ab" {
+		t.Errorf("saved notes = %q, want ab", got[0])
+	}
+	r.wantCleanStops()
+}
+
+// outdate causes the same restart as a changed view, which needs Landlock.
+func (r *rig) outdate() {
+	r.t.Helper()
+	old := r.sup.running()
+	pid := old.pid()
+	moveAway(r.t, old.data.path)
+	r.untilReplaced(pid)
+}
+
+func TestRestartWithoutDataDoesNotWaitForTheOldProcess(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	r := startPlain(t, "plain-stuck", Config{Env: []string{"PREFIX=/blog"}}, watchOften)
+	defer func() {
+		for _, i := range r.sup.liveInstances() {
+			i.killAndWait()
+		}
+	}()
+	defer r.cancel()
+	r.get("/")
+
+	r.outdate()
+	if page, processes := r.get("/?a"), len(r.sup.Stats().Instances); page != "a" || processes != 2 {
+		t.Errorf("page = %q with %d processes, want a while the old one still runs", page, processes)
+	}
+}
+
+func TestRestartLosesNoData(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	for name, test := range map[string]struct {
+		kind   string
+		config Config
+	}{
+		"state directory":       {"plain", Config{}},
+		"unmanaged data":        {"plain", Config{UnmanagedData: true}},
+		"named file":            {"plain", Config{Env: []string{"NOTES=" + filepath.Join(t.TempDir(), "notes")}}},
+		"first file at its end": {"saver-silent", Config{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := startPlain(t, test.kind, test.config, watchOften, func(s *Supervisor) { s.timing.firstSave = testkit.HangLimit })
+			r.get("/?a")
+
+			r.outdate()
+			testkit.Until(t, "the port is served", func() bool { return len(r.sup.ports.openedBy(r.sup.running())) > 0 })
+			r.expectPage("after the restart", "a")
+		})
+	}
+}
+
+func TestRestartOfAPluginThatCannotOverlap(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	r := startPlain(t, "plain-single", Config{}, watchOften)
+	r.get("/")
+
+	r.outdate()
+	if page, restarts := r.get("/?a"), r.sup.Stats().Restarts; page != "a" || restarts != 0 {
+		t.Errorf("page = %q after %d failures, want a after none", page, restarts)
+	}
+	if !strings.Contains(r.logs.String(), "does not start beside") {
+		t.Error("the log lacks the failed start")
+	}
+}

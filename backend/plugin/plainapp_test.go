@@ -1,0 +1,73 @@
+package plugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// plainApp returns a plugin that ends in http.Serve. It appends each query to its page, and saves that afterwards in
+// $NOTES, or else in its state directory. Its versions are:
+//
+//	stuck    saves nothing, and never returns, as if it were built with release 0.11
+//	single   saves nothing, and fails beside another process
+func plainApp(version string) backend.Service {
+	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		file := os.Getenv("NOTES")
+		if version == "" && file == "" {
+			file = testkit.Must(backend.StateDirectory(ctx)) + "/notes"
+		}
+		if version == "single" {
+			only, err := net.Listen("unix", fmt.Sprint("@", node.Destination().Base32()))
+			if err != nil {
+				return err
+			}
+			defer only.Close()
+		}
+		notes := new(plainNotes)
+		notes.text, _ = os.ReadFile(file)
+
+		err := http.Serve(testkit.Must(node.Listen(webPort)), notes)
+		if version == "stuck" {
+			sleep()
+		}
+		if file == "" {
+			return err
+		}
+		return errors.Join(err, os.WriteFile(file, notes.add(""), 0o600))
+	})
+}
+
+type plainNotes struct {
+	mu   sync.Mutex
+	text []byte
+}
+
+func (n *plainNotes) add(word string) []byte {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.text = append(n.text, word...)
+	return n.text
+}
+
+func (n *plainNotes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	switch r.URL.Path {
+	case "/work":
+		fmt.Println("work has begun")
+		<-r.Context().Done()
+		time.Sleep(graceful.ReturnTimeout)
+	case "/stuck-feed":
+		w.(http.Flusher).Flush()
+		sleep()
+	}
+	w.Write(n.add(r.URL.RawQuery))
+}
