@@ -248,6 +248,8 @@ func (h *fakeHost) serveData() {
 			}
 			d.ctx, d.unwatch = d.Watch(context.Background())
 			h.dials <- d
+		case pluginwire.Terminates:
+			raw.Close() // like release 0.11
 		default:
 			h.mu.Lock()
 			h.waiting[p.ID] <- pluginwire.NewConn(raw)
@@ -349,6 +351,8 @@ func (p *probe) handleCommand(c net.Conn, exit chan<- error) {
 	case "echo":
 		io.Copy(c, in)
 		c.(interface{ CloseWrite() error }).CloseWrite()
+	case "shell":
+		fmt.Fprint(c, exec.Command("/bin/sh", "-c", arg).Run())
 	case "killwait":
 		fmt.Fprint(c, killWait())
 	case "addrs":

@@ -55,6 +55,8 @@ import (
 // less time. The program then exits, whether service.Serve has returned or not. Onelease reports that as an
 // unclean stop, like an error of the save: see docs/stops.md. If Onelease has exited, the service has 5 s.
 //
+// SIGTERM makes Onelease stop the plugin in that way, and start it again unless Onelease is stopping too.
+//
 // If service is an Updater, a reload first offers it the new settings.
 //
 // Lines that service writes to os.Stdout and os.Stderr are logged too, and so are those of
@@ -382,6 +384,7 @@ func (r *pluginRun) serve(service Service) error {
 	limitReached, reachLimit := context.WithCancel(context.Background())
 	defer reachLimit()
 	context.AfterFunc(ctx, func() { r.node.endInputAfterStreams(ctx, limitReached) })
+	termination := r.node.watchTermination(ctx)
 	go r.receive(reachLimit)
 
 	done := make(chan error, 1)
@@ -389,6 +392,7 @@ func (r *pluginRun) serve(service Service) error {
 	var err error
 	select {
 	case err = <-done:
+		termination.awaitDrain()
 		if ctx.Err() != nil {
 			err = r.outcome.Err(err)
 		}

@@ -132,6 +132,9 @@ func (d *dataSocket) serve(raw net.Conn) {
 		d.i.dial(pluginwire.NewConn(raw))
 	case pluginwire.Packets:
 		d.i.servePackets(raw, preface.ID)
+	case pluginwire.Terminates:
+		_ = pluginwire.ConfirmTermination(raw) // otherwise the plugin exits by itself
+		d.i.handleTermination()
 	}
 }
 

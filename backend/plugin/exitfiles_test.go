@@ -5,10 +5,12 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/onelease/onelease/backend"
@@ -18,12 +20,17 @@ import (
 )
 
 // saverApp returns a plugin that appends each query to its page, and saves that only when it stops. Only the version
-// "asks" calls backend.StateDirectory.
+// "asks" calls backend.StateDirectory. The version "notified" handles SIGTERM itself.
 func saverApp(version string) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 		dir := os.Getenv("STATE_DIRECTORY")
 		if version == "asks" {
 			dir = testkit.Must(backend.StateDirectory(ctx))
+		}
+		if version == "notified" {
+			var stop func()
+			ctx, stop = signal.NotifyContext(ctx, syscall.SIGTERM)
+			defer stop()
 		}
 		var mu sync.Mutex
 		notes, _ := os.ReadFile(dir + "/notes")

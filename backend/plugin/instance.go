@@ -53,7 +53,8 @@ type instance struct {
 	usesDirectory, keepsFiles atomic.Bool // see exitfiles.go
 
 	deadlines      drainDeadlines
-	isStopReported atomic.Bool // see reportStop
+	isStopReported atomic.Bool   // see reportStop
+	terminated     chan struct{} // see handleTermination
 
 	confinement atomic.Pointer[confinement] // never nil
 	lackedPath  atomic.Pointer[string]      // see watchFiles
@@ -85,21 +86,22 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 		return nil, err
 	}
 	i := &instance{
-		s:         s,
-		spec:      spec.use(),
-		dir:       dir,
-		startTime: time.Now(),
-		state:     Starting,
-		log:       s.log,
-		logs:      &logs{log: s.log, limit: &s.logLimit},
-		out:       newOutbox(),
-		lookups:   make(chan struct{}, maxLookups),
-		updated:   make(chan *pluginpb.Updated, 1),
-		outdated:  make(chan struct{}),
-		opened:    make(chan struct{}, 1),
-		closing:   make(chan struct{}),
-		done:      make(chan struct{}),
-		cleanedUp: make(chan struct{}),
+		s:          s,
+		spec:       spec.use(),
+		dir:        dir,
+		startTime:  time.Now(),
+		state:      Starting,
+		log:        s.log,
+		logs:       &logs{log: s.log, limit: &s.logLimit},
+		out:        newOutbox(),
+		lookups:    make(chan struct{}, maxLookups),
+		updated:    make(chan *pluginpb.Updated, 1),
+		outdated:   make(chan struct{}),
+		terminated: make(chan struct{}, 1),
+		opened:     make(chan struct{}, 1),
+		closing:    make(chan struct{}),
+		done:       make(chan struct{}),
+		cleanedUp:  make(chan struct{}),
 	}
 	rand.Read(i.token[:])
 	i.confinement.Store(new(confinement))
@@ -166,6 +168,9 @@ func (i *instance) run() {
 	go i.sendDuty(healthCtx)
 	err := i.receive()
 	stop()
+	if i.getState() == Running { // a drain that begins after this reports nothing
+		i.atExit(i.reportDeath)
+	}
 	close(i.closing)
 	i.s.ports.leave(i) // new streams and datagrams go to the next instance
 	i.shutDown(err)

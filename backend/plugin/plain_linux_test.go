@@ -84,8 +84,8 @@ func TestPlainPluginStopsWithItsLastStream(t *testing.T) {
 	conn.Close()
 	r.wait(nil)
 
-	if got := notesIn([]string{plugindata.Dir(r.sup.cfg.Dir).Data()}); got[0] != "ab" {
-		t.Errorf("saved notes = %q, want ab", got[0])
+	if got := r.savedNotes(); got != "ab" {
+		t.Errorf("saved notes = %q, want ab", got)
 	}
 	r.wantCleanStops()
 }
@@ -97,6 +97,11 @@ func (r *rig) outdate() {
 	pid := old.pid()
 	moveAway(r.t, old.data.path)
 	r.untilReplaced(pid)
+}
+
+func (r *rig) untilPortIsOpen() {
+	r.t.Helper()
+	testkit.Until(r.t, "the running process has opened its port", func() bool { return len(r.sup.ports.openedBy(r.sup.running())) > 0 })
 }
 
 func TestRestartWithoutDataDoesNotWaitForTheOldProcess(t *testing.T) {
@@ -135,7 +140,7 @@ func TestRestartLosesNoData(t *testing.T) {
 			r.get("/?a")
 
 			r.outdate()
-			testkit.Until(t, "the port is served", func() bool { return len(r.sup.ports.openedBy(r.sup.running())) > 0 })
+			r.untilPortIsOpen()
 			r.expectPage("after the restart", "a")
 		})
 	}

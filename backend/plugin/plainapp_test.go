@@ -18,6 +18,8 @@ import (
 // plainApp returns a plugin that ends in http.Serve. It appends each query to its page, and saves that afterwards in
 // $NOTES, or else in its state directory. Its versions are:
 //
+//	none     saves nothing
+//	portless opens no port
 //	stuck    saves nothing, and never returns, as if it were built with release 0.11
 //	single   saves nothing, and fails beside another process
 func plainApp(version string) backend.Service {
@@ -32,6 +34,10 @@ func plainApp(version string) backend.Service {
 				return err
 			}
 			defer only.Close()
+		}
+		if version == "portless" {
+			fmt.Println("migrating")
+			sleep()
 		}
 		notes := new(plainNotes)
 		notes.text, _ = os.ReadFile(file)

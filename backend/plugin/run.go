@@ -63,11 +63,15 @@ func (s *Supervisor) run(ctx context.Context) error {
 		if reloaded != nil {
 			continue
 		}
-		s.mu.Lock()
-		s.restarts++
-		s.mu.Unlock()
+		s.noteRestart()
 	}
 	return nil
+}
+
+func (s *Supervisor) noteRestart() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.restarts++
 }
 
 // awaitRelease leaves the first start to a reload, for as long as the site's judge asks for that. It returns the
@@ -126,6 +130,13 @@ func (s *Supervisor) supervise(ctx context.Context, i *instance) error {
 			return i.err
 		case <-i.outdated:
 			i = s.renewView(ctx, i)
+			if i == nil {
+				return errPlannedRestart
+			}
+		case <-i.terminated:
+			s.log.Info("restarting plugin, since it got SIGTERM", "pid", i.pid())
+			i = s.restart(ctx, i, errPausedForSignal)
+			s.noteRestart()
 			if i == nil {
 				return errPlannedRestart
 			}

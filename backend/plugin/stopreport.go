@@ -31,10 +31,14 @@ func (i *instance) reportStop(limit time.Duration) {
 		if !i.exitedCleanly() {
 			result = errors.New(i.exit().Reason)
 		}
-		if err := stop.End(result); err != nil {
-			i.log.Warn("cannot record the result of the stop", "err", err)
-		}
+		i.endStop(stop, result)
 	})
+}
+
+func (i *instance) endStop(stop *plugindata.Stop, result error) {
+	if err := stop.End(result); err != nil {
+		i.log.Warn("cannot record the result of the stop", "err", err)
+	}
 }
 
 // stopResult is like closeReason, for a process that may have been asked to stop.

@@ -20,6 +20,7 @@ its socket is in a directory that nobody but Onelease may enter (--no-tls).
 import json
 import os
 import queue
+import signal
 import socket
 import struct
 import sys
@@ -139,6 +140,7 @@ def serve_stream(start, stream):
 class Plugin:
     def __init__(self):
         self.streams = []  # threads
+        self.start = None
 
     def describe(self, _request, _context):
         return field(1, "shout") + field(2, "1.0") + field(3, SETTINGS)
@@ -148,6 +150,7 @@ class Plugin:
         first = parse(next(requests))
         start = parse(first[1])
         start = {"data_socket": start[2].decode(), "token": start[3], "settings": start.get(4, b"").decode()}
+        self.start = start
         port = self.port(start["settings"], context)
         outgoing = queue.Queue()
         threading.Thread(target=self.receive, args=(requests, start, outgoing), daemon=True).start()
@@ -191,6 +194,18 @@ class Plugin:
             outgoing.put(field(3, field(1, 1)))
             threading.Thread(target=self.finish, args=(message.get(1, 0) / 1000, outgoing), daemon=True).start()
 
+    def terminate(self, _signal, _frame):
+        """Reports SIGTERM to Onelease, which then sends Drain."""
+        if self.start is None:
+            os._exit(1)
+        try:
+            with socket.socket(socket.AF_UNIX) as conn:
+                conn.connect(self.start["data_socket"])
+                conn.sendall(b"OLP1" + self.start["token"] + struct.pack(">BQ", 4, 0))
+                read_frame(conn)  # OK
+        except OSError:  # an older Onelease
+            os._exit(1)
+
     def finish(self, limit, outgoing):
         by = time.monotonic() + limit
         for thread in self.streams:
@@ -218,6 +233,7 @@ def main():
         log("error", "this plugin speaks version 1 of the protocol only")
         return 1
     plugin = Plugin()
+    signal.signal(signal.SIGTERM, plugin.terminate)
     unary, both = grpc.unary_unary_rpc_method_handler, grpc.stream_stream_rpc_method_handler
     server = grpc.server(ThreadPoolExecutor(8))
     server.add_generic_rpc_handlers(

@@ -223,7 +223,7 @@ var plans = map[string]Plan{
 		{Of: "sudo", Each: true, Not: "packaging/testunits.sh runs the units"},
 		{Of: "own-router = ", Not: "configuration, covered by packaging/testedge.sh"},
 		{Of: "[Service]", Not: "configuration, covered by packaging/testedge.sh"},
-		{Of: "Restart=", Not: "lines of the packaged units, covered by packaging/testunits.sh"},
+		{Of: "KillMode=", Not: "lines of a unit, covered by packaging/testownunit.sh"},
 		{Of: "podman", Each: true, Not: "packaging/testimage.sh runs the image"},
 	}},
 	"docs/plugin-protocol.md": {Notes: []Note{

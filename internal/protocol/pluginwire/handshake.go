@@ -32,6 +32,22 @@ func DialStream(ctx context.Context, socket string, token Token, address string)
 	}))
 }
 
+// ReportTermination reports that the plugin has got SIGTERM. If it returns nil, the host will drain the plugin. Releases
+// up to 0.11 close the connection instead.
+func ReportTermination(ctx context.Context, socket string, token Token) error {
+	return open(ctx, socket, Preface{Token: token, Role: Terminates}.AppendTo(nil), func(raw net.Conn) error {
+		defer raw.Close()
+		_, err := NewConn(raw).readReply()
+		return err
+	})
+}
+
+// ConfirmTermination sends OK on a connection with the role Terminates. It is called by the host.
+func ConfirmTermination(raw net.Conn) error {
+	_, err := raw.Write(appendFrame(nil, typeOK, emptyFrame))
+	return err
+}
+
 func openStream(ctx context.Context, socket string, hello []byte) (*Conn, error) {
 	var conn *Conn
 	err := open(ctx, socket, hello, func(raw net.Conn) error {

@@ -17,6 +17,8 @@ const (
 	Accepts Role = 1 // an incoming stream; ID is the stream of the Incoming message
 	Dials   Role = 2 // an outgoing stream; ID is 0
 	Packets Role = 3 // a datagram port; ID is the id of the Open message
+	// Terminates reports that the plugin has got SIGTERM. ID is 0.
+	Terminates Role = 4
 )
 
 // A Token is the secret that each connection begins with.
@@ -58,7 +60,8 @@ func ParsePreface(b []byte) (Preface, error) {
 	}
 	b = b[len(magic):]
 	p := Preface{Token: Token(b), Role: Role(b[len(Token{})]), ID: binary.BigEndian.Uint64(b[len(Token{})+1:])}
-	if p.Role < Accepts || p.Role > Packets || (p.Role == Dials) != (p.ID == 0) {
+	needsID := p.Role == Accepts || p.Role == Packets
+	if p.Role < Accepts || p.Role > Terminates || needsID != (p.ID != 0) {
 		return Preface{}, fmt.Errorf("preface of role %d and id %d: %w: %w", p.Role, p.ID, ErrProtocol, i2p.ErrInvalid)
 	}
 	return p, nil

@@ -33,7 +33,8 @@ func TestPreface(t *testing.T) {
 	for name, bad := range map[string][]byte{
 		"short":             b[:44],
 		"magic":             append([]byte("OLP2"), b[4:]...),
-		"role":              Preface{Role: 4, ID: 1}.AppendTo(nil),
+		"signal with ID":    Preface{Role: Terminates, ID: 1}.AppendTo(nil),
+		"role":              Preface{Role: 5}.AppendTo(nil),
 		"dial with ID":      Preface{Role: Dials, ID: 1}.AppendTo(nil),
 		"accept without ID": Preface{Role: Accepts}.AppendTo(nil),
 	} {
