@@ -33,6 +33,7 @@ build_programs() {
 	cp "$here/testdata/record-setup.go.txt" internal/app/setup/record_test.go
 	replace internal/app/setup/setup_linux_test.go 'root: t.TempDir\(\)' 'root: os.Getenv("ROOT")'
 	go test -vet=off -c -o bin/setup.test ./internal/app/setup
+	cp -r "$here/record" "$here/streamscript" test/released # the release may lack the newest scenarios
 	go build -o bin/ ./cmd/onelease ./test/released/record
 	go build -o bin/echo.plugin ./plugins/echo/cmd/echo
 }
@@ -103,6 +104,7 @@ await onelease status --dir router
 onelease status --dir router --json >router-status.json
 record link
 record sessions
+record streams
 
 # Three sites in one process: the main one, and two with a directory in up/sites.
 cat >"$tree/up.toml" <<-TOML
@@ -304,6 +306,22 @@ small_disk plugin-incomplete nr_inodes=100
 release_late_plugin plugin-incomplete
 leave_small_disk plugin-incomplete
 test -d plugin-incomplete/services/notes/data.at-exit-*.incomplete
+
+# last-stop is blank in "plugin". Here it has the reason for a failed stop.
+cp -a plugin plugin-unclean
+sed -i 's|^exec ./program|trap : TERM; ./program; exit 3|' plugin-unclean/notes.plugin
+run_plugin plugin-unclean
+kill "${pids[plugin]}"
+wait "${pids[plugin]}" || true
+grep -q 'exit status 3' plugin-unclean/services/notes/last-stop
+
+# last-stop after the process has died while it waited for a plugin that hangs.
+cp -a plugin plugin-interrupted
+run_plugin plugin-interrupted
+kill -STOP "$(pgrep --parent "${pids[plugin]}")"
+kill "${pids[plugin]}"
+await grep -q 'Onelease exited before' plugin-interrupted/services/notes/last-stop
+crash plugin
 
 # "programs" in revisions/state.json: a first revision replaces the plugin of the machine's own file.
 cp -a plugin plugin-deployed

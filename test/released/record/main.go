@@ -1,9 +1,10 @@
 // Command record writes the golden files that no onelease command produces, below the working
-// directory. The scripts make-COMMIT.sh compile it against their release.
+// directory. The script record.sh compiles it against the release.
 //
 //	record network    run a private network until SIGTERM, and describe it in network/
 //	record link       write link/transcript.json, by talking to the router in router/
 //	record sessions   write a session store and messages in flight to sessions/
+//	record streams    write the records of interrupted streams to streams/
 package main
 
 import (
@@ -28,9 +29,9 @@ import (
 )
 
 func main() {
-	commands := map[string]func(){"network": runNetwork, "link": recordLink, "sessions": recordSessions}
+	commands := map[string]func(){"network": runNetwork, "link": recordLink, "sessions": recordSessions, "streams": recordStreams}
 	if len(os.Args) != 2 || commands[os.Args[1]] == nil {
-		log.Fatal("usage: record network|link|sessions")
+		log.Fatal("usage: record network|link|sessions|streams")
 	}
 	commands[os.Args[1]]()
 }

@@ -1,0 +1,51 @@
+package released_test
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/test/released/releases"
+)
+
+const lastStop = "/services/notes/last-stop"
+
+// TestUncleanStop reads each kind of record on the day of its stop.
+func TestUncleanStop(t *testing.T) {
+	for _, release := range releases.Since("0.11") {
+		for name, reason := range map[string]string{
+			"plugin-unclean":     "exit status 3",
+			"plugin-interrupted": "Onelease exited before the service had stopped",
+		} {
+			site := release.String() + "/" + name
+			t.Run(site, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					date, _, _ := strings.Cut(goldenfiles.Read(t, site+lastStop), ": ")
+					stoppedAt := testkit.Must(time.Parse(time.RFC3339, date))
+					time.Sleep(time.Until(stoppedAt) + time.Minute)
+
+					warnings := serviceset.UncleanStopsIn(goldenfiles.Unpack(t, site))
+					if len(warnings) != 1 || !strings.Contains(warnings[0], date) || !strings.Contains(warnings[0], reason) {
+						t.Errorf("warnings = %q, want one with %q and %q", warnings, date, reason)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestCleanStop(t *testing.T) {
+	for _, release := range releases.Since("0.11") {
+		site := release.String() + "/plugin"
+		if record := goldenfiles.Read(t, site+lastStop); record == "" || strings.TrimSpace(record) != "" {
+			t.Fatalf("record of %s = %q, want a blank one", site, record)
+		}
+		if warnings := serviceset.UncleanStopsIn(goldenfiles.Unpack(t, site)); len(warnings) > 0 {
+			t.Errorf("warnings for %s = %q, want none", site, warnings)
+		}
+	}
+}
