@@ -40,7 +40,7 @@ bench-crowd: build routers ## Crowds on limited lines at a server tunnel, one ma
 	python3 -B test/crowd/bench.py $(ARGS)
 
 .PHONY: bench-failover
-bench-failover: routers ## Power cuts and reboots of one of three machines, beside classic multihoming: an hour; flags in ARGS, see go doc ./test/wan
+bench-failover: routers ## Power cuts, reboots and isolations of one of three machines, beside classic multihoming: an hour; flags in ARGS, see go doc ./test/wan
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkFailover$$' -benchtime 1x ./test/wan \
 		-args -events standard -logs /var/tmp/failover-$$(date +%Y%m%d-%H%M%S) $(ARGS)
 

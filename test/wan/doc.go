@@ -13,8 +13,9 @@
 // Pass flags in the make variable ARGS. BenchmarkFailover takes -program, -seed and these:
 //
 //	-events    events of three machines, separated by commas: none, cut-owner, cut-other, reboot-owner, reboot-other,
-//	           and cut-leader, for an owner that also leads. A space starts another three. The default, standard, has
-//	           nine power cuts, five reboots and one none; takeovers has ten of cut-owner and five of cut-leader
+//	           isolate-owner, and cut-leader and isolate-leader, for an owner that also leads. A space starts another three.
+//	           The default, standard, has nine power cuts, five reboots, one isolation and one none; takeovers has
+//	           ten of cut-owner and five of cut-leader; isolations has two of isolate-owner and three of isolate-leader
 //	-pairs     Onelease sites, and classic ones, on each three machines; default 1. More need more than two cores
 //	-ageing    how long hops restart in turn before the first visit; default 5m
 //	-rest      longest rest of an idle visitor before an event; default 8m. Below that, new visitors may be known ones

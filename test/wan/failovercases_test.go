@@ -130,6 +130,43 @@ func TestFailoverTables(t *testing.T) {
 	}
 }
 
+func TestHarmOfAnIsolation(t *testing.T) {
+	start := time.Unix(3600, 0)
+	event := eventResult{eventSample: eventSample{Name: "t0.0", eventKind: eventKinds["isolate-owner"], Victim: "a", Start: start, Off: start}}
+	for _, r := range []struct {
+		requestSample
+		start, wait time.Duration
+	}{
+		{requestSample{Role: downloadRole, Router: javaRouter, Machine: "b"}, -50, 60},
+		{requestSample{Role: downloadRole, Router: javaRouter, Machine: "c", OK: true}, -50, 185},
+		{requestSample{Role: downloadRole, Router: javaRouter, Machine: "a"}, -50, 60}, // the victim's
+		{requestSample{Role: downloadRole, Router: i2pdRouter, Machine: "b", OK: true}, -50, 185},
+		{requestSample{Role: downloadRole, Router: i2pdRouter, Machine: "b", OK: true, Classic: true}, -50, 185},
+		{requestSample{Role: fileRole, Router: i2pdRouter, Machine: "b", Wrong: true}, -40, 90},
+		{requestSample{Role: fileRole, Router: javaRouter, Machine: "c", Classic: true}, -40, 90},
+		{requestSample{Role: newRole, Router: i2pdRouter, OK: true}, 5, 60},
+		{requestSample{Role: idleRole, Router: i2pdRouter, OK: true}, 5, 61},
+		{requestSample{Role: browsingRole, Router: javaRouter}, -1, 180},
+		{requestSample{Role: newRole, Router: javaRouter, OK: true, Classic: true}, 5, 3},
+	} {
+		r.Start = start.Add(r.start * time.Second)
+		r.End = r.Start.Add(r.wait * time.Second)
+		event.requests = append(event.requests, r.requestSample)
+	}
+
+	tables := (&failoverResults{events: []eventResult{event}}).markdown()
+	for _, want := range []string{
+		"| **all** | 1 of 3 / 0 of 1 | 1 of 1 / 1 of 1 | 2 of 3 / 0 of 1 |",
+		"| i2pd | 0 of 1 / 0 of 1 | 1 of 1 / 0 of 0 | 1 of 2 / 0 of 0 |",
+		"| Java I2P | 1 of 2 / 0 of 0 | 0 of 0 / 1 of 1 | 1 of 1 / 0 of 1 |",
+		"### During and after an isolation (events: 1)",
+	} {
+		if !strings.Contains(tables, want) {
+			t.Errorf("the tables lack %q:\n%s", want, tables)
+		}
+	}
+}
+
 func TestFailoverPlot(t *testing.T) {
 	var svg struct {
 		Curves []struct {

@@ -15,6 +15,11 @@ func isCounted(e eventSample, r requestSample) bool { return isPage(r) && !r.Sta
 // isInterruptedPage selects the pages that were loading at the event's start.
 func isInterruptedPage(e eventSample, r requestSample) bool { return isPage(r) && wasOpen(e, r) }
 
+// isAffectedPage selects both kinds.
+func isAffectedPage(e eventSample, r requestSample) bool {
+	return isCounted(e, r) || isInterruptedPage(e, r)
+}
+
 func isPage(r requestSample) bool {
 	return r.Role == browsingRole || r.Role == idleRole || r.Role == newRole
 }

@@ -19,6 +19,8 @@ const (
 	surveyLead = 10 * time.Second
 	// rebootTime is how long a rebooting machine is off.
 	rebootTime = time.Minute
+	// isolationTime is how long an isolated machine does not reach the others.
+	isolationTime = 45 * time.Second
 )
 
 // A failoverEvent is one event of a trio, and the visits around it:
@@ -27,6 +29,7 @@ const (
 //	                    |--- eventLead: browsing and downloads begin ---|
 //
 // Only a reboot has a stop. Its machine returns after rebootTime, and that of a power cut when the last visitor has left.
+// An isolated machine keeps running, and returns after isolationTime.
 type failoverEvent struct {
 	*trio
 	eventKind
@@ -71,6 +74,13 @@ func (e *failoverEvent) run(ctx context.Context) error {
 			e.logError(e.powerOn(victim))
 		})
 	}
+	if e.Action == isolation {
+		visits.Go(func() {
+			time.Sleep(isolationTime)
+			e.setIsolated(victim, false)
+			e.announce("%s: the link is back", e.name)
+		})
+	}
 	e.off.sleepUntil(ctx, *windowFlag)
 	stopWatching()
 	sample.Late = float64(load.traffic.Late) / float64(max(1, load.traffic.Packets))
@@ -93,7 +103,7 @@ func (e *failoverEvent) run(ctx context.Context) error {
 // prepare lets the idle visitors rest, fixes the event's start, and chooses the victim.
 func (e *failoverEvent) prepare(ctx context.Context) (sample eventSample, victim *node, err error) {
 	sleep(ctx, *restFlag-eventLead)
-	if e.Action == powerCut && e.OfOwner {
+	if e.OfOwner && e.Action != reboot {
 		if err := e.placeLeader(ctx); err != nil {
 			return sample, nil, err
 		}
@@ -164,7 +174,7 @@ func (e *failoverEvent) chooseVictim(owners []string) (int, error) {
 	return slices.MinFunc(machines, func(a, b int) int { return cmp.Compare(owned[machineLabel(a)], owned[machineLabel(b)]) }), nil
 }
 
-// takeAway returns when the victim is off.
+// takeAway returns when the victim is off or isolated.
 func (e *failoverEvent) takeAway(victim *node) {
 	switch e.Action {
 	case reboot:
@@ -172,7 +182,17 @@ func (e *failoverEvent) takeAway(victim *node) {
 		powerOff(victim)
 	case powerCut:
 		powerOff(victim)
+	case isolation:
+		e.setIsolated(victim, true)
 	}
+}
+
+// feedTail returns how long the feeds continue after the event's start. They outlast an isolated machine's return.
+func (e *failoverEvent) feedTail() time.Duration {
+	if e.Action == isolation {
+		return isolationTime + downloadTail
+	}
+	return downloadTail
 }
 
 // A moment is a time that visitors can wait for before it is known.

@@ -4,6 +4,7 @@ package wan
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -15,8 +16,13 @@ type action string
 const (
 	powerCut action = "power cut"
 	reboot   action = "reboot"
-	noAction action = "no event"
+	// isolation drops the packets between a machine and the other two for isolationTime. It still reaches I2P.
+	isolation action = "isolation"
+	noAction  action = "no event"
 )
+
+// actions has the order of the tables.
+var actions = []action{powerCut, reboot, isolation, noAction}
 
 // An eventKind is an action and the choice of its victim.
 type eventKind struct {
@@ -34,15 +40,18 @@ var eventKinds = map[string]eventKind{
 	"cut-other":    {Action: powerCut},
 	"reboot-owner": {Action: reboot, OfOwner: true},
 	"reboot-other": {Action: reboot},
+
+	"isolate-leader": {Action: isolation, OfOwner: true, OfLeader: true},
+	"isolate-owner":  {Action: isolation, OfOwner: true},
 }
 
-// standardPlans has the events of each trio. Three fit into an hour. The longest plan starts first, and none begins
+// standardPlans has the events of each trio. Three fit into an hour, or four without a reboot. The longest plan starts first, and none begins
 // with a reboot, for which a new cluster would have to wait.
 var standardPlans = []string{
 	"cut-owner,reboot-owner,reboot-owner",
 	"cut-other,reboot-other,cut-owner",
 	"cut-leader,cut-owner,reboot-owner",
-	"cut-owner,cut-other,cut-other",
+	"cut-owner,isolate-owner,cut-other,cut-other",
 	"none,cut-other,reboot-other",
 }
 
@@ -55,6 +64,10 @@ var takeoverPlans = []string{
 	"cut-owner,cut-owner,cut-leader",
 }
 
+// isolationPlans has five isolations of the owner, three of them while it also leads, as a founder does. Each has a
+// trio of its own, so none waits for the visitors of another to rest.
+var isolationPlans = []string{"isolate-leader", "isolate-owner", "isolate-leader", "isolate-owner", "isolate-leader"}
+
 // parsePlans returns the events of each trio for a value of -events.
 func parsePlans(text string) (plans [][]eventKind, err error) {
 	lists := strings.Fields(text)
@@ -63,13 +76,15 @@ func parsePlans(text string) (plans [][]eventKind, err error) {
 		lists = standardPlans
 	case "takeovers":
 		lists = takeoverPlans
+	case "isolations":
+		lists = isolationPlans
 	}
 	for _, list := range lists {
 		var plan []eventKind
 		for name := range strings.SplitSeq(list, ",") {
 			kind, ok := eventKinds[name]
 			if !ok {
-				return nil, fmt.Errorf("unknown event %q: want none, cut-leader, cut-owner, cut-other, reboot-owner or reboot-other", name)
+				return nil, fmt.Errorf("unknown event %q: want one of %s", name, strings.Join(slices.Sorted(maps.Keys(eventKinds)), ", "))
 			}
 			plan = append(plan, kind)
 		}
@@ -87,9 +102,18 @@ func TestStandardPlansHaveEnoughEvents(t *testing.T) {
 	for _, kind := range slices.Concat(plans...) {
 		counts[kind.Action]++
 	}
-	for a, want := range map[action]int{powerCut: 8, reboot: 4, noAction: 1} {
+	for a, want := range map[action]int{powerCut: 8, reboot: 4, isolation: 1, noAction: 1} {
 		if counts[a] < want {
 			t.Errorf("events with the action %q = %d, want at least %d", a, counts[a], want)
 		}
+	}
+}
+
+func TestIsolationsHitFiveOwners(t *testing.T) {
+	plans, err := parsePlans("isolations")
+	events := slices.Concat(plans...)
+	isOther := func(kind eventKind) bool { return kind.Action != isolation || !kind.OfOwner }
+	if err != nil || len(events) != 5 || slices.ContainsFunc(events, isOther) {
+		t.Errorf("plans = %v, %v; want five isolations of the owner", plans, err)
 	}
 }

@@ -62,7 +62,7 @@ type eventSample struct {
 	Victim string    `json:"victim"` // empty if there is none
 	Leader string    `json:"leader"`
 	Owners []string  `json:"owners"` // by site
-	Start  time.Time `json:"start"`  // of the power cut or the stop
+	Start  time.Time `json:"start"`  // of the power cut, the stop or the isolation
 	Off    time.Time `json:"off"`    // when the victim was off
 	Late   float64   `json:"late"`   // the fraction of packets, from Start to the window's end
 	Load   float64   `json:"load"`   // the median load average in that time

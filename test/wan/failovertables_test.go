@@ -14,7 +14,12 @@ import (
 // tracedWait is the wait in seconds above which the report lists a visitor of Onelease.
 const tracedWait = 30
 
-var actionTitles = map[action]string{powerCut: "After a power cut", reboot: "During and after a reboot", noAction: "Without an event"}
+var actionTitles = map[action]string{
+	powerCut:  "After a power cut",
+	reboot:    "During and after a reboot",
+	isolation: "During and after an isolation",
+	noAction:  "Without an event",
+}
 
 // A waitColumn is a figure of some requests.
 type waitColumn struct {
@@ -63,7 +68,7 @@ func (c waitColumn) rangeCell(events []eventResult, selects selector) string {
 	})
 }
 
-// brokenCell returns how many of the selected feeds broke.
+// brokenCell returns how many of the selected feeds or files broke.
 func brokenCell(events []eventResult, selects selector) string {
 	return sideBySide(func(classic bool) string {
 		downloads := waitsOf(events, selects, classic)
@@ -80,10 +85,13 @@ func (r *failoverResults) markdown() string {
 	if len(r.unfinished) > 0 {
 		fmt.Fprintf(&b, "These events have not finished, and are left out: %s.\n", strings.Join(r.unfinished, ", "))
 	}
-	for _, a := range []action{powerCut, reboot, noAction} {
+	for _, a := range actions {
 		if events := r.eventsWith(a); len(events) > 0 {
 			writeTable(&b, fmt.Sprintf("%s (events: %d)", actionTitles[a], len(events)), waitTable(a, events))
 		}
+	}
+	if events := r.eventsWith(isolation); len(events) > 0 {
+		writeTable(&b, fmt.Sprintf("Harm of an isolated owner (events: %d)", len(events)), harmTable(events))
 	}
 	writeTable(&b, "Downloads of the file", r.fileTable())
 	writeTable(&b, "Broken feeds", r.downloadTable())
@@ -128,15 +136,37 @@ func waitTable(a action, events []eventResult) (rows [][]string) {
 		return rows
 	}
 	addPart(string(a)+" of the owner", func(e eventSample, _ requestSample) bool { return e.OfOwner })
-	if a == powerCut {
+	if a != reboot {
 		addPart("of those, while it leads", func(e eventSample, _ requestSample) bool { return e.OfLeader })
 	}
-	addPart(string(a)+" of another machine", func(e eventSample, _ requestSample) bool { return !e.OfOwner })
+	if a != isolation {
+		addPart(string(a)+" of another machine", func(e eventSample, _ requestSample) bool { return !e.OfOwner })
+	}
 	if a == reboot {
 		addPart("during the stop", func(e eventSample, r requestSample) bool { return r.Start.Before(e.Off) })
 		addPart("after the stop", func(e eventSample, r requestSample) bool { return !r.Start.Before(e.Off) })
 	}
 	addRow("*already loading; not part of all*", func(c waitColumn) string { return c.cell(events, isInterruptedPage) })
+	return rows
+}
+
+// harmTable counts what the trouble of one machine has cost the visitors of the others, by the visitors' routers.
+func harmTable(events []eventResult) [][]string {
+	rows := [][]string{{"visitors", "feeds of healthy machines that broke", "files of healthy machines that broke", "requests that waited over 60 s"}}
+	addRow := func(title string, routers ...string) {
+		only := func(selects selector) selector {
+			return func(e eventSample, r requestSample) bool { return slices.Contains(routers, r.Router) && selects(e, r) }
+		}
+		late := sideBySide(func(classic bool) string {
+			waits := waitsOf(events, only(isAffectedPage), classic)
+			return fmt.Sprintf("%d of %d", waits.countOver(60), len(waits))
+		})
+		rows = append(rows, []string{title, brokenCell(events, only(isSurvivorsDownload)), brokenCell(events, only(isSurvivorsFile)), late})
+	}
+
+	addRow("**all**", i2pdRouter, javaRouter)
+	addRow(i2pdRouter, i2pdRouter)
+	addRow(javaRouter, javaRouter)
 	return rows
 }
 
@@ -154,7 +184,7 @@ func (r *failoverResults) fileTable() [][]string {
 		rows = append(rows, append([]string{title, "a surviving machine"}, fileCells(events, isSurvivorsFile)...))
 	}
 
-	for _, a := range []action{powerCut, reboot} {
+	for _, a := range []action{powerCut, reboot, isolation} {
 		addRows("**"+string(a)+"**", r.eventsWith(a))
 		for _, name := range slices.Sorted(maps.Keys(eventKinds)) {
 			if kind := eventKinds[name]; kind.Action == a {
@@ -192,7 +222,7 @@ func fileCells(events []eventResult, selects selector) []string {
 
 func (r *failoverResults) downloadTable() [][]string {
 	rows := [][]string{{"event", "on the lost machine", "range over the events, %", "on surviving machines", "range over the events, %"}}
-	for _, a := range []action{powerCut, reboot, noAction} {
+	for _, a := range actions {
 		events := r.eventsWith(a)
 		rows = append(rows, []string{
 			string(a),
@@ -230,7 +260,7 @@ func needsTrace(e eventSample, r requestSample) bool {
 		return false
 	case isSurvivorsDownload(e, r), isOpenFile(e, r):
 		return !r.OK
-	case isCounted(e, r), isInterruptedPage(e, r):
+	case isAffectedPage(e, r):
 		return r.wait() > tracedWait
 	}
 	return false

@@ -118,6 +118,16 @@ func powerOff(machine *node) {
 	machine.edge.Kill()
 }
 
+// setIsolated sets whether the packets between a machine and the others of its trio are dropped.
+func (t *trio) setIsolated(machine *node, isIsolated bool) {
+	for _, other := range t.cluster.routers {
+		if other != machine {
+			t.net.SetOneWayCut(machine.host, other.host, isIsolated)
+			t.net.SetOneWayCut(other.host, machine.host, isIsolated)
+		}
+	}
+}
+
 func (t *trio) powerOn(machine *node) error {
 	machine.host.SetBlackHole(false)
 	return errors.Join(t.loseMemory(machine), machine.edge.start(), machine.start())

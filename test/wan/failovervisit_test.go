@@ -131,7 +131,7 @@ func (v *failoverVisit) downloadAcrossEvent(ctx context.Context) {
 	start := v.event.start
 	present := start.sleepUntil(ctx, between(-eventLead, -eventLead/2)) && v.loadPage(ctx, warmUpRole)
 	for present && !start.hasPassed(-surveyLead) {
-		v.download(ctx, time.Until(start.at.Add(downloadTail)))
+		v.download(ctx, time.Until(start.at.Add(v.event.feedTail())))
 		present = sleep(ctx, retryDelay)
 	}
 }
