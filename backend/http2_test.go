@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,11 +34,16 @@ type observedNode struct {
 	Node
 	log logtest.Buffer
 
+	hasFailover, isUnhealthy atomic.Bool
+
 	mu       sync.Mutex
 	statuses []int
 }
 
 func (n *observedNode) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(&n.log, nil)) }
+
+func (n *observedNode) HasFailover() bool { return n.hasFailover.Load() }
+func (n *observedNode) Duty() Duty        { return Duty{Chosen: true, Unhealthy: n.isUnhealthy.Load()} }
 
 func (n *observedNode) CountRequest(status int, _ time.Duration) {
 	n.mu.Lock()
@@ -188,6 +194,25 @@ func TestHTTP2StopFinishesRequests(t *testing.T) {
 		v.want(anyStream, ":status=200", "content-length=0")
 		v.want("last stream 1", "EOF")
 	})
+}
+
+// TestHTTP2LeavesAnUnhealthyBackend checks that a visitor is sent away only if another backend would serve it better.
+func TestHTTP2LeavesAnUnhealthyBackend(t *testing.T) {
+	for _, test := range []struct{ hasFailover, isUnhealthy bool }{{true, true}, {true, false}, {false, true}} {
+		withHTTP2(t, func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) }, func(t *testing.T, v *http2Visitor) {
+			v.want(":status=200", "content-length=0")
+			v.node.hasFailover.Store(test.hasFailover)
+			v.node.isUnhealthy.Store(test.isUnhealthy)
+
+			v.get(3)
+			if test.hasFailover && test.isUnhealthy {
+				v.want(anyStream, ":status=200", "content-length=0")
+				v.want("last stream 3", "EOF")
+			} else {
+				v.want(":status=200", "content-length=0")
+			}
+		})
+	}
 }
 
 func TestHTTP2PanicIsLogged(t *testing.T) {
