@@ -2,166 +2,18 @@ package streaming
 
 import (
 	"bytes"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/internal/protocol/download"
-	"github.com/onelease/onelease/internal/protocol/streamrecord"
 	"github.com/onelease/onelease/internal/testkit"
 )
-
-// A script plays both the visitor and the service of an heir, one packet and one write at a time.
-type script struct {
-	*cluster
-	t          *testing.T
-	heir       *member
-	listener   net.Listener
-	checkpoint download.Checkpoint
-	sent       []Packet // by the heir; wire.mu guards it
-}
-
-const (
-	scriptID, scriptPeerID = 77, 88
-	scriptRequest          = "GET /file HTTP/1.1\r\nHost: site\r\n\r\n"
-
-	// The script's checkpoint covers the segments from scriptFirst to just before scriptEnd.
-	scriptSegment = 1000
-	scriptFirst   = 10
-	scriptEnd     = 2500
-	scriptCovered = (scriptEnd-scriptFirst)*scriptSegment + 100
-)
-
-var scriptHeader = fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", len(testFile))
-
-// scriptCheckpoint returns a checkpoint that covers that many bytes of testFile.
-func scriptCheckpoint(covered int) download.Checkpoint {
-	var w download.Watcher
-	w.NoteRead([]byte(scriptRequest))
-	w.NoteWrite([]byte(scriptHeader))
-	c := download.Checkpoint{Progress: download.Progress{Received: 1, FirstSeq: scriptFirst, SegmentSize: scriptSegment}}
-	c.Cover(w.NoteWrite(testFile[:covered]))
-	return c
-}
-
-// runScript runs test once an heir has adopted a download with the checkpoint c.
-func runScript(t *testing.T, c download.Checkpoint, test func(*script)) {
-	clusterBubble(t, func(t *testing.T, cl *cluster) {
-		s := &script{cluster: cl, t: t, checkpoint: c}
-		cl.wire.drop = func(_ *end, p *Packet) bool {
-			sent := *p
-			sent.Payload = bytes.Clone(p.Payload)
-			s.sent = append(s.sent, sent)
-			return true
-		}
-		record := streamrecord.Record{GotReply: true, PeerID: scriptPeerID, LocalPort: 80, Peer: cl.visitor.remote.Destination, Download: c.Bytes()}
-		cl.records[scriptID] = record.Bytes()
-		s.heir = cl.takeOver(Config{}, nil)
-		s.listener = testkit.Must(s.heir.Listen(80))
-		time.Sleep(time.Millisecond)
-		test(s)
-	})
-}
-
-// receive passes a packet of the visitor to the heir.
-func (s *script) receive(p Packet) {
-	p.SendID = scriptID
-	p.ReceiveID = scriptPeerID
-	data := testkit.Must(p.AppendSigned(nil, testkit.Must(s.visitor.cfg.Current())))
-	s.heir.Receive(Inbound{Data: data, ToPort: 80})
-	synctest.Wait()
-}
-
-// ack returns an ack of all packets up to through, except the missing ones.
-func ack(through uint32, missing ...uint32) Packet {
-	p := Packet{AckThrough: through}
-	for _, seq := range missing {
-		p.NACKs = binary.BigEndian.AppendUint32(p.NACKs, seq)
-	}
-	return p
-}
-
-// accept returns the stream of the service, once that has read its request.
-func (s *script) accept() *Stream {
-	conn := testkit.Must(s.listener.Accept())
-	testkit.Must(io.ReadFull(conn, make([]byte, len(scriptRequest))))
-	return conn.(*Stream)
-}
-
-// resume lets the visitor report a position, and the service repeat what the checkpoint covers.
-func (s *script) resume(through uint32) *Stream {
-	s.receive(ack(through))
-	st := s.accept()
-	testkit.Must(io.WriteString(st, scriptHeader))
-	testkit.Must(st.Write(testFile[:s.checkpoint.Covered]))
-	synctest.Wait()
-	return st
-}
-
-// takeSent returns the packets that the heir has sent since the last call, and that match.
-func (s *script) takeSent(match func(Packet) bool) (packets []Packet) {
-	synctest.Wait()
-	s.wire.set(func() {
-		for _, p := range s.sent {
-			if match(p) {
-				packets = append(packets, p)
-			}
-		}
-		s.sent = nil
-	})
-	return packets
-}
-
-func hasData(p Packet) bool { return len(p.Payload) > 0 }
-func isReset(p Packet) bool { return p.Flags&FlagReset != 0 }
-
-// state returns "open", "reset", or "waiting" for the visitor's position.
-func (s *script) state() string {
-	switch {
-	case len(s.takeSent(isReset)) > 0:
-		return "reset"
-	case s.heir.Stats().Open > 0:
-		return "open"
-	}
-	return "waiting"
-}
-
-// expect checks the stream's state, and that the heir has logged exactly the given refusals.
-func (s *script) expect(want string, refusals ...error) {
-	s.t.Helper()
-	if got := s.state(); got != want {
-		s.t.Errorf("the stream is %s, want it %s", got, want)
-	}
-	log := s.logged()
-	for _, reason := range refusals {
-		if !strings.Contains(log, reason.Error()) {
-			s.t.Errorf("log = %q, want %q", log, reason)
-		}
-	}
-	if _, refused := download.Outcomes(s.heir.Stats().Downloads); refused != uint64(len(refusals)) {
-		s.t.Errorf("%d refusals are counted, want %d; log: %s", refused, len(refusals), log)
-	}
-}
-
-// expectData checks the first data packet that the heir has sent since the last call.
-func (s *script) expectData(seq uint32) {
-	s.t.Helper()
-	sent := s.takeSent(hasData)
-	if len(sent) == 0 || sent[0].Seq != seq {
-		s.t.Fatalf("the heir has sent %d data packets, want some from number %d on", len(sent), seq)
-	}
-	for _, p := range sent {
-		if want := testFile[s.checkpoint.Offset(p.Seq):s.checkpoint.Offset(p.Seq+1)]; !bytes.Equal(p.Payload, want) {
-			s.t.Fatalf("packet %d has other bytes than its number stands for", p.Seq)
-		}
-	}
-}
 
 // TestHeirJudgesTheFirstAck checks from which packets of its visitor a download is opened again.
 func TestHeirJudgesTheFirstAck(t *testing.T) {
@@ -215,7 +67,7 @@ func TestHeirDecidesOnce(t *testing.T) {
 		runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
 			s.receive(first)
 			s.receive(ack(scriptEnd - 50))
-			if n := s.heir.Stats().Open; n != 0 {
+			if n := s.site.Stats().Open; n != 0 {
 				t.Errorf("%s: %d streams are open, want none", name, n)
 			}
 		})
@@ -225,12 +77,12 @@ func TestHeirDecidesOnce(t *testing.T) {
 // TestContinuedOrphanIsNotReset has a packet that finds the orphan while another one opens its stream again.
 func TestContinuedOrphanIsNotReset(t *testing.T) {
 	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
-		e := s.heir.findOrphan(scriptID)
+		e := s.site.findOrphan(scriptID)
 		s.receive(ack(scriptEnd - 50))
-		if !s.heir.inherit(e, new(ack(scriptEnd-49))) {
+		if !s.site.inherit(e, new(ack(scriptEnd-49))) {
 			t.Error("the second packet is answered with a reset")
 		}
-		if s.heir.findOrphan(scriptID) != nil {
+		if s.site.findOrphan(scriptID) != nil {
 			t.Error("the stream is still an orphan")
 		}
 	})
@@ -288,11 +140,42 @@ func TestHeirJudgesLaterAcks(t *testing.T) {
 	})
 	t.Run("within the checkpoint", func(t *testing.T) {
 		runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
-			s.resume(position)
+			st := s.resume(position)
 			s.expectData(position + 1)
 			s.receive(ack(position + 150))
 			time.Sleep(200 * time.Millisecond)
 			s.expectData(position + 151)
+			want := scriptCovered - int(s.checkpoint.Offset(position+151))
+			if got := inspect(st, func() int { return st.buffered }); got != want {
+				t.Errorf("%d bytes are buffered, want %d", got, want)
+			}
+		})
+	})
+	t.Run("within the checkpoint, behind a gap", func(t *testing.T) {
+		runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+			st := s.resume(position)
+			s.receive(ack(position+150, position+100))
+			if got := inspect(st, func() uint32 { return st.una }); got != position+100 {
+				t.Errorf("the oldest unacked packet is %d, want %d", got, position+100)
+			}
+		})
+	})
+	t.Run("of a CLOSE that the heir has yet to queue", func(t *testing.T) {
+		runScript(t, scriptCheckpoint(len(testFile)), func(s *script) {
+			closeSeq := s.checkpoint.End() - 1
+			s.receive(ack(closeSeq - 10))
+			st := s.accept()
+			testkit.Must(io.WriteString(st, scriptHeader))
+			testkit.Must(st.Write(testFile[:len(testFile)-1]))
+
+			got := inspect(st, func() uint32 {
+				st.replayLocked(testFile[len(testFile)-1:])
+				st.adaptAckLocked(new(ack(closeSeq)))
+				return st.nextSeqLocked()
+			})
+			if got != closeSeq {
+				t.Errorf("the next packet is %d, want the CLOSE, %d", got, closeSeq)
+			}
 		})
 	})
 	t.Run("within the checkpoint, during the replay", func(t *testing.T) {
@@ -326,10 +209,104 @@ func TestPausedVisitorIsProbedWithCoveredDataOnly(t *testing.T) {
 		s.receive(pause)
 		time.Sleep(9500 * time.Millisecond)
 		st.mu.Lock()
-		st.resendOldestLocked(s.heir.now()) // its timer may take longer than a replay may pause
+		st.resendOldestLocked(s.site.now()) // its timer may take longer than a replay may pause
 		st.unlock(nil)
 		if sent := s.takeSent(hasData); len(sent) > 0 {
 			t.Errorf("the heir has sent %d packets before it has matched the checkpoint", len(sent))
+		}
+	})
+}
+
+// TestHeirTakesTheStreamsState checks what the visitor and the owner must see of a stream that is opened again.
+func TestHeirTakesTheStreamsState(t *testing.T) {
+	c := scriptCheckpoint(scriptCovered)
+	c.PeerKind = uint8(len(treatments) - 1)
+	runScript(t, c, func(s *script) {
+		s.receive(ack(scriptEnd - 50))
+		if r := s.record(); r.Generation != 1 || !r.GotReply || !bytes.Equal(r.Download, c.Bytes()) {
+			t.Errorf("record = %+v, want generation 1 with the checkpoint, of an established stream", r)
+		}
+
+		st := s.resume(scriptEnd - 50)
+		if got := s.takeSent(hasData)[0].AckThrough; got != c.Received-1 {
+			t.Errorf("the heir acks packet %d, want %d", got, c.Received-1)
+		}
+		st.bundle.inheritKind(unknownPeer) // from another download's checkpoint
+		if got := st.bundle.kind.Load(); got != uint32(c.PeerKind) {
+			t.Errorf("the peer's kind is %d, want %d", got, c.PeerKind)
+		}
+	})
+}
+
+// TestHeirStaysWithinTheCheckpoint checks that an heir needs no new record for what is covered, and one for the rest.
+func TestHeirStaysWithinTheCheckpoint(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		s.receive(ack(scriptEnd - 50))
+		st := s.accept()
+		s.holdRecords(st)
+		testkit.Must(io.WriteString(st, scriptHeader))
+		testkit.Must(st.Write(testFile[:scriptCovered+100_000]))
+		if next := s.ackAll(st); next != scriptEnd {
+			t.Errorf("the heir has sent the packets before %d, want those before %d", next, scriptEnd)
+		}
+	})
+}
+
+func TestHeirWithoutSigningKeyRefuses(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		errExpired := errors.New("the key has expired")
+		s.site.cfg.Current = func() (*datagram.Origin, error) { return nil, errExpired }
+		s.receive(ack(scriptEnd - 50))
+		s.expect("waiting", errExpired) // a reset needs the key too
+	})
+}
+
+func TestHeirsServiceClosesWithoutAResponse(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		s.receive(ack(scriptEnd - 50))
+		s.accept().CloseWrite()
+		s.expect("reset", download.ErrBrokenOff)
+		s.expectProtected(false)
+	})
+}
+
+func TestHeirsServiceWritesTooMuch(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		st := s.resume(scriptEnd - 50)
+		if _, err := st.Write(make([]byte, len(testFile)-scriptCovered+1)); err != nil {
+			t.Errorf("Write = %v, want it to succeed as on any stream", err)
+		}
+		s.expectProtected(false)
+	})
+}
+
+// TestHeirOffDutyReleasesItsDownload checks that the visitor is not reset while another machine can take over.
+func TestHeirOffDutyReleasesItsDownload(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		s.isDrained.Store(true)
+		s.receive(ack(scriptEnd - 50))
+		s.expect("waiting")
+		if r := s.record(); !r.Released || len(r.Download) == 0 {
+			t.Errorf("record = %+v, want it released with its checkpoint", r)
+		}
+	})
+}
+
+// TestDisownedReplayIsNoRefusal also checks that the backend leaves the stream's packets and record to its heir.
+func TestDisownedReplayIsNoRefusal(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		s.receive(ack(scriptEnd - 50))
+		st := s.accept()
+		taken := s.record()
+		taken.Generation++
+		s.site.backend.Streams().Disown(s.id, taken)
+
+		st.mu.Lock()
+		st.replyLateLocked(&Packet{Seq: 5, Payload: []byte("x")}, s.site.now()) // it had found the stream already
+		st.unlock(nil)
+		s.expect("waiting")
+		if hasStream, hasRecord := s.site.find(s.id) != nil, s.site.records.has(s.id); hasStream || hasRecord {
+			t.Errorf("the backend still has the stream: %v, and its record: %v; want neither", hasStream, hasRecord)
 		}
 	})
 }
