@@ -93,7 +93,7 @@ build_package() {
 }
 
 # outside LIMIT VERSION...: makes a package of each version, and boots. LIMIT is in seconds, and excludes the builds.
-# A script with several machines sets "first" to the step that boots them.
+# A script's function build_extras may add files to $tmp/packages. A script with several machines sets "first" to the step that boots them.
 outside() {
 	local limit=$1 version
 	shift
@@ -110,6 +110,7 @@ outside() {
 	mkdir "$tmp/root" "$tmp/result" "$tmp/packages"
 	for version in "$@"; do build_package "$version"; done
 	(cd "$here/.." && CGO_ENABLED=0 nice go build -trimpath -gcflags=all=-dwarf=false -o "$tmp/site" ./plugins/site/cmd/site)
+	if declare -F build_extras >/dev/null; then build_extras; fi
 	chmod 755 "$tmp/packages" "$tmp/site"
 	(
 		echo "$BASHPID" >"$group/cgroup.procs"
@@ -152,6 +153,15 @@ await() {
 	done
 	cat "${tmp:-/tmp}/awaited"
 	fail "$what: not within half a minute"
+}
+
+# await_long WHAT COMMAND...: like await, for three minutes.
+await_long() {
+	local end=$((SECONDS + 180))
+	until "${@:2}" >/result/awaited 2>&1; do
+		[ "$SECONDS" -lt "$end" ] || fail "$1: not within three minutes: $(cat /result/awaited)"
+		sleep 1
+	done
 }
 
 ready() { onelease status --admin "unix:/run/onelease/$1.sock"; }

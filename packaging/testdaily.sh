@@ -32,15 +32,6 @@ inside() {
 	echo PASS
 }
 
-# await_long WHAT COMMAND...: like await, for three minutes.
-await_long() {
-	local end=$((SECONDS + 180))
-	until "${@:2}" >/result/awaited 2>&1; do
-		[ "$SECONDS" -lt "$end" ] || fail "$1: not within three minutes: $(cat /result/awaited)"
-		sleep 1
-	done
-}
-
 # start_network keeps the network's files where the units see them. Only simnet's lock protects those from the cleaner.
 start_network() {
 	chmod 755 /srv

@@ -168,6 +168,7 @@ test-units: ## The package's units under a systemd of their own; a cluster upgra
 	packaging/testunits.sh
 	packaging/testupgrade.sh
 	packaging/testdaily.sh
+	packaging/testownunit.sh
 
 .PHONY: test-edge-units test-setup test-changeover
 test-edge-units: ## test-setup, test-changeover, test-month, test-board and test-restore, on machines with systemd and Debian's i2pd; needs root

@@ -1,0 +1,108 @@
+#!/usr/bin/env bash
+# Runs "A unit of your own" of docs/packaging.md under a systemd of its own (testboot.sh). Its plugins die of SIGTERM: one
+# is written in Python, and one is built with release 0.11. Both save only at their stop. Needs python3-grpcio.
+# shellcheck source=/dev/null
+. "$(dirname "$0")/testboot.sh"
+
+plugins=(python released)
+dir=/var/lib/onelease/site
+
+# build_extras puts the manual and the application of test/stops beside the packages.
+build_extras() {
+	local repository=$here/.. tree=$tmp/release extras=$tmp/packages
+	mkdir "$tree"
+	git -C "$repository" archive "$("$repository/test/released/releases/commit.sh" 0.11)" | tar -x -C "$tree"
+	CGO_ENABLED=0 nice go -C "$tree" build -trimpath -gcflags=all=-dwarf=false -o "$extras/released" ./test/stops/testdata/plugin
+
+	sed 's|ROOT/examples/plugin-python|/packages|' "$repository/test/stops/testdata/plugin.py" >"$extras/python"
+	cp "$repository/examples/plugin-python/shout.py" "$repository/docs/packaging.md" "$extras"
+	chmod 755 "$extras"/{released,python,shout.py}
+}
+
+inside() {
+	install_version 1.0
+	start_network
+	configure
+	write_unit
+	systemctl start mine
+	await_long "the plugins serve" all_serve
+	[ "$(shows mine TimeoutStopUSec)" = 6min ] || fail "systemd would not wait for a save of drain-limit + 10 s"
+
+	saves_at_a_restart
+	reports_the_loss_without_kill_mode
+	echo PASS
+}
+
+start_network() {
+	install -d -o onelease /srv/network
+	chmod 755 /srv
+	as onelease simnet --network /srv/network/network.toml --http-proxy 127.0.0.1:4444 >/result/simnet 2>&1 &
+	await_long "the network" test -s /srv/network/network.toml
+}
+
+# configure gives each plugin a site. Only the catalog can disable TLS.
+configure() {
+	local name
+	as onelease plugin add /packages/python --name python --no-tls --plugins /var/lib/onelease/plugins
+	as onelease plugin add /packages/released --name released --plugins /var/lib/onelease/plugins
+	{
+		cat <<-X
+			dir = "$dir"
+			plugins = "/var/lib/onelease/plugins"
+			own-router = [{ name = "a", network = "/srv/network/network.toml" }]
+		X
+		for name in "${plugins[@]}"; do
+			as onelease key generate "/var/lib/onelease/$name.dat" >"/result/$name.address"
+			cat <<-X
+				[[site]]
+				name = "$name"
+				keys = "/var/lib/onelease/$name.dat"
+				service = [{ plugin = "$name" }]
+			X
+		done
+	} | settings mine
+}
+
+# write_unit [SCRIPT] writes the unit with the manual's lines, which that script for sed may edit.
+write_unit() {
+	{
+		printf '%s\n' '[Unit]' DefaultDependencies=no '[Service]' User=onelease StandardError=append:/result/nodes
+		echo 'ExecStart=/usr/bin/onelease up --config /etc/onelease/mine.toml'
+		sed -n '/^### A unit of your own/,/^## /s/^    //p' /packages/packaging.md | sed "${1:-}"
+	} >/etc/systemd/system/mine.service
+	systemctl daemon-reload
+}
+
+visit() { curl -sSf --max-time 15 --proxy http://127.0.0.1:4444 "http://$(cat "/result/$1.address")$2"; }
+all_serve() { visit python / && visit released /; }
+saves_of() { find "$dir" -path "*/services/$1/data/journal" -exec grep -c saved {} + || true; }
+status() { as onelease status --dir "$dir" "$@"; }
+
+saves_at_a_restart() {
+	local name
+	for name in "${plugins[@]}"; do await_long "$name prepares a slow save" visit "$name" /slow-save; done
+	systemctl restart mine
+	for name in "${plugins[@]}"; do
+		[ "$(saves_of "$name")" = 1 ] || fail "$name has not saved at a restart"
+	done
+	await_long "the plugins serve again" all_serve
+	await_long "the status has no warning" status --check
+}
+
+# reports_the_loss_without_kill_mode is the control: by default, systemd signals every process of a unit.
+reports_the_loss_without_kill_mode() {
+	local name
+	write_unit /^KillMode=/d
+	systemctl restart mine
+	await_long "the plugins serve again" all_serve
+	status >/result/status || true
+	for name in "${plugins[@]}"; do
+		grep "data $name: writes may be lost.*signal: terminated" /result/status || fail "no warning for $name: $(cat /result/status)"
+	done
+}
+
+case ${1:-} in
+boot) boot ;;
+inside) inside ;;
+*) outside 420 1.0 ;;
+esac
