@@ -393,30 +393,31 @@ func (r *pluginRun) serve(service Service) error {
 	select {
 	case err = <-done:
 		termination.awaitDrain()
-		if ctx.Err() != nil {
-			err = r.outcome.Err(err)
-		}
+		err = r.result(ctx, err)
 		r.setStopDeadline(graceful.FlushTimeout) // for the streams of a service that has returned by itself
 	case <-r.expired:
-		err = errStopTimeout
+		err = status.Error(codes.DeadlineExceeded, "the service did not stop in time")
 	}
 
 	r.node.close()
 	r.node.streams.finish(r.expired)
-	return runError(err)
+	return err
 }
 
-var errStopTimeout = errors.New("the service did not stop in time")
+// result returns the gRPC status of Run for a service that has returned served.
+func (r *pluginRun) result(service context.Context, served error) error {
+	err, code := served, codes.Unknown
+	if service.Err() != nil {
+		err = r.outcome.Err(served)
+		if graceful.OnlyReportsStop(service, served) {
+			code = codes.Aborted // it has at most abandoned handlers
+		}
+	}
 
-// runError converts the service's error to the gRPC status that Run returns.
-func runError(err error) error {
-	switch {
-	case err == errStopTimeout:
-		return status.Error(codes.DeadlineExceeded, err.Error())
-	case err == nil:
+	if err == nil {
 		return nil
 	}
-	return status.Error(codes.Unknown, "service: "+pluginwire.Text(err.Error()))
+	return status.Error(code, "service: "+pluginwire.Text(err.Error()))
 }
 
 // receive handles the host's messages until it disconnects. It calls reachLimit when a stop has reset the streams.

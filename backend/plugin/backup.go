@@ -48,7 +48,7 @@ func (s *Supervisor) backUp(ctx context.Context, b *backupRequest, old *instance
 	a := attempt{old: old, ports: s.ports.openedBy(old), alone: true}
 	s.log.Info("stopping plugin for a backup")
 	s.stopInstances()
-	if !old.exitedCleanly() {
+	if old.mayHaveLostWrites() {
 		b.Warn(fmt.Sprintf("the plugin did not stop cleanly, and the archive has only what it had saved: %v", old.err))
 	}
 

@@ -39,7 +39,7 @@ func (i *instance) stop() {
 func (s *Supervisor) stopInstances() {
 	instances := s.liveInstances()
 	for _, i := range instances {
-		i.reportStop(s.pauseLimit()) // they are one stop, so a clean exit must not hide an earlier failure
+		i.reportStop(s.pauseLimit()) // they are one stop, whichever is waited for when Onelease exits
 	}
 	for _, i := range instances {
 		i.stop()

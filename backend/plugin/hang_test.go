@@ -41,6 +41,10 @@ func TestHungPluginIsRestarted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := startSerial(t, testHang)
+			dir, hasData := plugindata.Dir(r.sup.cfg.Dir), name == "form"
+			if hasData {
+				testkit.WriteFile(t, dir.Data()+"/notes", "", 0o600)
+			}
 			r.get("/bug")
 			r.send("%s", request)
 			testkit.Until(t, "the plugin is restarted", func() bool { return r.sup.Stats().Restarts == 1 })
@@ -52,8 +56,8 @@ func TestHungPluginIsRestarted(t *testing.T) {
 			if reason := r.sup.Stats().LastExit.Reason; !strings.Contains(reason, "no progress") {
 				t.Errorf("last exit = %q, want the lack of progress", reason)
 			}
-			if record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop(); !strings.Contains(record, "no progress") {
-				t.Errorf("unclean stop = %q, want the lack of progress", record)
+			if record := dir.UncleanStop(); strings.Contains(record, "no progress") != hasData {
+				t.Errorf("unclean stop = %q, want the lack of progress = %v", record, hasData)
 			}
 		})
 	}

@@ -77,3 +77,18 @@ func (n *plainNotes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Write(n.add(r.URL.RawQuery))
 }
+
+// feedApp returns a plugin without data that has the pages of plainApp. After its server has stopped, the version "fails"
+// returns an error, and "hangs" never returns.
+func feedApp(version string) backend.Service {
+	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		err := backend.HTTP(webPort, new(plainNotes)).Serve(ctx, node)
+		switch version {
+		case "fails":
+			return errors.New("cannot save")
+		case "hangs":
+			sleep()
+		}
+		return err
+	})
+}

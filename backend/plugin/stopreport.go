@@ -3,6 +3,8 @@ package plugin
 import (
 	"cmp"
 	"errors"
+	"regexp"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -14,7 +16,7 @@ import (
 )
 
 // reportStop records the stop that begins now for the status, unless it is already recorded. Its streams get limit.
-// Only a process with visitors counts: a refused candidate has lost nothing, and must not end a warning.
+// Only a process with visitors counts: a refused candidate has lost nothing.
 // A process that has exited by itself is not stopped.
 func (i *instance) reportStop(limit time.Duration) {
 	hasVisitors := i.getState() == Running && !syncutil.IsClosed(i.closing)
@@ -24,11 +26,15 @@ func (i *instance) reportStop(limit time.Duration) {
 
 	_, timeout := i.exitTimeout(limit)
 	notice := "waiting for the plugin to finish and to save, for at most " + timeout
-	stop := plugindata.Dir(i.s.cfg.Dir).BeginStop(graceful.PauseLimit, notice)
+	begin := plugindata.Dir.BeginStopWithoutData
+	if i.mayHaveData() {
+		begin = plugindata.Dir.BeginStop
+	}
+	stop := begin(plugindata.Dir(i.s.cfg.Dir), graceful.PauseLimit, notice)
 	go i.ifRunningAfter(graceful.PauseLimit, func() { i.log.Info("waiting for plugin to stop", "pid", i.pid(), "limit", timeout) })
 	i.atExit(func() {
 		var result error
-		if !i.exitedCleanly() {
+		if i.mayHaveLostWrites() {
 			result = errors.New(i.exit().Reason)
 		}
 		i.endStop(stop, result)
@@ -39,6 +45,30 @@ func (i *instance) endStop(stop *plugindata.Stop, result error) {
 	if err := stop.End(result); err != nil {
 		i.log.Warn("cannot record the result of the stop", "err", err)
 	}
+}
+
+// errUnfinished marks the result of a Run that has given up waiting for its service or its handlers.
+var errUnfinished = errors.New("service did not finish")
+
+// hangs are the failures of a plugin that has not finished, and has reported no error of its own.
+var hangs = []error{errUnfinished, errDrainTimeout, errHung, errNoProgress, errNotReading}
+
+// mayHaveLostWrites reports whether the stop of a process that has exited deserves a warning. A service's own error
+// always does, since it may concern data that the host knows nothing of.
+func (i *instance) mayHaveLostWrites() bool {
+	if i.exitedCleanly() {
+		return false
+	}
+	isHang := slices.ContainsFunc(hangs, func(hang error) bool { return errors.Is(i.err, hang) })
+	return !isHang || i.mayHaveData()
+}
+
+// onlyAbandoned matches the result of a plugin of release 0.11 that has only abandoned handlers. That has no code of its own.
+var onlyAbandoned = regexp.MustCompile(`^service:( HTTP on port \d+: abandoned \d+ running handlers?: a handler should return when its request's context is canceled)+$`)
+
+// isUnfinished reports whether the status of Run means no more than errUnfinished.
+func isUnfinished(s *status.Status) bool {
+	return s.Code() == codes.DeadlineExceeded || s.Code() == codes.Aborted || onlyAbandoned.MatchString(s.Message())
 }
 
 // stopResult is like closeReason, for a process that may have been asked to stop.

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/released/releases"
@@ -28,9 +28,9 @@ func TestUncleanStop(t *testing.T) {
 					stoppedAt := testkit.Must(time.Parse(time.RFC3339, date))
 					time.Sleep(time.Until(stoppedAt) + time.Minute)
 
-					warnings := serviceset.UncleanStopsIn(goldenfiles.Unpack(t, site))
-					if len(warnings) != 1 || !strings.Contains(warnings[0], date) || !strings.Contains(warnings[0], reason) {
-						t.Errorf("warnings = %q, want one with %q and %q", warnings, date, reason)
+					warning := plugindata.Of(goldenfiles.Unpack(t, site), "notes").UncleanStop()
+					if !strings.Contains(warning, date) || !strings.Contains(warning, reason) {
+						t.Errorf("warning = %q, want one with %q and %q", warning, date, reason)
 					}
 				})
 			})
@@ -44,8 +44,8 @@ func TestCleanStop(t *testing.T) {
 		if record := goldenfiles.Read(t, site+lastStop); record == "" || strings.TrimSpace(record) != "" {
 			t.Fatalf("record of %s = %q, want a blank one", site, record)
 		}
-		if warnings := serviceset.UncleanStopsIn(goldenfiles.Unpack(t, site)); len(warnings) > 0 {
-			t.Errorf("warnings for %s = %q, want none", site, warnings)
+		if warning := plugindata.Of(goldenfiles.Unpack(t, site), "notes").UncleanStop(); warning != "" {
+			t.Errorf("warning for %s = %q, want none", site, warning)
 		}
 	}
 }

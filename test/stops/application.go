@@ -31,6 +31,21 @@ type application struct {
 
 // Serve runs the application.
 func Serve(ctx context.Context, node backend.Node) error {
+	return run(ctx, node, func(pages http.Handler) error { return backend.HTTP(80, pages).Serve(ctx, node) })
+}
+
+// ServePlain is like Serve, but ends in http.Serve.
+func ServePlain(ctx context.Context, node backend.Node) error {
+	return run(ctx, node, func(pages http.Handler) error {
+		ln, err := node.Listen(80)
+		if err != nil {
+			return err
+		}
+		return http.Serve(ln, pages)
+	})
+}
+
+func run(ctx context.Context, node backend.Node, serve func(pages http.Handler) error) error {
 	dir, err := backend.StateDirectory(ctx)
 	if err != nil {
 		return err
@@ -38,7 +53,7 @@ func Serve(ctx context.Context, node backend.Node) error {
 	a := &application{journal: filepath.Join(dir, "journal")}
 	a.note("started")
 
-	err = backend.HTTP(80, a.pages(node)).Serve(ctx, node)
+	err = serve(a.pages(node))
 	node.Logger().Warn("saving")
 	return errors.Join(err, ctx.Err(), a.save())
 }

@@ -3,6 +3,7 @@ package stops
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -24,6 +25,8 @@ func TestOtherStops(t *testing.T) {
 		"a visitor outlasts a stuck handler": (*site).visitDuringBackup,
 		"a second signal ends a save":        (*site).interruptSave,
 		"a removed site cannot save":         (*site).removeFailingSite,
+		"a removed plugin cannot save":       (*site).removeFailingPlugin,
+		"clean stops follow a failed save":   (*site).keepWarning,
 	} {
 		sites.Go(func() { t.Run(name, func(t *testing.T) { test(w.startSite(t, plugin, program)) }) })
 	}
@@ -76,9 +79,39 @@ func (s *site) removeFailingSite() {
 	s.visit("/failed-save")
 
 	testkit.WriteFile(s.t, file, fmt.Sprintf(others, s.network), 0o600)
-	printed := s.run("reload")
-	s.until("the warning", func() bool { return strings.Contains(s.check("data").Text, "cannot save the notes") })
-	if !strings.Contains(printed, "cannot save the notes") && !strings.Contains(printed, "the site is stopping") {
-		s.t.Errorf("reload printed %q, want the failed save, or that the site is still stopping", printed)
+	s.run("reload")
+	s.wantOnlyLogged()
+}
+
+func (s *site) removeFailingPlugin() {
+	file := filepath.Join(s.home, "up.toml")
+	reloadWith := func(old, replacement string) {
+		testkit.WriteFile(s.t, file, strings.Replace(string(testkit.Must(os.ReadFile(file))), old, replacement, 1), 0o600)
+		s.run("reload")
+	}
+	reloadWith(`name = "app", `, `name = "app", unmanaged-data = true, `)
+	s.visit("/failed-save")
+
+	reloadWith(`service = [{`, `service = [{ builtin = "echo", settings = { port = 7 } }] # `)
+	s.wantOnlyLogged()
+}
+
+// wantOnlyLogged checks the failed save of a plugin that has been removed.
+func (s *site) wantOnlyLogged() {
+	s.until("the failed save", func() bool {
+		return strings.Contains(s.log(), "cannot save the notes") && strings.Contains(s.check("data").Text, "uses the data")
+	})
+	s.wantNoWarning("removal", "")
+}
+
+func (s *site) keepWarning() {
+	s.prepare("/failed-save")
+	s.restart()
+
+	s.prepare("/slow-save")
+	s.backUp()
+	s.restart()
+	if check := s.check("data"); check.OK || !strings.Contains(check.Text, "cannot save the notes") {
+		s.t.Errorf("check after a backup and a restart = %+v, want a warning of the failed save", check)
 	}
 }

@@ -86,6 +86,8 @@ func (k kind) build(t *testing.T) string {
 	switch {
 	case k.isLinked:
 		return programs.Build(t, "test/stops/testdata/linked")
+	case k.isPlain:
+		return programs.Build(t, "test/stops/testdata/plain")
 	case k.isPython:
 		source := string(testkit.Must(os.ReadFile("testdata/plugin.py")))
 		return testkit.TempFile(t, "plugin.py", strings.Replace(source, "ROOT", testkit.Must(filepath.Abs("../..")), 1), 0o700)
@@ -94,7 +96,7 @@ func (k kind) build(t *testing.T) string {
 	}
 
 	const script = `git -C ../.. archive "$0" | tar -x -C "$1"
-		mkdir "$1/test/stops"
+		mkdir -p "$1/test/stops"
 		cp -r application.go testdata "$1/test/stops"
 		go -C "$1" build -ldflags=-w -o plugin ./test/stops/testdata/plugin
 		chmod 700 "$1/plugin"`
@@ -150,12 +152,15 @@ func (s *site) keys() string    { return filepath.Join(s.home, "site.dat") }
 
 func (s *site) log() string { return string(testkit.Must(os.ReadFile(filepath.Join(s.home, "log")))) }
 
-func (s *site) journal() []string {
-	name := "app"
+func (s *site) data() plugindata.Dir {
 	if s.kind.isLinked {
-		name = plugindata.LinkedName
+		return plugindata.Of(s.dir(), plugindata.LinkedName)
 	}
-	text, _ := os.ReadFile(filepath.Join(plugindata.Of(s.dir(), name).Data(), "journal")) // there is none before the first start
+	return plugindata.Of(s.dir(), "app")
+}
+
+func (s *site) journal() []string {
+	text, _ := os.ReadFile(filepath.Join(s.data().Data(), "journal")) // there is none before the first start
 	return strings.Fields(string(text))
 }
 
@@ -185,7 +190,7 @@ func (s *site) configure() {
 func (s *site) launch() {
 	journaled, log := len(s.journal()), filepath.Join(s.home, "log")
 	if s.kind.isLinked {
-		s.process = start(s.t, log, s.program, s.dir(), s.keys(), s.network, s.clusterAddr)
+		s.process = start(s.t, log, s.program, s.dir(), s.keys(), s.network, s.clusterAddr, fmt.Sprint(s.kind.isPlain))
 	} else {
 		s.process = start(s.t, log, s.onelease, "up", "--dir", s.dir(), "--keys", s.keys(), "--config", filepath.Join(s.home, "up.toml"))
 	}
@@ -194,6 +199,11 @@ func (s *site) launch() {
 
 func (s *site) restart() string {
 	s.terminate()
+	return s.relaunch()
+}
+
+// relaunch waits for the machine's exit, and starts it again.
+func (s *site) relaunch() string {
 	<-s.exited
 	if !s.ProcessState.Success() {
 		s.t.Errorf("the machine has stopped with %v, want the exit code 0", s.ProcessState)

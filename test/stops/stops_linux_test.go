@@ -19,6 +19,7 @@ type kind struct {
 	release  releases.Release // of a Go plugin's package backend; empty for this one
 	isLinked bool
 	isPython bool
+	isPlain  bool // it runs ServePlain
 }
 
 var kinds = []kind{
@@ -98,17 +99,18 @@ func testKind(t *testing.T, w *world, k kind) {
 	var sites sync.WaitGroup
 	for _, o := range obstacles {
 		sites.Go(func() {
-			t.Run(o.path[1:], func(t *testing.T) {
-				s := w.startSite(t, k, program)
-				for _, c := range causes {
-					if c.isOwn || !k.isLinked {
-						s.checkCell(c, o)
-					}
-				}
-			})
+			t.Run(o.path[1:], func(t *testing.T) { w.startSite(t, k, program).checkCauses(o) })
 		})
 	}
 	sites.Wait()
+}
+
+func (s *site) checkCauses(o obstacle) {
+	for _, c := range causes {
+		if c.isOwn || !s.kind.isLinked {
+			s.checkCell(c, o)
+		}
+	}
 }
 
 func (s *site) checkCell(c cause, o obstacle) {
@@ -152,8 +154,8 @@ func (s *site) checkCell(c cause, o obstacle) {
 	if check := s.check("data"); check.OK || !strings.Contains(check.Text, want.reason) {
 		s.t.Errorf("%s: check of the data = %+v, want a warning with %q", c.name, check, want.reason)
 	}
-	s.stopCleanly()
-	s.wantNoWarning("clean stop after "+c.name, "")
+	testkit.Check(s.t, os.Remove(s.data().StopRecord())) // as the warning says
+	s.wantNoWarning("removal of the record after "+c.name, "")
 }
 
 // limit returns how a notice names the default limit and its setting.
@@ -176,16 +178,6 @@ func (s *site) wantNoWarning(step, output string) {
 	}
 }
 
-func (s *site) stopCleanly() {
-	journaled := len(s.journal())
-	if s.kind.isLinked {
-		s.restart()
-	} else {
-		s.backUp()
-	}
-	s.awaitStart(journaled)
-}
-
 func (s *site) backUp() string {
 	archive := filepath.Join(s.t.TempDir(), "data.tar")
 	defer os.Remove(archive)
@@ -201,7 +193,7 @@ func TestKills(t *testing.T) {
 
 	s.prepare("/slow-save")
 	s.terminate()
-	record := filepath.Join(s.dir(), "services/app/last-stop")
+	record := s.data().StopRecord()
 	testkit.Until(t, "the record of a slow stop", func() bool { return strings.TrimSpace(string(testkit.Must(os.ReadFile(record)))) != "" })
 	s.kill()
 

@@ -2,6 +2,7 @@ package plugindata
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"os"
 	"slices"
@@ -14,14 +15,17 @@ import (
 	"github.com/onelease/onelease/internal/lib/plaintext"
 )
 
-// This file keeps the reason for a service's unclean stop until its next clean one.
+// This file keeps the reason for a service's latest unclean stop. No later stop says anything about that loss, so only
+// time or the operator ends its warning.
 //
-// The record is a line of text, padded with spaces, and blank after a clean stop. Saves fail when the disk is full, so
-// the file is created in advance, and overwritten in place.
+// The record is a line "TIME: REASON", padded with spaces, or blank. Saves fail when the disk is full, so the file is
+// created in advance, and overwritten in place.
 
 const (
 	stopRecordName = "last-stop"
 	stopRecordSize = 2048
+	// warningLifetime outlasts a weekend.
+	warningLifetime = 3 * 24 * time.Hour
 )
 
 // stopStates maps each absolute Dir to its *stopState.
@@ -31,9 +35,13 @@ var stopStates sync.Map
 type stopState struct {
 	writeMu sync.Mutex // held while the record changes, so that a disk that hangs blocks no status; acquired before mu
 
-	mu       sync.Mutex
-	pending  []*Stop
-	unstored string // the record, if it could not be written
+	mu      sync.Mutex
+	pending []*Stop
+	// provisional is the record for the case that this process exits during a stop. The file had earlier before.
+	provisional, earlier string
+	// unstored is the record if it could not be written. hadFile means that the operator can remove a file to end it.
+	unstored string
+	hadFile  bool
 }
 
 func (d Dir) stopState() *stopState {
@@ -43,21 +51,29 @@ func (d Dir) stopState() *stopState {
 
 // A Stop is a stop of a service that has begun.
 type Stop struct {
-	dir   Dir
-	state *stopState
-	timer *time.Timer
-	// notice is for SlowStop. interruption is the record for the case that this process does not get to call End.
-	notice, interruption string
+	dir    Dir
+	state  *stopState
+	timer  *time.Timer
+	notice string // for SlowStop
+	// interruption is the record for the case that this process does not get to call End, or "" if that loses nothing.
+	interruption string
 
-	// state.mu guards these.
-	isSlow     bool
-	isOutdated bool // another stop has failed meanwhile
+	isSlow bool // guarded by state.mu
 }
 
 // BeginStop records that the service is stopping. If that takes longer than delay, SlowStop returns the notice. The
 // caller must call End.
 func (d Dir) BeginStop(delay time.Duration, notice string) *Stop {
-	s := &Stop{dir: d, notice: notice, interruption: dated("Onelease exited before the service had stopped")}
+	return d.beginStop(delay, notice, dated(time.Now(), "Onelease exited before the service had stopped"))
+}
+
+// BeginStopWithoutData is like BeginStop, but the stop is not unclean if this process exits first.
+func (d Dir) BeginStopWithoutData(delay time.Duration, notice string) *Stop {
+	return d.beginStop(delay, notice, "")
+}
+
+func (d Dir) beginStop(delay time.Duration, notice, interruption string) *Stop {
+	s := &Stop{dir: d, notice: notice, interruption: interruption}
 	if d == "" {
 		return s
 	}
@@ -70,21 +86,41 @@ func (d Dir) BeginStop(delay time.Duration, notice string) *Stop {
 	return s
 }
 
-func dated(reason string) string { return time.Now().UTC().Format(time.RFC3339) + ": " + reason }
+func dated(t time.Time, reason string) string { return t.UTC().Format(time.RFC3339) + ": " + reason }
+
+// dateOf returns the time of a record, or the zero time.
+func dateOf(record string) time.Time {
+	date, _, _ := strings.Cut(record, ": ")
+	t, _ := time.Parse(time.RFC3339, date)
+	return t
+}
 
 // markSlow prepares for a kill of this process, as by a service manager that does not wait long enough.
 func (s *Stop) markSlow() {
 	s.state.writeMu.Lock()
 	defer s.state.writeMu.Unlock()
+	stored := s.dir.readStopRecord()
 
 	s.state.mu.Lock()
 	s.isSlow = true
-	isPending := slices.Contains(s.state.pending, s)
+	needsRecord := s.interruption != "" && slices.Contains(s.state.pending, s)
+	if needsRecord {
+		s.state.earlier = s.state.settledLocked(stored)
+		s.state.provisional = s.interruption
+	}
 	s.state.mu.Unlock()
 
-	if isPending && s.dir.readStopRecord() == "" {
+	if needsRecord {
 		_ = s.dir.writeStopRecord(s.interruption) // End reports a disk that fails
 	}
+}
+
+// settledLocked returns the stored record, or the one whose place it takes provisionally.
+func (state *stopState) settledLocked(stored string) string {
+	if stored != "" && stored == state.provisional {
+		return state.earlier
+	}
+	return stored
 }
 
 // InterruptStops records that this process exits during the stops in progress.
@@ -108,33 +144,49 @@ func (s *Stop) End(result error) (err error) {
 	s.state.writeMu.Lock()
 	defer s.state.writeMu.Unlock()
 
-	s.state.mu.Lock()
-	isOutdated := s.isOutdated
-	s.state.mu.Unlock()
-
-	var record string
-	switch {
-	case result != nil:
-		record = dated(plaintext.Shorten(strings.ReplaceAll(result.Error(), "\n", "; "), stopRecordSize/2))
-		err = s.dir.writeStopRecord(record)
-	case !isOutdated && s.dir.readStopRecord() != "":
-		err = s.dir.writeStopRecord("")
+	if result != nil {
+		err = s.recordFailure(result)
+	} else {
+		err = s.withdrawProvisional()
 	}
 
 	s.state.mu.Lock()
 	defer s.state.mu.Unlock()
 	s.state.pending = slices.DeleteFunc(s.state.pending, func(other *Stop) bool { return other == s })
-	if result == nil && isOutdated {
-		return nil
-	}
-	for _, other := range s.state.pending {
-		other.isOutdated = other.isOutdated || result != nil
-	}
+	return err
+}
+
+// recordFailure replaces the record. The caller must hold state.writeMu.
+func (s *Stop) recordFailure(reason error) error {
+	record := dated(time.Now(), plaintext.Shorten(strings.ReplaceAll(reason.Error(), "\n", "; "), stopRecordSize/2))
+	err := s.dir.writeStopRecord(record)
+	hasFile := s.dir.has(stopRecordName)
+
+	s.state.mu.Lock()
+	defer s.state.mu.Unlock()
 	s.state.unstored = ""
 	if err != nil {
 		s.state.unstored = record
+		s.state.hadFile = hasFile
 	}
 	return err
+}
+
+// withdrawProvisional restores the earlier record, unless another slow stop still needs the provisional one. The caller
+// must hold state.writeMu.
+func (s *Stop) withdrawProvisional() error {
+	stored := s.dir.readStopRecord()
+	needsIt := func(other *Stop) bool { return other != s && other.isSlow && other.interruption != "" }
+
+	s.state.mu.Lock()
+	settled := s.state.settledLocked(stored)
+	isNeeded := slices.ContainsFunc(s.state.pending, needsIt)
+	s.state.mu.Unlock()
+
+	if isNeeded || settled == stored {
+		return nil
+	}
+	return s.dir.writeStopRecord(settled)
 }
 
 // IsStopping reports whether a stop is in progress.
@@ -158,22 +210,32 @@ func (d Dir) SlowStop() string {
 	return ""
 }
 
-// UncleanStop returns the time of the last stop and why it was unclean, or "" if it was clean.
+// UncleanStop returns the time of the latest unclean stop and its reason, or "" if there was none in the last three days.
 func (d Dir) UncleanStop() string {
+	d.forgetRemovedRecord()
+	stored := d.readStopRecord()
+
 	state := d.stopState()
 	state.mu.Lock()
-	pending := slices.Clone(state.pending)
-	unstored := state.unstored
+	record := cmp.Or(state.unstored, state.settledLocked(stored))
 	state.mu.Unlock()
-	if unstored != "" {
-		return unstored
-	}
 
-	record := d.readStopRecord()
-	if slices.ContainsFunc(pending, func(s *Stop) bool { return s.interruption == record }) {
+	if time.Since(dateOf(record)) >= warningLifetime {
 		return ""
 	}
 	return record
+}
+
+// forgetRemovedRecord lets the operator also end the warning of a record that could not be written.
+func (d Dir) forgetRemovedRecord() {
+	hasFile := d.has(stopRecordName)
+
+	state := d.stopState()
+	state.mu.Lock()
+	defer state.mu.Unlock()
+	if state.hadFile && !hasFile {
+		state.unstored = ""
+	}
 }
 
 // StopRecord returns the path of the file that UncleanStop reads.
@@ -182,6 +244,7 @@ func (d Dir) StopRecord() string { return d.path(stopRecordName) }
 // ReserveStopRecord creates a blank record, unless there is one. It is only a precaution, so it ignores errors.
 func (d Dir) ReserveStopRecord() {
 	if d != "" && !d.has(stopRecordName) {
+		d.forgetRemovedRecord()
 		_ = atomicfile.Replace(d.StopRecord(), padStopRecord(""), 0o600)
 	}
 }
@@ -193,22 +256,29 @@ func padStopRecord(record string) []byte {
 	return padded
 }
 
+// readStopRecord returns the stored record or "". One that lacks a time gets that of its file.
 func (d Dir) readStopRecord() string {
 	if d == "" {
 		return ""
 	}
-	if _, err := os.Lstat(d.StopRecord()); err != nil { // also if d is another file beside the services' directories
+	info, err := os.Lstat(d.StopRecord())
+	if err != nil { // also if d is another file beside the services' directories
 		return ""
 	}
 
 	text, err := os.ReadFile(d.StopRecord())
+	record := plaintext.Shorten(string(text), stopRecordSize)
 	switch {
 	case err != nil:
-		return "its record is unreadable: " + err.Error()
+		record = "its record is unreadable: " + err.Error()
 	case len(text) == 0:
-		return "the reason could not be stored, so see the log"
+		record = "the reason could not be stored, so see the log"
 	}
-	return plaintext.Shorten(string(text), stopRecordSize)
+
+	if record != "" && dateOf(record).IsZero() {
+		return dated(info.ModTime(), record)
+	}
+	return record
 }
 
 func (d Dir) writeStopRecord(record string) error {

@@ -25,23 +25,88 @@ func afterRestart(t *testing.T, d Dir) Dir {
 	return next
 }
 
-func TestUncleanStopLastsUntilTheNextCleanOne(t *testing.T) {
+// stopSlowly returns a stop that has written its provisional record. It needs virtual time.
+func stopSlowly(d Dir) *Stop {
+	stop := d.BeginStop(time.Second, "waiting")
+	time.Sleep(2 * time.Second)
+	return stop
+}
+
+func TestUncleanStopWarnsForThreeDays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := Dir(t.TempDir())
+		d.ReserveStopRecord()
+		reserved := testkit.Must(os.Stat(d.StopRecord()))
+		wantUncleanStop(t, d, "at first", "")
+
+		const reason = "disk full; handler abandoned"
+		overlapping := stopSlowly(d)
+		testkit.Check(t, d.BeginStop(time.Hour, "").End(errors.Join(errors.New("disk full"), errors.New("handler abandoned"))))
+		expiry := time.Now().Add(72 * time.Hour)
+		testkit.Check(t, overlapping.End(nil))
+		d.ReserveStopRecord()
+		wantUncleanStop(t, afterRestart(t, d), "after a failure", reason)
+
+		time.Sleep(time.Until(expiry) - time.Minute)
+		testkit.Check(t, d.BeginStop(time.Hour, "").End(nil))
+		slow := stopSlowly(d)
+		wantUncleanStop(t, d, "during a slow stop", reason)
+		testkit.Check(t, slow.End(nil))
+		wantUncleanStop(t, afterRestart(t, d), "after clean stops", reason)
+		if now := testkit.Must(os.Stat(d.StopRecord())); !os.SameFile(now, reserved) || now.Size() != reserved.Size() {
+			t.Error("the record has needed new space, which a full disk lacks")
+		}
+
+		time.Sleep(time.Minute)
+		wantUncleanStop(t, d, "after three days", "")
+	})
+}
+
+func TestInterruptedStopGetsThreeDaysOfItsOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := Dir(t.TempDir())
+		testkit.Check(t, d.BeginStop(time.Hour, "").End(errors.New("disk full")))
+		time.Sleep(71 * time.Hour)
+
+		first, second := stopSlowly(d), stopSlowly(d)
+		testkit.Check(t, second.End(nil))
+		killed := afterRestart(t, d)
+		testkit.Check(t, first.End(nil))
+		wantUncleanStop(t, afterRestart(t, d), "after both stops", "disk full")
+
+		time.Sleep(71 * time.Hour)
+		wantUncleanStop(t, killed, "after a kill", "Onelease exited before the service had stopped")
+	})
+}
+
+func TestRemovalEndsTheWarningDuringAStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := Dir(t.TempDir())
+		testkit.Check(t, d.BeginStop(time.Hour, "").End(errors.New("disk full")))
+		stop := stopSlowly(d)
+		testkit.Check(t, os.Remove(d.StopRecord()))
+		testkit.Check(t, stop.End(nil))
+		wantUncleanStop(t, d, "after the stop", "")
+	})
+}
+
+func TestInterruptedStopWithoutData(t *testing.T) {
 	d := Dir(t.TempDir())
 	d.ReserveStopRecord()
-	reserved := testkit.Must(os.Stat(d.StopRecord()))
-	wantUncleanStop(t, d, "at first", "")
+	defer d.BeginStopWithoutData(time.Hour, "").End(nil)
+	d.InterruptStops()
+	wantUncleanStop(t, afterRestart(t, d), "after a kill", "")
+}
 
-	overlapping := d.BeginStop(time.Hour, "")
-	testkit.Check(t, d.BeginStop(time.Hour, "").End(errors.Join(errors.New("disk full"), errors.New("handler abandoned"))))
-	testkit.Check(t, overlapping.End(nil))
-	d.ReserveStopRecord()
-	wantUncleanStop(t, afterRestart(t, d), "after a failure", "disk full; handler abandoned")
-	if now := testkit.Must(os.Stat(d.StopRecord())); !os.SameFile(now, reserved) || now.Size() != reserved.Size() {
-		t.Error("the record has needed new space, which a full disk lacks")
+func TestRecordWithoutATimeExpiresWithItsFile(t *testing.T) {
+	for content, want := range map[string]string{"": "so see the log", "damaged": "damaged"} {
+		d := Dir(t.TempDir())
+		testkit.WriteFile(t, d.StopRecord(), content, 0o600)
+		wantUncleanStop(t, d, "at first", want)
+
+		testkit.Check(t, os.Chtimes(d.StopRecord(), time.Time{}, time.Now().Add(-73*time.Hour)))
+		wantUncleanStop(t, d, "after three days", "")
 	}
-
-	testkit.Check(t, d.BeginStop(time.Hour, "").End(nil))
-	wantUncleanStop(t, d, "after a clean stop", "")
 }
 
 func TestSlowStop(t *testing.T) {
@@ -67,5 +132,19 @@ func TestUncleanStopThatCannotBeStored(t *testing.T) {
 	if err := d.BeginStop(time.Hour, "").End(errors.New("read-only disk")); err == nil {
 		t.Error("End = nil, want the error of the write")
 	}
+	testkit.Check(t, d.BeginStop(time.Hour, "").End(nil))
 	wantUncleanStop(t, d, "in the same process", "read-only disk")
+}
+
+func TestRemovalEndsAWarningThatCannotBeStored(t *testing.T) {
+	d := Dir(t.TempDir())
+	testkit.Check(t, os.Mkdir(d.StopRecord(), 0o700))
+	if err := d.BeginStop(time.Hour, "").End(errors.New("disk full")); err == nil {
+		t.Error("End = nil, want the error of the write")
+	}
+	wantUncleanStop(t, d, "at first", "disk full")
+
+	testkit.Check(t, os.Remove(d.StopRecord()))
+	d.ReserveStopRecord()
+	wantUncleanStop(t, d, "after the removal", "")
 }

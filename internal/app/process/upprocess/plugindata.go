@@ -79,16 +79,13 @@ func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Sit
 		check := "data site " + cmp.Or(name, MainSite)
 		dirs := strings.Join(plugindata.InSite(SiteDir(p.cfg.Dir, name)), ", ")
 		isStopping := slices.ContainsFunc(draining, hasName) // its plugins may still write
-		warnings := serviceset.UncleanStopsIn(SiteDir(p.cfg.Dir, name))
-		if dirs != "" && !isStopping {
-			warnings = append(warnings, "no site uses the data in "+dirs+": configure its site again, or move the data away")
-		}
 
 		switch {
-		case len(warnings) > 0:
-			snap.Advise(check, false, "", strings.Join(warnings, "; "))
-		case dirs != "":
+		case dirs == "":
+		case isStopping:
 			snap.Advise(check, true, "the site is stopping, and its data stays in "+dirs, "")
+		default:
+			snap.Advise(check, false, "", "no site uses the data in "+dirs+": configure its site again, or move the data away")
 		}
 	}
 }

@@ -209,7 +209,7 @@ func (set *Set) checkData(s *admin.Snapshot) {
 		dir := set.dirOf(name)
 		isUnused := !set.usesDir(name) && dir.HasData()
 		var parts []string
-		unclean := describeUncleanStop(dir)
+		unclean := set.describeUncleanStop(name)
 		if unclean != "" {
 			parts = append(parts, unclean)
 		}

@@ -3,7 +3,6 @@ package serviceset
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -102,22 +101,13 @@ func (set *Set) checkStops(s *admin.Snapshot) {
 	}
 }
 
-// UncleanStopsIn describes the unclean stops of the services in the directory of a site that has been removed.
-func UncleanStopsIn(siteDir string) (warnings []string) {
-	for _, dir := range plugindata.AllIn(siteDir) {
-		if record := dir.UncleanStop(); record != "" {
-			const format = "service %s did not stop cleanly (%s); removing %s ends this warning"
-			warnings = append(warnings, fmt.Sprintf(format, filepath.Base(string(dir)), record, dir.StopRecord()))
-		}
-	}
-	return warnings
-}
-
-// describeUncleanStop returns the warning of the check of a service's data, or "".
-func describeUncleanStop(dir plugindata.Dir) string {
+// describeUncleanStop returns the warning of the check of a service's data, or "". A removed plugin has none.
+func (set *Set) describeUncleanStop(name string) string {
+	dir := set.dirOf(name)
 	record := dir.UncleanStop()
-	if record == "" {
+	if record == "" || !set.usesDir(name) {
 		return ""
 	}
-	return fmt.Sprintf("writes may be lost, since the service did not stop cleanly (%s); its next clean stop ends this warning, and so does removing %s", record, dir.StopRecord())
+	const format = "writes may be lost, since the service did not stop cleanly (%s); this warning ends three days after that, or when you remove %s"
+	return fmt.Sprintf(format, record, dir.StopRecord())
 }

@@ -1,6 +1,6 @@
 // Linked is the application of package stops as a machine.
 //
-//	linked DIR KEYS NETWORK ADDRESS
+//	linked DIR KEYS NETWORK ADDRESS IS-PLAIN
 package main
 
 import (
@@ -35,6 +35,9 @@ func main() {
 		Policy:              balancer.Policy{Hops: 1, Tunnels: 2},
 		AllowShorterTunnels: true,
 		Service:             backend.ServiceFunc(stops.Serve),
+	}
+	if os.Args[5] == "true" {
+		config.Service = backend.ServiceFunc(stops.ServePlain)
 	}
 	config.Routers[0].Own.Config.Network, err = router.ReadNetwork(os.Args[3])
 	if err != nil {
