@@ -8,6 +8,7 @@ plugins=(python released)
 dir=/var/lib/onelease/site
 
 # build_extras puts the manual and the application of test/stops beside the packages.
+# shellcheck disable=SC2154 # testboot.sh sets here and tmp
 build_extras() {
 	local repository=$here/.. tree=$tmp/release extras=$tmp/packages
 	mkdir "$tree"
@@ -43,8 +44,8 @@ start_network() {
 # configure gives each plugin a site. Only the catalog can disable TLS.
 configure() {
 	local name
-	as onelease plugin add /packages/python --name python --no-tls --plugins /var/lib/onelease/plugins
-	as onelease plugin add /packages/released --name released --plugins /var/lib/onelease/plugins
+	as onelease plugin add /packages/python --name python --no-tls --plugins /var/lib/onelease/plugins >/dev/null
+	as onelease plugin add /packages/released --name released --plugins /var/lib/onelease/plugins >/dev/null
 	{
 		cat <<-X
 			dir = "$dir"
@@ -76,26 +77,31 @@ write_unit() {
 visit() { curl -sSf --max-time 15 --proxy http://127.0.0.1:4444 "http://$(cat "/result/$1.address")$2"; }
 all_serve() { visit python / && visit released /; }
 saves_of() { find "$dir" -path "*/services/$1/data/journal" -exec grep -c saved {} + || true; }
-status() { as onelease status --dir "$dir" "$@"; }
 
-saves_at_a_restart() {
+# restart_with_slow_saves makes sure that no plugin has saved before systemd's signal could reach it.
+restart_with_slow_saves() {
 	local name
 	for name in "${plugins[@]}"; do await_long "$name prepares a slow save" visit "$name" /slow-save; done
 	systemctl restart mine
+}
+
+saves_at_a_restart() {
+	local name
+	restart_with_slow_saves
 	for name in "${plugins[@]}"; do
 		[ "$(saves_of "$name")" = 1 ] || fail "$name has not saved at a restart"
 	done
 	await_long "the plugins serve again" all_serve
-	await_long "the status has no warning" status --check
+	await_long "the status has no warning" as onelease status --dir "$dir" --check
 }
 
 # reports_the_loss_without_kill_mode is the control: by default, systemd signals every process of a unit.
 reports_the_loss_without_kill_mode() {
 	local name
 	write_unit /^KillMode=/d
-	systemctl restart mine
+	restart_with_slow_saves
 	await_long "the plugins serve again" all_serve
-	status >/result/status || true
+	as onelease status --dir "$dir" >/result/status || true
 	for name in "${plugins[@]}"; do
 		grep "data $name: writes may be lost.*signal: terminated" /result/status || fail "no warning for $name: $(cat /result/status)"
 	done
