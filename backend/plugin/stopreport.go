@@ -26,11 +26,7 @@ func (i *instance) reportStop(limit time.Duration) {
 
 	_, timeout := i.exitTimeout(limit)
 	notice := "waiting for the plugin to finish and to save, for at most " + timeout
-	begin := plugindata.Dir.BeginStopWithoutData
-	if i.mayHaveData() {
-		begin = plugindata.Dir.BeginStop
-	}
-	stop := begin(plugindata.Dir(i.s.cfg.Dir), graceful.PauseLimit, notice)
+	stop := plugindata.Dir(i.s.cfg.Dir).BeginPluginStop(graceful.PauseLimit, notice, i.mayHaveData)
 	go i.ifRunningAfter(graceful.PauseLimit, func() { i.log.Info("waiting for plugin to stop", "pid", i.pid(), "limit", timeout) })
 	i.atExit(func() {
 		var result error

@@ -55,25 +55,30 @@ type Stop struct {
 	state  *stopState
 	timer  *time.Timer
 	notice string // for SlowStop
-	// interruption is the record for the case that this process does not get to call End, or "" if that loses nothing.
+	// interruption is the record for the case that this process does not get to call End.
 	interruption string
+	hasData      func() bool
 
-	isSlow bool // guarded by state.mu
+	// state.mu guards these.
+	isSlow        bool
+	isProvisional bool // the interruption has been recorded
 }
 
 // BeginStop records that the service is stopping. If that takes longer than delay, SlowStop returns the notice. The
 // caller must call End.
 func (d Dir) BeginStop(delay time.Duration, notice string) *Stop {
-	return d.beginStop(delay, notice, dated(time.Now(), "Onelease exited before the service had stopped"))
+	return d.BeginPluginStop(delay, notice, func() bool { return true })
 }
 
-// BeginStopWithoutData is like BeginStop, but the stop is not unclean if this process exits first.
-func (d Dir) BeginStopWithoutData(delay time.Duration, notice string) *Stop {
-	return d.beginStop(delay, notice, "")
-}
-
-func (d Dir) beginStop(delay time.Duration, notice, interruption string) *Stop {
-	s := &Stop{dir: d, notice: notice, interruption: interruption}
+// BeginPluginStop is like BeginStop, but an exit of this process makes the stop unclean only if the plugin has data.
+// hasData is called later, since it may wait for a disk.
+func (d Dir) BeginPluginStop(delay time.Duration, notice string, hasData func() bool) *Stop {
+	s := &Stop{
+		dir:          d,
+		notice:       notice,
+		interruption: dated(time.Now(), "Onelease exited before the service had stopped"),
+		hasData:      hasData,
+	}
 	if d == "" {
 		return s
 	}
@@ -97,20 +102,27 @@ func dateOf(record string) time.Time {
 
 // markSlow prepares for a kill of this process, as by a service manager that does not wait long enough.
 func (s *Stop) markSlow() {
+	s.state.mu.Lock()
+	s.isSlow = true
+	s.state.mu.Unlock()
+	if !s.hasData() {
+		return
+	}
+
 	s.state.writeMu.Lock()
 	defer s.state.writeMu.Unlock()
 	stored := s.dir.readStopRecord()
 
 	s.state.mu.Lock()
-	s.isSlow = true
-	needsRecord := s.interruption != "" && slices.Contains(s.state.pending, s)
-	if needsRecord {
+	isPending := slices.Contains(s.state.pending, s)
+	if isPending {
+		s.isProvisional = true
 		s.state.earlier = s.state.settledLocked(stored)
 		s.state.provisional = s.interruption
 	}
 	s.state.mu.Unlock()
 
-	if needsRecord {
+	if isPending {
 		_ = s.dir.writeStopRecord(s.interruption) // End reports a disk that fails
 	}
 }
@@ -176,7 +188,7 @@ func (s *Stop) recordFailure(reason error) error {
 // must hold state.writeMu.
 func (s *Stop) withdrawProvisional() error {
 	stored := s.dir.readStopRecord()
-	needsIt := func(other *Stop) bool { return other != s && other.isSlow && other.interruption != "" }
+	needsIt := func(other *Stop) bool { return other != s && other.isProvisional }
 
 	s.state.mu.Lock()
 	settled := s.state.settledLocked(stored)

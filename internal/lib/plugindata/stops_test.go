@@ -93,7 +93,7 @@ func TestRemovalEndsTheWarningDuringAStop(t *testing.T) {
 func TestInterruptedStopWithoutData(t *testing.T) {
 	d := Dir(t.TempDir())
 	d.ReserveStopRecord()
-	defer d.BeginStopWithoutData(time.Hour, "").End(nil)
+	defer d.BeginPluginStop(time.Hour, "", func() bool { return false }).End(nil)
 	d.InterruptStops()
 	wantUncleanStop(t, afterRestart(t, d), "after a kill", "")
 }
