@@ -32,6 +32,7 @@ type cluster struct {
 	origin    datagram.Origin
 	visitor   *end
 	hasHeir   atomic.Bool
+	isCutOff  atomic.Bool
 	isDrained atomic.Bool
 	saves     atomic.Int64
 
@@ -66,6 +67,7 @@ func newSimulatedCluster(t *testing.T, w *wire) *cluster {
 }
 
 func (c *cluster) HasHeir() bool      { return c.hasHeir.Load() }
+func (c *cluster) HasLeader() bool    { return !c.isCutOff.Load() }
 func (c *cluster) Serves(uint16) bool { return !c.isDrained.Load() }
 
 // Write collects the backends' log.

@@ -160,6 +160,10 @@ func silenceOf(streams []*Stream, now time.Duration) time.Duration {
 func (st *Stream) ackTimes(now time.Duration) (owed, heard time.Duration) {
 	st.mu.Lock()
 	defer st.unlock(nil)
+	return st.ackTimesLocked(now)
+}
+
+func (st *Stream) ackTimesLocked(now time.Duration) (owed, heard time.Duration) {
 	if st.buffered == 0 || st.sent == 0 {
 		return now, st.lastReceived
 	}
@@ -184,7 +188,7 @@ func (st *Stream) cut(err error) {
 func (st *Stream) abortAsOrphanLocked(err error) {
 	wasEstablished := st.state == open && st.gotReply
 	st.abortLocked(err)
-	if wasEstablished {
+	if wasEstablished && !st.download.isLeft {
 		st.keepAsOrphanLocked()
 	}
 }

@@ -146,7 +146,8 @@ var outages = []outage{
 	}},
 }
 
-// TestDownloadOutlastsTwoMachines takes a download's machine away in each role and each way, and then its heir.
+// TestDownloadOutlastsTwoMachines takes a download's machine away in each role and each way. Its heir is then stopped
+// or drained.
 func TestDownloadOutlastsTwoMachines(t *testing.T) {
 	var seed uint64
 	for _, role := range victimRoles {
@@ -178,10 +179,15 @@ func runOutages(t *testing.T, seed uint64, role victimRole, o outage) {
 				m.CheckSecrets()
 			}
 
-			for gets := 2; gets <= 3; gets++ {
+			restart, drain := outages[3], outages[4]
+			second := restart
+			if o.name == drain.name {
+				second = drain
+			}
+			for i, o := range []outage{o, second} {
 				o.run(c, victim)
 				time.Sleep(20 * time.Second)
-				c.expectFileGets(gets)
+				c.expectFileGets(2 + i)
 				victim = c.Owner(c.site)
 				if n := downloadsMetric(victim, "continued"); n == 0 {
 					t.Errorf("the owner %s has continued no download", victim.Name)
@@ -189,6 +195,63 @@ func runOutages(t *testing.T, seed uint64, role victimRole, o outage) {
 			}
 			c.expectEnd(d, nil, o.pauseLimit)
 		})
+	})
+}
+
+// TestDownloadEndsAtMostTwoProcesses has a download that crashes each machine whose application gets its request.
+func TestDownloadEndsAtMostTwoProcesses(t *testing.T) {
+	for seed, role := range victimRoles {
+		t.Run(role.name, func(t *testing.T) {
+			switches.SkipUnlessLong(t) // simulates a cluster for minutes
+			t.Parallel()
+			mt.Run(t, uint64(seed), func(t *testing.T, w *mt.World) {
+				c := newFileCluster(t, w, 3)
+				w.StartAll()
+				victim := c.assign(role, uint64(seed))
+				d := c.beginFile(c.visitorOf(victim), 5*time.Minute)
+
+				if crashes := c.crashAtEachFileGet(90 * time.Second); crashes != 2 {
+					t.Errorf("the download has crashed %d processes, want 2", crashes)
+				}
+				c.expectEnd(d, syscall.ECONNRESET, 40*time.Second)
+			})
+		})
+	}
+}
+
+// crashAtEachFileGet kills a machine as soon as its application has a request for a file, and restarts it as systemd
+// would. It returns the number of crashes in that time.
+func (c *webCluster) crashAtEachFileGet(duration time.Duration) (crashes int) {
+	const restartDelay = 2 * time.Second
+	handled := map[*mt.Machine]int{}
+	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
+		for _, m := range c.Machines {
+			if gets := m.Application(c.site).FileGets(); gets > handled[m] {
+				handled[m] = gets
+				crashes++
+				m.Kill()
+				time.Sleep(restartDelay)
+				testkit.Check(c.t, m.Start())
+			}
+		}
+	}
+	return crashes
+}
+
+// TestStopsPassADownloadOnRepeatedly restarts or drains the machine of a download five times.
+func TestStopsPassADownloadOnRepeatedly(t *testing.T) {
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		c := newFileCluster(t, w, 3)
+		w.StartAll()
+		d := c.beginFile(c.visitorOf(c.Owner(c.site)), 4*time.Minute)
+
+		restart, drain := outages[3], outages[4]
+		for _, o := range []outage{restart, drain, restart, restart, drain} {
+			o.run(c, c.Owner(c.site))
+			time.Sleep(15 * time.Second)
+		}
+		c.expectEnd(d, nil, restart.pauseLimit)
+		c.expectFileGets(6)
 	})
 }
 

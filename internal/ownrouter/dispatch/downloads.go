@@ -42,13 +42,20 @@ func (h *Hub) heirEvent() sam.PeerEvent {
 
 // EnableDownloads lets downloads pass between this backend and others. It must precede Bind. Their records have
 // their requests, so no Hub of the Port may store them on a disk.
-func (p *Port) EnableDownloads(log *slog.Logger) { p.downloads = download.NewBackend(portDuty{p}, log) }
+func (p *Port) EnableDownloads(hasLeader func() bool, log *slog.Logger) {
+	p.downloads = download.NewBackend(portDuty{p, hasLeader}, log)
+}
 
 // Downloads returns nil without EnableDownloads.
 func (p *Port) Downloads() *download.Backend { return p.downloads }
 
 // portDuty implements download.Duty.
-type portDuty struct{ *Port }
+type portDuty struct {
+	*Port
+	hasLeader func() bool
+}
+
+func (p portDuty) HasLeader() bool { return p.hasLeader() }
 
 func (p portDuty) HasHeir() bool {
 	a := p.current.Load()

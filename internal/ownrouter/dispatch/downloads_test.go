@@ -65,8 +65,8 @@ func (t *testTable) sweep(d time.Duration, a adopter, attached ...string) (orpha
 		sessions[session] = true
 	}
 	t.now = t.now.Add(d)
-	orphans, notices := t.adopt(sessions, t.now, timeout, a)
-	return orphans[streamID], notices[streamID]
+	result := t.adopt(sessions, t.now, timeout, a)
+	return result.orphans[streamID], result.taken[streamID]
 }
 
 func packet(to, from uint32) []byte {
@@ -183,7 +183,7 @@ func TestOnlyAnHeirGetsRequests(t *testing.T) {
 		defer server.Close()
 		testkit.Check(t, server.SetIDKey(make([]byte, 32)))
 		port := NewPort(new(Drops))
-		port.EnableDownloads(log)
+		port.EnableDownloads(nil, log)
 		port.Bind("web", false, idleUser{})
 		near, far := memconn.Pair("owner")
 		go server.ServeConn(far)
@@ -228,7 +228,7 @@ func TestHeirServesOnlyWorkingPorts(t *testing.T) {
 	} {
 		port := NewPort(new(Drops))
 		port.SetShare(test.weight, test.healthy, test.ports)
-		if got := (portDuty{port}).Serves(80); got != test.want {
+		if got := (portDuty{Port: port}).Serves(80); got != test.want {
 			t.Errorf("%+v: Serves(80) = %v", test, got)
 		}
 	}

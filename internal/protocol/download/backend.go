@@ -24,6 +24,7 @@ var (
 	ErrBrokenOff   = errors.New("the service has broken its response off")
 	ErrStreamEnded = errors.New("the stream was closed or reset")
 	ErrTooSlow     = errors.New("the service cannot repeat the bytes so far within a minute")
+	ErrHeirLost    = errors.New("the machine that had continued it was lost too, which the request may have caused")
 	ErrBusy        = errors.New("this machine cannot reread that much within a minute")
 )
 
@@ -42,8 +43,8 @@ type Streams interface {
 	HasDownloads() bool
 	// ReleaseDownloads ends those streams without a reset, if there is an heir.
 	ReleaseDownloads()
-	// Disown ends a stream without a reset, if the owner's record supersedes its own. It also forgets an orphan
-	// whose peer lacked the SYN reply.
+	// Disown ends a stream without a reset, if the owner's record supersedes its own. It also forgets such an
+	// orphan, and one whose peer lacked the SYN reply.
 	Disown(id uint32, owners streamrecord.Record)
 }
 
@@ -51,6 +52,8 @@ type Streams interface {
 type Duty interface {
 	// HasHeir reports whether another backend would continue a download now. It does not block.
 	HasHeir() bool
+	// HasLeader reports whether this backend would learn that its downloads have been taken. It does not block.
+	HasLeader() bool
 	// Serves reports whether this backend takes new visitors on a port. It does not if it is drained or unhealthy.
 	Serves(port uint16) bool
 }

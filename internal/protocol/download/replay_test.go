@@ -310,6 +310,7 @@ func TestBackendWithoutStreams(t *testing.T) {
 type offDuty struct{ heirAt time.Time }
 
 func (offDuty) Serves(uint16) bool { return false }
+func (offDuty) HasLeader() bool    { return true }
 func (d offDuty) HasHeir() bool    { return !time.Now().Before(d.heirAt) }
 
 func TestReplayOffDuty(t *testing.T) {
