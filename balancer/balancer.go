@@ -121,9 +121,9 @@ type Balancer struct {
 	foreignAt         time.Time     // see noteFound
 	storeErr          error         // see StoreError
 	clock             clock
-	routerClocks      map[string]time.Duration // clock offsets of the Onelease routers
-	policy            Policy                   // the policy in effect
-	storedPolicy      *ledger.Policy           // the replicated part of policy
+	routerClocks      []time.Duration // clock offsets of the Onelease routers that count
+	policy            Policy          // the policy in effect
+	storedPolicy      *ledger.Policy  // the replicated part of policy
 	frontends         map[string]*frontend
 	merged            *signedLeaseSet // the last published LeaseSet of this leadership
 	mergedAt          time.Time       // when the last LeaseSet was published, by any leader; zero if never

@@ -3,7 +3,6 @@ package balancer
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -52,15 +51,21 @@ func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	b.correctClockLocked()
 }
 
-// noteRouterClock is like noteClockLocked, for an Onelease router. A clockMs of zero removes the
-// router's recorded clock.
-func (b *Balancer) noteRouterClock(name string, clockMs int64) {
+// setRouterClocks implements fleet.Config.Correct.
+func (b *Balancer) setRouterClocks(offsets []time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if delete(b.routerClocks, name); clockMs != 0 && b.routerClocks != nil {
-		b.routerClocks[name] = time.UnixMilli(clockMs).Sub(b.clock.steady(b.cfg.Now()))
+	if b.fleet.Load() != nil {
+		b.routerClocks = offsets
 		b.correctClockLocked()
 	}
+}
+
+// uncorrectedDate implements fleet.Config.Uncorrected.
+func (b *Balancer) uncorrectedDate() time.Time {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.clock.steady(b.cfg.Now())
 }
 
 // date returns the corrected time.
@@ -123,7 +128,7 @@ func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
 // medianOffsetLocked returns the median offset of the frontends' clocks. For an even count it
 // returns whichever of the two middle offsets is closer to zero.
 func (b *Balancer) medianOffsetLocked() time.Duration {
-	offsets := slices.Collect(maps.Values(b.routerClocks))
+	offsets := slices.Clone(b.routerClocks)
 	for _, f := range b.frontends {
 		if f.attached && f.clockKnown {
 			offsets = append(offsets, f.clockOffset)

@@ -69,7 +69,8 @@ func (b *Balancer) startFleetLocked() {
 	c := fleet.Config{
 		Sign:         b.issueDraft,
 		Now:          b.date,
-		Clock:        b.noteRouterClock,
+		Uncorrected:  b.uncorrectedDate,
+		Correct:      b.setRouterClocks,
 		Wake:         b.wake,
 		Drained:      b.drained,
 		Removed:      b.isRemoved,
@@ -91,7 +92,6 @@ func (b *Balancer) startFleetLocked() {
 		c.Program = b.issued().Epoch
 	}
 
-	b.routerClocks = map[string]time.Duration{}
 	b.fleet.Store(fleet.New(c))
 	b.wake()
 }

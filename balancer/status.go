@@ -51,11 +51,6 @@ func (b *Balancer) Status() *controlpb.Status {
 		s.Unreachable = fmt.Sprintf("the leader cannot commit a LeaseSet: %v; check free space and permissions of its directory", b.storeErr)
 	}
 	if s.OwnRouters {
-		for _, f := range s.Frontends {
-			offset, known := b.routerClocks[f.Name]
-			f.ClockOffMs = offset.Milliseconds()
-			f.ClockKnown = known
-		}
 		return s
 	}
 

@@ -69,6 +69,7 @@ func (l *backendConn) candidate(last ownership, now time.Time) *election.Candida
 		ResignedAt:     l.resignedAt,
 		NoRouter:       h.GetRoutersError() != "",
 		NoService:      l.serviceError() != "",
+		WrongClock:     l.clockError != 0,
 		OnProbation:    now.Before(l.probationUntil),
 		BetterSince:    l.betterSince,
 		Recovering:     l.recovering,
@@ -81,6 +82,9 @@ func (l *backendConn) candidate(last ownership, now time.Time) *election.Candida
 	if h.GetServiceError() != "" {
 		c.Busy = int(h.GetBusyServices())
 		c.Failed = max(1, int(h.GetFailedServices())) - c.Busy
+	}
+	if c.WrongClock {
+		c.Failed++
 	}
 	return c
 }
@@ -98,6 +102,7 @@ func (o *owners) factsLocked(last ownership, now time.Time) *election.Election {
 		Copied:      o.copied == last,
 		Choice:      o.choiceLocked(),
 		Requested:   o.requested,
+		NoNetwork:   o.allInDoubt,
 	}
 	for _, l := range o.conns {
 		c := l.candidate(last, now)
@@ -149,7 +154,7 @@ func (o *owners) electLocked(e *election.Election) (election.Result, time.Durati
 		owner.resignedAt = time.Time{}
 	case election.ReplaceUnfit:
 		o.dest.log.Warn("replacing owner that cannot serve", "backend", owner.name,
-			"reason", cmp.Or(owner.health.GetRoutersError(), owner.health.GetServiceError()))
+			"reason", cmp.Or(owner.clockProblem(), owner.health.GetRoutersError(), owner.health.GetServiceError()))
 		if o.unproven {
 			owner.probationUntil = e.Now.Add(probationDuration)
 		}
@@ -230,11 +235,17 @@ func (o *owners) graceLocked(incumbent string, now time.Time) time.Duration {
 	return max(wait, o.leaderSince.Add(search).Sub(now))
 }
 
-// isLostWithLeaderLocked reports whether a backend's whole machine has been silent since before this balancer
+// wasLostUnseenLocked reports whether a decision replaces a backend whose whole machine had left before this balancer
 // became the leader.
-func (o *owners) isLostWithLeaderLocked(backend string) bool {
-	members, _ := o.node.store.Members() // none once the store is closed
-	return isMachineSilent(backend, members, o.leaderSince)
+func (o *owners) wasLostUnseenLocked(backend string, why election.Decision) bool {
+	switch why {
+	case election.ReplaceLost:
+		members, _ := o.node.store.Members() // none once the store is closed
+		return isMachineSilent(backend, members, o.leaderSince)
+	case election.ReplaceOverdue:
+		return !o.ownerSeen
+	}
+	return false
 }
 
 // isMachineSilent reports whether a backend runs on the machine of a balancer that has not replied

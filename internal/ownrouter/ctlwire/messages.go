@@ -139,3 +139,7 @@ func SpecMessage(spec i2p.TunnelSpec) *controlpb.TunnelSpec {
 	}
 	return &controlpb.TunnelSpec{Inbound: side(spec.Inbound), Outbound: side(spec.Outbound)}
 }
+
+// HasDoubt reports whether a router that is up may not reach the network. Its report then has an error too. Frontends of
+// release 0.11 and earlier report no doubts.
+func HasDoubt(r *controlpb.RouterReport) bool { return r.GetState() == Up && r.GetError() != "" }

@@ -29,7 +29,7 @@ func newFixture(t *testing.T, names ...string) *fixture {
 	b := &fixture{conns: map[string]*Router{}, drained: map[string]bool{}}
 	b.Fleet = New(Config{
 		Sign: func(context.Context, *i2p.LeaseSet2) (*leaseplan.Signed, error) { return nil, io.EOF },
-		Now:  time.Now, Clock: func(string, int64) {}, Wake: func() {}, Key: func(string) [32]byte { return [32]byte{} },
+		Now:  time.Now, Wake: func() {}, Key: func(string) [32]byte { return [32]byte{} },
 		Drained: func(name string) bool { return b.drained[name] }, Removed: func(string) bool { return false }, Log: slog.New(slog.DiscardHandler),
 	})
 	t.Cleanup(b.Close)

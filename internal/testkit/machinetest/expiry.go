@@ -74,7 +74,7 @@ func (h *history) newest() (newest *i2p.LeaseSet2) {
 // signingLeaderLocked returns the leader, or nil if its clock or a disk may keep it from issuing a LeaseSet.
 func (w *World) signingLeaderLocked() *Machine {
 	leader := w.leaderLocked()
-	if leader == nil || leader.clockOffset.Load() != 0 || slices.ContainsFunc(w.Machines, (*Machine).mayFailToCommit) {
+	if leader == nil || leader.clock.leaderOffset.Load() != 0 || slices.ContainsFunc(w.Machines, (*Machine).mayFailToCommit) {
 		return nil
 	}
 	return leader

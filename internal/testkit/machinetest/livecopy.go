@@ -27,6 +27,7 @@ const (
 	DiskHung          Reason = "disk hung"
 	NotReturned       Reason = "not returned from a stop"
 	ApplicationFailed Reason = "application failed"
+	WrongClock        Reason = "wrong clock"
 	Ordered           Reason = "ordered by the operator"
 )
 
@@ -137,7 +138,7 @@ func (w *World) noteReasonsLocked(s *Site) {
 }
 
 // reasonLocked returns why the live copy may leave m now, or "". Faults of edges, slow applications,
-// full or slow disks, wrong clocks and restores are no reasons.
+// full or slow disks and restores are no reasons.
 func (w *World) reasonLocked(s *Site, m, leader *Machine) Reason {
 	otherRequested := s.live.requested != nil && s.live.requested != m
 	stopped := !m.stoppedAt.IsZero()
@@ -154,6 +155,8 @@ func (w *World) reasonLocked(s *Site, m, leader *Machine) Reason {
 		return Dead
 	case stopped && time.Since(s.live.awaySince(m)) >= restartLimit:
 		return NotReturned
+	case m.hasFailedForClockLocked(s):
+		return WrongClock
 	case m.applicationLocked(s).hasFailedLocked(failoverDelay):
 		return ApplicationFailed
 	}

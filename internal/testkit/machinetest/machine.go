@@ -34,14 +34,14 @@ type Machine struct {
 	Dir  string
 	Edge *netsim.Edge
 
-	w           *World
-	host        *netsim.Machine
-	memory      string // the directory that stands for its tmpfs
-	tokenFile   string
-	freeDisk    func()                    // nil unless the disk is full
-	diskFault   atomic.Pointer[diskFault] // nil unless it stalls or is read-only
-	process     atomic.Pointer[process]   // nil while none runs
-	clockOffset atomic.Int64
+	w         *World
+	host      *netsim.Machine
+	memory    string // the directory that stands for its tmpfs
+	tokenFile string
+	freeDisk  func()                    // nil unless the disk is full
+	diskFault atomic.Pointer[diskFault] // nil unless it stalls or is read-only
+	process   atomic.Pointer[process]   // nil while none runs
+	clock     clock
 
 	// Guarded by World.mu.
 	applications map[*Site]*Application
@@ -212,10 +212,6 @@ func (m *Machine) SetDiskFull(full bool) {
 
 // DiskFull returns the value of SetDiskFull.
 func (m *Machine) DiskFull() bool { return m.freeDisk != nil }
-
-// SetClock sets the error of the clock that dates LeaseSets. The machine must not be the leader: see
-// clustertest.Cluster.SetClock.
-func (m *Machine) SetClock(offset time.Duration) { m.clockOffset.Store(int64(offset)) }
 
 // AgeCertificates dates the certificates of a stopped machine back, as if it had been off that long.
 func (m *Machine) AgeCertificates(age time.Duration) {

@@ -73,7 +73,7 @@ func (p *process) config() (upprocess.Config, error) {
 	config, err := p.m.readFile()
 	network := *p.m.host.Config.Network
 	network.Simulated = routerHost{p.m.host, p}
-	config.Environment = upprocess.Environment{TCP: p, I2P: &network, Now: p.now}
+	config.Environment = upprocess.Environment{TCP: p, I2P: &network, Now: p.m.clock.leaderNow, WallClock: p.m.clock.now}
 	config.Logger = slog.New(slog.NewTextHandler(p, nil)).With("on", p.m.Name)
 	return config, err
 }
@@ -126,8 +126,6 @@ func (p *process) own(c io.Closer) {
 	}
 	p.opened = append(p.opened, c)
 }
-
-func (p *process) now() time.Time { return time.Now().Add(time.Duration(p.m.clockOffset.Load())) }
 
 // Write writes to the log.
 func (p *process) Write(line []byte) (int, error) {

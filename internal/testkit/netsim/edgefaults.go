@@ -22,6 +22,7 @@ const (
 
 type edgeFaults struct {
 	refusing, netDbEmpty bool
+	hasWrongClock        bool
 	loss                 float64                // on the uplink
 	staleUntil           map[i2p.Hash]time.Time // for each connection from before a change of address
 	// process holds all messages for the edge, netDBThread its echoes, and local the messages between
@@ -71,6 +72,10 @@ func (e *Edge) SetRouterPaused(paused bool) { e.setShut(&e.local, paused) }
 // SetLoss sets the fraction of messages that the edge's uplink drops.
 func (e *Edge) SetLoss(loss float64) { e.change(func() { e.loss = loss }) }
 
+// SetClockWrong sets whether the edge's clock is over a minute off. It and its peers then take each other's messages
+// for expired. (i2pd 2.59, I2NPProtocol.cpp: I2NPMessage::IsExpired.)
+func (e *Edge) SetClockWrong(wrong bool) { e.change(func() { e.hasWrongClock = wrong }) }
+
 // ChangeAddress silently breaks the edge's connections to other routers, as a new public address does.
 func (e *Edge) ChangeAddress() {
 	e.change(func() {
@@ -83,6 +88,9 @@ func (e *Edge) ChangeAddress() {
 
 // dropsLocked reports whether the uplink drops a message to or from a peer.
 func (e *Edge) dropsLocked(peer i2p.Hash) bool {
+	if e.hasWrongClock {
+		return true
+	}
 	return time.Now().Before(e.staleUntil[peer]) || (e.loss > 0 && e.peer.n.rand.Float64() < e.loss)
 }
 
@@ -93,6 +101,8 @@ func (e *Edge) faultLocked() string {
 		return "is paused"
 	case e.local.shut:
 		return "has a paused router"
+	case e.hasWrongClock:
+		return "has a wrong clock"
 	case e.loss > 0:
 		return fmt.Sprintf("loses %.0f %% on its uplink", 100*e.loss)
 	}

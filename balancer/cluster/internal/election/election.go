@@ -37,6 +37,9 @@ type Election struct {
 	AbsentSince  time.Time
 	MayReconnect bool
 
+	// NoNetwork means that no router is known to reach the network. Only the owner would report that.
+	NoNetwork bool
+
 	Choice ledger.Choice
 	// OnTrial means that the chosen backend is absent, and that its machine is trying a revision.
 	OnTrial bool
@@ -66,7 +69,9 @@ type Candidate struct {
 
 	// NoService means that no healthy service would get visitors if it were the owner.
 	NoRouter, NoService bool
-	// Failed and Busy count its unhealthy services.
+	// WrongClock means that its machine's clock is a minute or more off.
+	WrongClock bool
+	// Failed and Busy count its unhealthy services. A wrong clock counts as a failed one.
 	Failed, Busy int
 	// OnProbation means that it looked healthy as a standby, but could not serve as the owner.
 	OnProbation bool
@@ -84,7 +89,7 @@ type Candidate struct {
 }
 
 // CanServe reports whether visitors would be served if c were the owner.
-func (c *Candidate) CanServe() bool { return !c.NoRouter && !c.NoService }
+func (c *Candidate) CanServe() bool { return !c.NoRouter && !c.NoService && !c.WrongClock }
 
 // A Decision names the rule that applies.
 type Decision string
@@ -165,7 +170,11 @@ func (e *Election) Outdoes(c *Candidate) bool {
 	case incumbent == nil:
 		return false
 	case e.Choice.Exclusive():
-		return c.Failed+c.Busy < incumbent.Failed
+		return !c.WrongClock && c.Failed+c.Busy < incumbent.Failed
+	case e.NoNetwork:
+		return false
+	case incumbent.WrongClock && incumbent.SharesVisitors && c.SharesVisitors: // its own service can go on serving
+		return !c.NoRouter && !c.WrongClock
 	}
 	return c.CanServe() && !incumbent.CanServe()
 }
@@ -230,9 +239,12 @@ func (e *Election) Successors() (names []string) {
 // rank returns c's drawbacks, the most important first.
 func (e *Election) rank(c *Candidate) []int {
 	if e.Choice.Exclusive() {
-		return []int{count(c.NoRouter), c.Failed + c.Busy, slices.Index(e.Choice.Machines, c.Name)}
+		return []int{count(c.NoRouter), count(c.WrongClock), c.Failed + c.Busy, slices.Index(e.Choice.Machines, c.Name)}
 	}
-	return []int{count(c.NoRouter), count(c.NoService), count(c.OnProbation), count(c.Standby), count(!c.SharesVisitors), count(c.LacksSessions), count(c.Lags)}
+	return []int{
+		count(c.NoRouter), count(c.WrongClock), count(c.NoService), count(c.OnProbation),
+		count(c.Standby), count(!c.SharesVisitors), count(c.LacksSessions), count(c.Lags),
+	}
 }
 
 func count(drawback bool) int {

@@ -73,6 +73,15 @@ func recovered(seconds int, names ...string) event {
 	}
 }
 
+func wrongClock(names ...string) event {
+	return func(s *scene) {
+		for _, name := range names {
+			s.Find(name).WrongClock = true
+			s.Find(name).Failed++
+		}
+	}
+}
+
 func listing(names ...string) event { return func(s *scene) { s.Choice.Machines = names } }
 
 func restarted(s *scene) {
@@ -122,6 +131,10 @@ func TestLiveCopyMovesAsALastResort(t *testing.T) {
 
 		{"it reaches no router", []event{noRouter, lasting(900)}, Keep, "m1"},
 		{"its application is busy", []event{busy, lasting(900)}, Keep, "m1"},
+		{"its clock is wrong briefly", []event{wrongClock("m1"), lasting(59)}, Keep, "m1"},
+		{"its clock is wrong, and the next one's", []event{wrongClock("m1", "m2"), lasting(60)}, ReplaceFailed, "m3"},
+		{"two services have failed, and the others' clocks are wrong", []event{failing("m1", "m1"), wrongClock("m2", "m3"), lasting(900)}, Keep, "m1"},
+		{"it is dead, the next one's clock is wrong, and the last has failed", []event{absent(2), wrongClock("m2"), failing("m3")}, ReplaceLost, "m3"},
 		{"its application has failed briefly", []event{failing("m1"), lasting(59)}, Keep, "m1"},
 		{"its application has failed for a minute", []event{failing("m1"), lasting(60)}, ReplaceFailed, "m2"},
 		{"so has the next one", []event{failing("m1", "m2"), lasting(60)}, ReplaceFailed, "m3"},
@@ -186,6 +199,11 @@ func TestSharedOwnership(t *testing.T) {
 		{"it reaches no router", []event{noRouter, lasting(4)}, Result{ReplaceUnfit, "m2"}},
 		{"its application is busy", []event{busy, lasting(4)}, Result{ReplaceUnfit, "m2"}},
 		{"all applications have failed", []event{failing("m1", "m2", "m3"), lasting(900)}, Result{Keep, ""}},
+		{"no router reaches the network", []event{noRouter, func(s *scene) { s.NoNetwork = true }, lasting(900)}, Result{Keep, ""}},
+		{"its clock is wrong, and the next one's", []event{wrongClock("m1", "m2"), lasting(4)}, Result{ReplaceUnfit, "m3"}},
+		{"its clock is wrong, and only its application works", []event{wrongClock("m1"), failing("m2", "m3"), lasting(4)}, Result{ReplaceUnfit, "m2"}},
+		{"it has failed, and the others' clocks are wrong", []event{failing("m1"), wrongClock("m2", "m3"), lasting(900)}, Result{Keep, ""}},
+		{"it is dead, and the next one's clock is wrong", []event{absent(2), wrongClock("m2")}, Result{ReplaceLost, "m3"}},
 		{"the only healthy one is on probation", []event{failing("m1", "m3"), lasting(9), func(s *scene) { s.m2.OnProbation = true }}, Result{Keep, ""}},
 		{"it is stopping", []event{stopping, resigned, failing("m2", "m3")}, Result{ReplaceResigned, "m2"}},
 		{"it resigns, but nobody can serve", []event{resigned, failing("m2", "m3")}, Result{DeclineResignation, ""}},

@@ -109,6 +109,7 @@ func (m *Machine) frontendConfig(f *Frontend, r site.Router) frontend.Config {
 	own := (&site.Spec{AllowShorterTunnels: true}).Driver(r.Own)
 	own.Address = m.info.Address
 	own.Embedded = r.Own.Running
+	own.WallClock = m.cfg.WallClock
 	if r.Own.Dial != nil {
 		f.link = link.Share(r.Own.Dial)
 		own.Link = f.link

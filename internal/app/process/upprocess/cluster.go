@@ -180,6 +180,7 @@ func (p *Process) startMachine(ctx context.Context) (err error) {
 		OwnRouters: c.hasOwnRouters(),
 		Network:    c.Environment.TCP,
 		Now:        c.Environment.Now,
+		WallClock:  c.Environment.WallClock,
 	}
 	if c.Preset == "lan" {
 		config.Preset = raftstate.LAN()

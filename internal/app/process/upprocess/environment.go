@@ -17,6 +17,8 @@ type Environment struct {
 	I2P *router.Network
 	// Now is the clock by which a cluster's leader dates LeaseSets.
 	Now func() time.Time
+	// WallClock is the clock that the machine reports to the leader. Unlike Now, it may jump.
+	WallClock func() time.Time
 }
 
 // Member returns the site's backend, or nil without a cluster.
