@@ -39,6 +39,7 @@ type audience struct {
 	idle      []*mt.Visitor
 	browsers  []*browser
 	downloads []*download
+	newcomers []*browser
 	leases    map[*mt.Machine][]i2p.Lease // all that an idle visitor was seen to hold
 }
 
@@ -46,6 +47,11 @@ type audience struct {
 type browser struct {
 	waitingSince time.Time // zero while it reads
 	longestWait  time.Duration
+}
+
+func (b *browser) notePage() {
+	b.longestWait = max(b.longestWait, time.Since(b.waitingSince))
+	b.waitingSince = time.Time{}
 }
 
 // A download is a response that has begun to arrive.
@@ -145,10 +151,33 @@ func (a *audience) browse(v *mt.Visitor) {
 		if _, err := v.Get(a.site, 3*mt.PageTimeout); err != nil {
 			continue
 		}
-		a.update(func() {
-			b.longestWait = max(b.longestWait, time.Since(b.waitingSince))
-			b.waitingSince = time.Time{}
+		a.update(b.notePage)
+	}
+}
+
+// admitNewcomers lets a new visitor arrive every newcomerInterval, for that long. Each reloads a page until it has it.
+func (a *audience) admitNewcomers(duration time.Duration) {
+	for delay := time.Duration(0); delay < duration; delay += newcomerInterval {
+		a.visits.Go(func() {
+			if retry.Sleep(a.ctx, delay) {
+				a.awaitFirstPage()
+			}
 		})
+	}
+}
+
+const newcomerInterval = 15 * time.Second
+
+func (a *audience) awaitFirstPage() {
+	v := a.newVisitor()
+	b := &browser{waitingSince: time.Now()}
+	a.update(func() { a.newcomers = append(a.newcomers, b) })
+
+	for retry.Sleep(a.ctx, time.Second) {
+		if _, err := v.Get(a.site, 3*mt.PageTimeout); err == nil {
+			a.update(b.notePage)
+			return
+		}
 	}
 }
 
@@ -227,7 +256,7 @@ func (a *audience) checkServed(limit time.Duration) {
 		switch pause := time.Since(d.lastProgress); {
 		case d.err == nil && pause > limit:
 			a.t.Errorf("%v has been hanging for %v, want data or a reset within %v", d, pause, limit)
-		case d.err != nil && d.err != io.EOF && !isReset:
+		case d.err != nil && d.err != io.EOF && !isReset && !a.isClosedByApplication(d):
 			a.t.Errorf("%v ended with %q, want a reset", d, d.err)
 		}
 	}
@@ -235,6 +264,31 @@ func (a *audience) checkServed(limit time.Duration) {
 	a.mu.Unlock()
 
 	expectPages(a.t, a.site, "its rest", idle...)
+}
+
+// isClosedByApplication reports whether a download's application has gone down behind a TCP proxy, which cannot tell
+// that from the end of a response.
+func (a *audience) isClosedByApplication(d *download) bool {
+	return slices.ContainsFunc(a.w.Machines, func(m *mt.Machine) bool {
+		isBehindTCP := m.Name == d.machine && m.File.Table(a.site).Scheme == "tcp"
+		return isBehindTCP && m.Application(a.site).WentDownSince(d.began)
+	})
+}
+
+// checkNewcomers checks that each new visitor has got its page within limit, or can still get it.
+func (a *audience) checkNewcomers(limit time.Duration) {
+	a.t.Helper()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i, b := range a.newcomers {
+		wait := b.longestWait
+		if !b.waitingSince.IsZero() {
+			wait = time.Since(b.waitingSince)
+		}
+		if wait > limit {
+			a.t.Errorf("new visitor %d waited %v for its page, want at most %v", i, wait, limit)
+		}
+	}
 }
 
 // checkWaits is like checkServed, and also checks the waits that are over.
@@ -262,7 +316,7 @@ func (a *audience) checkSurvivors(lost *mt.Machine) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, d := range a.downloads {
-		if d.machine != lost.Name && d.err != nil {
+		if d.machine != lost.Name && d.err != nil && d.err != io.EOF {
 			a.t.Errorf("%v ended with %q, want it to outlast the loss of %s", d, d.err, lost.Name)
 		}
 	}

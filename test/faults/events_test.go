@@ -33,7 +33,8 @@ var events = []event{
 	{"partition", func(r *trial, m *mt.Machine) { r.LAN.Hang(m.Name) }},
 	{"one-way partition", (*trial).blockOneWay},
 	{"delayed replies", (*trial).delayReplies},
-	{"wrong clock", (*trial).leadWithWrongClock},
+	{"passing trouble", (*trial).passTrouble},
+	{"wrong clock", (*trial).setWrongClock},
 	{"edge fault", (*trial).breakEdge},
 	{"application fault", (*trial).breakApplication},
 	{"maintenance", (*trial).maintainApplication},
@@ -158,9 +159,18 @@ func (r *trial) bootOldImage(m *mt.Machine) {
 	r.checkHealthy()
 }
 
-func (r *trial) leadWithWrongClock(m *mt.Machine) {
-	if m.Runs() && !m.Node().Store().Leader().Self {
-		m.SetClock(r.upTo(20*time.Minute) - 10*time.Minute)
+// passTrouble gives a machine a trouble from which it returns.
+func (r *trial) passTrouble(m *mt.Machine) {
+	kind, duration := r.pickTrouble()
+	r.Logf("%s is %s for %v", m.Name, kind.name, duration)
+	r.repairEdge(m)
+	disturb(r.World, kind.disturb, duration, m)
+}
+
+// setWrongClock steps a machine's clock, and may then make that machine the leader.
+func (r *trial) setWrongClock(m *mt.Machine) {
+	m.SetClock(pick(r, -time.Hour, -3*time.Minute, -20*time.Second, 20*time.Second, 90*time.Second, 10*time.Minute))
+	if m.Runs() && r.toss() {
 		_ = m.Lead()
 	}
 }

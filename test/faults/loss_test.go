@@ -3,6 +3,7 @@ package faults
 import (
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,7 +61,8 @@ var leaseAges = []time.Duration{
 }
 
 // TestLossAtEveryMoment loses a machine of each role at each age of one of its leases. The kinds of loss take turns,
-// so that each also meets every role and every age. With ONELEASE_SOAK it tries all combinations.
+// so that each also meets every role and every age. So do the troubles from which a machine returns, and their
+// durations. With ONELEASE_SOAK it tries each kind at each age.
 func TestLossAtEveryMoment(t *testing.T) {
 	var seed uint64
 	for r, role := range victimRoles {
@@ -69,6 +71,17 @@ func TestLossAtEveryMoment(t *testing.T) {
 				seed++
 				if hasTurn := (r+a)%len(lossKinds) == k; hasTurn || isSoak() {
 					runLoss(t, seed, role, kind, age)
+				}
+			}
+		}
+	}
+
+	for r, role := range victimRoles {
+		for k, kind := range troubles {
+			for a, age := range leaseAges {
+				seed++
+				if hasTurn := (r+a)%len(troubles) == k; hasTurn || isSoak() {
+					runTrouble(t, seed, role, kind, troubleTimes[(2*r+k+a)%len(troubleTimes)], age)
 				}
 			}
 		}
@@ -84,7 +97,13 @@ func TestLossOfOldLeases(t *testing.T) {
 }
 
 func runLoss(t *testing.T, seed uint64, role victimRole, kind lossKind, age time.Duration) {
-	t.Run(fmt.Sprintf("%s/%s/%v", role.name, kind.name, age), func(t *testing.T) {
+	name := fmt.Sprintf("%s/%s/%v", role.name, kind.name, age)
+	runAtLeaseAge(t, name, seed, role, age, func(c *webCluster, a *audience, victim *mt.Machine) { c.loseBefore(a, victim, kind) })
+}
+
+// runAtLeaseAge calls play when a lease of a machine with the role has that age, and an audience has gathered.
+func runAtLeaseAge(t *testing.T, name string, seed uint64, role victimRole, age time.Duration, play func(*webCluster, *audience, *mt.Machine)) {
+	t.Run(name, func(t *testing.T) {
 		switches.SkipUnlessLong(t) // simulates a cluster for minutes
 		t.Parallel()
 		mt.Run(t, seed, func(t *testing.T, w *mt.World) {
@@ -95,7 +114,7 @@ func runLoss(t *testing.T, seed uint64, role victimRole, kind lossKind, age time
 			defer a.close()
 
 			c.awaitLeaseAge(victim, age, a)
-			c.loseBefore(a, victim, kind)
+			play(c, a, victim)
 		})
 	})
 }
@@ -115,11 +134,8 @@ func (c *webCluster) assign(role victimRole, seed uint64) *mt.Machine {
 }
 
 func (c *webCluster) newAudience() *audience {
-	var seed uint64
-	return newAudience(c.t, c.World, c.site, func() *mt.Visitor {
-		seed++
-		return c.NewPublicVisitor(medianProfile, seed)
-	})
+	var seed atomic.Uint64
+	return newAudience(c.t, c.World, c.site, func() *mt.Visitor { return c.NewPublicVisitor(medianProfile, seed.Add(1)) })
 }
 
 // awaitLeaseAge gathers an audience, and returns when one of the machine's leases has that age. One idle visitor

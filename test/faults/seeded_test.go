@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -116,6 +117,7 @@ func (r *trial) run() {
 	r.repair()
 	r.checkHealthy()
 	r.loseAtAnyMoment()
+	r.troubleAtAnyMoment()
 	r.moveSessions()
 	r.checkProtections()
 	r.t.Logf("moves: %v", r.Moves(r.site))
@@ -130,15 +132,17 @@ func (r *trial) runRound() {
 	leases := a.leasesByMachine()
 
 	victims := map[*mt.Machine]bool{}
+	var victim *mt.Machine
 	for range 1 + r.random.IntN(4) {
-		victims[r.applyEvent()] = true
+		victim = r.applyEvent()
+		victims[victim] = true
 		time.Sleep(r.upTo(4 * time.Second))
 	}
 	r.awaitRecovery()
 
-	hasOneVictim := len(victims) == 1 && !victims[nil]
+	hasOneVictim := len(victims) == 1 && victim != nil
 	if wasIntact && hasOneVictim && r.mustServe() {
-		r.checkAudience(a, leases)
+		r.checkAudience(a, victim, leases)
 	}
 }
 
@@ -150,12 +154,12 @@ func (r *trial) loseAtAnyMoment() {
 	leases := a.leasesByMachine()
 
 	kind := pick(r, lossKinds...)
-	m := cmp.Or(pick(r, r.Leader(), r.Owner(r.site), nil), pick(r, r.Machines...))
+	m := r.pickVictim()
 	r.Logf("EVENT %s: %s", kind.name, m.Name)
 	kind.lose(r.World, m)
 	r.awaitRecovery()
 	if r.mustServe() {
-		r.checkAudience(a, leases)
+		r.checkAudience(a, m, leases)
 	}
 
 	m.Edge.Kill()
@@ -164,21 +168,50 @@ func (r *trial) loseAtAnyMoment() {
 	r.checkHealthy()
 }
 
+// troubleAtAnyMoment gives one machine of a healthy cluster a trouble from which it returns.
+func (r *trial) troubleAtAnyMoment() {
+	time.Sleep(time.Minute + r.upTo(2*time.Minute))
+	a := r.gatherAudience()
+	defer a.close()
+
+	kind, duration := r.pickTrouble()
+	m := r.pickVictim()
+	r.Logf("EVENT %s for %v: %s", kind.name, duration, m.Name)
+	if r.site.OneAtATime == nil {
+		checkTrouble(a, m, kind, duration)
+	} else { // visitors wait for the live copy's machine, or for its successor
+		disturb(r.World, kind.disturb, duration, m)
+		time.Sleep(waitLimit)
+		a.checkSurvivors(m)
+	}
+	r.checkHealthy()
+}
+
+func (r *trial) pickTrouble() (trouble, time.Duration) {
+	shortest, longest := troubleTimes[0], troubleTimes[len(troubleTimes)-1]
+	return pick(r, troubles...), shortest + r.upTo(longest-shortest)
+}
+
+// pickVictim returns any machine, but prefers the leader and the owner.
+func (r *trial) pickVictim() *mt.Machine {
+	return cmp.Or(pick(r, r.Leader(), r.Owner(r.site), nil), pick(r, r.Machines...))
+}
+
 func (r *trial) gatherAudience() *audience {
-	var seed uint64
+	var seed atomic.Uint64
 	a := newAudience(r.t, r.World, r.site, func() *mt.Visitor {
 		if r.site.Private != "" {
 			return r.newVisitor()
 		}
-		seed++
-		return r.NewPublicVisitor(medianProfile, seed)
+		return r.NewPublicVisitor(medianProfile, seed.Add(1))
 	})
 	a.gather()
 	return a
 }
 
-// checkAudience checks the visitors of a site that has recovered, given the leases that they held before.
-func (r *trial) checkAudience(a *audience, leases map[*mt.Machine][]i2p.Lease) {
+// checkAudience checks the visitors of a site that has recovered from the faults of one machine, given the leases that
+// they held before.
+func (r *trial) checkAudience(a *audience, victim *mt.Machine, leases map[*mt.Machine][]i2p.Lease) {
 	r.t.Helper()
 	r.Logf("the audience is checked")
 	time.Sleep(noticeLimit)
@@ -190,13 +223,24 @@ func (r *trial) checkAudience(a *audience, leases map[*mt.Machine][]i2p.Lease) {
 
 	time.Sleep(waitLimit)
 	a.checkServed(waitLimit)
+	a.checkSurvivors(victim)
+	r.checkOwnersClock()
+}
+
+// checkOwnersClock checks that the owner's clock is right, if a working machine with a right one could replace it.
+func (r *trial) checkOwnersClock() {
+	owner := r.Owner(r.site)
+	if owner != nil && owner.HasWrongClock() && r.LAN.Connected(owner.Name, cmp.Or(r.Leader(), owner).Name) {
+		r.t.Errorf("%s is the owner with a wrong clock, want it replaced", owner.Name)
+	}
 }
 
 // isIntact reports whether no fault is in effect.
 func (r *trial) isIntact() bool {
 	isFaulty := func(m *mt.Machine) bool {
 		isCutOff := slices.ContainsFunc(r.Machines, func(other *mt.Machine) bool { return !r.LAN.Connected(m.Name, other.Name) })
-		return isCutOff || !m.Runs() || !m.DiskWorks() || m.Application(r.site).Condition() != mt.Healthy
+		isUnwell := !m.DiskWorks() || m.HasWrongClock() || m.Application(r.site).Condition() != mt.Healthy
+		return isCutOff || !m.Runs() || isUnwell
 	}
 	return !slices.ContainsFunc(r.Machines, isFaulty) && len(r.brokenEdges)+len(r.drained)+len(r.removed) == 0
 }
@@ -224,6 +268,7 @@ func (r *trial) repair() {
 	for _, m := range r.Machines {
 		r.repairEdge(m)
 		m.RepairDisk()
+		m.SetClock(0)
 		m.Application(r.site).Set(mt.Healthy)
 		r.start(m)
 	}
@@ -269,7 +314,7 @@ func (r *trial) rejoin(m *mt.Machine) {
 // each other, with an edge and an application.
 func (r *trial) mustServe() bool {
 	works := func(m *mt.Machine) bool { return m.Runs() && m.DiskWorks() && !r.removed[m] }
-	hasEdge := func(m *mt.Machine) bool { return r.brokenEdges[m] == nil }
+	hasEdge := func(m *mt.Machine) bool { return r.brokenEdges[m] == nil && !m.HasWrongClock() }
 	for _, m := range r.Machines {
 		if r.applicationMayHoldVisitors(m) {
 			return false
@@ -292,7 +337,7 @@ func (r *trial) mustServe() bool {
 
 func (r *trial) mayServe(m *mt.Machine) bool {
 	listed := r.site.OneAtATime == nil || slices.Contains(r.site.OneAtATime, m.Name)
-	return listed && !r.drained[m] && m.Application(r.site).Condition() == mt.Healthy
+	return listed && !r.drained[m] && !m.HasWrongClock() && m.Application(r.site).Condition() == mt.Healthy
 }
 
 // applicationMayHoldVisitors reports whether m's application serves no page in time, without failing

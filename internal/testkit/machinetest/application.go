@@ -52,6 +52,7 @@ type Application struct {
 	// Guarded by World.mu.
 	condition Condition
 	failedAt  time.Time // zero unless the condition is a failure
+	downAt    time.Time // when it last went down
 	conns     []net.Conn
 	fileGets  int
 }
@@ -104,6 +105,7 @@ func (a *Application) Set(c Condition) {
 	a.condition = c
 
 	if c == Down {
+		a.downAt = time.Now()
 		for _, conn := range a.conns {
 			conn.Close()
 		}
@@ -116,6 +118,12 @@ func (a *Application) Condition() Condition {
 	a.m.w.mu.Lock()
 	defer a.m.w.mu.Unlock()
 	return a.condition
+}
+
+// WentDownSince reports whether the application has closed its connections since t.
+func (a *Application) WentDownSince(t time.Time) (wentDown bool) {
+	a.m.update(func() { wentDown = !a.downAt.Before(t) })
+	return wentDown
 }
 
 // hasFailedLocked reports whether the application has been failing for at least d.
