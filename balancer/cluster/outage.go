@@ -34,18 +34,18 @@ func (o *outageLog) continues(log *slog.Logger, list func() *nodepb.NodeList, no
 	first := roster.FirstToExpire(list())
 	switch expires := time.Unix(first.GetExpires(), 0).UTC(); {
 	case first == nil:
-		log.Warn("no majority of the balancers; no LeaseSet can be signed", "hint", roster.RecoveryHint)
+		log.Warn("no majority of the balancers; no LeaseSet can be signed unless the others have a majority", "hint", roster.RecoveryHint)
 	case expires.After(now):
 		attrs := []any{"destination", first.GetName(), "expires", expires, "left", expires.Sub(now).Round(time.Second)}
 		if owner := first.GetOwner(); owner != "" {
 			attrs = append(attrs, "needs-backend", owner)
 		}
-		log.Warn("no majority of the balancers; site will expire by this time at the latest", append(attrs, "hint", roster.RecoveryHint)...)
+		log.Warn("no majority of the balancers; site will expire by this time at the latest, unless the others have a majority", append(attrs, "hint", roster.RecoveryHint)...)
 		if expires.Before(o.next) {
 			o.next = expires
 		}
 	default:
-		log.Warn("no majority of the balancers; site has expired by this time at the latest", "destination", first.GetName(), "expired", expires, "hint", roster.RecoveryHint)
+		log.Warn("no majority of the balancers; the last known LeaseSet has expired, so the site is down unless the others have a majority", "destination", first.GetName(), "expired", expires, "hint", roster.RecoveryHint)
 	}
 }
 

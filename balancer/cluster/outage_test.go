@@ -23,8 +23,8 @@ func TestOutageLog(t *testing.T) {
 	outage.end(log)
 	hint := fmt.Sprintf(" hint=%q", roster.RecoveryHint)
 	want := []string{
-		`site will expire by this time at the latest" destination=blog expires=2027-01-15T08:00:30.000Z left=25s needs-backend=web` + hint,
-		`site has expired by this time at the latest" destination=blog expired=2027-01-15T08:00:30.000Z` + hint,
+		`site will expire by this time at the latest, unless the others have a majority" destination=blog expires=2027-01-15T08:00:30.000Z left=25s needs-backend=web` + hint,
+		`the last known LeaseSet has expired, so the site is down unless the others have a majority" destination=blog expired=2027-01-15T08:00:30.000Z` + hint,
 		`majority of the balancers restored"`,
 	}
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")

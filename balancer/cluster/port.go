@@ -374,12 +374,14 @@ var permissions = map[string][]pki.Role{
 	visitorpb.Visitors_Next_FullMethodName:            {pki.Backend},
 	nodepb.Nodes_Follow_FullMethodName:                allRoles,
 	nodepb.Nodes_List_FullMethodName:                  nonGuests,
+	nodepb.Nodes_Probe_FullMethodName:                 {pki.Balancer},
 }
 
 // beforeMembership lists the methods that a balancer may call before it is a member.
 var beforeMembership = map[string]bool{
 	clusterpb.Cluster_Enter_FullMethodName:   true,
 	clusterpb.Cluster_Members_FullMethodName: true, // to find the leader
+	nodepb.Nodes_Probe_FullMethodName:        true, // a follower may not know its newest peer yet
 }
 
 // authorizeCall returns an error if the caller may not call the method. Join does its own checks.

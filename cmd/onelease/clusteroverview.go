@@ -22,17 +22,28 @@ func overviewText(o *rolestatus.Overview, w io.Writer) {
 	rows := [][]string{{"DESTINATION", "STATE", "BACKENDS", "EXPIRES IN", "ADDRESS"}}
 	for _, d := range o.Destinations {
 		backends := fmt.Sprintf("%d of %d", d.BackendsUp, d.Backends)
-		expires := "-"
-		if d.Expires != nil {
-			expires = span(max(0, time.Until(*d.Expires)))
-		}
-		if d.Expires != nil && o.Leader == "" { // the last lease may be a lost machine's
-			expires += " at most"
-		}
+		expires := expiresIn(d, o.Leader != "")
 		rows = append(rows, []string{cmp.Or(d.Site, d.Name), either(d.Paused, "paused", d.State), either(o.Tolerates == nil, "-", backends), expires, d.Address})
 	}
 	fmt.Fprintln(w)
 	table(w, rows)
+}
+
+// expiresIn describes the time that a Destination has left. Without a leader, the last lease may be a lost
+// machine's, and the other machines may have signed a newer LeaseSet.
+func expiresIn(d rolestatus.DestinationOverview, hasLeader bool) string {
+	if d.Expires == nil {
+		return "-"
+	}
+
+	left := time.Until(*d.Expires)
+	switch {
+	case hasLeader:
+		return span(max(0, left))
+	case left > 0:
+		return span(left) + " at most, unless renewed"
+	}
+	return "unknown"
 }
 
 // machinesText writes the table of a cluster's machines, if o is not nil.

@@ -26,7 +26,9 @@ func recoverCommand() *cobra.Command {
 		Long: `Recover is for a cluster that has permanently lost its majority, and so can neither elect
 a leader nor remove members. It replaces the member list of the stopped balancer in --dir.
 The list must include that balancer. A machine of "onelease up" needs no list, and becomes
-a cluster of one. Recover refuses while the old members have a leader or a majority.
+a cluster of one. Recover refuses while the old members have a leader or a majority,
+but it can check only those that it reaches. A machine that is merely cut off sees no
+majority either, while the others still serve: check their status first.
 
 Make sure that the lost balancers never return: two clusters would sign for the same
 Destination. Stop all survivors, recover the most up-to-date one as the only member, start

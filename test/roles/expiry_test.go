@@ -106,5 +106,5 @@ func checkExpiry(t *testing.T, c *ct.Cluster, visit func() error) {
 	if visit() == nil {
 		t.Errorf("visit %v after the reported expiry succeeded, want a failure", margin)
 	}
-	awaitCheck(t, c, "majority", "the site expired at "+clock)
+	awaitCheck(t, c, "majority", "the last LeaseSet that this machine knows expired at "+clock)
 }

@@ -170,7 +170,7 @@ func (x Node_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Node_State.Descriptor instead.
 func (Node_State) EnumDescriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{4, 0}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{7, 0}
 }
 
 // Report is a node's description of itself.
@@ -190,6 +190,7 @@ type Report struct {
 	ObeysDrains   bool     `protobuf:"varint,10,opt,name=obeys_drains,json=obeysDrains,proto3" json:"obeys_drains,omitempty"`    // the backend follows NodeList.drained
 	AwaitsVote    bool     `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`       // the balancer was invited as a voter, and has never voted
 	TakesChanges  bool     `protobuf:"varint,31,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"` // the node understands Update.list_change
+	Paths         *Paths   `protobuf:"bytes,32,opt,name=paths,proto3" json:"paths,omitempty"`                                    // of a balancer; absent before release 0.12
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -308,6 +309,155 @@ func (x *Report) GetTakesChanges() bool {
 	return false
 }
 
+func (x *Report) GetPaths() *Paths {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
+// Paths has the results of a voter's probes of the other voters that are up. A voter that is in
+// neither list has no result yet.
+type Paths struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reached       []string               `protobuf:"bytes,1,rep,name=reached,proto3" json:"reached,omitempty"`
+	Unreached     []string               `protobuf:"bytes,2,rep,name=unreached,proto3" json:"unreached,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Paths) Reset() {
+	*x = Paths{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Paths) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Paths) ProtoMessage() {}
+
+func (x *Paths) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Paths.ProtoReflect.Descriptor instead.
+func (*Paths) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Paths) GetReached() []string {
+	if x != nil {
+		return x.Reached
+	}
+	return nil
+}
+
+func (x *Paths) GetUnreached() []string {
+	if x != nil {
+		return x.Unreached
+	}
+	return nil
+}
+
+type ProbeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Padding       []byte                 `protobuf:"bytes,1,opt,name=padding,proto3" json:"padding,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeRequest) Reset() {
+	*x = ProbeRequest{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeRequest) ProtoMessage() {}
+
+func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
+func (*ProbeRequest) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ProbeRequest) GetPadding() []byte {
+	if x != nil {
+		return x.Padding
+	}
+	return nil
+}
+
+type ProbeReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Padding       []byte                 `protobuf:"bytes,1,opt,name=padding,proto3" json:"padding,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeReply) Reset() {
+	*x = ProbeReply{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeReply) ProtoMessage() {}
+
+func (x *ProbeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
+func (*ProbeReply) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ProbeReply) GetPadding() []byte {
+	if x != nil {
+		return x.Padding
+	}
+	return nil
+}
+
 // Update is a message from a balancer.
 type Update struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -321,7 +471,7 @@ type Update struct {
 
 func (x *Update) Reset() {
 	*x = Update{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[1]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -333,7 +483,7 @@ func (x *Update) String() string {
 func (*Update) ProtoMessage() {}
 
 func (x *Update) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[1]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -346,7 +496,7 @@ func (x *Update) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Update.ProtoReflect.Descriptor instead.
 func (*Update) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{1}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Update) GetLeads() bool {
@@ -385,7 +535,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[2]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -397,7 +547,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[2]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -410,7 +560,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{2}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{5}
 }
 
 // NodeList describes a cluster. Only balancers receive all of it from Follow. The other nodes
@@ -437,7 +587,7 @@ type NodeList struct {
 
 func (x *NodeList) Reset() {
 	*x = NodeList{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[3]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +599,7 @@ func (x *NodeList) String() string {
 func (*NodeList) ProtoMessage() {}
 
 func (x *NodeList) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[3]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +612,7 @@ func (x *NodeList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeList.ProtoReflect.Descriptor instead.
 func (*NodeList) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{3}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NodeList) GetSource() string {
@@ -563,13 +713,16 @@ type Node struct {
 	SameEdgeAs        string `protobuf:"bytes,19,opt,name=same_edge_as,json=sameEdgeAs,proto3" json:"same_edge_as,omitempty"`   // another frontend, whose edge has the same identity
 	DrainDone         bool   `protobuf:"varint,20,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`       // as in Report
 	AwaitsVote        bool   `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`    // as in Report, or the leader has taken its vote for the time being
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Of a balancer that is up. It is empty until that has reported, and absent if that or the leader
+	// runs a release before 0.12.
+	Paths         *Paths `protobuf:"bytes,31,opt,name=paths,proto3" json:"paths,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[4]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +734,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[4]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +747,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{4}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Node) GetRole() string {
@@ -744,6 +897,13 @@ func (x *Node) GetAwaitsVote() bool {
 	return false
 }
 
+func (x *Node) GetPaths() *Paths {
+	if x != nil {
+		return x.Paths
+	}
+	return nil
+}
+
 type Destination struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -767,7 +927,7 @@ type Destination struct {
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[5]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -779,7 +939,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[5]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -792,7 +952,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{5}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Destination) GetName() string {
@@ -891,7 +1051,7 @@ type LeaseHistory struct {
 
 func (x *LeaseHistory) Reset() {
 	*x = LeaseHistory{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[6]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -903,7 +1063,7 @@ func (x *LeaseHistory) String() string {
 func (*LeaseHistory) ProtoMessage() {}
 
 func (x *LeaseHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[6]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -916,7 +1076,7 @@ func (x *LeaseHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseHistory.ProtoReflect.Descriptor instead.
 func (*LeaseHistory) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{6}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LeaseHistory) GetRouters() []*LeaseHistory_Router {
@@ -943,7 +1103,7 @@ type RemoveMachineRequest struct {
 
 func (x *RemoveMachineRequest) Reset() {
 	*x = RemoveMachineRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[7]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1115,7 @@ func (x *RemoveMachineRequest) String() string {
 func (*RemoveMachineRequest) ProtoMessage() {}
 
 func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[7]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1128,7 @@ func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMachineRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{7}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RemoveMachineRequest) GetName() string {
@@ -994,7 +1154,7 @@ type RemoveMachineReply struct {
 
 func (x *RemoveMachineReply) Reset() {
 	*x = RemoveMachineReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1006,7 +1166,7 @@ func (x *RemoveMachineReply) String() string {
 func (*RemoveMachineReply) ProtoMessage() {}
 
 func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[8]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1019,7 +1179,7 @@ func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineReply.ProtoReflect.Descriptor instead.
 func (*RemoveMachineReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{8}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemoveMachineReply) GetRemoved() []*Node {
@@ -1040,7 +1200,7 @@ type DrainMachineRequest struct {
 
 func (x *DrainMachineRequest) Reset() {
 	*x = DrainMachineRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1052,7 +1212,7 @@ func (x *DrainMachineRequest) String() string {
 func (*DrainMachineRequest) ProtoMessage() {}
 
 func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1065,7 +1225,7 @@ func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainMachineRequest.ProtoReflect.Descriptor instead.
 func (*DrainMachineRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DrainMachineRequest) GetName() string {
@@ -1098,7 +1258,7 @@ type DrainMachineReply struct {
 
 func (x *DrainMachineReply) Reset() {
 	*x = DrainMachineReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1110,7 +1270,7 @@ func (x *DrainMachineReply) String() string {
 func (*DrainMachineReply) ProtoMessage() {}
 
 func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1123,7 +1283,7 @@ func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainMachineReply.ProtoReflect.Descriptor instead.
 func (*DrainMachineReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{10}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DrainMachineReply) GetFrontends() []string {
@@ -1144,7 +1304,7 @@ type ChooseRequest struct {
 
 func (x *ChooseRequest) Reset() {
 	*x = ChooseRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1316,7 @@ func (x *ChooseRequest) String() string {
 func (*ChooseRequest) ProtoMessage() {}
 
 func (x *ChooseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1329,7 @@ func (x *ChooseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChooseRequest.ProtoReflect.Descriptor instead.
 func (*ChooseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{11}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ChooseRequest) GetBackend() string {
@@ -1202,7 +1362,7 @@ type ChooseReply struct {
 
 func (x *ChooseReply) Reset() {
 	*x = ChooseReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1214,7 +1374,7 @@ func (x *ChooseReply) String() string {
 func (*ChooseReply) ProtoMessage() {}
 
 func (x *ChooseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1227,7 +1387,7 @@ func (x *ChooseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChooseReply.ProtoReflect.Descriptor instead.
 func (*ChooseReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{12}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ChooseReply) GetServiceError() string {
@@ -1253,7 +1413,7 @@ type PrivacyRequest struct {
 
 func (x *PrivacyRequest) Reset() {
 	*x = PrivacyRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1265,7 +1425,7 @@ func (x *PrivacyRequest) String() string {
 func (*PrivacyRequest) ProtoMessage() {}
 
 func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1278,7 +1438,7 @@ func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivacyRequest.ProtoReflect.Descriptor instead.
 func (*PrivacyRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{13}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PrivacyRequest) GetDestination() string {
@@ -1327,7 +1487,7 @@ type PrivacyReply struct {
 
 func (x *PrivacyReply) Reset() {
 	*x = PrivacyReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1499,7 @@ func (x *PrivacyReply) String() string {
 func (*PrivacyReply) ProtoMessage() {}
 
 func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1512,7 @@ func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivacyReply.ProtoReflect.Descriptor instead.
 func (*PrivacyReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{14}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PrivacyReply) GetAuth() string {
@@ -1388,7 +1548,7 @@ type LeaseHistory_Router struct {
 
 func (x *LeaseHistory_Router) Reset() {
 	*x = LeaseHistory_Router{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1560,7 @@ func (x *LeaseHistory_Router) String() string {
 func (*LeaseHistory_Router) ProtoMessage() {}
 
 func (x *LeaseHistory_Router) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1573,7 @@ func (x *LeaseHistory_Router) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseHistory_Router.ProtoReflect.Descriptor instead.
 func (*LeaseHistory_Router) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{6, 0}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9, 0}
 }
 
 func (x *LeaseHistory_Router) GetName() string {
@@ -1448,7 +1608,7 @@ var File_internal_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
-	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\x89\x03\n" +
+	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xb9\x03\n" +
 	"\x06Report\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -1465,7 +1625,16 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	" \x01(\bR\vobeysDrains\x12\x1f\n" +
 	"\vawaits_vote\x18\x1e \x01(\bR\n" +
 	"awaitsVote\x12#\n" +
-	"\rtakes_changes\x18\x1f \x01(\bR\ftakesChanges\"\x97\x01\n" +
+	"\rtakes_changes\x18\x1f \x01(\bR\ftakesChanges\x12.\n" +
+	"\x05paths\x18  \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\"?\n" +
+	"\x05Paths\x12\x18\n" +
+	"\areached\x18\x01 \x03(\tR\areached\x12\x1c\n" +
+	"\tunreached\x18\x02 \x03(\tR\tunreached\"(\n" +
+	"\fProbeRequest\x12\x18\n" +
+	"\apadding\x18\x01 \x01(\fR\apadding\"&\n" +
+	"\n" +
+	"ProbeReply\x12\x18\n" +
+	"\apadding\x18\x01 \x01(\fR\apadding\"\x97\x01\n" +
 	"\x06Update\x12\x14\n" +
 	"\x05leads\x18\x01 \x01(\bR\x05leads\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12/\n" +
@@ -1486,7 +1655,7 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\acut_off\x18\b \x01(\tR\x06cutOff\x12\x18\n" +
 	"\adrained\x18\t \x03(\tR\adrained\x12\x18\n" +
 	"\aremoved\x18\n" +
-	" \x01(\bR\aremoved\"\xc1\x05\n" +
+	" \x01(\bR\aremoved\"\xf1\x05\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -1513,7 +1682,8 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
 	"drain_done\x18\x14 \x01(\bR\tdrainDone\x12\x1f\n" +
 	"\vawaits_vote\x18\x1e \x01(\bR\n" +
-	"awaitsVote\"8\n" +
+	"awaitsVote\x12.\n" +
+	"\x05paths\x18\x1f \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\"8\n" +
 	"\x05State\x12\x11\n" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +
@@ -1575,14 +1745,15 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\aRouters\x12\x13\n" +
 	"\x0fROUTERS_UNKNOWN\x10\x00\x12\x11\n" +
 	"\rROUTERS_STOCK\x10\x01\x12\x0f\n" +
-	"\vROUTERS_OWN\x10\x022\xf0\x03\n" +
+	"\vROUTERS_OWN\x10\x022\xb9\x04\n" +
 	"\x05Nodes\x12B\n" +
 	"\x06Follow\x12\x19.onelease.nodes.v1.Report\x1a\x19.onelease.nodes.v1.Update(\x010\x01\x12C\n" +
 	"\x04List\x12\x1e.onelease.nodes.v1.ListRequest\x1a\x1b.onelease.nodes.v1.NodeList\x12_\n" +
 	"\rRemoveMachine\x12'.onelease.nodes.v1.RemoveMachineRequest\x1a%.onelease.nodes.v1.RemoveMachineReply\x12\\\n" +
 	"\fDrainMachine\x12&.onelease.nodes.v1.DrainMachineRequest\x1a$.onelease.nodes.v1.DrainMachineReply\x12J\n" +
 	"\x06Choose\x12 .onelease.nodes.v1.ChooseRequest\x1a\x1e.onelease.nodes.v1.ChooseReply\x12S\n" +
-	"\rChangePrivacy\x12!.onelease.nodes.v1.PrivacyRequest\x1a\x1f.onelease.nodes.v1.PrivacyReplyB6Z4github.com/onelease/onelease/internal/cluster/nodepbb\x06proto3"
+	"\rChangePrivacy\x12!.onelease.nodes.v1.PrivacyRequest\x1a\x1f.onelease.nodes.v1.PrivacyReply\x12G\n" +
+	"\x05Probe\x12\x1f.onelease.nodes.v1.ProbeRequest\x1a\x1d.onelease.nodes.v1.ProbeReplyB6Z4github.com/onelease/onelease/internal/cluster/nodepbb\x06proto3"
 
 var (
 	file_internal_cluster_nodepb_nodes_proto_rawDescOnce sync.Once
@@ -1597,55 +1768,62 @@ func file_internal_cluster_nodepb_nodes_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_cluster_nodepb_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(Exposure)(0),                // 0: onelease.nodes.v1.Exposure
 	(Routers)(0),                 // 1: onelease.nodes.v1.Routers
 	(Node_State)(0),              // 2: onelease.nodes.v1.Node.State
 	(*Report)(nil),               // 3: onelease.nodes.v1.Report
-	(*Update)(nil),               // 4: onelease.nodes.v1.Update
-	(*ListRequest)(nil),          // 5: onelease.nodes.v1.ListRequest
-	(*NodeList)(nil),             // 6: onelease.nodes.v1.NodeList
-	(*Node)(nil),                 // 7: onelease.nodes.v1.Node
-	(*Destination)(nil),          // 8: onelease.nodes.v1.Destination
-	(*LeaseHistory)(nil),         // 9: onelease.nodes.v1.LeaseHistory
-	(*RemoveMachineRequest)(nil), // 10: onelease.nodes.v1.RemoveMachineRequest
-	(*RemoveMachineReply)(nil),   // 11: onelease.nodes.v1.RemoveMachineReply
-	(*DrainMachineRequest)(nil),  // 12: onelease.nodes.v1.DrainMachineRequest
-	(*DrainMachineReply)(nil),    // 13: onelease.nodes.v1.DrainMachineReply
-	(*ChooseRequest)(nil),        // 14: onelease.nodes.v1.ChooseRequest
-	(*ChooseReply)(nil),          // 15: onelease.nodes.v1.ChooseReply
-	(*PrivacyRequest)(nil),       // 16: onelease.nodes.v1.PrivacyRequest
-	(*PrivacyReply)(nil),         // 17: onelease.nodes.v1.PrivacyReply
-	(*LeaseHistory_Router)(nil),  // 18: onelease.nodes.v1.LeaseHistory.Router
+	(*Paths)(nil),                // 4: onelease.nodes.v1.Paths
+	(*ProbeRequest)(nil),         // 5: onelease.nodes.v1.ProbeRequest
+	(*ProbeReply)(nil),           // 6: onelease.nodes.v1.ProbeReply
+	(*Update)(nil),               // 7: onelease.nodes.v1.Update
+	(*ListRequest)(nil),          // 8: onelease.nodes.v1.ListRequest
+	(*NodeList)(nil),             // 9: onelease.nodes.v1.NodeList
+	(*Node)(nil),                 // 10: onelease.nodes.v1.Node
+	(*Destination)(nil),          // 11: onelease.nodes.v1.Destination
+	(*LeaseHistory)(nil),         // 12: onelease.nodes.v1.LeaseHistory
+	(*RemoveMachineRequest)(nil), // 13: onelease.nodes.v1.RemoveMachineRequest
+	(*RemoveMachineReply)(nil),   // 14: onelease.nodes.v1.RemoveMachineReply
+	(*DrainMachineRequest)(nil),  // 15: onelease.nodes.v1.DrainMachineRequest
+	(*DrainMachineReply)(nil),    // 16: onelease.nodes.v1.DrainMachineReply
+	(*ChooseRequest)(nil),        // 17: onelease.nodes.v1.ChooseRequest
+	(*ChooseReply)(nil),          // 18: onelease.nodes.v1.ChooseReply
+	(*PrivacyRequest)(nil),       // 19: onelease.nodes.v1.PrivacyRequest
+	(*PrivacyReply)(nil),         // 20: onelease.nodes.v1.PrivacyReply
+	(*LeaseHistory_Router)(nil),  // 21: onelease.nodes.v1.LeaseHistory.Router
 }
 var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	0,  // 0: onelease.nodes.v1.Report.exposure:type_name -> onelease.nodes.v1.Exposure
-	6,  // 1: onelease.nodes.v1.Update.list:type_name -> onelease.nodes.v1.NodeList
-	1,  // 2: onelease.nodes.v1.NodeList.routers:type_name -> onelease.nodes.v1.Routers
-	7,  // 3: onelease.nodes.v1.NodeList.nodes:type_name -> onelease.nodes.v1.Node
-	8,  // 4: onelease.nodes.v1.NodeList.destinations:type_name -> onelease.nodes.v1.Destination
-	2,  // 5: onelease.nodes.v1.Node.state:type_name -> onelease.nodes.v1.Node.State
-	9,  // 6: onelease.nodes.v1.Destination.lease_history:type_name -> onelease.nodes.v1.LeaseHistory
-	18, // 7: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
-	7,  // 8: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
-	3,  // 9: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
-	5,  // 10: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
-	10, // 11: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
-	12, // 12: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
-	14, // 13: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
-	16, // 14: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
-	4,  // 15: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
-	6,  // 16: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
-	11, // 17: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
-	13, // 18: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
-	15, // 19: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
-	17, // 20: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
-	15, // [15:21] is the sub-list for method output_type
-	9,  // [9:15] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	4,  // 1: onelease.nodes.v1.Report.paths:type_name -> onelease.nodes.v1.Paths
+	9,  // 2: onelease.nodes.v1.Update.list:type_name -> onelease.nodes.v1.NodeList
+	1,  // 3: onelease.nodes.v1.NodeList.routers:type_name -> onelease.nodes.v1.Routers
+	10, // 4: onelease.nodes.v1.NodeList.nodes:type_name -> onelease.nodes.v1.Node
+	11, // 5: onelease.nodes.v1.NodeList.destinations:type_name -> onelease.nodes.v1.Destination
+	2,  // 6: onelease.nodes.v1.Node.state:type_name -> onelease.nodes.v1.Node.State
+	4,  // 7: onelease.nodes.v1.Node.paths:type_name -> onelease.nodes.v1.Paths
+	12, // 8: onelease.nodes.v1.Destination.lease_history:type_name -> onelease.nodes.v1.LeaseHistory
+	21, // 9: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
+	10, // 10: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
+	3,  // 11: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
+	8,  // 12: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
+	13, // 13: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
+	15, // 14: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
+	17, // 15: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
+	19, // 16: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
+	5,  // 17: onelease.nodes.v1.Nodes.Probe:input_type -> onelease.nodes.v1.ProbeRequest
+	7,  // 18: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
+	9,  // 19: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
+	14, // 20: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
+	16, // 21: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
+	18, // 22: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
+	20, // 23: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
+	6,  // 24: onelease.nodes.v1.Nodes.Probe:output_type -> onelease.nodes.v1.ProbeReply
+	18, // [18:25] is the sub-list for method output_type
+	11, // [11:18] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_internal_cluster_nodepb_nodes_proto_init() }
@@ -1659,7 +1837,7 @@ func file_internal_cluster_nodepb_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_cluster_nodepb_nodes_proto_rawDesc), len(file_internal_cluster_nodepb_nodes_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   16,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

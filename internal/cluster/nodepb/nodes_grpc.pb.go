@@ -28,6 +28,7 @@ const (
 	Nodes_DrainMachine_FullMethodName  = "/onelease.nodes.v1.Nodes/DrainMachine"
 	Nodes_Choose_FullMethodName        = "/onelease.nodes.v1.Nodes/Choose"
 	Nodes_ChangePrivacy_FullMethodName = "/onelease.nodes.v1.Nodes/ChangePrivacy"
+	Nodes_Probe_FullMethodName         = "/onelease.nodes.v1.Nodes/Probe"
 )
 
 // NodesClient is the client API for Nodes service.
@@ -49,6 +50,8 @@ type NodesClient interface {
 	Choose(ctx context.Context, in *ChooseRequest, opts ...grpc.CallOption) (*ChooseReply, error)
 	// ChangePrivacy makes a Destination private or changes its clients, and returns the result.
 	ChangePrivacy(ctx context.Context, in *PrivacyRequest, opts ...grpc.CallOption) (*PrivacyReply, error)
+	// Probe lets a voter check its path to another. The reply has the same padding.
+	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeReply, error)
 }
 
 type nodesClient struct {
@@ -122,6 +125,16 @@ func (c *nodesClient) ChangePrivacy(ctx context.Context, in *PrivacyRequest, opt
 	return out, nil
 }
 
+func (c *nodesClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ProbeReply)
+	err := c.cc.Invoke(ctx, Nodes_Probe_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NodesServer is the server API for Nodes service.
 // All implementations must embed UnimplementedNodesServer
 // for forward compatibility.
@@ -141,6 +154,8 @@ type NodesServer interface {
 	Choose(context.Context, *ChooseRequest) (*ChooseReply, error)
 	// ChangePrivacy makes a Destination private or changes its clients, and returns the result.
 	ChangePrivacy(context.Context, *PrivacyRequest) (*PrivacyReply, error)
+	// Probe lets a voter check its path to another. The reply has the same padding.
+	Probe(context.Context, *ProbeRequest) (*ProbeReply, error)
 	mustEmbedUnimplementedNodesServer()
 }
 
@@ -168,6 +183,9 @@ func (UnimplementedNodesServer) Choose(context.Context, *ChooseRequest) (*Choose
 }
 func (UnimplementedNodesServer) ChangePrivacy(context.Context, *PrivacyRequest) (*PrivacyReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangePrivacy not implemented")
+}
+func (UnimplementedNodesServer) Probe(context.Context, *ProbeRequest) (*ProbeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Probe not implemented")
 }
 func (UnimplementedNodesServer) mustEmbedUnimplementedNodesServer() {}
 func (UnimplementedNodesServer) testEmbeddedByValue()               {}
@@ -287,6 +305,24 @@ func _Nodes_ChangePrivacy_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Nodes_Probe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ProbeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodesServer).Probe(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Nodes_Probe_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodesServer).Probe(ctx, req.(*ProbeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Nodes_ServiceDesc is the grpc.ServiceDesc for Nodes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -313,6 +349,10 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ChangePrivacy",
 			Handler:    _Nodes_ChangePrivacy_Handler,
+		},
+		{
+			MethodName: "Probe",
+			Handler:    _Nodes_Probe_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

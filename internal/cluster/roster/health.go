@@ -92,7 +92,8 @@ func FirstToExpire(list *nodepb.NodeList) (first *nodepb.Destination) {
 }
 
 // RecoveryHint tells an operator what to do without a majority.
-const RecoveryHint = "start the machines that are down; only if they will never return, stop this one and run onelease cluster recover"
+const RecoveryHint = "this machine may only be cut off while the others still serve, so check their status first; " +
+	"start the machines that are down; only if they will never return, stop this one and run onelease cluster recover"
 
 // DiskProblem describes a balancer that cannot write.
 func DiskProblem(err error) string {

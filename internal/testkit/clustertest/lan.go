@@ -25,6 +25,8 @@ type LAN struct {
 	detour atomic.Pointer[Detour]
 	lines  sync.Map // *linetest.Line by machine
 
+	losesLarge sync.Map // keyed by {from, to}; see BlockLarge
+
 	mu        sync.Mutex
 	listeners map[string]func(context.Context) (net.Conn, error)
 	blocked   map[[2]string]bool // keyed by {from, to}; "" matches any machine
@@ -96,6 +98,7 @@ func (n *LAN) Heal() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.blocked = nil
+	n.losesLarge.Clear()
 }
 
 func (n *LAN) passes(from, to string) bool {
@@ -212,6 +215,7 @@ type meteredConn struct {
 
 func (c meteredConn) Read(b []byte) (int, error) {
 	size, err := c.Conn.Read(b)
+	c.lan.awaitPassage(c.from, c.to, size)
 	n, pair := c.lan, [2]string{c.from, c.to}
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -115,7 +115,7 @@ var Table = []Check{
 	}},
 	{checkCluster, "The site can serve visitors: its leader (or onelease up) responds, and all frontends and backends are up", 15 * time.Second, []Fault{
 		{"no-leader", Fail, "There is no leader",
-			"Run onelease status on each machine: it distinguishes a lost majority from a closed port. Start the machines that are down. Only if they will never return, run onelease cluster recover"},
+			"Run onelease status on each machine: it distinguishes a lost majority from a closed port. This machine may only be cut off while the others still serve. Start the machines that are down. Only if they will never return, run onelease cluster recover"},
 		{"node-removed", Fail, "This machine or node was removed from the cluster",
 			"Stop it. It can join again with a new token and a new directory"},
 		{"site-away", Fail, "onelease up does not respond",

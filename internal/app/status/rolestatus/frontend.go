@@ -187,7 +187,7 @@ func detachedText(s frontend.Status, now time.Time) string {
 	case s.ServesUntil.IsZero():
 		return "none can be reached"
 	}
-	return "none can be reached as the leader: the last LeaseSet " + expiresAt(s.ServesUntil, now)
+	return "none can be reached as the leader: the last LeaseSet " + expiresAt(s.ServesUntil, now) + ", as far as this frontend knows"
 }
 
 func measureFrontend(snap *admin.Snapshot, s frontend.Status) {

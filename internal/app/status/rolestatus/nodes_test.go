@@ -70,7 +70,7 @@ func TestClusterMetrics(t *testing.T) {
 		`node_working{destination="",machine="b",node="b.r",role="frontend"} 0`, `destination_up{destination="default"} 1`)
 
 	list.Leader, list.Destinations[0].Expires = "", now.Unix()
-	check(list, "majority 0", `destination_up{destination="default"} 0`, `destination_expires_timestamp_seconds{destination="default"} 1.8e+09`)
+	check(list, "majority 0", `destination_expires_timestamp_seconds{destination="default"} 1.8e+09`)
 }
 
 // TestMachineProblems checks that each fault of a machine is one problem, in the operator's terms,

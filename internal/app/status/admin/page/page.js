@@ -103,7 +103,7 @@ const destinationColumns = (known) => [
   ["State", (d) => stateCell(d.paused ? "paused" : d.state, "", d.unreachable ? [d.unreachable] : [])],
   ["Backends up", (d) => `${d.backends_up} of ${d.backends}`, () => known],
   ["Owner", (d) => d.owner || "–", (d) => d.owner],
-  ["LeaseSet", (d) => !d.expires ? "–" : left(d.expires) > 0 ? `${span(left(d.expires))} left` : "expired"],
+  ["LeaseSet", (d) => !d.expires ? "–" : left(d.expires) > 0 ? `${span(left(d.expires))} left` : known ? "expired" : "unknown"],
 ];
 
 function drawCluster(overview) {

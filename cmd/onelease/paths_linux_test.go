@@ -1,0 +1,110 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/testkit/edgetest"
+)
+
+// A firewall forwards connections to a machine, except those of one process.
+type firewall struct {
+	address string
+	refused atomic.Int64 // a process ID
+}
+
+func startFirewall(t *testing.T, target string) *firewall {
+	ln := ct.Must(net.Listen("tcp", "127.0.0.1:0"))
+	t.Cleanup(func() { ln.Close() })
+	f := &firewall{address: ln.Addr().String()}
+	go func() {
+		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
+			go f.forward(conn, target)
+		}
+	}()
+	return f
+}
+
+func (f *firewall) forward(conn net.Conn, target string) {
+	defer conn.Close()
+	if isCaller(f.refused.Load(), conn) {
+		return
+	}
+
+	far, err := net.Dial("tcp", target)
+	if err != nil {
+		return
+	}
+	go func() {
+		defer far.Close()
+		io.Copy(far, conn)
+	}()
+	io.Copy(conn, far)
+}
+
+// isCaller reports whether a process has the other end of an accepted connection on the loopback.
+func isCaller(pid int64, conn net.Conn) bool {
+	const localColumn, remoteColumn, inodeColumn = 1, 2, 9
+	hasPort := func(column string, addr net.Addr) bool {
+		return strings.HasSuffix(column, fmt.Sprintf(":%04X", addr.(*net.TCPAddr).Port))
+	}
+
+	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	for line := range strings.Lines(string(ct.Must(os.ReadFile("/proc/self/net/tcp")))) {
+		columns := strings.Fields(line)
+		if !hasPort(columns[localColumn], conn.RemoteAddr()) || !hasPort(columns[remoteColumn], conn.LocalAddr()) {
+			continue
+		}
+		return slices.ContainsFunc(descriptors, func(path string) bool {
+			target, _ := os.Readlink(path) // it may have been closed
+			return target == "socket:["+columns[inodeColumn]+"]"
+		})
+	}
+	return false
+}
+
+// TestStatusNamesMissingPath adds a third machine whose firewall admits only the first.
+func TestStatusNamesMissingPath(t *testing.T) {
+	w := newEdgeWorld(t)
+	var machines []*upMachine
+	for _, edge := range []*edgetest.Edge{w.a, w.b, edgetest.Start(t, w.network.Network, "edge-c")} {
+		m := newUpMachine(t, edgeTable("edge", edge), "home")
+		machines = append(machines, m)
+		m.content = machines[0].content
+	}
+	m1, m2, m3 := machines[0], machines[1], machines[2]
+	m1.runInCluster("--name", "m1")
+	token := m1.invite(2)
+	m2.runInCluster("--name", "m2", "--join", token)
+
+	wall := startFirewall(t, m3.address)
+	wall.refused.Store(int64(m2.process.cmd.Process.Pid))
+	m3.run("--name", "m3", "--join", token, "--cluster", wall.address, "--listen", m3.address)
+
+	path := "m2 cannot connect to m3 at " + wall.address
+	for _, m := range machines {
+		awaitCommand(t, exitFailed, []string{"up is ready", "no further failure: 3 of 3 voters are up, but " + path, "[!] paths: " + path}, "status", "--dir", m.dir, "--check")
+	}
+	awaitCommand(t, 0, []string{`"missing_paths"`, `"from": "m2"`}, "status", "--dir", m1.dir, "--json")
+	ct.Await(t, "--wait-reboot to name the path", func() bool {
+		r := try(t, "", "status", "--dir", m3.dir, "--wait-reboot", "--timeout", "2s")
+		if r.code == 0 {
+			t.Fatalf("--wait-reboot = %+v, want a failure", r)
+		}
+		return testkit.Mentions(r.stderr, path)
+	})
+
+	wall.refused.Store(0)
+	for _, m := range machines {
+		awaitCommand(t, 0, []string{"1 more failure"}, "status", "--dir", m.dir, "--check")
+	}
+}
