@@ -43,6 +43,10 @@ func TestHeirJudgesTheFirstAck(t *testing.T) {
 			runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
 				s.receive(test.packet)
 				s.expect(test.want, test.refusals...)
+				if test.want == "waiting" {
+					s.receive(ack(recent))
+					s.expect("open")
+				}
 			})
 		})
 	}

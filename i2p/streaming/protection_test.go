@@ -166,6 +166,15 @@ func TestEndOfTheBodyIsCovered(t *testing.T) {
 	})
 }
 
+// TestOwnDownloadIgnoresAnAckOfUnsentData checks that only an heir takes such an ack for its predecessor's.
+func TestOwnDownloadIgnoresAnAckOfUnsentData(t *testing.T) {
+	runResponse(t, func(s *script, st *Stream) {
+		write(st, 0, checkpointStep)
+		s.receive(ack(100_000))
+		s.expect("open")
+	})
+}
+
 // TestAnchor checks when a sequence number can stand for the same bytes on all backends.
 func TestAnchor(t *testing.T) {
 	const full, written = 1000, 500_000
