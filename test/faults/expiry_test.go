@@ -14,6 +14,8 @@ type absence struct {
 	role     victimRole
 	fault    disturbance
 	duration time.Duration
+	// hasYoungLeases gives another machine younger leases beforehand. Otherwise all end together, as after a cold start.
+	hasYoungLeases bool
 	// meanwhile, if set, runs 5 s before the return, and afterwards when the machine is back.
 	meanwhile, afterwards func(w *mt.World, away *mt.Machine)
 }
@@ -56,8 +58,8 @@ func TestReturnKeepsTheExpiry(t *testing.T) {
 		{name: "leader is cut off", role: leader, fault: lostLAN, duration: long},
 		{name: "follower is cut off", role: follower, fault: lostLAN, duration: long},
 		{name: "follower misses an election", role: follower, fault: lostLAN, duration: long, meanwhile: passLeadership},
-		{name: "all are cut off", role: leadingOwner, fault: lostLinks, duration: long},
-		{name: "all are cut off briefly", role: owner, fault: lostLinks, duration: short},
+		{name: "all are cut off", role: leadingOwner, fault: lostLinks, duration: long, hasYoungLeases: true},
+		{name: "all are cut off briefly", role: owner, fault: lostLinks, duration: short, hasYoungLeases: true},
 		{name: "leading owner is killed", role: leadingOwner, fault: killedProcess, duration: long},
 		{name: "election after the return", role: leadingOwner, fault: lostLAN, duration: long, afterwards: passLeadership},
 		{name: "former leader leads again", role: leadingOwner, fault: lostLAN, duration: long, afterwards: leadAfterReturn},
@@ -76,8 +78,10 @@ func (a absence) run(t *testing.T, w *mt.World) {
 	time.Sleep(time.Minute) // for the leases to reach their machines
 	m := c.assign(a.role, 1)
 	returnAt := c.lastLeaseEnd(m).Add(-leftAtReturn)
-	time.Sleep(time.Minute)
-	disturb(w, killedEdge, 10*time.Second, w.Machines[1]) // so that some leases are younger than the others
+	if a.hasYoungLeases {
+		time.Sleep(time.Minute)
+		disturb(w, killedEdge, 10*time.Second, w.Machines[1])
+	}
 	time.Sleep(time.Until(returnAt) - a.duration)
 
 	a.fault(w, m, true)

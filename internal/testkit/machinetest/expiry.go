@@ -19,9 +19,8 @@ const (
 
 // An expiryWatch follows whether a site's cluster is able to renew its LeaseSet.
 type expiryWatch struct {
-	leader, owner *Machine
-	suppliers     []*Machine // those that can supply leases
-	// ableSince is when the leader or the owner last changed, or a supplier was lost. A machine's return excuses nothing.
+	suppliers []*Machine // those that can supply leases
+	// ableSince is when the site last lacked a leader or an owner, or lost a supplier. A machine's return excuses nothing.
 	ableSince time.Time
 }
 
@@ -35,7 +34,7 @@ func (w *World) checkExpiries(watches map[*Site]*expiryWatch) {
 			watches[s] = new(expiryWatch)
 		}
 		watch := watches[s]
-		watch.update(leader, w.ownerBesideLocked(leader, s), w.suppliersLocked(leader, s))
+		watch.update(w.hasOwnerLocked(leader, s), w.suppliersLocked(leader, s))
 
 		published := s.history.newest()
 		if published == nil || time.Since(watch.ableSince) < renewalLimit {
@@ -48,16 +47,11 @@ func (w *World) checkExpiries(watches map[*Site]*expiryWatch) {
 	}
 }
 
-func (e *expiryWatch) update(leader, owner *Machine, suppliers []*Machine) {
-	isUnable := owner == nil || len(suppliers) == 0
-	hasNewRoles := leader != e.leader || owner != e.owner
+func (e *expiryWatch) update(hasOwner bool, suppliers []*Machine) {
 	hasLostSupplier := slices.ContainsFunc(e.suppliers, func(m *Machine) bool { return !slices.Contains(suppliers, m) })
-	if isUnable || hasNewRoles || hasLostSupplier {
+	if !hasOwner || len(suppliers) == 0 || hasLostSupplier {
 		e.ableSince = time.Now()
 	}
-
-	e.leader = leader
-	e.owner = owner
 	e.suppliers = suppliers
 }
 
@@ -91,14 +85,12 @@ func (m *Machine) runsBesideLocked(leader *Machine, s *Site) bool {
 	return leader != nil && !isLeaving && m.Backend(s) != nil && m.w.LAN.Connected(m.Name, leader.Name)
 }
 
-// ownerBesideLocked returns the owner of a site that the leader reaches, or nil.
-func (w *World) ownerBesideLocked(leader *Machine, s *Site) *Machine {
-	for _, m := range w.Machines {
-		if b := m.Backend(s); b != nil && m.runsBesideLocked(leader, s) && !b.OwnRouters().StandsBy {
-			return m
-		}
-	}
-	return nil
+// hasOwnerLocked reports whether the leader reaches an owner of a site.
+func (w *World) hasOwnerLocked(leader *Machine, s *Site) bool {
+	return slices.ContainsFunc(w.Machines, func(m *Machine) bool {
+		b := m.Backend(s)
+		return b != nil && m.runsBesideLocked(leader, s) && !b.OwnRouters().StandsBy
+	})
 }
 
 // suppliersLocked returns the machines whose routers can build a site's tunnels for the leader.
