@@ -289,6 +289,7 @@ func TestHeirOffDutyReleasesItsDownload(t *testing.T) {
 	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
 		s.isDrained.Store(true)
 		s.receive(ack(scriptEnd - 50))
+		time.Sleep(time.Second) // for the heir's record
 		s.expect("waiting")
 		if r := s.record(); !r.Released || len(r.Download) == 0 {
 			t.Errorf("record = %+v, want it released with its checkpoint", r)
