@@ -141,7 +141,7 @@ func TestHarmOfAnIsolation(t *testing.T) {
 		{requestSample{Role: downloadRole, Router: javaRouter, Machine: "c", OK: true}, -50, 185},
 		{requestSample{Role: downloadRole, Router: javaRouter, Machine: "a"}, -50, 60}, // the victim's
 		{requestSample{Role: downloadRole, Router: i2pdRouter, Machine: "b", OK: true}, -50, 185},
-		{requestSample{Role: downloadRole, Router: i2pdRouter, Machine: "b", OK: true, Classic: true}, -50, 185},
+		{requestSample{Role: downloadRole, Router: i2pdRouter, Machine: "a", OK: true, Classic: true}, -50, 185},
 		{requestSample{Role: fileRole, Router: i2pdRouter, Machine: "b", Wrong: true}, -40, 90},
 		{requestSample{Role: fileRole, Router: javaRouter, Machine: "c", Classic: true}, -40, 90},
 		{requestSample{Role: newRole, Router: i2pdRouter, OK: true}, 5, 60},

@@ -54,6 +54,19 @@ func isSurvivorsFile(e eventSample, r requestSample) bool {
 	return isOpenFile(e, r) && r.Machine != e.Victim
 }
 
+// isOnHealthyMachine is for an isolation, which leaves all of the classic site's machines healthy.
+func isOnHealthyMachine(e eventSample, r requestSample) bool {
+	return r.Classic || r.Machine != e.Victim
+}
+
+func isHealthyFeed(e eventSample, r requestSample) bool {
+	return isOpenDownload(e, r) && isOnHealthyMachine(e, r)
+}
+
+func isHealthyFile(e eventSample, r requestSample) bool {
+	return isOpenFile(e, r) && isOnHealthyMachine(e, r)
+}
+
 // A fileTally has the outcomes of some downloads of the file.
 type fileTally struct {
 	pauses        []float64 // of the intact ones, sorted

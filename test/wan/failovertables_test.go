@@ -161,7 +161,7 @@ func harmTable(events []eventResult) [][]string {
 			waits := waitsOf(events, only(isAffectedPage), classic)
 			return fmt.Sprintf("%d of %d", waits.countOver(60), len(waits))
 		})
-		rows = append(rows, []string{title, brokenCell(events, only(isSurvivorsDownload)), brokenCell(events, only(isSurvivorsFile)), late})
+		rows = append(rows, []string{title, brokenCell(events, only(isHealthyFeed)), brokenCell(events, only(isHealthyFile)), late})
 	}
 
 	addRow("**all**", i2pdRouter, javaRouter)
