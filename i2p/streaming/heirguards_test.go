@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/internal/protocol/download"
+	"github.com/onelease/onelease/internal/protocol/streamrecord"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -312,6 +313,50 @@ func TestDisownedReplayIsNoRefusal(t *testing.T) {
 		s.expect("waiting")
 		if hasStream, hasRecord := s.site.find(s.id) != nil, s.site.records.has(s.id); hasStream || hasRecord {
 			t.Errorf("the backend still has the stream: %v, and its record: %v; want neither", hasStream, hasRecord)
+		}
+	})
+}
+
+// TestRecordPrecedesTheRequest checks that a request which ends the process cannot overtake the heir's record.
+func TestRecordPrecedesTheRequest(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		began := time.Now()
+		s.receive(ack(scriptEnd - 50))
+		s.accept()
+		if took := time.Since(began); took < 10*saveDelay {
+			t.Errorf("the service got the request after %v, want at least %v", took, 10*saveDelay)
+		}
+	})
+}
+
+func TestLateAnswerOpensNothing(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		time.Sleep(70 * time.Second)
+		s.receive(ack(scriptEnd - 50))
+		s.expect("reset", download.ErrNoAnswer)
+	})
+}
+
+// TestWhichOrphansAreDisowned checks the owner's records that concern no open stream.
+func TestWhichOrphansAreDisowned(t *testing.T) {
+	runScript(t, scriptCheckpoint(scriptCovered), func(s *script) {
+		const halfOpenID = scriptID + 1
+		own := s.site.findOrphan(scriptID).Record
+		halfOpen := streamrecord.Record{PeerID: scriptPeerID + 1, Peer: own.Peer}
+		s.site.EndOrphans(map[uint32][]byte{halfOpenID: halfOpen.Bytes()})
+
+		streams := s.site.backend.Streams()
+		streams.Disown(scriptID, own)
+		streams.Disown(halfOpenID, own)
+		streams.Disown(halfOpenID+1, own)
+		if s.site.findOrphan(scriptID) == nil || s.site.findOrphan(halfOpenID) == nil {
+			t.Error("the backend has forgotten an orphan that was not taken")
+		}
+
+		own.Generation++
+		streams.Disown(scriptID, own)
+		if s.site.findOrphan(scriptID) != nil || s.site.records.has(scriptID) {
+			t.Error("the backend still has an orphan that was taken, or its record")
 		}
 	})
 }
