@@ -471,7 +471,8 @@ func TestNextOwnerStoresTheRecordsAgain(t *testing.T) {
 		c.hub.Close()
 		sessions := testkit.Must(ratchet.New(ratchet.Config{Store: &c.store}))
 		next := endpoint.New(endpoint.Config{Sessions: sessions, Log: discard})
-		clear(c.store.values) // as in the copies that its own successors have
+		keys := slices.Collect(maps.Keys(testkit.Must(c.store.Take())))
+		testkit.Check(t, c.store.Delete(keys...)) // its own successors have none of them yet
 
 		new(streamTable).init(next)
 		c.expectStored("at the next owner", c.remote.id, new(downloadRecord(0)))

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // deletedBeforeExpiry is how long before its expiry i2pd's floodfills may delete a LeaseSet.
@@ -155,6 +156,7 @@ func TestMissedRenewalIsMadeUp(t *testing.T) {
 
 // TestScheduleNeedsNoHaste checks that a site without failures lists only scheduled leases, once it has renewed its first.
 func TestScheduleNeedsNoHaste(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for seed := range byte(4) {
 		runWorld(t, seed, 3, func(w *world) {
 			time.Sleep(spreadTime)

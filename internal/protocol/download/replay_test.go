@@ -248,9 +248,12 @@ func TestRefusedReplayStaysRefused(t *testing.T) {
 		if confirmed := r.Confirm(); err != ErrStreamEnded || requested || confirmed {
 			t.Errorf("Run = %v, requested: %v, confirmed: %v; want %v, and neither", err, requested, confirmed, ErrStreamEnded)
 		}
+
+		h.backend.replays.mu.Lock()
 		if n := len(h.backend.replays.waiting); n != 0 {
 			t.Errorf("%d replays are waiting, want none", n)
 		}
+		h.backend.replays.mu.Unlock()
 		time.Sleep(replayTimeout)
 	})
 }
