@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease"
@@ -280,9 +279,9 @@ func TestSiteAppliesSessionLimits(t *testing.T) {
 	}
 }
 
-// TestAcceptOfSAM3 checks that only a client that looks like sam3 gets the peer's line alone.
-func TestAcceptOfSAM3(t *testing.T) {
-	for hello, wantAlone := range map[string]bool{"MIN=3.0 MAX=3.1": true, "MIN=3.1 MAX=3.1": false} {
+// TestAcceptOfLooseReaders checks that only a client that looks like sam3 or go-sam-go gets each line alone.
+func TestAcceptOfLooseReaders(t *testing.T) {
+	for hello, isLoose := range map[string]bool{"MIN=3.0 MAX=3.1": true, "MIN=3.1 MAX=3.3": true, "MIN=3.1 MAX=3.1": false, "MIN=3.0 MAX=3.3": false} {
 		inSiteWorld(t, func(w *siteWorld) {
 			w.session(w.siteWords(""))
 			w.accept("site").Close()
@@ -292,12 +291,19 @@ func TestAcceptOfSAM3(t *testing.T) {
 			c := w.connect()
 			c.roundTrip("HELLO VERSION "+hello, "HELLO REPLY RESULT=OK*")
 			c.send("STREAM ACCEPT ID=site SILENT=false")
-			synctest.Wait()
-			start := time.Now()
-			c.expect("STREAM STATUS RESULT=OK\n" + w.destOf("visitor") + "\nrequest\n")
-			if alone := time.Since(start) == firstBytesDelay; alone != wantAlone {
-				w.t.Errorf("with %s the request followed after %v, want a delay: %v", hello, time.Since(start), wantAlone)
+			c.expect("STREAM STATUS RESULT=OK\n")
+			expectAfter := func(text string, gap time.Duration) {
+				start := time.Now()
+				line, _ := c.r.ReadString('\n')
+				if !isLoose {
+					gap = 0
+				}
+				if !strings.HasPrefix(line, text) || time.Since(start) != gap {
+					w.t.Errorf("with %s, got %.20q after %v, want %.20q after %v", hello, line, time.Since(start), text, gap)
+				}
 			}
+			expectAfter(w.destOf("visitor"), peerLineDelay)
+			expectAfter("request", firstBytesDelay)
 		})
 	}
 }
