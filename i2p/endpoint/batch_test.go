@@ -78,24 +78,36 @@ func (l *line) deliver(ctx context.Context, far *endpoint.Link) {
 
 // A visit is a site and a new visitor, with a round trip of a second.
 type visit struct {
-	t             *testing.T
-	site, visitor *host
-	listener      net.Listener
-	toVisitor     *line
+	t                 *testing.T
+	site, visitor     *host
+	listener          net.Listener
+	toSite, toVisitor *line
+	think             time.Duration // how long the site takes to begin a page
 }
 
+// A linkFilter changes the packets that a Stack with the origin sends.
+type linkFilter func(link, *datagram.Origin) streaming.Link
+
+func unfiltered(l link, _ *datagram.Origin) streaming.Link { return l }
+
 func newVisit(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool) *visit {
-	start := func() (*host, *line) {
+	return newVisitThrough(t, encryption, loses, unfiltered)
+}
+
+// newVisitThrough is like newVisit, with a filter for the visitor.
+func newVisitThrough(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool, visitorsFilter linkFilter) *visit {
+	start := func(filter linkFilter) (*host, *line) {
 		d := sessiontest.New(t, ratchet.Config{Types: []i2p.CryptoType{encryption}}, nil)
 		h := &host{keys: d.Keys, endpoint: d.Endpoint()}
-		h.stack = testkit.Must(streaming.New(streaming.Config{Origin: datagram.Origin{Destination: d.Keys.Destination, Signer: d.Keys}, Link: link{host: h}}))
+		origin := datagram.Origin{Destination: d.Keys.Destination, Signer: d.Keys}
+		h.stack = testkit.Must(streaming.New(streaming.Config{Origin: origin, Link: filter(link{host: h}, &origin)}))
 		h.endpoint.Attach(h)
 		ls, _, err := i2p.ParseLeaseSet2(d.Signed)
 		testkit.Check(t, err)
 		return h, &line{leaseSet: ls, inFlight: make(chan sentMessage, 1000)}
 	}
-	site, toSite := start()
-	visitor, toVisitor := start()
+	site, toSite := start(unfiltered)
+	visitor, toVisitor := start(visitorsFilter)
 	toVisitor.loses = loses
 	go toSite.deliver(t.Context(), site.endpoint.Connect("", toVisitor))
 	go toVisitor.deliver(t.Context(), visitor.endpoint.Connect("", toSite))
@@ -104,7 +116,7 @@ func newVisit(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool
 		visitor.stack.Close()
 		time.Sleep(time.Minute) // for the goroutines that sleep
 	})
-	return &visit{t, site, visitor, testkit.Must(site.stack.Listen(80)), toVisitor}
+	return &visit{t: t, site: site, visitor: visitor, listener: testkit.Must(site.stack.Listen(80)), toSite: toSite, toVisitor: toVisitor}
 }
 
 // fetch has the site answer a SYN with a page, as it does when the SYN carries a request. It returns how
@@ -114,6 +126,7 @@ func (v *visit) fetch(size int) time.Duration {
 	rand.NewChaCha8([32]byte{}).Read(page)
 	go func() {
 		if conn, err := v.listener.Accept(); err == nil {
+			time.Sleep(v.think)
 			conn.Write(page)
 			conn.Close()
 		}

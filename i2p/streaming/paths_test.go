@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/protocol/javasyn"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -90,7 +91,7 @@ func TestPathsShareThePeersLimit(t *testing.T) {
 
 // TestJavaGetsOnePath checks that a peer whose SYN is not like i2pd's gets a single path.
 func TestJavaGetsOnePath(t *testing.T) {
-	for resendDelay, want := range map[uint8]int{javaResendDelay: 1, 3: 1, i2pdResendDelay: 2} {
+	for resendDelay, want := range map[uint8]int{javasyn.ResendDelay: 1, 3: 1, i2pdResendDelay: 2} {
 		highLatencyBubble(t, func(t *testing.T, w *wire, a, b *end) {
 			m := newMultipathEnd(b)
 			startDownload(t, a, b)

@@ -1,5 +1,7 @@
 package streaming
 
+import "github.com/onelease/onelease/internal/protocol/javasyn"
+
 // A peerKind is an implementation of the protocol, as far as its packets reveal it. The SYN selects
 // the kind, and later packets refine it:
 //
@@ -60,10 +62,8 @@ const (
 
 // Values by which peers are recognized.
 const (
-	// The ResendDelay of a SYN, in seconds.
+	// The ResendDelay of i2pd's SYN, in seconds.
 	i2pdResendDelay = 9
-	javaResendDelay = 1
-	plusResendDelay = 0 // I2P+, and also emissary
 	// The Delay that requests an ack, in milliseconds. Java I2P would wait up to 120 ms after a
 	// request with 0, but follows ours exactly.
 	i2pdAckRequest = 0
@@ -95,15 +95,11 @@ func (k peerKind) kindAfter(p *Packet) peerKind {
 }
 
 func kindOfSYN(syn *Packet) peerKind {
-	switch syn.ResendDelay {
-	case i2pdResendDelay:
+	switch {
+	case syn.ResendDelay == i2pdResendDelay:
 		return i2pdPeer
-	case javaResendDelay:
+	case javasyn.Matches(syn.ResendDelay, syn.Flags&FlagMaxSize != 0):
 		return javaPeer
-	case plusResendDelay:
-		if syn.Flags&FlagMaxSize != 0 { // emissary omits it
-			return javaPeer
-		}
 	}
 	return unknownPeer
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/internal/protocol/javasyn"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -97,7 +98,7 @@ func (v *javaVisitor) fetch(size int, lose uint32) time.Duration {
 	v.next, v.highest, v.bytes = 0, 0, 0
 	v.lose = lose
 	v.send(testkit.Must((&Packet{
-		ReceiveID: v.id, Flags: FlagSync | FlagFrom | FlagNoAck | FlagDelay, ResendDelay: javaResendDelay,
+		ReceiveID: v.id, Flags: FlagSync | FlagFrom | FlagNoAck | FlagDelay, ResendDelay: javasyn.ResendDelay,
 		NACKs: v.site.remote.Hash[:], Payload: []byte("GET"),
 	}).AppendSigned(nil, &v.origin)))
 	start := time.Now()
