@@ -164,7 +164,7 @@ test-page: ## The admin pages, and a login through the proxy, in a headless Chro
 	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -run '^(TestPage|TestLoginInABrowser)$$' -v ./cmd/onelease ./test/visitors
 
 .PHONY: test-units
-test-units: ## The package's units under a systemd of their own; a cluster upgraded while visitors fetch; a failover after a month; needs root
+test-units: ## The package's units under a systemd of their own; a cluster upgraded while visitors fetch; a failover after a month; the manual's own unit; needs root
 	packaging/testunits.sh
 	packaging/testupgrade.sh
 	packaging/testdaily.sh
