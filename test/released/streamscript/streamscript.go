@@ -48,5 +48,8 @@ type Duty struct{}
 // HasHeir returns true.
 func (Duty) HasHeir() bool { return true }
 
+// HasLeader returns true.
+func (Duty) HasLeader() bool { return true }
+
 // Serves returns true.
 func (Duty) Serves(uint16) bool { return true }
