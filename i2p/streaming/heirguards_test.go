@@ -392,7 +392,7 @@ func TestSlowServicesDelayOnlyTheirDownloads(t *testing.T) {
 		server fileServer
 		want   string
 	}{
-		"slow to begin":   {12 * time.Second, fileServer{file: small}, "intact"},
+		"slow to begin":   {8 * time.Second, fileServer{file: small}, "intact"},
 		"never begins":    {10 * time.Minute, fileServer{file: small}, "reset"},
 		"limits its rate": {0, fileServer{file: small, perByte: 200 * time.Microsecond}, "reset"},
 		"stalls midway":   {0, fileServer{file: small, stallAt: 100_000}, "reset"},

@@ -1,8 +1,10 @@
 package download
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
+	"strconv"
 )
 
 // A Checkpoint is all that an heir knows of a download. Its backend sends only the segments that it covers.
@@ -52,6 +54,13 @@ func (c *Checkpoint) End() uint32 {
 		return c.FirstSeq + uint32(covered/size)
 	}
 	return c.FirstSeq + uint32((covered+size-1)/size) + 1
+}
+
+// minFileSize returns the least size of the file. That is more than Length if a range begins within it.
+func (c *Checkpoint) minFileSize() int64 {
+	first, _, _ := bytes.Cut(bytes.TrimPrefix(field(c.Request, "Range"), []byte("bytes=")), []byte("-"))
+	offset, _ := strconv.ParseUint(string(first), 10, 61) // 0 without such a range
+	return int64(offset) + c.Length
 }
 
 // Bytes returns the encoding of c.

@@ -19,7 +19,8 @@ func (onDuty) Serves(uint16) bool { return true }
 // A transfer is an inherited download, and the behaviour of its service.
 type transfer struct {
 	covered int64
-	length  int64         // of the whole body; by default covered
+	length  int64 // of the whole body; by default covered
+	request string
 	delay   time.Duration // before the header
 	rate    int64         // in bytes per second; by default unlimited
 	burst   int64         // the bytes that it sends together; by default one chunk
@@ -55,7 +56,8 @@ func (h *heir) replay(transfers ...transfer) []result {
 	for i, tr := range transfers {
 		h.allFinished.Go(func() {
 			began := time.Now()
-			r := h.backend.NewReplay(&Checkpoint{Progress: Progress{Covered: tr.covered, Length: max(tr.length, tr.covered)}}, 80)
+			progress := Progress{Covered: tr.covered, Length: max(tr.length, tr.covered)}
+			r := h.backend.NewReplay(&Checkpoint{progress, []byte(tr.request)}, 80)
 			results[i].err = r.Run(func() bool {
 				results[i].requested = true
 				h.allFinished.Go(func() { h.serve(r, tr) })
@@ -178,13 +180,13 @@ func TestSlowServicesHoldUpNoOther(t *testing.T) {
 		want  error
 		limit time.Duration
 	}{
-		"slow to begin":     {transfer{covered: size, delay: 12 * time.Second}, nil, 18 * time.Second},
-		"never begins":      {transfer{covered: size, delay: time.Hour}, ErrNoResponse, 29 * time.Second},
+		"slow to begin":     {transfer{covered: size, delay: 8 * time.Second}, nil, 14 * time.Second},
+		"never begins":      {transfer{covered: size, delay: time.Hour}, ErrNoResponse, 14 * time.Second},
 		"limits its rate":   {transfer{covered: size, rate: 1 << 20}, nil, 20 * time.Second},
 		"sends bursts":      {transfer{covered: size, rate: 1 << 20, burst: 2 << 20}, nil, 20 * time.Second},
 		"far too slow":      {transfer{covered: size, rate: 100_000}, ErrTooSlow, 14 * time.Second},
 		"stalls midway":     {transfer{covered: size, stallAt: size / 2}, ErrTooSlow, 16 * time.Second},
-		"late, then stalls": {transfer{covered: size, delay: 12 * time.Second, stallAt: size / 2}, ErrTooSlow, 28 * time.Second},
+		"late, then stalls": {transfer{covered: size, delay: 8 * time.Second, stallAt: size / 2}, ErrTooSlow, 24 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for _, count := range []int{24, 100} {
@@ -217,9 +219,10 @@ func TestReplayLimits(t *testing.T) {
 		"a body of 75s":              {transfer{covered: 75 * 4 * mib, rate: 4 * mib}, ErrTooSlow, progressInterval},
 		"a fast body of 75s":         {transfer{covered: 75 * 20 * mib, rate: 20 * mib}, ErrTooSlow, progressInterval},
 		"pauses of 8s":               {transfer{covered: 8 * mib, rate: chunk, burst: 2 * mib}, nil, 25 * time.Second},
-		"a late header and its body": {transfer{covered: 45 * mib, rate: mib, delay: 20 * time.Second}, ErrTooSlow, 30 * time.Second},
-		"a small file is not hashed": {transfer{covered: mib, length: 500 * mib, delay: time.Hour}, ErrNoResponse, headerTimeout},
+		"a late header and its body": {transfer{covered: 55 * mib, rate: mib, delay: 9 * time.Second}, ErrTooSlow, 19 * time.Second},
+		"a small file is not hashed": {transfer{covered: mib, length: 300 * mib, delay: time.Hour}, ErrNoResponse, headerTimeout},
 		"a large file is hashed":     {transfer{covered: 20 * mib, length: 8 * gib, rate: mib, delay: 170 * time.Second}, nil, 190 * time.Second},
+		"so is one that is resumed":  {transfer{covered: mib, request: with(get, "Range: bytes=8000000000-"), delay: time.Minute}, nil, time.Minute},
 		"it is never served":         {transfer{covered: mib, length: 2 * gib, delay: time.Hour}, ErrNoResponse, 64 * time.Second},
 		"nor is the largest":         {transfer{covered: mib, length: 1 << 61, delay: time.Hour}, ErrNoResponse, maxHeaderTimeout},
 	} {
