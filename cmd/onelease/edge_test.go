@@ -131,7 +131,7 @@ func TestDoctorFindsTheRunningEdges(t *testing.T) {
 	t.Parallel()
 	dir, edge := testkit.SocketDir(t), idleEdge(t, "XR")
 	start(t, "up", "--dir", dir, "--echo", "--router", "a="+edge)
-	awaitStatus(t, dir, "systemctl start i2pd")
+	awaitStatus(t, dir, "may be reseeding", "if it is not running, run systemctl start i2pd")
 	out := try(t, "", "doctor", "--quick", "--dir", dir).stdout
 	if !strings.Contains(out, "edge "+edge) || !strings.Contains(out, "duplicate "+edge) {
 		t.Errorf("doctor printed:\n%s\nwant the checks edge and duplicate for %s", out, edge)

@@ -12,14 +12,12 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-func TestOldGoIsWarnedOf(t *testing.T) {
-	for version, want := range map[string]string{
-		"go1.26.0": "known security faults", "go1.26.8": "known security faults", "go1.26.9-X:nodwarf5": "known security faults",
-		"go1.26rc1": "known security faults", "go1.26.10": "", "go1.26.11 X:nodwarf5": "", "go1.27.0": "not known", "devel": "not known",
-	} {
+// TestEveryGoGetsAReminder checks that no version passes in silence, since any may have become outdated.
+func TestEveryGoGetsAReminder(t *testing.T) {
+	for _, version := range []string{"go1.26.0", "go1.26.11 X:nodwarf5", "go1.99.0", "devel"} {
 		out, err := exec.Command("../../packaging/checkgo.sh", version).CombinedOutput()
-		if err != nil || !strings.Contains(string(out), want) || (want == "") != (len(out) == 0) {
-			t.Errorf("checkgo.sh %s = %q, %v; want %q and success", version, out, err, want)
+		if err != nil || !strings.Contains(string(out), version) || !strings.Contains(string(out), "govulncheck") {
+			t.Errorf("checkgo.sh %s = %q, %v; want that version, govulncheck and success", version, out, err)
 		}
 	}
 }

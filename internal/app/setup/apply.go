@@ -23,6 +23,8 @@ const (
 	pollInterval = 500 * time.Millisecond
 	// edgeTimeout is how long a restarted i2pd may take to complete a handshake.
 	edgeTimeout = 90 * time.Second
+	// reseedTimeout replaces it for an i2pd that may be reseeding, and opens its port only afterwards.
+	reseedTimeout = 3*time.Minute + edgeTimeout
 	// servedTimeout is how long the site may take to be served. A restarted i2pd first has to find
 	// peers, and a rollback would cost visitors a second outage.
 	servedTimeout = 10 * time.Minute
@@ -261,7 +263,11 @@ func (r *run) awaitEdge(ctx context.Context) error {
 		if !retry.Sleep(ctx, pollInterval) {
 			return ctx.Err()
 		}
-		if time.Since(start) > edgeTimeout {
+		timeout := edgeTimeout
+		if r.edge.MayBeReseeding() {
+			timeout = reseedTimeout
+		}
+		if time.Since(start) > timeout {
 			return fmt.Errorf("i2pd is not usable as an edge: %s", report.Results[failed].Found)
 		}
 	}

@@ -39,3 +39,25 @@ func (e *Edge) SavedInfos() (files []string) {
 	})
 	return files
 }
+
+// minRouters is how many RouterInfos i2pd must have at its start, or else it reseeds (libi2pd/NetDb.hpp, NETDB_MIN_ROUTERS).
+const minRouters = 90
+
+// ReseedHint explains a closed port if MayBeReseeding is true.
+const ReseedHint = "i2pd knows few routers, so it may be reseeding, which can keep its port closed for three minutes: read its log"
+
+// MayBeReseeding reports whether a starting edge would reseed. Versions after 2.60 open no port until that has
+// succeeded, or has failed for three minutes. A restart begins that wait again.
+func (e *Edge) MayBeReseeding() bool {
+	known := 0
+	_ = filepath.WalkDir(filepath.Join(e.Dir, NetDB)+string(filepath.Separator), func(_ string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.Type().IsRegular() {
+			known++
+		}
+		if known == minRouters {
+			return fs.SkipAll
+		}
+		return nil
+	})
+	return known < minRouters
+}

@@ -181,6 +181,7 @@ func TestEdgeVerdicts(t *testing.T) {
 		{"fixed link address", withFixedAddress, Warn, "fixed address 192.175.48.201"},
 		{"no IV", func(s *setup) { s.addEdge(suitable).write(s.t, "ntcp2.keys", "") }, Warn, "until i2pd finds itself firewalled"},
 		{"stale", with(func(ri *i2p.RouterInfo) { ri.Published = time.Now().Add(-3 * time.Hour) }), Warn, "systemctl start i2pd"},
+		{"reseeding", withEdge("XR", false), Fail, "may be reseeding"},
 		{"unreadable", func(s *setup) { s.cfg.Edges = []Edge{{Dir: s.t.TempDir()}} }, Fail, "/var/lib/i2pd"},
 		{"Java", func(s *setup) { s.addEdge(suitable).write(s.t, "router.config", "") }, Fail, "I2CP"},
 		{"metered", func(s *setup) { s.addEdge(option("caps", "PR")).write(s.t, "i2pd.conf", "bandwidth = 300") }, OK, "300 KB/s"},

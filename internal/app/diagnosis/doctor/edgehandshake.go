@@ -198,8 +198,12 @@ func (p *edgeProbe) diagnose(err error) (fault, found string) {
 		return "edge-drift", clock
 	case err == nil:
 		return "", ""
+	case refused && p.edge.Running && p.edge.MayBeReseeding():
+		return "edge-rejects", "i2pd is running, but nothing listens at " + p.addr + "; " + edgedir.ReseedHint
 	case refused && p.edge.Running:
 		return "edge-rejects", "i2pd is running, but nothing listens at " + p.addr + ": restart it if you have changed its port; in a container, publish the port"
+	case refused && p.edge.MayBeReseeding():
+		return "edge-down", "nothing listens at " + p.addr + "; " + edgedir.ReseedHint
 	case refused:
 		return "edge-down", "nothing listens at " + p.addr
 	case isHangUp(err) && p.sourceIsRefused():

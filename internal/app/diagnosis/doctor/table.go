@@ -157,7 +157,7 @@ var Table = []Check{
 		{"edge-rejects", Fail, "The handshake fails although i2pd runs or the port is open",
 			"Apply the fix in the report, check --edge-address, or read i2pd's log"},
 		{"edge-down", Fail, "The edge's NTCP2 port is closed, and no process of it is visible",
-			"Run systemctl start i2pd, or correct --edge-address"},
+			"If i2pd is not running, run systemctl start i2pd; or correct --edge-address"},
 	}},
 	{checkRoles, "There are members and publishers, and no router is listed twice", fileTimeout, []Fault{
 		{"no-publisher", Fail, "No router is a publisher",
