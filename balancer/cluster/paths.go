@@ -177,11 +177,14 @@ func (p *prober) probe(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 
+	prepare := p.knock
 	if p.conn == nil {
-		if err := p.connect(); err != nil {
-			return err
-		}
+		prepare = p.connect
 	}
+	if err := prepare(ctx); err != nil {
+		return err
+	}
+
 	request := &nodepb.ProbeRequest{Padding: make([]byte, p.padding())}
 	p.sent++
 
@@ -206,7 +209,17 @@ func (p *prober) padding() int {
 	return 0
 }
 
-func (p *prober) connect() (err error) {
+// knock opens a further connection, and closes it unused. Most firewalls apply a new rule only to new connections,
+// and an election needs those.
+func (p *prober) knock(ctx context.Context) error {
+	conn, err := p.node.cfg.Dial(ctx, p.voter.address)
+	if err == nil {
+		conn.Close()
+	}
+	return err
+}
+
+func (p *prober) connect(context.Context) (err error) {
 	secure := pki.ClientTLS(p.node.creds, pki.Balancer, p.voter.name)
 	secure.DynamicRecordSizingDisabled = true // or the padding could leave in small packets
 	p.conn, err = connect(p.voter.address, p.node.cfg.Dial, secure)

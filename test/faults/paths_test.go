@@ -66,6 +66,20 @@ func TestMissingPathIsNamed(t *testing.T) {
 	})
 }
 
+// TestClosedPortIsNamed closes a follower's port as a firewall does, which spares the established connections.
+func TestClosedPortIsNamed(t *testing.T) {
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		w.StartCluster(3, w.NewSite("web"))
+		m3 := w.Machines[2]
+		awaitStatusEverywhere(w, pathRepairLimit, "1 more failure")
+
+		w.LAN.SetOpen(m3.Address(), false)
+		awaitStatusEverywhere(w, pathWarningLimit, "no further failure", "m2 cannot connect to m3")
+		w.LAN.SetOpen(m3.Address(), true)
+		awaitStatusEverywhere(w, pathRepairLimit, "1 more failure")
+	})
+}
+
 // TestUncheckedPathPromisesNothing lets a machine join, and later restart, that does not reach the other follower.
 func TestUncheckedPathPromisesNothing(t *testing.T) {
 	runWorld(t, func(t *testing.T, w *mt.World) {
@@ -155,7 +169,7 @@ func TestCutOffMachineClaimsNoExpiry(t *testing.T) {
 		if !offersRecovery || !strings.Contains(beforeOffer, "may only be cut off") {
 			t.Errorf("status, want a warning of the cut before the offer to recover:\n%s", status)
 		}
-		for _, claim := range []string{"site expired", "site has expired"} {
+		for _, claim := range []string{"site expired", "site has expired", "the LeaseSet has expired"} {
 			if text := status + w.Warnings(); strings.Contains(text, claim) {
 				t.Errorf("the status or the log says %q:\n%s", claim, text)
 			}

@@ -168,8 +168,7 @@ func (p *process) dial(ctx context.Context, address string) (net.Conn, error) {
 	if s := p.m.w.siteWithTarget(address); s != nil {
 		return p.m.Application(s).dial(ctx)
 	}
-	p.m.w.Dials.Add(1)
-	return p.m.w.LAN.Dial(ctx, p.m.Name, address)
+	return p.m.w.dialLAN(ctx, p.m.Name, address)
 }
 
 // A routerHost is the machine as the router of one process sees it.

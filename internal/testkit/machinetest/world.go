@@ -44,7 +44,7 @@ type World struct {
 	// Machines are named m1, m2 and so on.
 	Machines []*Machine
 	Sites    []*Site
-	// Dials counts the attempts to connect over the LAN.
+	// Dials counts the attempts to connect over the LAN, except connections that are closed unused.
 	Dials atomic.Int64
 
 	t              *testing.T
