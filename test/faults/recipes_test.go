@@ -111,7 +111,7 @@ func TestRecipes(t *testing.T) {
 		}
 		m2.AwaitStatus("up is ready", "[+] machines: 1 of 1 up")
 		awaitNewVisitor(w, site, "m2")
-		testkit.Check(t, m3.RenewToken())
+		insist(w, "a new token", m3.RenewToken)
 		expectError(t, "the start of a removed machine with a token", m3.Start(), "join with a new --dir")
 	})
 }
