@@ -112,20 +112,22 @@ groups:
           description: "The machines check in onelease status has the reason."
 
       - alert: OneleaseNoRedundancy
-        expr: max(onelease_cluster_failures_tolerated) == 0
+        # A cluster of one or two machines has one voter, and never tolerates its loss.
+        expr: max(onelease_cluster_failures_tolerated) == 0 and max(onelease_cluster_voters) > 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: The cluster tolerates no further failure
-          description: The tolerance check names what is scarce. Remove this rule if the cluster has only one machine.
+          description: The tolerance check names what is scarce.
 
       - alert: OneleaseBalancerLocked
-        expr: onelease_balancer_able == 0
+        # A witness passes this check.
+        expr: onelease_check_ok{check="keys"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no keys and cannot lead"
-          description: "Unlock it with onelease cluster unlock."
+          description: "onelease status says why. A witness must stay locked: it needs two machines that have the keys."
 
       - alert: OneleaseLeaseSetExpires
         # Onelease routers replace tunnels as late as i2pd does, so their limit is 15 s.
@@ -143,12 +145,15 @@ groups:
           description: "Three lookups in a row failed, so new visitors cannot connect. Check the publishers, and run onelease doctor --running."
 
       - alert: OneleaseFewRouters
-        expr: onelease_balancer_leaseset_routers < 2
-        for: 5m
+        # The number can drop for a moment in a healthy cluster.
+        expr: >-
+          max_over_time(onelease_balancer_leaseset_routers[3m]) < 2
+          and count without (frontend) (onelease_balancer_frontend_usable) > 1
+        for: 2m
         labels: {severity: warning}
         annotations:
           summary: The Destination depends on one router
-          description: The published LeaseSet lists fewer than two routers. Remove this rule if you run only one.
+          description: It has several routers, but the published LeaseSet lists fewer than two.
 
       - alert: OneleaseRouterDown
         expr: onelease_balancer_frontend_usable == 0
