@@ -20,7 +20,7 @@ var (
 	ErrNoService   = errors.New("no service accepts streams on the port")
 	ErrNoResponse  = errors.New("the service has not begun its response in time")
 	ErrResponse    = errors.New("the service's response is no download of the same length")
-	ErrContent     = errors.New("the service's content differs")
+	ErrContent     = errors.New("the service's content or ETag differs")
 	ErrBrokenOff   = errors.New("the service has broken its response off")
 	ErrStreamEnded = errors.New("the stream was closed or reset")
 	ErrTooSlow     = errors.New("the service cannot repeat the bytes so far within a minute")
