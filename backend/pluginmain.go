@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/textcodec"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/woken"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
@@ -50,7 +51,7 @@ import (
 // Host fails to send a datagram; that is counted, and logged at debug level.
 //
 // When the service's context is canceled, open connections have [TimeToEnd] to finish, and are then
-// reset. Once the service has closed them, Accept and ReadFrom return net.ErrClosed, so it may end in http.Serve.
+// reset. Once the service has closed them, and is not saving, Accept and ReadFrom return net.ErrClosed, so it may end in http.Serve.
 // It can save its state until 10 s after the setting drain-limit, even if its connections got
 // less time. The program then exits, whether service.Serve has returned or not. Onelease reports that as an
 // unclean stop, like an error of the save: see docs/stops.md. If Onelease has exited, the service has 5 s.
@@ -377,13 +378,19 @@ func (r *pluginRun) useDirectory() string {
 
 // serve runs the service until it returns, and then waits for its streams.
 func (r *pluginRun) serve(service Service) error {
-	var ctx context.Context
-	ctx, r.cancel = context.WithCancelCause(plugindata.WithFunc(context.Background(), sync.OnceValue(r.useDirectory)))
+	ctx, cancel := context.WithCancelCause(plugindata.WithFunc(context.Background(), sync.OnceValue(r.useDirectory)))
 	ctx, r.shorten = graceful.WithShortening(ctx)
 	ctx, r.outcome = graceful.Watch(ctx)
 	limitReached, reachLimit := context.WithCancel(context.Background())
 	defer reachLimit()
-	context.AfterFunc(ctx, func() { r.node.endInputAfterStreams(ctx, limitReached) })
+	r.cancel = func(cause error) {
+		if ctx.Err() != nil {
+			return
+		}
+		reaction := woken.Begin()
+		cancel(cause)
+		go r.node.endInputWhenIdle(ctx, limitReached, reaction)
+	}
 	termination := r.node.watchTermination(ctx)
 	go r.receive(reachLimit)
 
@@ -430,7 +437,7 @@ func (r *pluginRun) receive(reachLimit func()) {
 			time.Sleep(killWait())
 			r.stopService(errNoHost, graceful.FlushTimeout)
 			r.node.streams.reset()
-			time.AfterFunc(graceful.AloneLimit, reachLimit) // see endInputAfterStreams for the delay
+			time.AfterFunc(graceful.AloneLimit, reachLimit) // see endInputWhenIdle for the delay
 			return
 		}
 		if d := m.GetDrain(); d != nil {

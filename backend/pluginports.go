@@ -2,41 +2,54 @@ package backend
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lib/woken"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // A service that ends in http.Serve never looks at its context, and learns of a stop only from Accept or ReadFrom. It
-// then saves and returns, which ends its handlers. So those calls fail only after the streams and their handlers.
+// then saves and returns, which ends its handlers. So those calls fail only after the streams and their handlers,
+// and after whatever the cancellation has set off, such as a save in another goroutine.
 
-// acceptedPollInterval is how often a stopping plugin looks for the streams that its service still uses.
-const acceptedPollInterval = 20 * time.Millisecond
+const (
+	// acceptedPollInterval is how often a stopping plugin looks for the streams that its service still uses.
+	acceptedPollInterval = 20 * time.Millisecond
+	// reactionPollInterval is how often it checks whether the service is still saving.
+	reactionPollInterval = 200 * time.Millisecond
+)
 
-// endInputAfterStreams makes Accept and ReadFrom fail once a canceled service has closed its streams, or has had the
-// time for that. limitReached is canceled when the streams have been reset.
-func (n *pluginNode) endInputAfterStreams(service, limitReached context.Context) {
+// endInputWhenIdle makes Accept and ReadFrom fail once a canceled service has closed its streams and has finished its
+// reaction, or has had the time for that. limitReached is canceled when the streams have been reset.
+func (n *pluginNode) endInputWhenIdle(service, limitReached context.Context, reaction *woken.Watch) {
 	canceledAt := time.Now()
+	spare := func() time.Duration { return graceful.DrainLimit(service) - time.Since(canceledAt) }
 
 	// A service that does look at its context may take a failed Accept for fatal, so it gets to close its ports first.
 	retry.Sleep(limitReached, graceful.PauseLimit)
 	for n.hasStreams() && retry.Sleep(limitReached, acceptedPollInterval) {
 	}
+	n.accepted.awaitHandlers(TimeToEnd(service), spare())
+	for n.hasInput() && spare() > 0 && reaction.IsBusy() {
+		time.Sleep(reactionPollInterval)
+	}
 
-	spare := graceful.DrainLimit(service) - time.Since(canceledAt)
-	unfinished := n.accepted.awaitHandlers(TimeToEnd(service), spare)
-	if unfinished > 0 && len(n.openListeners()) > 0 {
-		n.log.Warn("ports close while requests are still being handled", "requests", unfinished,
-			"hint", "close a connection once its stream has been reset")
+	if open, _ := n.accepted.count(); open > 0 && len(n.openListeners()) > 0 {
+		graceful.Abandon(service, fmt.Errorf("abandoned %s: close a connection once its stream has been reset", quantity.Of(open, "running handler")))
 	}
 	n.endInput()
 }
+
+// hasInput reports whether the service has an open port.
+func (n *pluginNode) hasInput() bool { return len(n.openListeners())+len(n.openPackets()) > 0 }
 
 // hasStreams reports whether the service has an accepted stream, or can still accept one. A stopping plugin gets no others.
 func (n *pluginNode) hasStreams() bool {
@@ -102,9 +115,9 @@ func (s *acceptedSet) count() (open, unanswered int) {
 	return len(s.open), unanswered
 }
 
-// awaitHandlers waits until the service has closed the streams that have been reset. It returns how many of those that
-// remain are unanswered. The arguments are those of graceful.HandlerTimeouts.
-func (s *acceptedSet) awaitHandlers(limit, spare time.Duration) (unfinished int) {
+// awaitHandlers waits until the service has closed the streams that have been reset. The arguments
+// are those of graceful.HandlerTimeouts.
+func (s *acceptedSet) awaitHandlers(limit, spare time.Duration) {
 	unansweredTimeout, _ := graceful.HandlerTimeouts(limit, spare)
 	answeredTimeout, _ := graceful.HandlerTimeouts(limit, 0) // the least, since some services never close a failed stream
 
@@ -115,7 +128,7 @@ func (s *acceptedSet) awaitHandlers(limit, spare time.Duration) (unfinished int)
 			timeout = unansweredTimeout
 		}
 		if open == 0 || time.Since(began) >= timeout {
-			return unanswered
+			return
 		}
 	}
 }

@@ -46,6 +46,9 @@ func TestMain(m *testing.M) {
 	if kind == "plain" {
 		backend.Serve(plainApp(f.version))
 	}
+	if kind == "watching" {
+		backend.Serve(watchingApp(f.version))
+	}
 	if kind == "feed" {
 		backend.Serve(feedApp(f.version))
 	}

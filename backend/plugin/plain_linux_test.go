@@ -48,9 +48,6 @@ func TestPlainPluginSaves(t *testing.T) {
 			r.send("GET /work?b HTTP/1.0\r\n\r\n")
 			r.untilLogged("work has begun")
 		}, "ab"},
-		"stuck feed": {func(r *rig) {
-			testkit.Must(r.send("GET /stuck-feed HTTP/1.0\r\n\r\n").Read(make([]byte, 1)))
-		}, "a"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -63,6 +60,50 @@ func TestPlainPluginSaves(t *testing.T) {
 			r.wantCleanStops()
 		})
 	}
+}
+
+func TestPlainPluginReportsAnAbandonedHandler(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	r := startPlain(t, "plain", Config{})
+	r.get("/?a")
+	testkit.Must(r.send("GET /stuck-feed HTTP/1.0\r\n\r\n").Read(make([]byte, 1)))
+
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	r.expectPage("after the release", "a")
+	if record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop(); !strings.Contains(record, "abandoned 1 running handler") {
+		t.Errorf("unclean stop = %q, want the abandoned handler", record)
+	}
+}
+
+// TestPortsOutlastASave has a drain limit that exceeds the test's timeout.
+func TestPortsOutlastASave(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	for _, version := range []string{"background", "fatal", "worker"} {
+		t.Run(version, func(t *testing.T) {
+			t.Parallel()
+			r := startPlain(t, "watching-"+version, Config{})
+			r.get("/?a")
+
+			testkit.Check(t, r.sup.Reload(t.Context()))
+			r.expectPage("after the release", "a")
+			r.wantCleanStops()
+		})
+	}
+}
+
+func TestRestartAwaitsASaveThatTheHostCannotSee(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	hidden := strings.ReplaceAll(filepath.Join(t.TempDir(), "notes"), "/", "!")
+	const reaction = 3 * time.Second // less than its save
+	r := startPlain(t, "watching-hidden", Config{Env: []string{"HIDDEN=" + hidden}}, watchOften, func(s *Supervisor) { s.timing.reaction = reaction })
+	r.get("/?a")
+
+	r.outdate()
+	r.untilPortIsOpen()
+	r.expectPage("after the restart", "a")
 }
 
 func TestPlainPluginStopsWithItsLastStream(t *testing.T) {
@@ -136,7 +177,7 @@ func TestRestartLosesNoData(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startPlain(t, test.kind, test.config, watchOften, func(s *Supervisor) { s.timing.firstSave = testkit.HangLimit })
+			r := startPlain(t, test.kind, test.config, watchOften, func(s *Supervisor) { s.timing.reaction = testkit.HangLimit })
 			r.get("/?a")
 
 			r.outdate()

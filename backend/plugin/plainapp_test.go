@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"net"
 	"net/http"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -42,14 +44,61 @@ func plainApp(version string) backend.Service {
 		notes := new(plainNotes)
 		notes.text, _ = os.ReadFile(file)
 
-		err := http.Serve(testkit.Must(node.Listen(webPort)), notes)
 		if version == "stuck" {
-			sleep()
+			context.AfterFunc(ctx, func() { sleep() }) // keeps its port open
 		}
+		err := http.Serve(testkit.Must(node.Listen(webPort)), notes)
 		if file == "" {
 			return err
 		}
 		return errors.Join(err, os.WriteFile(file, notes.add(""), 0o600))
+	})
+}
+
+// watchingApp is like plainApp, but a goroutine waits for its context. Its versions are:
+//
+//	background saves slowly in that goroutine
+//	fatal      saves slowly before it closes its server, and exits if that fails earlier
+//	worker     only ends a worker, and saves after http.Serve
+//	hidden     closes its server, and saves slowly at a path that the host does not know
+func watchingApp(version string) backend.Service {
+	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		file := strings.ReplaceAll(os.Getenv("HIDDEN"), "!", "/")
+		if version != "hidden" {
+			file = testkit.Must(backend.StateDirectory(ctx)) + "/notes"
+		}
+		notes := new(plainNotes)
+		notes.text, _ = os.ReadFile(file)
+		save := func() error { return os.WriteFile(file, notes.add(""), 0o600) }
+		saveSlowly := func() error {
+			time.Sleep(2 * graceful.PauseLimit)
+			return save()
+		}
+
+		if version == "hidden" {
+			return errors.Join(backend.HTTP(webPort, notes).Serve(ctx, node), saveSlowly())
+		}
+		server := &http.Server{Handler: notes}
+		ln := testkit.Must(node.Listen(webPort))
+		switch version {
+		case "background":
+			go func() {
+				<-ctx.Done()
+				saveSlowly()
+			}()
+			return server.Serve(ln)
+		case "worker":
+			go func() { <-ctx.Done() }()
+			return errors.Join(server.Serve(ln), save())
+		}
+
+		go func() {
+			if err := server.Serve(ln); err != http.ErrServerClosed {
+				log.Fatal(err)
+			}
+		}()
+		<-ctx.Done()
+		return errors.Join(saveSlowly(), server.Close())
 	})
 }
 

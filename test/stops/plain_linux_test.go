@@ -22,7 +22,7 @@ func TestPlainStops(t *testing.T) {
 
 	plugin := kind{name: "plugin", isPlain: true}
 	check(plugin, obstacle{path: "/work", want: result{journal: "worked saved"}})
-	check(plugin, obstacle{path: "/stuck-feed", want: result{journal: "saved"}})
+	check(plugin, obstacle{path: "/stuck-feed", want: result{journal: "saved", reason: "abandoned 1 running handler"}})
 	check(plugin, obstacle{path: "/slow-save", isSlow: true, want: result{journal: "saved"}})
 	check(plugin, obstacle{path: "/failed-save", want: result{reason: "cannot save the notes"}})
 
