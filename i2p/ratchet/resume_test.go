@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
 )
 
@@ -36,6 +37,51 @@ func TestTakeOverLosesNoMessage(t *testing.T) {
 			t.Error("Resuming = true after all tags were derived")
 		}
 	})
+}
+
+// TestSessionsOfAWrongClockResume takes over from a process whose clock had stepped.
+func TestSessionsOfAWrongClockResume(t *testing.T) {
+	for name, test := range map[string]struct {
+		offset, downtime time.Duration
+		want             int
+	}{
+		"ahead":                    {offset: 90 * time.Second, want: 1},
+		"far ahead":                {offset: time.Hour, want: 1},
+		"far behind":               {offset: -time.Hour, want: 1},
+		"right, but long ago":      {downtime: idleTimeout + time.Second},
+		"far ahead, and long ago":  {offset: time.Hour, downtime: idleTimeout + time.Second},
+		"far behind, and long ago": {offset: -time.Hour, downtime: idleTimeout + time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			store, copied := NewCopyStore(nil), replica{}
+			visitor, site := newSide(t, Config{}), newSide(t, Config{Store: store, Owner: 1})
+			completeHandshake(t, visitor, site)
+			site.session.storeAsOf(t, time.Now().Add(test.offset))
+			synctest.Wait()
+			copied.update(store)
+
+			time.Sleep(test.downtime)
+			site.takeOver(t, copied)
+			sessions := site.All()
+			if len(sessions) != test.want {
+				t.Fatalf("%s: %d sessions have resumed, want %d", name, len(sessions), test.want)
+			}
+			time.Sleep(2 * sweepInterval)
+			for _, site.session = range sessions {
+				visitor.open(t, site.seal(t, 3, Options{}))
+				site.open(t, visitor.seal(t, 4, Options{}))
+			}
+		})
+	}
+}
+
+// storeAsOf stores the session as a process would that has used it at that reading of its clock.
+func (x *Session) storeAsOf(t *testing.T, clock time.Time) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.redate(clock)
+	testkit.Check(t, x.sessions.store.Put(storeKey(x.number, sessionValue), x.state(nil, chain{}), false))
+	testkit.Check(t, x.putPositions(clock))
 }
 
 // TestMessagesWhileResuming checks who waits for the tags of a takeover, and for how long.
