@@ -207,6 +207,34 @@ func TestSlowServicesHoldUpNoOther(t *testing.T) {
 	}
 }
 
+// TestQueueOfAServiceIsAwaited has a service that prepares one response at a time.
+func TestQueueOfAServiceIsAwaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var queue []transfer
+		for i := range 40 {
+			queue = append(queue, transfer{covered: chunk, delay: time.Duration(i+1) * 950 * time.Millisecond})
+		}
+		for i, r := range newHeir().replay(queue...) {
+			var want error
+			if queue[i].delay > maxQueueTime {
+				want = ErrNoResponse
+			}
+			if r.err != want || r.took > maxQueueTime+2*time.Second {
+				t.Errorf("response after %v: %+v, want %v within about %v", queue[i].delay, r, want, maxQueueTime)
+			}
+		}
+	})
+}
+
+func TestPromptResponseShowsNoQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		results := newHeir().replay(transfer{covered: chunk, delay: time.Hour}, transfer{covered: chunk, delay: promptHeaderTime / 2})
+		if r := results[0]; r.err != ErrNoResponse || r.took > headerTimeout {
+			t.Errorf("download from a service that hangs: %+v, want %v within %v", r, ErrNoResponse, headerTimeout)
+		}
+	})
+}
+
 // TestReplayLimits checks that only a replay that cannot finish in time is refused, and early.
 func TestReplayLimits(t *testing.T) {
 	const mib, gib = 1 << 20, 1 << 30

@@ -35,6 +35,8 @@ type scheduler struct {
 	running []*Replay
 	waiting []*Replay // shortest first
 	pace    meter     // at replayRate
+
+	lateHeaders map[uint16]time.Time // when each port's service last began a response that was not prompt
 }
 
 // A place is the scheduler's record of a replay. scheduler.mu guards it.
@@ -152,4 +154,19 @@ func (s *scheduler) isWaiting(r *Replay) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return r.turn != nil
+}
+
+func (s *scheduler) noteLateHeader(port uint16) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.lateHeaders == nil {
+		s.lateHeaders = map[uint16]time.Time{}
+	}
+	s.lateHeaders[port] = time.Now()
+}
+
+func (s *scheduler) lastLateHeader(port uint16) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.lateHeaders[port]
 }
