@@ -78,11 +78,10 @@ func (l *line) deliver(ctx context.Context, far *endpoint.Link) {
 
 // A visit is a site and a new visitor, with a round trip of a second.
 type visit struct {
-	t                 *testing.T
-	site, visitor     *host
-	listener          net.Listener
-	toSite, toVisitor *line
-	think             time.Duration // how long the site takes to begin a page
+	t             *testing.T
+	site, visitor *host
+	listener      net.Listener
+	toVisitor     *line
 }
 
 // A linkFilter changes the packets that a Stack with the origin sends.
@@ -91,11 +90,12 @@ type linkFilter func(link, *datagram.Origin) streaming.Link
 func unfiltered(l link, _ *datagram.Origin) streaming.Link { return l }
 
 func newVisit(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool) *visit {
-	return newVisitThrough(t, encryption, loses, unfiltered)
+	v, _ := newVisitThrough(t, encryption, loses, unfiltered)
+	return v
 }
 
-// newVisitThrough is like newVisit, with a filter for the visitor.
-func newVisitThrough(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool, visitorsFilter linkFilter) *visit {
+// newVisitThrough is like newVisit, with a filter for the visitor. It also returns the line to the site.
+func newVisitThrough(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool, visitorsFilter linkFilter) (*visit, *line) {
 	start := func(filter linkFilter) (*host, *line) {
 		d := sessiontest.New(t, ratchet.Config{Types: []i2p.CryptoType{encryption}}, nil)
 		h := &host{keys: d.Keys, endpoint: d.Endpoint()}
@@ -116,17 +116,20 @@ func newVisitThrough(t *testing.T, encryption i2p.CryptoType, loses func(size in
 		visitor.stack.Close()
 		time.Sleep(time.Minute) // for the goroutines that sleep
 	})
-	return &visit{t: t, site: site, visitor: visitor, listener: testkit.Must(site.stack.Listen(80)), toSite: toSite, toVisitor: toVisitor}
+	return &visit{t: t, site: site, visitor: visitor, listener: testkit.Must(site.stack.Listen(80)), toVisitor: toVisitor}, toSite
 }
 
 // fetch has the site answer a SYN with a page, as it does when the SYN carries a request. It returns how
 // long the page took.
-func (v *visit) fetch(size int) time.Duration {
+func (v *visit) fetch(size int) time.Duration { return v.fetchSlow(size, 0) }
+
+// fetchSlow is like fetch, with a site that takes some time to begin the page.
+func (v *visit) fetchSlow(size int, think time.Duration) time.Duration {
 	page := make([]byte, size)
 	rand.NewChaCha8([32]byte{}).Read(page)
 	go func() {
 		if conn, err := v.listener.Accept(); err == nil {
-			time.Sleep(v.think)
+			time.Sleep(think)
 			conn.Write(page)
 			conn.Close()
 		}

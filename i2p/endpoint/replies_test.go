@@ -28,26 +28,30 @@ func (l javaLink) Send(to *streaming.Remote, fromPort, toPort uint16, packet []b
 	return l.link.Send(to, fromPort, toPort, packet)
 }
 
+func asJava(l link, origin *datagram.Origin) streaming.Link { return javaLink{l, origin} }
+
 func newJavaVisit(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool) *visit {
-	return newVisitThrough(t, encryption, loses, func(l link, origin *datagram.Origin) streaming.Link { return javaLink{l, origin} })
+	v, _ := newVisitThrough(t, encryption, loses, asJava)
+	return v
 }
 
-// newPlusVisit is like newJavaVisit, for a visitor that reads only the first reply to its handshake.
-func newPlusVisit(t *testing.T, encryption i2p.CryptoType) *visit {
-	var v *visit
+// newOneReplyVisit is like newJavaVisit, for a visitor that reads only the first reply to its handshake.
+func newOneReplyVisit(t *testing.T, encryption i2p.CryptoType) *visit {
+	var toSite *line
 	var firstReplyAt time.Time
-	v = newJavaVisit(t, encryption, func(int) bool {
+	loses := func(int) bool {
 		if firstReplyAt.IsZero() {
 			firstReplyAt = time.Now()
 			return false
 		}
-		v.toSite.mu.Lock()
-		defer v.toSite.mu.Unlock()
+		toSite.mu.Lock()
+		defer toSite.mu.Unlock()
 		isArrivedAnswer := func(m sentMessage) bool {
 			return m.at.Sub(firstReplyAt) >= oneWayDelay && time.Since(m.at) >= oneWayDelay
 		}
-		return !slices.ContainsFunc(v.toSite.sent, isArrivedAnswer)
-	})
+		return !slices.ContainsFunc(toSite.sent, isArrivedAnswer)
+	}
+	v, toSite := newVisitThrough(t, encryption, loses, asJava)
 	return v
 }
 
@@ -64,9 +68,8 @@ func TestFirstPageOfI2PPlus(t *testing.T) {
 	} {
 		for _, encryption := range []i2p.CryptoType{i2p.CryptoX25519, i2p.CryptoMLKEM768} {
 			synctest.Test(t, func(t *testing.T) {
-				v := newPlusVisit(t, encryption)
-				v.think = test.think
-				took := v.fetch(test.size)
+				v := newOneReplyVisit(t, encryption)
+				took := v.fetchSlow(test.size, test.think)
 				if took > test.limit {
 					t.Errorf("%+v, type %d: the page took %v", test, encryption, took)
 				}
@@ -82,10 +85,8 @@ func TestJavaVisitorGetsNoRepeats(t *testing.T) {
 		for _, size := range []int{2000, 10_000, 20_000, 30_000} {
 			synctest.Test(t, func(t *testing.T) {
 				java, i2pd := newJavaVisit(t, i2p.CryptoMLKEM768, nil), newVisit(t, i2p.CryptoMLKEM768, nil)
-				java.think = think
-				i2pd.think = think
-				took := java.fetch(size)
-				i2pd.fetch(size)
+				took := java.fetchSlow(size, think)
+				i2pd.fetchSlow(size, think)
 
 				cost, limit := bytesOnWire(java.toVisitor.take()), bytesOnWire(i2pd.toVisitor.take())
 				if took >= think+3*oneWayDelay || cost > limit {
