@@ -119,6 +119,16 @@ func (f *frontend) sendLocked(m *controlpb.BalancerMessage) {
 
 func (b *Balancer) namesLocked() []string { return slices.Sorted(maps.Keys(b.frontends)) }
 
+func (b *Balancer) countLocked(match func(*frontend) bool) int {
+	n := 0
+	for _, f := range b.frontends {
+		if match(f) {
+			n++
+		}
+	}
+	return n
+}
+
 // setPoolLocked applies a reported pool.
 func (b *Balancer) setPoolLocked(f *frontend, up, requested bool, leases []i2p.Lease, now time.Time) {
 	wasUp := f.up

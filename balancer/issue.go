@@ -5,6 +5,7 @@ import (
 	"crypto/ecdh"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
@@ -13,6 +14,10 @@ import (
 	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
+
+// MaxAhead is how far the published date of a non-urgent LeaseSet may be ahead of the clock.
+// Floodfills refuse dates that are two minutes ahead.
+const MaxAhead = ledger.MaxAhead
 
 // A pendingLeaseSet is a LeaseSet that is due, but has no sequence number or published date yet.
 type pendingLeaseSet struct {
@@ -233,6 +238,24 @@ func keysOf(types []i2p.CryptoType, key *ecdh.PrivateKey) (keys []i2p.Encryption
 		keys = append(keys, i2p.EncryptionKey{Type: t, Key: key.PublicKey().Bytes()})
 	}
 	return keys
+}
+
+// capExpiry caps each lease's expiry at the given time, so that visitors soon repeat their lookup.
+func capExpiry(leases []i2p.Lease, end time.Time) []i2p.Lease {
+	clipped := slices.Clone(leases)
+	for i := range clipped {
+		if clipped[i].End.After(end) {
+			clipped[i].End = end
+		}
+	}
+	return clipped
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
 }
 
 func later(a, b time.Time) time.Time {

@@ -13,10 +13,6 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// MaxAhead is how far the published date of a non-urgent LeaseSet may be ahead of the clock.
-// Floodfills refuse dates that are two minutes ahead.
-const MaxAhead = ledger.MaxAhead
-
 // idleInterval is the time between steps while nothing is due.
 const idleInterval = time.Hour
 
@@ -64,13 +60,6 @@ func (b *Balancer) typesOf(hybrid bool) []i2p.CryptoType {
 // too: Java I2P closes the session of a client whose LeaseSet has an unknown key type.
 func (b *Balancer) allHybridLocked() bool {
 	return b.countLocked(func(f *frontend) bool { return f.up && !f.hybrid }) == 0
-}
-
-func earlier(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // dueTimesLocked returns the times at which work other than a LeaseSet is due.
@@ -268,16 +257,6 @@ func (b *Balancer) allReportedLocked() bool {
 	return b.countLocked(func(f *frontend) bool { return f.isMember() && f.up && !f.reported }) == 0
 }
 
-func (b *Balancer) countLocked(match func(*frontend) bool) int {
-	n := 0
-	for _, f := range b.frontends {
-		if match(f) {
-			n++
-		}
-	}
-	return n
-}
-
 // poolsLocked returns the pools for the published LeaseSet, sorted by their frontends' names.
 func (b *Balancer) poolsLocked(now time.Time) []pool {
 	var pools []pool
@@ -346,17 +325,6 @@ func sortByTunnel(leases []i2p.Lease) {
 	slices.SortFunc(leases, func(a, b i2p.Lease) int {
 		return cmp.Or(cmp.Compare(a.Tunnel, b.Tunnel), slices.Compare(a.Gateway[:], b.Gateway[:]))
 	})
-}
-
-// capExpiry caps each lease's expiry at the given time, so that visitors soon repeat their lookup.
-func capExpiry(leases []i2p.Lease, end time.Time) []i2p.Lease {
-	clipped := slices.Clone(leases)
-	for i := range clipped {
-		if clipped[i].End.After(end) {
-			clipped[i].End = end
-		}
-	}
-	return clipped
 }
 
 // A standby router (refuge) serves no visitors until a router is lost. Then the published LeaseSet
