@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A Balancer has two planners: plan.go for stock routers, and a fleet.Fleet for Onelease routers.
+// A Balancer has two planners: stockplan.go for stock routers, and a fleet.Fleet for Onelease routers.
 // Both use the same issuer and clock. In a cluster, the first frontend or backend to attach
 // determines which planner runs. The Fleet calls back into the Balancer, so it is never called with
 // mu held.

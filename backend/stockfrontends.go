@@ -23,8 +23,8 @@ import (
 //	packet in:   frontendConn.receive -> Host.receiveStream, receiveDatagram -> noteStream, noteDatagram
 //	packet out:  sendStream, sendDatagram -> routeLocked -> frontendConn.send
 //
-// peers.go tracks peers and chooses frontends, migration.go moves peers off lost or draining
-// frontends, pings.go sends the pings for that, and tasks.go runs all timed work.
+// stockpeers.go tracks peers and chooses frontends, stockmigration.go moves peers off lost or draining
+// frontends, stockpings.go sends the pings for that, and stocktasks.go runs all timed work.
 type frontends struct {
 	host         *Host
 	pingInterval time.Duration // minimum time between pings through one frontend
