@@ -53,6 +53,9 @@
 // leaves LeaseSets to packages frontend and balancer. An application that uses it links neither
 // Raft nor a database.
 //
+// A reader of the recommended setup can skip the files named stock*.go, which serve only stock routers.
+// ownrouters.go and owner.go have the code for Onelease routers.
+//
 // # Another mode: stock routers
 //
 // Stock routers (i2pd or Java I2P) decrypt messages themselves. The Host connects to every frontend in

@@ -7,6 +7,9 @@
 // packets, so without a leader a site can serve until its LeaseSet expires. ARCHITECTURE.md names the
 // code for each of the proposal's messages, and DESIGN.md has the rationale.
 //
+// A reader of the recommended setup can skip the files named stock*.go, which serve only stock routers.
+// Of frontend.go that reader needs only the drains. own.go has the code for Onelease routers.
+//
 // # Running one
 //
 // [github.com/onelease/onelease.Start] and [github.com/onelease/onelease/machine.Run] run a Balancer,

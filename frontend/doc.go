@@ -12,6 +12,9 @@
 // is older than the newest it has accepted. With Config.AllDestinations it serves all Destinations of
 // its cluster.
 //
+// A reader of the recommended setup can skip the files named stock*.go, which serve only stock routers.
+// Of leases.go that reader needs only the fencing token. own.go has the code for Onelease routers.
+//
 // # Running one
 //
 // [github.com/onelease/onelease.Start] and [github.com/onelease/onelease/machine.Run] call [New] and
