@@ -77,7 +77,7 @@ service = [{ name = "cache", path = %[1]q, unmanaged-data = true }]
 	w.keepJournal(destinationIn(m.dir, "sites", "app"))()
 }
 
-// TestRestoreMachines follows docs/cluster.md after all machines of a cluster were lost.
+// TestRestoreMachines follows docs/recovery.md after all machines of a cluster were lost.
 func TestRestoreMachines(t *testing.T) {
 	w := newEdgeWorld(t)
 	blogTable := siteTable("blog", page(t, "blog"))

@@ -174,20 +174,20 @@ func TestBackupRecipes(t *testing.T) {
 	t.Logf("restored all %d entries from before the backup", len(before))
 }
 
-// restoreAll follows the page, and the recipes of docs/cluster.md to which it refers.
+// restoreAll follows the page, and the recipes of docs/recovery.md to which it refers.
 func (o *backupOperator) restoreAll() {
 	m := o.newMachine()
 	testkit.Check(o.T, os.CopyFS(filepath.Dir(m.dir), os.DirFS(o.backups)))
 	o.run(m, "sh", "If the machine is lost")
 
 	backup := testkit.Must(filepath.Glob(o.backups + "/site-*.backup"))[0]
-	r := readClusterRecipe(o.T, "By hand, restore", "\n## ")
+	r := readRecipe(o.T, recoveryPage, "By hand, restore", "\n## ")
 	out := do(o.T, r.nextOn(m, "site.backup", backup, "restored", m.dir, "--keys site.dat", "--passphrase-file "+o.passphrase, "10.0.0.4:7660", m.address)...)
 	r.start(m, "restored", "10.0.0.4:7660", m.address)
 	awaitStatus(o.T, m.dir, "waiting for the data that east had", journalDir(m, "app"))
 	fails(o.T, exitFailed, []string{"data is awaited"}, "", "plugin", "backup", "notes", "-", "--dir", m.dir)
 
-	r = readClusterRecipe(o.T, "### Bring back a live copy", "\n## ")
+	r = readRecipe(o.T, recoveryPage, "## Bring back a live copy", "\n## ")
 	for len(r.commands) > 1 {
 		o.shell(m, "sh", strings.Join(r.next(), " "))
 	}

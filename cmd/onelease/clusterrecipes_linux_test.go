@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// A manualRecipe has the remaining commands of a passage of docs/cluster.md.
+// A manualRecipe has the remaining commands of a passage of the manual.
 type manualRecipe struct {
 	t        *testing.T
 	commands []string
@@ -24,12 +24,19 @@ type manualRecipe struct {
 
 var manualCommand = regexp.MustCompile("(?m)^    (\\w.*)$|`(onelease [^`]*)`")
 
-// readClusterRecipe returns the commands between two texts. The test must take all of them.
-func readClusterRecipe(t *testing.T, from, to string) *manualRecipe {
-	_, text, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../docs/cluster.md"))), from)
+// The pages that have recipes.
+const (
+	clusterPage  = "docs/cluster.md"
+	recoveryPage = "docs/recovery.md"
+)
+
+// readRecipe returns a page's commands between two texts. The test must take all of them.
+func readRecipe(t *testing.T, page, from, to string) *manualRecipe {
+	text := string(testkit.Must(os.ReadFile("../../"+page))) + "\n## " // so that the last section has an end
+	_, text, _ = strings.Cut(text, from)
 	text, _, found := strings.Cut(text, to)
 	if !found {
-		t.Fatalf("docs/cluster.md has no passage from %q to %q", from, to)
+		t.Fatalf("%s has no passage from %q to %q", page, from, to)
 	}
 	r := &manualRecipe{t: t}
 	for _, match := range manualCommand.FindAllStringSubmatch(text, -1) {
@@ -140,7 +147,7 @@ func (c *journalCluster) bringBack(m *upMachine, name string) {
 	c.Helper()
 	c.expectAwaited(m)
 	for _, site := range journalSites {
-		r := readClusterRecipe(c.T, "### Bring back a live copy", "\n## ")
+		r := readRecipe(c.T, recoveryPage, "## Bring back a live copy", "\n## ")
 		for len(r.commands) > 1 {
 			words := r.next("saved", journalDir(c.east, site), "app", site)
 			command := exec.Command(words[0], words[1:]...)
@@ -154,7 +161,8 @@ func (c *journalCluster) bringBack(m *upMachine, name string) {
 	c.expectServed()
 }
 
-// TestRecipesKeepData follows each recipe of docs/cluster.md. The visitors fail it if they miss an acknowledged write.
+// TestRecipesKeepData follows each recipe of docs/cluster.md and docs/recovery.md.
+// The visitors fail it if they miss an acknowledged write.
 func TestRecipesKeepData(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
@@ -178,12 +186,12 @@ func TestRecipesKeepData(t *testing.T) {
 
 func (c *journalCluster) rebootAndChangeAddresses() {
 	// Idle visitors may hold the first LeaseSet, so the command would wait for eleven minutes.
-	wait := readClusterRecipe(c.T, "| reboot |", "\n").nextOn(c.east)
+	wait := readRecipe(c.T, clusterPage, "| reboot |", "\n").nextOn(c.east)
 	fails(c.T, exitFailed, []string{"no machine may be rebooted yet"}, "", append(wait, "--timeout", "2s")...)
 	c.restart(c.east)
 	c.expectServed()
 
-	readClusterRecipe(c.T, "| change an address |", "\n")
+	readRecipe(c.T, clusterPage, "| change an address |", "\n")
 	c.east.address = testkit.ReserveAddr(c.T)
 	c.restart(c.east)
 	c.expectServed()
@@ -196,7 +204,7 @@ func (c *journalCluster) rebootAndChangeAddresses() {
 		members = append(members, "--member", name+"="+m.address)
 	}
 	for _, m := range machines {
-		do(c.T, append(readClusterRecipe(c.T, "| change most addresses together |", "\n").nextOn(m), members...)...)
+		do(c.T, append(readRecipe(c.T, clusterPage, "| change most addresses together |", "\n").nextOn(m), members...)...)
 	}
 	for _, m := range machines {
 		m.follow("", "--cluster", m.address)
@@ -206,7 +214,7 @@ func (c *journalCluster) rebootAndChangeAddresses() {
 
 func (c *journalCluster) replaceAndShrink() {
 	remove := func(name string, m, via *upMachine) {
-		awaitCommand(c.T, 0, nil, readClusterRecipe(c.T, "| replace a machine |", "\n").nextOn(via, "NAME", name)...)
+		awaitCommand(c.T, 0, nil, readRecipe(c.T, clusterPage, "| replace a machine |", "\n").nextOn(via, "NAME", name)...)
 		m.process.kill()
 	}
 	remove("east", c.east, c.west)
@@ -215,7 +223,7 @@ func (c *journalCluster) replaceAndShrink() {
 	c.applyList(south, "south") // which must not choose it
 	c.bringBack(south, "south")
 
-	readClusterRecipe(c.T, "| shrink to one |", "\n")
+	readRecipe(c.T, clusterPage, "| shrink to one |", "\n")
 	remove("west", c.west, south)
 	remove("north", c.north, south)
 	c.expectServed()
@@ -228,7 +236,7 @@ func (c *journalCluster) applyList(m *upMachine, name string) {
 
 func (c *journalCluster) repairDisk() {
 	c.east.process.kill()
-	r := readClusterRecipe(c.T, "Repair the disk, and", "\n### ")
+	r := readRecipe(c.T, recoveryPage, "Repair the disk, and", "\n## ")
 	awaitCommand(c.T, 0, nil, r.nextOn(c.west)...)
 	token := secretFile(c.T, do(c.T, r.nextOn(c.west, "> token", "")...))
 	repaired := c.newMachine()
@@ -271,14 +279,14 @@ func (c *journalCluster) recoverWest() {
 	c.east.process.kill()
 	c.north.process.kill()
 	c.west.process.stop()
-	do(c.T, readClusterRecipe(c.T, "### Lose the majority", "\n3. ").nextOn(c.west)...)
+	do(c.T, readRecipe(c.T, clusterPage, "### Lose the majority", "\n3. ").nextOn(c.west)...)
 	c.west.follow("", "--cluster", c.west.address)
 }
 
 func (c *journalCluster) loseMajority() {
 	c.recoverWest()
 	for _, name := range []string{"east", "north"} {
-		awaitCommand(c.T, 0, nil, readClusterRecipe(c.T, "It is now a cluster of one.", "\n### ").nextOn(c.west, "NAME", name)...)
+		awaitCommand(c.T, 0, nil, readRecipe(c.T, clusterPage, "It is now a cluster of one.", "\n### ").nextOn(c.west, "NAME", name)...)
 	}
 	c.join("east", c.west) // which is listed, but must not get the live copy, now or later
 	c.bringBack(c.west, "west")
@@ -292,7 +300,7 @@ func (c *journalCluster) loseMajority() {
 
 func (c *journalCluster) restoreBackup() {
 	backup := filepath.Join(c.TempDir(), "site.backup")
-	do(c.T, readClusterRecipe(c.T, "## Back up and restore", "    ...").nextOn(c.east, "site.backup", backup)...)
+	do(c.T, readRecipe(c.T, clusterPage, "## Back up", "    ...").nextOn(c.east, "site.backup", backup)...)
 	keys := filepath.Join(c.TempDir(), "site.dat")
 	do(c.T, "key", "export", "--site", "blog", "--dir", c.east.dir, "--output", keys)
 	for _, m := range []*upMachine{c.west, c.north, c.east} {
@@ -300,7 +308,7 @@ func (c *journalCluster) restoreBackup() {
 	}
 
 	restored := c.newMachine()
-	r := readClusterRecipe(c.T, "By hand, restore", "\n## ")
+	r := readRecipe(c.T, recoveryPage, "By hand, restore", "\n## ")
 	out := do(c.T, r.nextOn(restored, "site.backup", backup, "restored", restored.dir, "site.dat", keys, "10.0.0.4:7660", restored.address)...)
 	wantInOutput(c.T, out, journalDir(restored, "app")+" is empty", journalDir(restored, "wiki")+" is empty", "east had the live copy")
 	r.start(restored, "restored", "10.0.0.4:7660", restored.address)

@@ -19,9 +19,13 @@ var (
 func anchors(text string) map[string]bool {
 	found := map[string]bool{}
 	for _, h := range heading.FindAllStringSubmatch(fence.ReplaceAllString(text, ""), -1) {
-		found[strings.ReplaceAll(noAnchors.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-")] = true
+		found[anchorOf(h[1])] = true
 	}
 	return found
+}
+
+func anchorOf(title string) string {
+	return strings.ReplaceAll(noAnchors.ReplaceAllString(strings.ToLower(title), ""), " ", "-")
 }
 
 // TestLinks checks that the files and headings that pages link to exist.

@@ -80,7 +80,11 @@ func TestIndexListsEveryPage(t *testing.T) {
 	index := pages[slices.IndexFunc(pages, func(page Page) bool { return page.Path == "docs/README.md" })]
 	for _, page := range pages {
 		name, isInManual := strings.CutPrefix(page.Path, "docs/")
-		if isInManual && page != index && !isOtherMode(page) && !strings.Contains(index.Text, "]("+name+")") {
+		_, hasMoved := movedPlaces[name]
+		if !isInManual || page == index || isOtherMode(page) || hasMoved {
+			continue
+		}
+		if !strings.Contains(index.Text, "]("+name+")") {
 			t.Errorf("%s does not link to %s", index.Path, name)
 		}
 	}

@@ -145,7 +145,19 @@ var plans = map[string]Plan{
 			{Of: "onelease up --dir site", Each: true, Not: "it runs on another machine, as in TestMachinesLosePower"},
 			{Of: "onelease cluster join --dir witness", Not: "it runs on another machine, as in TestWitness"},
 			{Of: "onelease balancer", Not: "it runs on another machine, as in TestWitness"},
+		},
+	},
+	"docs/recovery.md": {
+		Given: concat(edge, []string{
+			makeKey,
+			"mkdir site && cp -p site.dat site/destination.dat",
+			"onelease up --dir site --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080 --cluster 10.0.0.1:7660",
+			"onelease backup site.backup --dir site",
+		}),
+		Web: "127.0.0.1:8080",
+		Notes: []Note{
 			{Of: "onelease cluster remove east", Not: "it needs another machine, as in TestEachDamagedFileHasARemedy"},
+			{Of: "onelease up --dir site-new", Not: "it runs on another machine, as in TestRecipesKeepData"},
 			{Of: "mv site/sites", Not: "it needs a lost machine, as in TestRecipesKeepData"},
 			{Of: "onelease cluster choose east", Not: "it needs a lost machine, as in TestRecipesKeepData"},
 			{Of: "onelease restore", Stop: []string{"onelease up"}},

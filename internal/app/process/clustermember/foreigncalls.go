@@ -17,7 +17,7 @@ import (
 const foreignCallLifetime = time.Minute
 
 const foreignCallHint = "if this machine has lost its directory, it serves without the sites' privacy, blocks and data: " +
-	`stop it, and let it join as "A failed disk" in docs/cluster.md shows; ` +
+	`stop it, and let it join as "A failed disk" in docs/recovery.md shows; ` +
 	"if only the address is reused, remove its former machine from that cluster; if the caller belongs to this cluster, check both clocks"
 
 // A balancerListener remembers the last call from another cluster.
