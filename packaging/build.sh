@@ -65,7 +65,7 @@ doc=usr/share/doc/onelease
 put 644 LICENSE $doc/copyright
 # The manual, and the files that it links to.
 for file in README.md CHANGELOG.md ARCHITECTURE.md docs/*.* docs/other-modes/* $(find . -name DESIGN.md -not -path './dist/*') test/samconform/RESULTS.md test/released/releases/releases.txt \
-	examples/{hello,echo,visit,plugin-counter,assembly}/main.go examples/board/*.{go,html} examples/{backend,plugin}-python/shout.py; do
+	examples/{minimal,hello,echo,visit,plugin-counter,assembly}/main.go examples/board/*.{go,html} examples/{backend,plugin}-python/shout.py; do
 	put 644 "$file" "$doc/$file"
 done
 mkdir -p "$stage/$doc/examples"

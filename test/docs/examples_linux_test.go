@@ -41,8 +41,9 @@ var (
 )
 
 var examples = map[string]example{
-	"examples/hello/main.go": {keys: generatedKeys, then: []string{samBridge, samVisit}, Plan: Plan{Notes: []Note{samGetsPage}}},
-	"examples/visit/main.go": {keys: generatedKeys},
+	"examples/hello/main.go":   {keys: generatedKeys, then: []string{samBridge, samVisit}, Plan: Plan{Notes: []Note{samGetsPage}}},
+	"examples/minimal/main.go": {keys: generatedKeys, Plan: Plan{Notes: []Note{curlWaits}}},
+	"examples/visit/main.go":   {keys: generatedKeys},
 	"examples/echo/main.go": {
 		keys: "echo-site/destination.dat", then: []string{samBridge, samVisit + " sam"},
 		Plan: Plan{Notes: []Note{{Of: "samvisit", Again: true, Prints: "SAM"}}},
@@ -105,6 +106,22 @@ func TestEveryExampleIsRun(t *testing.T) {
 	for _, entry := range testkit.Must(os.ReadDir("../../examples")) {
 		if name := entry.Name(); entry.IsDir() && !run[name] && testedElsewhere[name] == "" {
 			t.Errorf("no test runs examples/%s", name)
+		}
+	}
+}
+
+// TestReadmeShowsMinimal checks that the README has the program and the commands that TestExamples runs.
+func TestReadmeShowsMinimal(t *testing.T) {
+	readme := string(testkit.Must(os.ReadFile("../../README.md")))
+	source := string(testkit.Must(os.ReadFile("../../examples/minimal/main.go")))
+
+	program := source[strings.Index(source, "package main"):]
+	if !strings.Contains(readme, "```go\n"+program+"```") {
+		t.Error("README.md does not show the program of examples/minimal")
+	}
+	for _, step := range (example{}).steps(source) {
+		if step.Command != "" && !strings.Contains(readme, "    "+step.Command+"\n") {
+			t.Errorf("README.md lacks the command %q", step.Command)
 		}
 	}
 }

@@ -82,18 +82,13 @@ var plans = map[string]Plan{
 	"README.md": {
 		Notes: []Note{
 			{Of: "+--> router a", Not: drawing},
-			{Of: "network ---", Not: drawing},
 			{Of: "onelease simnet --network", Not: "TestExamples runs it"},
-			{Of: "go run ./examples/hello", Not: "TestExamples runs it"},
+			{Of: "go run ./examples/minimal", Not: "TestExamples runs it"},
 			{Of: "curl -x http://127.0.0.1:4444 http://zrtm", Not: "TestExamples runs it"},
 			{Of: "make demo", Slow: "it compiles first"},
 			{Of: "go test", Not: ".ci/run runs it"},
 			{Of: "go install", Not: "it writes outside the sandbox"},
-			{Of: "go build -o app", Before: []string{"mkdir myplugin", `sed -n '/^package main .. myplugin/,/^func main/p' README.md > myplugin/main.go`}},
-			{Of: "curl -x http://127.0.0.1:4444 http://plugin.i2p/", Prints: "Hello from a plugin", Again: true},
-			{Of: "onelease demo --keep", Not: "TestDemoKeep runs it"},
 			{Of: "sudo onelease setup", Each: true, Not: "packaging/testedge.sh runs it"},
-			{Of: "make ", Each: true, Not: "one of these targets runs this test"},
 		},
 	},
 	"docs/setup.md": {
@@ -141,6 +136,7 @@ var plans = map[string]Plan{
 		Given: concat(edge, []string{makeKey}),
 		Web:   "127.0.0.1:8080",
 		Notes: []Note{
+			{Of: "onelease demo --keep", Not: "TestDemoKeep runs it"},
 			{Of: "onelease up --dir site", Before: []string{"mkdir site && cp -p site.dat site/destination.dat"}},
 			{Of: "onelease up --dir site", Each: true, Not: "it runs on another machine, as in TestMachinesLosePower"},
 			{Of: "onelease cluster join --dir witness", Not: "it runs on another machine, as in TestWitness"},
@@ -242,7 +238,11 @@ var plans = map[string]Plan{
 		{Of: "ONELEASE_PLUGIN=", Not: "the environment of a plugin"},
 		{Of: "1|1|unix|", Not: "output of a plugin"},
 	}},
-	"docs/plugins.md": {Notes: []Note{{Of: "sudo onelease apply", Not: "packaging/testmonth.sh runs it"}}},
+	"docs/plugins.md": {Notes: []Note{
+		{Of: "go build -o app", Before: []string{"mkdir myplugin", `sed -n '/^package main .. myplugin/,/^func main/p' docs/plugins.md > myplugin/main.go`}},
+		{Of: "curl -x http://127.0.0.1:4444 http://plugin.i2p/", Prints: "Hello from a plugin", Again: true},
+		{Of: "sudo onelease apply", Not: "packaging/testmonth.sh runs it"},
+	}},
 	"docs/other-modes/catalog.md": {
 		Given: concat(edge, []string{"mkdir -p /etc/onelease", buildSite, "cp site site-1.3", siteSettings("/etc/onelease/site.toml")}),
 	},

@@ -20,7 +20,7 @@ import (
 )
 
 // longRunning matches commands that run until they are stopped.
-var longRunning = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/(hello|echo$|site|sam-server|assembly)|^i2pd --`)
+var longRunning = regexp.MustCompile(`^onelease (up|simnet|router|balancer|frontend|backend|sam) --|^onelease demo --sam|^onelease status [^#]*--watch|^go run \./examples/(minimal|hello|echo$|site|sam-server|assembly)|^i2pd --`)
 
 // A process is a long-running command.
 type process struct {

@@ -4,7 +4,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -34,20 +33,12 @@ func mainLines(t *testing.T, program string) int {
 }
 
 // TestModule checks that the examples build in an external module that depends on neither raft nor
-// its database, as packages or as modules. It then runs the README's example, which serves a page
+// its database, as packages or as modules. It then runs the example hello, which serves a page
 // on a private network, and a second example that prints the page.
 func TestModule(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	m := New(t)
-	hello := m.Read("hello/main.go")
-	readme, err := os.ReadFile(filepath.Join(repository, "README.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if program := hello[strings.Index(hello, "package main"):]; !strings.Contains(string(readme), "```go\n"+program+"```") {
-		t.Error("README.md does not show the program of examples/hello")
-	}
-	for _, program := range []string{hello, m.Read("visit/main.go")} {
+	for _, program := range []string{m.Read("minimal/main.go"), m.Read("hello/main.go"), m.Read("visit/main.go")} {
 		if lines := mainLines(t, program); lines > maxMainLines {
 			t.Errorf("func main has %d lines, want at most %d:\n%s", lines, maxMainLines, program)
 		}

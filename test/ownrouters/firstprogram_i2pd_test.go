@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestFirstProgram builds the program from README.md in a separate module that fetches the library
+// TestFirstProgram builds the example hello in a separate module that fetches the library
 // from a git URL, and checks that a browser behind a stock i2pd's HTTP proxy can load its page. The
 // program runs behind an edge, with the change that docs/go-api.md describes.
 func TestFirstProgram(t *testing.T) {
