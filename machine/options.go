@@ -46,6 +46,10 @@ type Options struct {
 	Weight int
 	// Standby gives this machine new visitors only while no other machine is healthy.
 	Standby bool
+	// ServeWithoutMajority lets this machine keep the site up alone, if it owns the site when the cluster
+	// loses its majority. Give it to all machines. It needs Onelease routers, and is refused with OneAtATime
+	// and for a private site.
+	ServeWithoutMajority bool
 
 	// PassphraseFile is a file, with mode 0600, whose passphrase encrypts the keys that the machine stores.
 	PassphraseFile string
@@ -81,6 +85,8 @@ func translate(config onelease.Config, o Options) (upprocess.Linked, error) {
 			FailoverDelay: backend.Duration(o.FailoverDelay),
 			Weight:        o.Weight,
 			Standby:       o.Standby,
+
+			ServeWithoutMajority: o.ServeWithoutMajority,
 		},
 	}, err
 }
@@ -139,7 +145,7 @@ func configError(format string, args ...any) error {
 // fieldNames replaces the flags of "onelease up", which the shared code names in its errors.
 var fieldNames = strings.NewReplacer(
 	"--cluster", "Options.Address", "--listen", "Options.Listen", "--join", "Options.Token", "--name", "Options.Name",
-	"--failover-delay", "Options.FailoverDelay",
+	"--failover-delay", "Options.FailoverDelay", "--serve-without-majority", "Options.ServeWithoutMajority",
 	"--site", "Options.Site", "--one-at-a-time", "Options.OneAtATime", "--weight", "Options.Weight", "--standby", "Options.Standby",
 	"--passphrase-file", "Options.PassphraseFile", "--admin", "Options.Admin",
 	"--dir", "Dir", "--control", "Dir", "--keys or keys", "Keys", "--keys", "Keys",

@@ -135,7 +135,7 @@ func (c *Client) Nodes(ctx context.Context) (*nodepb.NodeList, error) {
 			return conn.Nodes().List(ctx, &nodepb.ListRequest{})
 		})
 	}
-	return askInTurn(ctx, c.addrs, listAt, func(l *nodepb.NodeList) bool { return l.GetLeader() != "" || roster.FirstToExpire(l) != nil })
+	return askInTurn(ctx, c.addrs, listAt, func(l *nodepb.NodeList) bool { return l.GetLeader() != "" || roster.HasOutlook(l) })
 }
 
 // askInTurn is dialer.AskInTurn with plain errors.

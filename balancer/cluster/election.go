@@ -248,6 +248,12 @@ func (o *owners) wasLostUnseenLocked(backend string, why election.Decision) bool
 	return false
 }
 
+// isMachine reports whether a backend has the name of a balancer, as those of "onelease up" do.
+func (o *owners) isMachine(backend string) bool {
+	members, _ := o.node.store.Members() // none once the store is closed
+	return slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.ID == backend })
+}
+
 // isMachineSilent reports whether a backend runs on the machine of a balancer that has not replied
 // since the given time. The two have then most likely failed together.
 func isMachineSilent(backend string, members []raftstate.Member, since time.Time) bool {

@@ -31,8 +31,20 @@ func (o *outageLog) continues(log *slog.Logger, list func() *nodepb.NodeList, no
 	}
 	o.next = now.Add(outageLogInterval)
 	o.logged = true
-	first := roster.FirstToExpire(list())
+	l := list()
+	alone := roster.ServedAlone(l)
+	for _, d := range alone {
+		since := time.Unix(d.GetCaretaker().GetSince(), 0).UTC()
+		log.Warn("no majority of the balancers; this machine serves the site alone, and its loss or restart would end the site",
+			"destination", d.GetName(), "since", since, "hint", roster.RecoveryHint)
+	}
+
+	first := roster.FirstToExpire(l)
+	if note := roster.CaretakerNote(l, first); note != "" {
+		log = log.With("note", note)
+	}
 	switch expires := time.Unix(first.GetExpires(), 0).UTC(); {
+	case first == nil && len(alone) > 0:
 	case first == nil:
 		log.Warn("no majority of the balancers; no LeaseSet can be signed unless the others have a majority", "hint", roster.RecoveryHint)
 	case expires.After(now):

@@ -179,20 +179,21 @@ type Report struct {
 	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"` // of the program; a Report without one is only a heartbeat
 	// The host:port at which backends reach a frontend.
 	// The leader replaces an unspecified host by the host that the report came from.
-	Address       string   `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Locked        bool     `protobuf:"varint,3,opt,name=locked,proto3" json:"locked,omitempty"`                        // a balancer lacks the keys
-	OwnRouter     bool     `protobuf:"varint,4,opt,name=own_router,json=ownRouter,proto3" json:"own_router,omitempty"` // a frontend's router is an Onelease router
-	Exposure      Exposure `protobuf:"varint,5,opt,name=exposure,proto3,enum=onelease.nodes.v1.Exposure" json:"exposure,omitempty"`
-	Digest        string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                                   // of a backend's service settings, or of a frontend's edge; up to 64 bytes
-	Problem       string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                                 // a fault of a balancer's machine or a backend's services; the leader truncates it
-	CannotWrite   bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"`     // a balancer cannot store commands, and problem says why
-	DrainDone     bool     `protobuf:"varint,9,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`           // a drained backend gets no new streams, and has none left
-	ObeysDrains   bool     `protobuf:"varint,10,opt,name=obeys_drains,json=obeysDrains,proto3" json:"obeys_drains,omitempty"`    // the backend follows NodeList.drained
-	AwaitsVote    bool     `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`       // the balancer was invited as a voter, and has never voted
-	TakesChanges  bool     `protobuf:"varint,31,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"` // the node understands Update.list_change
-	Paths         *Paths   `protobuf:"bytes,32,opt,name=paths,proto3" json:"paths,omitempty"`                                    // of a balancer; absent before release 0.12
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Address               string   `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Locked                bool     `protobuf:"varint,3,opt,name=locked,proto3" json:"locked,omitempty"`                        // a balancer lacks the keys
+	OwnRouter             bool     `protobuf:"varint,4,opt,name=own_router,json=ownRouter,proto3" json:"own_router,omitempty"` // a frontend's router is an Onelease router
+	Exposure              Exposure `protobuf:"varint,5,opt,name=exposure,proto3,enum=onelease.nodes.v1.Exposure" json:"exposure,omitempty"`
+	Digest                string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                                                                // of a backend's service settings, or of a frontend's edge; up to 64 bytes
+	Problem               string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                                                              // a fault of a balancer's machine or a backend's services; the leader truncates it
+	CannotWrite           bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"`                                  // a balancer cannot store commands, and problem says why
+	DrainDone             bool     `protobuf:"varint,9,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`                                        // a drained backend gets no new streams, and has none left
+	ObeysDrains           bool     `protobuf:"varint,10,opt,name=obeys_drains,json=obeysDrains,proto3" json:"obeys_drains,omitempty"`                                 // the backend follows NodeList.drained
+	AwaitsVote            bool     `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`                                    // the balancer was invited as a voter, and has never voted
+	TakesChanges          bool     `protobuf:"varint,31,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"`                              // the node understands Update.list_change
+	Paths                 *Paths   `protobuf:"bytes,32,opt,name=paths,proto3" json:"paths,omitempty"`                                                                 // of a balancer; absent before release 0.12
+	ServesWithoutMajority bool     `protobuf:"varint,33,opt,name=serves_without_majority,json=servesWithoutMajority,proto3" json:"serves_without_majority,omitempty"` // the backend has that setting
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Report) Reset() {
@@ -314,6 +315,13 @@ func (x *Report) GetPaths() *Paths {
 		return x.Paths
 	}
 	return nil
+}
+
+func (x *Report) GetServesWithoutMajority() bool {
+	if x != nil {
+		return x.ServesWithoutMajority
+	}
+	return false
 }
 
 // Paths has the results of a voter's probes of the other voters that are up. A voter that is in
@@ -921,8 +929,10 @@ type Destination struct {
 	OneAtATime     []string `protobuf:"bytes,32,rep,name=one_at_a_time,json=oneAtATime,proto3" json:"one_at_a_time,omitempty"`         // the only backends that may serve it; empty if all may
 	Paused         bool     `protobuf:"varint,33,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because of a release
 	PausedBackends []string `protobuf:"bytes,34,rep,name=paused_backends,json=pausedBackends,proto3" json:"paused_backends,omitempty"` // those whose only problem is a release
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only in the list of a machine without a leader, for a site that could have serve-without-majority there.
+	Caretaker     *Caretaker `protobuf:"bytes,35,opt,name=caretaker,proto3" json:"caretaker,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Destination) Reset() {
@@ -1039,6 +1049,74 @@ func (x *Destination) GetPausedBackends() []string {
 	return nil
 }
 
+func (x *Destination) GetCaretaker() *Caretaker {
+	if x != nil {
+		return x.Caretaker
+	}
+	return nil
+}
+
+// Caretaker describes what serve-without-majority does for a site on the list's source.
+type Caretaker struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Enabled       bool                   `protobuf:"varint,1,opt,name=enabled,proto3" json:"enabled,omitempty"`
+	Since         int64                  `protobuf:"varint,2,opt,name=since,proto3" json:"since,omitempty"`      // Unix time in seconds since which the source serves the site alone; 0 if it does not
+	Obstacle      string                 `protobuf:"bytes,3,opt,name=obstacle,proto3" json:"obstacle,omitempty"` // why it signs nothing at present
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Caretaker) Reset() {
+	*x = Caretaker{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Caretaker) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Caretaker) ProtoMessage() {}
+
+func (x *Caretaker) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Caretaker.ProtoReflect.Descriptor instead.
+func (*Caretaker) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Caretaker) GetEnabled() bool {
+	if x != nil {
+		return x.Enabled
+	}
+	return false
+}
+
+func (x *Caretaker) GetSince() int64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
+func (x *Caretaker) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
 // LeaseHistory describes the LeaseSets that idle visitors may hold. Times are Unix seconds.
 type LeaseHistory struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1051,7 +1129,7 @@ type LeaseHistory struct {
 
 func (x *LeaseHistory) Reset() {
 	*x = LeaseHistory{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1063,7 +1141,7 @@ func (x *LeaseHistory) String() string {
 func (*LeaseHistory) ProtoMessage() {}
 
 func (x *LeaseHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[9]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1076,7 +1154,7 @@ func (x *LeaseHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseHistory.ProtoReflect.Descriptor instead.
 func (*LeaseHistory) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LeaseHistory) GetRouters() []*LeaseHistory_Router {
@@ -1103,7 +1181,7 @@ type RemoveMachineRequest struct {
 
 func (x *RemoveMachineRequest) Reset() {
 	*x = RemoveMachineRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1193,7 @@ func (x *RemoveMachineRequest) String() string {
 func (*RemoveMachineRequest) ProtoMessage() {}
 
 func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[10]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1206,7 @@ func (x *RemoveMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMachineRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{10}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RemoveMachineRequest) GetName() string {
@@ -1154,7 +1232,7 @@ type RemoveMachineReply struct {
 
 func (x *RemoveMachineReply) Reset() {
 	*x = RemoveMachineReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1166,7 +1244,7 @@ func (x *RemoveMachineReply) String() string {
 func (*RemoveMachineReply) ProtoMessage() {}
 
 func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[11]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1179,7 +1257,7 @@ func (x *RemoveMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMachineReply.ProtoReflect.Descriptor instead.
 func (*RemoveMachineReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{11}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RemoveMachineReply) GetRemoved() []*Node {
@@ -1200,7 +1278,7 @@ type DrainMachineRequest struct {
 
 func (x *DrainMachineRequest) Reset() {
 	*x = DrainMachineRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1212,7 +1290,7 @@ func (x *DrainMachineRequest) String() string {
 func (*DrainMachineRequest) ProtoMessage() {}
 
 func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[12]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1225,7 +1303,7 @@ func (x *DrainMachineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainMachineRequest.ProtoReflect.Descriptor instead.
 func (*DrainMachineRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{12}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DrainMachineRequest) GetName() string {
@@ -1258,7 +1336,7 @@ type DrainMachineReply struct {
 
 func (x *DrainMachineReply) Reset() {
 	*x = DrainMachineReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1270,7 +1348,7 @@ func (x *DrainMachineReply) String() string {
 func (*DrainMachineReply) ProtoMessage() {}
 
 func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[13]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1283,7 +1361,7 @@ func (x *DrainMachineReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainMachineReply.ProtoReflect.Descriptor instead.
 func (*DrainMachineReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{13}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DrainMachineReply) GetFrontends() []string {
@@ -1304,7 +1382,7 @@ type ChooseRequest struct {
 
 func (x *ChooseRequest) Reset() {
 	*x = ChooseRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1316,7 +1394,7 @@ func (x *ChooseRequest) String() string {
 func (*ChooseRequest) ProtoMessage() {}
 
 func (x *ChooseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[14]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1329,7 +1407,7 @@ func (x *ChooseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChooseRequest.ProtoReflect.Descriptor instead.
 func (*ChooseRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{14}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ChooseRequest) GetBackend() string {
@@ -1362,7 +1440,7 @@ type ChooseReply struct {
 
 func (x *ChooseReply) Reset() {
 	*x = ChooseReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1452,7 @@ func (x *ChooseReply) String() string {
 func (*ChooseReply) ProtoMessage() {}
 
 func (x *ChooseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[15]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1465,7 @@ func (x *ChooseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChooseReply.ProtoReflect.Descriptor instead.
 func (*ChooseReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{15}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChooseReply) GetServiceError() string {
@@ -1413,7 +1491,7 @@ type PrivacyRequest struct {
 
 func (x *PrivacyRequest) Reset() {
 	*x = PrivacyRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[16]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1425,7 +1503,7 @@ func (x *PrivacyRequest) String() string {
 func (*PrivacyRequest) ProtoMessage() {}
 
 func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[16]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1438,7 +1516,7 @@ func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivacyRequest.ProtoReflect.Descriptor instead.
 func (*PrivacyRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{16}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PrivacyRequest) GetDestination() string {
@@ -1487,7 +1565,7 @@ type PrivacyReply struct {
 
 func (x *PrivacyReply) Reset() {
 	*x = PrivacyReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1577,7 @@ func (x *PrivacyReply) String() string {
 func (*PrivacyReply) ProtoMessage() {}
 
 func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1590,7 @@ func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivacyReply.ProtoReflect.Descriptor instead.
 func (*PrivacyReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{17}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PrivacyReply) GetAuth() string {
@@ -1548,7 +1626,7 @@ type LeaseHistory_Router struct {
 
 func (x *LeaseHistory_Router) Reset() {
 	*x = LeaseHistory_Router{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1638,7 @@ func (x *LeaseHistory_Router) String() string {
 func (*LeaseHistory_Router) ProtoMessage() {}
 
 func (x *LeaseHistory_Router) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1651,7 @@ func (x *LeaseHistory_Router) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseHistory_Router.ProtoReflect.Descriptor instead.
 func (*LeaseHistory_Router) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{9, 0}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{10, 0}
 }
 
 func (x *LeaseHistory_Router) GetName() string {
@@ -1608,7 +1686,7 @@ var File_internal_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
-	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xb9\x03\n" +
+	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xf1\x03\n" +
 	"\x06Report\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -1626,7 +1704,8 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\vawaits_vote\x18\x1e \x01(\bR\n" +
 	"awaitsVote\x12#\n" +
 	"\rtakes_changes\x18\x1f \x01(\bR\ftakesChanges\x12.\n" +
-	"\x05paths\x18  \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\"?\n" +
+	"\x05paths\x18  \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\x126\n" +
+	"\x17serves_without_majority\x18! \x01(\bR\x15servesWithoutMajority\"?\n" +
 	"\x05Paths\x12\x18\n" +
 	"\areached\x18\x01 \x03(\tR\areached\x12\x1c\n" +
 	"\tunreached\x18\x02 \x03(\tR\tunreached\"(\n" +
@@ -1688,7 +1767,7 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +
 	"\n" +
-	"STATE_DOWN\x10\x02\"\x8c\x03\n" +
+	"STATE_DOWN\x10\x02\"\xc8\x03\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12 \n" +
@@ -1702,7 +1781,12 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\rone_at_a_time\x18  \x03(\tR\n" +
 	"oneAtATime\x12\x16\n" +
 	"\x06paused\x18! \x01(\bR\x06paused\x12'\n" +
-	"\x0fpaused_backends\x18\" \x03(\tR\x0epausedBackends\"\xe8\x01\n" +
+	"\x0fpaused_backends\x18\" \x03(\tR\x0epausedBackends\x12:\n" +
+	"\tcaretaker\x18# \x01(\v2\x1c.onelease.nodes.v1.CaretakerR\tcaretaker\"W\n" +
+	"\tCaretaker\x12\x18\n" +
+	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x14\n" +
+	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x1a\n" +
+	"\bobstacle\x18\x03 \x01(\tR\bobstacle\"\xe8\x01\n" +
 	"\fLeaseHistory\x12@\n" +
 	"\arouters\x18\x01 \x03(\v2&.onelease.nodes.v1.LeaseHistory.RouterR\arouters\x12#\n" +
 	"\rfragile_until\x18\x02 \x01(\x03R\ffragileUntil\x1aq\n" +
@@ -1768,7 +1852,7 @@ func file_internal_cluster_nodepb_nodes_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_cluster_nodepb_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(Exposure)(0),                // 0: onelease.nodes.v1.Exposure
 	(Routers)(0),                 // 1: onelease.nodes.v1.Routers
@@ -1782,16 +1866,17 @@ var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(*NodeList)(nil),             // 9: onelease.nodes.v1.NodeList
 	(*Node)(nil),                 // 10: onelease.nodes.v1.Node
 	(*Destination)(nil),          // 11: onelease.nodes.v1.Destination
-	(*LeaseHistory)(nil),         // 12: onelease.nodes.v1.LeaseHistory
-	(*RemoveMachineRequest)(nil), // 13: onelease.nodes.v1.RemoveMachineRequest
-	(*RemoveMachineReply)(nil),   // 14: onelease.nodes.v1.RemoveMachineReply
-	(*DrainMachineRequest)(nil),  // 15: onelease.nodes.v1.DrainMachineRequest
-	(*DrainMachineReply)(nil),    // 16: onelease.nodes.v1.DrainMachineReply
-	(*ChooseRequest)(nil),        // 17: onelease.nodes.v1.ChooseRequest
-	(*ChooseReply)(nil),          // 18: onelease.nodes.v1.ChooseReply
-	(*PrivacyRequest)(nil),       // 19: onelease.nodes.v1.PrivacyRequest
-	(*PrivacyReply)(nil),         // 20: onelease.nodes.v1.PrivacyReply
-	(*LeaseHistory_Router)(nil),  // 21: onelease.nodes.v1.LeaseHistory.Router
+	(*Caretaker)(nil),            // 12: onelease.nodes.v1.Caretaker
+	(*LeaseHistory)(nil),         // 13: onelease.nodes.v1.LeaseHistory
+	(*RemoveMachineRequest)(nil), // 14: onelease.nodes.v1.RemoveMachineRequest
+	(*RemoveMachineReply)(nil),   // 15: onelease.nodes.v1.RemoveMachineReply
+	(*DrainMachineRequest)(nil),  // 16: onelease.nodes.v1.DrainMachineRequest
+	(*DrainMachineReply)(nil),    // 17: onelease.nodes.v1.DrainMachineReply
+	(*ChooseRequest)(nil),        // 18: onelease.nodes.v1.ChooseRequest
+	(*ChooseReply)(nil),          // 19: onelease.nodes.v1.ChooseReply
+	(*PrivacyRequest)(nil),       // 20: onelease.nodes.v1.PrivacyRequest
+	(*PrivacyReply)(nil),         // 21: onelease.nodes.v1.PrivacyReply
+	(*LeaseHistory_Router)(nil),  // 22: onelease.nodes.v1.LeaseHistory.Router
 }
 var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	0,  // 0: onelease.nodes.v1.Report.exposure:type_name -> onelease.nodes.v1.Exposure
@@ -1802,28 +1887,29 @@ var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	11, // 5: onelease.nodes.v1.NodeList.destinations:type_name -> onelease.nodes.v1.Destination
 	2,  // 6: onelease.nodes.v1.Node.state:type_name -> onelease.nodes.v1.Node.State
 	4,  // 7: onelease.nodes.v1.Node.paths:type_name -> onelease.nodes.v1.Paths
-	12, // 8: onelease.nodes.v1.Destination.lease_history:type_name -> onelease.nodes.v1.LeaseHistory
-	21, // 9: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
-	10, // 10: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
-	3,  // 11: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
-	8,  // 12: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
-	13, // 13: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
-	15, // 14: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
-	17, // 15: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
-	19, // 16: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
-	5,  // 17: onelease.nodes.v1.Nodes.Probe:input_type -> onelease.nodes.v1.ProbeRequest
-	7,  // 18: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
-	9,  // 19: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
-	14, // 20: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
-	16, // 21: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
-	18, // 22: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
-	20, // 23: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
-	6,  // 24: onelease.nodes.v1.Nodes.Probe:output_type -> onelease.nodes.v1.ProbeReply
-	18, // [18:25] is the sub-list for method output_type
-	11, // [11:18] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	13, // 8: onelease.nodes.v1.Destination.lease_history:type_name -> onelease.nodes.v1.LeaseHistory
+	12, // 9: onelease.nodes.v1.Destination.caretaker:type_name -> onelease.nodes.v1.Caretaker
+	22, // 10: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
+	10, // 11: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
+	3,  // 12: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
+	8,  // 13: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
+	14, // 14: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
+	16, // 15: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
+	18, // 16: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
+	20, // 17: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
+	5,  // 18: onelease.nodes.v1.Nodes.Probe:input_type -> onelease.nodes.v1.ProbeRequest
+	7,  // 19: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
+	9,  // 20: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
+	15, // 21: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
+	17, // 22: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
+	19, // 23: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
+	21, // 24: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
+	6,  // 25: onelease.nodes.v1.Nodes.Probe:output_type -> onelease.nodes.v1.ProbeReply
+	19, // [19:26] is the sub-list for method output_type
+	12, // [12:19] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_internal_cluster_nodepb_nodes_proto_init() }
@@ -1837,7 +1923,7 @@ func file_internal_cluster_nodepb_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_cluster_nodepb_nodes_proto_rawDesc), len(file_internal_cluster_nodepb_nodes_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

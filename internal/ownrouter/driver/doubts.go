@@ -68,6 +68,9 @@ func (d *doubts) reason() error {
 	return nil
 }
 
+// InDoubt reports whether the network may be rejecting the router.
+func (d *Driver) InDoubt() bool { return d.doubts.reason() != nil }
+
 // clock returns the router's time, or the zero time if that is unknown. An embedded router's is known while it is down
 // too, which its clock may have caused.
 func (d *Driver) clock() time.Time {

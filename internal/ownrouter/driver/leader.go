@@ -23,9 +23,22 @@ type commands interface {
 	PublishLeaseSet(ctx context.Context, signed []byte) error
 }
 
+// A tokenCheck checks and records a LeaseSet's fencing token.
+type tokenCheck func(generation, term, seq uint64) error
+
 // SetLeader sets the function that sends reports and replies to the leader. nil means that there is
-// no leader: the router then chooses its own hops, and all other orders stay in effect.
+// no leader: the router then chooses its own hops, and all other orders stay in effect. It revokes a Loan.
 func (d *Driver) SetLeader(send func(*controlpb.FromRouter)) {
+	d.loanMu.Lock()
+	defer d.loanMu.Unlock()
+	if d.loan != nil {
+		d.loan.revoked()
+		d.loan = nil
+	}
+	d.setLeader(send)
+}
+
+func (d *Driver) setLeader(send func(*controlpb.FromRouter)) {
 	d.update(func() {
 		d.leader = send
 		d.edges.inherited = d.edges.siteHasEdge
@@ -46,7 +59,7 @@ func (d *Driver) Handle(m *controlpb.ToRouter) {
 		d.handleOrders(orders)
 	}
 	if m.GetRequest() != nil {
-		d.handleRequest(m.GetRequest())
+		d.handleRequest(m.GetRequest(), d.accept)
 	}
 }
 
@@ -87,7 +100,7 @@ func (d *Driver) handleOrders(o *controlpb.RouterOrders) {
 	d.dropFormerOwner()
 }
 
-func (d *Driver) handleRequest(q *controlpb.RouterRequest) {
+func (d *Driver) handleRequest(q *controlpb.RouterRequest, accept tokenCheck) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if cancel := d.requests[q.GetId()]; cancel != nil {
@@ -104,7 +117,7 @@ func (d *Driver) handleRequest(q *controlpb.RouterRequest) {
 	go func() {
 		defer cancel()
 		reply := &controlpb.RouterReply{Id: q.GetId()}
-		err := d.execute(ctx, q, reply)
+		err := d.execute(ctx, q, accept, reply)
 		reply.Error = ctlwire.Text(err)
 		reply.NotFound = errors.Is(err, i2p.ErrNotFound)
 		reply.NotNeeded = errors.Is(err, link.ErrNotNeeded)
@@ -116,7 +129,7 @@ func (d *Driver) handleRequest(q *controlpb.RouterRequest) {
 	}()
 }
 
-func (d *Driver) execute(ctx context.Context, q *controlpb.RouterRequest, reply *controlpb.RouterReply) (err error) {
+func (d *Driver) execute(ctx context.Context, q *controlpb.RouterRequest, accept tokenCheck, reply *controlpb.RouterReply) (err error) {
 	current := d.session.Load()
 	if current == nil {
 		return link.ErrNoTunnel
@@ -140,7 +153,7 @@ func (d *Driver) execute(ctx context.Context, q *controlpb.RouterRequest, reply 
 		return err
 	case controlpb.RouterRequest_METHOD_PUBLISH_LEASE_SET:
 		ls := q.GetInstall()
-		if err := d.accept(ls.GetGeneration(), ls.GetTerm(), ls.GetSeq()); err != nil {
+		if err := accept(ls.GetGeneration(), ls.GetTerm(), ls.GetSeq()); err != nil {
 			return err
 		}
 		return s.PublishLeaseSet(ctx, ls.GetLeaseSet())

@@ -36,6 +36,8 @@ func (w *World) checkExpiries(watches map[*Site]*expiryWatch) {
 		watch := watches[s]
 		watch.update(w.hasOwnerLocked(leader, s), w.suppliersLocked(leader, s))
 
+		w.checkSuccessionLocked(s, watch.ableSince)
+
 		published := s.history.newest()
 		if published == nil || time.Since(watch.ableSince) < renewalLimit {
 			continue

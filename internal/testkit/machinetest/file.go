@@ -36,6 +36,8 @@ type Table struct {
 	KeyFile    string // may be empty
 	OneAtATime []string
 	Private    blind.Auth
+	// ServeWithoutMajority is the setting of that name.
+	ServeWithoutMajority bool
 	// Scheme is that of the proxy's target: http, the default, or tcp.
 	Scheme string
 	// Settings and Proxy are further lines of TOML for the site, and for its service.
@@ -45,6 +47,7 @@ type Table struct {
 // Add adds a site with the settings that its operator intends.
 func (f *File) Add(s *Site) *Table {
 	table := &Table{Site: s, Name: s.Name, KeyFile: s.keyFile, OneAtATime: s.OneAtATime, Private: s.Private}
+	table.ServeWithoutMajority = s.ServeWithoutMajority
 	f.Tables = append(f.Tables, table)
 	return table
 }
@@ -73,6 +76,9 @@ func (t *Table) write(text *strings.Builder) {
 	writeString(text, "keys", t.KeyFile)
 	writeString(text, "private", string(t.Private))
 	fmt.Fprintln(text, t.Settings)
+	if t.ServeWithoutMajority {
+		fmt.Fprintln(text, "serve-without-majority = true")
+	}
 	if len(t.OneAtATime) > 0 {
 		fmt.Fprintf(text, "one-at-a-time = [\"%s\"]\n", strings.Join(t.OneAtATime, `", "`))
 	}

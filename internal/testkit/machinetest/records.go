@@ -28,6 +28,8 @@ type records struct {
 type history struct {
 	committed uint32                 // the latest date in any machine's state, in Unix seconds
 	byDate    map[int64]netsim.Store // the first store of each
+	storedAt  time.Time              // of the last store of any
+	aloneAt   time.Time              // when a machine was last seen to serve the site alone
 }
 
 func (r *records) addStore(s netsim.Store) {
@@ -95,6 +97,9 @@ func (w *World) checkSignedLocked(s *Site, signed ledger.Record) {
 	if entry == nil || signed.Published != s.history.committed || !expires.Before(entry.Expires) {
 		return
 	}
+	if time.Since(time.Unix(int64(signed.Published), 0)) > maxStoreDelay { // a deposed leader's, which has not signed it
+		return
+	}
 	leases := slices.Clone(entry.Leases)
 	for _, m := range w.Machines {
 		leases = append(leases, m.leases(s)...)
@@ -124,6 +129,7 @@ const maxStoreDelay = time.Minute
 
 // checkStoreLocked checks a plain LeaseSet that has reached a floodfill.
 func (w *World) checkStoreLocked(s *Site, store netsim.Store) {
+	s.history.storedAt = store.At
 	date := store.Published.Unix()
 	if first, seen := s.history.byDate[date]; seen {
 		if !reflect.DeepEqual(first.LeaseSet2, store.LeaseSet2) {
@@ -140,7 +146,7 @@ func (w *World) checkStoreLocked(s *Site, store netsim.Store) {
 		w.violationLocked("%s has published a LeaseSet that is flagged as unpublished", s.Name)
 	case store.Verify() != nil || len(store.Leases) > i2p.MaxLeases:
 		w.violationLocked("%s has published an invalid LeaseSet", s.Name)
-	case date > int64(s.history.committed):
+	case date > int64(s.history.committed) && !s.history.isCaretakers(store):
 		w.violationLocked("a LeaseSet of %s has the date %v, which was not committed", s.Name, store.Published)
 	case ahead > balancer.MaxAhead:
 		w.violationLocked("a LeaseSet of %s is dated %v ahead, want at most %v", s.Name, ahead, balancer.MaxAhead)

@@ -37,6 +37,7 @@ func (w *World) check() {
 	w.checkRecordsLocked()
 	for _, s := range w.Sites {
 		w.checkLiveCopyLocked(s)
+		w.checkCaretakersLocked(s)
 	}
 	for _, m := range w.Machines {
 		w.checkRemovalLocked(m)

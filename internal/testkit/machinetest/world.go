@@ -70,6 +70,8 @@ type Site struct {
 	// OneAtATime and Private are the settings of those names. They must not change once the site runs.
 	OneAtATime []string
 	Private    blind.Auth
+	// ServeWithoutMajority is the setting of that name in the files that the site is added to.
+	ServeWithoutMajority bool
 
 	keyFile string
 

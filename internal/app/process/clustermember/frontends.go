@@ -25,6 +25,7 @@ type Frontend struct {
 	Router string
 
 	link    *link.Shared // nil unless the router is an "onelease router" process
+	drivers driver.Set
 	stop    context.CancelFunc
 	running sync.WaitGroup
 }
@@ -82,6 +83,7 @@ func (m *Machine) StartFrontend(r site.Router) (err error) {
 	f.stop = stop
 	f.running.Go(func() { member.Maintain(ctx, m.log) })
 	f.running.Go(func() {
+		ctx := driver.WithSet(ctx, &f.drivers)
 		if err := f.Run(driver.WithStop(ctx, m.stopping)); err != nil && ctx.Err() == nil {
 			m.log.Error("frontend stopped", "router", r.Name, "err", err)
 		}

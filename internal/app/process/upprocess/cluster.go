@@ -215,6 +215,8 @@ func (c *Config) machineSites(sites []*Site) (all []clustermember.Site) {
 			Tunnels:     tunnels,
 			Privacy:     s.privacy,
 			AccessLists: s.accessLists(),
+
+			ServeWithoutMajority: s.cfg.ServeWithoutMajority,
 		})
 	}
 	return all

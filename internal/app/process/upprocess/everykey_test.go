@@ -87,6 +87,10 @@ func siteKeys(t *testing.T) map[string][]siteKey {
 			{"one-at-a-time", `["east", "west"]`, "[east west]", nil, inSpec("Cluster.OneAtATime")},
 			{"failover-delay", `"7m"`, fmt.Sprint(int64(7 * time.Minute)), nil, inSpec("Cluster.FailoverDelay")},
 		},
+		"majority": {
+			service,
+			{"serve-without-majority", "true", "true", nil, hasCaretaker},
+		},
 	}
 }
 
@@ -98,6 +102,10 @@ func inSpec(path string) probe {
 		}
 		return testkit.Field(s.node, "site.spec."+path)
 	}
+}
+
+func hasCaretaker(p *Process, s *Site) string {
+	return fmt.Sprint(inSpec("Caretaker.config.Keys")(p, s) != "")
 }
 
 // inClusterPolicy reads a field of the site's replicated policy.

@@ -41,7 +41,8 @@ type Linked struct {
 func StartLinked(ctx context.Context, l Linked) (*Process, error) {
 	c := l.config()
 	c.Environment.TCP = sockets.FromContext(ctx)
-	if err := cmp.Or(l.checkSite(), c.TunnelSettings.check(c.hasOwnRouters()), c.checkCluster(), l.ServingSettings.check(c.hasOwnRouters()), c.Address.Check()); err != nil {
+	servingErr := l.ServingSettings.check(c.hasOwnRouters(), l.Spec.Privacy.Auth != "")
+	if err := cmp.Or(l.checkSite(), c.TunnelSettings.check(c.hasOwnRouters()), c.checkCluster(), servingErr, c.Address.Check()); err != nil {
 		return nil, userfile.Mark(err, ErrConfig)
 	}
 	return open(ctx, c)

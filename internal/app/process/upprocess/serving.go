@@ -10,15 +10,18 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/affinity"
 	"github.com/onelease/onelease/internal/site"
+	"github.com/onelease/onelease/internal/site/caretaker"
 )
 
-// ServingSettings determine which visitors of one site a machine of a cluster gets. Sites do not
+// ServingSettings determine when a machine of a cluster gets the visitors of one site. Sites do not
 // inherit them, since they depend on the application.
 type ServingSettings struct {
 	OneAtATime    []string         `toml:"one-at-a-time" value:"name" example:"east,west,north" comment:"with cluster: name of each machine that may serve the site, the preferred first; only one does at a time"`
 	FailoverDelay backend.Duration `toml:"failover-delay" value:"duration" example:"5m" comment:"with one-at-a-time: how long the chosen machine's application may fail, or its restart take, before another is chosen; at least 20s, and 0s is 1m"`
 	Weight        int              `toml:"weight" default:"1" comment:"with cluster: this machine's relative share of the site's new visitors, up to 65535; 0 means 1"`
 	Standby       bool             `toml:"standby" default:"false" comment:"with cluster: take the site's new visitors only while no other machine does"`
+
+	ServeWithoutMajority bool `toml:"serve-without-majority" default:"false" comment:"with cluster: while there is no leader, the machine that owns the site keeps it up alone"`
 }
 
 // firstKey returns the key of a setting that is set, or "".
@@ -30,13 +33,15 @@ func (s *ServingSettings) firstKey() string {
 		return "standby"
 	case s.hasWeight():
 		return "weight"
+	case s.ServeWithoutMajority:
+		return "serve-without-majority"
 	}
 	return ""
 }
 
 func (s *ServingSettings) hasWeight() bool { return cmp.Or(s.Weight, 1) != 1 }
 
-func (s *ServingSettings) check(ownRouters bool) error {
+func (s *ServingSettings) check(ownRouters, isPrivate bool) error {
 	if s.Weight < 0 || s.Weight > affinity.MaxWeight {
 		return tomlconf.At(fmt.Errorf("--weight %d: want 1 to %d; see --standby", s.Weight, affinity.MaxWeight), "weight")
 	}
@@ -46,7 +51,20 @@ func (s *ServingSettings) check(ownRouters bool) error {
 	if err := site.CheckFailoverDelay(time.Duration(s.FailoverDelay), s.OneAtATime); err != nil {
 		return tomlconf.At(fmt.Errorf("--failover-delay %w", err), "failover-delay")
 	}
+	switch {
+	case !s.ServeWithoutMajority:
+	case !ownRouters:
+		return refuseCaretaker(caretaker.ErrStockRouters)
+	case len(s.OneAtATime) > 0:
+		return refuseCaretaker(caretaker.ErrOneAtATime)
+	case isPrivate:
+		return refuseCaretaker(caretaker.ErrPrivate)
+	}
 	return nil
+}
+
+func refuseCaretaker(reason error) error {
+	return tomlconf.At(fmt.Errorf("--serve-without-majority is refused: %w", reason), "serve-without-majority")
 }
 
 // checkServing validates the ServingSettings of all sites.
@@ -57,11 +75,11 @@ func (c *Config) checkServing() error {
 		return tomlconf.At(fmt.Errorf("--%s without a service: sites do not inherit it; move it into a [[site]]", key), key)
 	}
 	for i, s := range c.Sites {
-		if err := s.ServingSettings.check(ownRouters); err != nil {
+		if err := s.ServingSettings.check(ownRouters, s.Private != ""); err != nil {
 			return inSite(err, i, s.Name)
 		}
 	}
-	return c.ServingSettings.check(ownRouters)
+	return c.ServingSettings.check(ownRouters, c.Private != "")
 }
 
 // checkServingAlone refuses ServingSettings without a cluster. It is not part of Config.Check,

@@ -26,6 +26,8 @@ var siteKinds = []checkKind{
 		"The check also names the chosen machine, and the last move."),
 	kind("policy", "the cluster uses other tunnel settings than this machine"),
 	kind("drain", "it is drained", "It may also be stopping.").withSubject("NAME is being drained"),
+	kind("without-majority", "the setting serve-without-majority has no effect",
+		"Another machine has made the site private, or has given it `one-at-a-time`."),
 	kind("removed", "a removed site still has open streams"),
 	kind("retired", neverFails, "It appears once another process has replaced this one."),
 }
@@ -59,6 +61,7 @@ var processKinds = []checkKind{
 	kind("majority", "the cluster has no majority",
 		"Too few voters can be reached, or can write.",
 		"The check gives the latest time at which the site expires, and says when to run `cluster recover`.",
+		"It also says whether this machine [serves a site alone](cluster.md#serve-without-a-majority).",
 		"A machine that is only cut off shows the same, so check the others first.",
 		"If the others have a leader that does not reach this machine, it says that instead: open its port, and do not recover."),
 	kind("machines", "not all machines are working",
