@@ -12,12 +12,14 @@ import (
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/protocol/edgedir"
 	"github.com/onelease/onelease/internal/protocol/linkaddr"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/edgetest"
@@ -270,5 +272,19 @@ func TestOldTunnelBehindEdge(t *testing.T) {
 		if len(got) == 0 || got[0].State != test.want {
 			t.Errorf("%s with %q: results = %+v, want the first to be %s", test.file, test.content, got, test.want)
 		}
+	}
+}
+
+// A new i2pd in a container knows few routers, so its closed port has two possible causes.
+func TestClosedPortOfRunningEdge(t *testing.T) {
+	p := edgeProbe{addr: edgeAddr, edge: &edgedir.Edge{Dir: t.TempDir(), Running: true}}
+	_, found := p.diagnose(syscall.ECONNREFUSED)
+	for _, want := range []string{"may be reseeding", "in a container, publish the port"} {
+		if !strings.Contains(found, want) {
+			t.Errorf("diagnosis = %q, want it to contain %q", found, want)
+		}
+	}
+	if strings.Contains(found, "restart") {
+		t.Errorf("diagnosis = %q, want no advice to restart, which begins the reseeding again", found)
 	}
 }

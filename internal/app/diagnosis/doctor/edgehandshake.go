@@ -199,7 +199,7 @@ func (p *edgeProbe) diagnose(err error) (fault, found string) {
 	case err == nil:
 		return "", ""
 	case refused && p.edge.Running && p.edge.MayBeReseeding():
-		return "edge-rejects", "i2pd is running, but nothing listens at " + p.addr + "; " + edgedir.ReseedHint
+		return "edge-rejects", "i2pd is running, but nothing listens at " + p.addr + "; " + edgedir.ReseedHint + "; in a container, publish the port"
 	case refused && p.edge.Running:
 		return "edge-rejects", "i2pd is running, but nothing listens at " + p.addr + ": restart it if you have changed its port; in a container, publish the port"
 	case refused && p.edge.MayBeReseeding():
