@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"log"
+	"path"
+	"slices"
 	"text/tabwriter"
 	"time"
 )
@@ -17,49 +20,82 @@ type check struct {
 	root   string // of the repository
 	tests  []test
 	stages []stage
-	commit string // the clean commit whose earlier results count, or "" if none do
+	commit string // the clean commit that the stages run on, or "" if no earlier results count
 	out    io.Writer
 }
 
 // A row is what a check knows about one stage.
 type row struct {
-	results []result // the oldest first
+	results []result // of all commits, the oldest first
+	valid   []int    // the indexes of the results whose inputs are unchanged
 	hasRun  bool     // in this call
 	failure error    // in this call
 }
 
+// last returns the newest valid result.
 func (r *row) last() result {
-	if len(r.results) == 0 {
+	if len(r.valid) == 0 {
 		return result{Outcome: "not run"}
 	}
-	return r.results[len(r.results)-1]
+	return r.results[r.valid[len(r.valid)-1]]
 }
 
 // verdict returns the row's entry in the table's column of results.
 func (r *row) verdict() string {
 	verdict := string(r.last().Outcome)
-	if len(r.results) == 0 {
+	if len(r.valid) == 0 {
 		return verdict
 	}
 	if !r.hasRun {
 		verdict += " in an earlier call"
 	}
-	for i, earlier := range r.results[:len(r.results)-1] {
-		if earlier.Outcome == failed {
+	for _, i := range r.valid[:len(r.valid)-1] {
+		if r.results[i].Outcome == failed {
 			verdict += fmt.Sprintf("; run %d had FAILED", i+1)
 		}
 	}
 	return verdict
 }
 
-// run runs the stages that have not passed on this commit yet.
-func (c *check) run(ctx context.Context) error {
-	start := time.Now()
-	history, err := openHistory(c.root, c.commit)
+// newRow returns a stage's row, and the reason why its newest result is no longer valid, if there is one.
+func (c *check) newRow(stage string, results []result) (r *row, outdated error) {
+	r = &row{results: results}
+	for i, result := range results {
+		outdated = c.checkInputs(stage, result)
+		if outdated == nil {
+			r.valid = append(r.valid, i)
+		}
+	}
+	return r, outdated
+}
+
+// checkInputs returns an error if an input has changed since a result's commit, or if that is unknown.
+func (c *check) checkInputs(stage string, r result) error {
+	files, err := changedFiles(c.root, r.Commit, c.commit)
 	if err != nil {
 		return err
 	}
 
+	// The stage may have gained its first test in a package.
+	_, packages := selection(c.tests, stage)
+	for _, pkg := range packages {
+		r.Inputs.TestDirs = append(r.Inputs.TestDirs, path.Clean(pkg))
+	}
+	if i := slices.IndexFunc(files, r.Inputs.has); i >= 0 {
+		return fmt.Errorf("%s has changed since commit %s", files[i], r.Commit)
+	}
+	return nil
+}
+
+// run runs the stages that have not passed with their current inputs.
+func (c *check) run(ctx context.Context) error {
+	start := time.Now()
+	history, err := openHistory(c.root, c.commit != "")
+	if err != nil {
+		return err
+	}
+
+	progress := log.New(c.out, "", log.Ltime)
 	rows := map[string]*row{}
 	var pending []stage
 	for _, s := range c.stages {
@@ -73,13 +109,17 @@ func (c *check) run(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		rows[s.name] = &row{results: results}
-		if rows[s.name].last().Outcome != passed {
-			pending = append(pending, s)
+		row, outdated := c.newRow(s.name, results)
+		rows[s.name] = row
+		if row.last().Outcome == passed {
+			continue
 		}
+		if outdated != nil {
+			progress.Printf("%s runs again: %v", s.name, outdated)
+		}
+		pending = append(pending, s)
 	}
 
-	progress := log.New(c.out, "", log.Ltime)
 	progress.Printf("running %d of %d stages; their output is in %s", len(pending), len(c.stages), history)
 	schedule(ctx, pending, func(s stage) {
 		row := rows[s.name]
@@ -87,6 +127,7 @@ func (c *check) run(ctx context.Context) error {
 		progress.Printf("%s %s", s.name, result.Outcome)
 
 		row.hasRun = true
+		row.valid = append(row.valid, len(row.results))
 		row.results = append(row.results, result)
 		row.failure = errors.Join(err, history.save(s.name, row.results))
 	})
@@ -108,7 +149,13 @@ func (c *check) runStage(ctx context.Context, s stage, logPath string, progress 
 	}
 	err := run.run(ctx, notify)
 
-	result := result{Elapsed: time.Since(start), CPU: run.cpu, Choices: run.choices()}
+	result := result{
+		Commit:  c.commit,
+		Inputs:  c.inputsOf(&run, notify),
+		Elapsed: time.Since(start),
+		CPU:     run.cpu,
+		Choices: run.choices(),
+	}
 	switch {
 	case err == nil:
 		result.Outcome = passed
@@ -123,6 +170,20 @@ func (c *check) runStage(ctx context.Context, s stage, logPath string, progress 
 		result.Outcome = failed
 	}
 	return result, err
+}
+
+// inputsOf returns the inputs of a finished run, or all files if they cannot be derived.
+func (c *check) inputsOf(run *stageRun, notify func(string)) inputs {
+	all := inputs{AllTests: true, AllPages: true}
+	if c.commit == "" {
+		return all
+	}
+	in, err := findInputs(c.root, c.tests, run.name, run.log)
+	if err != nil {
+		notify("depends on all files: " + err.Error())
+		return all
+	}
+	return in
 }
 
 // checkUnchanged returns an error if the files are no longer those of the check's commit.
@@ -145,8 +206,9 @@ func (c *check) printDetails(rows map[string]*row, history history) {
 		}
 	}
 	for _, s := range c.stages {
-		for i, result := range rows[s.name].results {
-			for _, choice := range result.Choices {
+		row := rows[s.name]
+		for _, i := range row.valid {
+			for _, choice := range row.results[i].Choices {
 				fmt.Fprintf(c.out, "%s, run %d: %s\n", s.name, i+1, choice)
 			}
 		}
@@ -156,11 +218,11 @@ func (c *check) printDetails(rows map[string]*row, history history) {
 // printTable returns errNotPassed unless all stages have passed.
 func (c *check) printTable(rows map[string]*row, elapsed time.Duration) error {
 	table := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "\nstage\tminutes\tCPU minutes\tresult")
+	fmt.Fprintln(table, "\nstage\tminutes\tCPU minutes\tcommit\tresult")
 	failures := 0
 	for _, s := range c.stages {
 		last := rows[s.name].last()
-		fmt.Fprintf(table, "%s\t%7.1f\t%11.1f\t%s\n", s.name, last.Elapsed.Minutes(), last.CPU.Minutes(), rows[s.name].verdict())
+		fmt.Fprintf(table, "%s\t%7.1f\t%11.1f\t%s\t%s\n", s.name, last.Elapsed.Minutes(), last.CPU.Minutes(), cmp.Or(last.Commit, "-"), rows[s.name].verdict())
 		if last.Outcome != passed {
 			failures++
 		}

@@ -106,7 +106,7 @@ func TestCheckResumes(t *testing.T) {
 	c.expect("-resume bad good", "", nil, `^bad .* run 1 had FAILED$`, `^good, run 1: seed 7$`)
 }
 
-func TestCheckTrustsOnlyTheSameCommit(t *testing.T) {
+func TestCheckTrustsOnlyCleanCommits(t *testing.T) {
 	c := newCheckout(t)
 	c.expect("-resume good", "good", nil)
 	c.expect("good", "good", nil)
@@ -129,10 +129,9 @@ func TestCheckTrustsOnlyTheSameCommit(t *testing.T) {
 
 func TestCheckRefusesARunningStage(t *testing.T) {
 	c := newCheckout(t)
-	commit, commitErr := cleanCommit(c.root)
-	history, historyErr := openHistory(c.root, commit)
+	history, historyErr := openHistory(c.root, true)
 	lock, lockErr := history.lock("good")
-	if err := errors.Join(commitErr, historyErr, lockErr); err != nil {
+	if err := errors.Join(historyErr, lockErr); err != nil {
 		t.Fatal(err)
 	}
 	c.expect("-resume bad good", "", errInUse)

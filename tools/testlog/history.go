@@ -10,13 +10,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"syscall"
 	"time"
 )
 
-var errInUse = errors.New("another call is running it on this commit: wait for that call, or stop it")
+var errInUse = errors.New("another call is running it in this checkout: wait for that call, or stop it")
 
 // An outcome is how a stage's run ended.
 type outcome string
@@ -32,6 +33,8 @@ const (
 // A result describes one run of a stage.
 type result struct {
 	Outcome outcome
+	Commit  string // on which the stage ran; "" unless the check resumes
+	Inputs  inputs
 	Elapsed time.Duration
 	CPU     time.Duration
 	Choices []string // the seeds and releases that the tests have chosen
@@ -40,18 +43,18 @@ type result struct {
 // A history is a directory with the results and the output of each stage's runs.
 type history string
 
-// openHistory returns the history of a commit with the environment's settings. Without a commit, it
-// returns a new one.
-func openHistory(root, commit string) (history, error) {
+// openHistory returns the history of the runs with today's settings. Unless the check resumes, it returns a
+// new one.
+func openHistory(root string, resumes bool) (history, error) {
 	parent := filepath.Join(root, "bin", "checks")
 	if err := os.MkdirAll(parent, 0o777); err != nil {
 		return "", err
 	}
-	if commit == "" {
+	if !resumes {
 		dir, err := os.MkdirTemp(parent, "run-")
 		return history(dir), err
 	}
-	dir := filepath.Join(parent, commit+settingsSuffix(os.Environ()))
+	dir := filepath.Join(parent, runtime.Version()+settingsSuffix(os.Environ()))
 	return history(dir), os.MkdirAll(dir, 0o777)
 }
 
@@ -87,6 +90,15 @@ func cleanCommit(root string) (string, error) {
 		return "", fmt.Errorf("git rev-parse: %w", err)
 	}
 	return strings.TrimSpace(string(commit)), nil
+}
+
+// changedFiles returns the files that differ between two commits. A renamed file appears under both names.
+func changedFiles(root, from, to string) ([]string, error) {
+	names, err := exec.Command("git", "-C", root, "diff-tree", "-r", "-z", "--name-only", "--no-renames", from, to, "--").Output()
+	if err != nil {
+		return nil, fmt.Errorf("git diff-tree %s %s: %w", from, to, err)
+	}
+	return strings.FieldsFunc(string(names), func(r rune) bool { return r == 0 }), nil
 }
 
 // lock reserves a stage until the result is closed. Two concurrent calls would overwrite each other's results.

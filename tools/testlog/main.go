@@ -11,6 +11,7 @@
 //	                         run "make test-STAGE" for each, as test/stages.mk describes, and print a table
 //
 // A stage also fails if one of its own tests was skipped, or did not run.
+// With -resume it keeps an earlier result while its inputs are unchanged, which inputs.go defines.
 // For select, names and packages, the STAGE "slow" stands for the tests that call switches.SkipUnlessSlow.
 package main
 
@@ -87,7 +88,7 @@ func run(args []string) error {
 // runCheck is the command run.
 func runCheck(root string, tests []test, args []string, out io.Writer) error {
 	flags := flag.NewFlagSet("run", flag.ContinueOnError)
-	resume := flags.Bool("resume", false, "leave out the stages that have passed on this clean commit")
+	resume := flags.Bool("resume", false, "leave out the stages that have passed with the same inputs")
 	only := flags.String("only", "", "run only these stages, separated by spaces")
 	if flags.Parse(args) != nil || flags.NArg() == 0 {
 		return errUsage

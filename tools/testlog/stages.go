@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"go/ast"
-	"go/parser"
-	"go/token"
 	"io"
 	"io/fs"
 	"maps"
@@ -135,11 +133,7 @@ func findTests(tree fs.FS) (tests []test, err error) {
 			return nil
 		}
 
-		source, err := fs.ReadFile(tree, file)
-		if err != nil {
-			return err
-		}
-		syntax, err := parser.ParseFile(token.NewFileSet(), file, source, parser.SkipObjectResolution)
+		syntax, err := parseFile(tree, file)
 		if err != nil {
 			return err
 		}

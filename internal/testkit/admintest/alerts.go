@@ -112,7 +112,7 @@ func (r *Recording) expectEmpty(t *testing.T, queries ...string) {
 // findRules returns the path of docs/alerts.yml.
 func findRules(t *testing.T) string {
 	for dir := testkit.Must(os.Getwd()); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		path := filepath.Join(dir, "docs", "alerts.yml")
+		path := filepath.Join(dir, "docs/alerts.yml")
 		if _, err := os.Stat(path); err == nil {
 			return path
 		}
