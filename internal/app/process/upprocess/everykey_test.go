@@ -105,7 +105,7 @@ func inSpec(path string) probe {
 }
 
 func hasCaretaker(p *Process, s *Site) string {
-	return fmt.Sprint(inSpec("Caretaker.config.Keys")(p, s) != "")
+	return fmt.Sprint(inSpec("Caretaker.config.HasLeader")(p, s) != "<nil>")
 }
 
 // inClusterPolicy reads a field of the site's replicated policy.
