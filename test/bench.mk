@@ -44,6 +44,10 @@ bench-failover: routers ## Power cuts, reboots and isolations of one of three ma
 	ONELEASE_TEST=i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkFailover$$' -benchtime 1x ./test/wan \
 		-args -events standard -logs /var/tmp/failover-$$(date +%Y%m%d-%H%M%S) $(ARGS)
 
+.PHONY: bench-partition
+bench-partition: ## Three machines lose each other for 12 minutes, without and with serve-without-majority: 22 minutes
+	$(MAKE) bench-failover ARGS='-events "partition partition-alone" -ageing 1m -rest 90s -window 2m $(ARGS)'
+
 .PHONY: bench-capacity
 bench-capacity: ## Pages a second of one and three machines behind limited edges, beside classic multihoming: 20 minutes
 	$(MAKE) bench-crowd ARGS='--classic 3 --private-link --line 128 --bandwidth 128 --no-costs \

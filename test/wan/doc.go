@@ -13,13 +13,14 @@
 // Pass flags in the make variable ARGS. BenchmarkFailover takes -program, -seed and these:
 //
 //	-events    events of three machines, separated by commas: none, cut-owner, cut-other, reboot-owner, reboot-other,
-//	           isolate-owner, and cut-leader and isolate-leader, for an owner that also leads. A space starts another three.
+//	           isolate-owner, and cut-leader and isolate-leader, for an owner that also leads. In partition all three lose each
+//	           other for 12 minutes, and partition-alone adds serve-without-majority. A space starts another three.
 //	           The default, standard, has nine power cuts, five reboots, one isolation and one none; takeovers has
 //	           ten of cut-owner and five of cut-leader; isolations has two of isolate-owner and three of isolate-leader
 //	-pairs     Onelease sites, and classic ones, on each three machines; default 1. More need more than two cores
 //	-ageing    how long hops restart in turn before the first visit; default 5m
 //	-rest      longest rest of an idle visitor before an event; default 8m. Below that, new visitors may be known ones
-//	-window    how long visitors arrive after a machine has gone; default 2m30s
+//	-window    how long visitors arrive after a machine has gone, or after the repair of a partition; default 2m30s
 //	-patience  wait after which a visitor gives up; default 3m
 //	-logs      a new directory for the samples, the logs, the tables failover.md and the plot failover.svg;
 //	           by default /var/tmp/failover-DATE-TIME

@@ -167,6 +167,47 @@ func TestHarmOfAnIsolation(t *testing.T) {
 	}
 }
 
+func TestPartitionTables(t *testing.T) {
+	start := time.Unix(3600, 0)
+	event := eventResult{eventSample: eventSample{Name: "t0.0", eventKind: eventKinds["partition-alone"], Victim: "a", Start: start, Off: start}}
+	for _, r := range []struct {
+		requestSample
+		start, wait time.Duration
+	}{
+		{requestSample{Role: browsingRole, Router: i2pdRouter, OK: true}, -20, 5}, // before the event
+		{requestSample{Role: newRole, Router: i2pdRouter, OK: true}, 5, 30},
+		{requestSample{Role: newRole, Router: i2pdRouter}, 100, 180},
+		{requestSample{Role: idleRole, Router: i2pdRouter, OK: true}, 700, 31},
+		{requestSample{Role: idleRole, Router: i2pdRouter, OK: true, Classic: true}, 700, 3},
+		{requestSample{Role: browsingRole, Router: javaRouter, OK: true}, 721, 3},
+		{requestSample{Role: downloadRole, Machine: "a", OK: true}, -50, 860},
+		{requestSample{Role: downloadRole, Machine: "b"}, -50, 10}, // broke before the event
+		{requestSample{Role: downloadRole, Machine: "b"}, -50, 230},
+		{requestSample{Role: downloadRole}, 183, 30}, // never began
+		{requestSample{Role: downloadRole, Machine: "a"}, 216, 510},
+		{requestSample{Role: fileRole, Machine: "c", OK: true, Classic: true}, 680, 90},
+	} {
+		r.Start = start.Add(r.start * time.Second)
+		r.End = r.Start.Add(r.wait * time.Second)
+		event.requests = append(event.requests, r.requestSample)
+	}
+
+	tables := (&failoverResults{events: []eventResult{event}}).markdown()
+	for _, want := range []string{
+		"### Pages in the event partition-alone (events: 1)",
+		"| during the partition | i2pd | 3 / 1 | 2 / 0 | 1 / 0 |",
+		"| after the repair | i2pd | - / - |",
+		"| after the repair | Java I2P | 1 / - | 0 / - | 0 / - |",
+		"| feed | the owner's machine | 0 of 0 / 0 of 0 | 1 of 2 / 0 of 0 |",
+		"| feed | another machine | 1 of 1 / 0 of 0 | 0 of 0 / 0 of 0 |",
+		"| file | another machine | 0 of 0 / 0 of 0 | 0 of 0 / 0 of 1 |",
+	} {
+		if !strings.Contains(tables, want) {
+			t.Errorf("the tables lack %q:\n%s", want, tables)
+		}
+	}
+}
+
 func TestFailoverPlot(t *testing.T) {
 	var svg struct {
 		Curves []struct {

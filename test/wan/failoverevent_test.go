@@ -21,6 +21,8 @@ const (
 	rebootTime = time.Minute
 	// isolationTime is how long an isolated machine does not reach the others.
 	isolationTime = 45 * time.Second
+	// partitionTime outlasts every lease that was published before a partition.
+	partitionTime = 12 * time.Minute
 )
 
 // A failoverEvent is one event of a trio, and the visits around it:
@@ -29,7 +31,7 @@ const (
 //	                    |--- eventLead: browsing and downloads begin ---|
 //
 // Only a reboot has a stop. Its machine returns after rebootTime, and that of a power cut when the last visitor has left.
-// An isolated machine keeps running, and returns after isolationTime.
+// An isolated machine keeps running, and returns after isolationTime. The window of a partition includes partitionTime.
 type failoverEvent struct {
 	*trio
 	eventKind
@@ -74,14 +76,20 @@ func (e *failoverEvent) run(ctx context.Context) error {
 			e.logError(e.powerOn(victim))
 		})
 	}
-	if e.Action == isolation {
+	if e.linkDownTime() > 0 {
 		visits.Go(func() {
-			time.Sleep(isolationTime)
-			e.setIsolated(victim, false)
+			time.Sleep(e.linkDownTime())
+			e.setLinksDown(victim, false)
 			e.announce("%s: the link is back", e.name)
 		})
 	}
-	e.off.sleepUntil(ctx, *windowFlag)
+	if e.Action == partition {
+		e.off.sleepUntil(ctx, partitionTime-time.Minute)
+		e.keepMachineStatuses(ctx, "during")
+		e.off.sleepUntil(ctx, partitionTime+time.Minute)
+		e.keepMachineStatuses(ctx, "after")
+	}
+	e.off.sleepUntil(ctx, e.window())
 	stopWatching()
 	sample.Late = float64(load.traffic.Late) / float64(max(1, load.traffic.Packets))
 	sample.Load = medianOf(load.loads)
@@ -182,18 +190,49 @@ func (e *failoverEvent) takeAway(victim *node) {
 		powerOff(victim)
 	case powerCut:
 		powerOff(victim)
-	case isolation:
-		e.setIsolated(victim, true)
+	case isolation, partition:
+		e.setLinksDown(victim, true)
 	}
 }
 
-// feedTail returns how long the feeds continue after the event's start. They outlast an isolated machine's return.
-func (e *failoverEvent) feedTail() time.Duration {
-	if e.Action == isolation {
-		return isolationTime + downloadTail
+// setLinksDown cuts or repairs the victim's links to the other machines. In a partition it does so for every machine.
+func (e *failoverEvent) setLinksDown(victim *node, isDown bool) {
+	for _, machine := range e.cluster.routers {
+		if machine == victim || e.Action == partition {
+			e.setIsolated(machine, isDown)
+		}
 	}
-	return downloadTail
 }
+
+// linkDownTime returns how long links between the machines are down, or 0.
+func (e *failoverEvent) linkDownTime() time.Duration {
+	switch e.Action {
+	case isolation:
+		return isolationTime
+	case partition:
+		return partitionTime
+	}
+	return 0
+}
+
+// window returns how long visitors arrive after the victim is off.
+func (e *failoverEvent) window() time.Duration {
+	if e.Action == partition {
+		return partitionTime + *windowFlag
+	}
+	return *windowFlag
+}
+
+// downloadMoments returns the times after the event's start at which downloads should be open: the start, and the repair of a partition.
+func (e *failoverEvent) downloadMoments() []time.Duration {
+	if e.Action == partition {
+		return []time.Duration{0, partitionTime}
+	}
+	return []time.Duration{0}
+}
+
+// feedTail returns how long the feeds continue after the event's start. They outlast the repair of the links.
+func (e *failoverEvent) feedTail() time.Duration { return e.linkDownTime() + downloadTail }
 
 // A moment is a time that visitors can wait for before it is known.
 type moment struct {

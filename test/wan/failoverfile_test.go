@@ -51,14 +51,16 @@ func (s *fileServer) firstMachine(query string) string {
 	return label
 }
 
-// downloadFileAcrossEvent repeats a download of the file until one is open at the event's start.
+// downloadFileAcrossEvent repeats a download of the file until one is open, for each of the event's downloadMoments.
 func (v *failoverVisit) downloadFileAcrossEvent(ctx context.Context) {
 	start := v.event.start
 	present := start.sleepUntil(ctx, between(-eventLead, -eventLead*2/3)) && v.loadPage(ctx, warmUpRole)
-	present = present && start.sleepUntil(ctx, between(-earliestFileLead, -latestFileLead))
-	for present && !start.hasPassed(-surveyLead) {
-		v.downloadFile(ctx)
-		present = sleep(ctx, retryDelay)
+	for _, offset := range v.event.downloadMoments() {
+		present = present && start.sleepUntil(ctx, offset-between(latestFileLead, earliestFileLead))
+		for present && !start.hasPassed(offset-surveyLead) {
+			v.downloadFile(ctx)
+			present = sleep(ctx, retryDelay)
+		}
 	}
 }
 

@@ -18,10 +18,12 @@ const (
 	reboot   action = "reboot"
 	// isolation drops the packets between a machine and the other two for isolationTime. It still reaches I2P.
 	isolation action = "isolation"
+	// partition isolates all three machines from each other for partitionTime. The owner counts as its victim.
+	partition action = "partition"
 	noAction  action = "no event"
 )
 
-// actions has the order of the tables.
+// actions has the order of the tables. Partitions have tables of their own.
 var actions = []action{powerCut, reboot, isolation, noAction}
 
 // An eventKind is an action and the choice of its victim.
@@ -31,6 +33,8 @@ type eventKind struct {
 	OfOwner bool `json:"of_owner"`
 	// OfLeader makes that owner the leader first. Otherwise an owner that is the victim does not lead.
 	OfLeader bool `json:"of_leader"`
+	// ServesAlone gives the trio's sites serve-without-majority, for all of its events.
+	ServesAlone bool `json:"serves_alone"`
 }
 
 var eventKinds = map[string]eventKind{
@@ -43,6 +47,9 @@ var eventKinds = map[string]eventKind{
 
 	"isolate-leader": {Action: isolation, OfOwner: true, OfLeader: true},
 	"isolate-owner":  {Action: isolation, OfOwner: true},
+
+	"partition":       {Action: partition, OfOwner: true, OfLeader: true},
+	"partition-alone": {Action: partition, OfOwner: true, OfLeader: true, ServesAlone: true},
 }
 
 // standardPlans has the events of each trio. Three fit into an hour, or four without a reboot. The longest plan starts first, and none begins

@@ -62,7 +62,7 @@ type eventSample struct {
 	Victim string    `json:"victim"` // empty if there is none
 	Leader string    `json:"leader"`
 	Owners []string  `json:"owners"` // by site
-	Start  time.Time `json:"start"`  // of the power cut, the stop or the isolation
+	Start  time.Time `json:"start"`  // of the power cut, the stop, the isolation or the partition
 	Off    time.Time `json:"off"`    // when the victim was off
 	Late   float64   `json:"late"`   // the fraction of packets, from Start to the window's end
 	Load   float64   `json:"load"`   // the median load average in that time
@@ -72,9 +72,12 @@ type eventSample struct {
 
 func (e eventSample) stopSeconds() float64 { return e.Off.Sub(e.Start).Seconds() }
 
+// repair returns when the links of a partition came back.
+func (e eventSample) repair() time.Time { return e.Off.Add(partitionTime) }
+
 func (e eventSample) title() string {
-	if e.Action == noAction {
-		return string(noAction)
+	if e.Action == noAction || e.Action == partition {
+		return string(e.Action)
 	}
 	return fmt.Sprintf("%s of %s", e.Action, e.Victim)
 }

@@ -93,6 +93,12 @@ func (r *failoverResults) markdown() string {
 	if events := r.eventsWith(isolation); len(events) > 0 {
 		writeTable(&b, fmt.Sprintf("Harm of an isolated owner (events: %d)", len(events)), harmTable(events))
 	}
+	for _, name := range []string{"partition", "partition-alone"} {
+		if events := r.eventsOf(eventKinds[name]); len(events) > 0 {
+			writeTable(&b, fmt.Sprintf("Pages in the event %s (events: %d)", name, len(events)), partitionPageTable(events))
+			writeTable(&b, fmt.Sprintf("Broken downloads in the event %s (events: %d)", name, len(events)), partitionDownloadTable(events))
+		}
+	}
 	writeTable(&b, "Downloads of the file", r.fileTable())
 	writeTable(&b, "Broken feeds", r.downloadTable())
 	writeTable(&b, "Events", r.eventTable())
@@ -167,6 +173,44 @@ func harmTable(events []eventResult) [][]string {
 	addRow("**all**", i2pdRouter, javaRouter)
 	addRow(i2pdRouter, i2pdRouter)
 	addRow(javaRouter, javaRouter)
+	return rows
+}
+
+// partitionPageTable counts the pages by when they were requested, and by the visitors' routers.
+func partitionPageTable(events []eventResult) [][]string {
+	rows := [][]string{{"requested", "visitors", "requests", "over 30 s", "gave up"}}
+	lateColumn := waitColumn{format: "%.0f", figure: func(w waitList) float64 { return float64(w.countOver(30)) }}
+	addRows := func(title string, isAfterRepair bool) {
+		for _, router := range []string{i2pdRouter, javaRouter} {
+			selects := func(e eventSample, r requestSample) bool {
+				return isCounted(e, r) && r.Router == router && r.Start.After(e.repair()) == isAfterRepair
+			}
+			rows = append(rows, []string{title, router, requestsColumn.cell(events, selects), lateColumn.cell(events, selects), gaveUpColumn.cell(events, selects)})
+		}
+	}
+
+	addRows("during the partition", false)
+	addRows("after the repair", true)
+	return rows
+}
+
+// partitionDownloadTable counts each download by when it ended. So one that was open at the repair counts for the repair only.
+func partitionDownloadTable(events []eventResult) [][]string {
+	rows := [][]string{{"download", "served by", "ended during the partition", "open at the repair"}}
+	addRow := func(title string, kind role, machine string, isOwners bool) {
+		cell := func(isOpenAtRepair bool) string {
+			return brokenCell(events, func(e eventSample, r requestSample) bool {
+				wasServed := r.Role == kind && r.Machine != "" && r.End.After(e.Start)
+				return wasServed && (r.Machine == e.Victim) == isOwners && r.End.After(e.repair()) == isOpenAtRepair
+			})
+		}
+		rows = append(rows, []string{title, machine, cell(false), cell(true)})
+	}
+
+	addRow("feed", downloadRole, "the owner's machine", true)
+	addRow("feed", downloadRole, "another machine", false)
+	addRow("file", fileRole, "the owner's machine", true)
+	addRow("file", fileRole, "another machine", false)
 	return rows
 }
 

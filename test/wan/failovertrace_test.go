@@ -72,6 +72,19 @@ func (e *failoverEvent) keepStatus(ctx context.Context, s *site) (status rolesta
 	return status, json.Unmarshal(output, &status)
 }
 
+// keepMachineStatuses keeps what "onelease status" prints on each machine. Its failure is part of that.
+func (e *failoverEvent) keepMachineStatuses(ctx context.Context, suffix string) {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+	defer cancel()
+	each(e.cluster.routers, func(i int, machine *node) {
+		output, err := e.command(ctx, machine, "status")
+		if err != nil {
+			output = fmt.Appendln(output, err)
+		}
+		e.logError(os.WriteFile(e.path(fmt.Sprintf("%s/status-%s-%s", e.name, machineLabel(i), suffix)), output, 0o600))
+	})
+}
+
 // keepMetrics keeps the metrics of each machine that responds. It returns how many idle visitors each has notified.
 func (e *failoverEvent) keepMetrics(ctx context.Context, suffix string) (notices []int) {
 	ctx, cancel := context.WithTimeout(ctx, surveyLead/2)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -51,6 +52,9 @@ func (r *failoverRun) newTrio(index int, plan []eventKind) *trio {
 		s, keys := t.newAddress(fmt.Sprint("onelease", i), siteKinds["cluster"])
 		t.sites = append(t.sites, s)
 		fmt.Fprintf(&config, proxiedSite, s.name, r.write(t.cluster.name+"/"+s.name+".dat", keys), "http://"+originAddr)
+		if slices.ContainsFunc(plan, func(kind eventKind) bool { return kind.ServesAlone }) {
+			config.WriteString("serve-without-majority = true\n")
+		}
 
 		s, keys = t.newAddress(fmt.Sprint("classic", i), siteKinds["i2pd"])
 		t.classic = append(t.classic, s)
@@ -90,7 +94,7 @@ func (t *trio) start(ctx context.Context) error {
 	return t.startMachines(ctx, t.cluster)
 }
 
-// command runs onelease on a machine with that machine's --dir, and returns its output.
+// command runs onelease on a machine with that machine's --dir, and returns its output, also if it fails.
 func (t *trio) command(ctx context.Context, machine *node, args ...string) (output []byte, err error) {
 	cmd := exec.CommandContext(ctx, t.program, append(args, "--dir", t.stateDir(machine))...)
 	var problems strings.Builder
@@ -100,7 +104,7 @@ func (t *trio) command(ctx context.Context, machine *node, args ...string) (outp
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("%s: onelease %s: %w: %s", machine, strings.Join(args, " "), err, problems.String())
+		return output, fmt.Errorf("%s: onelease %s: %w: %s", machine, strings.Join(args, " "), err, problems.String())
 	}
 	return output, nil
 }

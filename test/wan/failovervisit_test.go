@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -63,7 +64,9 @@ func (e *failoverEvent) startVisits(ctx context.Context, visits *sync.WaitGroup)
 		for j, station := range e.stations {
 			position := (e.index*len(e.sites) + i + j) % len(roleCycle)
 			// A new visitor takes part in every second event. By then both sides have forgotten each other.
-			if roleCycle[position] == newRole && position%2 != e.number%2 {
+			// The long window of a partition needs them all.
+			sitsOut := roleCycle[position] == newRole && position%2 != e.number%2
+			if sitsOut && e.Action != partition {
 				continue
 			}
 			for _, s := range []*site{e.sites[i], e.classic[i]} {
@@ -91,7 +94,7 @@ func (v *failoverVisit) play(ctx context.Context, r role) {
 
 func (v *failoverVisit) browse(ctx context.Context) {
 	present := v.event.start.sleepUntil(ctx, between(-eventLead, -eventLead/2))
-	for present && !v.event.off.hasPassed(*windowFlag) {
+	for present && !v.event.off.hasPassed(v.event.window()) {
 		v.loadPage(ctx, browsingRole)
 		present = sleep(ctx, between(shortestReading, longestReading))
 	}
@@ -102,7 +105,7 @@ func (v *failoverVisit) returnAfterRest(ctx context.Context) {
 		return
 	}
 	isIdle := v.loadPage(ctx, warmUpRole) && !v.event.start.hasPassed(0)
-	if isIdle && v.awaitArrival(ctx, between(0, *windowFlag)) {
+	if isIdle && v.awaitArrival(ctx, between(0, v.event.window())) {
 		v.loadPage(ctx, idleRole)
 	}
 }
@@ -112,6 +115,9 @@ func (v *failoverVisit) arrive(ctx context.Context) {
 	delay := between(0, early)
 	if rand.N(3) == 0 {
 		delay = between(early, *windowFlag)
+	}
+	if v.event.Action == partition {
+		delay = between(0, v.event.window())
 	}
 	if v.awaitArrival(ctx, delay) {
 		v.loadPage(ctx, newRole)
@@ -126,11 +132,12 @@ func (v *failoverVisit) awaitArrival(ctx context.Context, delay time.Duration) b
 	return v.event.off.sleepUntil(ctx, delay)
 }
 
-// downloadAcrossEvent repeats a download until one is open at the event's start.
+// downloadAcrossEvent repeats a download until one is open at the last of the event's downloadMoments.
 func (v *failoverVisit) downloadAcrossEvent(ctx context.Context) {
 	start := v.event.start
 	present := start.sleepUntil(ctx, between(-eventLead, -eventLead/2)) && v.loadPage(ctx, warmUpRole)
-	for present && !start.hasPassed(-surveyLead) {
+	last := slices.Max(v.event.downloadMoments())
+	for present && !start.hasPassed(last-surveyLead) {
 		v.download(ctx, time.Until(start.at.Add(v.event.feedTail())))
 		present = sleep(ctx, retryDelay)
 	}
