@@ -105,6 +105,8 @@ func (in *inputs) add(words []string) {
 	}
 }
 
+var endLine = regexp.MustCompile(`(?m)^ *--- (PASS|SKIP|FAIL): (\S+)`)
+
 // testsInLog returns the directories of the packages in a log, each with the names of the tests that ran.
 func testsInLog(log string) (map[string][]string, error) {
 	ran := map[string][]string{}
@@ -115,7 +117,7 @@ func testsInLog(log string) (map[string][]string, error) {
 		}
 		dir := path.Clean(below)
 		names := ran[dir]
-		for _, m := range resultLine.FindAllStringSubmatch(output, -1) {
+		for _, m := range endLine.FindAllStringSubmatch(output, -1) {
 			names = append(names, m[2])
 		}
 		ran[dir] = names

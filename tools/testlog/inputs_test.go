@@ -182,6 +182,15 @@ func TestAnyTestMayHaveRunWithoutVerboseOutput(t *testing.T) {
 	}
 }
 
+func TestFailedTestsHaveInputs(t *testing.T) {
+	c := newCheckoutWithInputs(t)
+	log := "--- PASS: TestOther (0s)\n--- FAIL: TestX (0s)\nFAIL\t" + module + "/a\t1s\n"
+	in, err := findInputs(c.root, sampleTests(t), whole, log)
+	if err != nil || !in.has("docs/a.md") {
+		t.Errorf("findInputs = %+v, %v; want docs/a.md among the pages", in, err)
+	}
+}
+
 // An embedded page would be part of a program, which findInputs cannot see.
 func TestNoPageIsEmbedded(t *testing.T) {
 	const format = `{{range .EmbedFiles}}{{$.ImportPath}}/{{.}} {{end}}`
