@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
@@ -115,6 +117,21 @@ type configFile struct {
 func (c *configFile) add(cmd *cobra.Command, values any) {
 	cmd.Flags().StringVar(&c.path, "config", "", "TOML `file` with the same settings as the flags, which override it; see onelease config example "+cmd.Name())
 	c.keyFlags.add(cmd, values)
+	if refuser, ok := values.(tomlconf.Refuser); ok {
+		cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error { return wrongUse(cmd, withRefusal(err, refuser)) })
+	}
+}
+
+// withRefusal adds the explanation to an error about an unknown flag, if there is one for the key of that name.
+func withRefusal(err error, refuser tomlconf.Refuser) error {
+	unknown, ok := errors.AsType[*pflag.NotExistError](err)
+	if !ok {
+		return err
+	}
+	if refusal := refuser.Refusal(unknown.GetSpecifiedName()); refusal != nil {
+		return fmt.Errorf("%w: %w", err, refusal)
+	}
+	return err
 }
 
 // read fills in a struct from the file, if there is one, and from the flags.

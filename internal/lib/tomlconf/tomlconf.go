@@ -72,6 +72,19 @@ func textOf(text []byte) ([]byte, error) {
 	return text, nil
 }
 
+// A Refuser is a configuration that explains why it lacks a key that a similar one has.
+type Refuser interface {
+	// Refusal returns the explanation for a top-level key, or nil. It is called on the zero value.
+	Refusal(key string) error
+}
+
+func refusalOf(t reflect.Type, key string) error {
+	if r, ok := reflect.New(element(t)).Interface().(Refuser); ok {
+		return r.Refusal(key)
+	}
+	return nil
+}
+
 func (d *Document) unknownKey(at *toml.DecodeError, text []byte, t reflect.Type) *Problem {
 	line, _ := at.Position()
 	key := d.keyOf(at, text)
@@ -79,7 +92,10 @@ func (d *Document) unknownKey(at *toml.DecodeError, text []byte, t reflect.Type)
 	known := keysOf(t, key[:len(key)-1])
 	err := fmt.Errorf("unknown key %q", strings.Join(key, "."))
 	near := nearest(last, known)
+	refusal := refusalOf(t, strings.Join(key, "."))
 	switch {
+	case refusal != nil:
+		err = fmt.Errorf("%w: %w", err, refusal)
 	case isSecret(last):
 		err = fmt.Errorf("%w: a secret does not belong here, where backups and other users can read it; put it into a file that only its owner may read%s", err, fileFor(last, known))
 	case near != "":

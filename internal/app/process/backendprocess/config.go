@@ -69,6 +69,17 @@ type Frontend struct {
 	Address string `toml:"address" value:"host:port" example:"127.0.0.1:7670" shown:"yes" comment:"host:port of its --sam"`
 }
 
+var errWithoutMajority = errors.New("only a machine of onelease up --cluster can keep a site up alone, " +
+	"since a backend in a process of its own has neither the routers nor the cluster's state")
+
+// Refusal implements tomlconf.Refuser.
+func (Config) Refusal(key string) error {
+	if key == "serve-without-majority" {
+		return errWithoutMajority
+	}
+	return nil
+}
+
 // Check returns the first error that can be found without the network and without starting a
 // plugin. The error is ErrConfig.
 func (c Config) Check() error {
@@ -144,3 +155,5 @@ func (c *Config) checkFrontends() error {
 	}
 	return nil
 }
+
+var _ tomlconf.Refuser = Config{}
