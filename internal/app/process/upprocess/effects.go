@@ -64,7 +64,7 @@ func (h *host) checkCandidates(ctx context.Context, next *Config, first bool) er
 		s.set.Close()
 
 		candidates = append(candidates, s)
-		if err := cmp.Or(h.checkIdentity(ctx, next, s, first), h.checkTargets(ctx, cfg), checkRelease(cfg), h.checkDataOwner(s)); err != nil {
+		if err := cmp.Or(h.checkIdentity(ctx, next, s, first), h.checkCaretaker(ctx, cfg), h.checkTargets(ctx, cfg), checkRelease(cfg), h.checkDataOwner(s)); err != nil {
 			return fmt.Errorf("site %s: %w", s.Name(), err)
 		}
 	}

@@ -2,7 +2,10 @@ package upprocess
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/onelease/onelease/backend"
@@ -24,17 +27,17 @@ type ServingSettings struct {
 	ServeWithoutMajority bool `toml:"serve-without-majority" default:"false" comment:"with cluster: while there is no leader, the machine that owns the site keeps it up alone"`
 }
 
-// firstKey returns the key of a setting that is set, or "".
+// firstKey returns the key of a setting that is set, or "". The machineSiteKeys come last.
 func (s *ServingSettings) firstKey() string {
 	switch {
 	case len(s.OneAtATime) > 0:
 		return "one-at-a-time"
+	case s.ServeWithoutMajority:
+		return "serve-without-majority"
 	case s.Standby:
 		return "standby"
 	case s.hasWeight():
 		return "weight"
-	case s.ServeWithoutMajority:
-		return "serve-without-majority"
 	}
 	return ""
 }
@@ -67,11 +70,27 @@ func refuseCaretaker(reason error) error {
 	return tomlconf.At(fmt.Errorf("--serve-without-majority is refused: %w", reason), "serve-without-majority")
 }
 
+// checkCaretaker refuses a revision that would combine serve-without-majority with the privacy of a running site.
+// Neither setting is part of a trial, so no revert would follow the failure.
+func (h *host) checkCaretaker(ctx context.Context, next SiteConfig) error {
+	s := h.runningSite(next.Name)
+	switch {
+	case s == nil:
+	case next.ServeWithoutMajority && h.authOf(ctx, s) != "":
+		return refuseCaretaker(caretaker.ErrPrivate)
+	case s.config().ServeWithoutMajority && next.Private != "":
+		return errors.New("it cannot become private while it has serve-without-majority, since a machine without a majority " +
+			"may lack the revocation of a client: first deploy a revision without that setting")
+	}
+	return nil
+}
+
 // checkServing validates the ServingSettings of all sites.
 func (c *Config) checkServing() error {
 	ownRouters := len(c.OwnRouters) > 0
-	mayGetMainSite := c.FollowRevisions && len(c.OneAtATime) == 0
-	if key := c.firstKey(); key != "" && len(c.Services) == 0 && !mayGetMainSite {
+	key := c.firstKey()
+	awaitsMainSite := c.FollowRevisions && slices.Contains(machineSiteKeys, key) // a revision decides the other keys
+	if key != "" && len(c.Services) == 0 && !awaitsMainSite {
 		return tomlconf.At(fmt.Errorf("--%s without a service: sites do not inherit it; move it into a [[site]]", key), key)
 	}
 	for i, s := range c.Sites {
