@@ -197,6 +197,33 @@ func TestThreeMachines(t *testing.T) {
 	}
 }
 
+// TestServeWithoutMajority checks that the owner signs a LeaseSet once the other two machines have stopped.
+func TestServeWithoutMajority(t *testing.T) {
+	w := newWorld(t)
+	east, west, north := w.newProgram("east"), w.newProgram("west"), w.newProgram("north")
+	log := new(logtest.Buffer)
+	east.site.Logger = slog.New(slog.NewMultiHandler(east.site.Logger.Handler(), slog.NewTextHandler(log, nil)))
+	east.options.ServeWithoutMajority = true
+	east.options.Admin = testkit.ReserveAddr(t)
+	east.start()
+	east.awaitReady() // so it is the owner
+	for _, p := range []*program{west, north} {
+		p.options.Token = east.invite(1)
+		p.start()
+		p.awaitReady()
+	}
+	ct.Await(t, "both machines to get a vote", func() bool {
+		response := testkit.Must(http.Get("http://" + east.options.Admin + "/metrics"))
+		defer response.Body.Close()
+		return strings.Contains(string(testkit.Must(io.ReadAll(response.Body))), "\nonelease_cluster_voters 3\n")
+	})
+
+	west.Close()
+	north.Close()
+	ct.Await(t, "east to serve alone", func() bool { return strings.Contains(log.String(), "this machine serves the site alone") })
+	w.awaitPages(east.Destination(), "east")
+}
+
 // TestStockRouters checks that a machine serves and dials on routers that it reaches over I2CP.
 func TestStockRouters(t *testing.T) {
 	switches.SkipUnlessLong(t) // waits for an election

@@ -36,6 +36,7 @@ func TestSettingsRefused(t *testing.T) {
 	type options = machine.Options
 	edge, dir := idleEdge(t), filepath.Join(t.TempDir(), "new")
 	stock := []onelease.Router{{Name: "a", Addr: "127.0.0.1:1", Member: true}}
+	const refusal = "Options.ServeWithoutMajority is refused: "
 	for want, change := range map[string]func(*site, *options){
 		"Options.Address is not set":      func(_ *site, o *options) { o.Address = "" },
 		"add Options.Listen":              func(_ *site, o *options) { o.Address = "0.0.0.0:7660" },
@@ -47,6 +48,9 @@ func TestSettingsRefused(t *testing.T) {
 		"Options.FailoverDelay applies":   func(_ *site, o *options) { o.FailoverDelay = time.Minute },
 		"Options.FailoverDelay is 1s":     func(_ *site, o *options) { o.OneAtATime, o.FailoverDelay = []string{"east"}, time.Second },
 		"not supported over I2CP":         func(s *site, o *options) { s.Routers, o.OneAtATime = stock, []string{"east"} },
+		refusal + "the site is private":   func(s *site, o *options) { s.Private, o.ServeWithoutMajority = "address", true },
+		refusal + "the site has one-at":   func(_ *site, o *options) { o.OneAtATime, o.ServeWithoutMajority = []string{"east"}, true },
+		refusal + "the site is on stock":  func(s *site, o *options) { s.Routers, o.ServeWithoutMajority = stock, true },
 		"Dir is not set":                  func(s *site, _ *options) { s.Dir = "" },
 		"Routers is empty":                func(s *site, _ *options) { s.Routers = nil },
 		"two Routers are named":           func(s *site, _ *options) { s.Routers = append(s.Routers, edge) },

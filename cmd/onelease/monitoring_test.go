@@ -81,6 +81,14 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	awaitCommand(t, 1, []string{"no router is connected"}, doctor...)
 	awaitCommand(t, 1, []string{"NOT READY"}, "status", "--dir", s.nodeDir("two"))
 	wantMetrics("reachable 0")
+
+	s.add("b2")
+	s.kill("b2")
+	s.running["b1"].awaitLog("no majority of the balancers")
+	awaitCommand(t, 1, []string{"[!] majority: "}, "status", "--check", "--admin", address)
+	if text := try(t, "", "status", "--admin", address).stdout + s.running["b1"].log(); strings.Contains(text, "serve-without-majority") {
+		t.Errorf("status and log without a majority:\n%s\nwant no mention of a setting that separate roles refuse", text)
+	}
 }
 
 // TestMonitoringOnStockRouters checks that the frontends report their backends to the leader, and
