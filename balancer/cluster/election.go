@@ -232,6 +232,9 @@ func (o *owners) graceLocked(incumbent string, now time.Time) time.Duration {
 	if isMachineSilent(incumbent, members, o.leaderSince) {
 		search = rtt.Reconnect(rejoinTimeout, roundTrip)
 	}
+	if o.mayServeAloneLocked() {
+		search = max(search, loneOwnerTimeout)
+	}
 	return max(wait, o.leaderSince.Add(search).Sub(now))
 }
 
@@ -246,12 +249,6 @@ func (o *owners) wasLostUnseenLocked(backend string, why election.Decision) bool
 		return !o.ownerSeen
 	}
 	return false
-}
-
-// isMachine reports whether a backend has the name of a balancer, as those of "onelease up" do.
-func (o *owners) isMachine(backend string) bool {
-	members, _ := o.node.store.Members() // none once the store is closed
-	return slices.ContainsFunc(members, func(m raftstate.Member) bool { return m.ID == backend })
 }
 
 // isMachineSilent reports whether a backend runs on the machine of a balancer that has not replied

@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -34,7 +32,7 @@ func (s nodeService) ChangePrivacy(ctx context.Context, request *nodepb.PrivacyR
 		return nil, status.Error(codes.Unavailable, n.missingKeysMessage())
 	}
 	if change.Auth != "" && !d.issued().Private() {
-		if err := d.checkNoCaretakers(); err != nil {
+		if err := d.owners.checkNoCaretakers(); err != nil {
 			return nil, err
 		}
 	}
@@ -48,32 +46,6 @@ func (s nodeService) ChangePrivacy(ctx context.Context, request *nodepb.PrivacyR
 		d.log.Info("private site changed", "by", operator.Name, "auth", settings.Auth, "clients", len(settings.Clients))
 	}
 	return settings.Reply(b.Status().GetPrivateAddress()), nil
-}
-
-// checkNoCaretakers returns an error if a running backend has serve-without-majority. It could miss the change, and go on
-// publishing plain LeaseSets.
-func (d *destination) checkNoCaretakers() error {
-	var scope i2p.Hash
-	if d != d.node.first {
-		scope = d.hash
-	}
-
-	var names []string
-	l := d.node.nodes
-	l.mu.Lock()
-	for id, c := range l.contacts {
-		if id.Destination == scope && c.stream != nil && c.servesWithoutMajority {
-			names = append(names, id.Name)
-		}
-	}
-	l.mu.Unlock()
-	if len(names) == 0 {
-		return nil
-	}
-
-	slices.Sort(names)
-	return status.Errorf(codes.InvalidArgument, "the site cannot become private while it has serve-without-majority on %s, "+
-		"since a machine without a majority may lack the revocation of a client: first remove that setting on all machines", strings.Join(names, ", "))
 }
 
 // reserve makes a Destination private that the cluster does not serve yet.

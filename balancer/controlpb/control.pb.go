@@ -2456,22 +2456,23 @@ func (x *BackendStatus) GetForeign() bool {
 
 // Health is a backend's report about itself.
 type Health struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	RoutersError    string                 `protobuf:"bytes,1,opt,name=routers_error,json=routersError,proto3" json:"routers_error,omitempty"` // why it reaches no router; empty if it reaches one
-	ServiceError    string                 `protobuf:"bytes,2,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // why its service is down; empty if it is up
-	Stopping        bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
-	Sam             string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`                                                    // host:port at which it serves other backends as the owner; empty if it does not
-	Shares          []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"`                                              // from such an owner: the attached backends, including itself
-	FailedServices  uint32                 `protobuf:"varint,6,opt,name=failed_services,json=failedServices,proto3" json:"failed_services,omitempty"`       // the number of failures in service_error; 0 from earlier releases
-	TakesPermits    bool                   `protobuf:"varint,7,opt,name=takes_permits,json=takesPermits,proto3" json:"takes_permits,omitempty"`             // it follows Owner.exclusive
-	Preference      []string               `protobuf:"bytes,8,rep,name=preference,proto3" json:"preference,omitempty"`                                      // its setting one-at-a-time
-	BusyServices    uint32                 `protobuf:"varint,9,opt,name=busy_services,json=busyServices,proto3" json:"busy_services,omitempty"`             // how many of failed_services may merely be busy
-	FailoverDelayMs uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
-	Paused          bool                   `protobuf:"varint,11,opt,name=paused,proto3" json:"paused,omitempty"`                                            // all of failed_services are only paused for a release
-	Succession      Health_Succession      `protobuf:"varint,12,opt,name=succession,proto3,enum=onelease.control.v1.Health_Succession" json:"succession,omitempty"`
-	DataDirectories *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // from the chosen backend: how many of its services have data, plus 1000 for each path with data that their settings name
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state                 protoimpl.MessageState `protogen:"open.v1"`
+	RoutersError          string                 `protobuf:"bytes,1,opt,name=routers_error,json=routersError,proto3" json:"routers_error,omitempty"` // why it reaches no router; empty if it reaches one
+	ServiceError          string                 `protobuf:"bytes,2,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // why its service is down; empty if it is up
+	Stopping              bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
+	Sam                   string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`                                                    // host:port at which it serves other backends as the owner; empty if it does not
+	Shares                []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"`                                              // from such an owner: the attached backends, including itself
+	FailedServices        uint32                 `protobuf:"varint,6,opt,name=failed_services,json=failedServices,proto3" json:"failed_services,omitempty"`       // the number of failures in service_error; 0 from earlier releases
+	TakesPermits          bool                   `protobuf:"varint,7,opt,name=takes_permits,json=takesPermits,proto3" json:"takes_permits,omitempty"`             // it follows Owner.exclusive
+	Preference            []string               `protobuf:"bytes,8,rep,name=preference,proto3" json:"preference,omitempty"`                                      // its setting one-at-a-time
+	BusyServices          uint32                 `protobuf:"varint,9,opt,name=busy_services,json=busyServices,proto3" json:"busy_services,omitempty"`             // how many of failed_services may merely be busy
+	FailoverDelayMs       uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
+	Paused                bool                   `protobuf:"varint,11,opt,name=paused,proto3" json:"paused,omitempty"`                                            // all of failed_services are only paused for a release
+	Succession            Health_Succession      `protobuf:"varint,12,opt,name=succession,proto3,enum=onelease.control.v1.Health_Succession" json:"succession,omitempty"`
+	DataDirectories       *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"`               // from the chosen backend: how many of its services have data, plus 1000 for each path with data that their settings name
+	ServesWithoutMajority bool                   `protobuf:"varint,14,opt,name=serves_without_majority,json=servesWithoutMajority,proto3" json:"serves_without_majority,omitempty"` // it has that setting
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Health) Reset() {
@@ -2593,6 +2594,13 @@ func (x *Health) GetDataDirectories() uint32 {
 		return *x.DataDirectories
 	}
 	return 0
+}
+
+func (x *Health) GetServesWithoutMajority() bool {
+	if x != nil {
+		return x.ServesWithoutMajority
+	}
+	return false
 }
 
 // Share is a backend as the owner sees it.
@@ -5018,7 +5026,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\x8f\x05\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\xc7\x05\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
@@ -5037,7 +5045,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\n" +
 	"succession\x18\f \x01(\x0e2&.onelease.control.v1.Health.SuccessionR\n" +
 	"succession\x12.\n" +
-	"\x10data_directories\x18\r \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01\"u\n" +
+	"\x10data_directories\x18\r \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01\x126\n" +
+	"\x17serves_without_majority\x18\x0e \x01(\bR\x15servesWithoutMajority\"u\n" +
 	"\n" +
 	"Succession\x12\x1a\n" +
 	"\x16SUCCESSION_UNSPECIFIED\x10\x00\x12\x16\n" +

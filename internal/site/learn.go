@@ -39,7 +39,7 @@ func (s *Site) SetDigest(digest string) { s.digest.Store(&digest) }
 
 // backendReport describes the backend to the leader.
 func (s *Site) backendReport() *nodepb.Report {
-	r := &nodepb.Report{ServesWithoutMajority: s.spec.Caretaker != nil}
+	r := &nodepb.Report{}
 	if digest := s.digest.Load(); digest != nil {
 		r.Digest = *digest
 	}

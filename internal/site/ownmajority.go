@@ -31,7 +31,7 @@ func (c *candidate) serveWithoutLeader(ctx context.Context, o ownership.Ownershi
 	})
 }
 
-// mayBeReplaced implements dispatch.Config.InDoubt.
+// mayBeReplaced implements dispatch.Config.InDoubt and ratchet.Config.InDoubt.
 func (c *candidate) mayBeReplaced() bool {
 	return c.client.InDoubt() && !c.site.spec.Caretaker.ServesAlone()
 }

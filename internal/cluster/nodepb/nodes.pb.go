@@ -179,21 +179,20 @@ type Report struct {
 	Version string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"` // of the program; a Report without one is only a heartbeat
 	// The host:port at which backends reach a frontend.
 	// The leader replaces an unspecified host by the host that the report came from.
-	Address               string   `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	Locked                bool     `protobuf:"varint,3,opt,name=locked,proto3" json:"locked,omitempty"`                        // a balancer lacks the keys
-	OwnRouter             bool     `protobuf:"varint,4,opt,name=own_router,json=ownRouter,proto3" json:"own_router,omitempty"` // a frontend's router is an Onelease router
-	Exposure              Exposure `protobuf:"varint,5,opt,name=exposure,proto3,enum=onelease.nodes.v1.Exposure" json:"exposure,omitempty"`
-	Digest                string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                                                                // of a backend's service settings, or of a frontend's edge; up to 64 bytes
-	Problem               string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                                                              // a fault of a balancer's machine or a backend's services; the leader truncates it
-	CannotWrite           bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"`                                  // a balancer cannot store commands, and problem says why
-	DrainDone             bool     `protobuf:"varint,9,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`                                        // a drained backend gets no new streams, and has none left
-	ObeysDrains           bool     `protobuf:"varint,10,opt,name=obeys_drains,json=obeysDrains,proto3" json:"obeys_drains,omitempty"`                                 // the backend follows NodeList.drained
-	AwaitsVote            bool     `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`                                    // the balancer was invited as a voter, and has never voted
-	TakesChanges          bool     `protobuf:"varint,31,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"`                              // the node understands Update.list_change
-	Paths                 *Paths   `protobuf:"bytes,32,opt,name=paths,proto3" json:"paths,omitempty"`                                                                 // of a balancer; absent before release 0.12
-	ServesWithoutMajority bool     `protobuf:"varint,33,opt,name=serves_without_majority,json=servesWithoutMajority,proto3" json:"serves_without_majority,omitempty"` // the backend has that setting
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	Address       string   `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Locked        bool     `protobuf:"varint,3,opt,name=locked,proto3" json:"locked,omitempty"`                        // a balancer lacks the keys
+	OwnRouter     bool     `protobuf:"varint,4,opt,name=own_router,json=ownRouter,proto3" json:"own_router,omitempty"` // a frontend's router is an Onelease router
+	Exposure      Exposure `protobuf:"varint,5,opt,name=exposure,proto3,enum=onelease.nodes.v1.Exposure" json:"exposure,omitempty"`
+	Digest        string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                                   // of a backend's service settings, or of a frontend's edge; up to 64 bytes
+	Problem       string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                                 // a fault of a balancer's machine or a backend's services; the leader truncates it
+	CannotWrite   bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"`     // a balancer cannot store commands, and problem says why
+	DrainDone     bool     `protobuf:"varint,9,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`           // a drained backend gets no new streams, and has none left
+	ObeysDrains   bool     `protobuf:"varint,10,opt,name=obeys_drains,json=obeysDrains,proto3" json:"obeys_drains,omitempty"`    // the backend follows NodeList.drained
+	AwaitsVote    bool     `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`       // the balancer was invited as a voter, and has never voted
+	TakesChanges  bool     `protobuf:"varint,31,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"` // the node understands Update.list_change
+	Paths         *Paths   `protobuf:"bytes,32,opt,name=paths,proto3" json:"paths,omitempty"`                                    // of a balancer; absent before release 0.12
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Report) Reset() {
@@ -315,13 +314,6 @@ func (x *Report) GetPaths() *Paths {
 		return x.Paths
 	}
 	return nil
-}
-
-func (x *Report) GetServesWithoutMajority() bool {
-	if x != nil {
-		return x.ServesWithoutMajority
-	}
-	return false
 }
 
 // Paths has the results of a voter's probes of the other voters that are up. A voter that is in
@@ -1686,7 +1678,7 @@ var File_internal_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
-	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xf1\x03\n" +
+	"#internal/cluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xb9\x03\n" +
 	"\x06Report\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -1704,8 +1696,7 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\vawaits_vote\x18\x1e \x01(\bR\n" +
 	"awaitsVote\x12#\n" +
 	"\rtakes_changes\x18\x1f \x01(\bR\ftakesChanges\x12.\n" +
-	"\x05paths\x18  \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\x126\n" +
-	"\x17serves_without_majority\x18! \x01(\bR\x15servesWithoutMajority\"?\n" +
+	"\x05paths\x18  \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\"?\n" +
 	"\x05Paths\x12\x18\n" +
 	"\areached\x18\x01 \x03(\tR\areached\x12\x1c\n" +
 	"\tunreached\x18\x02 \x03(\tR\tunreached\"(\n" +

@@ -103,12 +103,14 @@ func HasOutlook(list *nodepb.NodeList) bool {
 	return FirstToExpire(list) != nil || len(ServedAlone(list)) > 0
 }
 
-// CaretakerNote says what serve-without-majority means for a Destination that the list's source does not serve alone.
-// It is empty if the Destination cannot have that setting.
+// CaretakerNote says what serve-without-majority means for a Destination in a list without a leader. It is empty if
+// the Destination cannot have that setting, or if the list's source keeps it up.
 func CaretakerNote(list *nodepb.NodeList, d *nodepb.Destination) string {
 	switch c := d.GetCaretaker(); {
-	case c == nil:
+	case c == nil || (isServedAlone(d) && c.GetObstacle() == ""):
 		return ""
+	case isServedAlone(d):
+		return "this machine cannot renew the LeaseSet at present: " + c.GetObstacle()
 	case !c.GetEnabled():
 		return "with serve-without-majority, set beforehand, a site's owner keeps it up"
 	case d.GetOwner() != "" && d.GetOwner() != list.GetSource():

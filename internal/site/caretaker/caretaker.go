@@ -124,6 +124,7 @@ func (c *Caretaker) Run(ctx context.Context, t Tenure) {
 
 	o := newOutage(ctx, c, t)
 	defer o.close()
+	o.running.Go(o.watchPrivacy)
 	for o.wait() {
 		o.renew()
 	}

@@ -22,17 +22,21 @@ const (
 	lookupInterval = 5 * time.Second
 	lookupTimeout  = 20 * time.Second
 	// privacyInterval is how often the netDB is asked for an encrypted LeaseSet of the site.
-	privacyInterval = 2 * time.Minute
+	privacyInterval = time.Minute
 	// maxClockStep is the jump of the machine's clock from which that is wrong, as it is for a leader.
 	maxClockStep = time.Minute
 )
 
-var errNoRouter = errors.New("no router of this machine is known to reach the network")
+var (
+	errNoRouter    = errors.New("no router of this machine is known to reach the network")
+	errOnlyExpired = errors.New("the netDB has only an expired LeaseSet of the site")
+)
 
 // An outage is one period in which the owner has no leader. It decides whether a LeaseSet may be signed.
 type outage struct {
 	*Caretaker
 	tenure Tenure
+	lookUp blind.LookupFunc
 	// ctx is canceled when the outage ends, or when retire gives the reason why nothing may be signed in it.
 	ctx     context.Context
 	retire  context.CancelCauseFunc
@@ -46,11 +50,11 @@ type outage struct {
 
 func newOutage(ctx context.Context, c *Caretaker, t Tenure) *outage {
 	o := &outage{Caretaker: c, tenure: t, startDate: c.config.WallClock().Round(0), startedAt: time.Now()}
+	o.lookUp = o.askRouters
 	o.ctx, o.retire = context.WithCancelCause(ctx)
 	if ls, _, err := i2p.ParseLeaseSet2(t.Owner.LeaseSet()); err == nil { // the state may lag behind it
 		o.history.inherit(ls.Published, ls.Expires)
 	}
-	o.running.Go(o.watchPrivacy)
 	return o
 }
 
@@ -106,7 +110,7 @@ func (o *outage) confirm(ctx context.Context) error {
 		o.retire(errSuperseded)
 		return errSuperseded
 	case !found.Expires.After(o.now()):
-		return errors.New("the netDB has only an expired LeaseSet of the site")
+		return errOnlyExpired
 	}
 	return nil
 }
@@ -147,8 +151,8 @@ func (o *outage) lastingObstacle() error {
 	return nil
 }
 
-// lookUp returns the netDB's entry for a key. It asks each router in turn that the network has not rejected.
-func (o *outage) lookUp(ctx context.Context, key i2p.Hash) (entry []byte, err error) {
+// askRouters returns the netDB's entry for a key. It asks each router in turn that the network has not rejected.
+func (o *outage) askRouters(ctx context.Context, key i2p.Hash) (entry []byte, err error) {
 	err = errNoRouter
 	routers := o.config.Routers()
 	for _, name := range slices.Sorted(maps.Keys(routers)) {

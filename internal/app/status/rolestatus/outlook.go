@@ -3,7 +3,6 @@ package rolestatus
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,32 +13,46 @@ import (
 // outlookText describes what becomes of the Destinations if no leader returns.
 func outlookText(list *nodepb.NodeList, now time.Time) string {
 	var parts []string
-	for _, d := range roster.ServedAlone(list) {
-		parts = append(parts, aloneText(list, d))
+	if alone := roster.ServedAlone(list); len(alone) > 0 {
+		parts = append(parts, aloneText(list, alone))
 	}
-
-	switch first := roster.FirstToExpire(list); {
-	case first != nil:
-		parts = append(parts, expiryText(list, first, now), roster.CaretakerNote(list, first))
-	case len(parts) == 0:
+	if first := roster.FirstToExpire(list); first != nil {
+		parts = append(parts, expiryText(list, first, now))
+	}
+	if len(parts) == 0 {
 		parts = append(parts, "this balancer does not know when the site expires: see the status of a frontend")
-		if i := slices.IndexFunc(list.GetDestinations(), hasCaretaker); i >= 0 {
-			parts = append(parts, roster.CaretakerNote(list, list.GetDestinations()[i]))
-		}
 	}
-	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
+	return strings.Join(append(parts, caretakerNotes(list)...), "; ")
 }
 
-func hasCaretaker(d *nodepb.Destination) bool { return d.GetCaretaker() != nil }
-
-// aloneText describes a Destination that the list's source keeps up without a majority.
-func aloneText(list *nodepb.NodeList, d *nodepb.Destination) string {
-	since := time.Unix(d.GetCaretaker().GetSince(), 0).UTC().Format("2006-01-02 15:04:05Z")
-	text := fmt.Sprintf("this machine (%s) serves %s alone since %s, and its loss or restart would end the site", list.GetSource(), subjectOf(list, d), since)
-	if obstacle := d.GetCaretaker().GetObstacle(); obstacle != "" {
-		text += "; it cannot renew the LeaseSet at present: " + obstacle
+// aloneText describes the Destinations that the list's source keeps up without a majority.
+func aloneText(list *nodepb.NodeList, alone []*nodepb.Destination) string {
+	since := alone[0].GetCaretaker().GetSince()
+	for _, d := range alone {
+		since = min(since, d.GetCaretaker().GetSince())
 	}
-	return text
+	return fmt.Sprintf("this machine (%s) serves %s alone since %s, and its loss or restart would end %s", list.GetSource(),
+		subjectOf(list, alone...), time.Unix(since, 0).UTC().Format("2006-01-02 15:04:05Z"), plural(len(alone), "the site", "those sites"))
+}
+
+// caretakerNotes returns each roster.CaretakerNote once. Among several Destinations, it names those that it concerns.
+func caretakerNotes(list *nodepb.NodeList) []string {
+	var notes []string
+	concerned := map[string][]*nodepb.Destination{}
+	for _, d := range list.GetDestinations() {
+		note := roster.CaretakerNote(list, d)
+		if note != "" && concerned[note] == nil {
+			notes = append(notes, note)
+		}
+		concerned[note] = append(concerned[note], d)
+	}
+
+	if len(list.GetDestinations()) > 1 {
+		for i, note := range notes {
+			notes[i] = subjectOf(list, concerned[note]...) + ": " + note
+		}
+	}
+	return notes
 }
 
 // expiryText describes when visitors lose a Destination, if no leader returns. The
@@ -63,12 +76,16 @@ func expiryText(list *nodepb.NodeList, d *nodepb.Destination, now time.Time) str
 	return text
 }
 
-// subjectOf names a Destination in a sentence.
-func subjectOf(list *nodepb.NodeList, d *nodepb.Destination) string {
-	if len(list.GetDestinations()) > 1 {
-		return "Destination " + cmp.Or(d.GetSite(), d.GetName())
+// subjectOf names Destinations in a sentence.
+func subjectOf(list *nodepb.NodeList, all ...*nodepb.Destination) string {
+	if len(list.GetDestinations()) == 1 {
+		return "the site"
 	}
-	return "the site"
+	var names []string
+	for _, d := range all {
+		names = append(names, cmp.Or(d.GetSite(), d.GetName()))
+	}
+	return plural(len(names), "Destination ", "Destinations ") + strings.Join(names, ", ")
 }
 
 // expiresAt returns a predicate such as "expires at 04:31:07Z, in 1m38s".

@@ -1,0 +1,90 @@
+package driver
+
+import (
+	"log/slog"
+	"testing"
+
+	"github.com/onelease/onelease/balancer/controlpb"
+)
+
+// A lending is a Driver that has lost its leader, and a Loan that has not begun.
+type lending struct {
+	*Driver
+	loan            *Loan
+	tokens, revoked int
+}
+
+func newLending() *lending {
+	l := new(lending)
+	countToken := func(_, _, _ uint64) error {
+		l.tokens++
+		return nil
+	}
+	l.Driver = New(Config{}, countToken, slog.New(slog.DiscardHandler))
+	l.loan = l.NewLoan(func() { l.revoked++ })
+	return l
+}
+
+func ignore(*controlpb.FromRouter) {}
+
+func leadersOrders() *controlpb.ToRouter {
+	return &controlpb.ToRouter{Orders: &controlpb.RouterOrders{
+		Key:      make([]byte, 32),
+		Hops:     4,
+		Share:    2,
+		Edges:    true,
+		Siblings: [][]byte{make([]byte, 32)},
+		LeaseSet: &controlpb.LeaseSetStatus{Term: 3, Seq: 9, Expires: 100},
+	}}
+}
+
+func renewingOrders() *controlpb.ToRouter {
+	return &controlpb.ToRouter{Orders: &controlpb.RouterOrders{Share: 5, LeaseSet: &controlpb.LeaseSetStatus{Expires: 200}}}
+}
+
+func TestLoanOnlyRenews(t *testing.T) {
+	l := newLending()
+	l.Handle(leadersOrders())
+	l.loan.Begin(ignore)
+	l.loan.Handle(renewingOrders())
+
+	config, _ := l.desiredConfig()
+	if config.Listed != 5 || config.Tunnels.Inbound.Length != 4 || len(config.Siblings) != 1 || !l.edges.siteHasEdge {
+		t.Errorf("session = %+v with edges %+v, want five leases and the leader's other settings", config, l.edges)
+	}
+	if ls := l.Status().LeaseSet; ls.GetExpires() != 200 || ls.GetSeq() != 9 || l.tokens != 1 {
+		t.Errorf("LeaseSet = %v after %d tokens, want the new expiry and only the leader's token", ls, l.tokens)
+	}
+}
+
+func TestLoanYieldsToALeader(t *testing.T) {
+	for name, steps := range map[string]func(*lending){
+		"that has come first": func(l *lending) {
+			l.SetLeader(ignore)
+			l.loan.Begin(ignore)
+		},
+		"that comes later": func(l *lending) {
+			l.loan.Begin(ignore)
+			l.SetLeader(ignore)
+		},
+	} {
+		l := newLending()
+		l.Handle(leadersOrders())
+		steps(l)
+		l.loan.Handle(renewingOrders())
+		l.loan.End()
+
+		if share := l.orders.GetShare(); share != 2 || !l.Status().Attached || l.revoked != 1 {
+			t.Errorf("with a leader %s: share = %d, attached = %t, revoked %d times; want 2, true and once", name, share, l.Status().Attached, l.revoked)
+		}
+	}
+}
+
+func TestLoanNeedsALeadersOrders(t *testing.T) {
+	l := newLending()
+	l.loan.Begin(ignore)
+	l.loan.Handle(renewingOrders())
+	if l.orders != nil {
+		t.Errorf("orders = %v, want none before a leader's", l.orders)
+	}
+}
