@@ -310,14 +310,15 @@ func (a *audience) checkWaits(limit time.Duration) {
 	}
 }
 
-// checkSurvivors checks that only the lost machine's downloads have broken.
-func (a *audience) checkSurvivors(lost *mt.Machine) {
+// checkSurvivors checks that only the lost machines' downloads have broken.
+func (a *audience) checkSurvivors(lost ...*mt.Machine) {
 	a.t.Helper()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, d := range a.downloads {
-		if d.machine != lost.Name && d.err != nil && d.err != io.EOF {
-			a.t.Errorf("%v ended with %q, want it to outlast the loss of %s", d, d.err, lost.Name)
+		isLost := slices.ContainsFunc(lost, func(m *mt.Machine) bool { return m.Name == d.machine })
+		if !isLost && d.err != nil && d.err != io.EOF {
+			a.t.Errorf("%v ended with %q, want it to outlast the loss of other machines", d, d.err)
 		}
 	}
 }

@@ -55,7 +55,7 @@ func TestSharedOutageEndsNoStream(t *testing.T) {
 			disturb(w, lostLAN, duration, w.Machines...)
 			time.Sleep(waitLimit)
 		}
-		a.checkSurvivors(&mt.Machine{})
+		a.checkSurvivors()
 		a.checkServed(waitLimit)
 	})
 }

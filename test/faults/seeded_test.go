@@ -73,6 +73,10 @@ func startTrial(t *testing.T, w *mt.World, seed uint64) *trial {
 	if seed%4 == 3 {
 		r.site.Private = blind.PSK
 	}
+	if seed%2 == 0 { // half of the seeds, none of which is private
+		r.site.OneAtATime = nil
+		r.site.ServeWithoutMajority = true
+	}
 	for range 3 {
 		table := w.NewMachine().File.Add(r.site)
 		if seed%3 == 2 {
@@ -118,6 +122,9 @@ func (r *trial) run() {
 	r.checkHealthy()
 	r.loseAtAnyMoment()
 	r.troubleAtAnyMoment()
+	if r.site.ServeWithoutMajority {
+		r.loseMajorityAtAnyMoment()
+	}
 	r.moveSessions()
 	r.checkProtections()
 	r.t.Logf("moves: %v", r.Moves(r.site))
@@ -184,6 +191,26 @@ func (r *trial) troubleAtAnyMoment() {
 		time.Sleep(waitLimit)
 		a.checkSurvivors(m)
 	}
+	r.checkHealthy()
+}
+
+// loseMajorityAtAnyMoment leaves the owner of a healthy cluster alone for some minutes. Its streams must continue, and
+// all visitors must be served.
+func (r *trial) loseMajorityAtAnyMoment() {
+	time.Sleep(r.upTo(3 * time.Minute))
+	a := r.gatherAudience()
+	defer a.close()
+	owner := r.Owner(r.site)
+	others := slices.DeleteFunc(slices.Clone(r.Machines), func(m *mt.Machine) bool { return m == owner })
+	duration := time.Minute + r.upTo(3*time.Minute)
+	r.Logf("EVENT no majority for %v: %s", duration, owner.Name)
+
+	a.admitNewcomers(duration + aftermath - waitLimit)
+	disturb(r.World, pick(r, lostLink, both(lostLink, killedEdge), killedProcess), duration, others...)
+	time.Sleep(aftermath)
+	a.checkSurvivors(others...)
+	a.checkNewcomers(aloneLimit + waitLimit)
+	a.checkWaits(aloneLimit + waitLimit)
 	r.checkHealthy()
 }
 
@@ -311,13 +338,19 @@ func (r *trial) rejoin(m *mt.Machine) {
 }
 
 // mustServe reports whether the faults leave enough to serve visitors: two working machines that reach
-// each other, with an edge and an application.
+// each other, or one that serves alone, with an edge and an application.
 func (r *trial) mustServe() bool {
 	works := func(m *mt.Machine) bool { return m.Runs() && m.DiskWorks() && !r.removed[m] }
 	hasEdge := func(m *mt.Machine) bool { return r.brokenEdges[m] == nil && !m.HasWrongClock() }
 	for _, m := range r.Machines {
 		if r.applicationMayHoldVisitors(m) {
 			return false
+		}
+	}
+
+	for _, m := range r.Machines {
+		if m.ServesAlone(r.site) && works(m) && hasEdge(m) && r.mayServe(m) {
+			return true
 		}
 	}
 

@@ -67,7 +67,7 @@ var exceptions = []struct {
 	{"scale", regexp.MustCompile(`^test/faults/.* TestScale`)},
 	// .ci/run has time for the seeded faults, and for some simulations of each other kind.
 	{"long", regexp.MustCompile(`^test/faults/(seeded|distance)_test\.go `)},
-	{"long", regexp.MustCompile(`^test/faults/.* Test(IdleClusterRefusesNobody|MostDistantVisitor|LossOfOldLeases|OwnerIsCutOff|DownloadOutlastsItsOwner|LiveCopyLeaves(DeadMachine|Minority))$`)},
+	{"long", regexp.MustCompile(`^test/faults/.* Test(IdleClusterRefusesNobody|MostDistantVisitor|LossOfOldLeases|OwnerIsCutOff|OwnerServesAlone|OwnerBesideAMajoritySignsNothing|DownloadOutlastsItsOwner|LiveCopyLeaves(DeadMachine|Minority))$`)},
 	{"long", regexp.MustCompile(`^test/protections/protections_test\.go `)},
 	// The stage race repeats this package's tests of whole, and these compute for too long.
 	{"simulations", regexp.MustCompile(`^i2p/streaming/.* Test(StartOnAnyDay|FalseLimitEndsOnAnyDay|StartWithPagesOfManyFiles|` +

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 const (
@@ -39,7 +40,7 @@ func (w *World) checkExpiries(watches map[*Site]*expiryWatch) {
 		w.checkSuccessionLocked(s, watch.ableSince)
 
 		published := s.history.newest()
-		if published == nil || time.Since(watch.ableSince) < renewalLimit {
+		if published == nil || leader == nil || leader.issued(s).Private() || time.Since(watch.ableSince) < renewalLimit {
 			continue
 		}
 		if left := time.Until(published.Expires); left <= minTimeLeft {
@@ -55,6 +56,14 @@ func (e *expiryWatch) update(hasOwner bool, suppliers []*Machine) {
 		e.ableSince = time.Now()
 	}
 	e.suppliers = suppliers
+}
+
+// issued returns a site's part of the machine's state, which is zero if the machine does not run.
+func (m *Machine) issued(s *Site) ledger.Destination {
+	if node := m.Node(); node != nil {
+		return node.Store().State().Destination(s.Keys.Destination.Hash())
+	}
+	return ledger.Destination{}
 }
 
 // newest returns the plain LeaseSet with the latest date, or nil if none was published.

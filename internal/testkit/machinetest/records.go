@@ -80,12 +80,9 @@ func (w *World) checkPacketLocked(packet []byte) {
 
 func (w *World) noteCommittedLocked(s *Site) {
 	for _, m := range w.Machines {
-		if node := m.Node(); node != nil {
-			issued := node.Store().State().Destination(s.Keys.Destination.Hash())
-			if issued.LastPublished > s.history.committed {
-				s.history.committed = issued.LastPublished
-				w.checkSignedLocked(s, issued.Merged)
-			}
+		if issued := m.issued(s); issued.LastPublished > s.history.committed {
+			s.history.committed = issued.LastPublished
+			w.checkSignedLocked(s, issued.Merged)
 		}
 	}
 }

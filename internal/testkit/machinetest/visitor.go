@@ -29,6 +29,7 @@ type Visitor struct {
 	*onelease.Hosted // nil for a public visitor
 	host             *backend.Host
 	endpoint         *endpoint.Endpoint // only of a public visitor
+	leave            func()             // the same
 	w                *World
 }
 
@@ -57,9 +58,13 @@ func (w *World) newVisitor(options i2p.Mapping) *Visitor {
 // NewPublicVisitor is like NewVisitor, with a path of the given profile. It can only fetch pages.
 func (w *World) NewPublicVisitor(profile netprofile.Profile, seed uint64) *Visitor {
 	v := testkit.Must(simvisitor.Start(w.t.Context(), w.visitorsRouter, simvisitor.Config{Tunnels: 1, Length: 1, Wire: profile.NewWire(seed)}))
-	w.t.Cleanup(v.Close)
-	return &Visitor{host: v.Host, endpoint: v.Endpoint, w: w}
+	leave := sync.OnceFunc(v.Close)
+	w.t.Cleanup(leave)
+	return &Visitor{host: v.Host, endpoint: v.Endpoint, leave: leave, w: w}
 }
+
+// Leave stops a public visitor. All share one router, which cannot keep the tunnels of a hundred alive.
+func (v *Visitor) Leave() { v.leave() }
 
 // LeaseSet returns a public visitor's copy of a site's LeaseSet, or nil.
 func (v *Visitor) LeaseSet(s *Site) *i2p.LeaseSet2 {

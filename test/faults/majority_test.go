@@ -1,0 +1,400 @@
+package faults
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/testkit"
+	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/switches"
+)
+
+// These tests have serve-without-majority. majorityguards_test.go has those in which it must not act.
+
+const (
+	// aloneLimit is how long an owner may take to serve alone, and handoverLimit how long a leader may take to relieve it.
+	aloneLimit    = 30 * time.Second
+	handoverLimit = 10 * time.Second
+	// lateWait is the wait from which a request is late.
+	lateWait = 30 * time.Second
+)
+
+// newOutlivingCluster returns a cluster with the setting that has yet to start.
+func newOutlivingCluster(t *testing.T, w *mt.World, machines int) *webCluster {
+	c := newFileCluster(t, w, machines)
+	c.site.ServeWithoutMajority = true
+	for _, m := range w.Machines {
+		m.File.Table(c.site).ServeWithoutMajority = true
+	}
+	return c
+}
+
+// runOutliving runs test in parallel, on three machines whose leases have reached their routers.
+func runOutliving(t *testing.T, name string, seed uint64, test func(*webCluster)) {
+	t.Run(name, func(t *testing.T) {
+		switches.SkipUnlessLong(t) // simulates a cluster for minutes
+		t.Parallel()
+		mt.Run(t, seed, func(t *testing.T, w *mt.World) {
+			c := newOutlivingCluster(t, w, 3)
+			w.StartAll()
+			time.Sleep(time.Minute)
+			test(c)
+		})
+	})
+}
+
+// separateAll takes all links between the machines away, and returns when m serves alone.
+func (c *webCluster) separateAll(m *mt.Machine) {
+	c.t.Helper()
+	lostLinks(c.World, nil, true)
+	c.awaitAlone(m)
+}
+
+func (c *webCluster) awaitAlone(m *mt.Machine) {
+	c.t.Helper()
+	c.Await(m.Name+" to serve alone", aloneLimit, func() bool { return m.ServesAlone(c.site) })
+}
+
+// A tally counts the requests of a site's new, browsing and idle visitors.
+type tally struct {
+	*webCluster
+	seeds      atomic.Uint64
+	ctx        context.Context
+	cancel     context.CancelFunc
+	visits     sync.WaitGroup
+	all, late  atomic.Int64
+	unanswered atomic.Int64
+}
+
+func (c *webCluster) startTally() *tally {
+	y := &tally{webCluster: c}
+	y.ctx, y.cancel = context.WithCancel(c.t.Context())
+	for _, pause := range []time.Duration{8, 11, 70, 130, 200, 290} {
+		v := y.newVisitor()
+		y.visits.Go(func() {
+			for y.request(v); retry.Sleep(y.ctx, pause*time.Second); {
+				y.request(v)
+			}
+		})
+	}
+	y.visits.Go(func() {
+		for retry.Sleep(y.ctx, 45*time.Second) {
+			y.visits.Go(func() {
+				v := y.newVisitor()
+				defer v.Leave()
+				y.request(v)
+			})
+		}
+	})
+	time.Sleep(30 * time.Second)
+	return y
+}
+
+func (y *tally) newVisitor() *mt.Visitor { return y.NewPublicVisitor(medianProfile, y.seeds.Add(1)) }
+
+// request reloads a page until it arrives, for at most two minutes.
+func (y *tally) request(v *mt.Visitor) {
+	start := time.Now()
+	y.all.Add(1)
+	for _, err := v.Get(y.site, lateWait); err != nil; _, err = v.Get(y.site, lateWait) {
+		y.Logf("a request of %s has failed: %v", y.site.Name, err)
+		if time.Since(start) > 2*time.Minute {
+			y.unanswered.Add(1)
+			break
+		}
+		time.Sleep(time.Second)
+	}
+	if wait := time.Since(start); wait > lateWait {
+		y.Logf("a request of %s has waited %v", y.site.Name, wait)
+		y.late.Add(1)
+	}
+}
+
+// check ends the visits, of which at most 2 % may have been late.
+func (y *tally) check() {
+	y.t.Helper()
+	y.cancel()
+	y.visits.Wait()
+	all, late := y.all.Load(), y.late.Load()
+	y.t.Logf("%s: %d of %d requests waited over %v", y.site.Name, late, all, lateWait)
+	if late*50 > all || y.unanswered.Load() > 0 {
+		y.t.Errorf("%s: %d of %d requests were late, and %d unanswered; want at most 2 %%, and none", y.site.Name, late, all, y.unanswered.Load())
+	}
+}
+
+// expectRenewed checks for that long that the netDB has a LeaseSet which floodfills would keep, that its date only
+// rises, and that its expiry does not move back.
+func (c *webCluster) expectRenewed(duration time.Duration) {
+	c.t.Helper()
+	last := c.Lookup(c.site)
+	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(time.Second) {
+		ls := c.Lookup(c.site)
+		switch {
+		case ls == nil || time.Until(ls.Expires) <= 51*time.Second:
+			c.t.Fatalf("the netDB has %+v, want a LeaseSet with over 51 s left", ls)
+		case ls.Published.Before(last.Published) || ls.Expires.Before(last.Expires):
+			c.t.Fatalf("a LeaseSet from %v until %v has followed one from %v until %v", ls.Published, ls.Expires, last.Published, last.Expires)
+		}
+		last = ls
+	}
+}
+
+// expectHandover calls repair, and checks that a leader takes the signing over from the owner, unnoticed.
+func (c *webCluster) expectHandover(owner *mt.Machine, repair func()) {
+	c.t.Helper()
+	var watch sync.WaitGroup
+	defer watch.Wait()
+	watch.Go(func() { c.expectRenewed(3 * time.Minute) })
+	alonesDate := c.Lookup(c.site).Published
+	repair()
+
+	c.Await("a leader", time.Minute, func() bool { return c.Leader() != nil })
+	electedAt := time.Now()
+	c.Await("the leader to sign", handoverLimit, func() bool {
+		signed := owner.Node().Store().State().Destination(c.site.Keys.Destination.Hash()).Merged
+		return int64(signed.Published) >= electedAt.Unix()-1 && int64(signed.Published) > alonesDate.Unix()
+	})
+	if owner.ServesAlone(c.site) || c.Owner(c.site) != owner {
+		c.t.Errorf("%s serves alone: %t, and %s is the owner; want it to stay the leader's owner", owner.Name, owner.ServesAlone(c.site), c.Owner(c.site).Name)
+	}
+	owner.AwaitStatus("up is ready")
+	watch.Wait()
+	if warnings := c.Warnings(); strings.Contains(warnings, "another program publishes") {
+		c.t.Errorf("the leader has taken the owner for another program:\n%s", warnings)
+	}
+}
+
+// outliveOutage has the owner serve alone for that long, with a stream that must outlast the return too.
+func (c *webCluster) outliveOutage(duration time.Duration, lose, repair func()) {
+	owner := c.Owner(c.site)
+	_, feed, err := c.visitorOf(owner).Download(c.t.Context(), c.site, duration+2*time.Minute)
+	testkit.Check(c.t, err)
+	fed := readToEnd(feed)
+	y := c.startTally()
+	defer y.check()
+
+	lose()
+	c.awaitAlone(owner)
+	time.Sleep(20 * time.Second) // the other machines' leases are replaced
+	c.expectRenewed(duration - aloneLimit)
+	c.expectHandover(owner, repair)
+	if err := <-fed; err != nil {
+		c.t.Errorf("the stream on the owner's machine ended with %v, want it complete", err)
+	}
+}
+
+func TestOwnerServesAlone(t *testing.T) {
+	runOutliving(t, "no links for twelve minutes", 1, func(c *webCluster) {
+		c.outliveOutage(12*time.Minute, func() { lostLinks(c.World, nil, true) }, c.LAN.Heal)
+	})
+}
+
+func TestSiteOutlivesItsMajority(t *testing.T) {
+	runOutliving(t, "no links for an hour", 2, func(c *webCluster) {
+		c.assign(victimRoles[1], 2)
+		c.outliveOutage(time.Hour, func() { lostLinks(c.World, nil, true) }, c.LAN.Heal)
+	})
+	runOutliving(t, "the other machines lose power", 3, func(c *webCluster) {
+		others := c.Machines[1:]
+		lose := func() {
+			for _, m := range others {
+				lostLink(c.World, m, true)
+				m.Kill()
+				m.ClearMemory()
+				m.Edge.Kill()
+			}
+		}
+		repair := func() { // one stays down
+			lostLink(c.World, others[1], false)
+			others[1].Edge.Start()
+			testkit.Check(c.t, others[1].Start())
+		}
+		c.outliveOutage(15*time.Minute, lose, repair)
+	})
+	runOutliving(t, "the owner's links return last", 5, func(c *webCluster) {
+		owner := c.Owner(c.site)
+		repair := func() {
+			c.healAllBut(owner)
+			time.Sleep(25 * time.Second)
+			c.LAN.Heal()
+		}
+		c.outliveOutage(12*time.Minute, func() { lostLinks(c.World, nil, true) }, repair)
+	})
+	runOutliving(t, "the owner has no lease", 4, func(c *webCluster) {
+		owner := c.Owner(c.site)
+		c.unlistRouterOf(owner)
+		c.outliveOutage(15*time.Minute, func() { lostLinks(c.World, nil, true) }, c.LAN.Heal)
+	})
+}
+
+// TestMajorityIsLostAtEveryMoment varies the age of the leases, and the time of the return.
+func TestMajorityIsLostAtEveryMoment(t *testing.T) {
+	ages := []time.Duration{0, 200 * time.Second, 410 * time.Second, 440 * time.Second, 470 * time.Second}
+	if isSoak() {
+		ages = nil
+		for age := time.Duration(0); age < i2p.MaxLeaseSetLife; age += 20 * time.Second {
+			ages = append(ages, age)
+		}
+	}
+	for i, age := range ages {
+		duration := []time.Duration{20 * time.Second, 100 * time.Second, 5 * time.Minute}[i%3]
+		runOutliving(t, fmt.Sprintf("after %v for %v", age, duration), uint64(i), func(c *webCluster) {
+			owner := c.assign(victimRoles[i%2], uint64(i))
+			time.Sleep(age)
+			c.separateAll(owner)
+			time.Sleep(20 * time.Second)
+			c.expectRenewed(duration)
+			c.expectPage(c.NewVisitor())
+			c.expectHandover(owner, c.LAN.Heal)
+		})
+	}
+}
+
+func TestSitesOutliveTheMajorityOnTheirOwners(t *testing.T) {
+	runWorld(t, func(t *testing.T, w *mt.World) {
+		blog, wiki, shop := w.NewSite(upprocess.MainSite), w.NewSite("wiki"), w.NewSite("shop")
+		blog.ServeWithoutMajority = true
+		wiki.ServeWithoutMajority = true
+		w.StartCluster(3, blog, shop)
+		m1, m2 := w.Machines[0], w.Machines[1]
+		for _, m := range []*mt.Machine{m2, m1, w.Machines[2]} {
+			m.File.Add(wiki)
+			testkit.Check(t, m.Reload())
+			w.Await("the wiki on "+m.Name, time.Minute, func() bool { return m.Ready(wiki) })
+		}
+		time.Sleep(time.Minute)
+		for _, s := range []*mt.Site{blog, wiki} {
+			defer (&webCluster{w, t, s}).startTally().check()
+		}
+
+		lostLinks(w, nil, true)
+		time.Sleep(15 * time.Minute)
+		for m, s := range map[*mt.Machine]*mt.Site{m1: blog, m2: wiki} {
+			w.NewVisitor().Await(s, m.Name, mt.PageTimeout)
+		}
+		m1.AwaitStatus("this machine (m1) serves Destination main alone")
+		m2.AwaitStatus("this machine (m2) serves Destination wiki alone")
+		if ls := w.Lookup(shop); ls != nil && time.Until(ls.Expires) > 0 {
+			t.Errorf("the site without the setting has a LeaseSet until %v, want none", ls.Expires)
+		}
+
+		w.LAN.Heal()
+		w.NewVisitor().Await(shop, "", time.Minute)
+	})
+}
+
+// TestLoneOwnerTakesOverOtherStreams checks that the lost machines' streams are orphans: a file continues, and any other
+// stream is reset. Both files then outlast the return.
+func TestLoneOwnerTakesOverOtherStreams(t *testing.T) {
+	runOutliving(t, "files and a feed", 1, func(c *webCluster) {
+		owner, other := c.Machines[0], c.Machines[1]
+		visitors := []*mt.Visitor{c.visitorOf(owner), c.visitorOf(other), c.visitorOf(other)}
+		_, feed, err := visitors[2].Download(c.t.Context(), c.site, downloadTime)
+		testkit.Check(c.t, err)
+		fed := readToEnd(feed)
+		own, continued := c.beginFile(visitors[0], 3*time.Minute), c.beginFile(visitors[1], 3*time.Minute)
+
+		c.separateAll(owner)
+		select {
+		case err := <-fed:
+			if !isReset(err) {
+				c.t.Errorf("the other machine's feed ended with %v, want %v", err, syscall.ECONNRESET)
+			}
+		case <-time.After(time.Minute):
+			c.t.Error("the other machine's feed hangs, want a reset")
+		}
+		time.Sleep(45 * time.Second)
+		c.expectHandover(owner, c.LAN.Heal)
+		c.expectEnd(own, nil, time.Minute)
+		c.expectEnd(continued, nil, time.Minute)
+	})
+}
+
+// TestLoneOwnerYieldsToANewMajority lets the other machines find each other first.
+func TestLoneOwnerYieldsToANewMajority(t *testing.T) {
+	runOutliving(t, "the owner returns later", 1, func(c *webCluster) {
+		owner := c.Owner(c.site)
+		c.separateAll(owner)
+		time.Sleep(2 * time.Minute)
+		visitor := c.visitorOf(owner) // only the owner has its session
+
+		c.healAllBut(owner)
+		owner.AwaitStatus("does not serve it alone: another machine has published the site")
+		yieldedAt := time.Now()
+		awaitNewVisitor(c.World, c.site, "m2", "m3")
+
+		c.LAN.Heal()
+		visitor.Await(c.site, "", waitLimit)
+		c.expectNoSignatureSince(yieldedAt)
+	})
+}
+
+// TestLeaderAwaitsOnlyALoneOwner checks that the wait for an owner does not delay an ordinary failover, or one without the
+// setting.
+func TestLeaderAwaitsOnlyALoneOwner(t *testing.T) {
+	expectSuccessor := func(c *webCluster, lost *mt.Machine) {
+		c.Await("a leader", time.Minute, func() bool { return c.Leader() != nil })
+		c.Await("another owner", 10*time.Second, func() bool { return c.Owner(c.site) != nil && c.Owner(c.site) != lost })
+	}
+	runOutliving(t, "the leading owner is lost", 1, func(c *webCluster) {
+		c.Machines[0].Kill()
+		expectSuccessor(c, c.Machines[0])
+	})
+	t.Run("an outage without the setting", func(t *testing.T) {
+		runWorld(t, func(t *testing.T, w *mt.World) {
+			c := newFileCluster(t, w, 3)
+			w.StartAll()
+			lostLinks(w, nil, true)
+			w.Machines[0].Kill()
+			time.Sleep(time.Minute)
+			w.LAN.Heal()
+			expectSuccessor(c, w.Machines[0])
+		})
+	})
+}
+
+// healAllBut lets all machines but m reach each other.
+func (c *webCluster) healAllBut(m *mt.Machine) {
+	c.LAN.Heal()
+	lostLink(c.World, m, true)
+}
+
+func TestStatusOfALoneOwner(t *testing.T) {
+	runOutliving(t, "during and after an outage", 1, func(c *webCluster) {
+		owner := c.Owner(c.site)
+		owner.AwaitStatus("up is ready", "without-majority: while this machine owns the site")
+		lostLinks(c.World, nil, true)
+		owner.AwaitStatus("does not serve it alone: a majority of the other machines may still publish the site")
+		c.awaitAlone(owner)
+		since := time.Now().UTC().Format("2006-01-02 15:04")
+
+		time.Sleep(12 * time.Minute)
+		owner.AwaitStatus("up is not ready", "serves the site alone since "+since, "its loss or restart would end the site", "[+] reachable")
+		c.Machines[1].AwaitStatus("up is not ready", "m1 may be serving it alone")
+		if status := owner.Status(); strings.Contains(status, "expired") {
+			c.t.Errorf("the owner's status mentions an expiry:\n%s", status)
+		}
+		if !slices.Contains(owner.Metrics(), "onelease_cluster_majority 0") {
+			c.t.Error("the metrics lack onelease_cluster_majority 0")
+		}
+		if warnings := c.Warnings(); strings.Count(warnings, "serves the site alone, and its loss or restart") < 12 {
+			c.t.Errorf("the log does not repeat every minute that the owner serves alone:\n%s", warnings)
+		}
+
+		lostUplink(c.World, owner, true)
+		owner.AwaitStatus("cannot renew the LeaseSet at present")
+		lostUplink(c.World, owner, false)
+		c.LAN.Heal()
+		owner.AwaitStatus("up is ready")
+	})
+}
