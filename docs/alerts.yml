@@ -75,7 +75,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: There is no leader
-          description: New tunnels cannot be listed, so the site expires within ten minutes, and may do so at once. onelease status gives the time.
+          description: Without serve-without-majority, the site expires within ten minutes, and may do so immediately. onelease status gives the time, or says which machine serves alone. Do not restart that one.
 
       - alert: OneleaseSiteExpires
         expr: max by (destination) (onelease_cluster_destination_expires_timestamp_seconds) - time() < 120 and on () max(onelease_cluster_majority) == 0

@@ -23,6 +23,7 @@ var printedPlaces = []string{
 	"applications.md#change-the-list",
 	"cluster.md",
 	"cluster.md#recipes",
+	"cluster.md#serve-without-a-majority",
 	"cluster.md#two-machines",
 	"configuration.md",
 	"deploying.md",
