@@ -32,19 +32,14 @@ func (o *outageLog) continues(log *slog.Logger, list func() *nodepb.NodeList, no
 	o.next = now.Add(outageLogInterval)
 	o.logged = true
 	l := list()
-	alone := roster.ServedAlone(l)
-	for _, d := range alone {
-		since := time.Unix(d.GetCaretaker().GetSince(), 0).UTC()
-		log.Warn("no majority of the balancers; this machine serves the site alone, and its loss or restart would end the site",
-			"destination", d.GetName(), "since", since, "hint", roster.RecoveryHint)
-	}
+	logCaretakers(log, l)
 
 	first := roster.FirstToExpire(l)
-	if note := roster.CaretakerNote(l, first); note != "" {
-		log = log.With("note", note)
+	if c := first.GetCaretaker(); c != nil && !c.GetEnabled() {
+		log = log.With("note", roster.CaretakerNote(l, first))
 	}
 	switch expires := time.Unix(first.GetExpires(), 0).UTC(); {
-	case first == nil && len(alone) > 0:
+	case first == nil && roster.HasOutlook(l): // logCaretakers has covered all
 	case first == nil:
 		log.Warn("no majority of the balancers; no LeaseSet can be signed unless the others have a majority", "hint", roster.RecoveryHint)
 	case expires.After(now):
@@ -58,6 +53,20 @@ func (o *outageLog) continues(log *slog.Logger, list func() *nodepb.NodeList, no
 		}
 	default:
 		log.Warn("no majority of the balancers; the last known LeaseSet has expired, so the site is down unless the others have a majority", "destination", first.GetName(), "expired", expires, "hint", roster.RecoveryHint)
+	}
+}
+
+// logCaretakers logs what serve-without-majority does for each Destination.
+func logCaretakers(log *slog.Logger, list *nodepb.NodeList) {
+	for _, d := range roster.ServedAlone(list) {
+		since := time.Unix(d.GetCaretaker().GetSince(), 0).UTC()
+		log.Warn("no majority of the balancers; this machine serves the site alone, and its loss or restart would end the site",
+			"destination", d.GetName(), "since", since, "hint", roster.RecoveryHint)
+	}
+	for _, d := range list.GetDestinations() {
+		if note := roster.CaretakerNote(list, d); note != "" && d.GetCaretaker().GetEnabled() {
+			log.Warn("no majority of the balancers", "destination", d.GetName(), "note", note, "hint", roster.RecoveryHint)
+		}
 	}
 }
 

@@ -77,11 +77,11 @@ func DrainedProblem(name, other string) string {
 }
 
 // FirstToExpire returns the Destination that becomes unreachable first if no leader signs again, or
-// nil if no expiry is known. It skips those that the list's source serves alone.
+// nil if no expiry is known. It skips those that a machine may be serving alone.
 func FirstToExpire(list *nodepb.NodeList) (first *nodepb.Destination) {
 	retired := Retired(list)
 	for _, d := range list.GetDestinations() {
-		if retired[d.GetName()] || isServedAlone(d) {
+		if retired[d.GetName()] || mayOutlive(list, d) {
 			continue
 		}
 		if d.GetExpires() != 0 && (first == nil || d.GetExpires() < first.GetExpires()) {
@@ -89,35 +89,6 @@ func FirstToExpire(list *nodepb.NodeList) (first *nodepb.Destination) {
 		}
 	}
 	return first
-}
-
-// ServedAlone returns the Destinations that the list's source keeps up without a majority.
-func ServedAlone(list *nodepb.NodeList) []*nodepb.Destination {
-	return slices.DeleteFunc(slices.Clone(list.GetDestinations()), func(d *nodepb.Destination) bool { return !isServedAlone(d) })
-}
-
-func isServedAlone(d *nodepb.Destination) bool { return d.GetCaretaker().GetSince() != 0 }
-
-// HasOutlook reports whether a list without a leader says what becomes of any Destination.
-func HasOutlook(list *nodepb.NodeList) bool {
-	return FirstToExpire(list) != nil || len(ServedAlone(list)) > 0
-}
-
-// CaretakerNote says what serve-without-majority means for a Destination in a list without a leader. It is empty if
-// the Destination cannot have that setting, or if the list's source keeps it up.
-func CaretakerNote(list *nodepb.NodeList, d *nodepb.Destination) string {
-	switch c := d.GetCaretaker(); {
-	case c == nil || (isServedAlone(d) && c.GetObstacle() == ""):
-		return ""
-	case isServedAlone(d):
-		return "this machine cannot renew the LeaseSet at present: " + c.GetObstacle()
-	case !c.GetEnabled():
-		return "with serve-without-majority, set beforehand, a site's owner keeps it up"
-	case d.GetOwner() != "" && d.GetOwner() != list.GetSource():
-		return "with serve-without-majority, " + d.GetOwner() + " may be serving it alone: see its status"
-	default:
-		return "this machine does not serve it alone: " + c.GetObstacle()
-	}
 }
 
 // RecoveryHint tells an operator what to do without a majority.

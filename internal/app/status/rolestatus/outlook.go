@@ -19,7 +19,7 @@ func outlookText(list *nodepb.NodeList, now time.Time) string {
 	if first := roster.FirstToExpire(list); first != nil {
 		parts = append(parts, expiryText(list, first, now))
 	}
-	if len(parts) == 0 {
+	if !roster.HasOutlook(list) {
 		parts = append(parts, "this balancer does not know when the site expires: see the status of a frontend")
 	}
 	return strings.Join(append(parts, caretakerNotes(list)...), "; ")
