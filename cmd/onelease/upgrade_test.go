@@ -252,6 +252,12 @@ func TestSoakUpgrade(t *testing.T) {
 					}
 				})
 			}
+			if !release.Before("0.11") {
+				t.Run("without-majority", func(t *testing.T) {
+					t.Parallel()
+					testReleaseLeadsAfterOutage(t, release, old)
+				})
+			}
 		})
 	}
 }
