@@ -28,6 +28,7 @@ func (c *candidate) serveWithoutLeader(ctx context.Context, o ownership.Ownershi
 		Number:     o.Number,
 		Owner:      own,
 		Identity:   c.identity(o.Fence()),
+		LeaseSet:   own.LeaseSet(),
 	})
 }
 

@@ -318,6 +318,38 @@ func TestLoneOwnerTakesOverOtherStreams(t *testing.T) {
 	})
 }
 
+// TestLoneOwnerNotifiesVisitors also has a minority of two, whose second machine keeps its visitors but not its leases.
+func TestLoneOwnerNotifiesVisitors(t *testing.T) {
+	for machines, minority := range map[int]int{3: 1, 5: 2} {
+		t.Run(fmt.Sprint(minority, " of ", machines), func(t *testing.T) {
+			t.Parallel()
+			runWorld(t, func(t *testing.T, w *mt.World) {
+				c := newOutlivingCluster(t, w, machines)
+				w.StartAll()
+				a := c.newAudience()
+				defer a.close()
+				a.gather()
+				a.downloadFrom(w.Machines[minority-1])
+				leases := a.leasesByMachine()
+
+				lost := w.Machines[minority:]
+				for _, m := range lost {
+					lostLink(w, m, true)
+				}
+				c.awaitAlone(w.Machines[0])
+				time.Sleep(noticeLimit)
+				for _, m := range w.Machines[1:] {
+					a.checkNotices(leases[m])
+				}
+				time.Sleep(time.Minute)
+				a.checkServed(waitLimit)
+				c.expectHandover(w.Machines[0], w.LAN.Heal)
+				a.checkSurvivors(lost...)
+			})
+		})
+	}
+}
+
 // TestLoneOwnerYieldsToANewMajority lets the other machines find each other first.
 func TestLoneOwnerYieldsToANewMajority(t *testing.T) {
 	runOutliving(t, "the owner returns later", 1, func(c *webCluster) {

@@ -69,6 +69,8 @@ type Tenure struct {
 	Generation, Number uint64
 	Owner              *owner.Owner
 	Identity           fleet.Identity
+	// LeaseSet is the last one that the Owner has installed, or nil.
+	LeaseSet []byte
 }
 
 // A Caretaker looks after one site on one machine. It is safe for concurrent use, except that calls of
@@ -146,10 +148,8 @@ func (c *Caretaker) update(change func()) {
 
 func (c *Caretaker) setObstacle(err error) { c.update(func() { c.obstacle = err }) }
 
-// noteSigned records a LeaseSet that planner has asked for.
-func (c *Caretaker) noteSigned(planner *fleet.Fleet, ls *i2p.LeaseSet2) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// noteSignedLocked records a LeaseSet that planner has asked for.
+func (c *Caretaker) noteSignedLocked(planner *fleet.Fleet, ls *i2p.LeaseSet2) {
 	c.expires = ls.Expires
 	if c.planner == nil {
 		c.planner = planner

@@ -8,9 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/ownrouter/fleet"
-	"github.com/onelease/onelease/internal/ownrouter/owner"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -48,10 +47,10 @@ func runScene(t *testing.T, name string, test func(*scene)) {
 				WallClock: func() time.Time { return time.Now().Add(s.clockStep) },
 				Log:       slog.New(slog.DiscardHandler),
 			})
-			o := newOutage(t.Context(), c, Tenure{Generation: 1, Number: 7, Owner: owner.New(owner.Config{})})
+			o := newOutage(t.Context(), c, Tenure{Generation: 1, Number: 7})
 			defer o.close()
 			o.lookUp = s.answer
-			s.renewal = &renewal{outage: o, planner: new(fleet.Fleet), stop: func(error) {}}
+			s.renewal = o.newRenewal(func() {})
 			test(s)
 		})
 	})
@@ -164,11 +163,34 @@ func TestLastingObstacles(t *testing.T) {
 
 			*s = before
 			s.expect(c.want)
-			if s.wait() || s.mayContinue() {
+			if s.wait() {
 				s.t.Error("the outage allows a further renewal")
 			}
+			s.forward(nil, func(*controlpb.ToRouter) { s.t.Error("a message of the planner has reached a router") })
 		})
 	}
+}
+
+func TestStoppedRenewalSignsNothing(t *testing.T) {
+	runScene(t, "a leader has taken a router during the lookup", func(s *scene) {
+		s.lookupDelay = 2 * time.Second
+		time.AfterFunc(time.Second, func() { s.stop(ErrLeader) })
+		s.expect(ErrLeader)
+		if s.ServesAlone() {
+			s.t.Error("the Caretaker serves alone after its renewal has stopped")
+		}
+	})
+}
+
+func TestOwnersLeaseSetIsKnown(t *testing.T) {
+	runScene(t, "although the state lags", func(s *scene) {
+		s.store(time.Now().Add(-time.Second), 10*time.Minute)
+		tenure := s.tenure
+		tenure.LeaseSet = s.entry
+		s.outage = newOutage(s.t.Context(), s.Caretaker, tenure)
+		s.lookUp = s.answer
+		s.expect(nil)
+	})
 }
 
 // TestOlderSuccessorIsNoticed has a floodfill that has missed the Caretaker's LeaseSets, but not a successor's.

@@ -52,7 +52,7 @@ func newOutage(ctx context.Context, c *Caretaker, t Tenure) *outage {
 	o := &outage{Caretaker: c, tenure: t, startDate: c.config.WallClock().Round(0), startedAt: time.Now()}
 	o.lookUp = o.askRouters
 	o.ctx, o.retire = context.WithCancelCause(ctx)
-	if ls, _, err := i2p.ParseLeaseSet2(t.Owner.LeaseSet()); err == nil { // the state may lag behind it
+	if ls, _, err := i2p.ParseLeaseSet2(t.LeaseSet); err == nil { // the state may lag behind it
 		o.history.inherit(ls.Published, ls.Expires)
 	}
 	return o

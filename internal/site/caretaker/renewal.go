@@ -1,6 +1,7 @@
 package caretaker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -36,35 +37,37 @@ var (
 type renewal struct {
 	*outage
 	planner *fleet.Fleet
+	active  context.Context // canceled by stop, and with the outage
 	stop    context.CancelCauseFunc
+}
+
+func (o *outage) newRenewal(wake func()) *renewal {
+	r := &renewal{outage: o}
+	r.active, r.stop = context.WithCancelCause(o.ctx)
+	r.planner = r.newPlanner(wake)
+	context.AfterFunc(r.active, r.planner.Close)
+	return r
 }
 
 // renew keeps the LeaseSet current until something speaks against that.
 func (o *outage) renew() {
-	ctx, stop := context.WithCancelCause(o.ctx)
-	defer stop(nil)
 	wake := make(chan struct{}, 1)
-	r := &renewal{outage: o, stop: stop}
-	r.planner = r.newPlanner(func() { syncutil.Signal(wake) })
-	context.AfterFunc(ctx, r.planner.Close) // this also interrupts a signature
-
+	r := o.newRenewal(func() { syncutil.Signal(wake) })
 	for name, d := range o.config.Routers() {
 		defer r.attachRouter(name, d)()
 	}
-	o.tenure.Owner.SetLeader(r.planner.AttachOwner(o.tenure.Identity, o.tenure.Owner.Handle).Handle, false)
-	defer o.tenure.Owner.SetLeader(nil, false)
-	r.planner.NoteUnknownLoss() // visitors may hold leases of all other machines
+	defer r.attachOwner()()
 
-	o.running.Go(func() { r.keepChecking(ctx) })
-	o.running.Go(func() { r.watchSuccessor(ctx) })
-	for ctx.Err() == nil {
+	o.running.Go(r.keepChecking)
+	o.running.Go(r.watchSuccessor)
+	for r.active.Err() == nil {
 		select {
 		case <-time.After(r.planner.Step()):
 		case <-wake:
-		case <-ctx.Done():
+		case <-r.active.Done():
 		}
 	}
-	o.noteStopped(context.Cause(ctx))
+	o.noteStopped(context.Cause(r.active))
 }
 
 // newPlanner returns a planner with the schedule and the policy of the last leader.
@@ -93,21 +96,36 @@ func (r *renewal) isDrained(router string) bool {
 	return isStored && f.Roles == ledger.Roles{}
 }
 
+// attachOwner connects the owner to the planner until detach is called.
+func (r *renewal) attachOwner() (detach func()) {
+	own := r.tenure.Owner
+	conn := r.planner.AttachOwner(r.tenure.Identity, func(m *controlpb.ToOwner) {
+		if r.active.Err() == nil {
+			own.Handle(m)
+		}
+	})
+	own.SetLeader(conn.Handle, false)
+	return func() { own.SetLeader(nil, false) }
+}
+
 // attachRouter connects a driver to the planner until detach is called, or a leader takes the driver.
 func (r *renewal) attachRouter(name string, d *driver.Driver) (detach func()) {
 	loan := d.NewLoan(func() { r.stop(ErrLeader) })
-	conn, err := r.planner.AttachRouter(name, 0, func(m *controlpb.ToRouter) {
-		// The planner repeats a publication without a new signature, so each message needs the check.
-		if r.mayContinue() {
-			loan.Handle(m)
-		}
-	})
+	conn, err := r.planner.AttachRouter(name, 0, func(m *controlpb.ToRouter) { r.forward(m, loan.Handle) })
 	if err != nil {
 		r.config.Log.Error("cannot use router without a majority", "router", name, "err", err)
 		return func() {}
 	}
 	loan.Begin(func(m *controlpb.FromRouter) { _ = conn.Handle(m) }) // a driver's reports are valid
 	return loan.End
+}
+
+// forward passes a message of the planner on, if the renewal may continue. The planner repeats a publication without a new
+// signature, perhaps immediately after a long pause of the process.
+func (r *renewal) forward(m *controlpb.ToRouter, handle func(*controlpb.ToRouter)) {
+	if r.mayContinue() {
+		handle(m)
+	}
 }
 
 // mayContinue stops the renewal if something speaks against it.
@@ -119,31 +137,38 @@ func (r *renewal) mayContinue() bool {
 	return err == nil
 }
 
-func (r *renewal) keepChecking(ctx context.Context) {
-	for r.mayContinue() && retry.Sleep(ctx, checkInterval) {
+func (r *renewal) keepChecking() {
+	for r.mayContinue() && retry.Sleep(r.active, checkInterval) {
 	}
 }
 
-func (r *renewal) watchSuccessor(ctx context.Context) {
-	for retry.Sleep(ctx, watchInterval) {
-		r.report(ctx, r.confirm(ctx))
+func (r *renewal) watchSuccessor() {
+	for retry.Sleep(r.active, watchInterval) {
+		_ = r.confirmAndReport() // a successor retires the outage
 	}
 }
 
-// report shows the result of a confirmation in the status, unless the renewal has stopped meanwhile.
-func (r *renewal) report(ctx context.Context, err error) {
-	r.update(func() {
-		if ctx.Err() == nil {
-			r.obstacle = err
-		}
-	})
+// confirmAndReport is like confirm, and shows the result in the status.
+func (r *renewal) confirmAndReport() error {
+	err := r.confirm(r.active)
+	return cmp.Or(r.whileActive(func() { r.obstacle = err }), err)
+}
+
+// whileActive calls change with the Caretaker's lock held, or returns why the renewal has stopped. No change can
+// therefore follow noteStopped.
+func (r *renewal) whileActive(change func()) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.active.Err() != nil {
+		return context.Cause(r.active)
+	}
+	change()
+	return nil
 }
 
 // sign implements fleet.Config.Sign. The LeaseSet has the form of a leader's.
-func (r *renewal) sign(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
-	err := r.confirm(ctx)
-	r.report(ctx, err)
-	if err != nil {
+func (r *renewal) sign(_ context.Context, draft *i2p.LeaseSet2) (*leaseplan.Signed, error) {
+	if err := r.confirmAndReport(); err != nil {
 		return nil, err
 	}
 
@@ -160,8 +185,6 @@ func (r *renewal) sign(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Si
 	}
 	ls.Expires = expiryOf(ls)
 	switch {
-	case ctx.Err() != nil:
-		return nil, ctx.Err()
 	case ls.Published.After(now):
 		return nil, errAhead
 	case ls.Expires.Before(r.history.expires) && ls.Expires.Sub(now) < minLifetime:
@@ -172,8 +195,10 @@ func (r *renewal) sign(ctx context.Context, draft *i2p.LeaseSet2) (*leaseplan.Si
 	if err != nil {
 		return nil, err
 	}
+	if err := r.whileActive(func() { r.noteSignedLocked(r.planner, ls) }); err != nil {
+		return nil, err
+	}
 	r.history.add(ls)
-	r.noteSigned(r.planner, ls)
 	return &leaseplan.Signed{LeaseSet2: ls, Bytes: signed}, nil
 }
 
