@@ -255,7 +255,7 @@ func TestSoakUpgrade(t *testing.T) {
 			if !release.Before("0.11") {
 				t.Run("without-majority", func(t *testing.T) {
 					t.Parallel()
-					testReleaseLeadsAfterOutage(t, release, old)
+					testReleaseLeadsAfterOutage(t, old)
 				})
 			}
 		})

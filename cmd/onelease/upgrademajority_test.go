@@ -16,7 +16,6 @@ import (
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/test/released/releases"
 )
 
 // A mixedCluster has the machine m1, which runs this version with serve-without-majority and owns the site, and two
@@ -145,7 +144,7 @@ func checkEcho(t *testing.T, stream net.Conn, text string) {
 
 // testReleaseLeadsAfterOutage checks that a leader of the release takes the signing over from an owner that has served
 // alone, after a pause of the other machines and after their restart.
-func testReleaseLeadsAfterOutage(t *testing.T, release releases.Release, old string) {
+func testReleaseLeadsAfterOutage(t *testing.T, old string) {
 	c := newMixedCluster(t, old)
 	stream := c.openStream()
 	checkEcho(t, stream, "before the outages")
@@ -154,9 +153,7 @@ func testReleaseLeadsAfterOutage(t *testing.T, release releases.Release, old str
 		return func(name string) { testkit.Check(t, c.running[name].cmd.Process.Signal(s)) }
 	}
 	succession := c.checkOutage(stream, signal(syscall.SIGSTOP), signal(syscall.SIGCONT))
-	if release != "0.11" { // its leader may prefer the paused machines' tunnels to m1's, which last longer
-		checkExpiries(t, succession)
-	}
+	checkExpiries(t, succession)
 
 	succession = c.checkOutage(stream, func(name string) { c.running[name].kill() }, c.startAgain)
 	checkExpiries(t, succession)
@@ -213,7 +210,7 @@ func (c *mixedCluster) awaitPublication() {
 	c.t.Helper()
 	c.watchNetDB("the leader's publication", func(ls *i2p.LeaseSet2) bool {
 		s := c.leaderStatus()
-		allUp := len(s.Frontends) == 3 && !slices.ContainsFunc(s.Frontends, func(f rolestatus.ClusterFrontend) bool { return !f.RouterUp })
+		allUp := len(s.Frontends) == 3 && !slices.ContainsFunc(s.Frontends, func(f rolestatus.ClusterFrontend) bool { return !f.RouterUp || f.Draining })
 		return allUp && s.LeaseSet != nil && s.LeaseSet.Expires.Equal(ls.Expires) && int(s.LeaseSet.Leases) == len(ls.Leases)
 	})
 }

@@ -12,24 +12,27 @@ import (
 	"github.com/onelease/onelease/internal/site/caretaker"
 )
 
-// serveWithoutLeader runs Spec.Caretaker, if there is one, until the owner has a leader or ctx is canceled.
-func (c *candidate) serveWithoutLeader(ctx context.Context, o ownership.Ownership, own *owner.Owner) {
+// serveWithoutLeader runs Spec.Caretaker, if there is one, until the owner has a leader or the ownership ends.
+func (c *candidate) serveWithoutLeader(owning *part, o ownership.Ownership, own *owner.Owner) {
 	if c.site.spec.Caretaker == nil || c.hasLeader() {
 		return
 	}
 
-	ctx, cancel := context.WithCancelCause(ctx)
+	outage, cancel := context.WithCancelCause(owning.ctx)
 	go func() {
-		c.client.Await(ctx, func(s ownership.Status) bool { return s.Leader != "" })
+		c.client.Await(outage, func(s ownership.Status) bool { return s.Leader != "" })
 		cancel(caretaker.ErrLeader)
 	}()
-	c.site.spec.Caretaker.Run(ctx, caretaker.Tenure{
+	c.site.spec.Caretaker.Run(outage, caretaker.Tenure{
 		Generation: o.Generation,
 		Number:     o.Number,
 		Owner:      own,
 		Identity:   c.identity(o.Fence()),
 		LeaseSet:   own.LeaseSet(),
 	})
+
+	finish := c.site.spec.Caretaker.ProtectLeases(own)
+	owning.Go(func() { finish(owning.ctx) })
 }
 
 // mayBeReplaced implements dispatch.Config.InDoubt and ratchet.Config.InDoubt.

@@ -91,7 +91,7 @@ type Caretaker struct {
 	mu       sync.Mutex
 	obstacle error        // why it signs nothing at present, or nil
 	planner  *fleet.Fleet // nil unless it is renewing, and has signed
-	since    time.Time    // when planner was set
+	since    time.Time    // when planner was last set
 	expires  time.Time    // of the last LeaseSet that it has signed; zero while it is idle
 }
 
