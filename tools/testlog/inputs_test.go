@@ -194,7 +194,7 @@ func TestFailedTestsHaveInputs(t *testing.T) {
 // An embedded page would be part of a program, which findInputs cannot see.
 func TestNoPageIsEmbedded(t *testing.T) {
 	const format = `{{range .EmbedFiles}}{{$.ImportPath}}/{{.}} {{end}}`
-	list := exec.Command("go", "list", "-test", "-f", format, "./...")
+	list := exec.Command("go", "list", "-f", format, "./...")
 	list.Dir = "../.."
 	output, err := list.Output()
 	if err != nil || len(output) == 0 {
