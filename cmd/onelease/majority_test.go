@@ -81,7 +81,7 @@ func TestServeWithoutMajorityChanges(t *testing.T) {
 	open, club, plain := table("open", withoutMajority), table("club", private), table("plain", "")
 	testkit.WriteFile(t, m.file, m.tables+open+club+plain, 0o644)
 	m.process, _ = m.up("--config", m.file, "--cluster", m.address, "--name", "east")
-	m.awaitPassed("majority")
+	m.awaitPassed("open/without-majority")
 	checkUnchanged := func() {
 		t.Helper()
 		checks := m.checks()
@@ -119,6 +119,11 @@ func TestServeWithoutMajorityChanges(t *testing.T) {
 	if plan.code != exitChanges || !strings.Contains(plan.stdout, "site open restarts for serve-without-majority") || strings.Contains(plan.stdout, "--drop") {
 		t.Errorf("plan without the setting = %+v, want a restart, and no --drop", plan)
 	}
+
+	// A deployed site takes the setting only from its definition.
+	do(t, m.applying(plain)...)
+	testkit.WriteFile(t, m.file, m.tables+open+club+"[[site]]\nname = 'plain'\n"+withoutMajority, 0o644)
+	fails(t, exitFailed, []string{"serve-without-majority", "has no effect", "onelease apply"}, "", "reload", "--dir", m.dir)
 }
 
 // checks returns the machine's checks by name.

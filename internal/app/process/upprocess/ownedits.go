@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
@@ -65,6 +66,26 @@ func (h *host) checkOwnEdits() error {
 		if keys := changedKeys(recorded[name], current[name]); current[name] != nil && len(keys) > 0 {
 			return fmt.Errorf("site %s comes from a revision, so the edit of %s has no effect: deploy it with \"onelease apply %s\", or remove the site's services from that file",
 				name, strings.Join(keys, ", "), userfile.Quote(h.cfg.File))
+		}
+	}
+	return h.checkOwnCaretakers(r.Sites)
+}
+
+// checkOwnCaretakers returns an error if the file gives serve-without-majority to a deployed site that lacks it. A table
+// without services is never recorded, so that key would look as if it were in force.
+func (h *host) checkOwnCaretakers(deployed []string) error {
+	c := Default()
+	if _, err := tomlconf.ReadFile(h.cfg.File, &c); err != nil {
+		return nil // as in readOwnFile
+	}
+
+	inForce := h.config.Load().sites()
+	for _, own := range c.Sites {
+		i := indexOfSite(inForce, own.Called())
+		isIgnored := i >= 0 && slices.Contains(deployed, own.Called()) && !inForce[i].ServeWithoutMajority
+		if own.ServeWithoutMajority && len(own.Services) == 0 && isIgnored {
+			return fmt.Errorf("site %s comes from a revision, so serve-without-majority in %s has no effect: move it into the definition, and deploy that with \"onelease apply\"",
+				own.Called(), userfile.Quote(h.cfg.File))
 		}
 	}
 	return nil

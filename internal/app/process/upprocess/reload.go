@@ -48,8 +48,9 @@ type keptSite struct {
 // Reload adds and removes sites, routers and services so that they match next, and applies the
 // settings of services. Sites that have stopped are started again. Unchanged parts are not
 // disturbed, and nothing changes if next is invalid. The other fields of Config must be unchanged.
-func (p *Process) Reload(ctx context.Context, next Config) error {
-	next, err := next.complete()
+func (p *Process) Reload(ctx context.Context, next Config) (err error) {
+	defer func() { err = p.warnOfRestart(err) }()
+	next, err = next.complete()
 	if err = cmp.Or(err, next.checkServingAlone()); err != nil {
 		return err
 	}

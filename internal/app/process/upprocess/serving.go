@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/affinity"
@@ -66,12 +67,19 @@ func (s *ServingSettings) check(ownRouters, isPrivate bool) error {
 	return nil
 }
 
+// withCaretakerOf returns s with next's serve-without-majority, unless that must wait for the end of one-at-a-time. A
+// change then restarts the site in the trial, one machine at a time.
+func (s ServingSettings) withCaretakerOf(next ServingSettings) ServingSettings {
+	s.ServeWithoutMajority = next.ServeWithoutMajority && len(s.OneAtATime) == 0
+	return s
+}
+
 func refuseCaretaker(reason error) error {
 	return tomlconf.At(fmt.Errorf("--serve-without-majority is refused: %w", reason), "serve-without-majority")
 }
 
 // checkCaretaker refuses a revision that would combine serve-without-majority with the privacy of a running site.
-// Neither setting is part of a trial, so no revert would follow the failure.
+// Privacy is not part of a trial, so no revert would follow the failure.
 func (h *host) checkCaretaker(ctx context.Context, next SiteConfig) error {
 	s := h.runningSite(next.Name)
 	switch {
@@ -83,6 +91,14 @@ func (h *host) checkCaretaker(ctx context.Context, next SiteConfig) error {
 			"may lack the revocation of a client: first deploy a revision without that setting")
 	}
 	return nil
+}
+
+// warnOfRestart amends the advice of ErrRestart while this machine serves a site alone.
+func (p *Process) warnOfRestart(err error) error {
+	if errors.Is(err, ErrRestart) && p.machine != nil && len(roster.ServedAlone(p.machine.Node().Nodes())) > 0 {
+		return fmt.Errorf("%w, but only once the cluster has a leader: this machine serves a site alone, which a restart would end", err)
+	}
+	return err
 }
 
 // checkServing validates the ServingSettings of all sites.

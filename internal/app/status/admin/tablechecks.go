@@ -26,8 +26,8 @@ var siteKinds = []checkKind{
 		"The check also names the chosen machine, and the last move."),
 	kind("policy", "the cluster uses other tunnel settings than this machine"),
 	kind("drain", "it is drained", "It may also be stopping.").withSubject("NAME is being drained"),
-	kind("without-majority", "the setting serve-without-majority has no effect",
-		"Another machine has made the site private, or has given it `one-at-a-time`."),
+	kind("without-majority", "serve-without-majority may have no effect",
+		"Another machine lacks the setting, has made the site private, or has given it `one-at-a-time`."),
 	kind("removed", "a removed site still has open streams"),
 	kind("retired", neverFails, "It appears once another process has replaced this one."),
 }
