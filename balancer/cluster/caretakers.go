@@ -15,17 +15,19 @@ import (
 
 // loneOwnerTimeout is how long a leader awaits an owner that may have served alone. The links between the machines rarely
 // return at the same moment, and only that owner has the visitors' sessions.
-const loneOwnerTimeout = 30 * time.Second
+const loneOwnerTimeout = 20 * time.Second
 
-// mayServeAloneLocked reports whether a missing owner may be keeping the site up: all other backends have the setting,
-// and have been without a leader.
+// mayServeAloneLocked reports whether a missing owner may be keeping the site up: all other backends have been without a
+// leader, and one with the setting has lost that owner without a sign of its death.
 func (o *owners) mayServeAloneLocked() bool {
+	isSilent := false
 	for _, l := range o.conns {
-		if !l.recovering || !l.health.GetServesWithoutMajority() {
+		if !l.recovering {
 			return false
 		}
+		isSilent = isSilent || l.health.GetOwnerIsSilent()
 	}
-	return true
+	return isSilent
 }
 
 // isMachine reports whether a backend has the name of a balancer, as all do that can have the setting.

@@ -2471,6 +2471,7 @@ type Health struct {
 	Succession            Health_Succession      `protobuf:"varint,12,opt,name=succession,proto3,enum=onelease.control.v1.Health_Succession" json:"succession,omitempty"`
 	DataDirectories       *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"`               // from the chosen backend: how many of its services have data, plus 1000 for each path with data that their settings name
 	ServesWithoutMajority bool                   `protobuf:"varint,14,opt,name=serves_without_majority,json=servesWithoutMajority,proto3" json:"serves_without_majority,omitempty"` // it has that setting
+	OwnerIsSilent         bool                   `protobuf:"varint,15,opt,name=owner_is_silent,json=ownerIsSilent,proto3" json:"owner_is_silent,omitempty"`                         // with that setting: the owner's machine neither accepts nor refuses its connections
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -2599,6 +2600,13 @@ func (x *Health) GetDataDirectories() uint32 {
 func (x *Health) GetServesWithoutMajority() bool {
 	if x != nil {
 		return x.ServesWithoutMajority
+	}
+	return false
+}
+
+func (x *Health) GetOwnerIsSilent() bool {
+	if x != nil {
+		return x.OwnerIsSilent
 	}
 	return false
 }
@@ -5026,7 +5034,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\xc7\x05\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\xef\x05\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
@@ -5046,7 +5054,8 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"succession\x18\f \x01(\x0e2&.onelease.control.v1.Health.SuccessionR\n" +
 	"succession\x12.\n" +
 	"\x10data_directories\x18\r \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01\x126\n" +
-	"\x17serves_without_majority\x18\x0e \x01(\bR\x15servesWithoutMajority\"u\n" +
+	"\x17serves_without_majority\x18\x0e \x01(\bR\x15servesWithoutMajority\x12&\n" +
+	"\x0fowner_is_silent\x18\x0f \x01(\bR\rownerIsSilent\"u\n" +
 	"\n" +
 	"Succession\x12\x1a\n" +
 	"\x16SUCCESSION_UNSPECIFIED\x10\x00\x12\x16\n" +

@@ -3,11 +3,14 @@ package site
 import (
 	"cmp"
 	"context"
+	"errors"
+	"syscall"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 	"github.com/onelease/onelease/internal/ownrouter/owner"
 	"github.com/onelease/onelease/internal/site/caretaker"
 )
@@ -38,6 +41,14 @@ func (c *candidate) serveWithoutLeader(owning *part, o ownership.Ownership, own 
 // mayBeReplaced implements dispatch.Config.InDoubt and ratchet.Config.InDoubt.
 func (c *candidate) mayBeReplaced() bool {
 	return c.client.InDoubt() && !c.site.spec.Caretaker.ServesAlone()
+}
+
+// isOwnerSilent reports whether this backend has lost an owner that may still run. It has lost none if it has started since,
+// and a machine that refuses the connection runs none.
+func (c *candidate) isOwnerSilent() bool {
+	err := c.detachedErr()
+	isUnknown := errors.Is(err, dispatch.ErrDetached) || errors.Is(err, errNoOwnerAddress)
+	return err != nil && !isUnknown && !errors.Is(err, syscall.ECONNREFUSED)
 }
 
 // withPlan returns the last leader's status, which may be nil, with the routers and the LeaseSet of a Caretaker.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/site"
@@ -228,7 +229,8 @@ func TestSiteOutlivesItsMajority(t *testing.T) {
 		owner := c.Owner(c.site)
 		repair := func() {
 			c.healAllBut(owner)
-			time.Sleep(25 * time.Second)
+			time.Sleep(15 * time.Second)
+			c.Machines[1].AwaitStatus("the leader waits up to 20s for m1")
 			c.LAN.Heal()
 		}
 		c.outliveOutage(12*time.Minute, func() { lostLinks(c.World, nil, true) }, repair)
@@ -379,10 +381,27 @@ func TestLoneOwnerYieldsToANewMajority(t *testing.T) {
 func TestLeaderAwaitsOnlyALoneOwner(t *testing.T) {
 	expectSuccessor := func(c *webCluster, lost *mt.Machine) {
 		c.Await("a leader", time.Minute, func() bool { return c.Leader() != nil })
-		c.Await("another owner", 10*time.Second, func() bool { return c.Owner(c.site) != nil && c.Owner(c.site) != lost })
+		c.Await("another owner", 10*time.Second, func() bool {
+			return slices.ContainsFunc(c.Machines, func(m *mt.Machine) bool { return m != lost && !m.Backend(c.site).OwnRouters().StandsBy })
+		})
 	}
 	runOutliving(t, "the leading owner is lost", 1, func(c *webCluster) {
+		lostLink(c.World, c.Machines[0], true)
+		expectSuccessor(c, c.Machines[0])
+	})
+	runOutliving(t, "the owner's process has died in the outage", 1, func(c *webCluster) {
+		c.separateAll(c.Machines[0])
 		c.Machines[0].Kill()
+		time.Sleep(10 * time.Second)
+		c.LAN.Heal()
+		expectSuccessor(c, c.Machines[0])
+	})
+	runOutliving(t, "the others start without the owner", 1, func(c *webCluster) {
+		lostLink(c.World, c.Machines[0], true)
+		killTogether(c.Machines)
+		for _, m := range c.Machines[1:] {
+			testkit.Check(c.t, m.Start())
+		}
 		expectSuccessor(c, c.Machines[0])
 	})
 	t.Run("an outage without the setting", func(t *testing.T) {
@@ -390,9 +409,8 @@ func TestLeaderAwaitsOnlyALoneOwner(t *testing.T) {
 			c := newFileCluster(t, w, 3)
 			w.StartAll()
 			lostLinks(w, nil, true)
-			w.Machines[0].Kill()
 			time.Sleep(time.Minute)
-			w.LAN.Heal()
+			c.healAllBut(w.Machines[0])
 			expectSuccessor(c, w.Machines[0])
 		})
 	})
@@ -407,7 +425,7 @@ func (c *webCluster) healAllBut(m *mt.Machine) {
 func TestStatusOfALoneOwner(t *testing.T) {
 	runOutliving(t, "during and after an outage", 1, func(c *webCluster) {
 		owner := c.Owner(c.site)
-		owner.AwaitStatus("up is ready", "without-majority: while this machine owns the site")
+		owner.AwaitStatus("up is ready", "[+] without-majority")
 		lostLinks(c.World, nil, true)
 		owner.AwaitStatus("does not serve it alone: a majority of the other machines may still publish the site")
 		c.awaitAlone(owner)
@@ -428,10 +446,58 @@ func TestStatusOfALoneOwner(t *testing.T) {
 			c.t.Errorf("the log does not repeat every minute that the owner serves alone:\n%s", warnings)
 		}
 
+		owner.File.Table(c.site).Settings = "weight = 2"
+		expectError(c.t, "a reload that needs a restart", owner.Reload(), "but only once the cluster has a leader")
+
 		lostUplink(c.World, owner, true)
 		owner.AwaitStatus("cannot renew the LeaseSet at present")
 		lostUplink(c.World, owner, false)
 		c.LAN.Heal()
 		owner.AwaitStatus("up is ready")
+	})
+}
+
+func TestStatusNamesAMachineWithoutTheSetting(t *testing.T) {
+	runOutliving(t, "until it has it", 1, func(c *webCluster) {
+		m3 := c.Machines[2]
+		for _, step := range []struct {
+			hasSetting bool
+			want       string
+		}{{false, "[!] without-majority: serve-without-majority is missing on m3"}, {true, "[+] without-majority"}} {
+			m3.File.Table(c.site).ServeWithoutMajority = step.hasSetting
+			testkit.Check(c.t, m3.Restart())
+			m3.AwaitStatus("up is ready")
+			c.Machines[0].AwaitStatus(step.want)
+		}
+	})
+}
+
+// TestRevisionAddsTheSettingOneMachineAtATime counts the machines on which the site runs.
+func TestRevisionAddsTheSettingOneMachineAtATime(t *testing.T) {
+	runDeployer(t, func(t *testing.T, d *deployer) {
+		d.apply(0, d.write(staticSite("notes", ""), "x"))
+		for _, keys := range []string{"serve-without-majority = true", ""} {
+			before := map[*mt.Machine]*clustermember.Backend{}
+			for _, m := range d.Machines {
+				before[m] = m.Backend(d.site)
+			}
+			var applying sync.WaitGroup
+			applying.Go(func() { d.apply(0, d.write(staticSite("notes", keys), "x")) })
+
+			var restarts []time.Time
+			d.Await("the site to restart on all machines", 10*time.Minute, func() bool {
+				for m, old := range before {
+					if b := m.Backend(d.site); b != nil && b != old {
+						delete(before, m)
+						restarts = append(restarts, time.Now())
+					}
+				}
+				return len(before) == 0
+			})
+			applying.Wait()
+			if gap := restarts[1].Sub(restarts[0]); gap < 5*time.Second {
+				t.Errorf("with %q the second machine restarted the site %v after the first, want it to await that one's trial", keys, gap)
+			}
+		}
 	})
 }

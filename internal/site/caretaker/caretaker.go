@@ -38,7 +38,7 @@ var ErrLeader = errors.New("the cluster has a leader")
 
 // These errors last until a leader confirms the ownership.
 var (
-	errNotOwner   = errors.New("no leader has confirmed this process as the site's owner")
+	errNotOwner   = errors.New("no leader has confirmed this process as the site's owner, which a restart also requires")
 	errSuperseded = errors.New("another machine has published the site since the leader was lost")
 	errExpired    = errors.New("the site's LeaseSet has expired, and only a leader may revive a site")
 )
