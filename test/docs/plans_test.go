@@ -141,6 +141,7 @@ var plans = map[string]Plan{
 			{Of: "onelease up --dir site", Each: true, Not: "it runs on another machine, as in TestMachinesLosePower"},
 			{Of: "onelease cluster join --dir witness", Not: "it runs on another machine, as in TestWitness"},
 			{Of: "onelease balancer", Not: "it runs on another machine, as in TestWitness"},
+			{Of: "[-] majority", Not: "it needs lost machines, as in TestOwnerServesWithoutMajority"},
 		},
 	},
 	"docs/recovery.md": {
