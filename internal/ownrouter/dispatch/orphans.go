@@ -87,6 +87,9 @@ func (t *streamTable) adopt(attached map[string]bool, now time.Time, timeout tim
 		if s.mayChangeHands() {
 			s.take(a.continues && !hasLostHeir)
 		}
+		if hasLostHeir { // or the next owner would refuse it again
+			s.saveAt = now
+		}
 		s.session = a.session
 		s.isProbed = true
 		t.adopters[id] = a.user

@@ -157,6 +157,9 @@ func TestLostHeirsDownloadIsReset(t *testing.T) {
 	if len(r.Download) > 0 || result.lostHeirs != 1 {
 		t.Errorf("adopted with a checkpoint of %d bytes, and %d refusals; want none and 1", len(r.Download), result.lostHeirs)
 	}
+	if table.byID[streamID].saveAt.IsZero() {
+		t.Error("the record is not due to be stored, so the next owner would refuse the download again")
+	}
 }
 
 // TestMergeRevealsALostHeir has a table that has the download's first record, and gets a later one from another backend.
