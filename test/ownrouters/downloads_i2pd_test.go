@@ -32,11 +32,15 @@ const (
 type machineLoss struct {
 	name           string
 	cause, restore func(*fileMachine)
+	// isPlanned means that the machine passes its downloads on. Otherwise one that it has inherited is not repeated
+	// again, since that may have caused the loss.
+	isPlanned bool
 }
 
 var machineLosses = []machineLoss{
 	{
-		name: "stop",
+		name:      "stop",
+		isPlanned: true,
 		cause: func(m *fileMachine) {
 			m.up.Terminate(testkit.HangLimit)
 			if err := m.up.ExitError(); err != nil {
@@ -46,9 +50,10 @@ var machineLosses = []machineLoss{
 		restore: func(m *fileMachine) { m.startUp() },
 	},
 	{
-		name:    "drain",
-		cause:   func(m *fileMachine) { m.onelease("drain", m.name) },
-		restore: func(m *fileMachine) { m.onelease("undrain", m.name) },
+		name:      "drain",
+		isPlanned: true,
+		cause:     func(m *fileMachine) { m.onelease("drain", m.name) },
+		restore:   func(m *fileMachine) { m.onelease("undrain", m.name) },
 	},
 	{
 		name:    "kill",
@@ -70,6 +75,7 @@ var machineLosses = []machineLoss{
 // TestDownloadsContinue checks that downloads by visitors on i2pd and Java I2P arrive intact, each on its first
 // connection, although their machine is lost. It does so for each service and each kind of loss, which hits first
 // another machine and then the owner. The owner has inherited the first machine's downloads, so those meet two losses.
+// They outlast two planned ones, and are reset at the second crash.
 func TestDownloadsContinue(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
@@ -127,12 +133,16 @@ func (s *downloadScene) loseTwoMachines(loss machineLoss) {
 		s.t.Fatalf("owner after the %s of %s = %s, want still %s", loss.name, other.name, now.name, owner.name)
 	}
 
-	s.lose(loss, owner, all, ownersLocal)
+	continued, reset := all, ownersLocal
+	if !loss.isPlanned {
+		continued, reset = own, slices.Concat(ownersLocal, inherited)
+	}
+	s.lose(loss, owner, continued, reset)
 	loss.restore(owner)
 
 	s.limitLines(finalRate)
-	s.awaitIntact(all)
-	s.logPauses(loss.name+" of the owner", all)
+	s.awaitIntact(continued)
+	s.logPauses(loss.name+" of the owner", continued)
 	s.awaitWhole()
 }
 
@@ -176,24 +186,24 @@ func (s *downloadScene) startDownloads(m *fileMachine, visitors []*http.Client) 
 	return common, local
 }
 
-// lose causes the loss of a machine. It returns when the others have continued the downloads of commonFile, and reset those of localFile.
-func (s *downloadScene) lose(loss machineLoss, victim *fileMachine, common, local []*fileDownload) {
+// lose causes the loss of a machine. It returns when the others have continued one list of downloads, and have reset the other.
+func (s *downloadScene) lose(loss machineLoss, victim *fileMachine, continued, reset []*fileDownload) {
 	s.t.Helper()
 	survivors := s.others(victim)
 	want := inheritancesOf(survivors)
-	want.continued += len(common)
-	want.refused += len(local)
+	want.continued += len(continued)
+	want.refused += len(reset)
 
 	s.t.Logf("%s: %s of %s", time.Now().Format(time.TimeOnly), loss.name, victim.name)
-	for _, d := range common {
+	for _, d := range continued {
 		d.takePause()
 	}
 	loss.cause(victim)
 
 	var got inheritances
-	s.await("the other machines inherit the downloads", slices.Concat(common, local), func() bool {
+	s.await("the other machines inherit the downloads", slices.Concat(continued, reset), func() bool {
 		time.Sleep(500 * time.Millisecond) // each attempt starts processes
-		s.checkOpen(common)
+		s.checkOpen(continued)
 		got = inheritancesOf(survivors)
 		return got.continued+got.refused >= want.continued+want.refused
 	})
@@ -201,8 +211,8 @@ func (s *downloadScene) lose(loss machineLoss, victim *fileMachine, common, loca
 		s.t.Errorf("metrics after the %s of %s = %+v, want %+v", loss.name, victim.name, got, want)
 	}
 
-	s.awaitEnd(local)
-	for _, d := range local {
+	s.awaitEnd(reset)
+	for _, d := range reset {
 		if d.err == nil || errors.Is(d.err, errWrongBytes) {
 			s.t.Errorf("%v; want a reset", d)
 		}
