@@ -1,6 +1,7 @@
 package tunnel
 
 import (
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -49,6 +50,56 @@ func TestLostTests(t *testing.T) {
 		time.Sleep(time.Until(idle.dropAt()) + time.Second)
 		if p.t.receiver(idle.number) != nil {
 			t.Error("the failed tunnel outlives its lease")
+		}
+	})
+}
+
+// TestTunnelsWithoutPartnerCarryMessages checks that tunnels which cannot be tested, because their far
+// ends are the same router, are neither left unused nor judged by their messages.
+func TestTunnelsWithoutPartnerCarryMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := newNetwork(t, 10, unlimited)
+		farEnd := net.order[1]
+		var mu sync.Mutex
+		used := map[uint32]bool{}
+		net.setIntercept(func(_, _ *node, m i2np.Message) (int, time.Duration) {
+			if m.Type == i2np.TypeTunnelData {
+				mu.Lock()
+				defer mu.Unlock()
+				used[tunnelNumber(m.Body)] = true
+			}
+			return 1, 0
+		})
+		hops := []Hop{farEnd.hop}
+		p := startPool(t, net, PoolConfig{Inbound: 2, Outbound: 2, InboundHops: hops, OutboundHops: hops})
+		in, out := p.Tunnels()
+		time.Sleep(time.Second)
+		mu.Lock()
+		clear(used) // the tunnels may have carried each other's builds
+		mu.Unlock()
+
+		time.Sleep(unusedLifetime / 2)
+		mu.Lock()
+		for _, number := range []uint32{in[0].number, in[1].number, out[0].number, out[1].number} {
+			if !used[number] {
+				t.Errorf("tunnel %d has carried no message, so i2pd would delete it", number)
+			}
+		}
+		mu.Unlock()
+
+		net.setIntercept(func(_, to *node, _ i2np.Message) (int, time.Duration) {
+			if to == farEnd {
+				return 1, time.Minute
+			}
+			return 1, 0
+		})
+		time.Sleep(unusedLifetime)
+		for _, tunnel := range []*path{in[0].path, in[1].path, out[0].path, out[1].path} {
+			p.mu.Lock()
+			if tunnel.dead {
+				t.Error("a tunnel counts as dead because the common far end has delayed a message")
+			}
+			p.mu.Unlock()
 		}
 	})
 }
