@@ -139,6 +139,10 @@ func TestGrace(t *testing.T) {
 	v.checkHello(t)
 	s.resetConns("sam-1", true)
 	testkit.Until(t, "the guest is removed", func() bool { return s.server.Status().Guests == 0 })
+	testkit.Until(t, "the client notices the loss", func() bool {
+		open, _ := v.Open()
+		return !open
+	})
 	if _, err := v.DialSAM(timeout(t, time.Millisecond)); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("DialSAM without a connection = %v, want context.DeadlineExceeded", err)
 	}
