@@ -146,7 +146,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer work.Abandon() // a response that is cut off panics
 	e.stallTimer = time.AfterFunc(healthcheck.StallTimeout, h.health.Suspect)
 	defer e.stallTimer.Stop()
-	e.body.ReadCloser = r.Body
+	e.body.source = r.Body
 	r.Body = &e.body
 	_ = http.NewResponseController(w).EnableFullDuplex() // the transport reads the body, so nothing else need buffer it
 	h.limitUpgrade(r.Header)
@@ -198,17 +198,27 @@ func exchangeOf(r *http.Request) *exchange { return r.Context().Value(exchangeKe
 // A body is a request body that records read errors, so that they are not counted as failures of
 // the target.
 type body struct {
-	io.ReadCloser
-	ended, readFailed atomic.Bool
+	source                    io.Reader
+	ended, readFailed, closed atomic.Bool
 }
 
 func (b *body) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
+	if b.closed.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	n, err := b.source.Read(p)
 	b.ended.Store(err != nil)
 	if err != nil && err != io.EOF {
 		b.readFailed.Store(true)
 	}
 	return n, err
+}
+
+// Close leaves the source to the server. Closing it would wait for the rest of the body, and so
+// delay the response to a visitor who has paused.
+func (b *body) Close() error {
+	b.closed.Store(true)
+	return nil
 }
 
 // rewrite prepares a request for the target. ReverseProxy has already removed the headers that the
