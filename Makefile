@@ -56,7 +56,10 @@ test-full: ## test-release with all seeds, all releases and all further stages, 
 # and tests build them (test/programs). It omits the debugger's data, which no program keeps.
 # The race detector leaves out the arithmetic of cryptography, which shares nothing and would take
 # up to twenty times as long.
-RACE := CGO_ENABLED=1 GOFLAGS="$$GOFLAGS -trimpath -race -gcflags=all=-dwarf=false -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
+# It needs Go 1.27, because 1.26 corrupts the detector's memory when two threads run timers of a synctest bubble.
+# The allocator for small sizes would bypass the detector in the packages left out, and cause false reports.
+RACE_GO := GOTOOLCHAIN=go1.27.3 GOEXPERIMENT=nosizespecializedmalloc
+RACE := $(RACE_GO) CGO_ENABLED=1 GOFLAGS="$$GOFLAGS -trimpath -race -gcflags=all=-dwarf=false -gcflags=crypto/internal/fips140/...=-race=0 -gcflags=golang.org/x/crypto/...=-race=0"
 PROGRAM_FLAGS := -trimpath -gcflags=all=-dwarf=false
 PROGRAM := CGO_ENABLED=0 GOFLAGS='-buildvcs=false $(PROGRAM_FLAGS)'
 # By default a process with the race detector waits for a second before it ends.

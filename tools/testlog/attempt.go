@@ -19,12 +19,8 @@ const (
 	maxTailLines = 150
 )
 
-var (
-	// Go 1.26 can crash when goroutines of a synctest bubble run due timers concurrently under the race detector.
-	timerCrash = regexp.MustCompile(`(?m)^SIGSEGV(.*\n){1,8}.*runtime\.\(\*timer\)\.`)
-	// choiceLine is how a test reports the seeds or releases that differ from run to run.
-	choiceLine = regexp.MustCompile(`chosen for this run: (.*)`)
-)
+// choiceLine is how a test reports the seeds or releases that differ from run to run.
+var choiceLine = regexp.MustCompile(`chosen for this run: (.*)`)
 
 // A stageRun is one run of a stage, with its attempts.
 type stageRun struct {
@@ -39,7 +35,7 @@ type stageRun struct {
 
 // run returns an error that explains the failure unless all of the stage's tests have passed.
 //
-// It repeats a stage only after a timerCrash, or the crash of a stock router: i2pd 2.45.1 corrupts its heap
+// It repeats a stage only after the crash of a stock router: i2pd 2.45.1 corrupts its heap
 // without any traffic of ours. Any other failure is final, because a retry would hide a fault of ours
 // that shows in only some runs.
 func (r *stageRun) run(ctx context.Context, notify func(string)) error {
@@ -57,9 +53,6 @@ func (r *stageRun) run(ctx context.Context, notify func(string)) error {
 			return checkStage(strings.NewReader(r.log), r.tests, r.name)
 		case attempt == maxAttempts || ctx.Err() != nil:
 			return explain(err, output)
-		case timerCrash.MatchString(output):
-			notify("runs again after a crash in Go's timers")
-			continue
 		}
 
 		names, _ := selection(r.tests, r.name)

@@ -39,7 +39,7 @@ ifeq ($(value RUN),^(TestY)$$)
 else
 	@printf '    b.go:1: stock router died by itself: x\n--- FAIL: TestY (0s)\nFAIL\t` + module + `/b\t1s\n'; false
 endif
-test-timers:
+test-crash:
 	$(RAN)
 	@printf 'SIGSEGV: segmentation violation\nPC=0\n\nruntime.(*timer).run()\n'; false
 `
@@ -145,10 +145,10 @@ func TestCheckFailsOnSkippedTests(t *testing.T) {
 	newCheckout(t).expect("whole", "whole", errNotPassed, "^skipped: .* TestX$")
 }
 
-func TestCheckRepeatsOnlyAfterForeignCrashes(t *testing.T) {
+func TestCheckRepeatsOnlyAfterRoutersCrash(t *testing.T) {
 	c := newCheckout(t)
 	c.expect("i2pd-protocols", "i2pd-protocols i2pd-protocols", nil, "crash of a stock router: TestY$")
-	c.expect("timers", "timers timers timers", errNotPassed)
+	c.expect("crash", "crash", errNotPassed)
 	c.expect("bad", "bad", errNotPassed)
 }
 
