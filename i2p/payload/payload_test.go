@@ -112,7 +112,15 @@ func TestInflateBomb(t *testing.T) {
 
 func TestInflateDamaged(t *testing.T) {
 	var d Inflater
-	whole := gzipped(t, []byte("some text, some text, some text"), flate.BestCompression)
+	// The bytes are fixed, because a compressor may leave padding in the bits that the test modifies.
+	whole, err := hex.DecodeString("1f8b08000000000002ff2acecf4d552849ad28d151c0c604040000ffff51a1ecc01f000000")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const text = "some text, some text, some text"
+	if p, err := d.Parse(whole); err != nil || string(p.Data) != text {
+		t.Fatalf("Parse = %q, %v; want %q", p.Data, err, text)
+	}
 	for n := range whole {
 		if _, err := d.Parse(whole[:n]); !errors.Is(err, ErrPayload) {
 			t.Errorf("Parse truncated to %d bytes = %v, want ErrPayload", n, err)

@@ -195,6 +195,9 @@ func typeString(t types.Type) string {
 		}
 		return all
 	}
+	if i, ok := types.Unalias(t).(*types.Interface); ok && i.Empty() {
+		return "any" // Go 1.27 prints interface{}
+	}
 	switch t := types.Unalias(t).(type) {
 	case *types.Pointer:
 		return "*" + typeString(t.Elem())
