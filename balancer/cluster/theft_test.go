@@ -119,7 +119,7 @@ func (r *rig) checkNoCommands(dir string) {
 	if _, err := client.Commander(t.Context()); !errors.Is(err, ErrNotRunning) {
 		t.Errorf("Commander without a running balancer = %v, want ErrNotRunning", err)
 	}
-	stolen, err := Start(Config{Dir: dir, Listener: listen(t), Preset: r.preset, Logger: r.logger})
+	stolen, err := Start(Config{Dir: dir, Listener: listen(t), Logger: r.logger})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -201,7 +201,7 @@ func (r *rig) restartLocked() *Node {
 	r.t.Helper()
 	first := r.nodes[0]
 	first.Kill()
-	again, err := Start(Config{Dir: r.nodeDir(0), Listen: first.Address(), Preset: r.preset, Logger: r.logger})
+	again, err := Start(Config{Dir: r.nodeDir(0), Listen: first.Address(), Logger: r.logger})
 	if err != nil {
 		r.t.Fatal(err)
 	}
