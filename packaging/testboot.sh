@@ -71,7 +71,7 @@ boot() {
 # tidy takes away what outside has made. The namespaces' processes may take a while to go.
 tidy() {
 	for _ in {1..50}; do
-		find "$group" -depth -type d -exec rmdir {} + 2>/dev/null && break
+		find "${own_groups[@]}" -depth -type d -exec rmdir {} + 2>/dev/null && break
 		sleep 0.1
 	done
 	rm -rf "$tmp"
@@ -104,8 +104,13 @@ outside() {
 	[ -d $groups ] || groups=/sys/fs/cgroup
 	group=$groups/onelease-test-$$
 	export tmp groups group
+	own_groups=("$group")
+	# systemd also mounts cgroup v2 if the machine has both kinds, and would remove other tests' empty groups there.
+	if [ $groups = /sys/fs/cgroup/systemd ] && [ -d /sys/fs/cgroup/unified ]; then
+		own_groups+=("/sys/fs/cgroup/unified/onelease-test-$$")
+	fi
 	trap tidy EXIT
-	mkdir "$group"
+	mkdir "${own_groups[@]}"
 	chmod 755 "$tmp"
 	mkdir "$tmp/root" "$tmp/result" "$tmp/packages"
 	for version in "$@"; do build_package "$version"; done
@@ -113,7 +118,7 @@ outside() {
 	if declare -F build_extras >/dev/null; then build_extras; fi
 	chmod 755 "$tmp/packages" "$tmp/site"
 	(
-		echo "$BASHPID" >"$group/cgroup.procs"
+		for own in "${own_groups[@]}"; do echo "$BASHPID" >"$own/cgroup.procs"; done
 		exec timeout -k 5 "$limit" unshare --mount --pid --fork --net --cgroup --uts --ipc --kill-child "$0" "${first:-boot}"
 	) &
 	booted=$!
