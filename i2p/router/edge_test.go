@@ -37,10 +37,30 @@ type edgeWorld struct {
 
 	mu     sync.Mutex
 	dialed []netip.AddrPort
-	conn   net.Conn // the latest connection to the edge
+	conn   net.Conn      // the latest connection to the edge
+	gate   chan struct{} // if not nil, dials wait until it is closed
+}
+
+// holdDials delays the router's dials until release is called.
+func (w *edgeWorld) holdDials() (release func()) {
+	gate := make(chan struct{})
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.gate = gate
+	return func() { close(gate) }
+}
+
+func (w *edgeWorld) awaitGate() {
+	w.mu.Lock()
+	gate := w.gate
+	w.mu.Unlock()
+	if gate != nil {
+		<-gate
+	}
 }
 
 func (w *edgeWorld) Dial(ctx context.Context, from netip.Addr, to netip.AddrPort) (net.Conn, error) {
+	w.awaitGate()
 	conn, err := w.sockets.Dial(ctx, from, to)
 	w.mu.Lock()
 	defer w.mu.Unlock()
