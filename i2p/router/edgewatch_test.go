@@ -118,7 +118,7 @@ func TestUnnoticedRestartGetsNewIdentity(t *testing.T) {
 	runBehindEdge(t, func(w *edgeWorld) {
 		time.Sleep(time.Minute)
 		identity := w.identity()
-		release := w.holdDials() // unlike i2pd, this edge listens before it has saved its RouterInfo
+		release := w.holdDials() // this edge listens before it has saved its RouterInfo
 		w.edge.Kill()
 		w.edge.Start()
 		release()
