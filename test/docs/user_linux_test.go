@@ -46,6 +46,7 @@ var releasedPlans = map[string]Plan{
 	"tutorial-0.9.md":  plans[tutorial],
 	"tutorial-0.10.md": plans[tutorial],
 	"tutorial-0.11.md": plans[tutorial],
+	"tutorial-0.12.md": plans[tutorial],
 	"upgrade.md": {Web: "127.0.0.1:8080", Notes: []Note{
 		{Of: "install today", Stop: []string{"onelease up"}},
 		{Of: "onelease up --config", Stop: []string{"onelease up"}},

@@ -16,10 +16,18 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/test/released/linkscript"
+	"github.com/onelease/onelease/test/released/releases"
 )
 
 func transcript(t *testing.T, release string) linkscript.Transcript {
 	return readJSON[linkscript.Transcript](t, release+"/link/transcript.json")
+}
+
+// eachPeer runs a subtest for each release that may run beside this one.
+func eachPeer(t *testing.T, test func(t *testing.T, release string)) {
+	for _, release := range releases.Since("0.12") {
+		t.Run(release.String(), func(t *testing.T) { test(t, release.String()) })
+	}
 }
 
 // releasedPeer exchanges keepalives on conn as the release does, and delivers all other frames. If
@@ -71,10 +79,13 @@ func matches(got, recorded linkscript.Frame, varying ...string) bool {
 	return true
 }
 
+// reportsTunnels reports whether the router sends f whenever its tunnels change.
+func reportsTunnels(f linkscript.Frame) bool { return f.Kind == "T" || f.Kind == "c" || f.Kind == "d" }
+
 // TestLinkToReleasedRouter checks that the current client sends what the released client sent, and
 // understands the released router's replies.
 func TestLinkToReleasedRouter(t *testing.T) {
-	eachRelease(t, testLinkToReleasedRouter)
+	eachPeer(t, testLinkToReleasedRouter)
 }
 
 func testLinkToReleasedRouter(t *testing.T, release string) {
@@ -105,7 +116,7 @@ func testLinkToReleasedRouter(t *testing.T, release string) {
 // released router did.
 func TestLinkFromReleasedClient(t *testing.T) {
 	t.Parallel()
-	eachRelease(t, testLinkFromReleasedClient)
+	eachPeer(t, testLinkFromReleasedClient)
 }
 
 func testLinkFromReleasedClient(t *testing.T, release string) {
@@ -139,9 +150,9 @@ func testLinkFromReleasedClient(t *testing.T, release string) {
 				copy(f.Body, lease)
 			}
 			conn.Write(f.Bytes())
-		case f.Kind != "T" && f.Kind != "c":
+		case !reportsTunnels(f):
 			got := next()
-			for got.Kind == "T" || got.Kind == "c" { // the release ignores the clock that precedes each "T"
+			for reportsTunnels(got) {
 				got = next()
 			}
 			varying := []string{"Version", "Router", "Peers", "In", "Out"}

@@ -33,7 +33,7 @@ build_programs() {
 	cp "$here/testdata/record-setup.go.txt" internal/app/setup/record_test.go
 	replace internal/app/setup/setup_linux_test.go 'root: t.TempDir\(\)' 'root: os.Getenv("ROOT")'
 	go test -vet=off -c -o bin/setup.test ./internal/app/setup
-	cp -r "$here/record" "$here/streamscript" test/released # the release may lack the newest scenarios
+	cp -r "$here"/{record,linkscript,streamscript} test/released # the release may lack the newest scenarios
 	go build -o bin/ ./cmd/onelease ./test/released/record
 	go build -o bin/echo.plugin ./plugins/echo/cmd/echo
 }
