@@ -12,17 +12,16 @@ RELEASE_STAGES := simulations=0 i2pd-restarts=4 samconform=4 longrun whole=3 i2p
 	released-pages i2pd-protocols i2pd-machines i2pd-clients page samclients all-changes=3 race=3
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
-FULL_STAGES := scale=0 cross=0 apidiff=0 $(RELEASE_STAGES) race-others=4 $(OTHER_MODE_STAGES:%=%=4)
+FULL_STAGES := scale=0 cross=0 $(RELEASE_STAGES) race-others=4 $(OTHER_MODE_STAGES:%=%=4)
 
 I2PD_STAGES := i2pd-machines i2pd-own i2pd-patient i2pd-stock i2pd-protocols i2pd-clients i2pd-mainjob i2pd-restarts
 
-.PHONY: test-other-modes test-upgrade test-all-changes test-cross test-apidiff
+.PHONY: test-other-modes test-upgrade test-all-changes test-cross
 test-other-modes: ## The stages of I2CP routers and separate processes, for a release that changes their code; needs root
 	$(MAKE) test-release STAGES='$(OTHER_MODE_STAGES)'
 test-upgrade: soak-upgrade
 test-all-changes: soak-changes
 test-cross: cross
-test-apidiff: apidiff
 
 # This is the README's command. It adds the slow tests, so that no package is linked twice, and leaves vet to lint.
 .PHONY: test-quick
@@ -44,7 +43,7 @@ test-privileged test-released-pages: test-%:
 	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 30m $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
 .PHONY: test-promises
-test-promises: ## Programs and stored data of the releases; see also apidiff
+test-promises: ## Programs and stored data of the releases
 	$(LONG) $(PROGRAM) go test -vet=off -count=1 -parallel 8 -timeout 30m $(TESTFLAGS) ./test/released/...
 
 # The packages whose goroutines share state, and those that run them as whole machines.

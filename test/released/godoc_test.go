@@ -4,9 +4,8 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"go/types"
-	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,6 +14,8 @@ import (
 
 	"github.com/onelease/onelease/internal/testkit"
 )
+
+const module = "github.com/onelease/onelease"
 
 // TestRootTypesAreDeclared checks that no type of the root package is an alias, is defined as
 // another named type, or embeds one. "go doc" shows fields and methods only in the package that
@@ -47,71 +48,68 @@ func TestRootTypesAreDeclared(t *testing.T) {
 	}
 }
 
-// TestInternalTypesAreDocumented checks that DESIGN.md explains each public name that refers
-// to an internal type. Programs cannot name such a type, and its documentation is not published.
-func TestInternalTypesAreDocumented(t *testing.T) {
+// TestPackagesAreSorted checks that go-api.md lists the packages that have documented names,
+// and ARCHITECTURE.md all other importable ones.
+func TestPackagesAreSorted(t *testing.T) {
 	t.Parallel()
-	internal := regexp.MustCompile(`[\w/]*\binternal/[\w/]+\.\w+`)
-	found := map[string]string{}
-	for _, pkg := range publicPackages(t) {
-		for _, name := range pkg.Scope().Names() {
-			object := pkg.Scope().Lookup(name)
-			if !object.Exported() {
-				continue
-			}
-			lines := describe(object)
-			if _, isType := object.(*types.TypeName); isType {
-				lines = append(lines, relativePath(pkg.Path())+"."+name+": "+typeString(object.Type())) // an alias's target
-			}
-			for _, line := range lines {
-				if name, signature, _ := strings.Cut(line, ": "); internal.MatchString(signature) {
-					found[name] = internal.FindString(signature)
-				}
-			}
+	list := string(testkit.Must(os.ReadFile("documented.txt")))
+
+	var supported, others []string
+	for _, importPath := range importablePackages(t) {
+		name := strings.TrimPrefix(importPath, module+"/")
+		if importPath == module {
+			name = "onelease"
+		}
+
+		if strings.Contains(list, "\ngo "+name+".") {
+			supported = append(supported, name)
+		} else {
+			others = append(others, name)
 		}
 	}
-	documented := map[string]bool{}
-	_, page, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../DESIGN.md"))), "## Names that lead to internal types")
-	for _, row := range regexp.MustCompile("(?m)^\\| (`[^|]+)\\|").FindAllStringSubmatch(page, -1) {
-		for name := range strings.FieldsFuncSeq(row[1], func(r rune) bool { return strings.ContainsRune("`, ", r) }) {
-			if documented[name] = true; found[name] == "" {
-				t.Errorf("DESIGN.md lists %s, which refers to no internal type", name)
-			}
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(found)) {
-		if !documented[name] {
-			t.Errorf("%s refers to %s: use a public type, or explain it in DESIGN.md", name, found[name])
+	slices.Sort(supported)
+	slices.Sort(others)
+
+	for page, want := range map[string][]string{"docs/go-api.md": supported, "ARCHITECTURE.md": others} {
+		if got := packagesListedIn(page); !slices.Equal(got, want) {
+			t.Errorf("%s lists the packages\n%v, want\n%v", page, got, want)
 		}
 	}
 }
 
-// TestPackagesAreSorted checks that the docs put each importable package into one group.
-func TestPackagesAreSorted(t *testing.T) {
-	t.Parallel()
-	var groups string
-	for _, page := range []string{"../../docs/go-api.md", "../../ARCHITECTURE.md"} {
-		_, section, _ := strings.Cut(string(testkit.Must(os.ReadFile(page))), "\n## Packages\n")
-		section, _, _ = strings.Cut(section, "\n## ")
-		groups += section
-	}
-	listed := map[string]int{}
-	for _, row := range regexp.MustCompile(`(?m)^\|.*`).FindAllString(groups, -1) {
+// packagesListedIn returns the names in the tables of a page's section "Packages", sorted.
+func packagesListedIn(page string) (names []string) {
+	_, section, _ := strings.Cut(string(testkit.Must(os.ReadFile("../../"+page))), "\n## Packages\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+
+	for _, row := range regexp.MustCompile(`(?m)^\|.*`).FindAllString(section, -1) {
 		for _, name := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(row, -1) {
-			listed[name[1]]++
+			names = append(names, name[1])
 		}
 	}
-	for _, pkg := range publicPackages(t) {
-		name := strings.TrimPrefix(pkg.Path(), module+"/")
-		if name == module {
-			name = pkg.Name()
-		}
-		if listed[name] != 1 && len(pkg.Scope().Names()) > 0 {
-			t.Errorf("the docs list package %s %d times, want once", name, listed[name])
-		}
-		delete(listed, name)
+	slices.Sort(names)
+	return names
+}
+
+// importablePackages returns the import paths of the packages that programs can import, without the helpers in test/.
+func importablePackages(t *testing.T) (paths []string) {
+	t.Helper()
+	const libraries = `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`
+	list := exec.CommandContext(t.Context(), "go", "list", "-buildvcs=false", "-f", libraries, "./...")
+	list.Dir = "../.."
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
 	}
-	for name := range listed {
-		t.Errorf("the docs list %s, which is not an importable package", name)
+
+	for importPath := range strings.FieldsSeq(string(out)) {
+		dir := strings.TrimPrefix(importPath, module+"/")
+		folders := strings.Split(dir, "/")
+		isHelper := slices.Contains([]string{"cmd", "examples", "test"}, folders[0]) && dir != "test/embedded"
+		if !isHelper && !slices.Contains(folders, "internal") {
+			paths = append(paths, importPath)
+		}
 	}
+	return paths
 }

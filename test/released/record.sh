@@ -15,15 +15,6 @@ replace() {
 	sed -i -E "s/$2/$3/" "$1"
 }
 
-# list_names writes the names that the release has added to those of the earlier ones.
-list_names() {
-	go test -vet=off ./test/released -run '^TestAPI$' -record
-	go test -vet=off ./cmd/onelease -run '^TestReleasedNames$' -record-released
-	for list in api.txt commands.txt; do
-		sort "$here"/testdata/*/"$list" | comm -13 - "test/released/$list" >"result/$list"
-	done
-}
-
 build_programs() {
 	# The only change to the program: certificates last as long as their CA, and tokens 68 years, or the tests would expire.
 	replace internal/cluster/pki/issue.go 'earlier\(now.Add\(lifetime\), ca.cert.NotAfter\)' 'ca.cert.NotAfter'
@@ -56,7 +47,6 @@ if [ "${1:-}" != --in-namespace ]; then
 	cd "$tree"
 	mkdir files result
 
-	list_names
 	build_programs
 	unshare --net --mount --pid --fork --mount-proc "$here/${0##*/}" --in-namespace "$tree"
 	tar -c -C files --hard-dereference --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX . | gzip -9n >result/files.tar.gz

@@ -11,10 +11,12 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/programs"
 )
 
 // commonVariables declares the names that any sample may use without declaring them.
@@ -83,16 +85,17 @@ type sample struct {
 	code  string
 }
 
-// TestSamplesCompile type-checks the code in the comments of all public packages, and in the page on the Go API.
+// TestSamplesCompile type-checks the code in the comments of all importable packages, and in the page on the Go API.
 func TestSamplesCompile(t *testing.T) {
 	t.Parallel()
-	packages, imports := loadPublicPackages(t)
-	paths := otherImports
+	paths := slices.Clone(otherImports)
 	samples := pageSamples("docs/go-api.md")
-	for _, pkg := range packages {
-		paths = append(paths, pkg.Path())
-		samples = append(samples, commentSamples(strings.TrimPrefix(strings.TrimPrefix(pkg.Path(), module), "/"))...)
+	for _, importPath := range importablePackages(t) {
+		dir := strings.TrimPrefix(strings.TrimPrefix(importPath, module), "/")
+		paths = append(paths, importPath)
+		samples = append(samples, commentSamples(dir)...)
 	}
+	imports := programs.Importer(t, paths)
 	if len(samples) < 50 {
 		t.Errorf("found %d samples, want at least 50", len(samples))
 	}
