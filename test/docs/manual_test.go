@@ -80,8 +80,7 @@ func TestIndexListsEveryPage(t *testing.T) {
 	index := pages[slices.IndexFunc(pages, func(page Page) bool { return page.Path == "docs/README.md" })]
 	for _, page := range pages {
 		name, isInManual := strings.CutPrefix(page.Path, "docs/")
-		_, hasMoved := movedPlaces[name]
-		if !isInManual || page == index || isOtherMode(page) || hasMoved {
+		if !isInManual || page == index || isOtherMode(page) {
 			continue
 		}
 		if !strings.Contains(index.Text, "]("+name+")") {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// A Page is a Markdown document.
+// A Page is a Markdown document, or another file with text for users.
 type Page struct {
 	// Path is relative to the root of the repository.
 	Path string
