@@ -58,17 +58,18 @@ func TestBackend(t *testing.T) {
 	if s.Restarts != 1 || s.Reloads != 2 || s.LastExit == nil || s.Kind != "plugin" || s.Traffic.Streams < 5 {
 		t.Errorf("service status = %+v, want a plugin with 1 restart, 2 reloads, a last exit and at least 5 streams", s)
 	}
-	text := do(t, "backend", "status", "--dir", worker)
+	text := try(t, "", "status", "--dir", worker).stdout
 	for _, want := range []string{d.b32, "backend worker, weight 1", "member-1", "up", "site", "2.0", "site last exited"} {
 		if !testkit.Mentions(text, want) {
-			t.Errorf("backend status does not contain %q:\n%s", want, text)
+			t.Errorf("status does not contain %q:\n%s", want, text)
 		}
 	}
 	d.wantLookup()
 	d.wantReady(worker)
 	awaitCommand(t, 0, nil, "status", "--check", "--dir", d.nodeDir("b1")) // the plugin counts as healthy again
 	d.wantDoctor("b1", "worker")
-	fails(t, exitFailed, []string{`no service "sity"`}, "", "plugin", "reload", "sity", "--dir", worker)
+	fails(t, exitFailed, []string{`no service "sity"`, "see onelease status --all"}, "", "plugin", "reload", "sity", "--dir", worker)
+	awaitCommand(t, 0, []string{"\nSERVICE ", "\nsite "}, "status", "--all", "--dir", worker)
 	fails(t, exitFailed, []string{"another process uses the control socket"}, "", append(append([]string{"backend"}, d.frontends...), "--dir", worker, "--builtin", "echo")...)
 	b.stop()
 	if _, err := os.Stat(backendprocess.ControlPath(worker)); !errors.Is(err, fs.ErrNotExist) {
@@ -136,9 +137,9 @@ settings = { port = 7 }
 `, 0o644)
 	b := d.backend("--config", config, "--drain-limit", "1s")
 	d.wantPage("alone")
-	status := do(t, "backend", "status", "--control", control)
+	status := try(t, "", "status", "--admin", "unix:"+control).stdout
 	if !testkit.Mentions(status, "echo") || strings.Count(status, "builtin") != 2 || testkit.Mentions(status, "weight") {
-		t.Errorf("backend status:\n%s\nwant two built-in services and no weight", status)
+		t.Errorf("status:\n%s\nwant two built-in services and no weight", status)
 	}
 	fails(t, exitFailed, []string{"built-in", "restart"}, "", "plugin", "reload", "site", "--control", control)
 	if info, err := os.Stat(control); err != nil || info.Mode().Perm() != 0o600 {

@@ -51,7 +51,7 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 	}
 	awaitStatus := func(name, want string) {
 		t.Helper()
-		testkit.Until(t, name+" reports "+want, func() bool { return strings.Contains(do(t, "backend", "status", "--dir", s.nodeDir(name)), want) })
+		testkit.Until(t, name+" reports "+want, func() bool { return strings.Contains(try(t, "", "status", "--dir", s.nodeDir(name)).stdout, want) })
 	}
 	s.join("backend", "one")
 	s.join("backend", "two")
@@ -62,7 +62,7 @@ func TestBackendsAboveOwnRouters(t *testing.T) {
 	awaitStatus("two", "backend two, standing by: one owns the Destination")
 	ready("two")
 	testkit.Until(t, "the leader reports no problem", func() bool { // the leader learns the health from the next heartbeat
-		text := s.cluster("status")
+		text := s.do("status")
 		return strings.Contains(text, "backend one owns the Destination") && !strings.Contains(text, "[!]")
 	})
 

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -45,7 +46,7 @@ func TestSession(t *testing.T) {
 	s.cluster("transfer", "b1")
 
 	// The remaining two balancers are a majority, so neither can be removed before b2.
-	s.wantRefused("remove", "b3", "no majority")
+	s.wantRefused("cluster remove", "b3", "no majority")
 	s.cluster("remove", "b2")
 	if m := s.members(); len(m.Members) != 2 {
 		t.Errorf("cluster after removing b2 = %+v, want 2 members", m)
@@ -65,10 +66,10 @@ func TestSession(t *testing.T) {
 	}
 }
 
-// wantRefused runs a cluster command on a node and checks that the cluster refuses it.
+// wantRefused runs a command on a node and checks that the cluster refuses it.
 func (s *site) wantRefused(command, id, wantText string) {
 	s.t.Helper()
-	fails(s.t, exitFailed, []string{"refused by the cluster", wantText}, "", append([]string{"cluster", command, id}, s.access("b1")...)...)
+	fails(s.t, exitFailed, []string{"refused by the cluster", wantText}, "", slices.Concat(strings.Fields(command), []string{id}, s.access("b1"))...)
 }
 
 // TestFollowerIsMissed checks that the leader reports how long a follower has been unreachable.
@@ -92,22 +93,22 @@ func TestFollowerIsMissed(t *testing.T) {
 	awaitCommand(t, exitFailed, []string{"[!] balancers: 1 of 2 up; no response from b2"}, "status", "--check", "--dir", s.nodeDir("b1"))
 }
 
-// TestOperator checks the cluster commands with an operator's certificate.
+// TestOperator checks the commands with an operator's certificate.
 func TestOperator(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
 	s := newSite(t)
 	s.join("operator", "alice")
 	asOperator := func(args ...string) string {
-		return do(t, append(append([]string{"cluster"}, args...), "--dir", s.nodeDir("alice"))...)
+		return do(t, append(args, "--dir", s.nodeDir("alice"))...)
 	}
 	status := decode[statusView](t, asOperator("status", "--json"))
 	if !strings.HasSuffix(status.Destination, ".b32.i2p") || len(status.Frontends) != 0 {
 		t.Errorf("status = %+v, want a b32 address and no frontends", status)
 	}
-	asOperator("policy", "set", "--own-life", "80s", "--rotation", "never")
-	asOperator("policy", "set", "--own-refresh", "9s")
-	policy := decode[map[string]any](t, asOperator("policy", "show", "--json"))
+	asOperator("cluster", "policy", "set", "--own-life", "80s", "--rotation", "never")
+	asOperator("cluster", "policy", "set", "--own-refresh", "9s")
+	policy := decode[map[string]any](t, asOperator("cluster", "policy", "show", "--json"))
 	if policy["own_life"] != "1m20s" || policy["own_refresh"] != "9s" || policy["rotation"] != "never" || policy["merged_life"] != "0s" {
 		t.Errorf("policy = %v, want own_life 1m20s, own_refresh 9s, rotation never and merged_life 0s", policy)
 	}
@@ -117,21 +118,21 @@ func TestOperator(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "state.backup")
 	before := s.members().Generation
 	asOperator("backup", file)
-	asOperator("policy", "set", "--own-life", "0s")
+	asOperator("cluster", "policy", "set", "--own-life", "0s")
 	if got := asOperator("restore", file); !strings.Contains(got, "Restored") {
 		t.Errorf("restore printed %q, want a confirmation", got)
 	}
-	if got := asOperator("policy", "show"); !strings.Contains(got, "1m20s") {
+	if got := asOperator("cluster", "policy", "show"); !strings.Contains(got, "1m20s") {
 		t.Errorf("policy after restore:\n%s\nwant own-life 1m20s", got)
 	}
 	testkit.Until(t, "the leader is active again", func() bool { return decode[statusView](t, asOperator("status", "--json")).InOffice })
 	if after := s.members().Generation; after <= before {
 		t.Errorf("generation after restore = %d, want more than %d", after, before)
 	}
-	fails(t, exitFailed, []string{"already exists"}, "", "cluster", "backup", file, "--dir", s.nodeDir("alice"))
-	fails(t, exitFailed, []string{"not an Onelease backup"}, "", "cluster", "restore", s.keys, "--dir", s.nodeDir("alice"))
-	s.cluster("remove-operator", "alice")
-	fails(t, exitFailed, []string{"removed"}, "", "cluster", "status", "--dir", s.nodeDir("alice"))
+	fails(t, exitFailed, []string{"already exists"}, "", "backup", file, "--dir", s.nodeDir("alice"))
+	fails(t, exitFailed, []string{"not an Onelease backup"}, "", "restore", s.keys, "--dir", s.nodeDir("alice"))
+	s.cluster("remove", "alice", "--role", "operator")
+	fails(t, exitFailed, []string{"removed"}, "", "status", "--dir", s.nodeDir("alice"))
 	fails(t, exitUsage, []string{"name the balancers to unlock", "--balancer"}, "", "cluster", "unlock", "--keys", s.keys, "--dir", s.nodeDir("alice"))
 }
 
@@ -147,7 +148,7 @@ func TestUnlock(t *testing.T) {
 	testkit.Until(t, "b1 is reported as locked", func() bool { return strings.Contains(do(t, "cluster", "members", "--dir", dir), "answered: locked") })
 	fails(t, exitFailed, []string{"another Destination"}, "", "cluster", "unlock", "--dir", dir, "--keys", keyFile(t))
 	do(t, "cluster", "unlock", "--dir", dir, "--keys", keys)
-	testkit.Until(t, "b1 leads", func() bool { return decode[statusView](t, do(t, "cluster", "status", "--dir", dir, "--json")).InOffice })
+	testkit.Until(t, "b1 leads", func() bool { return decode[statusView](t, do(t, "status", "--dir", dir, "--json")).InOffice })
 	b.cmd.Process.Signal(syscall.SIGHUP)
 	b.awaitLog("certificates reloaded")
 	b.stop()
@@ -168,11 +169,11 @@ func TestCopiedDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if text := do(t, "cluster", "status", "--dir", dir); !strings.Contains(text, ".b32.i2p") {
-		t.Errorf("cluster status:\n%s\nwant a b32 address", text)
+	if text := do(t, "status", "--dir", dir); !strings.Contains(text, ".b32.i2p") {
+		t.Errorf("status:\n%s\nwant a b32 address", text)
 	}
-	for _, command := range []string{"invite --role operator --name eve", "policy set --hand-over-keys", "remove b1", "backup " + filepath.Join(dir, "f")} {
-		fails(t, exitFailed, []string{"no balancer runs with that directory", "use an operator's"}, "", append(append([]string{"cluster"}, strings.Fields(command)...), "--dir", dir)...)
+	for _, command := range []string{"cluster invite --role operator --name eve", "cluster policy set --hand-over-keys", "cluster remove b1", "backup " + filepath.Join(dir, "f")} {
+		fails(t, exitFailed, []string{"no balancer runs with that directory", "use an operator's"}, "", append(strings.Fields(command), "--dir", dir)...)
 	}
 }
 
@@ -198,7 +199,7 @@ func TestRecover(t *testing.T) {
 	s.join("operator", "alice")
 	backup := filepath.Join(t.TempDir(), "state.backup")
 	s.await("a balancer leads", func(m membersView) bool { return m.Leader != "" }) // a busy machine may cause another election
-	s.cluster("backup", backup)
+	s.do("backup", backup)
 	s.kill("b2")
 	fails(t, exitFailed, []string{"in use"}, "", "cluster", "recover", "--dir", s.nodeDir("b1"), "--member", "b1="+s.addrs["b1"])
 	s.kill("b1")
@@ -219,12 +220,12 @@ func TestRecover(t *testing.T) {
 		t.Errorf("address of b1 after recovery: want %s, got members %+v", s.addrs["b1"], m)
 	}
 
-	fails(t, exitFailed, []string{"in use"}, "", "cluster", "restore", backup, "--offline", "--dir", s.nodeDir("b1"))
+	fails(t, exitFailed, []string{"in use"}, "", "restore", backup, "--offline", "--dir", s.nodeDir("b1"))
 	s.kill("b1")
 	if err := os.RemoveAll(filepath.Join(s.nodeDir("b1"), "raft")); err != nil {
 		t.Fatal(err)
 	}
-	do(t, "cluster", "restore", backup, "--offline", "--dir", s.nodeDir("b1"))
+	do(t, "restore", backup, "--offline", "--dir", s.nodeDir("b1"))
 	s.start("b1")
 	s.await("b1 is the leader and only member", func(m membersView) bool { return m.Leader == "b1" && len(m.Members) == 1 })
 }
@@ -329,12 +330,12 @@ func TestClusterStatusJSON(t *testing.T) {
 	})
 }
 
-// checkWatch checks that cluster status --watch prints the status repeatedly until SIGTERM.
+// checkWatch checks that status --watch prints the status repeatedly until SIGTERM.
 func (s *site) checkWatch() {
 	s.t.Helper()
-	fails(s.t, exitUsage, []string{"--check cannot be combined with --watch"}, "", append([]string{"cluster", "status", "--watch", "--check"}, s.access("b1")...)...)
-	fails(s.t, exitUsage, []string{"--every 0s"}, "", append([]string{"cluster", "status", "--every", "0s"}, s.access("b1")...)...)
-	watch := program(s.t, append([]string{"cluster", "status", "--watch", "--every", "10ms"}, s.access("b1")...)...)
+	fails(s.t, exitUsage, []string{"--check cannot be combined with --watch"}, "", append([]string{"status", "--watch", "--check"}, s.access("b1")...)...)
+	fails(s.t, exitUsage, []string{"--every 0s"}, "", append([]string{"status", "--every", "0s"}, s.access("b1")...)...)
+	watch := program(s.t, append([]string{"status", "--watch", "--every", "10ms"}, s.access("b1")...)...)
 	out, err := watch.StdoutPipe()
 	if err == nil {
 		err = watch.Start()

@@ -19,7 +19,7 @@ func TestFrontendFindsNewBalancers(t *testing.T) {
 	start(t, "frontend", "--dir", s.nodeDir("east"), "--router", quickRouter(t), "--member", "--publisher", "--sam", testkit.ReserveAddr(t))
 	attachedAt := func(balancer string) func() bool {
 		return func() bool {
-			r := try(t, "", "cluster", "status", "--json", "--dir", s.nodeDir(balancer))
+			r := try(t, "", "status", "--json", "--dir", s.nodeDir(balancer))
 			if r.code != 0 {
 				return false
 			}

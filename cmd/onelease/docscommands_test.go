@@ -133,6 +133,84 @@ func parsePartialCommand(words []string) error {
 	return err
 }
 
+// namedCommand matches the program's name in a message, with the words and the flags that follow it. The
+// words may go on as a sentence, and a help text may wrap between them.
+var namedCommand = regexp.MustCompile(`(?:^|[^\w/.-])onelease((?:[ \n](?:--)?[a-z][a-z0-9-]*)+)`)
+
+// notCommands lists what follows the program's name in sentences and in the headers of files.
+var notCommands = []string{
+	"there", "has no access to", "client makes later changes", "client with the --dir of a machine", "sam user and",
+	"configuration", "ledger", "netdb", "port",
+}
+
+// TestMessagesNameCommands checks that the commands and flags exist which errors, advice, help and alerts name.
+func TestMessagesNameCommands(t *testing.T) {
+	top := root()
+	top.InitDefaultCompletionCmd()
+
+	checked := 0
+	for _, file := range docsPages(t, docs.Messages) {
+		for _, match := range namedCommand.FindAllStringSubmatch(file.Text, -1) {
+			words := strings.Fields(match[1])
+			if slices.Contains(notCommands, strings.Join(words, " ")) {
+				continue
+			}
+
+			checked++
+			if err := checkNamedCommand(top, words); err != nil {
+				t.Errorf("%s: onelease%s: %v", file.Path, match[1], err)
+			}
+		}
+	}
+	if checked < 300 {
+		t.Errorf("found %d commands, want at least 300", checked)
+	}
+
+	for _, wrong := range []string{"statu", "cluster drain", "backend status", "status --wach"} {
+		if checkNamedCommand(top, strings.Fields(wrong)) == nil {
+			t.Errorf("onelease %s was accepted, want an error", wrong)
+		}
+	}
+}
+
+// checkNamedCommand checks words that begin with a command, and may end in other text.
+func checkNamedCommand(top *cobra.Command, words []string) error {
+	cmd := top
+	for len(words) > 0 && subcommand(cmd, words[0]) != nil {
+		cmd = subcommand(cmd, words[0])
+		words = words[1:]
+	}
+
+	if len(words) > 0 && !strings.HasPrefix(words[0], "-") {
+		isGroup := cmd.HasSubCommands() && !cmd.HasAvailableLocalFlags()
+		isMisplaced := subcommand(top, words[0]) != nil && cmd.ValidateArgs(words[:1]) != nil
+		if cmd == top || isGroup || isMisplaced {
+			return fmt.Errorf("%s has no command %q", cmd.CommandPath(), words[0])
+		}
+	}
+
+	for _, word := range words {
+		name, isFlag := strings.CutPrefix(word, "--")
+		if !isFlag {
+			break
+		}
+		if name != "help" && cmd.Flag(name) == nil {
+			return fmt.Errorf("%s has no flag %s", cmd.CommandPath(), word)
+		}
+	}
+	return nil
+}
+
+// subcommand returns the subcommand of that name, or nil.
+func subcommand(cmd *cobra.Command, name string) *cobra.Command {
+	for _, sub := range cmd.Commands() {
+		if sub.Name() == name {
+			return sub
+		}
+	}
+	return nil
+}
+
 // tomlBlock matches a TOML block whose first line names its role.
 var tomlBlock = regexp.MustCompile("(?s)```toml\n(# onelease (\\w+) --config.*?)```")
 
@@ -209,7 +287,7 @@ func TestDocsCommandsAreFound(t *testing.T) {
 	if want := []string{"backend", "--set", `site.root="/srv/www"`}; !slices.Equal(quoted[0], want) {
 		t.Errorf("words are %q, want %q", quoted[0], want)
 	}
-	for _, wrong := range []string{"statu", "status --wach", "cluster drain", "backend --drain-limit 5", "cluster statu"} {
+	for _, wrong := range []string{"statu", "status --wach", "drain", "backend --drain-limit 5", "cluster statu"} {
 		if parseCommand(strings.Fields(wrong)) == nil {
 			t.Errorf("onelease %s was accepted, want an error", wrong)
 		}

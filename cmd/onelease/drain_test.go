@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/status/backendstatus"
@@ -90,7 +92,7 @@ func TestDrainCluster(t *testing.T) {
 	t.Parallel()
 	d := newDeployment(t)
 	testkit.Until(t, "the leader knows both frontends", func() bool {
-		return len(decode[statusView](t, d.cluster("status", "--json")).Frontends) == 2
+		return len(decode[statusView](t, d.do("status", "--json")).Frontends) == 2
 	})
 	fails(t, exitFailed, []string{"no other member"}, "", "drain", "member-1", "--dir", d.nodeDir("b1"))
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -102,7 +104,7 @@ func TestDrainCluster(t *testing.T) {
 	d.join("frontend", "other")
 	start(t, "frontend", "--dir", d.nodeDir("other"), "--router", ln.Addr().String(), "--member", "--sam", testkit.ReserveAddr(t))
 	testkit.Until(t, "another member has tunnels", func() bool {
-		return slices.ContainsFunc(decode[statusView](t, d.cluster("status", "--json")).Frontends, func(f rolestatus.ClusterFrontend) bool {
+		return slices.ContainsFunc(decode[statusView](t, d.do("status", "--json")).Frontends, func(f rolestatus.ClusterFrontend) bool {
 			return f.Name == "other" && f.Leases > 0
 		})
 	})
@@ -114,6 +116,7 @@ func TestDrainCluster(t *testing.T) {
 	if got := code(t, waitOrKill(p.cmd)); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
 		t.Errorf("exit code of drain --wait after undrain = %d, want a failure with errUndrained; log:\n%s", got, p.log())
 	}
+	d.followDrainAdvice("member-1")
 	if got := do(t, "status", "--dir", d.nodeDir("b1")); !strings.Contains(got, "\nLeader       b1 ") || !strings.Contains(got, "\nmember-1 ") {
 		t.Errorf("status:\n%s\nwant leader b1 and a row for member-1", got)
 	}
@@ -121,4 +124,30 @@ func TestDrainCluster(t *testing.T) {
 		t.Errorf("cluster remove output = %s, want a confirmation", got)
 	}
 	fails(t, exitFailed, []string{"is named \"web\"", "give --role"}, "", "cluster", "remove", "web", "--dir", d.nodeDir("b1"))
+}
+
+// followDrainAdvice runs the commands that a cluster's backend advises when its program asks it for a drain.
+func (d *deployment) followDrainAdvice(router string) {
+	d.join("backend", "linked")
+	node, err := onelease.Start(onelease.Config{
+		Cluster: &onelease.Cluster{Dir: d.nodeDir("linked")},
+		Service: backend.HTTP(0, http.NotFoundHandler()),
+		Logger:  slog.New(slog.DiscardHandler),
+	})
+	testkit.Check(d.t, err)
+	defer node.Close()
+
+	for _, on := range []bool{true, false} {
+		advice := fmt.Sprint(node.Drain(router, on))
+		_, command, _ := strings.Cut(advice, `run "onelease `)
+		command, _, found := strings.Cut(command, `" with the --dir of a balancer`)
+		if !found {
+			d.t.Fatalf("Drain(%s, %v) = %s, want a command to run", router, on, advice)
+		}
+
+		got := do(d.t, append(strings.Fields(command), "--dir", d.nodeDir("b1"))...)
+		if want := "Router " + router + " is " + either(on, "draining", "in service") + ".\n"; got != want {
+			d.t.Errorf("onelease %s printed %q, want %q", command, got, want)
+		}
+	}
 }

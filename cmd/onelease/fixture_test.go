@@ -42,11 +42,11 @@ func runInProcess(ctx context.Context, stdin string, args ...string) runResult {
 
 	var out, stderr logtest.Buffer
 	cmd := root()
-	cmd.SetArgs(args)
 	cmd.SetIn(strings.NewReader(stdin))
 	cmd.SetOut(&out)
 	cmd.SetErr(&stderr)
-	err, code := cmd.ExecuteContext(ctx), 0
+	_, err := execute(ctx, cmd, args)
+	code := 0
 	if err != nil {
 		fmt.Fprintln(&stderr, "onelease:", err)
 		code = exitCode(err)
@@ -318,13 +318,20 @@ func (d *deployment) wantPage(want string) {
 	}
 }
 
-// status returns the status of the backend that runs in dir.
-func (d *deployment) status(dir string) (s backendprocess.Status) {
-	d.t.Helper()
-	if err := json.Unmarshal([]byte(do(d.t, "backend", "status", "--dir", dir, "--json")), &s); err != nil {
-		d.t.Fatal(err)
+// backendStatus returns the status of the backend that runs in dir, which need not be ready.
+func backendStatus(t *testing.T, dir string) backendprocess.Status {
+	t.Helper()
+	r := try(t, "", "status", "--dir", dir, "--json")
+	if r.stdout == "" {
+		t.Fatalf("onelease status: exit code %d: %s", r.code, r.stderr)
 	}
-	return s
+	return decode[struct{ Status backendprocess.Status }](t, r.stdout).Status
+}
+
+// status returns the status of the backend that runs in dir.
+func (d *deployment) status(dir string) backendprocess.Status {
+	d.t.Helper()
+	return backendStatus(d.t, dir)
 }
 
 // plugin returns the process ID and version of the backend's only plugin.
@@ -415,7 +422,13 @@ func (s *site) access(dir string) []string {
 // cluster runs a cluster command with b1's directory.
 func (s *site) cluster(args ...string) string {
 	s.t.Helper()
-	return do(s.t, append(append([]string{"cluster"}, args...), s.access("b1")...)...)
+	return s.do(append([]string{"cluster"}, args...)...)
+}
+
+// do runs a command with b1's directory.
+func (s *site) do(args ...string) string {
+	s.t.Helper()
+	return do(s.t, append(args, s.access("b1")...)...)
 }
 
 // join invites a node and joins it to the cluster.

@@ -27,16 +27,16 @@ func TestFrontendServes(t *testing.T) {
 	f := start(t, "frontend", "--dir", s.nodeDir("router-1"), "--router", quickRouter(t), "--member", "--publisher", "--sam", sam, "--admin", admin)
 	var status statusView
 	testkit.Until(t, "the router has a LeaseSet", func() bool {
-		status = decode[statusView](t, s.cluster("status", "--json"))
+		status = decode[statusView](t, s.do("status", "--json"))
 		return status.LeaseSet != nil && status.Frontends[0].InstalledSeq > 0
 	})
 	if l := status.LeaseSet; l.Routers != 1 || l.Leases == 0 || l.Seq == 0 || l.AgeMS > 150_000 {
 		t.Errorf("LeaseSet = %+v, want a recent one with the leases of 1 router", l)
 	}
-	if text := s.cluster("status"); !strings.Contains(text, " of 1 router, ") || !strings.Contains(text, "member, publisher") || !testkit.Mentions(text, "up") {
-		t.Errorf("cluster status:\n%s\nwant 1 router that is up, as member and publisher", text)
+	if text := s.do("status"); !strings.Contains(text, " of 1 router, ") || !strings.Contains(text, "member, publisher") || !testkit.Mentions(text, "up") {
+		t.Errorf("status:\n%s\nwant 1 router that is up, as member and publisher", text)
 	}
-	awaitCommand(t, 1, []string{"no working backend"}, "cluster", "status", "--check", "--dir", s.nodeDir("b1"))
+	awaitCommand(t, 1, []string{"no working backend"}, "status", "--check", "--dir", s.nodeDir("b1"))
 	attach(t, sam)
 	for _, node := range []struct{ at, ready, check, more string }{
 		{admin, "frontend router-1 is ready\n", "[+] router: session held\n", "GATEWAY"},
@@ -52,7 +52,7 @@ func TestFrontendServes(t *testing.T) {
 	s.add("b2")
 	s.cluster("transfer", "b2")
 	testkit.Until(t, "the frontend is attached to the new leader", func() bool {
-		status = decode[statusView](t, s.cluster("status", "--json"))
+		status = decode[statusView](t, s.do("status", "--json"))
 		return status.InOffice && status.Frontends[0].Attached && status.Frontends[0].RouterUp
 	})
 	f.stop()
@@ -105,14 +105,14 @@ func TestFrontendWithoutRouter(t *testing.T) {
 	}
 	var status statusView
 	testkit.Until(t, "the leader knows the frontend", func() bool {
-		status = decode[statusView](t, s.cluster("status", "--json"))
+		status = decode[statusView](t, s.do("status", "--json"))
 		return len(status.Frontends) == 1 && status.Frontends[0].Attached
 	})
 	if got := status.Frontends[0]; got.Name != "router-1" || !got.Member || got.RouterUp {
 		t.Errorf("frontend status = %+v, want member router-1 with its router down", got)
 	}
-	if r := try(t, "", append([]string{"cluster", "status", "--check"}, s.access("b1")...)...); r.code != exitFailed || !strings.Contains(r.stdout, "router down") || !strings.Contains(r.stdout, "\n[!] frontends: 0 of 1 ") {
-		t.Errorf("cluster status --check: exit code %d, output:\n%s\nwant a failure that reports the router as down", r.code, r.stdout)
+	if r := try(t, "", append([]string{"status", "--check"}, s.access("b1")...)...); r.code != exitFailed || !strings.Contains(r.stdout, "router down") || !strings.Contains(r.stdout, "\n[!] frontends: 0 of 1 ") {
+		t.Errorf("status --check: exit code %d, output:\n%s\nwant a failure that reports the router as down", r.code, r.stdout)
 	}
 	fails(t, exitFailed, []string{"in use by another process"}, "", "frontend", "--dir", s.nodeDir("router-1"), "--router", testkit.ReserveAddr(t))
 	s.checkWatch()
@@ -121,7 +121,7 @@ func TestFrontendWithoutRouter(t *testing.T) {
 	f.cmd.Process.Signal(syscall.SIGHUP)
 	f.awaitLog("certificates reloaded")
 	f.stop()
-	s.cluster("remove-frontend", "router-1")
+	s.cluster("remove", "router-1", "--role", "frontend")
 	fails(t, exitUsage, []string{"directory of a frontend"}, "", "balancer", "--dir", s.nodeDir("router-1"))
 	fails(t, exitUsage, []string{"directory of a balancer", "--role frontend"}, "", "frontend", "--dir", s.nodeDir("b1"))
 }

@@ -65,7 +65,7 @@ func TestKeysOfSites(t *testing.T) {
 
 	testkit.WriteFile(t, m.file, edgeTable("a", w.a)+siteTable("wiki", page(t, "wiki"))+siteTable("shop", page(t, "shop")), 0o644)
 	up(inCluster...)
-	awaitCommand(t, 0, []string{"shop"}, "cluster", "status", "--check", "--dir", m.dir)
+	awaitCommand(t, 0, []string{"shop"}, "status", "--check", "--dir", m.dir, "--balancer", m.address)
 	awaitStatus(t, m.dir, "retired")
 
 	user, terminal := openTerminal(t)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -18,7 +17,7 @@ import (
 
 func TestListedCommandsAndFlagsExist(t *testing.T) {
 	top := root()
-	for _, path := range slices.Concat(legacyCommands, ownDirCommands) {
+	for _, path := range ownDirCommands {
 		cmd, _, err := top.Find(strings.Fields(path))
 		if err != nil || cmd.CommandPath() != "onelease "+path {
 			t.Errorf("listed command %q does not exist", path)

@@ -213,7 +213,7 @@ func (m *upMachine) awaitServingAlone(lostAt time.Time) string {
 	return prefix + date + suffix
 }
 
-// checkNeedsMajority checks that the commands fail which need a leader. "cluster status" must also print the outlook.
+// checkNeedsMajority checks that the commands fail which need a leader. A status from the leader must also print the outlook.
 func (m *upMachine) checkNeedsMajority(outlook string) {
 	backup := filepath.Join(m.t.TempDir(), "backup")
 	var commands sync.WaitGroup // since each waits for a leader
@@ -221,7 +221,7 @@ func (m *upMachine) checkNeedsMajority(outlook string) {
 		want string
 		args []string
 	}{
-		{outlook, []string{"cluster", "status"}},
+		{outlook, []string{"status", "--balancer", m.address}},
 		{"no balancer leads", []string{"backup", backup}},
 		{"no balancer leads", []string{"cluster", "destination", "remove", "blog", "--yes"}},
 		{"nothing was changed", []string{"apply", testkit.TempFile(m.t, "sites.toml", "[[site]]\nname = 'new'\n"+echoService, 0o644), "--yes"}},

@@ -53,7 +53,7 @@ func TestOperatorChecksACluster(t *testing.T) {
 		t.Errorf("status of a stopped machine, want that in the first line:\n%s", text)
 	}
 	awaitCommand(t, exitFailed, []string{`"running"`}, "status", "--dir", machines[2].dir, "--json")
-	awaitCommand(t, 0, nil, "cluster", "status", "--dir", machines[2].dir)
+	awaitCommand(t, 0, nil, "status", "--dir", machines[2].dir, "--destination", dest.Base32())
 	text := do(t, "report", "--dir", dir)
 	report := decode[admin.BugReport](t, text)
 	if report.Checks["machines"].Failed != 1 || len(report.Counters) == 0 || len(report.Events) == 0 || len(report.Others) != 2 {

@@ -245,7 +245,7 @@ func TestGuestFlags(t *testing.T) {
 		{exitUsage, "directory of a guest", []string{"frontend", "--dir", s.nodeDir("sam-1")}},
 		{exitUsage, "directory of a guest", []string{"balancer", "--dir", s.nodeDir("sam-1")}},
 		{exitFailed, "for [operator] only", []string{"cluster", "policy", "show", "--dir", s.nodeDir("sam-1")}},
-		{exitFailed, "for [balancer frontend backend operator] only", []string{"cluster", "status", "--dir", s.nodeDir("sam-1")}},
+		{exitFailed, "for [balancer frontend backend operator] only", []string{"status", "--dir", s.nodeDir("sam-1")}},
 		{exitUsage, "directory of a frontend", []string{"sam", "--dir", s.nodeDir("router-1"), "--frontend", "router-1=127.0.0.1:1,member,publisher", "--listen", "127.0.0.1:0", "--udp", "none"}},
 	} {
 		fails(t, test.code, []string{test.want}, "", test.args...)

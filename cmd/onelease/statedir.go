@@ -20,7 +20,7 @@ import (
 
 var (
 	// ownDirCommands run in, create or overwrite their directory, so they never default to setup's.
-	ownDirCommands = []string{"up", "balancer", "frontend", "backend", "router", "sam", "simnet", "cluster init", "cluster join", "config import", "restore", "cluster restore"}
+	ownDirCommands = []string{"up", "balancer", "frontend", "backend", "router", "sam", "simnet", "cluster init", "cluster join", "config import", "restore"}
 	// subjectFlags say what a command is about, so that it needs no default.
 	subjectFlags = []string{"dir", "control", "admin", "config", "router", "console", "keys", "proxy"}
 )

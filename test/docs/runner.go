@@ -99,7 +99,7 @@ func (r *Runner) step(ctx context.Context, step Step, note Note, next expectedOu
 
 // statusCommand matches commands that are repeated until their output matches the page, or until
 // they succeed if the page shows none, because the state takes time to converge.
-var statusCommand = regexp.MustCompile(`^onelease (status|lookup|cluster (status|members)|backend status) `)
+var statusCommand = regexp.MustCompile(`^onelease (status|lookup|cluster members) `)
 
 func (r *Runner) command(ctx context.Context, command string, note Note, next expectedOutput) error {
 	if r.Rewrite != nil {

@@ -11,7 +11,7 @@ const samplePage = `# A page
 Text, and in it ` + "`onelease not-this`" + `.
 
     onelease key generate site.dat     # a comment
-    onelease cluster status
+    onelease cluster members
 
     Destination  abc...xyz.b32.i2p
     LeaseSet     6 leases
@@ -53,7 +53,7 @@ func TestSteps(t *testing.T) {
 	}
 	want := []string{
 		"$ onelease key generate site.dat     # a comment",
-		"$ onelease cluster status",
+		"$ onelease cluster members",
 		"Destination  abc...xyz.b32.i2p\nLeaseSet     6 leases",
 		"$ for n in 1 2; do\n    onelease invite r-$n\ndone",
 		"$ (umask 077; head -c 18 /dev/urandom > p)",

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/internal/app/status/rolestatus"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
@@ -145,7 +146,7 @@ func (c *fileCluster) status() (status rolestatus.ClusterStatus) {
 	c.t.Helper()
 	first := c.machines[0]
 	testkit.Until(c.t, "the leader names an owner", func() bool {
-		output, err := first.ns.Command(first.program, "cluster", "status", "--json", "--dir", first.dir).Output()
+		output, err := first.ns.Command(first.program, "status", "--json", "--dir", first.dir, "--destination", cluster.FirstDestination).Output()
 		return err == nil && json.Unmarshal(output, &status) == nil && status.Owner != ""
 	})
 	return status

@@ -20,7 +20,7 @@ func (o *operatorFixture) startCluster() {
 	sealed := []string{"--dir", o.path("b1"), "--identity-file", o.path("identity")}
 	o.mustRun("", append([]string{"cluster", "init", "--name", "b1", "--address", testkit.ReserveAddr(o.t), "--keys", o.path("site.dat")}, sealed...)...)
 	o.start(append([]string{"balancer"}, sealed...)...)
-	o.until(20*time.Second, "a leader to be elected", func() bool { return o.run("cluster", "status", "--dir", o.path("b1")).code == 0 })
+	o.until(20*time.Second, "a leader to be elected", func() bool { return o.run("status", "--dir", o.path("b1")).code == 0 })
 	for _, name := range []string{"a", "b", "c"} {
 		token := o.mustRun("", "cluster", "invite", "--dir", o.path("b1"), "--role", "frontend", "--name", name)
 		o.mustRun(token, "cluster", "join", "--dir", o.path(name))

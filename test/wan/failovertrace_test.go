@@ -62,7 +62,7 @@ func (e *failoverEvent) keepStatus(ctx context.Context, s *site) (status rolesta
 	defer cancel()
 	var output []byte
 	err = e.cluster.server.Await(ctx, "report the status", func() (err error) {
-		output, err = e.command(ctx, e.cluster.server, "cluster", "status", "--json", "--destination", s.b32)
+		output, err = e.command(ctx, e.cluster.server, "status", "--json", "--destination", s.b32)
 		return err
 	})
 	if err != nil {

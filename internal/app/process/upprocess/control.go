@@ -22,9 +22,6 @@ import (
 // a site, and defaults to the first site.
 func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /status", p.forSite(func(s *Site, w http.ResponseWriter, _ *http.Request) {
-		backendprocess.Answer(w, s.status().Backend, nil)
-	}))
 	siteStatus := p.forSite(func(s *Site, w http.ResponseWriter, _ *http.Request) { backendprocess.Answer(w, s.status(), nil) })
 	mux.HandleFunc("GET /site", func(w http.ResponseWriter, r *http.Request) {
 		if r.FormValue("site") == "" {

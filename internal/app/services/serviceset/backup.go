@@ -40,7 +40,7 @@ func (set *Set) BackUp(ctx context.Context, order BackupOrder) (*plugindata.Back
 	units := set.current()
 	at := slices.IndexFunc(units, func(u *unit) bool { return u.Name == order.Service })
 	if at < 0 {
-		return nil, userfile.Mark(fmt.Errorf("no service %q is running here: see onelease status", order.Service), ErrUnknownService)
+		return nil, userfile.Mark(fmt.Errorf("no service %q is running here: see onelease status --all", order.Service), ErrUnknownService)
 	}
 
 	b, err := units[at].backUp(ctx, order)
@@ -108,7 +108,7 @@ func (u *unit) checkLive(order BackupOrder) error {
 	case !isChosen && order.Chosen != "" && order.Chosen != order.Machine:
 		return fmt.Errorf("machine %s has the live copy: run the command there", order.Chosen)
 	case !isChosen:
-		return errors.New("no leader confirms that this machine has the live copy: see onelease status")
+		return errors.New("no leader confirms that this machine has the live copy: see onelease status --all")
 	case u.process.Load() == nil:
 		return errStarting
 	case !u.set.dirOf(u.Name).HasData():
