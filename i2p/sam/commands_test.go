@@ -30,23 +30,6 @@ func TestTableIsWhole(t *testing.T) {
 	}
 }
 
-func TestReplyKind(t *testing.T) {
-	for line, want := range map[string]Kind{
-		"HELLO VERSION": KindHelloReply, "AUTH DANCE": KindAuthStatus, "SESSION ADD ID=a": KindSessionStatus,
-		"SESSION": KindSessionStatus, "SESSION DANCE": KindSessionStatus, "STREAM": KindStreamStatus,
-		"STREAM DANCE": KindStreamStatus, "DATAGRAM SEND": KindDatagramStatus, "RAW X": KindRawStatus,
-		"NAMING LOOKUP": KindNamingReply, "DEST X": KindDestReply, "PING": KindPong, "DANCE": KindSessionStatus,
-	} {
-		var c Command
-		if err := c.Parse([]byte(line)); err != nil {
-			t.Fatal(err)
-		}
-		if got := c.ReplyKind(); got != want {
-			t.Errorf("ReplyKind of %s = %v, want %v", line, got, want)
-		}
-	}
-}
-
 func TestOwn(t *testing.T) {
 	for key, want := range map[string]bool{
 		"DESTINATION": true, "SIGNATURE_TYPE": true, "HEADER": true, "sam.udp.port": true, "SEND_STATUS": true,
@@ -202,7 +185,7 @@ func docsTable(options []Option) string {
 func docsResults() string {
 	var b strings.Builder
 	b.WriteString("| result | meaning |\n|---|---|\n")
-	for _, r := range Results {
+	for _, r := range results {
 		fmt.Fprintf(&b, "| `%s` | %s |\n", r.Result, cell(r.Meaning))
 	}
 	return b.String()
@@ -231,3 +214,23 @@ func docsOnFrontend() string {
 }
 
 func cell(s string) string { return strings.ReplaceAll(s, "|", `\|`) }
+
+// results describes all results, for the manual.
+var results = []struct {
+	Result  Result
+	Meaning string
+}{
+	{ResultOK, "success"},
+	{ResultAlreadyAccepting, "the session has a `STREAM FORWARD`"},
+	{ResultCantReachPeer, "the peer is silent or refuses the stream"},
+	{ResultDuplicatedDest, "another session has this Destination"},
+	{ResultDuplicatedID, "another session has this ID"},
+	{ResultI2PError, "see `MESSAGE`"},
+	{ResultInvalidID, "unknown or malformed ID"},
+	{ResultInvalidKey, "malformed Destination or keys"},
+	{ResultKeyNotFound, "unknown name"},
+	{ResultLeaseSetNotFound, "no LeaseSet for `OPTIONS=true`"},
+	{ResultNoVersion, "no common version"},
+	{ResultPeerNotFound, "the peer has no LeaseSet"},
+	{ResultTimeout, "timed out"},
+}

@@ -44,5 +44,5 @@
 //     this. See docs/sam-extension.md.
 //   - A session closes with SESSION STATUS RESULT=I2P_ERROR when its router goes down.
 //   - DEST GENERATE generates Ed25519 keys by default.
-//   - Plain UDP is restricted to the loopback interface in both directions.
+//   - There is no UDP: PORT is refused.
 package sam

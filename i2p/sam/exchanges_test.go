@@ -27,7 +27,7 @@ func inExchangeTest(t *testing.T, name string, test func(*exchangeTest)) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				local.SetShare(1, true)
+				local.SetPortShare(1, true, nil)
 				x.backends[name] = local
 			}
 			x.assigned = x.receiver(7)
@@ -101,8 +101,8 @@ func TestRepliesReachTheAsker(t *testing.T) {
 // it has answered them, and that it can still ask.
 func TestAnswersDoNotHoldVisitors(t *testing.T) {
 	for name, leave := range map[string]func(*Local){
-		"drained":     func(l *Local) { l.SetShare(0, true) },
-		"unhealthy":   func(l *Local) { l.SetShare(1, false) },
+		"drained":     func(l *Local) { l.SetPortShare(0, true, nil) },
+		"unhealthy":   func(l *Local) { l.SetPortShare(1, false, nil) },
 		"port closed": func(l *Local) { l.SetPortShare(1, true, map[uint16]bool{80: true}) },
 	} {
 		inExchangeTest(t, name, func(x *exchangeTest) {

@@ -109,7 +109,7 @@ func TestBadNamesFailOnlyTheirLookup(t *testing.T) {
 	})
 }
 
-// TestNamingReplyFitsIntoLine is about clients up to release 0.10, which send names of any length.
+// TestNamingReplyFitsIntoLine checks the reply to a client that sends a name of any length.
 func TestNamingReplyFitsIntoLine(t *testing.T) {
 	for size := MaxLine - 500; size <= MaxLine; size++ {
 		name := strings.Repeat("a", size)

@@ -26,7 +26,7 @@ func TestHeardIsToldToOthers(t *testing.T) {
 		if got := <-heard; got != h.peer.Hash() {
 			t.Errorf("OnHeard got %v, want %v", got, h.peer.Hash())
 		}
-		b.SetWeight(9)
+		b.SetPortShare(9, true, nil)
 		b.Began(h.peer.Hash(), 77)
 		synctest.Wait()
 		if got, ok := s.syns.get(77); !ok || got != (synOwner{affinity.SenderKey(h.peer.Hash()), affinity.Tag("b")}) || b.Weight() != 9 {

@@ -93,7 +93,6 @@ type Server struct {
 	// Deliver needs no lock.
 	live      atomic.Pointer[sessionTable]
 	ids       atomic.Pointer[affinity.IDs] // nil: no backend has a name
-	udp       atomic.Pointer[udpSocket]
 	pending   statusRing
 	pings     pingTable
 	syns      synOwners

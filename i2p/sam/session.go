@@ -1,7 +1,6 @@
 package sam
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -124,10 +123,6 @@ type session struct {
 	wantsLeaseSets bool
 	// wantsPeers is SEND_PEERS; see PeerHost.
 	wantsPeers bool
-	// forward, if valid, is the UDP address to which packets go, after a line with the ports if
-	// header is set.
-	forward netip.AddrPort
-	header  bool
 	// backend is set if the backend has a name.
 	backend *backend
 
@@ -146,8 +141,6 @@ func (ss *session) deliver(p Packet) bool {
 	switch {
 	case ss.local != nil:
 		ss.local(p)
-	case ss.forward.IsValid():
-		err = ss.conn.s.forward(ss, p)
 	case ss.wantsPeers:
 		err = ss.conn.w.Append(func(b []byte) []byte { return appendReceivedFrom(b, p) })
 	default:
@@ -195,7 +188,6 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 	if ss.wantsPeers && !isPeerHost {
 		return nil, Refusef(ResultI2PError, "SEND_PEERS: a stock router does not name senders")
 	}
-	ss.header = cmd.Flag("HEADER", false)
 	ss.backend, err = c.newBackend(cmd)
 	if err != nil {
 		return nil, err
@@ -203,8 +195,16 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 	if ss.backend != nil {
 		ss.backend.dedicated = isPeerHost && ss.listenPort != 0
 	}
-	ss.forward, err = c.forwardAddr(cmd)
-	return ss, err
+	return ss, refuseForwarding(cmd)
+}
+
+// refuseForwarding refuses a SESSION CREATE that asks for its packets over UDP.
+func refuseForwarding(cmd *Command) error {
+	port, err := cmd.Number("PORT", 0, 0xffff)
+	if err != nil || port == 0 {
+		return err
+	}
+	return Refusef(ResultI2PError, "PORT: a frontend has no UDP; without PORT, packets arrive on this connection")
 }
 
 // readFilters reads ports and protocols. A session listens by default to the port and protocol
@@ -331,13 +331,6 @@ func (s *Server) refreshLiveLocked() {
 	s.live.Store(live)
 }
 
-// find returns the session with an ID, without copying the ID out of the read buffer.
-func (s *Server) find(id []byte) *session {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.sessions[string(id)]
-}
-
 // CloseSessions closes every session with a reason, so that backends move to another frontend
 // immediately. A frontend calls it when its router is lost, once Host.Destination reports false. It
 // does not wait.
@@ -415,23 +408,19 @@ func (s *Server) Sessions() []SessionInfo {
 type Stats struct {
 	// Unmatched counts packets from the router for which there was no session.
 	Unmatched uint64
-	// BadDatagrams counts datagrams over UDP that were dropped: malformed, or without a
-	// session.
-	BadDatagrams uint64
 	// Orphaned counts packets of streams whose backend is not attached. Unserved counts new
 	// streams and datagrams for which no named backend was available.
 	Orphaned, Unserved uint64
 }
 
-type counters struct{ unmatched, badDatagrams, orphaned, unserved atomic.Uint64 }
+type counters struct{ unmatched, orphaned, unserved atomic.Uint64 }
 
 // Stats returns the counters since the Server's start.
 func (s *Server) Stats() Stats {
 	return Stats{
-		Unmatched:    s.stats.unmatched.Load(),
-		BadDatagrams: s.stats.badDatagrams.Load(),
-		Orphaned:     s.stats.orphaned.Load(),
-		Unserved:     s.stats.unserved.Load(),
+		Unmatched: s.stats.unmatched.Load(),
+		Orphaned:  s.stats.orphaned.Load(),
+		Unserved:  s.stats.unserved.Load(),
 	}
 }
 
