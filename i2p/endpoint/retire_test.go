@@ -14,10 +14,11 @@ func TestRetire(t *testing.T) {
 		network.join(ctx, site)
 		for i := range 20 {
 			time.Sleep(20 * time.Second)
-			successorDate := site.publisher.Retire(time.Now())
+			before := site.publisher.Status().Published
+			site.publisher.Retire()
 			time.Sleep(time.Second)
-			if published := site.publisher.Status().Published; !published.After(successorDate) {
-				t.Fatalf("the successor's LeaseSet %d is dated %v after the one sent to existing visitors, want it earlier", i, successorDate.Sub(published))
+			if published := site.publisher.Status().Published; !published.After(before) {
+				t.Fatalf("after the successor's LeaseSet %d, that of existing visitors is dated %v, want a date after %v", i, published, before)
 			}
 		}
 	})
