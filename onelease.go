@@ -66,6 +66,6 @@
 // in separate processes, and [Config.Cluster] makes a Node a backend of such a cluster.
 // This package does not link Raft.
 //
-// [Balancers], [Backend], the fields of Config that take them, and the methods AddBackend, Backend,
+// [Balancers], [Backend], the fields of Config that take them, and the methods AddBackend, Backend, Frontend,
 // KillBackend and KillFrontend exist only to demonstrate and test failures within one process.
 package onelease

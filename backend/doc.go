@@ -61,7 +61,7 @@
 // Stock routers (i2pd or Java I2P) decrypt messages themselves. The Host connects to every frontend in
 // Config.Frontends. It replies to a visitor through the frontend that the visitor's packets arrive on,
 // since only that router can decrypt what the visitor sends next. When a frontend is lost, the Host
-// pings its visitors through the others (see HelloProtocol), and their streams continue there.
+// pings its visitors through the others, and their streams continue there.
 //
 // This example runs a service behind the frontend of a stock router:
 //

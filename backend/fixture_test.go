@@ -116,7 +116,7 @@ func (r *rig) collect(want func(sam.Packet) bool) [][]sam.Packet {
 }
 
 // isPing reports whether p is the ping of a migration or a search.
-func isPing(p sam.Packet) bool { return p.Protocol == HelloProtocol && !isPlainPing(p) }
+func isPing(p sam.Packet) bool { return p.Protocol == helloProtocol && !isPlainPing(p) }
 
 // isPlainPing reports whether p is an ack or a keep-alive: a ping without a token.
 func isPlainPing(p sam.Packet) bool {

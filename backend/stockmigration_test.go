@@ -26,7 +26,7 @@ func pongTo(ping sam.Packet) sam.Packet {
 	pong := make([]byte, streamHeader, streamHeader+len(payload))
 	copy(pong[4:], b[:4])
 	binary.BigEndian.PutUint16(pong[streamFlags:], streamEcho)
-	return sam.Packet{Protocol: HelloProtocol, Data: append(pong, payload...)}
+	return sam.Packet{Protocol: helloProtocol, Data: append(pong, payload...)}
 }
 
 // losses lists the ways in which a frontend can fail, with the maximum time to detect each.
@@ -167,7 +167,7 @@ func TestForeignPongsAreIgnored(t *testing.T) {
 		pong := pongTo(slices.Concat(r.pingsBy()...)[0])
 		pong.Data[len(pong.Data)-1]++
 		r.frontends[1].Deliver(pong)
-		r.frontends[1].Deliver(sam.Packet{Protocol: HelloProtocol, Data: pong.Data[:10]})
+		r.frontends[1].Deliver(sam.Packet{Protocol: helloProtocol, Data: pong.Data[:10]})
 		synctest.Wait()
 		if s := r.host.Stats(); s.Stranded != 1 {
 			t.Errorf("stats after a forged pong = %+v, want the peer still stranded", s)

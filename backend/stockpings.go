@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/rtt"
 )
 
-// HelloProtocol is the I2CP protocol of the session ping ("hello") to a peer whose frontend was
+// helloProtocol is the I2CP protocol of the session ping ("hello") to a peer whose frontend was
 // lost. The ping is a streaming ping.
 //
 // The ping only has to reach the peer's router as the first message of a new session, bundled with
@@ -31,7 +31,7 @@ import (
 // The pong is useful too. It completes the new session's handshake even if the application has
 // nothing to send; until then the new i2pd drops whatever the backend sends to that peer. It also
 // proves that the peer has migrated, and stops the pings.
-const HelloProtocol = ProtocolStreaming
+const helloProtocol = ProtocolStreaming
 
 // A pingToken is random, and known only to us and to the receiver of the ping. Its first four bytes
 // are the ping's stream ID (see newID), and the remaining bytes are the ping's payload. A pong
@@ -70,7 +70,7 @@ func (f *frontends) ping(client *sam.PacketClient, to i2p.Destination, purpose r
 		f.host.log.Error("cannot sign a ping", "reason", purpose.String(), "err", err)
 		return err
 	}
-	p := sam.Packet{Peer: to, Protocol: HelloProtocol, Data: data}
+	p := sam.Packet{Peer: to, Protocol: helloProtocol, Data: data}
 	if purpose == toMigrate {
 		p.ID = id
 	}
