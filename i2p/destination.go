@@ -212,7 +212,6 @@ func (t CryptoType) PrivateSize() int { return cryptoSizes[t][1] }
 const (
 	keysSize       = 384
 	signingField   = 128
-	cryptoField    = keysSize - signingField
 	certHeaderSize = 3
 	keyCertMinimum = 4
 	maxCertSize    = 1024

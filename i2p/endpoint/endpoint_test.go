@@ -76,7 +76,7 @@ func startHostWith(ctx context.Context, t testing.TB, config endpoint.Config, ke
 func (h *host) connect(r *router.Router) *endpoint.Link {
 	transport := &poolTransport{}
 	l := h.endpoint.Connect("", transport)
-	transport.Pool = r.NewPool(router.PoolConfig{
+	transport.Pool = r.NewPool(tunnel.PoolConfig{
 		Inbound: 2, Outbound: 2, InboundLength: 2, OutboundLength: 2, Key: [32]byte(h.keys.Destination.Hash()),
 		Receive: func(_ *tunnel.Inbound, m i2np.Message) {
 			if sealed, err := i2np.Sealed(m.Body); err == nil && m.Type == i2np.TypeGarlic {

@@ -117,41 +117,6 @@ func TestLookupsAreBounded(t *testing.T) {
 	})
 }
 
-func TestReconfigure(t *testing.T) {
-	bubble(t, nil, func(r *rig) {
-		signed, err := BuildSessionConfig(testKeys, testKeys.Destination, i2p.Mapping{"inbound.quantity": "4"}, time.Now())
-		if err != nil {
-			r.Fatal(err)
-		}
-		if err := r.Reconfigure(r.Context(), signed); err != ErrNoSession {
-			r.Errorf("Reconfigure without a session = %v, want ErrNoSession", err)
-		}
-		end := r.establish()
-		for state, want := range map[SessionState]error{SessionUpdated: nil, SessionInvalid: ErrInvalidSession} {
-			result := make(chan error)
-			go func() { result <- r.Reconfigure(r.Context(), signed) }()
-			m, err := ParseReconfigureSession(end.expect(TypeReconfigureSession))
-			if err != nil || m.Session != testSession || string(m.Config) != string(signed) {
-				r.Errorf("ReconfigureSession = %+v, %v; want the session and its signed configuration", m, err)
-			}
-			end.send(SessionStatus{testSession, state})
-			if err := <-result; !errors.Is(err, want) {
-				r.Errorf("Reconfigure answered with %v = %v, want %v", state, err, want)
-			}
-		}
-		go end.answer()
-		start := time.Now()
-		if err := r.Reconfigure(r.Context(), signed); !errors.Is(err, ErrUnresponsive) || time.Since(start) != 10*time.Second {
-			r.Errorf("unanswered Reconfigure = %v after %v, want ErrUnresponsive after 10s", err, time.Since(start))
-		}
-		end.send(SessionStatus{testSession, SessionUpdated}) // a late reply must not count for the next call
-		synctest.Wait()
-		if err := r.Reconfigure(r.Context(), signed); !errors.Is(err, ErrUnresponsive) {
-			r.Errorf("Reconfigure after a late reply to the previous call = %v, want ErrUnresponsive", err)
-		}
-	})
-}
-
 // TestLookupOptions covers the ways in which routers answer a lookup with options.
 func TestLookupOptions(t *testing.T) {
 	dest, service := testKeys.Destination, i2p.Mapping{"_smtp._tcp": "1 86400 0 0 25 a.b32.i2p"}

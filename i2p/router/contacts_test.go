@@ -14,6 +14,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/i2p/router/transport"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
@@ -28,7 +30,7 @@ type recorder struct {
 	sent   []i2np.Message
 }
 
-func (m *recorder) NewTransport(c ntcp2.Config) (_ routerenv.Transport, err error) {
+func (m *recorder) NewTransport(c ntcp2.Config) (_ transport.Transport, err error) {
 	m.Transport, err = ntcp2.New(c)
 	return m, err
 }
@@ -131,7 +133,7 @@ func TestNeighbourMustBeWhereItClaims(t *testing.T) {
 
 func TestBuildThroughItself(t *testing.T) {
 	withRecorder(t, func(t *testing.T, r *Router, _ *recorder) {
-		if err := r.NewPool(PoolConfig{}).BuildThrough(t.Context(), []i2p.Hash{r.Hash()}, false); !errors.Is(err, i2p.ErrInvalid) {
+		if err := r.NewPool(tunnel.PoolConfig{}).BuildThrough(t.Context(), []i2p.Hash{r.Hash()}, false); !errors.Is(err, i2p.ErrInvalid) {
 			t.Errorf("BuildThrough = %v, want ErrInvalid", err)
 		}
 	})

@@ -87,7 +87,7 @@ func runBehindEdge(t *testing.T, test func(*edgeWorld)) {
 			Dir: w.dir, Edge: w.edge.Dir, Network: &router.Network{ID: 99, Sockets: w}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 		}))
 		defer w.router.Close()
-		w.pool = w.router.NewPool(router.PoolConfig{Inbound: 2, Outbound: 2})
+		w.pool = w.router.NewPool(tunnel.PoolConfig{Inbound: 2, Outbound: 2})
 		w.awaitService()
 		test(w)
 

@@ -21,7 +21,7 @@ import (
 // A keptSite is a Destination whose first leases a visitor knows.
 type keptSite struct {
 	*edgeWorld
-	config   router.PoolConfig
+	config   tunnel.PoolConfig
 	leases   []i2p.Lease
 	visitor  *router.Pool
 	received atomic.Int32
@@ -29,8 +29,8 @@ type keptSite struct {
 
 func runKeptSite(t *testing.T, test func(*keptSite)) {
 	runBehindEdge(t, func(w *edgeWorld) {
-		s := &keptSite{edgeWorld: w, visitor: w.network.Routers()[0].NewPool(router.PoolConfig{Inbound: 1, Outbound: 1})}
-		s.config = router.PoolConfig{
+		s := &keptSite{edgeWorld: w, visitor: w.network.Routers()[0].NewPool(tunnel.PoolConfig{Inbound: 1, Outbound: 1})}
+		s.config = tunnel.PoolConfig{
 			Key: [32]byte{1}, Destination: i2p.Hash{1}, Inbound: 2, Outbound: 2,
 			Receive: func(*tunnel.Inbound, i2np.Message) { s.received.Add(1) },
 		}
@@ -126,13 +126,13 @@ func TestChangedPoolKeepsLeases(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	for _, test := range []struct {
 		name             string
-		change           func(*router.PoolConfig)
+		change           func(*tunnel.PoolConfig)
 		receives, listed bool
 	}{
-		{"quantity", func(c *router.PoolConfig) { c.Outbound = 3 }, true, true},
-		{"length", func(c *router.PoolConfig) { c.InboundLength = 2 }, true, false},
-		{"key", func(c *router.PoolConfig) { c.Key[0]++ }, true, false},
-		{"another Destination", func(c *router.PoolConfig) { c.Destination[0]++ }, false, false},
+		{"quantity", func(c *tunnel.PoolConfig) { c.Outbound = 3 }, true, true},
+		{"length", func(c *tunnel.PoolConfig) { c.InboundLength = 2 }, true, false},
+		{"key", func(c *tunnel.PoolConfig) { c.Key[0]++ }, true, false},
+		{"another Destination", func(c *tunnel.PoolConfig) { c.Destination[0]++ }, false, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			runKeptSite(t, func(s *keptSite) {

@@ -49,7 +49,7 @@ func TestNetwork(t *testing.T) {
 	for _, length := range []int{2, 3} {
 		r := join(t, network, string(rune('a'+length)), router.Config{})
 		received := make(chan []byte, 10)
-		pool := r.NewPool(router.PoolConfig{InboundLength: length, OutboundLength: length, Inbound: 2, Outbound: 2,
+		pool := r.NewPool(tunnel.PoolConfig{InboundLength: length, OutboundLength: length, Inbound: 2, Outbound: 2,
 			Receive: func(_ *tunnel.Inbound, m i2np.Message) { received <- bytes.Clone(m.Body) }})
 		if err := pool.Ready(ctx); err != nil {
 			t.Fatal(err)
@@ -102,7 +102,7 @@ func TestLookupAtStart(t *testing.T) {
 	r := join(t, network, "visitor", router.Config{})
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
-	pool := r.NewPool(router.PoolConfig{InboundLength: 2, OutboundLength: 2})
+	pool := r.NewPool(tunnel.PoolConfig{InboundLength: 2, OutboundLength: 2})
 	if _, err := pool.FindLeaseSet(ctx, i2p.Hash{1}); !errors.Is(err, netdb.ErrNotFound) {
 		t.Errorf("FindLeaseSet = %v, want ErrNotFound", err)
 	}
@@ -122,7 +122,7 @@ func TestRestart(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)
 	defer cancel()
-	if err := again.NewPool(router.PoolConfig{InboundLength: 2, OutboundLength: 2}).Ready(ctx); err != nil {
+	if err := again.NewPool(tunnel.PoolConfig{InboundLength: 2, OutboundLength: 2}).Ready(ctx); err != nil {
 		t.Error(err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/app/webconsole"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )
@@ -22,7 +23,7 @@ func TestMain(m *testing.M) {
 // TestRealSite checks that a site on a real i2pd matches the model in its number of leases, their
 // lifetime, and the interval between its LeaseSets.
 func TestRealSite(t *testing.T) {
-	watchSite(t, 3*time.Minute, func(ls i2pd.LeaseSet, _ []time.Duration) bool { return len(ls.Leases) >= tunnelQuantity })
+	watchSite(t, 3*time.Minute, func(ls webconsole.LeaseSet, _ []time.Duration) bool { return len(ls.Leases) >= tunnelQuantity })
 }
 
 // TestSoakRealSite also checks that tunnels are replaced at the same age as in the model.
@@ -31,7 +32,7 @@ func TestSoakRealSite(t *testing.T) {
 		t.Skip("takes up to 25 minutes: set ONELEASE_SOAK=1 to run it")
 	}
 	var lateReplacements int
-	ages := watchSite(t, 25*time.Minute, func(_ i2pd.LeaseSet, ages []time.Duration) bool { return len(ages) >= 2*tunnelQuantity })
+	ages := watchSite(t, 25*time.Minute, func(_ webconsole.LeaseSet, ages []time.Duration) bool { return len(ages) >= 2*tunnelQuantity })
 	for _, age := range ages {
 		if age >= rebuildAge*time.Second {
 			lateReplacements++
@@ -44,7 +45,7 @@ func TestSoakRealSite(t *testing.T) {
 
 // watchSite polls the floodfills for a site's LeaseSet until done returns true, and returns the
 // ages at which tunnels were replaced.
-func watchSite(t *testing.T, timeout time.Duration, done func(i2pd.LeaseSet, []time.Duration) bool) (ages []time.Duration) {
+func watchSite(t *testing.T, timeout time.Duration, done func(webconsole.LeaseSet, []time.Duration) bool) (ages []time.Duration) {
 	net := i2pd.Start(t, i2pd.Config{Version: i2pd.Newest, Routers: 8})
 	start := time.Now()
 	site, err := samclient.Open(t.Context(), net.Router(7).SAMAddr(), samclient.Options{Params: []string{
@@ -53,7 +54,7 @@ func watchSite(t *testing.T, timeout time.Duration, done func(i2pd.LeaseSet, []t
 		t.Fatal(err)
 	}
 	defer site.Close()
-	var last i2pd.LeaseSet
+	var last webconsole.LeaseSet
 	for leaseSetCount := 0; !done(last, ages); time.Sleep(time.Second) {
 		if time.Since(start) > timeout {
 			t.Fatalf("timed out after %v: the site has %d leases, and %d tunnels were replaced", timeout, len(last.Leases), len(ages))
@@ -73,7 +74,7 @@ func watchSite(t *testing.T, timeout time.Duration, done func(i2pd.LeaseSet, []t
 				t.Errorf("%d leases, want at most %d", n, tunnelQuantity+backupLeases)
 			}
 			for _, old := range last.Leases {
-				if !slices.ContainsFunc(ls.Leases, func(l i2pd.Lease) bool { return l.TunnelID == old.TunnelID }) {
+				if !slices.ContainsFunc(ls.Leases, func(l webconsole.Lease) bool { return l.TunnelID == old.TunnelID }) {
 					ages = append(ages, leaseLifetime*time.Second-old.End.Sub(now))
 				}
 			}

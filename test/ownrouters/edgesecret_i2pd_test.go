@@ -54,7 +54,7 @@ func TestBuildThroughEdgeGetsNoAnswer(t *testing.T) {
 		Addresses: []netip.AddrPort{netip.AddrPortFrom(i2pd.NewAddr(t), 20000)},
 		Network:   &router.Network{ID: 99, Infos: append(infos, hidden.Info())},
 	})
-	pool := stranger.NewPool(router.PoolConfig{Inbound: 1, Outbound: 1})
+	pool := stranger.NewPool(tunnel.PoolConfig{Inbound: 1, Outbound: 1})
 	buildTo := func(last *i2p.RouterInfo) error {
 		var hops []tunnel.Hop
 		for _, ri := range []*i2p.RouterInfo{hidden.Info(), last} { // Info is the edge's

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/testkit/netsim"
 )
 
@@ -78,7 +79,7 @@ func (h *host) warmUp() {
 // simulateEarlierRun starts and closes a router, so that its directory holds saved state.
 func (h *host) simulateEarlierRun() {
 	r := h.Start()
-	r.NewPool(router.PoolConfig{})
+	r.NewPool(tunnel.PoolConfig{})
 	time.Sleep(3 * time.Minute)
 	h.check(r.Close())
 }

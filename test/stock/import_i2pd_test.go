@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/webconsole"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
@@ -95,10 +96,10 @@ func TestImport(t *testing.T) {
 	before := visitAll(firstVisitor)
 
 	network.Router(source).Kill()
-	leaseSets := func(site string) map[int]i2pd.LeaseSet {
+	leaseSets := func(site string) map[int]webconsole.LeaseSet {
 		return network.LookupLeaseSet(t.Context(), keys[site].Destination.Hash())
 	}
-	old := map[string]map[int]i2pd.LeaseSet{"blog": leaseSets("blog"), "shop": leaseSets("shop")}
+	old := map[string]map[int]webconsole.LeaseSet{"blog": leaseSets("blog"), "shop": leaseSets("shop")}
 	config, err := exec.Command(program, "config", "import", tunnels, "--router", "a="+network.Router(target).I2CPAddr()).Output()
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/app/webconsole"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 )
@@ -78,9 +79,9 @@ func publishedTunnels(t *testing.T, routers *i2pd.Network, keys *i2p.Keys) map[t
 }
 
 // listing returns the floodfills whose LeaseSet has one of the tunnels.
-func listing(tunnels map[tunnel]bool, held map[int]i2pd.LeaseSet) (floodfills []int) {
+func listing(tunnels map[tunnel]bool, held map[int]webconsole.LeaseSet) (floodfills []int) {
 	for index, ls := range held {
-		if slices.ContainsFunc(ls.Leases, func(l i2pd.Lease) bool { return tunnels[tunnel{l.Gateway, l.TunnelID}] }) {
+		if slices.ContainsFunc(ls.Leases, func(l webconsole.Lease) bool { return tunnels[tunnel{l.Gateway, l.TunnelID}] }) {
 			floodfills = append(floodfills, index)
 		}
 	}
@@ -90,7 +91,7 @@ func listing(tunnels map[tunnel]bool, held map[int]i2pd.LeaseSet) (floodfills []
 // isReplaced reports whether the LeaseSet has none of the old tunnels at most of the floodfills that
 // hold it. A floodfill sends a LeaseSet on only to the three closest ones. So if two hosts choose
 // different floodfills, one of those keeps the old LeaseSet until it expires.
-func isReplaced(old map[tunnel]bool, held map[int]i2pd.LeaseSet) bool {
+func isReplaced(old map[tunnel]bool, held map[int]webconsole.LeaseSet) bool {
 	return 2*len(listing(old, held)) < len(held)
 }
 

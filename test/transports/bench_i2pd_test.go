@@ -124,7 +124,7 @@ func compareSpeed(b *testing.B, program string, localAddr netip.Addr, newPair fu
 	source := startRouter(b, sourceConfig, known)
 	tunnels := []*benchTunnel{onelease, stock}
 	for _, c := range tunnels {
-		c.pool = source.NewPool(router.PoolConfig{Inbound: 1, Outbound: 1, OutboundHops: hops(c.infos[1], c.infos[0]), InboundHops: hops(c.infos[0])})
+		c.pool = source.NewPool(tunnel.PoolConfig{Inbound: 1, Outbound: 1, OutboundHops: hops(c.infos[1], c.infos[0]), InboundHops: hops(c.infos[0])})
 	}
 
 	for range benchRoundCount {

@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/testkit"
@@ -167,7 +166,7 @@ func testTransit(t *testing.T, network []*i2p.RouterInfo, udpOnly ...*i2p.Router
 	middle, r := startRouter(t, hopConfig, known), startRouter(t, creatorConfig, known)
 	for _, peer := range udpOnly {
 		var arrived atomic.Bool
-		pool := r.NewPool(router.PoolConfig{
+		pool := r.NewPool(tunnel.PoolConfig{
 			Inbound: 1, Outbound: 1, OutboundHops: hops(tcpOnly, hop, peer), InboundHops: hops(peer, hop, tcpOnly),
 			Receive: func(_ *tunnel.Inbound, m i2np.Message) {
 				arrived.CompareAndSwap(false, bytes.Equal(m.Body, page[:10_000]))

@@ -397,8 +397,8 @@ func TestLies(t *testing.T) {
 			}
 			n.all[r.Hash()].entries[wanted.Hash()] = i2np.DatabaseStore{Key: wanted.Hash(), Data: i2np.StoredRouterInfo(served)}
 		}
-		if ri, err := n.client.FindRouter(t.Context(), wanted.Hash(), n.route); err != nil || ri.Hash() != wanted.Hash() {
-			t.Errorf("FindRouter failed or returned another router: %v", err)
+		if ri, err := n.client.RefreshRouter(t.Context(), wanted.Hash(), n.route); err != nil || ri.Hash() != wanted.Hash() {
+			t.Errorf("RefreshRouter failed or returned another router: %v", err)
 		}
 		if routers, _ := n.db.Len(); routers != 7 {
 			t.Errorf("%d routers are known, want 7: the floodfills and the one that was looked up", routers)

@@ -195,8 +195,8 @@ func TestFindOwnRouter(t *testing.T) {
 		n, self := newNetwork(t, 1), newRouter(t, "XR", time.Now())
 		n.db.config.Self = self.info.Hash()
 		n.closest(i2p.Hash{})[0].referTo(self)
-		if ri, err := n.client.FindRouter(t.Context(), self.info.Hash(), n.route); ri == nil || err != nil {
-			t.Errorf("FindRouter of the own router = %v, %v; want its RouterInfo", ri, err)
+		if ri, err := n.client.RefreshRouter(t.Context(), self.info.Hash(), n.route); ri == nil || err != nil {
+			t.Errorf("RefreshRouter of the own router = %v, %v; want its RouterInfo", ri, err)
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
@@ -35,7 +36,7 @@ func TestStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := r.NewPool(router.PoolConfig{}).Ready(ctx); err != nil {
+	if err := r.NewPool(tunnel.PoolConfig{}).Ready(ctx); err != nil {
 		t.Error(err)
 	}
 	for line := range strings.Lines(log.String()) {
@@ -77,7 +78,7 @@ func TestAddressInUse(t *testing.T) {
 	defer network.Close()
 	r, err := network.Join(ctx, "mine", router.Config{})
 	testkit.Check(t, err)
-	testkit.Check(t, r.NewPool(router.PoolConfig{}).Ready(ctx))
+	testkit.Check(t, r.NewPool(tunnel.PoolConfig{}).Ready(ctx))
 	if got := sockets.listens.Load(); got <= failsJoin {
 		t.Errorf("calls of Listen = %d, want more than %d", got, failsJoin)
 	}

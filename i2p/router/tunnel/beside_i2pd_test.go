@@ -92,7 +92,7 @@ func TestRouterProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.NewPool(router.PoolConfig{Inbound: 3, Outbound: 3})
+	r.NewPool(tunnel.PoolConfig{Inbound: 3, Outbound: 3})
 	select {}
 }
 

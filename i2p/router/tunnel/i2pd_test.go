@@ -52,7 +52,7 @@ func joinI2PD(t *testing.T, version string, others ...func(*i2pd.Network) string
 func TestI2PD(t *testing.T) {
 	_, r := joinI2PD(t, "")
 	for length := 1; length <= 3; length++ {
-		checkRoundTrips(t, r, router.PoolConfig{InboundLength: length, OutboundLength: length})
+		checkRoundTrips(t, r, tunnel.PoolConfig{InboundLength: length, OutboundLength: length})
 	}
 	start := time.Now()
 	for r.TunnelStats().Transit == 0 {
@@ -90,13 +90,13 @@ func TestSoakJavaI2P(t *testing.T) {
 		}
 		return dir
 	})
-	checkRoundTrips(t, r, router.PoolConfig{InboundHops: hops[:1], OutboundHops: hops[1:2]})
-	checkRoundTrips(t, r, router.PoolConfig{InboundHops: hops[:2], OutboundHops: hops[1:]})
+	checkRoundTrips(t, r, tunnel.PoolConfig{InboundHops: hops[:1], OutboundHops: hops[1:2]})
+	checkRoundTrips(t, r, tunnel.PoolConfig{InboundHops: hops[:2], OutboundHops: hops[1:]})
 }
 
 // checkRoundTrips sends messages out through a pool's outbound tunnels, and checks that they come
 // back through its inbound ones.
-func checkRoundTrips(t *testing.T, r *router.Router, cfg router.PoolConfig) {
+func checkRoundTrips(t *testing.T, r *router.Router, cfg tunnel.PoolConfig) {
 	var mu sync.Mutex
 	missing := map[uint32]bool{}
 	returned := make(chan struct{}, 1)
@@ -163,7 +163,7 @@ func TestSoakI2PD(t *testing.T) {
 	network, r := joinI2PD(t, "")
 	var mu sync.Mutex
 	sent := map[uint32]time.Time{}
-	pool := r.NewPool(router.PoolConfig{InboundLength: 2, OutboundLength: 2, Receive: func(_ *tunnel.Inbound, m i2np.Message) {
+	pool := r.NewPool(tunnel.PoolConfig{InboundLength: 2, OutboundLength: 2, Receive: func(_ *tunnel.Inbound, m i2np.Message) {
 		mu.Lock()
 		defer mu.Unlock()
 		delete(sent, m.ID)

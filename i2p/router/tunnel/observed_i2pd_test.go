@@ -60,7 +60,7 @@ func startOurs(t *testing.T, v *observer) func() (stop func()) {
 			t.Error(err)
 			return func() {}
 		}
-		r.NewPool(router.PoolConfig{Inbound: 3, Outbound: 3})
+		r.NewPool(tunnel.PoolConfig{Inbound: 3, Outbound: 3})
 		return func() { _ = r.Close() }
 	}
 }

@@ -15,21 +15,18 @@ import (
 
 // A Machine is the environment in which a router runs.
 type Machine interface {
-	NewTransport(ntcp2.Config) (Transport, error)
+	NewTransport(ntcp2.Config) (transport.Transport, error)
 	// Now reads the wall clock, which may be wrong or jump. It has no monotonic reading.
 	Now() time.Time
 	// Addresses returns the machine's IP addresses, without loopback and link-local ones.
 	Addresses() ([]netip.Addr, error)
 }
 
-// A Transport is NTCP2 or its simulation.
-type Transport = transport.Transport
-
 // Host is the real machine.
 type Host struct{}
 
 // NewTransport calls ntcp2.New.
-func (Host) NewTransport(c ntcp2.Config) (Transport, error) {
+func (Host) NewTransport(c ntcp2.Config) (transport.Transport, error) {
 	t, err := ntcp2.New(c)
 	if err != nil {
 		return nil, err

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/privatenet"
+	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/internal/lib/accept"
 	"github.com/onelease/onelease/internal/lib/memconn"
 )
@@ -131,7 +132,7 @@ func (r *Router) Seize(t testing.TB, outbound int) (in, out []link.Tunnel) {
 func (n *Network) Lookup(destination i2p.Hash) *i2p.LeaseSet2 {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
-	pool := n.Routers()[1].NewPool(router.PoolConfig{Inbound: 1, Outbound: 1, InboundLength: 1, OutboundLength: 1})
+	pool := n.Routers()[1].NewPool(tunnel.PoolConfig{Inbound: 1, Outbound: 1, InboundLength: 1, OutboundLength: 1})
 	defer pool.Close()
 	ls, _ := pool.FindLeaseSet(ctx, destination)
 	return ls

@@ -92,7 +92,7 @@ type Network struct {
 	floodfills            []*peer // sorted by hash
 	hops                  map[*peer]*hop
 	leaseSets             map[i2p.Hash]map[*peer]leaseSet
-	transports            map[i2p.Hash]*transport
+	transports            map[i2p.Hash]*simTransport
 	visitors              map[i2p.Hash]*Visitor // by gateway
 	machines              int
 	silent                uint64 // percentage of floodfills that do not answer
@@ -128,7 +128,7 @@ func newNetwork(c Config, start time.Time) *Network {
 		config: c, start: start, rand: rand.New(rand.NewPCG(c.Seed, 0)),
 		siteKeys: rand.New(rand.NewPCG(c.Seed, siteKeyStream)), visitorKeys: rand.New(rand.NewPCG(c.Seed, visitorKeyStream)),
 		slots: make([]*peer, c.Crowd+c.Routers), peers: map[i2p.Hash]*peer{}, hops: map[*peer]*hop{},
-		leaseSets: map[i2p.Hash]map[*peer]leaseSet{}, transports: map[i2p.Hash]*transport{}, visitors: map[i2p.Hash]*Visitor{},
+		leaseSets: map[i2p.Hash]map[*peer]leaseSet{}, transports: map[i2p.Hash]*simTransport{}, visitors: map[i2p.Hash]*Visitor{},
 	}
 	n.SetBuildSuccess(cmp.Or(c.BuildSuccess, profile.BuildSuccess))
 	return n

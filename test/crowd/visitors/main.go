@@ -111,7 +111,7 @@ func main() {
 		Addresses: []netip.AddrPort{netip.MustParseAddrPort(*address)},
 	}))
 	c := &crowd{profile: netprofile.Public().ScaleSpread(*spread), visitors: map[int]*visitor{}}
-	c.pool = r.NewPool(router.PoolConfig{InboundLength: 1, OutboundLength: 1, Inbound: 8, Outbound: 8, Receive: c.receive})
+	c.pool = r.NewPool(tunnel.PoolConfig{InboundLength: 1, OutboundLength: 1, Inbound: 8, Outbound: 8, Receive: c.receive})
 	for in, out := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout); in.More(); {
 		var b burst
 		must(0, in.Decode(&b))

@@ -68,7 +68,7 @@ func Start(ctx context.Context, r *router.Router, c Config) (*Visitor, error) {
 	v := &Visitor{Host: host, Endpoint: ep, wire: c.Wire}
 	tunnels := cmp.Or(c.Tunnels, 3)
 	link := ep.Connect("visitor", wiredRouter{v})
-	v.Pool = r.NewPool(router.PoolConfig{
+	v.Pool = r.NewPool(tunnel.PoolConfig{
 		Key:            [32]byte(keys.Destination.Hash()),
 		Inbound:        tunnels,
 		Outbound:       tunnels,
