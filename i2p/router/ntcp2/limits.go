@@ -37,7 +37,7 @@ func (t *Transport) admit(conn net.Conn, from netip.Addr) (established func(erro
 	site := transport.Site(from)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !t.cfg.Private && (!IsPublic(from) || c.sites[site] >= t.cfg.MaxPerAddress || c.failures.count(site) >= maxFailures) {
+	if !t.cfg.Private && (!transport.IsPublic(from) || c.sites[site] >= t.cfg.MaxPerAddress || c.failures.count(site) >= maxFailures) {
 		return nil, false
 	}
 	if c.total >= t.cfg.MaxIncoming || (len(c.handshakes) >= t.cfg.MaxHandshakes && !c.closeSlowestLocked()) {
