@@ -45,7 +45,7 @@ func Keys(config any) []Key { return keys(reflect.TypeOf(config)) }
 func keys(t reflect.Type) (all []Key) {
 	for _, field := range visibleFields(element(t)) {
 		name := nameOf(field)
-		if name == "" {
+		if name == "" || field.Type == retiredType {
 			continue
 		}
 		tag := field.Tag

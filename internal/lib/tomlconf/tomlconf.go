@@ -59,6 +59,7 @@ func Read(text []byte, into any) (*Document, error) {
 		return d, found
 	}
 	keepZeros(text, into)
+	d.placeRetired(reflect.Indirect(reflect.ValueOf(into)), nil)
 	return d, nil
 }
 
@@ -146,7 +147,7 @@ func keysOf(t reflect.Type, path []string) []string {
 	for _, field := range visibleFields(t) {
 		name := nameOf(field)
 		switch {
-		case name == "":
+		case name == "" || field.Type == retiredType:
 		case len(path) == 0:
 			keys = append(keys, name)
 		case name == path[0]:
