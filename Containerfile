@@ -16,7 +16,7 @@ COPY --from=build /out/onelease /usr/bin/onelease
 COPY LICENSE /usr/share/doc/onelease/copyright
 # A new volume gets this owner.
 COPY --from=build --chown=65532:65532 /out/state /var/lib/onelease
-# A catalog of plugins without --plugins is /var/lib/onelease/plugins.
+# A stored plugin catalog is in /var/lib/onelease/plugins.
 ENV XDG_DATA_HOME=/var/lib
 USER 65532:65532
 WORKDIR /var/lib/onelease

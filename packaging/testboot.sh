@@ -177,7 +177,6 @@ join() { as onelease cluster invite --dir b1 --role "$2" --name "$1" 2>/dev/null
 first_balancer() {
 	umask 077
 	cd /var/lib/onelease
-	export XDG_DATA_HOME=/var/lib
 	b32=$(as onelease key generate site.dat)
 	head -c 18 /dev/urandom | base64 | as tee pass >/dev/null
 	as onelease cluster init --dir b1 --name b1 --address 127.0.0.1:17651 --keys site.dat --passphrase-file pass >/dev/null
@@ -220,6 +219,6 @@ backend() {
 		dir = "/var/lib/onelease/$1"
 		admin = "unix:/run/onelease/$1.sock"
 		frontend = [{ name = "r1", address = "127.0.0.1:7671" }, { name = "r2", address = "127.0.0.1:7672" }]
-		service = [{ plugin = "site", settings = { root = "/srv/www" } }]
+		service = [{ path = "/site", open-files = 4096, settings = { root = "/srv/www" } }]
 	X
 }

@@ -41,24 +41,23 @@ start_network() {
 	await_long "the network" test -s /srv/network/network.toml
 }
 
-# configure gives each plugin a site. Only the catalog can disable TLS.
+# configure gives each plugin a site.
 configure() {
-	local name
-	as onelease plugin add /packages/python --name python --no-tls --plugins /var/lib/onelease/plugins >/dev/null
-	as onelease plugin add /packages/released --name released --plugins /var/lib/onelease/plugins >/dev/null
+	local name no_tls
 	{
 		cat <<-X
 			dir = "$dir"
-			plugins = "/var/lib/onelease/plugins"
 			own-router = [{ name = "a", network = "/srv/network/network.toml" }]
 		X
 		for name in "${plugins[@]}"; do
 			as onelease key generate "/var/lib/onelease/$name.dat" >"/result/$name.address"
+			no_tls=false
+			[ "$name" != python ] || no_tls=true
 			cat <<-X
 				[[site]]
 				name = "$name"
 				keys = "/var/lib/onelease/$name.dat"
-				service = [{ plugin = "$name" }]
+				service = [{ path = "/packages/$name", no-tls = $no_tls }]
 			X
 		done
 	} | settings mine

@@ -22,7 +22,6 @@ inside() {
 	local n
 	for n in 1 2; do frontend r$n $n "member = true" "publisher = true" "sam = [\"127.0.0.1:767$n\"]"; done
 	backend k1
-	as onelease plugin add /site --open-files 4096 >/dev/null
 	echo '<h1>still here</h1>' >/srv/www/index.html
 	chmod 755 /srv /srv/www
 	head -c 6M /dev/urandom >/srv/www/large

@@ -49,7 +49,6 @@ cluster() {
 	done
 	for n in 1 2; do frontend r$n $n "member = true" "sam = [\"127.0.0.1:767$n\"]"; done
 	frontend r3 3 "publisher = true"
-	as onelease plugin add /site >/dev/null
 	backend k1
 	backend k2
 	chmod 755 /srv /srv/www

@@ -11,9 +11,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/plugindata"
 )
 
-// An archive keeps the last two confirmed versions of a plugin, with their settings. It is a catalog of its
-// own, because the operator's may be read-only, and a program that runs by path has none. The zero value
-// keeps nothing.
+// An archive keeps the last two confirmed versions of a plugin, with their settings. It is a catalog. The zero
+// value keeps nothing.
 type archive struct {
 	dir    string
 	source *Config // says how its versions run
@@ -23,7 +22,7 @@ const (
 	// These are the entries of an archive.
 	confirmedEntry = "confirmed"
 	earlierEntry   = "earlier"
-	// withdrawnFile has the checksum of the registered program that Rollback has replaced.
+	// withdrawnFile has the checksum of the configured program that Rollback has replaced.
 	withdrawnFile = "withdrawn"
 )
 

@@ -7,11 +7,6 @@
 //	s, err := plugin.New(plugin.Config{Name: "site", Path: "./site", Settings: `root = "/srv/www"`})
 //	err = backend.Run(ctx, host, s)
 //
-// or, with the plugins that an operator has registered:
-//
-//	c, err := catalog.Open("/var/lib/onelease/plugins")
-//	s, err := plugin.New(plugin.Config{Name: "site", Catalog: c})
-//
 // Such a plugin can read all that this program can, including the keys. To confine it, as the onelease command
 // does, name the site's directory and other secrets in Config.Hidden:
 //

@@ -22,7 +22,7 @@ import (
 //
 //	none     saves nothing
 //	portless opens no port
-//	stuck    saves nothing, and never returns, as if it were built with release 0.11
+//	stuck    saves nothing, and never returns
 //	single   saves nothing, and fails beside another process
 func plainApp(version string) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {

@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,49 +15,60 @@ import (
 	"github.com/onelease/onelease/internal/lib/trial"
 )
 
-// A version that is registered need not be the one that runs: it may have been refused, or withdrawn by
+// A version that is configured need not be the one that runs: it may have been refused, or withdrawn by
 // Rollback. This file returns to stored versions, at a start and on request.
 
-var errNoEarlierVersion = errors.New("no other version is stored: add the wanted one again, and reload")
+var errNoEarlierVersion = errors.New("no other version is stored: put the wanted program at the service's path, and reload")
 
-// Rollback replaces the registered program with the last confirmed one that differs from it, as Reload would.
-// That lasts across restarts, until Reload is called or another program is registered. It needs Config.Dir.
+// Rollback replaces the configured program with the last confirmed one that differs from it, as Reload would.
+// That lasts across restarts, until Reload is called or another program is configured. It needs Config.Dir.
 func (s *Supervisor) Rollback(ctx context.Context) error {
 	return s.request(reload{ctx: ctx, back: true})
 }
 
 // RollbackTarget returns the checksum of the program that Rollback would run.
 func (s *Supervisor) RollbackTarget() (sha256 string, err error) {
-	registered, target, err := s.resolveRollback()
+	configured, target, err := s.resolveRollback()
 	if err != nil {
 		return "", err
 	}
-	registered.release()
+	configured.release()
 	target.release()
 	return target.sum, nil
 }
 
-// resolveRollback returns the registered version and the one to return to. The caller must release both.
-func (s *Supervisor) resolveRollback() (registered, target *spec, err error) {
-	registered, err = s.source.Load().resolve()
+// resolveRollback returns the configured version and the one to return to. The caller must release both.
+func (s *Supervisor) resolveRollback() (configured, target *spec, err error) {
+	configured, err = s.source.Load().resolve()
 	if err != nil {
 		return nil, nil, err
 	}
-	target = s.archive().before(registered.sum)
+	target = s.archive().before(configured.sum)
 	if target == nil {
-		registered.release()
+		configured.release()
 		return nil, nil, fmt.Errorf("plugin %s: %w", s.cfg.Name, errNoEarlierVersion)
 	}
-	return registered, target, nil
+	target.overrideLimits(configured.limits)
+	return configured, target, nil
+}
+
+// overrideLimits gives a stored version the limits that are set now. It keeps its own for the others.
+func (s *spec) overrideLimits(now Limits) {
+	s.limits = Limits{
+		MemoryMiB: cmp.Or(now.MemoryMiB, s.limits.MemoryMiB),
+		OpenFiles: cmp.Or(now.OpenFiles, s.limits.OpenFiles),
+		Processes: cmp.Or(now.Processes, s.limits.Processes),
+		Streams:   cmp.Or(now.Streams, s.limits.Streams),
+	}
 }
 
 // rollBack carries out a Rollback, and returns the instance that serves afterwards.
 func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, error) {
-	registered, target, err := s.resolveRollback()
+	configured, target, err := s.resolveRollback()
 	if err != nil {
 		return i, err
 	}
-	defer registered.release()
+	defer configured.release()
 	defer target.release()
 
 	isRunning := i != nil && i.spec.sum == target.sum
@@ -64,7 +76,7 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, erro
 		return i, err
 	}
 	if !isRunning {
-		err = s.withSettings(target, registered.settings, func() (err error) {
+		err = s.withSettings(target, configured.settings, func() (err error) {
 			i, err = s.replace(ctx, target.use(), s.newAttempt(ctx, i))
 			return err
 		})
@@ -72,7 +84,7 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, erro
 			return i, err
 		}
 	}
-	if err := s.archive().setWithdrawn(registered.sum); err != nil {
+	if err := s.archive().setWithdrawn(configured.sum); err != nil {
 		return i, fmt.Errorf("the earlier version runs, but a restart would undo that: %w", err)
 	}
 	s.confirm()
@@ -127,20 +139,21 @@ func (s *Supervisor) pagesFail(ctx context.Context, stored *spec) bool {
 
 // resolveAllowed is like Config.resolve, but replaces a program that was withdrawn.
 func (s *Supervisor) resolveAllowed(source *Config) (*spec, error) {
-	registered, err := source.resolve()
-	if err != nil || registered.sum != s.archive().withdrawn() {
-		return registered, err
+	configured, err := source.resolve()
+	if err != nil || configured.sum != s.archive().withdrawn() {
+		return configured, err
 	}
-	stored := s.archive().before(registered.sum)
+	stored := s.archive().before(configured.sum)
 	if stored == nil {
-		return registered, nil
+		return configured, nil
 	}
-	stored.settings = registered.settings
-	registered.release()
+	stored.settings = configured.settings
+	stored.overrideLimits(configured.limits)
+	configured.release()
 	return stored, nil
 }
 
-// startFirst starts the first instance of a call of Serve: the registered version or, if that is refused, the
+// startFirst starts the first instance of a call of Serve: the configured version or, if that is refused, the
 // confirmed one.
 func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 	if err := s.claimDir(); err != nil {
@@ -186,7 +199,7 @@ func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 	return i, nil
 }
 
-// tryAtStart runs the trial of a version that was registered while no process ran.
+// tryAtStart runs the trial of a version that was put in place while no process ran.
 func (s *Supervisor) tryAtStart(ctx context.Context, next, confirmed *spec) (i *instance, err error) {
 	defer s.beginPause(healthcheck.ErrPaused)()
 	var plan *plugindata.Plan

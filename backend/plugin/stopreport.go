@@ -59,7 +59,7 @@ func (i *instance) mayHaveLostWrites() bool {
 	return !isHang || i.mayHaveData()
 }
 
-// onlyAbandoned matches the result of a plugin of release 0.11 that has only abandoned handlers. That has no code of its own.
+// onlyAbandoned matches the result of a stored plugin that has only abandoned handlers, and sends no code for that.
 var onlyAbandoned = regexp.MustCompile(`^service:( HTTP on port \d+: abandoned \d+ running handlers?: a handler should return when its request's context is canceled)+$`)
 
 // isUnfinished reports whether the status of Run means no more than errUnfinished.

@@ -45,12 +45,12 @@ func skipDeployments(t *testing.T) {
 
 func TestApplyReleasesPlugins(t *testing.T) {
 	skipDeployments(t)
-	w, plugins := sitesOnStockRouters(t), filepath.Join(t.TempDir(), "plugins")
-	w.follow("", "--plugins", plugins)
+	w := sitesOnStockRouters(t)
+	w.follow("")
 	awaitStatus(t, w.dir, "no site to serve yet")
 	root := page(t, "app")
-	app := func(key, value string) string {
-		return fmt.Sprintf("[[site]]\nname = 'app'\n[[site.service]]\nname = 'web'\n%s = %q\nsettings = { root = %q }\n", key, value, root)
+	app := func(path string) string {
+		return fmt.Sprintf("[[site]]\nname = 'app'\n[[site.service]]\nname = 'web'\npath = %q\nsettings = { root = %q }\n", path, root)
 	}
 	wantVersion := func(want string) {
 		t.Helper()
@@ -60,26 +60,26 @@ func TestApplyReleasesPlugins(t *testing.T) {
 		}
 	}
 
-	failsAfterPlan(t, exitFailed, "reverted to the local configuration", w.applying(app("path", "/bin/false")))
+	failsAfterPlan(t, exitFailed, "reverted to the local configuration", w.applying(app("/bin/false")))
 
-	do(t, "plugin", "add", sitePlugin(t, "1.0"), "--name", "web", "--plugins", plugins)
-	do(t, w.applying(app("plugin", "web"))...)
-	testkit.Check(t, os.RemoveAll(plugins))
+	first := putProgram(t, sitePlugin(t, "1.0"), filepath.Join(t.TempDir(), "web"))
+	do(t, w.applying(app(first))...)
+	testkit.Check(t, os.Remove(first))
 	fails(t, exitFailed, []string{"comes from a revision"}, "", "plugin", "reload", "web", "--dir", w.dir)
 
 	failing, arm := failingPlugin(t, "2.0")
 	arm()
-	failsAfterPlan(t, exitFailed, "reverted to revision 2", w.applying(app("path", failing)))
+	failsAfterPlan(t, exitFailed, "reverted to revision 2", w.applying(app(failing)))
 	wantVersion("1.0")
 	if status := do(t, "status", "--dir", w.dir); strings.Contains(status, "[!] app/version") {
 		t.Errorf("status after the revert = %s, want no warning", status)
 	}
 
-	do(t, w.applying(app("path", sitePlugin(t, "2.0")))...)
+	do(t, w.applying(app(sitePlugin(t, "2.0")))...)
 	wantVersion("2.0")
 	do(t, "apply", "--rollback", "--dir", w.dir, "--yes")
 	w.process.kill()
-	w.follow("", "--plugins", plugins)
+	w.follow("")
 	w.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 		defer cancel()

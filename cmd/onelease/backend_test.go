@@ -22,14 +22,14 @@ func TestBackend(t *testing.T) {
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
-	plugins, settings, worker := filepath.Join(d.dir, "plugins"), filepath.Join(d.dir, "site.toml"), d.nodeDir("worker")
+	path, settings, worker := filepath.Join(d.dir, "site.plugin"), filepath.Join(d.dir, "site.toml"), d.nodeDir("worker")
 	add := func(version string) {
-		do(t, "plugin", "add", sitePlugin(t, version), "--settings", settings, "--plugins", plugins)
+		putProgram(t, sitePlugin(t, version), path)
 	}
 	reload := []string{"plugin", "reload", "site", "--dir", worker}
 	testkit.WriteFile(t, settings, `root = "`+page(t, "one")+`"`, 0o644)
 	add("1.0")
-	b := d.backend("--dir", worker, "--plugins", plugins, "--run", "site")
+	b := d.backend("--dir", worker, "--plugin", "site="+path, "--settings", "site="+settings)
 	d.wantPage("one")
 
 	add("2.0")
@@ -55,7 +55,7 @@ func TestBackend(t *testing.T) {
 	d.wantPage("two")
 	t.Logf("fetched %v after kill -9 of the plugin", time.Since(killedAt))
 	s := d.status(worker).Services[0]
-	if s.Restarts != 1 || s.Reloads != 2 || s.LastExit == nil || s.Kind != "plugin" || s.Traffic.Streams < 5 {
+	if s.Restarts != 1 || s.Reloads != 2 || s.LastExit == nil || s.Kind != "program" || s.Traffic.Streams < 5 {
 		t.Errorf("service status = %+v, want a plugin with 1 restart, 2 reloads, a last exit and at least 5 streams", s)
 	}
 	text := try(t, "", "status", "--dir", worker).stdout
@@ -164,7 +164,6 @@ func TestBackendBadInput(t *testing.T) {
 		"--dir W F --builtin echo --set eco.port=7":           {"name of a service: echo"},
 		"--dir W F --builtin echo --settings echo=/nowhere":   {"/nowhere"},
 		"--dir W F --builtin echo --builtin echo":             {`two services are named "echo"`},
-		"--dir W F --run nothing --plugins /nowhere":          {"/nowhere"},
 		"--dir W F --plugin /bin/nowhere":                     {"/bin/nowhere"},
 		"--dir W F --plugin KEYS":                             {"cannot be executed", "chmod"},
 		"--dir W F":                                           {"no service", "--builtin"},

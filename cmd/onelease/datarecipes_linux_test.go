@@ -321,10 +321,9 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 		})
 	}
 	t.Run("cluster", func(t *testing.T) {
-		w, plugins := newEdgeWorld(t), filepath.Join(t.TempDir(), "plugins")
+		w := newEdgeWorld(t)
 		m := newUpMachine(t, edgeTable("edge", w.a), "")
-		do(t, "plugin", "add", guestbookPlugin(t, "good", true), "--name", "notes", "--plugins", plugins)
-		m.follow("[[service]]\nplugin = 'notes'\n", "--cluster", m.address, "--plugins", plugins)
+		m.follow("[[service]]\nname = 'notes'\npath = '"+guestbookPlugin(t, "good", true)+"'\n", "--cluster", m.address)
 		awaitStatus(t, m.dir, "up is ready")
 		wantInOutput(t, do(t, "plugin", "reload", "notes", "--cluster", "--dir", m.dir), "/data.at-exit-")
 	})

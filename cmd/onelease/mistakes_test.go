@@ -49,13 +49,8 @@ func TestMistakes(t *testing.T) {
 			t.Errorf("onelease %q = %+v, want a usage error without a suggestion", args, r)
 		}
 	}
-	for want, args := range map[string][]string{
-		"apply --dry-run": {"config", "check", "--role", "up", sites},
-		"onelease status": {"plugin", "list", "--plugins", empty},
-	} {
-		if r := try(t, "", args...); !strings.Contains(r.stdout+r.stderr, want) {
-			t.Errorf("onelease %q = %+v, want it to name %q", args, r, want)
-		}
+	if r := try(t, "", "config", "check", "--role", "up", sites); !strings.Contains(r.stdout+r.stderr, "apply --dry-run") {
+		t.Errorf("config check of a definition = %+v, want it to name apply --dry-run", r)
 	}
 }
 

@@ -1,136 +1,82 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/test/switches"
 )
 
-// TestPlugins checks adding, listing, verifying and removing plugins.
-func TestPlugins(t *testing.T) {
-	switches.SkipUnlessSlow(t)
-	t.Parallel()
-	dir, settings := filepath.Join(t.TempDir(), "plugins"), filepath.Join(t.TempDir(), "site.toml")
-	testkit.WriteFile(t, settings, "root = \"/srv\"\n", 0o644)
-	plugin := func(args ...string) string {
-		t.Helper()
-		return do(t, append(append([]string{"plugin"}, args...), "--plugins", dir)...)
-	}
-	text := plugin("add", sitePlugin(t, "1.0"), "--settings", settings)
-	for _, want := range []string{"Registered plugin site, version 1.0", "root = ", "onelease up --dir", "--plugins " + dir + " --run site"} {
-		if !strings.Contains(text, want) {
-			t.Errorf("plugin add output does not contain %q:\n%s", want, text)
-		}
-	}
-	plugin("add", sitePlugin(t, "1.5"), "--name", "other", "--memory-mib", "512")
-	v := decode[addedView](t, plugin("add", sitePlugin(t, "2.0"), "--settings", settings, "--json"))
-	if !v.Replaced || v.Name != "site" || v.Version != "2.0" || v.Settings != settings || !strings.Contains(v.Example, "root = ") {
-		t.Errorf("plugin add = %+v, want site replaced by version 2.0 with its settings", v)
-	}
-	all := decode[[]pluginView](t, plugin("list", "--json"))
-	if len(all) != 2 || all[0].Name != "other" || all[0].Limits.MemoryMiB != 512 || all[1].SHA256 != v.SHA256 || all[1].Path != v.Path {
-		t.Errorf("plugin list = %+v, want other with 512 MiB and the new site", all)
-	}
-	if text := plugin("list"); strings.Count(text, "\n") != 3 || !strings.Contains(text, v.SHA256[:16]) {
-		t.Errorf("plugin list:\n%s\nwant a header and two rows with checksums", text)
-	}
-	if text := plugin("info", "other"); !strings.Contains(text, "512 MiB") || !strings.Contains(text, "root = ") || !strings.Contains(text, "1.5") {
-		t.Errorf("plugin info:\n%s\nwant the limit, example settings and version", text)
-	}
-	if text := plugin("verify"); strings.Count(text, "as registered") != 2 {
-		t.Errorf("plugin verify:\n%s\nwant both plugins unchanged", text)
-	}
-	checkVerify(t, dir, v)
-	if text := plugin("remove", "site"); !strings.Contains(text, "Removed plugin site") {
-		t.Errorf("plugin remove printed %q, want a confirmation", text)
-	}
-	if left := decode[[]pluginView](t, plugin("list", "--json")); len(left) != 1 {
-		t.Errorf("plugins after remove = %+v, want 1", left)
-	}
-}
-
-// checkVerify modifies a plugin's executable and checks that plugin verify detects it.
-func checkVerify(t *testing.T, dir string, v addedView) {
+// putProgram moves a copy of a program to path, as an operator does to release it. It returns path.
+func putProgram(t *testing.T, program, path string) string {
 	t.Helper()
-	program, err := os.ReadFile(v.Path)
-	if err == nil {
-		err = os.Remove(v.Path)
-	}
-	if err == nil {
-		err = os.WriteFile(v.Path, append(program, 'x'), 0o555)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	r := try(t, "", "plugin", "verify", "--plugins", dir, "--json")
-	verdicts := decode[[]verifyResult](t, r.stdout)
-	if r.code != exitFailed || len(verdicts) != 2 || !verdicts[0].OK || verdicts[1].OK || !strings.Contains(verdicts[1].Error, v.SHA256) {
-		t.Errorf("plugin verify: exit code %d, verdicts %+v; want only the second to fail", r.code, verdicts)
-	}
-	if !strings.Contains(r.stderr, "1 of 2 plugins cannot be started: site") {
-		t.Errorf("plugin verify: stderr = %q, want it to name site", r.stderr)
-	}
-	if r := try(t, "", "plugin", "verify", "other", "--plugins", dir); r.code != 0 {
-		t.Errorf("verifying the unmodified plugin failed: %s", r.stderr)
-	}
-	fails(t, exitFailed, []string{"checksum"}, "", "plugin", "info", "site", "--plugins", dir)
+	syscall.ForkLock.RLock() // see try
+	defer syscall.ForkLock.RUnlock()
+	testkit.WriteFile(t, path+".new", string(testkit.Must(os.ReadFile(program))), 0o755)
+	testkit.Check(t, os.Rename(path+".new", path))
+	return path
 }
 
-// TestPluginBadInput checks that errors name the mistake and that nothing is registered.
-func TestPluginBadInput(t *testing.T) {
-	switches.SkipUnlessSlow(t)
-	t.Parallel()
-	dir, good := filepath.Join(t.TempDir(), "plugins"), sitePlugin(t, "1.0")
-	script := filepath.Join(t.TempDir(), "script")
-	if err := os.WriteFile(script, []byte("#!/bin/sh\necho hello\n"), 0o755); err != nil {
-		t.Fatal(err)
+// paste follows each instruction of a refusal to replace the key plugin in text.
+func paste(t *testing.T, text, refusal string) string {
+	t.Helper()
+	steps := regexp.MustCompile(`In line (\d+), replace (plugin = "[^"]+") with:\n\n((?:    .*\n)+)`).FindAllStringSubmatch(refusal, -1)
+	if len(steps) == 0 {
+		t.Fatalf("refusal = %s\nwant lines to paste", refusal)
 	}
-	open := filepath.Join(t.TempDir(), "open")
-	if err := os.WriteFile(open, []byte("#!/bin/sh\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	os.Chmod(open, 0o777)
-	broken := secretFile(t, "root = \n")
-	for _, test := range []struct {
-		args string
-		code int
-		want []string
-	}{
-		{"add", exitUsage, []string{"no program given"}},
-		{"add NOWHERE", exitFailed, []string{"no such file"}},
-		{"add SCRIPT", exitFailed, []string{"not an Onelease plugin", "first line"}},
-		{"add OPEN", exitFailed, []string{"written to by others", "chmod go-w"}},
-		{"add GOOD --name X!", exitUsage, []string{"plugin name", "a-z"}},
-		{"add GOOD --sha256 abc", exitUsage, []string{"--sha256", "64 hexadecimal"}},
-		{"add GOOD --sha256 ZEROS", exitFailed, []string{"checksum", ", want 0000"}},
-		{"add GOOD --memory-mib 1", exitUsage, []string{"memory_mib", "16"}},
-		{"add GOOD --settings NOWHERE", exitFailed, []string{"no such file"}},
-		{"add GOOD --settings BROKEN", exitFailed, []string{"line 1"}},
-		{"list", exitFailed, []string{"no such file", "onelease plugin add"}},
-		{"info site", exitFailed, []string{"no such file"}},
-		{"reload site", exitUsage, []string{"no backend specified", "--dir"}},
-		{"reload site --dir NOWHERE", exitFailed, []string{"backend is not running"}},
-	} {
-		args := strings.Fields(strings.NewReplacer(
-			"NOWHERE", filepath.Join(t.TempDir(), "nowhere"), "SCRIPT", script, "OPEN", open, "GOOD", good,
-			"BROKEN", broken, "ZEROS", strings.Repeat("0", 64)).Replace(test.args))
-		if args[0] != "reload" {
-			args = append(args, "--plugins", dir)
+
+	var pasted strings.Builder
+	for i, line := range strings.SplitAfter(text, "\n") {
+		for _, step := range steps {
+			if step[1] == fmt.Sprint(i+1) {
+				line = strings.Replace(line, step[2], strings.TrimSpace(step[3]), 1)
+			}
 		}
-		fails(t, test.code, test.want, "", append([]string{"plugin"}, args...)...)
+		pasted.WriteString(line)
 	}
-	if _, err := os.Stat(dir); err == nil {
-		t.Error("failed commands created the catalog directory")
-	}
-	do(t, "plugin", "add", good, "--plugins", dir)
-	fails(t, exitFailed, []string{`"sity"`, "no such plugin", "onelease plugin list"}, "", "plugin", "remove", "sity", "--plugins", dir)
+	return pasted.String()
 }
 
-// TestDefaultCatalog checks that the default catalog directory matches the help text.
+func TestPluginBadInput(t *testing.T) {
+	t.Parallel()
+	nowhere := filepath.Join(t.TempDir(), "nowhere")
+	fails(t, exitUsage, []string{"no backend specified", "--dir"}, "", "plugin", "reload", "site")
+	fails(t, exitFailed, []string{"backend is not running"}, "", "plugin", "reload", "site", "--dir", nowhere)
+}
+
+func TestBadProcessKeysAreRefused(t *testing.T) {
+	t.Parallel()
+	for lines, want := range map[string]string{
+		"path = 'app'\nmemory-mib = 15":         "memory-mib = 15: want 16 to",
+		"path = 'app'\nmemory-mib = 2147483648": "memory-mib",
+		"path = 'app'\nmemory-mib = '256M'":     "want a whole number",
+		"path = 'app'\nopen-files = 15":         "open-files = 15: want 16 to",
+		"path = 'app'\nprocesses = 7":           "processes = 7: want 8 to",
+		"path = 'app'\nstreams = -1":            "streams = -1: want 1 to",
+		"path = 'app'\nno-tls = 'yes'":          "want true or false",
+		"path = 'app'\nmemory_mib = 256":        `did you mean "memory-mib"`,
+		"path = 'app'\nplugin = 'app'":          "remove the key plugin",
+		"builtin = 'echo'\nmemory-mib = 256":    "memory-mib applies only to plugins",
+		"builtin = 'echo'\nopen-files = 256":    "open-files applies only to plugins",
+		"builtin = 'echo'\nprocesses = 256":     "processes applies only to plugins",
+		"builtin = 'echo'\nstreams = 256":       "streams applies only to plugins",
+		"builtin = 'echo'\nno-tls = true":       "no-tls applies only to plugins",
+	} {
+		for role, head := range map[string]string{"up": "own-router = [{ name = 'a' }]", "backend": ""} {
+			file := testkit.TempFile(t, role+".toml", "dir = 'state'\n"+head+"\n[[service]]\n"+lines+"\n", 0o600)
+			view := testkit.Must(checkFile(file, ""))
+			if view.OK || view.Problems[0].Line != 5 || !strings.Contains(view.Problems[0].Error, want) {
+				t.Errorf("%s with %q: problems = %+v, want %q in line 5", role, lines, view.Problems, want)
+			}
+		}
+	}
+}
+
 func TestDefaultCatalog(t *testing.T) {
 	t.Setenv("XDG_DATA_HOME", "/data")
 	want := "/data/onelease/plugins"
@@ -139,9 +85,5 @@ func TestDefaultCatalog(t *testing.T) {
 	}
 	if got := defaultPlugins(); got != want {
 		t.Errorf("defaultPlugins() = %s, want %s", got, want)
-	}
-	help := do(t, "plugin", "--help")
-	if !strings.Contains(help, "/var/lib/onelease/plugins") || !strings.Contains(help, "$XDG_DATA_HOME") {
-		t.Errorf("plugin --help does not name both default directories:\n%s", help)
 	}
 }

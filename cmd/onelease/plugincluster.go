@@ -201,7 +201,7 @@ func (v rolloutView) text(w io.Writer) {
 	done := v.with(stepReloaded)
 	fmt.Fprintf(w, "%s %s on %s.\n", either(v.verb == reload.Rollback, "Rolled back", "Reloaded"), v.Service, quantity.Of(len(done), "backend"))
 	if slices.ContainsFunc(done, func(s rolloutStep) bool { return s.SHA256 != done[0].SHA256 }) {
-		fmt.Fprintln(w, "Their programs differ. Unless that is intended, run onelease plugin add on each machine, and reload again.")
+		fmt.Fprintln(w, "Their programs differ. Unless that is intended, put the same program at the service's path on each machine, and reload again.")
 	}
 }
 

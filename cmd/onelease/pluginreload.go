@@ -34,12 +34,12 @@ plugins, and reports to the log.
 
 --cluster reloads the plugin on all backends of a cluster, one at a time, and stops at the
 first failure. --dir is then the directory of an operator or a balancer, and --timeout
-applies to each backend. SITE/NAME selects one Destination. Nothing is copied: first run
-"onelease plugin add" on each machine.
+applies to each backend. SITE/NAME selects one Destination. Nothing is copied: first move
+the new program to the service's path on each machine.
 
 Exit codes: 0 the new process took over, with --cluster everywhere; 1 it did not; 2 invalid
 usage.`,
-		Example: `  onelease plugin add ./site-1.3 --name site && onelease plugin reload site --dir /var/lib/onelease/backend-1
+		Example: `  mv site-1.3 /srv/site && onelease plugin reload site --dir /var/lib/onelease/backend-1
   onelease plugin reload site --cluster --dir /var/lib/onelease/b1`,
 	})
 }
@@ -48,10 +48,11 @@ func pluginRollbackCommand() *cobra.Command {
 	return replaceCommand(reload.Rollback, backendprocess.Rollback, &cobra.Command{
 		Use:   "rollback NAME --dir DIR",
 		Short: "Return a plugin to its last confirmed version",
-		Long: `Rollback runs the last confirmed version before the registered one, from the copy in --dir.
+		Long: `Rollback runs the last confirmed version before the configured one, from the copy in --dir.
 It replaces the process as "onelease plugin reload" does, and takes the same arguments. That
-version stays, also across restarts, until you reload or register another. The plugin's data
-is not rolled back, unless you choose a copy as docs/plugin-data.md describes.
+version stays, also across restarts, until "onelease plugin reload" or another program
+at the service's path. The plugin's data is not rolled back, unless you choose a copy as
+docs/plugin-data.md describes.
 
 Exit codes: 0 the earlier version runs, with --cluster everywhere; 1 it does not; 2 invalid
 usage.`,

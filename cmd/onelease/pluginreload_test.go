@@ -14,7 +14,7 @@ import (
 )
 
 // failingPlugin returns a version of the site plugin that starts, and dies two seconds later once the
-// returned function has been called. "plugin add" runs it too, and must find it working.
+// returned function has been called.
 func failingPlugin(t *testing.T, version string) (path string, arm func()) {
 	good, path, marker := sitePlugin(t, version), filepath.Join(t.TempDir(), "failing"), filepath.Join(t.TempDir(), "armed")
 	syscall.ForkLock.RLock() // see try
@@ -31,14 +31,14 @@ func TestReloadRollsBack(t *testing.T) {
 	t.Parallel()
 	d := newDeployment(t)
 	d.join("backend", "worker")
-	plugins, worker := filepath.Join(d.dir, "plugins"), d.nodeDir("worker")
+	path, worker := filepath.Join(d.dir, "site.plugin"), d.nodeDir("worker")
 	settings := testkit.WriteFile(t, filepath.Join(d.dir, "site.toml"), `root = "`+page(t, "one")+`"`, 0o644)
-	do(t, "plugin", "add", sitePlugin(t, "1.0"), "--settings", settings, "--plugins", plugins)
-	b := d.backend("--dir", worker, "--plugins", plugins, "--run", "site")
+	putProgram(t, sitePlugin(t, "1.0"), path)
+	b := d.backend("--dir", worker, "--plugin", "site="+path, "--settings", "site="+settings)
 	d.wantPage("one")
 
 	bad, arm := failingPlugin(t, "2.0")
-	do(t, "plugin", "add", bad, "--settings", settings, "--plugins", plugins)
+	putProgram(t, bad, path)
 	arm()
 	fails(t, exitFailed, []string{"the old process keeps serving"}, "", "plugin", "reload", "site", "--dir", worker)
 	d.wantPage("one")
@@ -71,16 +71,16 @@ func TestReloadCluster(t *testing.T) {
 	t.Parallel()
 	d := newDeployment(t)
 	settings := testkit.WriteFile(t, filepath.Join(d.dir, "site.toml"), `root = "`+page(t, "one")+`"`, 0o644)
-	catalog := func(backend string) string { return filepath.Join(d.dir, "plugins-"+backend) }
+	pathOn := func(backend string) string { return filepath.Join(d.dir, backend+".plugin") }
 	add := func(backend, program string) {
-		do(t, "plugin", "add", program, "--settings", settings, "--plugins", catalog(backend))
+		putProgram(t, program, pathOn(backend))
 	}
 	backends, next := []string{"k1", "k2", "k3"}, sitePlugin(t, "2.0")
 	first := sitePlugin(t, "1.0")
 	for _, name := range backends {
 		d.join("backend", name)
 		add(name, first)
-		d.backend("--dir", d.nodeDir(name), "--plugins", catalog(name), "--run", "site").awaitLog("plugin ready")
+		d.backend("--dir", d.nodeDir(name), "--plugin", "site="+pathOn(name), "--settings", "site="+settings).awaitLog("plugin ready")
 		add(name, next)
 	}
 	wantVersions := func(want ...string) {
@@ -107,9 +107,6 @@ func TestReloadCluster(t *testing.T) {
 		t.Errorf("reload with a bad version on k2 = %+v, want it to stop there", r)
 	}
 	wantVersions("2.0", "1.0", "1.0")
-	if out := try(t, "", "status", "--dir", d.nodeDir("k3")).stdout; !strings.Contains(out, "[!] version site: the registered version") {
-		t.Errorf("status of a backend that the release has not reached does not report that:\n%s", out)
-	}
 
 	add("k3", first)
 	if out := do(t, "plugin", "rollback", "site", "--cluster", "--dir", d.nodeDir("b1")); !strings.Contains(out, "k3: skipped") {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/released/releases"
 )
@@ -22,6 +23,9 @@ func TestReleasedFiles(t *testing.T) {
 		files, err := os.ReadDir(dir)
 		if err != nil {
 			t.Fatal(err)
+		}
+		if release == "0.1" {
+			replaceCatalogPlugin(t, filepath.Join(dir, "backend.toml"))
 		}
 		for _, file := range files {
 			path := filepath.Join(dir, file.Name())
@@ -39,4 +43,11 @@ func TestReleasedFiles(t *testing.T) {
 			}
 		}
 	}
+}
+
+// replaceCatalogPlugin takes the upgrade step for a file that names the golden catalog's plugin.
+func replaceCatalogPlugin(t *testing.T, path string) {
+	testkit.Check(t, os.Rename(goldenfiles.Unpack(t, "0.1/plugins"), filepath.Join(filepath.Dir(path), "plugins")))
+	refusal := try(t, "", "config", "check", path).stdout
+	testkit.WriteFile(t, path, paste(t, string(testkit.Must(os.ReadFile(path))), refusal), 0o644)
 }

@@ -76,11 +76,6 @@ func TestPluginsTextStaysText(t *testing.T) {
 	}
 	check := func(args ...string) { t.Helper(); checkShownAsText(t, strings.Join(args, " "), output(args...)) }
 
-	catalog := filepath.Join(t.TempDir(), "plugins")
-	check("plugin", "add", path, "--name", "app", "--plugins", catalog)
-	check("plugin", "list", "--plugins", catalog)
-	check("plugin", "info", "app", "--plugins", catalog)
-
 	configure(false)
 	p, v := w.up(append(w.routers, "--config", file)...)
 	requestUntil := func(path, inStatus string) {

@@ -29,7 +29,6 @@ func TestSettingsExitCode(t *testing.T) {
 	for args, want := range map[string]string{
 		"--plugin site=" + sitePlugin(t, "1") + " --set site.rooot=\"/srv\"":             `did you mean "root"`,
 		"--plugin site=" + sitePlugin(t, "1") + " --settings site=nowhere.toml":          "nowhere.toml",
-		"--run site --plugins " + filepath.Join(t.TempDir(), "none"):                     "none",
 		"--plugin " + filepath.Join(t.TempDir(), "none"):                                 "none",
 		"--builtin site --settings site=" + secretFile(t, "# my site\nrooot = \"/srv\""): `line 2: unknown key "rooot"`,
 		"--builtin echo --set echo.max-streems=1":                                        `service echo: unknown key "max-streems"`,

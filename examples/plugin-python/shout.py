@@ -7,14 +7,13 @@ It needs Debian's python3-grpcio. Try it on a private network:
     echo hello | curl -sN -m 5 -p -x 127.0.0.1:4444 telnet://plugin.i2p | head -1
     HELLO
 
-A plugin without TLS is deployed through the catalog (docs/other-modes/catalog.md), on each machine:
-
-    onelease plugin add examples/plugin-python/shout.py --name shout --no-tls
+To deploy it, give its service the key no-tls, in the file that "onelease apply" reads:
+service = [{ name = "shout", path = "shout.py", no-tls = true }]
 
 docs/plugin-protocol.md says what crosses; this is all of it that a service for
-streams needs, in one file, since Onelease registers a program as one file. The
+streams needs, in one file, since Onelease deploys a program as one file. The
 messages are small enough to read and write by hand. It needs no certificate, for
-its socket is in a directory that nobody but Onelease may enter (--no-tls).
+its socket is in a directory that nobody but Onelease may enter (no-tls).
 """
 
 import json
@@ -227,7 +226,7 @@ def main():
         print(__doc__)
         return 0
     if os.environ.get("PLUGIN_CLIENT_CERT"):
-        log("error", "this plugin knows no TLS: register it with --no-tls")
+        log("error", "this plugin knows no TLS: give its service no-tls = true, or simnet --no-tls")
         return 1
     if "1" not in os.environ.get("PLUGIN_PROTOCOL_VERSIONS", "1").split(","):
         log("error", "this plugin speaks version 1 of the protocol only")

@@ -54,7 +54,7 @@ var examples = map[string]example{
 	},
 	"examples/plugin-python/shout.py": {
 		needs: "/usr/bin/python3 -c 'import grpc'",
-		then:  visitPlugin(`plugin = "shout"`),
+		then:  visitPlugin(`name = "shout", path = "examples/plugin-python/shout.py", no-tls = true`),
 		Plan:  Plan{Notes: []Note{{Of: "echo hello", Again: true}, {Of: "samvisit", Again: true, Prints: "GET /"}}},
 	},
 	"examples/sam-server/main.go": {then: []string{samVisit}, Plan: Plan{Notes: []Note{curlWaits, samGetsPage}}},

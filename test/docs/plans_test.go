@@ -172,7 +172,7 @@ var plans = map[string]Plan{
 			{Of: "onelease backend --dir /var/lib/onelease/web", Before: []string{
 				"onelease cluster invite --dir /var/lib/onelease/b1 --role backend --name plugins > plugins.token",
 				"onelease cluster join --dir /var/lib/onelease/web --token-file plugins.token",
-				buildSite, siteSettings("site.toml"), "onelease plugin add ./site --settings site.toml",
+				buildSite, siteSettings("site.toml"),
 			}},
 			{Of: "go run ./examples/site", Before: []string{"mkdir public"}},
 			{Of: "onelease cluster destination add shop", Before: []string{"mkdir site-1", "onelease key generate site-1/destination.dat"}},
@@ -244,9 +244,6 @@ var plans = map[string]Plan{
 		{Of: "curl -x http://127.0.0.1:4444 http://plugin.i2p/", Prints: "Hello from a plugin", Again: true},
 		{Of: "sudo onelease apply", Not: "packaging/testmonth.sh runs it"},
 	}},
-	"docs/other-modes/catalog.md": {
-		Given: concat(edge, []string{"mkdir -p /etc/onelease", buildSite, "cp site site-1.3", siteSettings("/etc/onelease/site.toml")}),
-	},
 	"docs/other-modes/i2cp.md": {
 		Given: concat([]string{simnet + " --http-proxy 127.0.0.1:4444", "mkdir -p /var/lib/i2pd"}, oldTunnel),
 		Web:   "127.0.0.1:8080",

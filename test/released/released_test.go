@@ -283,15 +283,16 @@ func TestUsers(t *testing.T) {
 	}
 }
 
-// TestPlugins checks that a registered plugin keeps its version, limits and settings, and that
+// TestPlugins checks that a stored plugin keeps its version, limits and settings, and that
 // another can be added.
 func TestPlugins(t *testing.T) {
 	t.Parallel()
-	plugins, err := catalog.Open(copyOf(t, "0.1/plugins"))
+	dir := copyOf(t, "0.1/plugins")
+	plugins, err := catalog.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := plugins.Verify("counter"); err != nil {
+	if _, err := catalog.Inspect(dir, "counter"); err != nil {
 		t.Error(err)
 	}
 	entry, err := plugins.Info("counter")
@@ -302,8 +303,10 @@ func TestPlugins(t *testing.T) {
 	if _, err := plugins.Add(catalog.Entry{Name: "another"}, plugins.Path(entry)); err != nil {
 		t.Error(err)
 	}
-	if all, err := plugins.List(); len(all) != 2 || err != nil {
-		t.Errorf("List = %v, %v; want 2 plugins", all, err)
+	for _, name := range []string{"counter", "another"} {
+		if _, err := catalog.Inspect(dir, name); err != nil {
+			t.Errorf("Inspect(%s) after the addition = %v, want nil", name, err)
+		}
 	}
 }
 

@@ -134,21 +134,14 @@ func (w *world) startSite(t *testing.T, k kind, program string) *site {
 	})
 
 	s.address = strings.TrimSpace(string(testkit.Must(exec.Command(w.onelease, "key", "generate", s.keys()).Output())))
-	if k.isPython { // only the catalog can disable TLS
-		add := exec.Command(w.onelease, "plugin", "add", program, "--no-tls", "--plugins", s.catalog())
-		if out, err := add.CombinedOutput(); err != nil {
-			t.Fatalf("plugin add: %v\n%s", err, out)
-		}
-	}
 	s.configure()
 	s.launch()
 	s.visit("/")
 	return s
 }
 
-func (s *site) dir() string     { return filepath.Join(s.home, "site") }
-func (s *site) catalog() string { return filepath.Join(s.home, "plugins") }
-func (s *site) keys() string    { return filepath.Join(s.home, "site.dat") }
+func (s *site) dir() string  { return filepath.Join(s.home, "site") }
+func (s *site) keys() string { return filepath.Join(s.home, "site.dat") }
 
 func (s *site) log() string { return string(testkit.Must(os.ReadFile(filepath.Join(s.home, "log")))) }
 
@@ -169,7 +162,7 @@ func (s *site) nextService() string {
 	s.version++
 	source := fmt.Sprintf("path = %q", s.program)
 	if s.kind.isPython {
-		source = `plugin = "app"`
+		source += ", no-tls = true"
 	}
 	return fmt.Sprintf(`service = [{ name = "app", %s, env = { VERSION = "%d" } }]`, source, s.version)
 }
@@ -181,9 +174,8 @@ func (s *site) configure() {
 		hops = 1
 		tunnels = 2
 		drain-limit = %q
-		plugins = %q
 		%s`
-	testkit.WriteFile(s.t, filepath.Join(s.home, "up.toml"), fmt.Sprintf(format, s.network, s.drainLimit, s.catalog(), s.nextService()), 0o600)
+	testkit.WriteFile(s.t, filepath.Join(s.home, "up.toml"), fmt.Sprintf(format, s.network, s.drainLimit, s.nextService()), 0o600)
 }
 
 // launch starts the machine, and waits until the application has started.

@@ -13,7 +13,11 @@ import (
 
 func newCatalog(t *testing.T) *Catalog {
 	t.Helper()
-	c, err := Create(filepath.Join(t.TempDir(), "plugins"))
+	dir := filepath.Join(t.TempDir(), "plugins")
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	c, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,42 +44,56 @@ func add(t *testing.T, c *Catalog, e Entry, content string) Entry {
 
 func programs(t *testing.T, c *Catalog) (names []string) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(c.Dir(), "*.plugin"))
+	files, err := filepath.Glob(filepath.Join(c.dir, "*.plugin"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return files
 }
 
-func TestAddListRemove(t *testing.T) {
+// verify checks a plugin as a supervisor of the current user would.
+func verify(c *Catalog, name string) error {
+	if _, err := Open(c.dir); err != nil {
+		return err
+	}
+	_, err := Inspect(c.dir, name)
+	return err
+}
+
+func TestAddAndInfo(t *testing.T) {
 	c := newCatalog(t)
 	site := add(t, c, Entry{Name: "site", Version: "1", NoTLS: true, Limits: Limits{MemoryMiB: 64}}, "one")
 	add(t, c, Entry{Name: "echo"}, "two")
-	again, err := Open(c.Dir())
+	again, err := Open(c.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	list, err := again.List()
-	if err != nil || len(list) != 2 || list[0].Name != "echo" || list[1] != site {
-		t.Fatalf("List = %+v, %v; want echo and %+v", list, err, site)
-	}
-	if err := again.Verify("site"); err != nil {
-		t.Error(err)
+
+	if got, err := again.Info("site"); got != site || err != nil {
+		t.Errorf("Info = %+v, %v; want %+v", got, err, site)
 	}
 	if b, err := os.ReadFile(c.Path(site)); err != nil || string(b) != "one" {
 		t.Errorf("program = %q, %v; want one", b, err)
 	}
-	if err := c.Remove("site"); err != nil {
-		t.Error(err)
+	if _, err := c.Info("other"); !errors.Is(err, ErrNotFound) {
+		t.Errorf("Info of another name = %v, want ErrNotFound", err)
 	}
-	if _, err := c.Info("site"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("Info after Remove = %v, want ErrNotFound", err)
+}
+
+// TestInspectAnotherUsersCatalog checks what "sudo onelease config check" needs under the packaged units.
+func TestInspectAnotherUsersCatalog(t *testing.T) {
+	c := newCatalog(t)
+	overwrite(t, c.file("site.toml"), "a = 1", 0o600)
+	e := add(t, c, Entry{Name: "site", Settings: "site.toml"}, "good")
+	for _, path := range []string{c.dir, c.file(fileName), c.file(e.Settings), c.Path(e)} {
+		if err := os.Chown(path, 4711, -1); err != nil {
+			t.Skip("needs root")
+		}
 	}
-	if err := c.Remove("site"); !errors.Is(err, ErrNotFound) {
-		t.Errorf("second Remove = %v, want ErrNotFound", err)
-	}
-	if left := programs(t, c); len(left) != 1 {
-		t.Errorf("programs left = %v, want only echo's", left)
+
+	got, err := Inspect(c.dir, "site")
+	if got.File != c.Path(e) || got.Settings != c.file("site.toml") || err != nil {
+		t.Errorf("Inspect = %+v, %v; want the absolute paths of the program and its settings", got, err)
 	}
 }
 
@@ -109,7 +127,7 @@ func TestAReplacedProgramStaysWhileItRuns(t *testing.T) {
 		t.Fatalf("Acquire = %+v, %v; want the new program", current, err)
 	}
 	current.Release()
-	if err := c.Verify("site"); err != nil {
+	if err := verify(c, "site"); err != nil {
 		t.Error(err)
 	}
 }
@@ -118,11 +136,11 @@ func TestAChangedProgramIsNamed(t *testing.T) {
 	c := newCatalog(t)
 	e := add(t, c, Entry{Name: "site"}, "good")
 	overwrite(t, c.Path(e), "evil", 0o555)
-	if err := c.Verify("site"); !errors.Is(err, ErrChecksum) || !strings.Contains(err.Error(), c.Path(e)) {
+	if err := verify(c, "site"); !errors.Is(err, ErrChecksum) || !strings.Contains(err.Error(), c.Path(e)) {
 		t.Errorf("Verify = %v, want ErrChecksum naming the file", err)
 	}
 	add(t, c, e, "good")
-	if err := c.Verify("site"); err != nil {
+	if err := verify(c, "site"); err != nil {
 		t.Errorf("Verify after adding the program again = %v, want nil", err)
 	}
 	if _, err := c.Add(e, program(t, "another")); !errors.Is(err, ErrChecksum) {
@@ -181,14 +199,14 @@ func TestOnlyAPrivateGroupMayWrite(t *testing.T) {
 func TestUnsafePlaces(t *testing.T) {
 	setAccounts(t, "ann:x:UID:GID:::", "ann:x:GID:bob")
 	for name, makeUnsafe := range map[string]func(t *testing.T, c *Catalog, e Entry){
-		"directory writable by all":   func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.Dir(), 0o777) },
-		"directory writable by group": func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.Dir(), 0o770) },
+		"directory writable by all":   func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.dir, 0o777) },
+		"directory writable by group": func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.dir, 0o770) },
 		"catalog writable by all":     func(t *testing.T, c *Catalog, _ Entry) { os.Chmod(c.file(fileName), 0o666) },
 		"program writable by group":   func(t *testing.T, c *Catalog, e Entry) { os.Chmod(c.Path(e), 0o575) },
 		"settings writable by all":    func(t *testing.T, c *Catalog, e Entry) { os.Chmod(c.file(e.Settings), 0o666) },
 		"directory is a link": func(t *testing.T, c *Catalog, _ Entry) {
 			link := filepath.Join(t.TempDir(), "link")
-			if err := os.Symlink(c.Dir(), link); err != nil {
+			if err := os.Symlink(c.dir, link); err != nil {
 				t.Fatal(err)
 			}
 			c.dir = link
@@ -200,7 +218,7 @@ func TestUnsafePlaces(t *testing.T) {
 			}
 		},
 		"directory owned by another user": func(t *testing.T, c *Catalog, _ Entry) {
-			if err := os.Chown(c.Dir(), 4711, -1); err != nil {
+			if err := os.Chown(c.dir, 4711, -1); err != nil {
 				t.Skip("needs root")
 			}
 		},
@@ -210,7 +228,7 @@ func TestUnsafePlaces(t *testing.T) {
 			overwrite(t, c.file("site.toml"), "a = 1", 0o600)
 			e := add(t, c, Entry{Name: "site", Settings: "site.toml"}, "good")
 			makeUnsafe(t, c, e)
-			if err := c.Verify("site"); !errors.Is(err, ErrUnsafe) {
+			if err := verify(c, "site"); !errors.Is(err, ErrUnsafe) {
 				t.Errorf("Verify = %v, want ErrUnsafe", err)
 			}
 		})
@@ -239,7 +257,7 @@ func TestProgramsThatCannotBeAdded(t *testing.T) {
 	if _, err := c.Add(Entry{Name: "x", Settings: "none.toml"}, program(t, "x")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("Add with missing settings = %v, want ErrNotExist", err)
 	}
-	if list, err := c.List(); err != nil || len(list) != 0 || len(programs(t, c)) != 0 {
+	if list, err := c.entries(); err != nil || len(list) != 0 || len(programs(t, c)) != 0 {
 		t.Errorf("after failed Adds: List = %v, programs = %v, error %v; want an empty catalog", list, programs(t, c), err)
 	}
 }
@@ -259,7 +277,7 @@ func TestDamagedCatalogs(t *testing.T) {
 	} {
 		c := newCatalog(t)
 		overwrite(t, c.file(fileName), content, 0o644)
-		_, err := Open(c.Dir())
+		_, err := Open(c.dir)
 		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), wantErr) || !strings.Contains(err.Error(), c.file(fileName)) {
 			t.Errorf("Open with %q = %v, want ErrInvalid naming the file and containing %q", content, err, wantErr)
 		}
@@ -278,7 +296,7 @@ func TestChangesAtOnce(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if list, err := c.List(); err != nil || len(list) != 8 {
+	if list, err := c.entries(); err != nil || len(list) != 8 {
 		t.Errorf("List after concurrent Adds = %d plugins, %v; want 8", len(list), err)
 	}
 }

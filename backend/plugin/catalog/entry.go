@@ -15,7 +15,7 @@ var (
 	ErrNotFound = errors.New("no such plugin")
 	// ErrUnsafe means that another user could change what would be run.
 	ErrUnsafe = errors.New("not safe to run plugins from")
-	// ErrChecksum means that a program is not the one that was registered.
+	// ErrChecksum means that a program is not the one that was stored.
 	ErrChecksum = errors.New("checksum does not match")
 	// ErrInvalid means that an Entry or the catalog's file is invalid.
 	ErrInvalid = errors.New("catalog")
@@ -23,7 +23,7 @@ var (
 
 // An Entry is one plugin of a catalog.
 type Entry struct {
-	// Name is the operator's name for the plugin: up to 64 characters from a-z, 0-9, dot, dash and
+	// Name identifies the plugin: up to 64 characters from a-z, 0-9, dot, dash and
 	// underscore, beginning with a letter or digit.
 	Name string `toml:"name"`
 	// File is the program's name in the directory. Add sets it.
@@ -31,9 +31,9 @@ type Entry struct {
 	// SHA256 is the program's checksum in hexadecimal. Add sets it, or verifies it if it is already
 	// set.
 	SHA256 string `toml:"sha256"`
-	// Version is the version that the plugin reports (Description.version), for display.
+	// Version is the version that the plugin has reported, or empty. It has no effect.
 	Version string `toml:"version,omitempty"`
-	// Added is when the plugin was registered. Add sets it.
+	// Added is when the plugin was stored. Add sets it.
 	Added time.Time `toml:"added"`
 	// NoTLS disables mutual TLS between the plugin and its host. Their socket is in a private
 	// directory either way.
@@ -63,12 +63,21 @@ type Limits struct {
 	Streams int `toml:"streams,omitempty"`
 }
 
+// MinLimits returns the lowest value of each limit.
+func MinLimits() Limits { return Limits{MemoryMiB: 16, OpenFiles: 16, Processes: 8, Streams: 1} }
+
 // Check validates l. Errors match ErrInvalid.
 func (l Limits) Check() error {
+	lowest := MinLimits()
 	for _, f := range []struct {
 		name       string
 		value, min int
-	}{{"memory_mib", l.MemoryMiB, 16}, {"open_files", l.OpenFiles, 16}, {"processes", l.Processes, 8}, {"streams", l.Streams, 1}} {
+	}{
+		{"memory_mib", l.MemoryMiB, lowest.MemoryMiB},
+		{"open_files", l.OpenFiles, lowest.OpenFiles},
+		{"processes", l.Processes, lowest.Processes},
+		{"streams", l.Streams, lowest.Streams},
+	} {
 		if f.value != 0 && f.value < f.min {
 			return fmt.Errorf("%w: limit %s is %d: want at least %d, or 0 for none", ErrInvalid, f.name, f.value, f.min)
 		}
@@ -96,7 +105,7 @@ func (e Entry) check() error {
 		return err
 	}
 	if !filePattern.MatchString(e.File) {
-		return fmt.Errorf("%w: plugin %s: file %.80q is not one that was registered", ErrInvalid, e.Name, e.File)
+		return fmt.Errorf("%w: plugin %s: file %.80q is not a stored program", ErrInvalid, e.Name, e.File)
 	}
 	if sum, err := hex.DecodeString(e.SHA256); err != nil || len(sum) != 32 {
 		return fmt.Errorf("%w: plugin %s: sha256 %.80q, want 64 hexadecimal digits", ErrInvalid, e.Name, e.SHA256)

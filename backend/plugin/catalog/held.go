@@ -14,7 +14,7 @@ import (
 // maxProgram bounds the size of a program, in bytes.
 const maxProgram = 1 << 30
 
-// A Held is a plugin whose program is kept until Release, even if it is replaced or removed.
+// A Held is a plugin whose program is kept until Release, even if it is replaced.
 type Held struct {
 	Entry
 	catalog *Catalog
@@ -32,7 +32,7 @@ func (c *Catalog) Acquire(name string) (*Held, error) {
 		}
 		f, err := os.Open(c.Path(e))
 		if err != nil {
-			return nil, fmt.Errorf("open program of plugin %s (add the plugin again): %w", name, err)
+			return nil, fmt.Errorf("open program of plugin %s: %w", name, err)
 		}
 		if err := lock(f, true); err != nil {
 			f.Close()

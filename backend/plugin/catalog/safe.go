@@ -23,11 +23,11 @@ func CheckProgram(path string) error {
 	case info.Mode()&0o111 == 0:
 		return fmt.Errorf("%s cannot be executed: if it is a plugin, run: chmod 0755 %s: %w", path, userfile.Quote(path), ErrUnsafe)
 	}
-	return checkWriters(path, info)
+	return checkWriters(path, info, os.Geteuid())
 }
 
 // checkDir checks the directory itself. It must not be a symbolic link, which could be redirected.
-func checkDir(dir string) error {
+func checkDir(dir string, user int) error {
 	info, err := os.Lstat(dir)
 	switch {
 	case err != nil:
@@ -37,11 +37,11 @@ func checkDir(dir string) error {
 	case !info.IsDir():
 		return fmt.Errorf("%s is not a directory: %w", dir, ErrUnsafe)
 	}
-	return checkWriters(dir, info)
+	return checkWriters(dir, info, user)
 }
 
 // checkFile checks a file in the directory.
-func checkFile(path string) error {
+func checkFile(path string, user int) error {
 	info, err := os.Lstat(path)
 	switch {
 	case err != nil:
@@ -49,11 +49,11 @@ func checkFile(path string) error {
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%s is not a file: %w", path, ErrUnsafe)
 	}
-	return checkWriters(path, info)
+	return checkWriters(path, info, user)
 }
 
-// checkWriters returns an error if anyone but the current user and root may write to a file.
-func checkWriters(path string, info fs.FileInfo) error {
+// checkWriters returns an error if anyone but user and root may write to a file.
+func checkWriters(path string, info fs.FileInfo, user int) error {
 	mode := info.Mode().Perm()
 	uid, gid, hasOwner := owner(info)
 	groupWrites := mode&0o020 != 0
@@ -63,8 +63,8 @@ func checkWriters(path string, info fs.FileInfo) error {
 		return fmt.Errorf("%s can be written to by others (mode %04o): check that nobody has changed it, then run: chmod go-w %s; "+
 			"to keep the next build private too, run: umask 022: %w", path, mode, userfile.Quote(path), ErrUnsafe)
 	}
-	if hasOwner && uid != 0 && uid != os.Geteuid() {
-		return fmt.Errorf("%s belongs to user %d: it must belong to the current user (%d) or root: %w", path, uid, os.Geteuid(), ErrUnsafe)
+	if hasOwner && uid != 0 && uid != user {
+		return fmt.Errorf("%s belongs to user %d: it must belong to user %d or root: %w", path, uid, user, ErrUnsafe)
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func (p *Plan) findAwaitedData(cfg upprocess.Config) awaitedData {
 			dir := plugindata.Of(upprocess.SiteDir(cfg.Dir, s.Name), service.Called()).Data()
 			data.stateDirs[s.Called()] = append(data.stateDirs[s.Called()], dir)
 
-			for _, path := range service.NamedPaths(cfg.Plugins) {
+			for _, path := range service.NamedPaths() {
 				isOneleases := dircopy.IsWithin(path, cfg.Dir) || dircopy.IsWithin(cfg.Dir, path)
 				if dircopy.IsWithin(path, writable) && !isOneleases {
 					data.named = append(data.named, path)

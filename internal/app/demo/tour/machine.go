@@ -34,7 +34,7 @@ func (m *machine) start() error {
 	}
 	defer log.Close()
 	cmd := exec.Command(m.work.executable, "up", "--name", m.name, "--dir", m.dir(), "--config", m.work.join(configFile),
-		"--cluster", m.clusterAddr, "--admin", m.adminAddr, "--plugins", m.dir()+".plugins")
+		"--cluster", m.clusterAddr, "--admin", m.adminAddr)
 	cmd.Args = append(cmd.Args, m.flags...)
 	cmd.Env = m.work.environ()
 	cmd.SysProcAttr = machineAttributes()

@@ -23,7 +23,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A file with only the state is version 1 of raftstate's format, which earlier releases read. Version 2 is:
+// A file with only the state is version 1 of raftstate's format. Version 2 is:
 //
 //	magic | the header's size, in 4 bytes | Header, as JSON | a stream of objects | SHA-256 of all before
 //

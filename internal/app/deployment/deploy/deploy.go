@@ -71,6 +71,9 @@ func (m Machine) pack(ctx context.Context, path string) (*packer, error) {
 	for protected, kind := range m.Protected {
 		userfile.Protect(protected, kind)
 	}
+	if err := m.refuseCatalog(path); err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
 	text, omitted, err := m.read(path)
 	if err != nil {
 		return nil, err

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 	"github.com/onelease/onelease/internal/app/deployment/safeguard"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
@@ -36,7 +35,7 @@ func (p *packer) originElsewhere(ctx context.Context, part revision.Part, path s
 		return origin, true, nil
 	}
 
-	// Release 0.6 recorded no origins, and read each path beside the definition.
+	// A stored revision may have no origins. Its paths were read beside the definition.
 	if part.Kind != revision.Directory {
 		return origin, false, nil
 	}
@@ -124,16 +123,9 @@ func (p *packer) checkSkipped(ctx context.Context, old revision.Part, path strin
 		}
 	}
 	if p.differs(ctx, old, path, settings) {
-		skip(describe(old, path), fmt.Sprintf("remove the line of %q from the top of the definition", old.Source))
+		skip(path, fmt.Sprintf("remove the line of %q from the top of the definition", old.Source))
 	}
 	return ctx.Err()
-}
-
-func describe(part revision.Part, path string) string {
-	if part.Kind == revision.Plugin {
-		return "this machine's plugin " + part.Source
-	}
-	return path
 }
 
 // differs reports whether path exists, and cannot be shown to have the content of old.
@@ -141,17 +133,13 @@ func (p *packer) differs(ctx context.Context, old revision.Part, path string, se
 	scratch := &packer{Bundle: revision.NewBundle(""), machine: p.machine}
 	scratch.Hidden = p.Hidden
 	part := revision.Part{Key: old.Key, Source: old.Source, Kind: old.Kind}
-	err := scratch.fill(ctx, &part, path, settings)
+	err := scratch.fill(&part, path, settings)
 	scratch.Parts = append(scratch.Parts, part)
 	if err == nil {
 		err = scratch.addDirectories(ctx)
 	}
 	if err != nil {
-		return !isMissing(err)
+		return !errors.Is(err, fs.ErrNotExist)
 	}
 	return scratch.Parts[0] != old
-}
-
-func isMissing(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, catalog.ErrNotFound)
 }

@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
-	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 	"github.com/onelease/onelease/internal/app/deployment/safeguard"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
@@ -99,15 +98,15 @@ func (p *packer) locate(ctx context.Context, part revision.Part, settings tomlco
 			})
 			return p.keep(old, path, "came from another place", "; to read it here, write the path in another way, or remove its line from the top")
 		}
-		if origin.Path == "" && part.Kind != revision.Plugin {
+		if origin.Path == "" {
 			return "", fmt.Errorf("%s is not in %v, and came from another place: to read it here, remove its line from the top", part.Source, p.machine.Record.Confirmed)
 		}
 		path = origin.Path // that of a machine's own file, or of an earlier revision
 	}
 	p.Origin.Places[part.Source] = revision.Place{Machine: p.machine.Name, Path: path}
 
-	err = p.fill(ctx, &part, path, settings)
-	if old, ok := p.inForce(part); isMissing(err) && ok {
+	err = p.fill(&part, path, settings)
+	if old, ok := p.inForce(part); errors.Is(err, fs.ErrNotExist) && ok {
 		return p.keep(old, path, "does not exist here", "")
 	}
 	if err != nil && part.Kind != revision.Local { // each machine checks its own files
@@ -117,11 +116,8 @@ func (p *packer) locate(ctx context.Context, part revision.Part, settings tomlco
 	return path, nil
 }
 
-// resolve returns the absolute path of a part's source. For a plugin it is empty, which means a machine's catalog.
+// resolve returns the absolute path of a part's source.
 func resolve(part revision.Part, dir string) (string, error) {
-	if part.Kind == revision.Plugin {
-		return "", nil
-	}
 	path, _, err := userfile.Expand(part.Source, dir)
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(dir, path)
@@ -130,15 +126,13 @@ func resolve(part revision.Part, dir string) (string, error) {
 }
 
 // fill completes a part from the operator's files.
-func (p *packer) fill(ctx context.Context, part *revision.Part, path string, settings tomlconf.Table) (err error) {
+func (p *packer) fill(part *revision.Part, path string, settings tomlconf.Table) (err error) {
 	switch part.Kind {
 	case revision.Local:
 		part.Text = path
 		_, err = os.Stat(path)
 	case revision.Settings:
 		part.Text, err = readText(path, "settings file")
-	case revision.Plugin:
-		err = p.fillPlugin(ctx, part)
 	case revision.Directory:
 		err = p.planDirectory(path, settings)
 	case revision.Program:
@@ -160,26 +154,6 @@ func (p *packer) fillProgram(part *revision.Part, path string) error {
 		return fmt.Errorf("%s can be written to by all users: check that nobody has changed it, then run: chmod o-w %s", path, userfile.Quote(path))
 	}
 	return p.AddFile(part, path)
-}
-
-func (p *packer) fillPlugin(ctx context.Context, part *revision.Part) error {
-	if p.machine.newDir != "" {
-		return errors.New("a new machine has no registered plugins: name the program with the key path")
-	}
-	registered, err := upprocess.AskRegistered(ctx, p.machine.client.Control, part.Source)
-	if err != nil {
-		return err
-	}
-	part.Text = registered.Settings
-	part.NoTLS = registered.Entry.NoTLS
-	part.Limits = registered.Entry.Limits
-	if err := p.AddFile(part, registered.Path); err != nil {
-		return err
-	}
-	if !strings.EqualFold(part.Digest.String(), registered.Entry.SHA256) {
-		return fmt.Errorf("%s: %w", registered.Path, catalog.ErrChecksum)
-	}
-	return nil
 }
 
 // planDirectory arranges for the next part to get the listing of a directory.

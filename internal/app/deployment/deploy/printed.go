@@ -16,7 +16,7 @@ import (
 )
 
 // A printed definition changes only what the operator has edited. It begins with a stamp, in comments that are no
-// part of a revision, so that it stays valid for earlier releases.
+// part of a revision.
 
 const (
 	stampPrefix    = "#: "
@@ -75,7 +75,7 @@ func (m Machine) Definition() (string, error) {
 	lines := []string{stampAdvice, fmt.Sprintf(revisionFormat, m.Record.Confirmed.Number)}
 	for _, part := range manifest.Parts {
 		place, known := manifest.Origin.Places[part.Source]
-		if !known && filepath.IsAbs(part.Source) { // an earlier release has made the revision
+		if !known && filepath.IsAbs(part.Source) { // the stored revision has no origins
 			place.Path = part.Source
 		}
 		if line := fmt.Sprintf(originFormat, part.Source, place.Machine, place.Path); !slices.Contains(lines, line) {

@@ -77,7 +77,7 @@ type Manifest struct {
 	Sites []string `json:"sites"`
 	// Alone means that the revision was made for a machine without a cluster.
 	Alone bool `json:"alone,omitempty"`
-	// Origin is zero if an earlier release has made the revision.
+	// Origin may be zero in a stored revision.
 	Origin Origin `json:"origin,omitzero"`
 }
 
@@ -111,7 +111,7 @@ const (
 	Directory Kind = "directory" // Digest is a listing
 	File      Kind = "file"
 	Program   Kind = "program"
-	Plugin    Kind = "plugin"   // a catalog with the entry Source; Text has its settings
+	Plugin    Kind = "plugin"   // only in stored revisions: a catalog with the entry Source, and the settings Text
 	Settings  Kind = "settings" // a file with Text
 	Local     Kind = "local"    // nothing is shipped; Text is the path on each machine
 )
@@ -122,10 +122,12 @@ type Part struct {
 	Key    string `json:"key"`
 	Source string `json:"source"`
 
-	Kind   Kind           `json:"kind"`
-	Digest Digest         `json:"digest,omitzero"`
-	Size   int64          `json:"size,omitempty"` // of the object, in bytes
-	Text   string         `json:"text,omitempty"`
+	Kind   Kind   `json:"kind"`
+	Digest Digest `json:"digest,omitzero"`
+	Size   int64  `json:"size,omitempty"` // of the object, in bytes
+	Text   string `json:"text,omitempty"`
+
+	// NoTLS and Limits are those of a Plugin. A Program has them in the definition.
 	NoTLS  bool           `json:"no_tls,omitempty"`
 	Limits catalog.Limits `json:"limits,omitzero"`
 }

@@ -17,7 +17,7 @@ func (r Record) stored() []Revision {
 type StoredRevision struct {
 	Revision
 	InForce bool `json:"in_force"`
-	// Origin is zero if an earlier release has made the revision, or if this machine lacks its files.
+	// Origin is zero if the stored revision has none, or if this machine lacks its files.
 	Origin revision.Origin `json:"origin"`
 }
 

@@ -24,7 +24,7 @@ type Loss struct {
 }
 
 // MachinesMayDiffer reports whether one machine of a site may lack the named protection without the operator's
-// consent. Release 0.9 allowed that for the host names, so only their removal needs --drop.
+// consent. That holds for the host names: only their removal needs --drop.
 func MachinesMayDiffer(protection string) bool { return protection == "names" }
 
 // A Service is a service with its settings.

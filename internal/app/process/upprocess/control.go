@@ -33,7 +33,6 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("GET /backup", p.serveBackup)
 	mux.HandleFunc("POST /backup/{name}", backendprocess.BackupHandler(p.log, p.revisions.backUpData))
 	mux.HandleFunc("GET /paths", p.revisions.servePaths)
-	mux.HandleFunc("GET /registered", p.revisions.serveRegistered)
 	mux.Handle(rollout.Prefix, p.revisions.agent.Handler())
 	mux.HandleFunc("GET /services", p.describeServices)
 	mux.HandleFunc("GET /edges", p.serveEdges)

@@ -63,7 +63,7 @@ func (d *Definition) checkAlone() error {
 		if len(s.Services) == 0 {
 			return tomlconf.At(fmt.Errorf("site %s has no service: add a [[site.service]]", s.Name), "site")
 		}
-		if err := serviceset.CompleteServices(s.Services, true); err != nil {
+		if err := serviceset.CompleteServices(s.Services); err != nil {
 			if s.Name == "" {
 				return err
 			}
@@ -200,7 +200,8 @@ func (l *location) service(s *serviceset.Service) {
 	prefix := "service " + s.Name + ": "
 	s.SettingsFile = l.path(prefix+"settings-file", revision.Settings, s.SettingsFile, nil)
 	s.Path = l.path(prefix+"path", revision.Program, s.Path, nil)
-	s.Catalog = l.path(prefix+"plugin", revision.Plugin, s.Plugin, nil)
+	s.Catalog = l.path(prefix+"plugin", revision.Plugin, s.Plugin.Value, nil)
+	s.Plugin = tomlconf.Retired{Value: s.Plugin.Value} // its line is no part of the service
 
 	setting, hasPath := pathSettings[s.Builtin]
 	if !hasPath || l.err != nil {

@@ -41,6 +41,9 @@ func (h *host) Check(ctx context.Context, r *revision.Installed, first bool) (ro
 	}
 	e := h.effects(ctx, now, &next)
 	e.ChangesList = slices.ContainsFunc(next.sites(), h.changesList)
+	if len(now.processKeysIn()) == 0 {
+		e.NewKeys = next.processKeysIn()
+	}
 	h.planReturn(ctx, &e, now, &next)
 	for _, cfg := range next.sites() {
 		if err := h.planReleases(&e, cfg); err != nil {

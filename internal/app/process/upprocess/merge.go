@@ -124,7 +124,6 @@ func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, 
 	}
 
 	d.Dir = c.Dir
-	d.Plugins = rollout.Dir(c.Dir) // each plugin has a catalog there
 	d.Cluster = c.Cluster
 	d.OwnRouters = c.OwnRouters
 	ownRouters := len(c.OwnRouters) > 0
@@ -138,6 +137,9 @@ func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, 
 		part, ok := r.Part(want.Key)
 		if !ok {
 			return "", fmt.Errorf("%w: %w %s", revision.ErrInvalid, errNoPart, want.Source)
+		}
+		if want.Kind == revision.Plugin && part.Kind == revision.Local { // each machine has it in its own catalog
+			return c.Plugins, nil
 		}
 		return r.Path(part), nil
 	})

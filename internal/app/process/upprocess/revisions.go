@@ -149,6 +149,10 @@ type Paths struct {
 	SiteKeys map[string]string `json:"site_keys"`
 	// OwnSites names the sites that come from File or from flags.
 	OwnSites []string `json:"own_sites"`
+	// Plugins is the setting of that name. Catalogs has the catalog of each plugin that the revision in force has
+	// from one, by its name there.
+	Plugins  string            `json:"plugins"`
+	Catalogs map[string]string `json:"catalogs"`
 	// Name is the machine's name in its cluster, or empty.
 	Name    string `json:"name"`
 	Alone   bool   `json:"alone"`
@@ -160,6 +164,8 @@ func (h *host) servePaths(w http.ResponseWriter, _ *http.Request) {
 	paths := Paths{
 		File:      absolute(c.File),
 		Protected: userfile.ProtectedPaths(),
+		Plugins:   absolute(c.Plugins),
+		Catalogs:  c.storedCatalogs(),
 		Name:      h.Machine(),
 		Alone:     h.machine == nil,
 		Follows:   c.FollowRevisions,

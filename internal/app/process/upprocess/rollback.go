@@ -41,7 +41,7 @@ func (h *host) unstoredPrograms(c *Config, sumOf func(*serviceset.Set, servicese
 		s := h.runningSite(cfg.Name)
 		for _, service := range cfg.Services {
 			if s != nil && service.Builtin == "" && !service.Deployed {
-				name := fmt.Sprintf("site %s: service %s: %s", s.Name(), service.Name, cmp.Or(service.Plugin, service.Path))
+				name := fmt.Sprintf("site %s: service %s: %s", s.Name(), service.Name, cmp.Or(service.Plugin.Value, service.Path))
 				programs[name] = sumOf(s.set, service)
 			}
 		}

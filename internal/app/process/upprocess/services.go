@@ -57,7 +57,7 @@ func (s *Site) continueServices(processDir string, services []serviceset.Service
 }
 
 func hasPlugin(services []serviceset.Service) bool {
-	return slices.ContainsFunc(services, func(service serviceset.Service) bool { return service.Plugin+service.Path != "" })
+	return slices.ContainsFunc(services, func(service serviceset.Service) bool { return service.Plugin.Value+service.Path != "" })
 }
 
 // dataOwner returns the content of servicesOwnerFile in a site's directory, or "".

@@ -13,7 +13,7 @@ import (
 func TestPluginDataFollowsTheDestination(t *testing.T) {
 	dir := t.TempDir()
 	start := func(name, address string) (data string, err error) {
-		s := &Site{name: name, dir: SiteDir(dir, name), b32: address, cfg: SiteConfig{Services: []serviceset.Service{{Plugin: "app"}}}}
+		s := &Site{name: name, dir: SiteDir(dir, name), b32: address, cfg: SiteConfig{Services: []serviceset.Service{{Path: "app"}}}}
 		testkit.Check(t, makeDir(s.dir))
 		return filepath.Join(plugindata.ServicesDir(s.dir), "app"), s.continueServices(dir, s.Services())
 	}
@@ -29,7 +29,7 @@ func TestPluginDataFollowsTheDestination(t *testing.T) {
 }
 
 func TestTakeoverNeedsThePluginData(t *testing.T) {
-	old, s := t.TempDir(), &Site{dir: t.TempDir(), cfg: SiteConfig{Services: []serviceset.Service{{Name: "app", Plugin: "app"}}}}
+	old, s := t.TempDir(), &Site{dir: t.TempDir(), cfg: SiteConfig{Services: []serviceset.Service{{Name: "app", Path: "app"}}}}
 	testkit.Check(t, makeDir(filepath.Join(plugindata.ServicesDir(old), "app", "data", "db")))
 	if s.checkDataCopied(old) == nil {
 		t.Error("a takeover without the plugin's data was accepted")

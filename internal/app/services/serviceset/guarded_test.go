@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// settingClasses says of each setting of the built-in services whether its loss needs --drop. Guarding a
-// released setting breaks the scripts that remove it, so decide when you add one.
+// settingClasses says of each setting of the built-in services, and of each key of a service itself, whether its loss
+// needs --drop. Guarding a released setting breaks the scripts that remove it, so decide when you add one.
 var settingClasses = map[string]struct{ guarded, unguarded string }{
 	"echo": {unguarded: "port kinds max-streams"},
 	"proxy": {
@@ -28,6 +28,11 @@ var settingClasses = map[string]struct{ guarded, unguarded string }{
 	"sam": {
 		unguarded: `listen udp tls-cert tls-key allow-plain users auth forward-anywhere apart
 			max-sessions max-sessions-per-user max-connections max-streams`,
+	},
+	// A plugin's limits protect the machine from the operator's own program, and a plan shows each change.
+	"service": {
+		unguarded: `name path builtin settings-file settings start-limit unmanaged-data unconfined env
+			memory-mib open-files processes streams no-tls`,
 	},
 	"site": {unguarded: "root port index list hidden not-found max-age content-security-policy no-gzip min-to-gzip"},
 }
@@ -53,11 +58,16 @@ func isGuarded(key tomlconf.Key) bool {
 }
 
 func TestEverySettingIsClassified(t *testing.T) {
+	tables := map[string]any{"service": Service{}}
 	for name, create := range builtins {
+		tables[name] = create()
+	}
+
+	for name, table := range tables {
 		guarded := strings.Fields(settingClasses[name].guarded)
 		remaining := slices.Concat(guarded, strings.Fields(settingClasses[name].unguarded))
 
-		for _, key := range tomlconf.Keys(create()) {
+		for _, key := range tomlconf.Keys(table) {
 			i := slices.Index(remaining, key.Name)
 			if i < 0 {
 				t.Errorf("%s: setting %s is not in settingClasses: decide whether its loss needs --drop", name, key.Name)

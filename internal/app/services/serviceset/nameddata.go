@@ -12,15 +12,15 @@ import (
 
 // A live copy also consists of the data at paths that its plugins' settings name: see confine.DataPaths.
 
-// NamedPaths returns the paths in a plugin's settings and variables, given the default catalog.
-func (s *Service) NamedPaths(plugins string) []string {
-	return confine.PathsIn(s.effectiveSettings(plugins), s.Env)
+// NamedPaths returns the paths in a plugin's settings and variables.
+func (s *Service) NamedPaths() []string {
+	return confine.PathsIn(s.effectiveSettings(), s.Env)
 }
 
 // configuredDataPaths returns the named paths at which the plugin's next start would look for data.
 func (u *unit) configuredDataPaths() []string {
 	s := u.snapshot()
-	return u.set.dataPathsAmong(s.NamedPaths(u.set.config.Plugins))
+	return u.set.dataPathsAmong(s.NamedPaths())
 }
 
 // confirmedDataPaths is like configuredDataPaths for the version that runs, whose settings file may have been edited.

@@ -58,7 +58,7 @@ func TestWhoLacksTheNamedData(t *testing.T) {
 		"unmanaged":                  {lost: "db", unmanaged: true},
 	} {
 		live := namingSet(t, c.lost, c.unmanaged)
-		testkit.Check(t, live.dirOf("a").SetNamedPaths(live.units[0].NamedPaths("")))
+		testkit.Check(t, live.dirOf("a").SetNamedPaths(live.units[0].NamedPaths()))
 		count := live.GuardData().Follow(fence.LiveCopy{Place: fence.Here}).Directories
 
 		next := namingSet(t, c.brought, c.unmanaged)

@@ -1,14 +1,12 @@
 package serviceset
 
 import (
-	"cmp"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/onelease/onelease/backend/plugin"
-	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/plugindata"
@@ -74,7 +72,7 @@ func (c *Config) ConfinementNotes(secrets []string) (notes []string) {
 		if s.Builtin != "" || s.isUnconfined() || !confine.Supported() {
 			continue
 		}
-		named := s.NamedPaths(c.Plugins)
+		named := s.NamedPaths()
 		hidden := slices.AppendSeq(c.hiddenWith(secrets), maps.Keys(userfile.ProtectedPaths()))
 		view := confine.NewView(hidden, []string{plugindata.Of(c.Dir, s.Name).Data()}, named)
 		staysConfined := s.Unconfined != nil || !view.LosesWrites(confine.PathsIn(s.Env))
@@ -85,12 +83,11 @@ func (c *Config) ConfinementNotes(secrets []string) (notes []string) {
 	return notes
 }
 
-// effectiveSettings is like ConfiguredSettings, but includes those that are registered in a catalog. It ignores
+// effectiveSettings is like ConfiguredSettings, but includes those that are stored with the plugin. It ignores
 // errors, which New reports.
-func (s *Service) effectiveSettings(plugins string) tomlconf.Table {
+func (s *Service) effectiveSettings() tomlconf.Table {
 	text := ""
-	if c, err := catalog.Open(cmp.Or(s.Catalog, plugins)); err == nil && s.Plugin != "" {
-		entry, _ := c.Info(s.Plugin)
+	if c, entry, ok := s.stored(); ok {
 		text, _ = c.Settings(entry)
 	}
 	text, _ = s.mergeSettings(text)

@@ -23,49 +23,49 @@ import (
 // ErrConfig means that a configuration is invalid; the message names the key or flag.
 var ErrConfig = errors.New("backend")
 
-// A Service configures one service. Exactly one of Plugin, Path and Builtin is set.
+// A Service configures one service. Either Path or Builtin is set, except in a stored revision.
 type Service struct {
-	// Name is the operator's name for the service. It defaults to the name of the plugin or
-	// program.
-	Name         string         `toml:"name" example:"web" comment:"its name: by default the name of the plugin or program"`
-	Plugin       string         `toml:"plugin" example:"site" comment:"name of a plugin from onelease plugin add"`
+	// Name is the operator's name for the service. It defaults to the name of the program.
+	Name         string         `toml:"name" example:"web" comment:"its name: by default that of the program or built-in service"`
 	Path         string         `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of a plugin program"`
 	Builtin      string         `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy, sam or site"`
-	SettingsFile string         `toml:"settings-file" value:"file" example:"site.toml" comment:"file that replaces its registered settings" reload:"yes"`
-	Settings     tomlconf.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md or onelease plugin info" reload:"yes"`
+	SettingsFile string         `toml:"settings-file" value:"file" example:"site.toml" comment:"TOML file with its settings" reload:"yes"`
+	Settings     tomlconf.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md, or run a Go plugin by hand" reload:"yes"`
 
 	StartLimit    backend.Duration `toml:"start-limit" value:"duration" example:"10m" comment:"how long a plugin may take to start and to open a port, as for a migration; 5m by default" reload:"yes"`
 	UnmanagedData bool             `toml:"unmanaged-data" default:"false" comment:"a plugin's files are a cache, or replicated by itself, and need no care" reload:"yes"`
 	Unconfined    *bool            `toml:"unconfined" example:"true" comment:"let a plugin use all files of Onelease's user, including the keys; by default only if it could otherwise not save a file in its settings" reload:"yes"`
 	Env           tomlconf.Table   `toml:"env" example:"{ LANG = \"C.UTF-8\" }" comment:"a plugin's environment variables" reload:"yes"`
+	ProcessKeys
 
-	// NoTLS is plugin.Config.NoTLS, for a program that runs by Path.
-	NoTLS bool `toml:"-"`
-	// Catalog, if set, replaces Config.Plugins for this service.
+	// Plugin names a catalog's plugin. Only a stored revision may do that: see RefuseCatalog.
+	Plugin tomlconf.Retired `toml:"plugin"`
+	// Catalog is the directory that holds Plugin.
 	Catalog string `toml:"-"`
 	// Deployed means that the program comes from a revision, and changes only with that.
 	Deployed bool `toml:"-"`
 }
 
 // check validates s and fills in its name. It returns the invalid key, or "", with the error.
-func (s *Service) check(plugins bool) (key string, err error) {
-	sourceCount := 0
-	for _, source := range []string{s.Plugin, s.Path, s.Builtin} {
-		if source != "" {
-			sourceCount++
-		}
-	}
+func (s *Service) check() (key string, err error) {
+	isStored := s.Plugin.Value != ""
 	switch {
-	case sourceCount != 1:
-		return "", errors.New("want one of plugin, path and builtin")
-	case s.Plugin != "" && !plugins:
-		return "plugin", fmt.Errorf("plugin %q requires a catalog: give --plugins", s.Plugin)
+	case isStored && s.Path+s.Builtin != "":
+		return "plugin", errors.New("want one of path and builtin: remove the key plugin")
+	case !isStored && (s.Path == "") == (s.Builtin == ""):
+		return "", errors.New("want one of path and builtin")
 	case s.Builtin != "" && builtins[s.Builtin] == nil:
 		return "builtin", fmt.Errorf("no built-in service %q: want one of %s", s.Builtin, strings.Join(Builtins(), ", "))
+	case s.Builtin != "" && s.ProcessKeys != (ProcessKeys{}):
+		key := s.Given()[0].Key
+		return key, fmt.Errorf("%s applies only to plugins, since a built-in service has no process of its own: remove it", key)
 	case s.Builtin != "" && s.conditions() != (conditions{}):
 		return "builtin", errors.New("env, start-limit, unmanaged-data and unconfined apply only to plugins")
 	case s.StartLimit < 0:
 		return "start-limit", errors.New("start-limit must not be negative")
+	}
+	if key, err := s.checkLimits(); err != nil {
+		return key, err
 	}
 	for name, value := range s.Env {
 		if _, ok := value.(string); !ok {
@@ -83,10 +83,11 @@ type conditions struct {
 	startLimit                backend.Duration
 	unmanagedData, unconfined bool
 	env                       string
+	process                   ProcessKeys
 }
 
 func (s *Service) conditions() conditions {
-	return conditions{s.StartLimit, s.UnmanagedData, s.isUnconfined(), strings.Join(s.environment(), "\x00")}
+	return conditions{s.StartLimit, s.UnmanagedData, s.isUnconfined(), strings.Join(s.environment(), "\x00"), s.ProcessKeys}
 }
 
 func (s *Service) isUnconfined() bool { return s.Unconfined != nil && *s.Unconfined }
@@ -108,7 +109,7 @@ func (s *Service) startLimit() time.Duration {
 
 // Called returns the service's name, or its default.
 func (s *Service) Called() string {
-	return cmp.Or(s.Name, s.Plugin, s.Builtin, filepath.Base(s.Path))
+	return cmp.Or(s.Name, s.Plugin.Value, s.Builtin, filepath.Base(s.Path))
 }
 
 // maxFile is the maximum size of a settings file, in bytes.
@@ -126,16 +127,15 @@ func CheckSettings(all []Service) error {
 }
 
 // CompleteServices fills in the names of services. It returns an error for the first entry that
-// does not specify exactly one service, or has a duplicate name. The plugins argument reports
-// whether there is a catalog.
-func CompleteServices(all []Service, plugins bool) error {
+// does not specify exactly one service, or has a duplicate name.
+func CompleteServices(all []Service) error {
 	if len(all) == 0 {
-		return tomlconf.At(errors.New("no service to run: give --run, --plugin or --builtin, or [[service]] in --config"), "service")
+		return tomlconf.At(errors.New("no service to run: give --plugin or --builtin, or [[service]] in --config"), "service")
 	}
 	names := map[string]bool{}
 	for i := range all {
 		s := &all[i]
-		if key, err := s.check(plugins); err != nil {
+		if key, err := s.check(); err != nil {
 			return tomlconf.At(fmt.Errorf("service %d: %w", i+1, err), "service", i, key)
 		}
 		if names[s.Name] {

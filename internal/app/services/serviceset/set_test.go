@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -15,23 +14,15 @@ import (
 func TestChanged(t *testing.T) {
 	dir, program := t.TempDir(), filepath.Join(t.TempDir(), "program")
 	testkit.WriteFile(t, program, "#!/bin/sh\n", 0o755)
-	c, err := catalog.Create(filepath.Join(dir, "plugins"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	file := filepath.Join(dir, "site.toml")
-	testkit.WriteFile(t, file, "port = 80\n", 0o600)
-	if _, err := c.Add(catalog.Entry{Name: "site", Settings: file}, program); err != nil {
-		t.Fatal(err)
-	}
+	file := testkit.WriteFile(t, filepath.Join(dir, "site.toml"), "port = 80\n", 0o600)
 	own := filepath.Join(dir, "own.toml")
 	testkit.WriteFile(t, own, "port = 8080\n", 0o600)
 	var units []*unit
 	for _, s := range []Service{
-		{Name: "one", Plugin: "site", Settings: tomlconf.Table{"limit": int64(3)}},
-		{Name: "two", Plugin: "site", SettingsFile: own},
+		{Name: "one", Path: program, SettingsFile: file, Settings: tomlconf.Table{"limit": int64(3)}},
+		{Name: "two", Path: program, SettingsFile: own},
 	} {
-		u, err := (&Set{config: Config{Plugins: c.Dir()}}).prepareUnit(s, dir, true)
+		u, err := new(Set).prepareUnit(s, dir, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -47,15 +38,17 @@ func TestChanged(t *testing.T) {
 	}
 	check("nothing", false, false)
 	testkit.WriteFile(t, file, "port = 81\n", 0o600)
-	check("the catalog's settings", true, false)
+	check("the first settings file", true, false)
 	testkit.WriteFile(t, file, "port = 80\n", 0o600)
 	testkit.WriteFile(t, own, "port = 8081\n", 0o600)
-	check("the service's settings file", false, true)
+	check("the second settings file", false, true)
 	testkit.WriteFile(t, own, "port = 8080\n", 0o600)
-	testkit.WriteFile(t, program, "#!/bin/sh\n# new\n", 0o755)
-	if _, err := c.Add(catalog.Entry{Name: "site", Settings: file}, program); err != nil {
-		t.Fatal(err)
+	for _, keys := range []ProcessKeys{{MemoryMiB: 64}, {OpenFiles: 64}, {Processes: 64}, {Streams: 64}, {NoTLS: true}} {
+		units[0].ProcessKeys = keys
+		check(keys.Given()[0].Key, true, false)
 	}
+	units[0].ProcessKeys = ProcessKeys{}
+	testkit.WriteFile(t, program, "#!/bin/sh\n# new\n", 0o755)
 	check("the program", true, true)
 }
 

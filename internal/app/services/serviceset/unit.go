@@ -1,7 +1,6 @@
 package serviceset
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -100,19 +99,20 @@ func (u *unit) source(s *Service) (cfg plugin.Config, err error) {
 	cfg = plugin.Config{
 		Name:             s.Name,
 		Path:             s.Path,
-		Entry:            s.Plugin,
+		Entry:            s.Plugin.Value,
 		StartLimit:       s.startLimit(),
 		UnmanagedData:    s.UnmanagedData,
 		Env:              s.environment(),
 		NoTLS:            s.NoTLS,
+		Limits:           s.limits(),
 		MayRunUnconfined: s.Unconfined == nil,
 		Edit:             func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) },
 	}
 	if !s.isUnconfined() {
 		cfg.Hidden = u.set.hidden
 	}
-	if s.Plugin != "" {
-		cfg.Catalog, err = catalog.Open(cmp.Or(s.Catalog, u.set.config.Plugins))
+	if s.Plugin.Value != "" {
+		cfg.Catalog, err = catalog.Open(s.Catalog)
 	}
 	return cfg, markMissing(err)
 }
@@ -153,7 +153,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		settings, err := s.mergeSettings("")
 		return settings + fileContents(u.Builtin, settings), err
 	}
-	if s.Plugin == "" {
+	if s.Plugin.Value == "" {
 		sum, err := catalog.Sum(s.Path)
 		if err != nil {
 			return "", err
@@ -161,11 +161,11 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		settings, err := s.mergeSettings("")
 		return fmt.Sprint(s.Path, sum, s.conditions(), s.Unconfined == nil, settings), err
 	}
-	plugins, err := catalog.Open(cmp.Or(s.Catalog, u.set.config.Plugins))
+	plugins, err := catalog.Open(s.Catalog)
 	if err != nil {
 		return "", err
 	}
-	entry, err := plugins.Info(s.Plugin)
+	entry, err := plugins.Info(s.Plugin.Value)
 	if err != nil {
 		return "", err
 	}
@@ -174,7 +174,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		return "", err
 	}
 	settings, err = s.mergeSettings(settings)
-	return fmt.Sprint(s.Plugin, s.Catalog, entry.SHA256, entry.NoTLS, entry.Limits, s.conditions(), s.Unconfined == nil, settings), err
+	return fmt.Sprint(s.Plugin.Value, s.Catalog, entry.SHA256, entry.NoTLS, entry.Limits, s.conditions(), s.Unconfined == nil, settings), err
 }
 
 // reloadBy passes the current program and settings to a method of the plugin's supervisor.
@@ -221,6 +221,7 @@ func (u *unit) setSettings(s *Service) {
 	u.UnmanagedData = s.UnmanagedData
 	u.Unconfined = s.Unconfined
 	u.Env = s.Env
+	u.ProcessKeys = s.ProcessKeys
 	u.Catalog = s.Catalog
 	u.Deployed = s.Deployed
 }

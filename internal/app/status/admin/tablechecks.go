@@ -38,7 +38,7 @@ var serviceKinds = []checkKind{
 	kind("confinement", "a plugin is not fully confined",
 		"A plugin with `unconfined = true` has no such check.").withSubject("plugin NAME is not fully confined"),
 	kind("version", "a plugin does not run its intended version",
-		"Its last reload was rolled back, or another version is registered.").withSubject("plugin NAME does not run its intended version"),
+		"Its last reload was rolled back.").withSubject("plugin NAME does not run its intended version"),
 	kind("data", "a plugin's data needs attention",
 		"For example, its service [did not stop cleanly](stops.md#unclean-stops), no service uses it, or the disk is filling up.",
 		"The check also lists [its copies](plugin-data.md).").withSubject("the data of NAME needs attention"),
