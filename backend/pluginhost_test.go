@@ -249,7 +249,7 @@ func (h *fakeHost) serveData() {
 			d.ctx, d.unwatch = d.Watch(context.Background())
 			h.dials <- d
 		case pluginwire.Terminates:
-			raw.Close() // like release 0.11
+			raw.Close() // without a confirmation
 		default:
 			h.mu.Lock()
 			h.waiting[p.ID] <- pluginwire.NewConn(raw)

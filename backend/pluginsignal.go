@@ -15,8 +15,8 @@ import (
 // A service manager may send SIGTERM to Onelease and its plugins together, and an operator to one plugin. Only the host
 // can distinguish these, so a plugin reports the signal, and the host drains it in either case.
 
-// unconfirmedTimeout is how long a plugin waits for Drain from a host that has not confirmed its report, like that
-// of release 0.11. A stopping host first waits for an idle moment.
+// unconfirmedTimeout is how long a plugin waits for Drain from a host that has not confirmed its report.
+// A stopping host first waits for an idle moment.
 const unconfirmedTimeout = graceful.IdleTimeout + graceful.FlushTimeout
 
 // A termination handles a plugin's SIGTERM.

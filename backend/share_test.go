@@ -180,7 +180,7 @@ func TestFrontendWithAnotherKey(t *testing.T) {
 		})
 		defer r.stop()
 		time.Sleep(2 * time.Second)
-		if s := r.host.Stats().Frontends; !s[0].TellsApart || s[0].State != LinkUp || s[1].State != LinkRefused {
+		if s := r.host.Stats().Frontends; s[0].State != LinkUp || s[1].State != LinkRefused {
 			t.Errorf("frontends = %+v, want the first up and the second refused", s)
 		}
 		ids, _ := affinity.NewIDs(bytes.Repeat([]byte{3}, affinity.KeySize))

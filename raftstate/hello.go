@@ -21,7 +21,7 @@ import (
 //	body:   node ID, cluster and refusal, each as 1 byte length and text
 //	        4 bytes: highest version of commands and snapshots that the node can read
 //	        1 byte: 1 if the node has state, otherwise 0
-//	        4 bytes, absent up to release 0.4: the node's heartbeat timeout in milliseconds
+//	        4 bytes, absent until the node has a Store: the node's heartbeat timeout in milliseconds
 //	        8 bytes, absent likewise: a random number that identifies the running node
 //	        2 bytes length and text, absent likewise: the address at which the node is reached
 //	        1 byte, absent if it is 0: the sum of flagBadDisk and flagHearsCandidate, as far as they apply
@@ -149,7 +149,7 @@ func parseHello(body []byte) (hello, error) {
 	return h, h.validate()
 }
 
-// parseExtension reads the fields that earlier releases do not send, if b has them.
+// parseExtension reads the optional fields, if b has them.
 func (h *hello) parseExtension(b []byte) {
 	const fixedSize = 4 + 8 + 2
 	if len(b) < fixedSize {

@@ -415,8 +415,7 @@ func (s *Store) changeMembership(ctx context.Context, submit func() raft.IndexFu
 }
 
 // awaitReplication waits up to contactTimeout until all reachable members have the whole log. A
-// member does not vote for a node that it does not know, and up to release 0.6 not for one whose
-// promotion it has missed. If this node died, that might be the only electable node.
+// member does not vote for a node that it does not know. If this node died, that might be the only electable node.
 func (s *Store) awaitReplication(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, s.contactTimeout())
 	defer cancel()

@@ -64,6 +64,9 @@ type Config struct {
 	// MaxVersion limits the node, and so the cluster, to an older version of commands and
 	// snapshots, so that an older program can still read the directory. ledger.Version if 0.
 	MaxVersion uint32
+	// AssumedVersion is the version that a member is taken to read until it has responded. With 0, such
+	// a member keeps the State at its version.
+	AssumedVersion uint32
 	// Preset is the cluster's timing; LAN if zero.
 	Preset Preset
 	// Logger receives raft's errors, and the rest of its log at debug level; slog.Default if nil.

@@ -3,11 +3,8 @@ package ownership_test
 import (
 	"bytes"
 	"context"
-	"crypto/ecdh"
-	"errors"
 	"log/slog"
 	"net"
-	"reflect"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -15,11 +12,10 @@ import (
 
 	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/cluster/dialer"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/syncutil"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/switches"
@@ -106,45 +102,29 @@ func await[T any](ctx context.Context, t *testing.T, what string, c <-chan T) (v
 	return value
 }
 
-// request asks the leader to sign a LeaseSet with one tunnel.
-func (m *member) request() (*i2p.LeaseSet2, error) { return m.requestFor(5 * time.Minute) }
+// hasPlanner attaches the backend to the leader's planner, and reports whether that sends it orders.
+func (m *member) hasPlanner() bool {
+	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Second)
+	defer cancel()
+	ordered := make(chan struct{}, 1)
+	attached, send := m.Attach(ctx, func(*controlpb.ToOwner) { syncutil.Signal(ordered) })
+	if send == nil {
+		return false
+	}
 
-func (m *member) requestFor(lifetime time.Duration) (*i2p.LeaseSet2, error) {
-	signed, err := m.Sign(&i2p.LeaseSet2{
-		Keys:   []i2p.EncryptionKey{{Type: i2p.CryptoMLKEM768}, {Type: i2p.CryptoX25519}},
-		Leases: []i2p.Lease{{Gateway: i2p.Hash{1}, Tunnel: 2, End: time.Now().Add(lifetime).Truncate(time.Second)}},
-	})
-	if err != nil {
-		return nil, err
+	send(&controlpb.FromOwner{Attach: true, Report: &controlpb.OwnerReport{}})
+	select {
+	case <-ordered:
+		return true
+	case <-attached.Done():
+		return false
 	}
-	ls, _, err := i2p.ParseLeaseSet2(signed)
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	return ls, nil
 }
 
-// sign calls request, and checks that the LeaseSet is valid and lists the same public keys as
-// sessions that use key.
-func (m *member) sign(key *ecdh.PrivateKey) (*i2p.LeaseSet2, error) {
-	ls, err := m.request()
-	if err != nil {
-		return nil, err
-	}
-	sessions, err := ratchet.New(ratchet.Config{Key: key})
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	if err := ls.Verify(); err != nil || !reflect.DeepEqual(ls.Keys, sessions.Keys()) {
-		m.t.Errorf("LeaseSet = %+v, Verify = %v; want a valid one with the sessions' keys", ls, err)
-	}
-	return ls, nil
-}
-
-func (m *member) checkRefused() {
+func (m *member) checkPlanner(want bool) {
 	m.t.Helper()
-	if _, err := m.sign(nil); !errors.Is(err, ownership.ErrRefused) {
-		m.t.Errorf("Sign by a standby backend = %v, want ErrRefused", err)
+	if got := m.hasPlanner(); got != want {
+		m.t.Errorf("the backend gets the planner's orders: %t, want %t", got, want)
 	}
 }
 
@@ -170,95 +150,41 @@ func startCluster(t *testing.T, n int) (context.Context, *cluster.Local) {
 }
 
 // TestIsolatedLeader checks that a leader that no backend can reach transfers leadership, after
-// which LeaseSets are signed again.
+// which the owner has a planner again.
 func TestIsolatedLeader(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
 	ctx, balancers := startCluster(t, 3)
 	m := join(ctx, t, balancers, "a")
-	owned := await(ctx, t, "the backend owns the Destination", m.began)
+	await(ctx, t, "the backend owns the Destination", m.began)
 	m.mu.Lock()
 	m.unreachable = balancers.Leader().Address()
 	m.mu.Unlock()
 	m.disconnect(true)
 	m.disconnect(false)
-	_, err := m.sign(owned.Key)
-	if !errors.Is(err, ownership.ErrNoLeader) {
-		t.Errorf("Sign with an unreachable leader = %v, want ErrNoLeader", err)
-	}
-	for errors.Is(err, ownership.ErrNoLeader) && ctx.Err() == nil {
-		_, err = m.sign(owned.Key)
-	}
-	if err != nil || len(m.ended) > 0 {
-		t.Errorf("Sign through the new leader = %v, ownership ended %d times; want nil and 0", err, len(m.ended))
+	testkit.Until(t, "the owner reaches another leader", m.hasPlanner)
+	if leader := m.Status().Leader; leader == m.unreachable || len(m.ended) > 0 {
+		t.Errorf("leader = %s, ownership ended %d times; want another leader and 0", leader, len(m.ended))
 	}
 }
 
-// TestStandbyCannotChangeKeys checks that a standby that claims one key for all encryption types
-// does not change the listed keys, which would make the site identifiable.
-func TestStandbyCannotChangeKeys(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, balancers := startCluster(t, 3)
-		m := join(ctx, t, balancers, "a")
-		owned := await(ctx, t, "the backend owns the Destination", m.began)
-		if _, err := m.sign(owned.Key); err != nil {
-			t.Fatal(err)
-		}
-		creds, err := balancers.Join(ctx, pki.Backend, "earlier")
-		if err != nil {
-			t.Fatal(err)
-		}
-		conn, err := dialer.Dialer{Dial: balancers.Dial, TLS: pki.ClientTLS(creds, pki.Balancer, "")}.Connect(balancers.Leader().Address())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		stream, err := clusterpb.NewClusterClient(conn).Serve(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := stream.Send(&clusterpb.FromBackend{Kind: &clusterpb.FromBackend_Hello{Hello: &clusterpb.BackendHello{Version: 1}}}); err != nil {
-			t.Fatal(err)
-		}
-		if reply, err := stream.Recv(); err != nil || reply.GetOwner().GetBackend() != "a" {
-			t.Fatalf("leader's reply = %v, %v; want the owner's name", reply, err)
-		}
-		if _, err := m.sign(owned.Key); err != nil {
-			t.Fatal(err)
-		}
-	})
-}
-
-// TestOwner checks that only the owner gets LeaseSets signed, across failures of owners and
-// leaders, and that each is newer than all earlier ones.
+// TestOwner checks that only the owner gets the planner's orders, across failures of owners and leaders.
 func TestOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, balancers := startCluster(t, 3)
 
 		a := join(ctx, t, balancers, "a")
 		ownedByA := await(ctx, t, "a owns the Destination", a.began)
-		first, err := a.sign(ownedByA.Key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		a.checkPlanner(true)
 		// Kill the leader before b joins, so that no backend is waiting to take over.
 		balancers.Leader().Kill()
-		second, err := a.sign(ownedByA.Key)
-		for errors.Is(err, ownership.ErrNoLeader) && ctx.Err() == nil {
-			second, err = a.sign(ownedByA.Key)
-		}
-		if err != nil || !second.Published.After(first.Published) {
-			t.Fatalf("LeaseSet after losing the leader = %+v, %v; want one later than %v", second, err, first.Published)
-		}
+		testkit.Until(t, "a has the next leader's planner", a.hasPlanner)
 		b := join(ctx, t, balancers, "b")
-		b.checkRefused()
+		b.checkPlanner(false)
 
 		a.disconnect(true)
 		ownedByB := await(ctx, t, "b owns the Destination", b.began)
-		third, err := b.sign(ownedByB.Key)
-		if err != nil || !third.Published.After(second.Published) {
-			t.Fatalf("LeaseSet after losing the owner = %+v, %v; want one later than %v", third, err, second.Published)
-		}
+		b.checkPlanner(true)
 		if bytes.Compare(ownedByB.Fence(), ownedByA.Fence()) <= 0 || !ownedByA.Key.Equal(ownedByB.Key) {
 			t.Error("the successor's fencing token is not later or its session key differs; want a later token and the same key")
 		}
@@ -267,7 +193,7 @@ func TestOwner(t *testing.T) {
 		}
 		a.disconnect(false)
 		await(ctx, t, "a stands by", a.ended)
-		a.checkRefused()
+		a.checkPlanner(false)
 
 		b.Resign(ctx)
 		await(ctx, t, "b stands by", b.ended)

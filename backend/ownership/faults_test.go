@@ -6,9 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/testkit/tcptest"
-	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // TestDistantOwner checks that a distant owner keeps the Destination through retransmissions and a
@@ -18,13 +16,13 @@ func TestDistantOwner(t *testing.T) {
 		ctx, balancers := startCluster(t, 1)
 		path := &tcptest.Path{RoundTrip: 300 * time.Millisecond}
 		far := joinWith(ctx, t, balancers, "far", path.Connect)
-		owned := await(ctx, t, "far owns the Destination", far.began)
+		await(ctx, t, "far owns the Destination", far.began)
 		near := join(ctx, t, balancers, "near")
 		time.Sleep(5 * time.Second)
 
 		path.Lose(3)
-		if _, err := far.sign(owned.Key); err != nil || path.Connections() != 1 {
-			t.Errorf("Sign during retransmissions = %v with %d connections, want nil with 1", err, path.Connections())
+		if planned := far.hasPlanner(); !planned || path.Connections() != 1 {
+			t.Errorf("orders during retransmissions: %t, with %d connections; want true with 1", planned, path.Connections())
 		}
 		path.Break()
 		time.Sleep(10 * time.Second)
@@ -56,29 +54,5 @@ func TestSilentBalancer(t *testing.T) {
 			t.Errorf("Status().Err = %q, want %q", got, want)
 		}
 		time.Sleep(5 * time.Minute) // wait until no dial is in progress
-	})
-}
-
-// TestGreedyOwner checks that an owner that continuously requests leases lasting a day gets valid
-// LeaseSets at a bounded rate, and that its successor is served.
-func TestGreedyOwner(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, balancers := startCluster(t, 1)
-		greedy := join(ctx, t, balancers, "a")
-		await(ctx, t, "a owns the Destination", greedy.began)
-		next := join(ctx, t, balancers, "b")
-		for range 60 {
-			ls, err := greedy.requestFor(24 * time.Hour)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if time.Until(ls.Published) > ledger.MaxAhead || ls.Leases[0].End.Sub(ls.Published) > i2p.MaxLeaseSetLife {
-				t.Fatalf("at %v: LeaseSet dated %v with a lease until %v, want both within their limits", time.Now(), ls.Published, ls.Leases[0].End)
-			}
-		}
-		greedy.disconnect(true)
-		if _, err := next.sign(await(ctx, t, "b owns the Destination", next.began).Key); err != nil {
-			t.Errorf("successor's Sign = %v, want nil", err)
-		}
 	})
 }

@@ -35,12 +35,10 @@ func FuzzMessages(f *testing.F) {
 	appointment := encode(&clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Owner{Owner: &clusterpb.Owner{
 		Backend: "a", Generation: 1, Number: 2, Key: owner.secret, Secret: owner.secret,
 	}}})
-	signed := encode(&clusterpb.ToBackend{Kind: &clusterpb.ToBackend_Signed{Signed: &clusterpb.SignedLeaseSet{Id: 1}}})
 	f.Add(sessions, appointment)
-	f.Add(signed, signed)
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		c := New(Config{Name: "a"})
-		l := &leaderConn{pendingSigns: map[uint64]chan *clusterpb.SignedLeaseSet{1: make(chan *clusterpb.SignedLeaseSet, 1)}}
+		l := &leaderConn{}
 		for _, b := range [][]byte{first, second} {
 			var m clusterpb.ToBackend
 			if proto.Unmarshal(b, &m) != nil || c.handle(l, &m) != nil {

@@ -66,7 +66,7 @@ func (c *Client) handleAlive(l *leaderConn, m *clusterpb.Alive) error {
 // readStatus returns the status in a heartbeat, or nil if it has not changed.
 func (l *leaderConn) readStatus(m *clusterpb.Alive) (site *controlpb.Status, err error) {
 	if len(m.GetStatusChange()) == 0 {
-		return m.GetStatus(), nil
+		return nil, nil
 	}
 	l.status, err = delta.Apply(l.status, m.GetStatusChange())
 	if err != nil {

@@ -91,7 +91,7 @@ func (c *Client) returnSessions(ctx context.Context) {
 	}
 }
 
-// sendReturned reports whether the leader has passed m to an owner. One of an earlier release never does.
+// sendReturned reports whether the leader has passed m to an owner.
 func (l *leaderConn) sendReturned(m *clusterpb.Sessions) bool {
 	select {
 	case <-l.returnPassed: // a late confirmation

@@ -29,8 +29,8 @@ func (r *rig) refusesLater(role pki.Role, name string) bool {
 func TestRemovedMachineStaysRemoved(t *testing.T) {
 	t.Parallel()
 	for name, prepare := range map[string]func(*rig){
-		"a member":                      func(*rig) {},
-		"removed by an earlier release": func(r *rig) { r.remove(clusterpb.ChangeRequest_KIND_REMOVE, "b2", false) },
+		"a member":                  func(*rig) {},
+		"only its balancer removed": func(r *rig) { r.remove(clusterpb.ChangeRequest_KIND_REMOVE, "b2", false) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -60,17 +60,6 @@ func (r *rig) otherRequest() []byte {
 	return csr
 }
 
-// TestOlderJoin checks that older programs, which send the secret itself, can still join.
-func TestOlderJoin(t *testing.T) {
-	t.Parallel()
-	r := newRig(t)
-	r.form(1)
-	token := r.invite("frontend", "f1")
-	if _, err := r.sendJoin(token, func(j *clusterpb.JoinRequest) { j.Version, j.Secret = 1, token.Secret() }); err != nil {
-		t.Error(err)
-	}
-}
-
 // TestTokenIsForOne checks that a token works only once, under any leader, and that an invalid
 // request does not consume it.
 func TestTokenIsForOne(t *testing.T) {
@@ -88,7 +77,7 @@ func TestTokenIsForOne(t *testing.T) {
 		{"a wrong secret", func(j *clusterpb.JoinRequest) { j.Secret[0]++ }, codes.PermissionDenied, "onelease cluster invite"},
 		{"half a secret", func(j *clusterpb.JoinRequest) { j.Secret = j.Secret[:16] }, codes.PermissionDenied, "not known"},
 		{"no secret", func(j *clusterpb.JoinRequest) { j.Secret = nil }, codes.PermissionDenied, "not known"},
-		{"a wrong secret of an older program", func(j *clusterpb.JoinRequest) { j.Version, j.Secret = 1, make([]byte, 32) }, codes.PermissionDenied, "not known"},
+		{"the secret itself, as in version 1", func(j *clusterpb.JoinRequest) { j.Version, j.Secret = 1, token.Secret() }, codes.FailedPrecondition, "version 1"},
 		{"the proof of another request", func(j *clusterpb.JoinRequest) { j.Request = r.otherRequest() }, codes.PermissionDenied, "not known"},
 		{"a clock ahead", func(j *clusterpb.JoinRequest) { j.ClockMs += 61_000 }, codes.FailedPrecondition, "use the same token again"},
 		{"a clock behind", func(j *clusterpb.JoinRequest) { j.ClockMs -= 61_000 }, codes.FailedPrecondition, "NTP"},

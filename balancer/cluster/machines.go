@@ -18,8 +18,7 @@ import (
 // A node token admits several machines (see pki.Machine). The state holds one ordinary invitation
 // for each use, so the token needs no new state version.
 
-// maxMachineUses is the most machines that one token admits. Each use is a commit, and a leader of
-// release 0.6 knows of no more.
+// maxMachineUses is the most machines that one token admits. Each use is a commit.
 const maxMachineUses = 8
 
 // useID returns the ID of the invitation for one use of a node token.

@@ -406,7 +406,7 @@ func (n *Node) authorizeCall(ctx context.Context, method string) error {
 	if id.Role == pki.Balancer && !beforeMembership[method] && !n.isMember(id.Name) {
 		return status.Errorf(codes.PermissionDenied, "balancer %q is not a member of the cluster: start it, and wait until it is", id.Name)
 	}
-	return nil
+	return n.checkRelease(id, method)
 }
 
 // recheckCaller checks a caller's certificate again once a new leader has applied the log. After a

@@ -63,7 +63,7 @@ func (r *reloads) Reload(ctx context.Context, request *reloadpb.ReloadRequest) (
 			order.taken = true // too late now
 			r.mu.Unlock()
 			if !taken {
-				return nil, status.Error(codes.FailedPrecondition, "the backend does not respond: it is down, or runs an earlier release, which needs onelease plugin reload on its machine")
+				return nil, status.Error(codes.FailedPrecondition, "the backend does not respond: check that it is running")
 			}
 		case <-ctx.Done():
 			return nil, status.FromContextError(ctx.Err()).Err()

@@ -143,9 +143,7 @@ func TestWrittenInvitation(t *testing.T) {
 		if _, err := leader.store.Apply(t.Context(), ledger.PutInvite(invite, time.Now())); err != nil {
 			t.Fatal(err)
 		}
-		_, err := r.sendJoin(r.invite(role, "eve"), func(j *clusterpb.JoinRequest) { j.Version, j.Invite, j.Secret = 1, invite.ID, secret })
-		wantCode(t, role, err, codes.PermissionDenied, "not known")
-		_, err = r.sendJoin(r.invite(role, "eve"), func(j *clusterpb.JoinRequest) {
+		_, err := r.sendJoin(r.invite(role, "eve"), func(j *clusterpb.JoinRequest) {
 			mac := hmac.New(sha256.New, secret)
 			mac.Write(j.GetRequest())
 			j.Invite, j.Secret = invite.ID, mac.Sum(nil)
@@ -267,27 +265,13 @@ func (r *rig) unsealCAKey(dir string) {
 	}
 }
 
-// TestOpenKeyIsSealed checks that a directory of an earlier version works, including for commands
-// while that version runs, and that the CA key is sealed as soon as the balancer has the
+// TestOpenKeyIsSealed checks that a directory of an earlier version works,
+// and that the CA key is sealed as soon as the balancer has the
 // Destination's keys.
 func TestOpenKeyIsSealed(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)
 	r.form(1)
-	earlier := copyDir(t, r.nodeDir(0))
-	r.unsealCAKey(earlier)
-	commander, err := r.clientOf(earlier).Commander(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	leader, err := commander.AwaitLeader(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer leader.Close()
-	if _, err := leader.Invite(t.Context(), &clusterpb.InviteRequest{Role: "frontend", Name: "f1"}); err != nil {
-		t.Errorf("Invite = %v, want nil", err)
-	}
 	r.nodes[0].Kill()
 	r.unsealCAKey(r.nodeDir(0))
 	locked, err := Start(Config{Dir: r.nodeDir(0), Listen: r.nodes[0].Address(), Logger: r.logger})

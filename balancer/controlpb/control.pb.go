@@ -80,7 +80,7 @@ func (ConnState) EnumDescriptor() ([]byte, []int) {
 type Health_Succession int32
 
 const (
-	Health_SUCCESSION_UNSPECIFIED Health_Succession = 0 // it cannot tell, as in earlier releases
+	Health_SUCCESSION_UNSPECIFIED Health_Succession = 0 // it cannot tell
 	Health_SUCCESSION_PENDING     Health_Succession = 1 // it knows of no loss, or is still stopping its plugins
 	Health_SUCCESSION_BY_COMMAND  Health_Succession = 2 // it may lack the data
 	Health_SUCCESSION_AUTOMATIC   Health_Succession = 3
@@ -661,8 +661,7 @@ type Hello struct {
 	// The round-trip time that the sender measured while connecting; 0 if unknown. Both sides extend
 	// their timeouts by it.
 	RoundTripMs uint32 `protobuf:"varint,9,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
-	// The router is an Onelease router. No role is set in that case, so that leaders of earlier
-	// releases refuse it.
+	// The router is an Onelease router. No role is set in that case.
 	Own             bool   `protobuf:"varint,10,opt,name=own,proto3" json:"own,omitempty"`
 	DestinationHash []byte `protobuf:"bytes,11,opt,name=destination_hash,json=destinationHash,proto3" json:"destination_hash,omitempty"` // hash of an added Destination; empty for the cluster's first
 	unknownFields   protoimpl.UnknownFields
@@ -1459,7 +1458,7 @@ func (x *Installed) GetError() string {
 type Heartbeat struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ClockMs int64                  `protobuf:"varint,1,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"` // as in Hello; 0 from a leader
-	// The backends of a stock router's frontend. Unset by earlier releases.
+	// The backends of a stock router's frontend.
 	Backends *AttachedBackends `protobuf:"bytes,2,opt,name=backends,proto3" json:"backends,omitempty"`
 	// From a leader: no other stock router could take over, so this one keeps its session if it is silent.
 	Irreplaceable bool `protobuf:"varint,3,opt,name=irreplaceable,proto3" json:"irreplaceable,omitempty"`
@@ -1865,7 +1864,7 @@ func (x *ProbeReply) GetDestinationFound() bool {
 }
 
 // Look asks the frontend to look up the Destination in the netDB through its router, as a visitor
-// would. Frontends of earlier versions do not answer.
+// would.
 type Look struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2046,7 +2045,7 @@ type Status struct {
 	Exclusive      bool     `protobuf:"varint,19,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
 	Preference     []string `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
 	PrivateAddress string   `protobuf:"bytes,21,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // the b33 address of a private Destination; empty if it is public
-	Choice         *Choice  `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`                                       // unset unless exclusive, and from leaders of earlier releases
+	Choice         *Choice  `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`                                       // unset unless exclusive
 	Paused         bool     `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because the owner's services are paused for a release
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -2367,7 +2366,7 @@ type BackendStatus struct {
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Attached      bool                   `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
 	Standby       bool                   `protobuf:"varint,3,opt,name=standby,proto3" json:"standby,omitempty"`
-	Health        *Health                `protobuf:"bytes,4,opt,name=health,proto3" json:"health,omitempty"`    // unset if the backend is down, or runs an earlier release
+	Health        *Health                `protobuf:"bytes,4,opt,name=health,proto3" json:"health,omitempty"`    // unset if the backend is down
 	Weight        uint32                 `protobuf:"varint,5,opt,name=weight,proto3" json:"weight,omitempty"`   // as known to the owner; 0 if the backend is draining, or not attached to an owner that serves SAM
 	Serving       bool                   `protobuf:"varint,6,opt,name=serving,proto3" json:"serving,omitempty"` // the backend receives new visitors
 	Foreign       bool                   `protobuf:"varint,7,opt,name=foreign,proto3" json:"foreign,omitempty"` // the backend is attached only to the owner, so it reports no health and cannot take over
@@ -2462,8 +2461,8 @@ type Health struct {
 	Stopping              bool                   `protobuf:"varint,3,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	Sam                   string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`                                                    // host:port at which it serves other backends as the owner; empty if it does not
 	Shares                []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"`                                              // from such an owner: the attached backends, including itself
-	FailedServices        uint32                 `protobuf:"varint,6,opt,name=failed_services,json=failedServices,proto3" json:"failed_services,omitempty"`       // the number of failures in service_error; 0 from earlier releases
-	TakesPermits          bool                   `protobuf:"varint,7,opt,name=takes_permits,json=takesPermits,proto3" json:"takes_permits,omitempty"`             // it follows Owner.exclusive
+	FailedServices        uint32                 `protobuf:"varint,6,opt,name=failed_services,json=failedServices,proto3" json:"failed_services,omitempty"`       // the number of failures in service_error
+	TakesPermits          bool                   `protobuf:"varint,7,opt,name=takes_permits,json=takesPermits,proto3" json:"takes_permits,omitempty"`             // always set
 	Preference            []string               `protobuf:"bytes,8,rep,name=preference,proto3" json:"preference,omitempty"`                                      // its setting one-at-a-time
 	BusyServices          uint32                 `protobuf:"varint,9,opt,name=busy_services,json=busyServices,proto3" json:"busy_services,omitempty"`             // how many of failed_services may merely be busy
 	FailoverDelayMs       uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
@@ -3414,21 +3413,18 @@ type RouterOrders struct {
 	Hops    int32                  `protobuf:"varint,4,opt,name=hops,proto3" json:"hops,omitempty"`
 	// How long to wait before other tunnels replace the current ones, so that routers take turns.
 	RebuildDelayMs int64    `protobuf:"varint,5,opt,name=rebuild_delay_ms,json=rebuildDelayMs,proto3" json:"rebuild_delay_ms,omitempty"`
-	Share          uint32   `protobuf:"varint,6,opt,name=share,proto3" json:"share,omitempty"` // inbound tunnels for the LeaseSet, if the router cannot supply them on order
 	Rhythm         uint64   `protobuf:"varint,7,opt,name=rhythm,proto3" json:"rhythm,omitempty"`
 	Directed       bool     `protobuf:"varint,8,opt,name=directed,proto3" json:"directed,omitempty"` // the leader selects the hops
 	Siblings       [][]byte `protobuf:"bytes,9,rep,name=siblings,proto3" json:"siblings,omitempty"`
 	Draining       bool     `protobuf:"varint,10,opt,name=draining,proto3" json:"draining,omitempty"`
 	// The backend that may use the router, and its fencing token. An earlier token is ignored.
-	Owner      string          `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
-	Fence      []byte          `protobuf:"bytes,12,opt,name=fence,proto3" json:"fence,omitempty"`
-	Generation uint64          `protobuf:"varint,13,opt,name=generation,proto3" json:"generation,omitempty"`            // the generation of lease_set
-	LeaseSet   *LeaseSetStatus `protobuf:"bytes,14,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // the newest, without its bytes
-	Edges      bool            `protobuf:"varint,15,opt,name=edges,proto3" json:"edges,omitempty"`                      // a router of the Destination is behind an edge
-	// The router builds inbound tunnels for the LeaseSet only on order. Frontends and routers of
-	// earlier releases apply share instead.
-	Supply        bool          `protobuf:"varint,16,opt,name=supply,proto3" json:"supply,omitempty"`
-	TunnelOrders  *TunnelOrders `protobuf:"bytes,17,opt,name=tunnel_orders,json=tunnelOrders,proto3" json:"tunnel_orders,omitempty"` // unset until the leader knows the router's tunnels
+	Owner         string          `protobuf:"bytes,11,opt,name=owner,proto3" json:"owner,omitempty"`
+	Fence         []byte          `protobuf:"bytes,12,opt,name=fence,proto3" json:"fence,omitempty"`
+	Generation    uint64          `protobuf:"varint,13,opt,name=generation,proto3" json:"generation,omitempty"`                        // the generation of lease_set
+	LeaseSet      *LeaseSetStatus `protobuf:"bytes,14,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"`             // the newest, without its bytes
+	Edges         bool            `protobuf:"varint,15,opt,name=edges,proto3" json:"edges,omitempty"`                                  // a router of the Destination is behind an edge
+	Supply        bool            `protobuf:"varint,16,opt,name=supply,proto3" json:"supply,omitempty"`                                // always set: the router builds inbound tunnels for the LeaseSet only on order
+	TunnelOrders  *TunnelOrders   `protobuf:"bytes,17,opt,name=tunnel_orders,json=tunnelOrders,proto3" json:"tunnel_orders,omitempty"` // unset until the leader knows the router's tunnels
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3494,13 +3490,6 @@ func (x *RouterOrders) GetHops() int32 {
 func (x *RouterOrders) GetRebuildDelayMs() int64 {
 	if x != nil {
 		return x.RebuildDelayMs
-	}
-	return 0
-}
-
-func (x *RouterOrders) GetShare() uint32 {
-	if x != nil {
-		return x.Share
 	}
 	return 0
 }
@@ -3627,7 +3616,7 @@ func (x *TunnelOrders) GetOrders() []*TunnelOrders_Order {
 	return nil
 }
 
-// SuppliedTunnel is an inbound tunnel of a router that supplies tunnels on order.
+// SuppliedTunnel is one of a router's inbound tunnels.
 type SuppliedTunnel struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Order         uint64                 `protobuf:"varint,1,opt,name=order,proto3" json:"order,omitempty"` // 0 for a spare tunnel
@@ -3691,11 +3680,10 @@ type RouterReport struct {
 	ClockMs       int64                  `protobuf:"varint,6,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"` // the router's clock
 	Address       string                 `protobuf:"bytes,7,opt,name=address,proto3" json:"address,omitempty"`                 // as in FrontendStatus
 	Spec          *TunnelSpec            `protobuf:"bytes,8,opt,name=spec,proto3" json:"spec,omitempty"`
-	Share         uint32                 `protobuf:"varint,9,opt,name=share,proto3" json:"share,omitempty"` // as last ordered
 	Rhythm        uint64                 `protobuf:"varint,10,opt,name=rhythm,proto3" json:"rhythm,omitempty"`
 	Edge          bool                   `protobuf:"varint,11,opt,name=edge,proto3" json:"edge,omitempty"`                                  // the router is behind an edge; if it is down, it was when last seen
 	AllowDirect   bool                   `protobuf:"varint,12,opt,name=allow_direct,json=allowDirect,proto3" json:"allow_direct,omitempty"` // the operator has confirmed that it may serve without an edge beside routers with one
-	Supplies      bool                   `protobuf:"varint,13,opt,name=supplies,proto3" json:"supplies,omitempty"`                          // RouterOrders.supply is in effect
+	Supplies      bool                   `protobuf:"varint,13,opt,name=supplies,proto3" json:"supplies,omitempty"`                          // always set while the router is up
 	Supplied      []*SuppliedTunnel      `protobuf:"bytes,14,rep,name=supplied,proto3" json:"supplied,omitempty"`
 	Stopping      bool                   `protobuf:"varint,15,opt,name=stopping,proto3" json:"stopping,omitempty"` // the frontend's machine has begun a graceful stop
 	unknownFields protoimpl.UnknownFields
@@ -3786,13 +3774,6 @@ func (x *RouterReport) GetSpec() *TunnelSpec {
 		return x.Spec
 	}
 	return nil
-}
-
-func (x *RouterReport) GetShare() uint32 {
-	if x != nil {
-		return x.Share
-	}
-	return 0
 }
 
 func (x *RouterReport) GetRhythm() uint64 {
@@ -4285,7 +4266,7 @@ type OwnerOrders struct {
 	Routes   []*OwnerOrders_Route   `protobuf:"bytes,1,rep,name=routes,proto3" json:"routes,omitempty"`
 	LeaseSet []byte                 `protobuf:"bytes,2,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // empty if this leader has signed none for this owner
 	// A new number means that lease_set lacks the leases of a lost router, which visitors must learn.
-	// It is 0 if there is no loss to announce, and absent from leaders before release 0.11.
+	// It is always set, and 0 if there is no loss to announce.
 	LastLoss      *uint64 `protobuf:"varint,3,opt,name=last_loss,json=lastLoss,proto3,oneof" json:"last_loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5136,14 +5117,13 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bToRouter\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\x06orders\x18\x02 \x01(\v2!.onelease.control.v1.RouterOrdersR\x06orders\x12<\n" +
-	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\x98\x04\n" +
+	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\x88\x04\n" +
 	"\fRouterOrders\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aprogram\x18\x02 \x01(\x04R\aprogram\x12\x18\n" +
 	"\atunnels\x18\x03 \x01(\rR\atunnels\x12\x12\n" +
 	"\x04hops\x18\x04 \x01(\x05R\x04hops\x12(\n" +
-	"\x10rebuild_delay_ms\x18\x05 \x01(\x03R\x0erebuildDelayMs\x12\x14\n" +
-	"\x05share\x18\x06 \x01(\rR\x05share\x12\x16\n" +
+	"\x10rebuild_delay_ms\x18\x05 \x01(\x03R\x0erebuildDelayMs\x12\x16\n" +
 	"\x06rhythm\x18\a \x01(\x04R\x06rhythm\x12\x1a\n" +
 	"\bdirected\x18\b \x01(\bR\bdirected\x12\x1a\n" +
 	"\bsiblings\x18\t \x03(\fR\bsiblings\x12\x1a\n" +
@@ -5157,7 +5137,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\tlease_set\x18\x0e \x01(\v2#.onelease.control.v1.LeaseSetStatusR\bleaseSet\x12\x14\n" +
 	"\x05edges\x18\x0f \x01(\bR\x05edges\x12\x16\n" +
 	"\x06supply\x18\x10 \x01(\bR\x06supply\x12F\n" +
-	"\rtunnel_orders\x18\x11 \x01(\v2!.onelease.control.v1.TunnelOrdersR\ftunnelOrders\"\xa1\x01\n" +
+	"\rtunnel_orders\x18\x11 \x01(\v2!.onelease.control.v1.TunnelOrdersR\ftunnelOrdersJ\x04\b\x06\x10\a\"\xa1\x01\n" +
 	"\fTunnelOrders\x12?\n" +
 	"\x06orders\x18\x01 \x03(\v2'.onelease.control.v1.TunnelOrders.OrderR\x06orders\x1aP\n" +
 	"\x05Order\x12\x0e\n" +
@@ -5166,7 +5146,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bgateways\x18\x03 \x03(\fR\bgateways\"X\n" +
 	"\x0eSuppliedTunnel\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x120\n" +
-	"\x05lease\x18\x02 \x01(\v2\x1a.onelease.control.v1.LeaseR\x05lease\"\x80\x04\n" +
+	"\x05lease\x18\x02 \x01(\v2\x1a.onelease.control.v1.LeaseR\x05lease\"\xf0\x03\n" +
 	"\fRouterReport\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.onelease.control.v1.ConnStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
@@ -5175,15 +5155,15 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05sends\x18\x05 \x01(\bR\x05sends\x12\x19\n" +
 	"\bclock_ms\x18\x06 \x01(\x03R\aclockMs\x12\x18\n" +
 	"\aaddress\x18\a \x01(\tR\aaddress\x123\n" +
-	"\x04spec\x18\b \x01(\v2\x1f.onelease.control.v1.TunnelSpecR\x04spec\x12\x14\n" +
-	"\x05share\x18\t \x01(\rR\x05share\x12\x16\n" +
+	"\x04spec\x18\b \x01(\v2\x1f.onelease.control.v1.TunnelSpecR\x04spec\x12\x16\n" +
 	"\x06rhythm\x18\n" +
 	" \x01(\x04R\x06rhythm\x12\x12\n" +
 	"\x04edge\x18\v \x01(\bR\x04edge\x12!\n" +
 	"\fallow_direct\x18\f \x01(\bR\vallowDirect\x12\x1a\n" +
 	"\bsupplies\x18\r \x01(\bR\bsupplies\x12?\n" +
 	"\bsupplied\x18\x0e \x03(\v2#.onelease.control.v1.SuppliedTunnelR\bsupplied\x12\x1a\n" +
-	"\bstopping\x18\x0f \x01(\bR\bstopping\"\xe6\x01\n" +
+	"\bstopping\x18\x0f \x01(\bR\bstoppingJ\x04\b\t\x10\n" +
+	"\"\xe6\x01\n" +
 	"\n" +
 	"TunnelSpec\x12>\n" +
 	"\ainbound\x18\x01 \x01(\v2$.onelease.control.v1.TunnelSpec.SideR\ainbound\x12@\n" +

@@ -76,8 +76,8 @@ func testDestinations(t *testing.T, s *site, dial func(context.Context, string, 
 	download := ct.Must(client.Do(request)).Body
 	defer download.Close()
 
-	if r := command("cluster", "destination", "add", "shop", "--keys", shopKeys); r.code != 0 || !strings.Contains(r.stdout, shop) || strings.Contains(r.stderr, "downgrade") {
-		t.Fatalf("destination add = %+v, want the address, and no downgrade warning since the node list has raised the version", r)
+	if r := command("cluster", "destination", "add", "shop", "--keys", shopKeys); r.code != 0 || !strings.Contains(r.stdout, shop) {
+		t.Fatalf("destination add = %+v, want the address", r)
 	}
 	if r := command("status", "--check"); r.code != exitFailed || !strings.Contains(r.stdout, "[!] destination shop: reachable: ") {
 		t.Errorf("status --check without a backend = %+v, want shop reported as unreachable", r)

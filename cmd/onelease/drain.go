@@ -27,8 +27,7 @@ other routers, the current visitors are moved or served until they leave, and af
 its session is closed. An Onelease router gets no new leases, and keeps those that it has until
 they expire, so that the LeaseSet does not show the drain. --fast unlists them immediately, which
 shows anybody who watches the LeaseSet that the site has several routers. A drain survives
-restarts, until "onelease undrain". In a cluster on Onelease routers it needs state version 3,
-which rules out a downgrade of the balancers.
+restarts, until "onelease undrain".
 
 --dir belongs to "onelease up" on this machine, or to a cluster's operator or balancer; in a
 cluster NAME is a router of this machine, or any frontend. --wait returns when the router can be stopped, which

@@ -18,10 +18,7 @@ func TestProposal140(t *testing.T) {
 	t.Parallel()
 	network, file := ct.NewLoopbackNetwork(t)
 	r, s := network.NewRouter(), newSite(t)
-	set := try(t, "", append([]string{"cluster", "policy", "set", "--select-hops", "--leases", "4"}, s.access("b1")...)...)
-	if set.code != 0 || !strings.Contains(set.stderr, "rules out a downgrade") {
-		t.Fatalf("policy set = %+v, want success with a downgrade warning", set)
-	}
+	do(t, append([]string{"cluster", "policy", "set", "--select-hops", "--leases", "4"}, s.access("b1")...)...)
 	s.join("frontend", "a")
 	s.join("frontend", "b")
 	s.join("backend", "web")

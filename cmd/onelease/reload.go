@@ -47,7 +47,7 @@ Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
 			}
 			err := reload(cmd.Context(), supervision.UnitSocket())
 			if errors.Is(err, backendprocess.ErrNotRunning) {
-				return fmt.Errorf("the unit's process does not listen on %s, as with an earlier release: restart the unit", supervision.UnitSocket())
+				return fmt.Errorf("the unit's process does not listen on %s: restart the unit", supervision.UnitSocket())
 			}
 			return err
 		},

@@ -18,12 +18,11 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/sample"
-	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
-)
 
-import ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+)
 
 // buildRelease builds the program of a release. It needs the repository's history.
 func buildRelease(t *testing.T, release releases.Release) string {
@@ -43,10 +42,6 @@ type rollingUpgrade struct {
 	client                   *http.Client // a visitor
 	running                  map[string]*process
 	fetched                  atomic.Int64
-	// cutsStreams means that the release's owner ends the streams that are open when it hands over. Requests
-	// then wait for requestMu while such a backend stops.
-	cutsStreams bool
-	requestMu   sync.Mutex
 }
 
 func newRollingUpgrade(t *testing.T, old string) *rollingUpgrade {
@@ -98,19 +93,21 @@ func (r *rollingUpgrade) restart(name string) {
 // upgrade restarts a node with this version, and waits for ten more pages.
 func (r *rollingUpgrade) upgrade(name string) {
 	r.restart(name)
+	r.awaitTenPages()
+}
+
+func (r *rollingUpgrade) awaitTenPages() {
 	enough := r.fetched.Load() + 10
-	ct.Await(r.t, "ten more pages to be fetched after the upgrade", func() bool { return r.fetched.Load() >= enough })
+	ct.Await(r.t, "ten more pages to be fetched", func() bool { return r.fetched.Load() >= enough })
 }
 
 // stop stops a node of the release, and keeps its log.
 func (r *rollingUpgrade) stop(name string) {
 	old := r.running[name]
-	if r.cutsStreams && old.cmd.Args[1] == "backend" {
-		r.requestMu.Lock()
-		defer r.requestMu.Unlock()
-	}
 	old.cmd.Process.Signal(syscall.SIGTERM)
-	_ = old.cmd.Wait() // the release's owner exits with 1 if a hand-over has cut an idle stream
+	if err := old.cmd.Wait(); err != nil {
+		r.t.Errorf("stop of %s: %v", name, err)
+	}
 	r.t.Cleanup(func() {
 		if r.t.Failed() {
 			r.t.Logf("log of %s before its upgrade:\n%s", name, old.log())
@@ -120,8 +117,6 @@ func (r *rollingUpgrade) stop(name string) {
 
 // fetch returns the site's home page.
 func (r *rollingUpgrade) fetch() (string, error) {
-	r.requestMu.Lock()
-	defer r.requestMu.Unlock()
 	response, err := r.client.Get("http://" + r.address + "/")
 	if err != nil {
 		return "", err
@@ -204,62 +199,39 @@ func (r *rollingUpgrade) startFrontends(names ...string) {
 	}
 }
 
-// format returns the version in which the cluster writes its state.
-func (r *rollingUpgrade) format() uint32 {
-	return decode[membersView](r.t, do(r.t, "cluster", "members", "--json", "--dir", r.path("b1"))).Format
+// upgrades are the kinds of running cluster. Each is given the program of a release.
+var upgrades = map[string]func(t *testing.T, old string){
+	"machines":         testUpgradeMachines,
+	"plugin-data":      testUpgradePluginData,
+	"writes":           testUpgradeLosesNoWrite,
+	"without-majority": testReleaseLeadsAfterOutage,
+	"stock": func(t *testing.T, old string) {
+		testUpgrade(t, old, "stock", "b1 b2 b3 publisher member-1 member-2 w1 w2")
+	},
+	"frontends": func(t *testing.T, old string) { testUpgrade(t, old, "frontends", "b1 b2 b3 f1 f2 w1 w2") },
+	"routers":   func(t *testing.T, old string) { testUpgrade(t, old, "routers", "b1 b2 b3 r1 w1 w2 r2") },
 }
 
-// upgradeOrders returns the kinds of cluster that a release can run, each with the order in which its nodes are upgraded.
-func upgradeOrders(release releases.Release) map[string]string {
-	orders := map[string]string{"stock": "b1 b2 b3 publisher member-1 member-2 w1 w2"}
-	if release.Before("0.3") {
-		orders["own"] = "b1 b2 b3 r1 r2 w1 w2"
-		orders["reverse"] = "w1 w2 r1 r2 b1 b2 b3"
-		return orders
-	}
-	orders["frontends"] = "b1 b2 b3 f1 f2 w1 w2"
-	if release.Before("0.4") {
-		orders["frontends-reverse"] = "w1 w2 f1 f2 b1 b2 b3"
-		return orders
-	}
-	orders["machines"] = "m1 m2 m3"
-	if !release.Before("0.6") {
-		orders["plugin-data"] = "m2 m1 m3"
-	}
-	return orders
-}
-
-// TestSoakUpgrade checks that no request fails while a running cluster of a release is upgraded
-// node by node, and that the node list is replicated only after the last balancer.
+// TestSoakUpgrade checks that no request fails while a running cluster of a release is upgraded node by node, and
+// that a cluster that is too old for that is refused.
 func TestSoakUpgrade(t *testing.T) {
 	if os.Getenv("ONELEASE_SOAK") == "" {
 		t.Skip("builds the releases, and waits for drains: make soak-upgrade")
 	}
-	for _, release := range sample.LastAndOlder(t, releases.Since("0.2")) {
+
+	for _, release := range sample.Last(t, releases.Since("0.12")) {
 		t.Run(release.String(), func(t *testing.T) {
 			old := buildRelease(t, release)
 			t.Parallel() // after all builds, which need the processor
-			for kind, order := range upgradeOrders(release) {
+			for kind, test := range upgrades {
 				t.Run(kind, func(t *testing.T) {
 					t.Parallel()
-					switch kind {
-					case "machines":
-						testUpgradeMachines(t, old, strings.Fields(order))
-					case "plugin-data":
-						testUpgradePluginData(t, old, strings.Fields(order))
-					default:
-						testUpgrade(t, release, old, kind, strings.Fields(order))
-					}
-				})
-			}
-			if !release.Before("0.11") {
-				t.Run("without-majority", func(t *testing.T) {
-					t.Parallel()
-					testReleaseLeadsAfterOutage(t, old)
+					test(t, old)
 				})
 			}
 		})
 	}
+	t.Run("0.11", testOldClusterIsRefused)
 }
 
 // newMachineUpgrade starts a network, and generates the key file site.dat.
@@ -285,9 +257,9 @@ func (r *rollingUpgrade) startMachines(names []string, flags ...string) {
 	}
 }
 
-// testUpgradeMachines upgrades the machines of "onelease up --cluster", which from 0.4 also changes
-// their default preset.
-func testUpgradeMachines(t *testing.T, old string, order []string) {
+// testUpgradeMachines upgrades the machines of "onelease up --cluster".
+func testUpgradeMachines(t *testing.T, old string) {
+	order := []string{"m1", "m2", "m3"}
 	r := newMachineUpgrade(t, old)
 	r.startMachines(order, "--keys", r.path("site.dat"), "--site", page(t, "hello"))
 	awaitStatus(t, r.path(order[0]), "1 more failure")
@@ -296,12 +268,12 @@ func testUpgradeMachines(t *testing.T, old string, order []string) {
 		r.upgrade(name)
 		awaitStatus(t, r.path(name), "1 more failure")
 	}
-	awaitStatus(t, r.path(order[0]), "[+] preset: wan", "[+] machines: 3 of 3 up")
+	awaitStatus(t, r.path(order[0]), "[+] machines: 3 of 3 up")
 }
 
 // testUpgradePluginData upgrades machines whose deployed plugin has its live copy on m1, and then
 // deploys a version of the plugin that converts its data. Visitors must get that data throughout.
-func testUpgradePluginData(t *testing.T, old string, order []string) {
+func testUpgradePluginData(t *testing.T, old string) {
 	r := newMachineUpgrade(t, old)
 	definition := func(commands string) string {
 		return fmt.Sprintf(`[[site]]
@@ -320,7 +292,7 @@ func testUpgradePluginData(t *testing.T, old string, order []string) {
 		t.Fatalf("page before the upgrade = %q, want a note", note)
 	}
 
-	for _, name := range order {
+	for _, name := range []string{"m2", "m1", "m3"} {
 		r.restart(name)
 		if got := r.awaitPage(); got != note {
 			t.Fatalf("page after the upgrade of %s = %q, want %q", name, got, note)
@@ -336,10 +308,8 @@ func testUpgradePluginData(t *testing.T, old string, order []string) {
 }
 
 // testUpgrade upgrades separate processes.
-func testUpgrade(t *testing.T, release releases.Release, old, kind string, order []string) {
-	beforeNodeList := release.Before("0.4")
+func testUpgrade(t *testing.T, old, kind, order string) {
 	r := newRollingUpgrade(t, old)
-	r.cutsStreams = release.Before("0.3") && kind != "stock"
 	defer func() {
 		for name, p := range r.running {
 			if t.Failed() {
@@ -360,7 +330,7 @@ func testUpgrade(t *testing.T, release releases.Release, old, kind string, order
 	ct.Await(t, "all three balancers to become voters", func() bool {
 		return strings.Count(r.command("", "cluster", "members", "--dir", r.path("b1"), "--json"), `"voter": true`) == 3
 	})
-	flags, withFrontends := []string{"--drain-limit", "5s", "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", page(t, "hello"))}, strings.HasPrefix(kind, "frontends")
+	flags, withFrontends := []string{"--drain-limit", "5s", "--builtin", "site", "--set", fmt.Sprintf("site.root=%q", page(t, "hello"))}, kind == "frontends"
 	if withFrontends {
 		r.startFrontends("f1", "f2")
 	} else {
@@ -376,35 +346,12 @@ func testUpgrade(t *testing.T, release releases.Release, old, kind string, order
 		r.awaitReady(name)
 	}
 	defer r.visit()()
-	for _, name := range order {
-		switch {
-		case strings.HasPrefix(name, "member"):
+	for name := range strings.FieldsSeq(order) {
+		if strings.HasPrefix(name, "member") {
 			r.command("", "drain", name, "--dir", r.path("b1"))
 			time.Sleep(160 * time.Second) // a visitor can be moved once its session is two minutes old
-		case name == "b3" && beforeNodeList:
-			r.upgradeLastBalancer(name, identity)
-			continue
 		}
 		r.upgrade(name)
 	}
 	awaitCommand(t, 0, []string{"of 2 routers", "w1", "w2", "MACHINE"}, "status", "--check", "--dir", r.path("b1"))
-}
-
-// upgradeLastBalancer checks that a balancer can be rolled back while it limits the state version,
-// and that the node list is replicated once it no longer does.
-func (r *rollingUpgrade) upgradeLastBalancer(name, identity string) {
-	restart := func(start func()) {
-		if got := r.format(); got >= ledger.NodesVersion {
-			r.t.Fatalf("state version = %d while %s cannot read it", got, name)
-		}
-		r.running[name].stop()
-		start()
-		r.awaitReady(name)
-		time.Sleep(3 * time.Second) // in which the leader would commit the list
-	}
-	args := r.running[name].cmd.Args[1:]
-	restart(func() { r.running[name] = start(r.t, append([]string{args[0], "--max-format", "4"}, args[1:]...)...) })
-	restart(func() { r.start("balancer", name, "--identity-file", identity) })
-	restart(func() { r.running[name] = start(r.t, args...) })
-	ct.Await(r.t, "the node list to be replicated", func() bool { return r.format() == ledger.NodesVersion })
 }

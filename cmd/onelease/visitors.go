@@ -65,7 +65,7 @@ func blockCommand() *cobra.Command {
 services of a site. Other visitors are not disturbed. VISITOR is a b32 address from
 "onelease visitors", a hash in base64, or the IP address that a proxy's target has logged for
 a recent visitor. A block survives restarts. In a cluster it holds on
-all machines, and needs state version 6, which rules out a downgrade of the balancers.
+all machines.
 
 --dir is as for "onelease visitors". If there are several sites, --site must name one, because
 a visitor that is blocked on two at the same moment learns that they share an operator.
@@ -220,7 +220,7 @@ func (v visitorsView) checkBackends(cmd *cobra.Command, consequence string) (err
 			fmt.Fprintf(cmd.ErrOrStderr(), "Backend %s of site %s is down: %s.\n", name, site.Site, consequence)
 		}
 		for _, name := range site.Silent {
-			err = errors.Join(err, fmt.Errorf("backend %s of site %s does not respond, or runs release 0.4 or older: %s", name, site.Site, consequence))
+			err = errors.Join(err, fmt.Errorf("backend %s of site %s does not respond: %s", name, site.Site, consequence))
 		}
 	}
 	return err

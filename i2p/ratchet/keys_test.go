@@ -28,8 +28,8 @@ func keyOf(ls *i2p.LeaseSet2, kind i2p.CryptoType) []byte {
 }
 
 // TestKeyOfEachType checks that two Destinations can communicate with each type that both offer. It
-// does not matter which side initiates, nor whether their LeaseSets list a key per type or, as
-// earlier versions did, one key for all. Each side must use the static key that its LeaseSet lists
+// does not matter which side initiates, nor whether a LeaseSet lists one type or several.
+// Each side must use the static key that its LeaseSet lists
 // for the type, because i2pd otherwise drops the LeaseSet and cannot reply.
 func TestKeyOfEachType(t *testing.T) {
 	switches.SkipUnlessSlow(t)
@@ -44,15 +44,7 @@ func TestKeyOfEachType(t *testing.T) {
 		if rapid.Bool().Draw(t, "b offers one type") {
 			b = newSide(t, Config{Types: []i2p.CryptoType{one.Draw(t, "type of b")}})
 		}
-		for _, s := range []*side{a, b} {
-			s.oneKey = rapid.Bool().Draw(t, "one key")
-			s.publish(t)
-		}
 		a.dial(t, b)
-		if b.oneKey && rapid.Bool().Draw(t, "b is upgraded") { // a keeps the old LeaseSet
-			b.oneKey = false
-			b.publish(t)
-		}
 		long := make([]byte, rapid.SampledFrom([]int{0, 3000}).Draw(t, "length")) // long enough to hold an ML-KEM key
 		for i, initiator := range []*side{a, b} {
 			responder := []*side{b, a}[i]
@@ -89,7 +81,7 @@ func TestKeyOfEachType(t *testing.T) {
 }
 
 // TestKeysAreListed checks that a LeaseSet lists types and keys as a site on i2pd does: type 6,
-// then type 4, each with its own key. Config.Key, which earlier versions listed for both, is the
+// then type 4, each with its own key. Config.Key is the
 // key of type 6.
 func TestKeysAreListed(t *testing.T) {
 	key, err := ecdh.X25519().NewPrivateKey(bytes.Repeat([]byte{1}, keySize))
@@ -115,54 +107,12 @@ func TestKeysAreListed(t *testing.T) {
 	}
 }
 
-// TestUpgrade upgrades a site whose LeaseSet listed one key for all types. A visitor's session
-// continues, and the visitor can start new sessions with the old key indefinitely. A visitor that
-// has the old LeaseSet and supports only type 4 is served until that LeaseSet must have expired.
-func TestUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var disk memory
-		visitor, site := newSide(t, Config{}), newSide(t, Config{Store: &memoryStore{memory: &disk}})
-		site.oneKey = true
-		site.publish(t)
-		plain, late := newSide(t, Config{Types: []i2p.CryptoType{i2p.CryptoX25519}}), newSide(t, Config{Types: []i2p.CryptoType{i2p.CryptoX25519}})
-		for _, v := range []*side{visitor, plain, late} {
-			v.dial(t, site)
-		}
-		site.open(t, visitor.seal(t, 1, Options{}))
-		visitor.open(t, site.seal(t, 1, Options{}))
-		site.open(t, visitor.seal(t, 2, Options{}))
-		synctest.Wait()
-
-		site.oneKey = false
-		site.restart(t, &disk)
-		garlic := visitor.seal(t, 3, Options{})
-		if len(garlic) > 1000 {
-			t.Error("the visitor started a new session after the upgrade, want it to continue")
-		}
-		site.open(t, garlic)
-		if m := visitor.open(t, site.seal(t, 3, Options{})); m.LeaseSet == nil {
-			t.Error("the visitor did not receive the new LeaseSet")
-		}
-		time.Sleep(i2p.MaxLeaseSetLife)
-		site.open(t, plain.seal(t, 1, Options{}))
-		plain.open(t, site.seal(t, 1, Options{}))
-
-		time.Sleep(oneKeyGracePeriod - i2p.MaxLeaseSetLife + time.Second)
-		site.open(t, visitor.seal(t, 4, Options{}))
-		visitor.open(t, site.seal(t, 4, Options{}))
-		if err := site.Open(late.seal(t, 1, Options{}), &site.m); !errors.Is(err, ErrUnknown) {
-			t.Errorf("Open of type 4 with the key of type 6, %v after the upgrade = %v, want ErrUnknown", oneKeyGracePeriod, err)
-		}
-		synctest.Wait()
-	})
-}
-
 // TestShortJunk checks that a message that is too short for an ML-KEM key is tried with only one
 // key.
 func TestShortJunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSide(t, Config{MaxNewPerSecond: 50})
-		time.Sleep(oneKeyGracePeriod)
+		time.Sleep(time.Minute)
 		tried, junk := 0, make([]byte, 1000)
 		for range 100 {
 			rand.Read(junk)
@@ -176,9 +126,8 @@ func TestShortJunk(t *testing.T) {
 	})
 }
 
-// TestOneKeyIsRefusedAfterAnOrdinaryStart checks that a visitor cannot measure the start time by
-// sending type 4 handshakes to the key of type 6.
-func TestOneKeyIsRefusedAfterAnOrdinaryStart(t *testing.T) {
+// TestKeyOfAnotherTypeIsRefused sends type 4 handshakes to the key of type 6, which i2pd would refuse too.
+func TestKeyOfAnotherTypeIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var disk memory
 		site := newSide(t, Config{Store: &memoryStore{memory: &disk}})

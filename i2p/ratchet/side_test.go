@@ -15,7 +15,7 @@ type side struct {
 	session *Session
 	got     map[uint32]int
 	m       Message
-	oneKey  bool // its LeaseSets list one key for all types, as in earlier versions
+	oneKey  bool // its LeaseSets list one key for all types
 }
 
 func newSide(t tester, config Config) *side {

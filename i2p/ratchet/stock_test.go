@@ -44,7 +44,9 @@ func TestStockRouters(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				s.acceptOneKey() // the messages were recorded when all types had one key
+				for suite := range s.keys {
+					s.keys[suite] = key // the recorded LeaseSet had one key for all types
+				}
 				var m Message
 				for i, garlic := range record.Garlic {
 					if err := s.Open(garlic, &m); err != nil || m.Session == nil {

@@ -126,7 +126,7 @@ func (s *Site) openBlocks() (err error) {
 	if isLost(s.blocked.path) && len(s.blocked.blocks) > 0 {
 		s.log.Warn("file of blocked visitors is missing or empty; using its copy", "file", s.blocked.path, "blocks", len(s.blocked.blocks))
 	}
-	if err := s.blocked.save(s.blocked.blocks); err != nil { // an operator or an earlier release may have changed it
+	if err := s.blocked.save(s.blocked.blocks); err != nil { // an operator may have changed it
 		s.log.Warn("cannot store blocked visitors again", "err", err)
 	}
 	return nil

@@ -126,7 +126,7 @@ func (c *candidate) awaitStop() {
 func (c *candidate) stopAlone() {
 	isSettled := func() bool {
 		status := c.client.Status()
-		choice := status.Site.GetChoice() // nil if an earlier release leads, which moves the live copy
+		choice := status.Site.GetChoice() // nil if the site no longer has one live copy
 		return !status.Owns || choice == nil || choice.GetAwaited()
 	}
 	for deadline := time.Now().Add(announceTimeout); !isSettled() && time.Now().Before(deadline); {

@@ -279,7 +279,7 @@ func (c HostingConfig) credentials() (*pki.Reloader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: Dir: %w", ErrConfig, err)
 	}
-	if info.Role != string(pki.Guest) && info.Role != string(pki.Backend) { // earlier versions had no guests
+	if info.Role != string(pki.Guest) && info.Role != string(pki.Backend) { // release 0.1 set up guests as backends
 		return nil, fmt.Errorf("%w: Dir %s is the directory of a %s: create a guest's with onelease cluster invite --role guest", ErrConfig, c.Dir, info.Role)
 	}
 	creds, err := pki.NewReloader(c.Dir)

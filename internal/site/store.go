@@ -47,8 +47,7 @@ func (s *Site) openStore() (err error) {
 
 // fiveLeasesFile is a marker file for a site that lists five leases by default, however many
 // routers it has. A site created by release 0.2 has no marker and keeps listing a lease of
-// each router, because a change would be visible in the netDB. The marker is kept outside the
-// balancer's state, so that release 0.2 can still read that state.
+// each router, because a change would be visible in the netDB.
 const fiveLeasesFile = "five-leases"
 
 // UseDefaultLeases marks a new directory as that of a site that lists five leases by default.

@@ -51,7 +51,7 @@ func TestChoiceFollowsTheDestination(t *testing.T) {
 	}
 }
 
-// Release 0.8 stores a reason as it is, so its replicas diverge unless this release keeps the same bytes.
+// Replicas diverge unless every release stores the same bytes for a reason.
 func TestChoiceKeepsAnyReason(t *testing.T) {
 	shop := i2p.Hash{2}
 	for _, reason := range []string{

@@ -8,6 +8,5 @@ package ledger
 const Version = 8
 
 // BaseVersion is the version that a cluster switches to as soon as all members can read it. The
-// cluster switches to a later version only when a command requires it, so that an upgrade can be
-// rolled back until then.
+// cluster switches to a later version only when a command requires it.
 const BaseVersion = 2

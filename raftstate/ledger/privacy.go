@@ -8,7 +8,7 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-// PrivacyVersion is the first version with private Destinations. Earlier programs would publish their
+// PrivacyVersion is the first version with private Destinations. A program without it would publish their
 // LeaseSets unencrypted, and refuse a state of this version.
 const PrivacyVersion = 7
 

@@ -10,7 +10,7 @@ import (
 )
 
 // TestPrivacyIsPermanent checks that nothing makes a private Destination public, and that its state always
-// has a version that earlier releases refuse.
+// has a version that a program without private Destinations refuses.
 func TestPrivacyIsPermanent(t *testing.T) {
 	shop, now := i2p.Hash{2}, time.Unix(1_800_000_000, 0)
 	first, revoked := ledger.Privacy{Revision: 1, Auth: "psk", Clients: "two"}, ledger.Privacy{Revision: 2, Auth: "psk", Clients: "one"}

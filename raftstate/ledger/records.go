@@ -11,7 +11,7 @@ import (
 )
 
 // State.Invites also holds four kinds of records that admit nobody, since they have no secret. They are stored as
-// invites so that they need no state version, and earlier releases keep them. The ID determines the kind.
+// invites so that they need no state version. The ID determines the kind.
 
 // An InviteKind is the meaning of an Invite.
 type InviteKind int

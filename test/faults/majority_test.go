@@ -15,7 +15,6 @@ import (
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/internal/testkit"
 	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 	"github.com/onelease/onelease/test/switches"
@@ -166,10 +165,6 @@ func (c *webCluster) expectHandover(owner *mt.Machine, repair func()) {
 	})
 	if owner.ServesAlone(c.site) || c.Owner(c.site) != owner {
 		c.t.Errorf("%s serves alone: %t, and %s is the owner; want it to stay the leader's owner", owner.Name, owner.ServesAlone(c.site), c.Owner(c.site).Name)
-	}
-	isDrained := func(r site.OwnRouterStatus) bool { return r.Draining && !strings.HasPrefix(r.Name, owner.Name) }
-	if slices.ContainsFunc(owner.Backend(c.site).OwnRouters().Routers, isDrained) {
-		c.t.Error("the owner has drained a router, which only a leader of an earlier release needs")
 	}
 	owner.AwaitStatus("up is ready")
 	watch.Wait()

@@ -472,8 +472,8 @@ func TestTwoBackendsOfACluster(t *testing.T) {
 				t.Errorf("stream %d was served by %q, want %q", i, r.server(), want)
 			}
 		}
-		if name := first.Stats().Name; name != "web" || !first.Stats().Frontends[0].TellsApart {
-			t.Errorf("first backend has name %q and frontend %+v, want name web and TellsApart", name, first.Stats().Frontends[0])
+		if name := first.Stats().Name; name != "web" {
+			t.Errorf("first backend's name = %q, want web", name)
 		}
 	})
 }

@@ -84,7 +84,7 @@ func TestStartingAfreshNeedsConsent(t *testing.T) {
 	})
 }
 
-// TestConversionByAnEarlierRelease leaves the mark of a state that the cluster's has replaced, as after a downgrade.
+// TestConversionByAnEarlierRelease leaves the mark of a state that the cluster's has replaced.
 func TestConversionByAnEarlierRelease(t *testing.T) {
 	run(t, func(w *world) {
 		p := w.startSite("").protect().converted()

@@ -79,6 +79,20 @@ func matches(got, recorded linkscript.Frame, varying ...string) bool {
 	return true
 }
 
+// withoutKeys removes keys from a request to open a session. The router reads Tunnels instead of these.
+func withoutKeys(f linkscript.Frame, keys ...string) linkscript.Frame {
+	var body map[string]json.RawMessage
+	if f.Kind != "O" || json.Unmarshal(f.Body, &body) != nil {
+		return f
+	}
+
+	for _, key := range keys {
+		delete(body, key)
+	}
+	f.Body = testkit.Must(json.Marshal(body))
+	return f
+}
+
 // reportsTunnels reports whether the router sends f whenever its tunnels change.
 func reportsTunnels(f linkscript.Frame) bool { return f.Kind == "T" || f.Kind == "c" || f.Kind == "d" }
 
@@ -99,7 +113,13 @@ func testLinkToReleasedRouter(t *testing.T, release string) {
 		for _, f := range recorded.Frames {
 			if !f.FromClient {
 				router.Write(f.Bytes())
-			} else if got := <-frames; !matches(got, f, "Version") {
+				continue
+			}
+			if f.Kind == "L" { // a supplying router ignores it
+				continue
+			}
+
+			if got := <-frames; !matches(got, withoutKeys(f, "Inbound", "Outbound"), "Version") {
 				t.Errorf("the client sent %s %q, want %s %q", got.Kind, got.Body, f.Kind, f.Body)
 				break
 			}

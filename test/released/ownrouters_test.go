@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/internal/testkit/udpsim"
+	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
 )
@@ -151,15 +152,14 @@ func testSiteOnOwnRouters(t *testing.T, release string) {
 // serves.
 func TestClusterOnOwnRouters(t *testing.T) {
 	t.Parallel()
-	t.Run("0.2", func(t *testing.T) { testClusterOnOwnRouters(t, "0.2/cluster", 2) })
-	t.Run("0.3", func(t *testing.T) { testClusterOnOwnRouters(t, "0.3/cluster-v3", 3) })
+	t.Run("0.2", func(t *testing.T) { testClusterOnOwnRouters(t, "0.2/cluster") })
+	t.Run("0.3", func(t *testing.T) { testClusterOnOwnRouters(t, "0.3/cluster-v3") })
 }
 
-func testClusterOnOwnRouters(t *testing.T, name string, version uint32) {
+func testClusterOnOwnRouters(t *testing.T, name string) {
 	t.Parallel()
 	dir, keys := copyOf(t, name), siteKeys(t)
-	withoutNodeList := func(_ string, c *cluster.Config) { c.MaxVersion = 4 }
-	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t), Configure: withoutNodeList})
+	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t)})
 	testkit.Check(t, err)
 	defer local.Close()
 	var before uint64
@@ -171,9 +171,7 @@ func testClusterOnOwnRouters(t *testing.T, name string, version uint32) {
 	if _, after := local.Issued(); before == 0 || after <= before {
 		t.Errorf("LeaseSet sequence number = %d, want more than the stored %d, which must not be 0", after, before)
 	}
-	if got := local.Nodes()[0].Store().State().Version; got != version {
-		t.Errorf("state version = %d, want %d", got, version)
-	}
+	testkit.Until(t, "the state has the node list", func() bool { return local.Nodes()[0].Store().State().Version == ledger.NodesVersion })
 }
 
 // offlineNetwork simulates a machine without network connectivity.

@@ -45,7 +45,7 @@ var sampleVariables = map[string]string{
 	"i2p/ratchet":          `sessions *ratchet.Sessions; copied map[uint64][]byte; key [32]byte; private *ecdh.PrivateKey; number uint64; peerLeaseSet *i2p.LeaseSet2; cloves []ratchet.Clove`,
 	"i2p/router":           `receive func(*tunnel.Inbound, i2np.Message); garlic i2np.Message`,
 	"i2p/router/i2np":      `token uint32; now time.Time; frame []byte`,
-	"i2p/router/link":      `router *router.Router; dialled net.Conn; receive func([]byte)`,
+	"i2p/router/link":      `router *router.Router; dialled net.Conn; spec i2p.TunnelSpec; receive func([]byte)`,
 	"i2p/router/netdb":     `keys *i2p.RouterKeys; pool *tunnel.Pool; route func() (netdb.Route, error)`,
 	"i2p/router/ntcp2":     transportVariables + `keys *i2p.RouterKeys; transportKeys ntcp2.Keys; ports []netip.AddrPort; body []byte`,
 	"i2p/router/ssu2":      transportVariables + `keys ssu2.Keys; at netip.AddrPort; identity *i2p.RouterKeys`,

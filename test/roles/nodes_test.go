@@ -20,7 +20,6 @@ import (
 	"github.com/onelease/onelease/internal/cluster/renew"
 	"github.com/onelease/onelease/internal/site"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/switches"
 )
 
@@ -56,53 +55,43 @@ func sharing(c *ct.Cluster, name string) func(*site.Spec) {
 }
 
 // TestLostMachineIsMissed checks that a frontend and a backend that die together with the leader
-// stay listed until their machine is removed. While a balancer cannot read state version 5, the
-// next leader has the list from its predecessor.
+// stay listed until their machine is removed.
 func TestLostMachineIsMissed(t *testing.T) {
-	for name, version := range map[string]uint32{"replicated": ledger.NodesVersion, "in memory": 4} {
-		t.Run(name, func(t *testing.T) {
-			runCluster(t, 3, 0, 0, func(t *testing.T, w *testCluster) {
-				w.LimitVersion(version, "b3")
-				for _, m := range []string{"b1", "b2", "b3"} {
-					w.addFrontend(m + ".r")
-					w.AddBackend(m+".w", nil)
-					w.awaitReady(m + ".w")
-				}
-				awaitCheck(t, w.Cluster, "tolerance", "1 more failure: 3 of 3 voters are up")
-				if got := w.Leader().Store().State().Version; (got == ledger.NodesVersion) != (version == ledger.NodesVersion) {
-					t.Errorf("state version = %d while b3 reads up to %d", got, version)
-				}
-				lost := w.Leader().Name()
-				for _, node := range []string{lost, lost + ".r", lost + ".w"} {
-					w.Kill(node)
-				}
-				awaitCheck(t, w.Cluster, "machines", "[!] machines: 2 of 3 up; "+lost+" is down")
-				awaitCheck(t, w.Cluster, "tolerance", "no further failure: 2 of 3 voters are up")
+	runCluster(t, 3, 0, 0, func(t *testing.T, w *testCluster) {
+		for _, m := range []string{"b1", "b2", "b3"} {
+			w.addFrontend(m + ".r")
+			w.AddBackend(m+".w", nil)
+			w.awaitReady(m + ".w")
+		}
+		awaitCheck(t, w.Cluster, "tolerance", "1 more failure: 3 of 3 voters are up")
+		lost := w.Leader().Name()
+		for _, node := range []string{lost, lost + ".r", lost + ".w"} {
+			w.Kill(node)
+		}
+		awaitCheck(t, w.Cluster, "machines", "[!] machines: 2 of 3 up; "+lost+" is down")
+		awaitCheck(t, w.Cluster, "tolerance", "no further failure: 2 of 3 voters are up")
 
-				w.Revive(lost)
-				w.Revive(lost + ".w")
-				awaitCheck(t, w.Cluster, "machines", "[!] machines: 3 of 3 up; frontend "+lost+".r is down")
-				if check := checkOf(w.Cluster, w.Leader().Name(), "frontends"); !strings.Contains(check.Text, lost+".r is disconnected") {
-					t.Errorf("leader's check = %v, want it to name the lost frontend", check)
-				}
+		w.Revive(lost)
+		w.Revive(lost + ".w")
+		awaitCheck(t, w.Cluster, "machines", "[!] machines: 3 of 3 up; frontend "+lost+".r is down")
+		if check := checkOf(w.Cluster, w.Leader().Name(), "frontends"); !strings.Contains(check.Text, lost+".r is disconnected") {
+			t.Errorf("leader's check = %v, want it to name the lost frontend", check)
+		}
 
-				conn := ct.Must(w.Operate(t.Context()))
-				defer conn.Close()
-				if got := ct.Must(conn.Nodes().RemoveMachine(t.Context(), &nodepb.RemoveMachineRequest{Name: lost})).GetRemoved(); len(got) != 3 {
-					t.Errorf("removed nodes = %v, want the machine's three", got)
-				}
-				w.Kill(lost)
-				awaitCheck(t, w.Cluster, "machines", "[+] machines: 2 of 2 up")
-				awaitCheck(t, w.Cluster, "voters", "[!] voters: with 2 voters")
+		conn := ct.Must(w.Operate(t.Context()))
+		defer conn.Close()
+		if got := ct.Must(conn.Nodes().RemoveMachine(t.Context(), &nodepb.RemoveMachineRequest{Name: lost})).GetRemoved(); len(got) != 3 {
+			t.Errorf("removed nodes = %v, want the machine's three", got)
+		}
+		w.Kill(lost)
+		awaitCheck(t, w.Cluster, "machines", "[+] machines: 2 of 2 up")
+		awaitCheck(t, w.Cluster, "voters", "[!] voters: with 2 voters")
 
-				w.LimitVersion(0, "b3")
-				ct.Await(t, "the list to be replicated after the upgrade", func() bool {
-					leader := w.Leader()
-					return leader != nil && len(leader.Store().State().Nodes) == 6
-				})
-			})
+		ct.Await(t, "the list to be replicated", func() bool {
+			leader := w.Leader()
+			return leader != nil && len(leader.Store().State().Nodes) == 6
 		})
-	}
+	})
 }
 
 // TestBackendProblems checks that the list reports a backend that cannot reach the owner, and

@@ -19,42 +19,38 @@ import (
 // added, drained and removed.
 func TestRoutersAtRunTime(t *testing.T) {
 	runCluster(t, 3, 0, 0, func(t *testing.T, w *testCluster) {
-		w.LimitVersion(4, "b3") // otherwise the node list would hide which version a drain needs
 		w.addFrontend("f1")
 		w.AddBackend("w1", nil)
 		w.awaitReady("w1")
 		v := w.newVisitor()
-		step := func(await func(string), published string, version uint32) {
+		step := func(await func(string), published string) {
 			t.Helper()
 			w.expectPage(v, "w1", 10*time.Second)
 			await(published)
-			if got := w.Leader().Store().State().Version; got != version {
-				t.Errorf("state version %d, want %d", got, version)
-			}
 		}
 		drain := func(name string, off bool) error {
 			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: name, Off: off, Fast: true})
 		}
-		step(w.awaitPublished, "f1:5", 2)
+		step(w.awaitPublished, "f1:5")
 		if drain("f1", false) == nil {
 			t.Error("draining the only router succeeded, want an error")
 		}
 		w.addFrontend("f2")
-		step(w.awaitRenewed, "f1:3 f2:2", 2)
+		step(w.awaitRenewed, "f1:3 f2:2")
 		if got := w.routers["f1"].Siblings(); !slices.Equal(got, []i2p.Hash{w.routers["f2"].Hash()}) {
 			t.Errorf("siblings of f1 = %v, want only f2's router", got)
 		}
 
 		ct.Check(drain("f1", false))
-		step(w.awaitPublished, "f2:5", 3)
+		step(w.awaitPublished, "f2:5")
 		w.Kill(w.Leader().Name())
 		time.Sleep(20 * time.Second)
-		step(w.awaitPublished, "f2:5", 3)
+		step(w.awaitPublished, "f2:5")
 		ct.Check(drain("f1", true))
-		step(w.awaitRenewed, "f1:3 f2:2", 3)
+		step(w.awaitRenewed, "f1:3 f2:2")
 
 		ct.Check(w.change(clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND, "f2"))
-		step(w.awaitPublished, "f1:5", 3)
+		step(w.awaitPublished, "f1:5")
 		if s := w.Frontends["f2"].Status(); w.Router("f2") != nil || s.Backends != 0 || s.Balancer != "" {
 			t.Errorf("a removed frontend is still connected: %+v", s)
 		}

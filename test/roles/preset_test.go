@@ -51,7 +51,7 @@ func awaitPresetCheck(t *testing.T, c *ct.Cluster, ok bool, text string) {
 	awaitClusterCheck(t, c, "preset", ok, text, machineNames...)
 }
 
-// TestPresetChangesNodeByNode moves from the default of release 0.4 to today's. The machines
+// TestPresetChangesNodeByNode moves from the preset lan to wan. The machines
 // are 200 ms apart at first, which the short preset does not survive.
 func TestPresetChangesNodeByNode(t *testing.T) {
 	switches.SkipUnlessSlow(t)

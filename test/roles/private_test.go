@@ -13,9 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 func (w *testCluster) changePrivacy(change privacy.Change) (*nodepb.PrivacyReply, error) {
@@ -57,11 +55,6 @@ func (w *testCluster) checkEncrypted() {
 // and checks after each who can visit.
 func TestPrivateCluster(t *testing.T) {
 	runCluster(t, 3, 2, 0, func(t *testing.T, w *testCluster) {
-		w.LimitVersion(ledger.PrivacyVersion-1, "b3")
-		if _, err := w.changePrivacy(privacy.Change{Auth: blind.X25519}); err == nil || !testkit.Mentions(err.Error(), "b3") {
-			t.Fatalf("making the site private with a member of an older release: %v, want an error that names it", err)
-		}
-		w.LimitVersion(0, "b3")
 		var address string
 		ct.Await(t, "the site to become private", func() bool {
 			reply, _ := w.changePrivacy(privacy.Change{Auth: blind.X25519})

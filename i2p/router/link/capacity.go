@@ -12,7 +12,7 @@ import (
 var ErrRefused = errors.New("the router has refused a packet of this flow")
 
 // Capacity returns the result of router.Router.Capacity. It returns zeros until the router has
-// reported it, and for a router of release 0.2.
+// reported it.
 func (s *Session) Capacity() (send, receive int) {
 	packed := s.conn.capacity.Load()
 	return int(packed >> 32 & math.MaxInt32), int(packed & math.MaxInt32)

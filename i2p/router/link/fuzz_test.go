@@ -54,11 +54,11 @@ func (s *Server) connect(t *testing.T) *Conn {
 func FuzzServer(f *testing.F) {
 	r := isolatedRouter(f)
 	self := r.Hash()
-	open := frameOf(frameOpen, openRequest{Version: version, Key: make([]byte, 32), Length: 1})
+	open := frameOf(frameOpen, openRequest{Version: version, Key: make([]byte, 32), Tunnels: tunnelsOf(1, 5)})
 	for _, method := range []string{methodFastTier, methodBuild, methodPool, methodPublish, methodFind} {
 		f.Add(slices.Concat(open, frameOf(frameAsk, request{Method: method, Hash: self[:], Hops: [][]byte{self[:]}, LeaseSet: []byte{1}})))
 	}
-	f.Add(slices.Concat(open, frameOf(frameSend, make([]byte, 60)), frameOf(frameList, []byte{200}), frameOf(framePing, nil), frameOf(frameEnd, nil), open))
+	f.Add(slices.Concat(open, frameOf(frameSend, make([]byte, 60)), frameOf('L', []byte{200}), frameOf(framePing, nil), frameOf(frameEnd, nil), open))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		s := newServer(t, r)
 		clientConn, routerConn := net.Pipe()
@@ -68,7 +68,7 @@ func FuzzServer(f *testing.F) {
 			clientConn.Close()
 		}()
 		s.serve(t.Context(), routerConn)
-		if _, err := s.connect(t).Open(t.Context(), Config{Key: self}); err != nil {
+		if _, err := s.connect(t).Open(t.Context(), Config{Key: self, Tunnels: tunnelsOf(3, 5)}); err != nil {
 			t.Error(err)
 		}
 	})
@@ -103,10 +103,15 @@ func FuzzClient(f *testing.F) {
 	})
 }
 
+func tunnelsOf(length, quantity int) i2p.TunnelSpec {
+	side := i2p.TunnelSide{Length: length, Quantity: quantity}
+	return i2p.TunnelSpec{Inbound: side, Outbound: side}
+}
+
 func TestQuotas(t *testing.T) {
 	s := newServer(t, isolatedRouter(t))
 	conn := s.connect(t)
-	for _, config := range []Config{{Outbound: 300}, {Inbound: -1}, {Listed: 17}, {Length: 9}, {Tunnels: i2p.TunnelSpec{Inbound: i2p.TunnelSide{Quantity: 1}, Outbound: i2p.TunnelSide{Quantity: 1}}}} {
+	for _, config := range []Config{{}, {Tunnels: tunnelsOf(2, 300)}, {Tunnels: tunnelsOf(2, -1)}, {Tunnels: tunnelsOf(9, 1)}, {Tunnels: tunnelsOf(0, 1)}} {
 		if _, err := conn.Open(t.Context(), config); err == nil {
 			t.Errorf("Open with %+v succeeded, want an error", config)
 		}
@@ -117,7 +122,7 @@ func TestQuotas(t *testing.T) {
 			last.Close()
 		}
 		var err error
-		if last, err = conn.Open(t.Context(), Config{Key: [32]byte{1, i}}); err != nil {
+		if last, err = conn.Open(t.Context(), Config{Key: [32]byte{1, i}, Tunnels: tunnelsOf(3, 5)}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -142,10 +147,10 @@ func TestChangedLength(t *testing.T) {
 		resumed bool
 		err     error
 	}{
-		{Config{Length: 2, Fence: []byte{2}}, false, nil},
-		{Config{Length: 1, Fence: []byte{1}}, false, ErrTakenOver},
-		{Config{Length: 2, Fence: []byte{2}}, true, nil},
-		{Config{Length: 3, Fence: []byte{2}}, false, nil},
+		{Config{Tunnels: tunnelsOf(2, 5), Fence: []byte{2}}, false, nil},
+		{Config{Tunnels: tunnelsOf(1, 5), Fence: []byte{1}}, false, ErrTakenOver},
+		{Config{Tunnels: tunnelsOf(2, 5), Fence: []byte{2}}, true, nil},
+		{Config{Tunnels: tunnelsOf(3, 5), Fence: []byte{2}}, false, nil},
 	} {
 		if s, err := conn.Open(t.Context(), step.config); !errors.Is(err, step.err) || (err == nil && s.Resumed() != step.resumed) {
 			t.Errorf("step %d: Open returned error %v, want %v and resumed %v", i, err, step.err, step.resumed)

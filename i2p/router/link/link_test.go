@@ -30,6 +30,8 @@ func open(ctx context.Context, t *testing.T, socket string, key byte) *client {
 	return openWith(ctx, t, socket, link.Config{Key: [32]byte{key}})
 }
 
+var oneTunnel = i2p.TunnelSpec{Inbound: i2p.TunnelSide{Length: 2, Quantity: 1}, Outbound: i2p.TunnelSide{Length: 2, Quantity: 1}}
+
 // openWith opens a session with the Key, Program and Fence of cfg.
 func openWith(ctx context.Context, t *testing.T, socket string, cfg link.Config) *client {
 	t.Helper()
@@ -40,7 +42,7 @@ func openWith(ctx context.Context, t *testing.T, socket string, cfg link.Config)
 	c := &client{received: make(chan []byte, 10), leases: make(chan []i2p.Lease, 100)}
 	c.conn = link.NewConn(conn)
 	t.Cleanup(func() { c.conn.Close() })
-	cfg.Inbound, cfg.Outbound, cfg.Length = 1, 1, 2
+	cfg.Tunnels = oneTunnel
 	cfg.Receive = func(b []byte) { c.received <- bytes.Clone(b) }
 	cfg.Changed = func(leases []i2p.Lease) { c.leases <- leases }
 	c.Session, err = c.conn.Open(ctx, cfg)
@@ -134,7 +136,7 @@ func TestTakenOver(t *testing.T) {
 			t.Fatal(err)
 		}
 		late := link.NewConn(conn)
-		if _, err := late.Open(ctx, link.Config{Key: [32]byte{1}, Fence: fence}); !errors.Is(err, link.ErrTakenOver) {
+		if _, err := late.Open(ctx, link.Config{Key: [32]byte{1}, Tunnels: oneTunnel, Fence: fence}); !errors.Is(err, link.ErrTakenOver) {
 			t.Errorf("Open with fencing token %v = %v, want ErrTakenOver", fence, err)
 		}
 		late.Close()

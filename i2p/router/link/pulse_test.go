@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,16 +19,16 @@ import (
 // It runs on virtual time.
 type rig struct {
 	*Session
-	wire     *wire
-	runs     chan struct{} // empty while the router hangs
-	done     chan struct{}
-	maxDelay time.Duration // maximum delay of a reply
-	old      bool          // whether the router is an earlier version, which ignores pings
+	wire         *wire
+	runs         chan struct{} // empty while the router hangs
+	done         chan struct{}
+	maxDelay     time.Duration // maximum delay of a reply
+	ignoresPings bool
 }
 
-func newRig(t *testing.T, slow time.Duration, old bool) *rig {
+func newRig(t *testing.T, slow time.Duration, ignoresPings bool) *rig {
 	clientConn, routerConn := net.Pipe()
-	r := &rig{wire: newWire(routerConn), runs: make(chan struct{}, 1), done: make(chan struct{}), maxDelay: slow, old: old}
+	r := &rig{wire: newWire(routerConn), runs: make(chan struct{}, 1), done: make(chan struct{}), maxDelay: slow, ignoresPings: ignoresPings}
 	r.runs <- struct{}{}
 	go r.serve()
 	go r.sendKeepalives()
@@ -56,7 +57,7 @@ func (r *rig) serve() {
 		case kind == frameOpen:
 			_ = r.wire.writeJSON(frameOpened, number, openReply{Version: version, Router: make([]byte, i2p.HashSize)})
 			_ = r.wire.write(frameTunnels, number, []byte{1})
-		case kind == framePing && !r.old:
+		case kind == framePing && !r.ignoresPings:
 			r.sleep(r.maxDelay/2 + rand.N(r.maxDelay/2+1))
 			_ = r.wire.write(framePing, 0, body)
 		}
@@ -128,8 +129,8 @@ func TestDoubts(t *testing.T) {
 	})
 }
 
-// TestNoDoubtWithoutAnswers checks that an earlier version of the router, which does not answer
-// pings, is never suspected, but is declared lost when it hangs.
+// TestNoDoubtWithoutAnswers checks that a router that has never answered
+// a ping is never suspected, but is declared lost when it hangs.
 func TestNoDoubtWithoutAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, true)
@@ -169,4 +170,15 @@ func TestRetransmissionIsNoFailure(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestRouterThatIgnoresOrders opens a session on a router that is too old to supply tunnels, and would list none.
+func TestRouterThatIgnoresOrders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1, false)
+		_, err := r.conn.Open(t.Context(), Config{Supplying: true})
+		if err == nil || !strings.Contains(err.Error(), "to 0.12 first") {
+			t.Errorf("Open = %v, want a refusal with the remedy", err)
+		}
+	})
 }

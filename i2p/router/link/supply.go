@@ -28,7 +28,7 @@ type orderRequest struct {
 }
 
 // Order replaces the orders of a session with Config.Supplying; see tunnel.Pool.Order. A resumed
-// session keeps its ordered tunnels until the first call. Routers of earlier releases ignore it.
+// session keeps its ordered tunnels until the first call.
 func (s *Session) Order(orders []tunnel.Order) {
 	requests := make([]orderRequest, len(orders))
 	for i, o := range orders {
@@ -40,20 +40,21 @@ func (s *Session) Order(orders []tunnel.Order) {
 // Order replaces the orders for inbound tunnels, like Session.Order.
 func (l *Local) Order(orders []tunnel.Order) { l.pool.Order(orders) }
 
-// Supplied returns the session's inbound tunnels. Config.Changed is called when they change. ok is
-// false unless Config.Supplying is in effect, which it never is on a router of an earlier release.
-func (s *Session) Supplied() (tunnels []tunnel.Supplied, ok bool) {
+// Supplied returns the inbound tunnels of a session with Config.Supplying. Config.Changed is called when they change.
+func (s *Session) Supplied() []tunnel.Supplied {
 	if t := s.supplied.Load(); t != nil {
-		return *t, true
+		return *t
 	}
-	return nil, false
+	return nil
 }
 
 // Supplied returns the inbound tunnels, like Session.Supplied.
-func (l *Local) Supplied() (tunnels []tunnel.Supplied, ok bool) { return l.pool.Supplied() }
+func (l *Local) Supplied() []tunnel.Supplied {
+	tunnels, _ := l.pool.Supplied()
+	return tunnels
+}
 
-// Gateways returns a random sample of the peers that the router would accept as gateways. It fails
-// on a router of an earlier release.
+// Gateways returns a random sample of the peers that the router would accept as gateways.
 func (s *Session) Gateways(ctx context.Context) ([]i2p.Hash, error) {
 	r, err := s.roundTrip(ctx, request{Method: methodGateways})
 	if err != nil {

@@ -31,7 +31,7 @@ func FuzzSupply(f *testing.F) {
 		}
 		var s Session
 		s.handleSupplied(body)
-		if tunnels, _ := s.Supplied(); len(tunnels) > maxSupplied {
+		if tunnels := s.Supplied(); len(tunnels) > maxSupplied {
 			t.Errorf("%d tunnels, want at most %d", len(tunnels), maxSupplied)
 		}
 	})

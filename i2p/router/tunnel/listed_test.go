@@ -2,7 +2,6 @@ package tunnel
 
 import (
 	"context"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -15,19 +14,16 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// TestListedTunnels checks that the leases of two routers look like those of one i2pd: tunnels
+// TestListedTunnels checks that the leases of a pool look like those of one i2pd: tunnels
 // expire in step, each after ten minutes, and a replacement has the same gateway.
 func TestListedTunnels(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		const renewal, replacement = 2, 7 // seconds after whole quarters of a minute
 		net := newNetwork(t, 60, unlimitedHops)
-		var pools []*Pool
-		for i, n := range net.order[:2] {
-			n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
-			pools = append(pools, n.tunnels.NewPool(PoolConfig{Listed: mimic.Share(mimic.Tunnels, i, 2), Rhythm: replacement*15 + renewal}))
-		}
-		leases := func() []i2p.Lease { return slices.Concat(pools[0].Leases(), pools[1].Leases()) }
+		n := net.order[0]
+		n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
+		leases := n.tunnels.NewPool(PoolConfig{Inbound: mimic.Tunnels, Rhythm: replacement*15 + renewal}).Leases
 		waitFor(t, "full set of listed tunnels", time.Minute, func() bool { return len(leases()) == mimic.Tunnels })
 		start := time.Now()
 		sameGateway, newGateway, incompleteSeconds := 0, 0, 0 // new leases with and without the previous gateway, and seconds with leases missing
@@ -57,7 +53,7 @@ func TestListedTunnels(t *testing.T) {
 				}
 			}
 			if len(newLeases) == 0 || len(newLeases) > mimic.Tunnels {
-				t.Errorf("the two pools list %d leases, want %d", len(newLeases), mimic.Tunnels)
+				t.Errorf("the pool lists %d leases, want %d", len(newLeases), mimic.Tunnels)
 			}
 			if len(newLeases) < mimic.Tunnels {
 				incompleteSeconds++
@@ -70,11 +66,6 @@ func TestListedTunnels(t *testing.T) {
 		if sameGateway < 5*newGateway || sameGateway < 25 {
 			t.Errorf("%d new leases kept a previous gateway and %d did not, want at least 25 and five times as many kept", sameGateway, newGateway)
 		}
-
-		pools[1].List(mimic.Tunnels) // the other router is lost
-		waitFor(t, "full set of leases in the remaining pool", time.Minute, func() bool { return len(pools[1].Leases()) == mimic.Tunnels })
-		pools[1].List(2)
-		waitFor(t, "return to a share of 2 leases", 11*time.Minute, func() bool { return len(pools[1].Leases()) == 2 })
 	})
 }
 
@@ -83,7 +74,7 @@ func TestListedTunnels(t *testing.T) {
 func TestOnlyTunnel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 40, unlimitedHops)
-		p := startPool(t, net, PoolConfig{Listed: 1})
+		p := startPool(t, net, PoolConfig{Inbound: 1})
 		for range 10 {
 			in, _ := p.Tunnels()
 			hops := in[0].Hops()
@@ -174,26 +165,6 @@ func TestNeighboursExhausted(t *testing.T) {
 	})
 }
 
-// TestListFewer checks that a pool whose share shrinks, because another router is back, still keeps
-// its full share of leases.
-func TestListFewer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const share = 2
-		net := newNetwork(t, 60, unlimitedHops)
-		p := startPool(t, net, PoolConfig{Listed: share, Rhythm: 1 + rand.Uint64N(224)})
-		time.Sleep(20*time.Second + rand.N(20*time.Second))
-		p.List(5) // the other router is lost
-		waitFor(t, "growth to five leases", 5*time.Minute, func() bool { return len(p.Leases()) == 5 })
-		p.List(share)
-		for range 900 {
-			time.Sleep(time.Second)
-			if l := len(p.Leases()); l < share {
-				t.Fatalf("pool lists %d leases after its share shrank, want at least %d", l, share)
-			}
-		}
-	})
-}
-
 // TestSetRhythm checks that, after SetRhythm, new leases expire in step with the new schedule.
 func TestSetRhythm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -228,11 +199,14 @@ func TestRequestLeavesAtTick(t *testing.T) {
 		})
 		n := net.order[0]
 		n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
-		p := n.tunnels.NewPool(PoolConfig{Listed: 2, Rhythm: rhythm})
+		p := n.tunnels.NewPool(PoolConfig{Inbound: 2, Rhythm: rhythm})
 		time.Sleep(2 * time.Minute)
 		time.Sleep(time.Until(mimic.NewRhythm(rhythm).Replacement(time.Now())) + time.Second)
 		for leases := 3; leases < 10; leases++ {
-			p.List(leases)
+			p.mu.Lock()
+			p.listed.quantity = leases
+			p.wake()
+			p.mu.Unlock()
 			waitFor(t, "new lease", time.Minute, func() bool { return len(p.Leases()) == leases })
 			if age := tunnelLifetime - time.Until(p.Leases()[0].End); age < 0 || age > 500*time.Millisecond {
 				t.Errorf("a new lease is %v old, want only the time that its request took", age)
@@ -245,10 +219,15 @@ func TestRequestLeavesAtTick(t *testing.T) {
 // may end up in the LeaseSet.
 func TestSpareInStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := startPool(t, newNetwork(t, 20, unlimited), PoolConfig{Listed: 1, Rhythm: 7*15 + 7})
+		n := newNetwork(t, 20, unlimited).order[0]
+		n.tunnels.NewPool(PoolConfig{Exploratory: true, Inbound: 2, Outbound: 2})
+		p := n.tunnels.NewPool(PoolConfig{Supplying: true, Rhythm: 7*15 + 7})
 		for range 4 {
 			time.Sleep(tunnelLifetime / 2)
 			in, _ := p.Tunnels()
+			if len(in) == 0 {
+				t.Fatal("the pool has no spare")
+			}
 			for _, tunnel := range in {
 				if phase := tunnel.Lease().End.Unix() % 15; phase != 7 {
 					t.Errorf("an inbound tunnel expires at phase %d, want 7", phase)

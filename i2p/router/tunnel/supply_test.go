@@ -58,26 +58,3 @@ func TestSupply(t *testing.T) {
 		}
 	})
 }
-
-// TestSetSupplying checks that a pool keeps its leases when a balancer of another release takes over.
-func TestSetSupplying(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := startPool(t, newNetwork(t, 20, unlimited), PoolConfig{Listed: 2})
-		time.Sleep(time.Minute)
-		before := p.Leases()
-		p.SetSupplying(true)
-		p.Order([]Order{{ID: 1, Within: time.Second}})
-		time.Sleep(10 * time.Second)
-		ordered, _ := suppliedLease(p, 1)
-		p.SetSupplying(false)
-		for _, lease := range append(before, ordered) {
-			if !slices.Contains(p.Leases(), lease) {
-				t.Errorf("leases = %v, want them to include %v", p.Leases(), lease)
-			}
-		}
-		time.Sleep(25 * time.Minute)
-		if got := len(p.Leases()); got != 2 {
-			t.Errorf("%d leases after 25 minutes, want 2", got)
-		}
-	})
-}

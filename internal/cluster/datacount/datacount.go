@@ -14,8 +14,8 @@ type Count struct {
 	NamedPaths uint32
 }
 
-// namedPathWeight fits a Count into the one number that clusters and backups store. Release 0.9 counts only state
-// directories: its numbers keep their meaning, and it waits for a choice if there is a named path.
+// namedPathWeight fits a Count into the one number that clusters and backups store.
+// The numbers that release 0.9 has stored count only state directories.
 const namedPathWeight = 1000
 
 // Encode returns the stored form of c. Such numbers must not be compared by size.

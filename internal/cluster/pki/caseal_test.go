@@ -7,7 +7,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -156,26 +155,19 @@ func TestSealFilesReplacesNothing(t *testing.T) {
 	}
 }
 
-// TestSaveAuthority checks that SaveAuthority accepts another balancer's files in the older format
-// and rejects invalid ones.
+// TestSaveAuthority checks that SaveAuthority rejects anything but a certificate with a sealed key.
 func TestSaveAuthority(t *testing.T) {
 	ca, other := newTestCA(t), newTestCA(t)
 	key, err := encodeKey(ca.key())
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
-	if err := SaveAuthority(dir, slices.Concat(ca.CertPEM(), key)); err != nil {
-		t.Fatal(err)
-	}
-	if loaded, err := LoadOpen(dir); err != nil || loaded.Pin() != ca.Pin() {
-		t.Errorf("older format: LoadOpen = %v, %v; want the same CA", loaded, err)
-	}
 	sealed, _ := ca.sealed(testSeal)
 	for name, b := range map[string][]byte{
 		"empty":             nil,
 		"no key":            ca.CertPEM(),
 		"no certificate":    key,
+		"unsealed key":      append(ca.CertPEM(), key...),
 		"key of another CA": append(other.CertPEM(), key...),
 		"truncated":         append(ca.CertPEM(), sealed[:len(sealed)-40]...),
 	} {

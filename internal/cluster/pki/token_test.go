@@ -139,27 +139,25 @@ func TestNewTokenRefuses(t *testing.T) {
 func TestOnlyTheCAMakesSecrets(t *testing.T) {
 	ca := newTestCA(t)
 	token := newTestToken(t, ca)
-	if !ca.Redeems(token.Secret(), token.Invite, token.Node, token.Expires) {
-		t.Fatal("the token's own secret is refused")
-	}
 	if !ca.RedeemsProof(token.Proof([]byte("mine")), []byte("mine"), token.Invite, token.Node, token.Expires) {
 		t.Fatal("the token's own proof is refused")
 	}
 	if token.Digest() != sha256.Sum256(token.Secret()) {
 		t.Error("the digest is not the SHA-256 of the secret")
 	}
+	request := []byte("mine")
+	proof := token.Proof(request)
 	guest := token.Node
 	guest.Role = Guest
 	for what, ok := range map[string]bool{
-		"another CA of the cluster":    newTestCAOf(t, ca.Cluster()).Redeems(token.Secret(), token.Invite, token.Node, token.Expires),
-		"another invite":               ca.Redeems(token.Secret(), token.Invite+"0", token.Node, token.Expires),
-		"another role":                 ca.Redeems(token.Secret(), token.Invite, guest, token.Expires),
-		"a longer lifetime":            ca.Redeems(token.Secret(), token.Invite, token.Node, token.Expires.Add(time.Second)),
+		"another CA of the cluster":    newTestCAOf(t, ca.Cluster()).RedeemsProof(proof, request, token.Invite, token.Node, token.Expires),
+		"another invite":               ca.RedeemsProof(proof, request, token.Invite+"0", token.Node, token.Expires),
+		"another role":                 ca.RedeemsProof(proof, request, token.Invite, guest, token.Expires),
+		"a longer lifetime":            ca.RedeemsProof(proof, request, token.Invite, token.Node, token.Expires.Add(time.Second)),
 		"the proof of another request": ca.RedeemsProof(token.Proof([]byte("mine")), []byte("yours"), token.Invite, token.Node, token.Expires),
 		"no proof":                     ca.RedeemsProof(nil, []byte("mine"), token.Invite, token.Node, token.Expires),
 		"the secret used as a proof":   ca.RedeemsProof(token.Secret(), []byte("mine"), token.Invite, token.Node, token.Expires),
-		"a made-up secret":             ca.Redeems(make([]byte, secretSize), token.Invite, token.Node, token.Expires),
-		"no secret":                    ca.Redeems(nil, token.Invite, token.Node, token.Expires),
+		"a made-up proof":              ca.RedeemsProof(make([]byte, len(proof)), request, token.Invite, token.Node, token.Expires),
 	} {
 		if ok {
 			t.Errorf("%s: redeemed, want it refused", what)
@@ -289,7 +287,7 @@ func TestTokensBesideSignatures(t *testing.T) {
 		workers.Go(func() {
 			for range 100 {
 				token, err := ca.NewToken(id, []string{"192.0.2.1:7660"}, time.Now().Add(time.Hour))
-				if err != nil || !ca.Redeems(token.Secret(), token.Invite, id, token.Expires) {
+				if err != nil || !ca.RedeemsProof(token.Proof(nil), nil, token.Invite, id, token.Expires) {
 					t.Errorf("a new token is refused (error %v)", err)
 				}
 				if _, err := ca.Issue(id, key.Public(), 0, time.Now()); err != nil {

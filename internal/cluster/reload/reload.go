@@ -24,8 +24,7 @@ const (
 	maxRetryDelay  = 5 * time.Second
 )
 
-// A Verb precedes the service's name in an order. An earlier release finds no service of such a name, whereas
-// it would ignore a further field, and reload.
+// A Verb precedes the service's name in an order.
 type Verb string
 
 // The verbs. Inspect changes nothing.

@@ -60,9 +60,7 @@ func (n Node) Maintain(ctx context.Context, log *slog.Logger) {
 
 // Upkeep renews the certificate if that is due, and stores the balancers' addresses.
 func (n Node) Upkeep(ctx context.Context) error {
-	renewErr := n.renew(ctx)
-	_, err := n.pollAddresses(ctx)
-	return errors.Join(renewErr, err)
+	return errors.Join(n.renew(ctx), n.pollAddresses(ctx))
 }
 
 func (n Node) renew(ctx context.Context) error {
@@ -74,19 +72,19 @@ func (n Node) renew(ctx context.Context) error {
 	})
 }
 
-// pollAddresses stores the balancers' addresses, and returns the leader's if there is one.
-func (n Node) pollAddresses(ctx context.Context) (leader string, err error) {
+// pollAddresses stores the balancers' addresses.
+func (n Node) pollAddresses(ctx context.Context) error {
 	members, err := call(ctx, n, func(ctx context.Context, conn *grpc.ClientConn) (*clusterpb.MembersReply, error) {
 		return clusterpb.NewClusterClient(conn).Members(ctx, &clusterpb.MembersRequest{})
 	}, func(r *clusterpb.MembersReply) bool { return r.GetLeaderAddress() != "" })
 	if members == nil {
-		return "", err
+		return err
 	}
 	var addrs []string
 	for _, m := range members.GetMembers() {
 		addrs = append(addrs, m.GetAddress())
 	}
-	return members.GetLeaderAddress(), n.store(addrs, "")
+	return n.store(addrs, "")
 }
 
 func (n Node) dialer() dialer.Dialer {

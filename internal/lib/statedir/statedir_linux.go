@@ -141,7 +141,7 @@ func isClosed(dir string) bool {
 	return errors.Is(err, fs.ErrPermission) && !resolve(dir).passes(os.Geteuid())
 }
 
-// hasRootsSocket reports whether root runs a process in dir, as earlier releases and linked programs can.
+// hasRootsSocket reports whether root runs a process in dir, as linked programs can.
 func hasRootsSocket(dir string) bool {
 	return hasEntry(dir, func(mode fs.FileMode, stat *syscall.Stat_t) bool {
 		return mode.Type() == fs.ModeSocket && stat.Uid == 0 && stat.Nlink == 1

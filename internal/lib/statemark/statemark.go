@@ -1,7 +1,7 @@
 // Package statemark recognises the directories that hold a state.
 //
 // It also records that a site's directory has had a state, so that a lost state is not taken for a first
-// start. The mark is a file of its own, which earlier releases ignore. An operator deletes it to start afresh.
+// start. The mark is a file of its own. An operator deletes it to start afresh.
 //
 //	if statemark.Has(dir) && isMissing { return errLost }
 package statemark

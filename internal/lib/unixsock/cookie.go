@@ -80,12 +80,12 @@ func (l *CookieListener) Guard(server *http.Server, needsCookie func(*http.Reque
 		return context.WithValue(ctx, connKey{}, conn)
 	}
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !needsCookie(r) || l.hasCookie(r) || isFromEarlierRelease(r) {
+		if !needsCookie(r) || l.hasCookie(r) || l.admitsWithoutCookie(r) {
 			next.ServeHTTP(w, r)
 			return
 		}
 		text := fmt.Sprintf("this request needs the secret in %s, which confined plugins cannot read: "+
-			"use the commands or Go packages of release 0.8 or later, or curl -H @%s", l.path, userfile.Quote(l.path))
+			"use the command onelease, or curl -H @%s", l.path, userfile.Quote(l.path))
 		if l.writeErr != nil {
 			text = fmt.Sprintf("this request needs a secret that the process could not store: %v: fix that, and restart it", l.writeErr)
 		}
@@ -98,17 +98,19 @@ func (l *CookieListener) hasCookie(r *http.Request) bool {
 	return subtle.ConstantTimeCompare([]byte(r.Header.Get(cookieHeader)), []byte(l.cookie)) == 1
 }
 
-// isFromEarlierRelease reports whether a request may be from a command or Go client that knows no cookie, and is
-// certainly from no plugin. Only the kernel's part of that is a proof.
-func isFromEarlierRelease(r *http.Request) bool {
+// admitsWithoutCookie reports whether no client can have the cookie, as on a full disk, and the request is
+// certainly from no plugin.
+func (l *CookieListener) admitsWithoutCookie(r *http.Request) bool {
 	conn, isSocket := r.Context().Value(connKey{}).(*net.UnixConn)
 	if !isSocket { // a mounted network is within this process
 		return true
 	}
-	return strings.HasPrefix(r.UserAgent(), "Go-http-client/") && !confine.MayBeConfined(conn)
+
+	stored, _ := os.ReadFile(l.path) // a missing file has no cookie
+	return !strings.Contains(string(stored), l.cookie) && !confine.MayBeConfined(conn)
 }
 
-// A cookieTransport adds the cookie of a socket to each request. Earlier releases have none, and ignore it.
+// A cookieTransport adds the cookie of a socket to each request.
 type cookieTransport struct {
 	socket string
 	next   http.RoundTripper

@@ -140,6 +140,5 @@ func SpecMessage(spec i2p.TunnelSpec) *controlpb.TunnelSpec {
 	return &controlpb.TunnelSpec{Inbound: side(spec.Inbound), Outbound: side(spec.Outbound)}
 }
 
-// HasDoubt reports whether a router that is up may not reach the network. Its report then has an error too. Frontends of
-// release 0.11 and earlier report no doubts.
+// HasDoubt reports whether a router that is up may not reach the network. Its report then has an error too.
 func HasDoubt(r *controlpb.RouterReport) bool { return r.GetState() == Up && r.GetError() != "" }

@@ -8,7 +8,7 @@ import (
 	"github.com/onelease/onelease/internal/protocol/streamrecord"
 )
 
-// The events with which downloads change hands. A Hub of release 0.10 ignores them, and sends none.
+// The events with which downloads change hands.
 const (
 	// eventHeir asks a Hub whether it continues downloads. From the Hub it means that it does, and eventNoHeir
 	// that it does not.
@@ -116,7 +116,7 @@ func (p *Port) recordForHub(record []byte) []byte {
 	case err != nil:
 		return record
 	case r.Released && a.heirAnswer() == "":
-		return nil // a Hub of release 0.10 would take it for a claim, and never reset the stream
+		return nil // setHeir sends it, so that a Hub that is an heir does not reset the stream
 	}
 	return withoutDownload(r)
 }

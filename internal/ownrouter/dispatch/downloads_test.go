@@ -151,7 +151,7 @@ func TestWithdrawalIsStoredImmediately(t *testing.T) {
 	}
 }
 
-// A recordingHub keeps the sizes of the records that it gets, and answers nothing, like a Hub of release 0.10.
+// A recordingHub keeps the sizes of the records that it gets, and answers nothing.
 type recordingHub struct {
 	sam.Host
 	mu    sync.Mutex

@@ -376,7 +376,7 @@ func TestHubOffersToBeAnHeir(t *testing.T) {
 	})
 }
 
-// TestReleaseWithoutAnHeir checks that the Hub resets such a download, and that one of release 0.10 does not hear of it.
+// TestReleaseWithoutAnHeir checks that the Hub resets such a download, and gets no record of it before it has answered.
 func TestReleaseWithoutAnHeir(t *testing.T) {
 	released := downloadRecord(0)
 	released.Released = true

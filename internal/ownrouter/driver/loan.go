@@ -66,7 +66,6 @@ func (l *Loan) Handle(m *controlpb.ToRouter) {
 // renewOrdersLocked replaces those of the last leader's orders that concern the leases.
 func (d *Driver) renewOrdersLocked(o *controlpb.RouterOrders) {
 	d.orders = proto.CloneOf(d.orders)
-	d.orders.Share = o.GetShare()
 	d.orders.TunnelOrders = o.GetTunnelOrders()
 
 	if o.GetLeaseSet() != nil {

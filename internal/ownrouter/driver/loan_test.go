@@ -31,7 +31,6 @@ func leadersOrders() *controlpb.ToRouter {
 	return &controlpb.ToRouter{Orders: &controlpb.RouterOrders{
 		Key:      make([]byte, 32),
 		Hops:     4,
-		Share:    2,
 		Edges:    true,
 		Siblings: [][]byte{make([]byte, 32)},
 		LeaseSet: &controlpb.LeaseSetStatus{Term: 3, Seq: 9, Expires: 100},
@@ -39,7 +38,7 @@ func leadersOrders() *controlpb.ToRouter {
 }
 
 func renewingOrders() *controlpb.ToRouter {
-	return &controlpb.ToRouter{Orders: &controlpb.RouterOrders{Share: 5, LeaseSet: &controlpb.LeaseSetStatus{Expires: 200}}}
+	return &controlpb.ToRouter{Orders: &controlpb.RouterOrders{TunnelOrders: &controlpb.TunnelOrders{}, LeaseSet: &controlpb.LeaseSetStatus{Expires: 200}}}
 }
 
 func TestLoanOnlyRenews(t *testing.T) {
@@ -49,8 +48,8 @@ func TestLoanOnlyRenews(t *testing.T) {
 	l.loan.Handle(renewingOrders())
 
 	config, _ := l.desiredConfig()
-	if config.Listed != 5 || config.Tunnels.Inbound.Length != 4 || len(config.Siblings) != 1 || !l.edges.siteHasEdge {
-		t.Errorf("session = %+v with edges %+v, want five leases and the leader's other settings", config, l.edges)
+	if l.tunnelOrders() == nil || config.Tunnels.Inbound.Length != 4 || len(config.Siblings) != 1 || !l.edges.siteHasEdge {
+		t.Errorf("session = %+v with edges %+v, want the loan's orders for tunnels and the leader's other settings", config, l.edges)
 	}
 	if ls := l.Status().LeaseSet; ls.GetExpires() != 200 || ls.GetSeq() != 9 || l.tokens != 1 {
 		t.Errorf("LeaseSet = %v after %d tokens, want the new expiry and only the leader's token", ls, l.tokens)
@@ -74,8 +73,8 @@ func TestLoanYieldsToALeader(t *testing.T) {
 		l.loan.Handle(renewingOrders())
 		l.loan.End()
 
-		if share := l.orders.GetShare(); share != 2 || !l.Status().Attached || l.revoked != 1 {
-			t.Errorf("with a leader %s: share = %d, attached = %t, revoked %d times; want 2, true and once", name, share, l.Status().Attached, l.revoked)
+		if orders := l.tunnelOrders(); orders != nil || !l.Status().Attached || l.revoked != 1 {
+			t.Errorf("with a leader %s: orders = %v, attached = %t, revoked %d times; want none, true and once", name, orders, l.Status().Attached, l.revoked)
 		}
 	}
 }

@@ -5,11 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
 )
 
@@ -95,19 +92,6 @@ func TestReturnReplacesNoSignedLease(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestReturnOfAnEarlierRelease lets a router that takes no orders return with leases that are about to end.
-func TestReturnOfAnEarlierRelease(t *testing.T) {
-	b := newFixture(t, "b")
-	b.config.Leases = 1
-	conn := testkit.Must(b.AttachRouter("a", 0, func(*controlpb.ToRouter) {}))
-	b.update(func() { conn.router.setRoute(&controlpb.OwnerReport_Route{Name: "a", State: ctlwire.Up}, time.Now()) })
-
-	old := ctlwire.LeaseMessages([]i2p.Lease{{Tunnel: 1, End: time.Now().Add(30 * time.Second)}})
-	report := &controlpb.RouterReport{State: ctlwire.Up, Address: "a:1", Leases: old}
-	testkit.Check(t, conn.Handle(&controlpb.FromRouter{Report: report}))
-	b.checkLeases(t, "b:1")
 }
 
 // TestFaultyRouterClaimsYoungerLeases checks that such claims get a router only one lane of the others.

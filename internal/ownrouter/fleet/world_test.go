@@ -72,6 +72,7 @@ type fakeRouter struct {
 	slow                  bool // it answers no request
 	suspected             bool // the owner reports it as unresponsive
 	stopping              bool // its machine has begun a stop
+	edge, allowDirect     bool // as in its report
 }
 
 const buildTime = 100 * time.Millisecond
@@ -264,6 +265,8 @@ func (w *world) reportLocked(r *fakeRouter) {
 		report.State = ctlwire.Down
 	}
 	report.Stopping = r.stopping
+	report.Edge = r.edge
+	report.AllowDirect = r.allowDirect
 	if err := r.conn.Handle(&controlpb.FromRouter{Report: report}); err != nil {
 		w.t.Error(err)
 	}

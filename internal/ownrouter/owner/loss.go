@@ -1,8 +1,6 @@
 package owner
 
 import (
-	"slices"
-
 	"github.com/onelease/onelease/balancer/controlpb"
 )
 
@@ -10,13 +8,8 @@ import (
 // adds the losses that the leader cannot report.
 
 // takeLossLocked reports whether orders are the first to reflect a router's loss. isNew means that they have
-// a new LeaseSet. The caller also holds applyMu, and has not applied the routes yet.
+// a new LeaseSet. The caller also holds applyMu.
 func (o *Owner) takeLossLocked(orders *controlpb.OwnerOrders, isNew bool) bool {
-	leaderReportsLosses := orders.LastLoss != nil
-	if !leaderReportsLosses && slices.ContainsFunc(orders.GetRoutes(), o.wasAwaitedInVainLocked) {
-		o.awaitsLeaseSet = true
-	}
-
 	isReported := orders.GetLastLoss() != 0 && orders.GetLastLoss() != o.lastLoss
 	if isReported {
 		o.lastLoss = orders.GetLastLoss()
@@ -27,12 +20,6 @@ func (o *Owner) takeLossLocked(orders *controlpb.OwnerOrders, isNew bool) bool {
 		o.awaitsLeaseSet = false
 	}
 	return isReported || isAwaited
-}
-
-// wasAwaitedInVainLocked reports whether the leader has just stopped waiting for a router that is still down.
-func (o *Owner) wasAwaitedInVainLocked(m *controlpb.OwnerOrders_Route) bool {
-	r := o.routes[m.GetName()]
-	return r != nil && !r.awaitedUntil.IsZero() && m.GetAwaitedMs() <= 0 && r.link.Load() == nil
 }
 
 // announceLoss sends the installed LeaseSet to the visitors that may hold a lost lease. A route that is about to

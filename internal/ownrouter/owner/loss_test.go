@@ -12,7 +12,7 @@ import (
 // TestOrdersThatReflectALoss gives an owner a sequence of orders about a router that is down.
 func TestOrdersThatReflectALoss(t *testing.T) {
 	type step struct {
-		lastLoss    *uint64 // nil from a leader of release 0.10
+		lastLoss    *uint64
 		awaited     bool
 		newLeaseSet bool
 	}
@@ -21,12 +21,9 @@ func TestOrdersThatReflectALoss(t *testing.T) {
 		steps []step
 		want  []bool
 	}{
-		"each number counts once":       {[]step{{none, false, true}, {first, false, true}, {first, false, true}, {second, false, false}}, []bool{false, true, false, true}},
-		"the owner attaches again":      {[]step{{first, false, true}, {none, false, false}, {first, false, false}}, []bool{true, false, false}},
-		"a drained router stops":        {[]step{{none, true, false}, {none, false, false}, {none, false, true}}, []bool{false, false, false}},
-		"an older leader gives up":      {[]step{{nil, true, false}, {nil, false, true}, {nil, false, true}}, []bool{false, true, false}},
-		"its LeaseSet follows later":    {[]step{{nil, true, false}, {nil, false, false}, {nil, false, true}}, []bool{false, false, true}},
-		"an older leader renews leases": {[]step{{nil, false, true}, {nil, false, true}}, []bool{false, false}},
+		"each number counts once":  {[]step{{none, false, true}, {first, false, true}, {first, false, true}, {second, false, false}}, []bool{false, true, false, true}},
+		"the owner attaches again": {[]step{{first, false, true}, {none, false, false}, {first, false, false}}, []bool{true, false, false}},
+		"a drained router stops":   {[]step{{none, true, false}, {none, false, false}, {none, false, true}}, []bool{false, false, false}},
 	} {
 		o := New(Config{})
 		o.addLocked("a", "a:1")

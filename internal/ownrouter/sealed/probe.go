@@ -24,7 +24,7 @@ type probeConn struct {
 // Probe returns nil if a frontend responds. frontend identifies what dial connects to.
 func (p *Prober) Probe(ctx context.Context, frontend string, dial func() (net.Conn, error)) error {
 	if c := p.idle.Load(); c != nil && c.frontend == frontend && p.idle.CompareAndSwap(c, nil) {
-		// After a failure, a new connection decides: release 0.5 refuses a PING without a session.
+		// After a failure, a new connection decides, since the frontend may have restarted.
 		if err := p.check(ctx, c, c.ping); err == nil || ctx.Err() != nil {
 			return err
 		}

@@ -25,9 +25,9 @@ func TestProber(t *testing.T) {
 		serve           func(net.Conn)
 		dials, failures int
 	}{
-		"current":     {func(conn net.Conn) { Serve(context.Background(), conn, nil) }, 1, 0},
-		"release 0.5": {greetThen("SESSION STATUS RESULT=I2P_ERROR\n"), 60, 0},
-		"hangs":       {greetThen(""), 30, 30},
+		"current":        {func(conn net.Conn) { Serve(context.Background(), conn, nil) }, 1, 0},
+		"refuses a PING": {greetThen("SESSION STATUS RESULT=I2P_ERROR\n"), 60, 0},
+		"hangs":          {greetThen(""), 30, 30},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var p Prober

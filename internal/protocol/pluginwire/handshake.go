@@ -32,8 +32,7 @@ func DialStream(ctx context.Context, socket string, token Token, address string)
 	}))
 }
 
-// ReportTermination reports that the plugin has got SIGTERM. If it returns nil, the host will drain the plugin. Releases
-// up to 0.11 close the connection instead.
+// ReportTermination reports that the plugin has got SIGTERM. If it returns nil, the host will drain the plugin.
 func ReportTermination(ctx context.Context, socket string, token Token) error {
 	return open(ctx, socket, Preface{Token: token, Role: Terminates}.AppendTo(nil), func(raw net.Conn) error {
 		defer raw.Close()

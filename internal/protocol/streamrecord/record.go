@@ -13,7 +13,7 @@ import (
 const (
 	version  = 1
 	headSize = 10
-	// extensionSize is the size of the fixed fields after the Destination. Release 0.10 ignores all that follows it.
+	// extensionSize is the size of the fixed fields after the Destination.
 	extensionSize = 3
 )
 

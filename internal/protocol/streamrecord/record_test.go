@@ -8,7 +8,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// TestOrdinaryRecordKeepsItsFormat checks the bytes that earlier releases write and store.
+// TestOrdinaryRecordKeepsItsFormat checks the bytes that releases have stored.
 func TestOrdinaryRecordKeepsItsFormat(t *testing.T) {
 	peer := testkit.Must(i2p.GenerateKeys()).Destination
 	r := Record{GotReply: true, PeerID: 0x01020304, LocalPort: 80, PeerPort: 7, Peer: peer}

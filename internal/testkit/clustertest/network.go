@@ -120,7 +120,12 @@ func (r *Router) Seize(t testing.TB, outbound int) (in, out []link.Tunnel) {
 	q := r.session()
 	conn := link.NewConn(Must(r.ln.Dial(t.Context())))
 	defer conn.Close()
-	s := Must(conn.Open(t.Context(), link.Config{Key: [32]byte(q.Key), Program: q.Program, Fence: append(slices.Clone(q.Fence), 1)}))
+	s := Must(conn.Open(t.Context(), link.Config{
+		Key:     [32]byte(q.Key),
+		Program: q.Program,
+		Tunnels: q.Tunnels,
+		Fence:   append(slices.Clone(q.Fence), 1),
+	}))
 	Await(t, "the session's inbound and outbound tunnels", func() bool {
 		in, out, _ = s.Tunnels(t.Context())
 		return len(in) > 0 && len(out) >= outbound

@@ -1,13 +1,12 @@
 // Package sample chooses the releases and seeds of tests that take too long with all of them, and logs each choice.
 // ONELEASE_FULL=1 selects the full sets.
 //
-//	for _, release := range sample.LastAndOlder(t, releases.Since("0.2")) {
+//	for _, release := range sample.Last(t, releases.Since("0.12")) {
 package sample
 
 import (
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"strconv"
 	"testing"
 
@@ -35,29 +34,6 @@ func Last(t testing.TB, all []releases.Release) []releases.Release {
 	last := all[len(all)-1]
 	t.Logf(logPrefix+"release %s", last)
 	return []releases.Release{last}
-}
-
-// LastAndOlder chooses the newest of the releases, and one other that depends on the checked-out commit.
-func LastAndOlder(t testing.TB, all []releases.Release) []releases.Release {
-	t.Helper()
-	if isFull() || len(all) == 1 {
-		return Last(t, all)
-	}
-
-	head, err := exec.Command("git", "rev-parse", "HEAD").Output()
-	if err != nil {
-		t.Fatalf("git rev-parse HEAD: %v", err)
-	}
-	commit := string(head[:8])
-	number, err := strconv.ParseUint(commit, 16, 32)
-	if err != nil {
-		t.Fatalf("parse the commit's hash: %v", err)
-	}
-
-	last := all[len(all)-1]
-	older := all[number%uint64(len(all)-1)]
-	t.Logf(logPrefix+"release %s, and release %s for commit %s", last, older, commit)
-	return []releases.Release{older, last}
 }
 
 // Seeds chooses count consecutive seeds. If first is 0, they begin at ONELEASE_SEED, or else at random. If count is 0,

@@ -2,11 +2,9 @@ package sample
 
 import (
 	"fmt"
-	"path/filepath"
 	"slices"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/released/releases"
 )
 
@@ -16,18 +14,11 @@ type silentTest struct{ testing.TB }
 func (silentTest) Logf(string, ...any) {}
 
 func TestReleases(t *testing.T) {
-	git := testkit.TempFile(t, "git", "#!/bin/sh\necho $COMMIT\n", 0o700)
-	t.Setenv("PATH", filepath.Dir(git))
 	all := []releases.Release{"0.8", "0.9", "0.10"}
-	for _, c := range []struct{ full, commit, want string }{
-		{"", "a4e3508e", "[0.10] [0.8 0.10]"},
-		{"", "a4e3508f", "[0.10] [0.9 0.10]"},
-		{"1", "a4e3508f", "[0.8 0.9 0.10] [0.8 0.9 0.10]"},
-	} {
-		t.Setenv("ONELEASE_FULL", c.full)
-		t.Setenv("COMMIT", c.commit)
-		if got := fmt.Sprint(Last(silentTest{t}, all), LastAndOlder(silentTest{t}, all)); got != c.want {
-			t.Errorf("with ONELEASE_FULL=%q at %s, Last and LastAndOlder = %s, want %s", c.full, c.commit, got, c.want)
+	for full, want := range map[string]string{"": "[0.10]", "1": "[0.8 0.9 0.10]"} {
+		t.Setenv("ONELEASE_FULL", full)
+		if got := fmt.Sprint(Last(silentTest{t}, all)); got != want {
+			t.Errorf("with ONELEASE_FULL=%q, Last = %s, want %s", full, got, want)
 		}
 	}
 }

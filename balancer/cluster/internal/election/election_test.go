@@ -23,7 +23,7 @@ type scene struct {
 func newScene(exclusive bool) *scene {
 	s := &scene{Election: Election{Now: now, Owner: "m1", Known: []string{"m1", "m2", "m3"}, Exclusive: exclusive}}
 	for _, name := range s.Known {
-		s.Candidates = append(s.Candidates, &Candidate{Name: name, Since: ago(3600), SharesVisitors: true, TakesPermits: true})
+		s.Candidates = append(s.Candidates, &Candidate{Name: name, Since: ago(3600), SharesVisitors: true})
 	}
 	s.m1, s.m2, s.m3 = s.Candidates[0], s.Candidates[1], s.Candidates[2]
 	s.m1.Owns, s.m1.HasSessions, s.m1.Permitted = true, true, true
@@ -85,7 +85,7 @@ func wrongClock(names ...string) event {
 func listing(names ...string) event { return func(s *scene) { s.Choice.Machines = names } }
 
 func restarted(s *scene) {
-	*s.m1 = Candidate{Name: "m1", Since: now, SharesVisitors: true, TakesPermits: true}
+	*s.m1 = Candidate{Name: "m1", Since: now, SharesVisitors: true}
 	s.Candidates = []*Candidate{s.m2, s.m3, s.m1}
 }
 
@@ -341,7 +341,7 @@ func TestSuccessors(t *testing.T) {
 		"also the chosen in a loan":  {true, func(s *scene, _ *Candidate) { s.Choice.Chosen = "m4" }, "[m2 m3 m4]"},
 	} {
 		s := newScene(c.exclusive)
-		m4 := &Candidate{Name: "m4", Since: ago(60), SharesVisitors: true, TakesPermits: true}
+		m4 := &Candidate{Name: "m4", Since: ago(60), SharesVisitors: true}
 		s.Candidates = append(s.Candidates, m4)
 		c.change(s, m4)
 		if got := fmt.Sprint(s.Successors()); got != c.want {

@@ -5,16 +5,14 @@ import (
 	"testing"
 )
 
-func TestDifferencesInMixedCluster(t *testing.T) {
-	own := Settings{"blog": {"Port": "1"}, InLowerCase("blog"): {"port": "1"}}
+func TestDifferencesOfSharedEntries(t *testing.T) {
+	own := Settings{InLowerCase("blog"): {"port": "1"}}
 	for name, test := range map[string]struct {
 		other Settings
 		want  []string
 	}{
-		"earlier release":              {Settings{"blog": {"Port": "1"}}, nil},
-		"earlier release, other value": {Settings{"blog": {"Port": "2"}}, []string{"site blog: Port"}},
-		"other spelling":               {Settings{"blog": {"port": "1"}, InLowerCase("blog"): {"port": "1"}}, nil},
-		"other value":                  {Settings{"blog": {"Port": "2"}, InLowerCase("blog"): {"port": "2"}}, []string{"site blog: port"}},
+		"other spelling": {Settings{"blog": {"port": "1"}, InLowerCase("blog"): {"port": "1"}}, nil},
+		"other value":    {Settings{"blog": {"Port": "2"}, InLowerCase("blog"): {"port": "2"}}, []string{"site blog: port"}},
 	} {
 		for _, got := range [][]string{own.differences(test.other), test.other.differences(own)} {
 			if !slices.Equal(got, test.want) {

@@ -179,7 +179,7 @@ func post(ctx context.Context, transport http.RoundTripper, host, path string, i
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxMessage))
 		return refusal(strings.TrimSpace(string(text)))
 	default:
-		return fmt.Errorf("%w: the process is not onelease up, or is from an earlier release", errors.ErrUnsupported)
+		return fmt.Errorf("%w: the process is not onelease up", errors.ErrUnsupported)
 	}
 
 	if w, ok := out.(io.Writer); ok {

@@ -138,7 +138,7 @@ func (a *Agent) awaitLeader(ctx context.Context) (reports []Report, leader strin
 			}
 			runsNoAgent := m.Unreachable == "" && !m.Follows && !m.Settled
 			if runsNoAgent && a.Cluster.Store().Leader().ID == m.Name {
-				return nil, "", fmt.Errorf("the leader %s runs an earlier release, or is a separate balancer: upgrade it, or run onelease cluster transfer", m.Name)
+				return nil, "", fmt.Errorf("the leader %s is a separate balancer: run onelease cluster transfer", m.Name)
 			}
 		}
 	}
@@ -325,7 +325,7 @@ func (a *Agent) collectData(ctx context.Context, machines []string) (all Data, _
 		if name == a.name {
 			each[i] = a.Host.Data()
 		} else {
-			requests.Go(func() { errs[i] = a.call(ctx, name, dataPath, nil, &each[i]) }) // it may be away, or from release 0.7
+			requests.Go(func() { errs[i] = a.call(ctx, name, dataPath, nil, &each[i]) }) // it may be away
 		}
 	}
 	requests.Wait()

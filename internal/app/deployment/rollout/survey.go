@@ -40,7 +40,7 @@ type Report struct {
 	Problem string `json:"problem,omitempty"`
 	// Settings is the digest of Host.Settings.
 	Settings revision.Digest `json:"settings,omitzero"`
-	// Summary is the digest of a leader's summary. Release 0.6 has none.
+	// Summary is the digest of a leader's summary.
 	Summary revision.Digest `json:"summary,omitzero"`
 }
 
@@ -183,7 +183,7 @@ func (a *Agent) copySummary(ctx context.Context) (responded bool) {
 	switch {
 	case leader.Unreachable != "":
 		return false
-	case leader.Summary.IsZero(): // the leader runs an earlier release, or no Agent
+	case leader.Summary.IsZero(): // the leader runs no Agent
 		a.survey(ctx)
 		return true
 	case leader.Summary == s.Digest:

@@ -25,8 +25,6 @@ func (r *run) visitThroughSAM(ctx context.Context, samAddr string, sites []visit
 		subject := strings.TrimSpace(site.Site + " through " + samAddr)
 		_, err := i2p.ParseBase32(site.Address)
 		switch {
-		case site.Address == "":
-			results[i] = faultResult("visit-impossible", subject, "the running process has an older release: restart it")
 		case err != nil:
 			results[i] = unknown(checkVisit, subject, "private sites are not visited through SAM")
 		default:

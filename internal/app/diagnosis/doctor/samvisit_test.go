@@ -52,7 +52,6 @@ func TestSAMVisitIsJudged(t *testing.T) {
 		{other, endsAt(samvisit.Reply, samvisit.ErrTimeout, 0), Unknown, "", "need not answer"},
 		{other, endsAt(samvisit.Page, io.EOF, 0), OK, "", "not with a web page"},
 		{visit.Result{Address: "aaaa" + visitedAddress}, samvisit.Result{}, Unknown, "", "private sites"},
-		{visit.Result{}, samvisit.Result{}, Fail, "visit-impossible", "older release"},
 	} {
 		results := inSetup(t, withSAM(c.site, c.outcome)).Results
 		got := results[len(results)-1]

@@ -96,7 +96,7 @@ func (f *Request) addEdges(ctx context.Context, cfg *doctor.Config) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	// Other roles and earlier releases lack this request, and other checks report a process that does not respond.
+	// Other roles lack this request, and other checks report a process that does not respond.
 	edges, _ := upprocess.AskEdges(ctx, cmp.Or(f.control, backendprocess.ControlPath(dir)))
 	for _, edge := range edges {
 		if userfile.Exists(edge.Dir) {

@@ -86,7 +86,7 @@ func (m *Machine) member(name string) (raftstate.Member, bool) {
 }
 
 // DialMachine connects to the ListenMachines of another member. It fails with errors.ErrUnsupported if that is
-// a separate balancer, or runs an earlier release.
+// a separate balancer.
 func (m *Machine) DialMachine(ctx context.Context, name string) (net.Conn, error) {
 	member, ok := m.member(name)
 	if !ok {

@@ -77,7 +77,7 @@ func guestTemplate(status frontend.Status, cfg frontend.Config) (frontend.Config
 }
 
 // guestTLS returns a TLS configuration that accepts the cluster's guests. It also accepts backends,
-// because earlier versions had no guest role.
+// since a guest that release 0.1 has set up has a backend's certificate.
 func guestTLS(creds *pki.Reloader, alpn ...string) *tls.Config {
 	return pki.DemandTLS(creds, []pki.Role{pki.Guest, pki.Backend}, alpn...)
 }

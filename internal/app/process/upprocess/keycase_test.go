@@ -34,16 +34,11 @@ func TestCapitalsChangeNoPlan(t *testing.T) {
 	}
 }
 
-func TestCapitalsAreComparedInBothForms(t *testing.T) {
+func TestCapitalsAreComparedInLowerCase(t *testing.T) {
 	plain := newComparison(siteWith("proxy", `target = "http://127.0.0.1:1"`))
 	capitals := newComparison(siteWith("proxy", `Target = "http://127.0.0.1:2"`))
 	if !maps.Equal(plain.digests, capitals.digests) {
 		t.Errorf("digests = %v and %v, want them equal", plain.digests, capitals.digests)
-	}
-
-	ofEarlierRelease := map[string]string{"service proxy": digestOf("proxy"), "service proxy: Target": digestOf("http://127.0.0.1:2")}
-	if !maps.Equal(capitals.writtenDigests, ofEarlierRelease) {
-		t.Errorf("digests for release 0.10 = %v, want %v", capitals.writtenDigests, ofEarlierRelease)
 	}
 }
 

@@ -33,8 +33,7 @@ import (
 //	POST /retire/SECONDS   stops the old process from publishing. SECONDS is the date of the new
 //	                       process's next LeaseSet; the response has that date or a later one
 //
-// A private site reports its b33 address as the Destination. An earlier release, which would publish it
-// unencrypted, takes that for another site's and refuses to start.
+// A private site reports its b33 address as the Destination.
 
 // retireTimeout bounds a request to the replaced site.
 const retireTimeout = 2 * time.Second

@@ -115,7 +115,7 @@ func (h *host) watch(snap *admin.Snapshot, overview *rolestatus.Overview) rollou
 		snap.Advise("own-file", false, "", (*err).Error())
 	}
 
-	if len(status.Drift) > 0 { // the leader's comparison also covers earlier releases, but knows no keys
+	if len(status.Drift) > 0 { // the leader's comparison also covers separate backends, but knows no keys
 		advice := strings.Join(status.Drift, "; ") + ": make them equal, or deploy with onelease apply"
 		if i := slices.IndexFunc(snap.Checks, func(c admin.Check) bool { return c.Name == "settings" }); i >= 0 {
 			if general := snap.Checks[i]; !general.OK {

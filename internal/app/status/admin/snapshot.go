@@ -175,7 +175,7 @@ type Report struct {
 	NotReadySince *time.Time `json:"not_ready_since"` // null if the node is ready
 	Checks        []Check    `json:"checks"`
 	Status        any        `json:"status"`
-	// Version and Commit identify the node's program. Releases before 0.5 report neither.
+	// Version and Commit identify the node's program.
 	Version string `json:"version,omitempty"`
 	Commit  string `json:"commit,omitempty"`
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/internal/app/status/admin"
 )
 
-// A cluster's status describes its first Destination, for compatibility with clusters that have
-// only one. Each added Destination contributes one check, "destination NAME", and a summary.
+// A cluster's status describes its first Destination.
+// Each added Destination contributes one check, "destination NAME", and a summary.
 
 const addedCheckPrefix = "destination "
 

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/internal/app/status/admin"
@@ -18,7 +17,8 @@ func machines(names ...string) (*nodepb.NodeList, map[string]*nodepb.Node) {
 	byName := map[string]*nodepb.Node{}
 	for _, m := range names {
 		for _, n := range []*nodepb.Node{
-			{Role: "balancer", Name: m, Voter: true}, {Role: "frontend", Name: m + ".r", Serves: true, Publishes: true}, {Role: "backend", Name: m, Destination: "default"},
+			{Role: "balancer", Name: m, Voter: true, Paths: &nodepb.Paths{Reached: names}},
+			{Role: "frontend", Name: m + ".r", Serves: true, Publishes: true}, {Role: "backend", Name: m, Destination: "default"},
 		} {
 			n.State, byName[n.Role+" "+m], list.Nodes = nodepb.Node_STATE_UP, n, append(list.Nodes, n)
 		}
@@ -114,29 +114,6 @@ func TestClocksNameTheOddOne(t *testing.T) {
 			t.Errorf("check clocks = %+v, want a failure with %q", got, want)
 		}
 	}
-}
-
-func TestRebootWaitsUnderEarlierRelease(t *testing.T) {
-	list, nodes := machines("a", "b", "c")
-	var wait RebootWait
-	expect := func(after time.Duration, wantAllowed bool) {
-		t.Helper()
-		at := now.Add(after)
-		if err := wait.Check(AddCluster(&admin.Snapshot{}, list, at), at); (err == nil) != wantAllowed {
-			t.Errorf("check after %v = %v, want allowed = %v", after, err, wantAllowed)
-		}
-	}
-	expect(0, false)
-	nodes["frontend c"].State, nodes["balancer c"].State = nodepb.Node_STATE_DOWN, nodepb.Node_STATE_DOWN
-	expect(time.Minute, false)
-	nodes["frontend c"].State, nodes["balancer c"].State = nodepb.Node_STATE_UP, nodepb.Node_STATE_UP
-	expect(2*time.Minute, false)
-	list.Destinations[0].LeaseHistory = &nodepb.LeaseHistory{} // an upgraded machine leads
-	expect(12*time.Minute, false)
-	expect(14*time.Minute, true)
-
-	wait = RebootWait{}
-	expect(0, true)
 }
 
 // TestOnlyUnconfiguredSitesAreRetired compares a site without backends with one whose backends are down.

@@ -24,9 +24,9 @@ func (l nodeList) ableVoters() []*nodepb.Node {
 	return slices.DeleteFunc(slices.Clone(l.balancers), func(n *nodepb.Node) bool { return !roster.CanVote(n) })
 }
 
-// reaches reports whether a path counts as working. A voter of release 0.11 checks none, and is trusted.
+// reaches reports whether a path counts as working.
 func reaches(from, to *nodepb.Node) bool {
-	return from.GetPaths() == nil || slices.Contains(from.GetPaths().GetReached(), to.GetName())
+	return slices.Contains(from.GetPaths().GetReached(), to.GetName())
 }
 
 // areConnected requires both directions, since either voter may be the one that has to lead.

@@ -14,7 +14,6 @@ type mesh struct {
 	voters             string
 	missing, unchecked string // pairs
 	down, witnesses    string
-	old                string // voters of release 0.11
 }
 
 func (m mesh) list() *nodepb.NodeList {
@@ -27,9 +26,6 @@ func (m mesh) list() *nodepb.NodeList {
 		voter.Locked = strings.Contains(m.witnesses, from)
 		if strings.Contains(m.down, from) {
 			voter.State = nodepb.Node_STATE_DOWN
-		}
-		if strings.Contains(m.old, from) {
-			continue
 		}
 
 		voter.Paths = &nodepb.Paths{}
@@ -60,9 +56,6 @@ func TestToleranceNeedsPaths(t *testing.T) {
 		{"three, the other end is down", mesh{voters: "abc", missing: "bc", down: "c"}, 0, false},
 		{"three, a witness", mesh{voters: "abc", witnesses: "c"}, 1, false},
 		{"three, a witness apart", mesh{voters: "abc", witnesses: "c", missing: "cb"}, 0, true},
-		{"three, all old", mesh{voters: "abc", old: "abc"}, 1, false},
-		{"three, one old", mesh{voters: "abc", old: "c"}, 1, false},
-		{"three, no way to an old one", mesh{voters: "abc", old: "c", missing: "bc"}, 0, true},
 
 		{"four", mesh{voters: "abcd"}, 1, false},
 		// Without a, only d reaches a majority. It gets no vote from b if that has a longer log.
