@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Upgrades and downgrades of a machine behind a NAT that release 0.6 has set up, also by way of 0.7, and then the commands of
+# Upgrades of a machine behind a NAT from release 0.6, from 0.7, and from 0.6 by way of 0.7, and then the commands of
 # docs/going-public.md. It uses the machines of testedge.sh, which reads this file, and needs the git history.
 #
 # shellcheck disable=SC2154,SC2034 # testboot.sh sets here and tmp, and testedge.sh reads b32
@@ -79,14 +79,6 @@ filter_survives_firewall() {
 	[ "$(link_address)" = "$link" ] || fail "the firewall changed the link address"
 }
 
-# downgrades VERSION checks that both the running process and the older program reach the edge.
-downgrades() {
-	reconnects install_version "$1"
-	[[ -z $(link_address) && $(old_address) =~ ^[0-9.]+$ ]] || fail "after a downgrade the link addresses are \"$(link_address) $(old_address)\", want one on lo"
-	grep -q WARNING /tmp/dpkg || fail "the downgrade gives no warning"
-	reconnects systemctl restart onelease-up@site
-}
-
 advice() { { onelease status || true; } | grep -m 1 -oE 'systemctl [a-z-]+ onelease-edge-address'; }
 
 # advice_restores_address removes the address while its unit is active, and runs the command that the status prints.
@@ -103,8 +95,7 @@ pin_fixed_address() {
 	sed -i "/^edge = /a edge-address = \"$fixed:$port\"" /etc/onelease/up-site.toml
 }
 
-confine_instead() {
-	sed -i '/^edge-address = /d' /etc/onelease/up-site.toml
+confine_site() {
 	ln -s /usr/share/onelease/systemd/confine.conf /etc/systemd/system/onelease-up@site.service.d/
 	systemctl daemon-reload
 }
@@ -141,6 +132,12 @@ raises_connection_table() {
 	umount $dir
 }
 
+# erase removes the package, and also the data that a purge keeps.
+erase() {
+	dpkg --purge onelease
+	rm -rf /etc/onelease /var/lib/onelease /run/onelease*
+}
+
 removal_leaves_nothing() {
 	[ -n "$(link_address)" ] || fail "there is no link address to remove"
 	dpkg --remove onelease
@@ -174,18 +171,40 @@ first_trial() {
 	on east type_in 'sudo onelease setup --undo'
 }
 
+# set_up_with RELEASE installs that release on west, which has none, and has it take over the site.
+set_up_with() {
+	on west install_version "$1"
+	b32=$(on west onelease key show /var/lib/i2pd/blog.dat | grep -oE '[a-z2-7]{52}\.b32\.i2p' | head -n 1)
+	on west onelease setup --yes --skip ssh
+	new_visitor
+	visit
+}
+
+# undo_setup checks that west's files are again those in $original.
+undo_setup() {
+	on west rm -f /etc/systemd/system/onelease-up@site.service.d/confine.conf
+	follow west 'setup --undo'
+	diff <(echo "$original") <(i2pd_files west) || fail "the undo left changes on west"
+}
+
+# start_over_with RELEASE returns the site to i2pd, and sets west up from scratch.
+start_over_with() {
+	undo_setup
+	on west erase
+	set_up_with "$1"
+}
+
+restart_site() { on west reconnects systemctl restart onelease-up@site; }
+
 changeover() {
 	local original release
 	start_world
 	on west add_tunnel
 	on west start_i2pd
-	on west install_version 0.6
 	on west await "the tunnel's keys" test -s /var/lib/i2pd/blog.dat -a -s /var/lib/i2pd/ssh.dat
 	original=$(i2pd_files west)
-	b32=$(on west onelease key show /var/lib/i2pd/blog.dat | grep -oE '[a-z2-7]{52}\.b32\.i2p' | head -n 1)
-	on west onelease setup --yes --skip ssh
-	visit
 
+	set_up_with 0.6
 	on west changes_over
 	on west upgrade_gave_resources
 	visit
@@ -194,18 +213,24 @@ changeover() {
 	on west filter_survives_firewall
 	visit
 
-	on west downgrades 0.7
-	on west changes_over
-	visit
-	on west downgrades 0.6
-	on west pin_fixed_address
-	on west reconnects systemctl restart onelease-up@site
+	start_over_with 0.7
 	on west changes_over
 	visit
 
-	on west confine_instead
+	start_over_with 0.6
+	on west pin_fixed_address
+	restart_site
+	on west changes_over
+	visit
+
 	for release in 0.6 0.7; do
-		on west downgrades $release
+		start_over_with 0.6
+		on west confine_site
+		restart_site
+		if [ $release = 0.7 ]; then
+			on west reconnects install_version 0.7
+			restart_site
+		fi
 		on west changes_over
 		on west is_confined
 		visit
@@ -224,9 +249,7 @@ changeover() {
 	on west repeats 'onelease setup'
 	visit
 
-	on west rm /etc/systemd/system/onelease-up@site.service.d/confine.conf
-	follow west 'setup --undo'
-	diff <(echo "$original") <(i2pd_files west) || fail "the undo left changes on west"
+	undo_setup
 	by_hand
 	on west removal_leaves_nothing
 

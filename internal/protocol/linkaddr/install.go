@@ -13,7 +13,7 @@ import (
 )
 
 // routeProtocol marks the address's route, which is the only record of it. No routing daemon is registered with
-// this number, so network managers leave the route alone. The package's postrm has it too.
+// this number, so network managers leave the route alone.
 const routeProtocol = 79
 
 // Programs are the programs that Add and Remove run, with their Debian packages.
