@@ -696,7 +696,7 @@ type Duty struct {
 	// one_at_a_time means that one machine serves the site at a time.
 	OneAtATime bool `protobuf:"varint,5,opt,name=one_at_a_time,json=oneAtATime,proto3" json:"one_at_a_time,omitempty"`
 	// address is the host name that visitors use: a b33 address for a private site, and otherwise the
-	// b32 address. Releases up to 0.6 leave it empty.
+	// b32 address.
 	Address       string `protobuf:"bytes,6,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -821,7 +821,7 @@ func (x *Working) GetActive() bool {
 }
 
 // UsesDirectory reports that the plugin keeps data in $STATE_DIRECTORY, even if that is still empty. The host then
-// stops this process before it starts the next one. It is optional, and releases up to 0.8 ignore it.
+// stops this process before it starts the next one. It is optional.
 type UsesDirectory struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
