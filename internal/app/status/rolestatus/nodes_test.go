@@ -173,3 +173,12 @@ func TestReleaseExcusesNoOtherFault(t *testing.T) {
 		}
 	}
 }
+
+// TestBalancerThatIsNoMemberYet covers the time between a join and the first replicated state.
+func TestBalancerThatIsNoMemberYet(t *testing.T) {
+	var snap admin.Snapshot
+	AddCluster(&snap, &nodepb.NodeList{Source: "a"}, now)
+	if slices.ContainsFunc(snap.Checks, func(c admin.Check) bool { return c.Name == "preset" }) {
+		t.Errorf("checks = %+v, want none of the preset", snap.Checks)
+	}
+}
