@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -35,6 +36,7 @@ func TestReleasedFiles(t *testing.T) {
 				t.Fatal(err)
 			}
 			if allKeys { // the keys conflict with each other, so only decode the file
+				removeMaxFormat(t, path)
 				if _, err := tomlconf.ReadFile(path, r.empty()); err != nil {
 					t.Errorf("%s: %v", path, err)
 				}
@@ -43,6 +45,12 @@ func TestReleasedFiles(t *testing.T) {
 			}
 		}
 	}
+}
+
+// removeMaxFormat takes the upgrade step for a file that has that key.
+func removeMaxFormat(t *testing.T, path string) {
+	line := regexp.MustCompile(`(?m)^max-format *=.*$`)
+	testkit.WriteFile(t, path, line.ReplaceAllString(string(testkit.Must(os.ReadFile(path))), ""), 0o644)
 }
 
 // replaceCatalogPlugin takes the upgrade step for a file that names the golden catalog's plugin.
