@@ -90,7 +90,6 @@ func (c *fakeNetwork) launch(t *testing.T, keys *i2p.Keys, dir string) process {
 	}
 	ctx, kill := context.WithCancel(c.ctx)
 	go host.Run(c.ctx)
-	//lint:ignore SA1019 the test has no balancer
 	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: ep, Log: logger})
 	go publisher.Run(ctx)
 	link, incoming := ep.Connect("", c), make(chan []byte, 1000)

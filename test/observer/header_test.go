@@ -25,7 +25,6 @@ func TestHeader(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		//lint:ignore SA1019 the test compares its LeaseSets
 		publisher := endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: endpoint.New(endpoint.Config{Sessions: sessions})})
 		ctx, cancel := context.WithCancel(t.Context())
 		go publisher.Run(ctx)

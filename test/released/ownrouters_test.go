@@ -121,7 +121,6 @@ func checkServesOnOwnRouter(t *testing.T, cfg onelease.Config, dest i2p.Destinat
 	site, err := onelease.Start(cfg)
 	testkit.Check(t, err)
 	defer site.Close()
-	//lint:ignore SA1019 programs of earlier releases call it
 	for site.Status().Own.LeaseSet.Found.IsZero() {
 		testkit.Check(t, ctx.Err())
 		time.Sleep(20 * time.Millisecond)

@@ -57,7 +57,6 @@ func Start(ctx context.Context, r *router.Router, c Config) (*Visitor, error) {
 	if err != nil {
 		return nil, err
 	}
-	//lint:ignore SA1019 a visitor needs no balancer
 	publisher := endpoint.NewPublisher(endpoint.PublisherConfig{
 		Keys:        keys,
 		Endpoint:    ep,

@@ -34,7 +34,7 @@ func (c *Config) withDeployedNote(refusal error) error {
 		namesCatalog := slices.ContainsFunc(s.Services, func(service serviceset.Service) bool { return service.NamesCatalog() })
 		if namesCatalog && slices.Contains(r.Sites, s.Called()) {
 			refusal = fmt.Errorf("%w\n\nSite %s comes from a revision, which keeps running as it is. Rather remove its services from this file: "+
-				"after any other edit of them, a reload is refused until the next onelease apply.", refusal, s.Called())
+				"after any other edit of them, a reload is refused until the next onelease apply", refusal, s.Called())
 		}
 	}
 	return refusal
