@@ -252,6 +252,8 @@ func TestStoredRevisionKeepsItsPlugin(t *testing.T) {
 
 	ownFile := fmt.Sprintf("dir = %q\nfollow-revisions = true\n%s%s", w.dir, w.tables, storedDefinition)
 	wantInOutput(t, try(t, "", "config", "check", testkit.TempFile(t, "up.toml", ownFile, 0o644)).stdout, "Site app comes from a revision")
+	withoutDir := regexp.MustCompile(`(?m)^dir *=.*$`).ReplaceAllString(ownFile, "")
+	wantInOutput(t, try(t, "", "config", "check", testkit.TempFile(t, "up.toml", withoutDir, 0o644)).stdout, "If onelease apply has deployed")
 }
 
 func TestStoredRevisionKeepsALocalPlugin(t *testing.T) {
@@ -265,9 +267,10 @@ func TestStoredRevisionKeepsALocalPlugin(t *testing.T) {
 	w.wantApp("web", "1 tls", allLimits)
 
 	refusal := try(t, "", w.applying(definition)...).stderr
-	wantInOutput(t, refusal, `In the key local, replace "web" with that path`)
-	do(t, w.applying(strings.Replace(paste(t, definition, refusal), `"web"`, "'"+entry.File+"'", 1))...)
+	wantInOutput(t, refusal, `In the key local, replace "web" with both that path and the settings-file`)
+	do(t, w.applying(strings.Replace(paste(t, definition, refusal), `"web"`, fmt.Sprintf("%q, %q", entry.File, settings), 1))...)
 	w.wantApp("web", "1 tls", allLimits)
+	wantInOutput(t, do(t, "apply", "--show", "--dir", w.dir), fmt.Sprintf("%q]", settings))
 }
 
 func TestReplacementInADefinition(t *testing.T) {

@@ -28,7 +28,7 @@ func (m Machine) refuseCatalog(path string) error {
 		entry, isInForce, err := m.findStored(name, stamp)
 		switch {
 		case slices.Contains(d.Local, name):
-			notes = append(notes, fmt.Sprintf("In the key local, replace %q with that path, and put each machine's own files at these paths.", name))
+			notes = append(notes, localNote(name, entry))
 		case isInForce && err == nil:
 			notes = append(notes, fmt.Sprintf("The files of plugin %q are those of %v. To release another version, change the path.", name, m.Record.Confirmed))
 		}
@@ -38,6 +38,15 @@ func (m Machine) refuseCatalog(path string) error {
 		return refusal
 	}
 	return fmt.Errorf("%w\n%s", refusal, strings.Join(slices.Compact(notes), "\n"))
+}
+
+// localNote explains how a plugin stays each machine's own. A settings file that local lacks would be copied to all.
+func localNote(name string, entry catalog.Entry) string {
+	paths := "that path"
+	if entry.Settings != "" {
+		paths = "both that path and the settings-file"
+	}
+	return fmt.Sprintf("In the key local, replace %q with %s, and put each machine's own files at these paths.", name, paths)
 }
 
 // findStored returns a plugin of this machine's catalog. It returns that of the revision in force instead if the

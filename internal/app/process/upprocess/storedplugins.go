@@ -22,8 +22,12 @@ func (c *Config) RefuseCatalog(find serviceset.Finder) error {
 // withDeployedNote adds a remedy to that refusal for each site that a revision has replaced, since checkOwnEdits
 // objects to any edit of its services.
 func (c *Config) withDeployedNote(refusal error) error {
-	if !c.FollowRevisions || c.Dir == "" {
+	if !c.FollowRevisions {
 		return refusal
+	}
+	if c.Dir == "" { // a flag gives it to the machine, but not to a check of its file
+		return fmt.Errorf("%w\n\nIf onelease apply has deployed that site, its revision keeps running as it is. Then remove the site's services "+
+			"from this file instead: after any other edit of them, a reload is refused until the next onelease apply", refusal)
 	}
 	r, _ := rollout.Stored(c.Dir) // the next check reports the error
 	if r == nil {

@@ -36,7 +36,7 @@ func (s *Service) NamesCatalog() bool { return s.Plugin.Value != "" && s.Path+s.
 const (
 	checksumNote = "The checksum needs no key: the program has just been verified, and Onelease pins it from each start or reload to the next.\n" +
 		"A plugin reports its version itself. Keep the files at these paths, or move them and change the paths."
-	unknownNote = "If the catalog is elsewhere, give its directory as the machine's setting plugins, or as --plugins, to get the exact lines.\n" +
+	unknownNote = "If the catalog is elsewhere, give its directory as the key plugins of the machine's file to get the exact lines.\n" +
 		"Otherwise fill in the key path, and add what the plugin had of settings-file, memory-mib, open-files, processes, streams and no-tls."
 )
 
