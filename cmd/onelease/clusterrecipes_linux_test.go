@@ -286,7 +286,7 @@ func (c *journalCluster) recoverWest() {
 func (c *journalCluster) loseMajority() {
 	c.recoverWest()
 	for _, name := range []string{"east", "north"} {
-		awaitCommand(c.T, 0, nil, readRecipe(c.T, clusterPage, "It is now a cluster of one.", "\n### ").nextOn(c.west, "NAME", name)...)
+		awaitCommand(c.T, 0, nil, readRecipe(c.T, clusterPage, "It is now a cluster of one.", "\n## ").nextOn(c.west, "NAME", name)...)
 	}
 	c.join("east", c.west) // which is listed, but must not get the live copy, now or later
 	c.bringBack(c.west, "west")
