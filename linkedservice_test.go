@@ -4,7 +4,9 @@ import (
 	"context"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/onelease/onelease"
@@ -29,6 +31,39 @@ func TestLinkedServiceHasAStateDirectory(t *testing.T) {
 	if state, want := <-got, filepath.Join(dir, "services/program/data"); state != want {
 		t.Errorf("StateDirectory = %q, want %q", state, want)
 	}
+}
+
+func TestLinkedServiceGetsNoVanishedDirectory(t *testing.T) {
+	network := embedded.Start(embedded.Config{Members: 1})
+	defer network.Close()
+	dir := t.TempDir()
+	file := filepath.Join(dir, "services/program/data/db")
+	run := func(atStop func() error) error {
+		asked := make(chan error, 1)
+		service := backend.ServiceFunc(func(ctx context.Context, _ backend.Node) error {
+			_, err := backend.StateDirectory(ctx)
+			asked <- err
+			<-ctx.Done()
+			return atStop()
+		})
+		node := testkit.Must(onelease.Start(onelease.Config{Dir: dir, Routers: network.Routers(), Service: service, Logger: slog.New(slog.DiscardHandler)}))
+		defer node.Close()
+		return <-asked
+	}
+	save := func() error { return os.WriteFile(file, nil, 0o600) }
+	remove := func() error { return os.RemoveAll(file) }
+
+	for _, atStop := range []func() error{save, remove, save} { // its own deletion prevents no start
+		testkit.Check(t, run(atStop))
+	}
+
+	testkit.Check(t, remove())
+	record := filepath.Join(dir, "services/program/has-data")
+	if err := run(remove); err == nil || !strings.HasSuffix(err.Error(), "remove "+record) {
+		t.Fatalf("StateDirectory without the data = %v, want the advice to remove %s", err, record)
+	}
+	testkit.Check(t, os.Remove(record))
+	testkit.Check(t, run(remove))
 }
 
 func TestServiceKnowsItsPrivateAddress(t *testing.T) {

@@ -76,6 +76,7 @@ func TestAskingForTheDirectoryMeansData(t *testing.T) {
 
 	r.stop()
 	testkit.Check(t, os.Remove(dir.Data()+"/notes"))
+	testkit.Check(t, dir.ForgetData())
 	if dir.HasData() {
 		t.Error("HasData = true without a process or a file")
 	}

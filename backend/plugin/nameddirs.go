@@ -38,16 +38,20 @@ func (s *Supervisor) confirmedPaths() []string {
 	return plugindata.Dir(s.cfg.Dir).NamedPaths()
 }
 
+// unusablePaths is like hiddenPaths, also for a plugin that is not confined.
+func (s *Supervisor) unusablePaths(spec *spec) []string {
+	if spec.hidden == nil {
+		return []string{s.cfg.Dir}
+	}
+	return s.hiddenPaths(spec)
+}
+
 // savedElsewhere returns the named paths outside the state directory at which the current version may have data.
 func (s *Supervisor) savedElsewhere() []string {
 	if s.current == nil {
 		return nil
 	}
-	hidden := []string{s.cfg.Dir}
-	if s.current.hidden != nil {
-		hidden = s.hiddenPaths(s.current)
-	}
-
+	hidden := s.unusablePaths(s.current)
 	data, _ := filepath.EvalSymlinks(plugindata.Dir(s.cfg.Dir).Data()) // a missing one contains nothing
 	return slices.DeleteFunc(confine.SavedPaths(hidden, s.current.namedPaths()), func(path string) bool {
 		resolved, err := filepath.EvalSymlinks(path)

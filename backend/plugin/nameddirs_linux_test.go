@@ -85,6 +85,7 @@ func TestCreatedDirectoryReplacesNoData(t *testing.T) {
 	wantFailedStart(t, mistyped)
 
 	testkit.Check(t, os.RemoveAll(key+"-db"))
+	testkit.Check(t, plugindata.Dir(c.Dir).ForgetData()) // as in a directory of 0.12
 	wantFailedStart(t, c)
 	if userfile.Exists(key+"-bd") || userfile.Exists(key+"-db") {
 		t.Fatal("a refusal has created a directory")

@@ -182,6 +182,8 @@ func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 		s.activate(i)
 		s.confirm()
 		return i, nil
+	case errors.Is(err, plugindata.ErrVanished):
+		return nil, err
 	case confirmed == nil, ctx.Err() != nil, committed != "" && committed != confirmed.sum:
 		return nil, err
 	}
@@ -243,6 +245,9 @@ func (s *Supervisor) confirm() {
 	}
 	if err := plugindata.Dir(s.cfg.Dir).SetNamedPaths(s.current.namedPaths()); err != nil {
 		s.log.Warn("cannot store the paths that the settings name", "err", err)
+	}
+	if i := s.running(); i != nil {
+		i.recordData()
 	}
 	if err := s.logRemoved(plugindata.Dir(s.cfg.Dir).Keep()); err != nil {
 		s.log.Warn("cannot keep the copy of the data", "err", err)

@@ -65,3 +65,29 @@ func isTemporary(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode()&fs.ModeSticky != 0
 }
+
+// temporaryDirs may be empty after a reboot.
+var temporaryDirs = []string{"/dev/shm", "/run", "/tmp", "/var/tmp"}
+
+// LastingPaths is like SavedPaths, but omits those that a reboot may remove.
+func LastingPaths(hidden, named []string) []string {
+	v := &View{hidden: secretsAmong(hidden)}
+	return slices.DeleteFunc(slices.Clone(named), func(name string) bool { return !v.isSaved(name) || !v.isLasting(name) })
+}
+
+// isLasting reports whether an existing path outlasts a reboot. One beside Onelease's own files lasts as long as those.
+func (v *View) isLasting(name string) bool {
+	path, err := resolve(name)
+	if err != nil {
+		return false
+	}
+	for dir := filepath.Dir(path); dir != "/"; dir = filepath.Dir(dir) {
+		if slices.Contains(temporaryDirs, dir) {
+			return false
+		}
+		if v.isFrozen(dir) {
+			break
+		}
+	}
+	return true
+}

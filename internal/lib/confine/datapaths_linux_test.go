@@ -36,3 +36,17 @@ func TestDataPaths(t *testing.T) {
 		}
 	}
 }
+
+func TestLastingPaths(t *testing.T) {
+	dir := testkit.Must(filepath.EvalSymlinks(t.TempDir()))
+	defer func(dirs []string) { temporaryDirs = dirs }(temporaryDirs)
+	temporaryDirs = []string{dir + "/tmp"}
+	hidden := []string{testkit.WriteFile(t, dir+"/tmp/trial/key", "", 0o600), testkit.WriteFile(t, dir+"/key", "", 0o600)}
+
+	for name, want := range map[string]bool{"volume/db": true, "tmp/trial/db/posts": true, "tmp/pid": false, "tmp/cache/page": false} {
+		named := []string{testkit.WriteFile(t, filepath.Join(dir, name), "", 0o600)}
+		if got := len(LastingPaths(hidden, named)) == 1; got != want {
+			t.Errorf("%s lasts = %v, want %v", name, got, want)
+		}
+	}
+}

@@ -3,6 +3,9 @@ package plugindata
 import (
 	"context"
 	"path/filepath"
+	"sync"
+
+	"github.com/onelease/onelease/internal/lib/beat"
 )
 
 // LinkedName is the name of a linked program's service.
@@ -36,13 +39,40 @@ func With(ctx context.Context, stateDirectory string) context.Context {
 
 // WithFunc is like With, but calls a function whenever the service asks for the directory.
 func WithFunc(ctx context.Context, stateDirectory func() string) context.Context {
-	return context.WithValue(ctx, contextKey{}, stateDirectory)
+	return context.WithValue(ctx, contextKey{}, func() (string, error) { return stateDirectory(), nil })
+}
+
+// WithLinked is like With, for a service in this process. That gets no directory whose data has vanished. The caller
+// must call returned once the service has returned.
+func WithLinked(ctx context.Context, d Dir) (_ context.Context, returned func()) {
+	running, stop := context.WithCancel(context.Background()) // the service still saves after ctx is canceled
+	var watcher sync.WaitGroup
+	open := sync.OnceValues(func() (string, error) {
+		if err := d.CheckData(); d == "" || err != nil {
+			return "", err
+		}
+
+		w := d.Watch()
+		_ = w.Update(nil) // the next call tries again, and the check of the disk reports a lasting failure
+		watcher.Go(func() {
+			for isRunning := true; isRunning; {
+				isRunning = beat.Sleep(running, watchInterval)
+				_ = w.Update(nil)
+			}
+		})
+		return d.Data(), nil
+	})
+
+	return context.WithValue(ctx, contextKey{}, open), func() {
+		stop()
+		watcher.Wait()
+	}
 }
 
 // From returns the directory that was passed to With, or "".
-func From(ctx context.Context) string {
-	if stateDirectory, ok := ctx.Value(contextKey{}).(func() string); ok {
+func From(ctx context.Context) (string, error) {
+	if stateDirectory, ok := ctx.Value(contextKey{}).(func() (string, error)); ok {
 		return stateDirectory()
 	}
-	return ""
+	return "", nil
 }

@@ -4,9 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-
-	"github.com/onelease/onelease/internal/lib/atomicfile"
 )
 
 // A plugin may also keep data at the paths that its settings name. That data gets no copy, but its absence is noticed.
@@ -19,8 +16,7 @@ func (d Dir) NamedPaths() []string {
 	if d == "" {
 		return nil
 	}
-	list, _ := os.ReadFile(filepath.Join(d.Versions(), namedFile)) // most plugins have none
-	return strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
+	return readList(filepath.Join(d.Versions(), namedFile))
 }
 
 // SetNamedPaths stores the result of NamedPaths. Unless that stays the same, Versions must exist.
@@ -28,7 +24,7 @@ func (d Dir) SetNamedPaths(paths []string) error {
 	if d == "" || slices.Equal(paths, d.NamedPaths()) {
 		return nil
 	}
-	return atomicfile.Replace(filepath.Join(d.Versions(), namedFile), []byte(strings.Join(paths, "\x00")), 0o600)
+	return writeList(filepath.Join(d.Versions(), namedFile), paths)
 }
 
 // ContainsFile reports whether a path is a regular file, or a directory with more than empty folders, such as a new

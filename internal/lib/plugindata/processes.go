@@ -55,10 +55,10 @@ func (d Dir) users() []*user {
 // Use records that a process has asked for the state directory. The caller must call exited once that has exited.
 func (d Dir) Use() (exited func()) { return d.addUser("") }
 
-// HasData reports whether there are files, or a running process has asked for the state directory.
+// HasData reports whether the state directory has files or has lost them, or a running process has asked for it.
 func (d Dir) HasData() bool {
 	hasAsked := func(u *user) bool { return u.exitCopy == "" }
-	return slices.ContainsFunc(d.users(), hasAsked) || d.HasFiles()
+	return slices.ContainsFunc(d.users(), hasAsked) || d.HasFiles() || slices.Contains(d.expected(), dataName)
 }
 
 // ExpectExit reserves a copy for the files of a process that is stopping beside another one, which may overwrite them.

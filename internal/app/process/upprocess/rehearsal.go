@@ -117,7 +117,7 @@ func (h *host) lendData(ctx context.Context, s *Site, dir string) error {
 		}
 		if service.UnmanagedData { // a copy of a replica would be a second node with its identity
 			err = os.Symlink(absolute(from.Data()), to.Data())
-		} else {
+		} else if err = from.CheckData(); err == nil { // the site itself would not start
 			err = from.Lend(ctx, to)
 		}
 	}

@@ -38,6 +38,8 @@ func (u *unit) serveLinked(ctx context.Context, node backend.Node) error {
 	})
 	unwatch := context.AfterFunc(ctx, func() { beginStop() })
 	ctx, outcome := graceful.Watch(ctx)
+	ctx, returned := plugindata.WithLinked(ctx, dir)
+	defer returned()
 
 	err := u.impl.Serve(ctx, node)
 	if unwatch() && ctx.Err() == nil { // it has returned by itself
