@@ -245,7 +245,9 @@ func TestOnlyPluginsWithDataPause(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ hasFile, unmanaged, wantPause bool }{{false, false, false}, {true, true, false}, {true, false, true}} {
 		dir := t.TempDir()
-		r := startWeb(t, Config{Path: program(t, "web-1"), Dir: dir, UnmanagedData: c.unmanaged})
+		config := Config{Path: program(t, "web-1"), Dir: dir, UnmanagedData: c.unmanaged}
+		startWeb(t, config).stop() // any plugin pauses until a stop has left its directory empty
+		r := startWeb(t, config)
 		if c.hasFile {
 			testkit.WriteFile(t, filepath.Join(dir, "data", "file"), "", 0o600)
 		}

@@ -1,9 +1,37 @@
 package plugin
 
-import "github.com/onelease/onelease/internal/lib/plugindata"
+import (
+	"errors"
 
-// A plugin may keep its data in memory, and save it only when it stops. If it has asked for its directory, it is
-// released like any plugin with data. Otherwise it overlaps with its successor, and its files are kept in a copy.
+	"github.com/onelease/onelease/internal/lib/plugindata"
+)
+
+// A plugin may keep its data in memory, and save it only when it stops. It therefore overlaps with its successor only
+// once a stop has left its directory empty. A later version may begin to save like that, without asking for the
+// directory, so the files that an overlapping process leaves are kept in a copy.
+
+// maySaveAtStop reports whether no stop has shown yet that the plugin saves nothing.
+func (s *Supervisor) maySaveAtStop() bool {
+	return s.cfg.Dir != "" && !plugindata.Dir(s.cfg.Dir).HasStoppedEmpty()
+}
+
+// noteWhatIsLeft records what the exit of a process with visitors has shown. One that had no chance to save, or has
+// failed to, shows nothing by an empty directory.
+func (i *instance) noteWhatIsLeft() {
+	dir := plugindata.Dir(i.s.cfg.Dir)
+	wasStopped := i.isStopReported.Load() && !errors.Is(i.err, errStopped)
+
+	var err error
+	switch {
+	case i.usesDirectory.Load(), dir.HasFiles():
+		err = dir.SetStoppedEmpty(false)
+	case wasStopped && !i.mayHaveLostWrites():
+		err = dir.SetStoppedEmpty(true)
+	}
+	if err != nil {
+		i.log.Warn("cannot record what the plugin has saved at its exit", "err", err)
+	}
+}
 
 // noteUsesDirectory makes the plugin count as having data until this process has exited.
 func (i *instance) noteUsesDirectory() {

@@ -82,11 +82,38 @@ func TestAskingForTheDirectoryMeansData(t *testing.T) {
 	}
 }
 
-// TestFilesLeftAtExitAreKept releases a plugin whose old process exits only after Reload has returned.
+func TestFirstReleaseKeepsWhatIsSavedAtTheStop(t *testing.T) {
+	t.Parallel()
+	r := startWeb(t, Config{Path: install(t, "saver-silent").path, Dir: t.TempDir()})
+	r.get("/?a")
+	r.restart() // a crash leaves the directory empty, and shows nothing
+	r.node.await(t, webPort).Close()
+
+	r.get("/?b")
+	testkit.Check(t, r.sup.Reload(t.Context()))
+	r.expectPage("after the first release", "b")
+}
+
+func TestSuccessorAwaitsWhatIsSavedAtTheStop(t *testing.T) {
+	t.Parallel()
+	c := Config{Path: install(t, "saver-silent").path, Dir: t.TempDir()}
+	removed := startWeb(t, c)
+	download := removed.node.await(t, webPort)
+	defer download.Close()
+	io.WriteString(download, "GET /download?a HTTP/1.0\r\n\r\n")
+	testkit.Must(download.Read(make([]byte, 100)))
+
+	removed.cancel()
+	startWeb(t, c).expectPage("of the service that was added again", "a")
+}
+
+// TestFilesLeftAtExitAreKept releases a plugin that has begun to save since a stop left its directory empty. Its old
+// process exits only after Reload has returned.
 func TestFilesLeftAtExitAreKept(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	dir := plugindata.Dir(t.TempDir())
+	startWeb(t, Config{Path: install(t, "web-1").path, Dir: string(dir)}).stop()
 	r := startWeb(t, Config{Path: install(t, "saver-silent").path, Dir: string(dir)})
 	download := r.node.await(t, webPort)
 	defer download.Close()
@@ -113,14 +140,33 @@ func TestFilesLeftAtExitAreKept(t *testing.T) {
 func TestNoPauseAndNoCopyWithoutData(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
-	for kind, unmanaged := range map[string]bool{"web-1": false, "saver-asks": true, "saver-silent": true} {
-		dir := t.TempDir()
-		r := startWeb(t, Config{Path: install(t, kind).path, Dir: dir, UnmanagedData: unmanaged})
-		testkit.Check(t, r.sup.Reload(t.Context()))
+	for name, c := range map[string]struct {
+		kind                      string
+		unmanaged, named, restart bool
+		pauses                    int
+	}{
+		"stateless":            {kind: "web-1", pauses: 1},
+		"stateless, restarted": {kind: "web-1", restart: true},
+		"unmanaged, asks":      {kind: "saver-asks", unmanaged: true},
+		"unmanaged, silent":    {kind: "saver-silent", unmanaged: true},
+		"unmanaged, named":     {kind: "web-1", unmanaged: true, named: true},
+	} {
+		config := Config{Path: install(t, c.kind).path, Dir: t.TempDir(), UnmanagedData: c.unmanaged, Env: []string{"FEED=/home/news"}}
+		if c.named {
+			config.Env = []string{"DATABASE=" + testkit.TempFile(t, "db", "content", 0o600)}
+		}
+		if c.restart {
+			startWeb(t, config).stop()
+		}
+
+		r := startWeb(t, config)
+		for range 2 {
+			testkit.Check(t, r.sup.Reload(t.Context()))
+		}
 		r.stop()
-		copies, _ := filepath.Glob(dir + "/data.*")
-		if paused := strings.Contains(r.logs.String(), "stopping it before"); paused || len(copies) > 0 {
-			t.Errorf("%s: paused = %v, copies = %q; want neither", kind, paused, copies)
+		copies, _ := filepath.Glob(config.Dir + "/data.*")
+		if pauses := strings.Count(r.logs.String(), "stopping it before"); pauses != c.pauses || len(copies) > 0 {
+			t.Errorf("%s: pauses in two releases = %d, copies = %q; want %d, and none", name, pauses, copies, c.pauses)
 		}
 	}
 }

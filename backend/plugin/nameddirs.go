@@ -46,6 +46,11 @@ func (s *Supervisor) unusablePaths(spec *spec) []string {
 	return s.hiddenPaths(spec)
 }
 
+// savablePaths returns the named paths at which the plugin of a spec may keep data.
+func (s *Supervisor) savablePaths(spec *spec) []string {
+	return confine.SavablePaths(s.unusablePaths(spec), spec.namedPaths())
+}
+
 // savedElsewhere returns the named paths outside the state directory at which the current version may have data.
 func (s *Supervisor) savedElsewhere() []string {
 	if s.current == nil {
@@ -95,7 +100,7 @@ func (i *instance) prepareConfinement() (*confinement, error) {
 
 	for _, dir := range c.view.MissingDirs() {
 		i.log.Info("empty directory created for a path in the plugin's settings", "dir", dir.Path,
-			"hint", "files outside the state directory get no copy and no backup")
+			"hint", "files outside the state directory get no backup")
 	}
 	return i.s.confinementOf(i.spec, i.dir.Path()), nil
 }

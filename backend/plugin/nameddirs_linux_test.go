@@ -140,3 +140,51 @@ func wantFailedStart(t *testing.T, c Config) {
 		t.Errorf("Serve = %v, want a failed start", err)
 	}
 }
+
+// putConverting installs a plugin that first appends its kind to $DATABASE and to a companion of that.
+func (p *installed) putConverting(kind string) {
+	script := fmt.Sprintf("#!/bin/sh\nprintf '%s;' | tee -a $DATABASE >>$DATABASE.format\nexec %s\n", kind, program(p.t, kind))
+	testkit.Check(p.t, os.Rename(testkit.WriteFile(p.t, p.path+".new", script, 0o755), p.path))
+}
+
+func TestRefusedReleaseLeavesNamedFiles(t *testing.T) {
+	t.Parallel()
+	p, db := install(t, "web-1"), testkit.TempFile(t, "db", "precious", 0o600)
+	c := Config{Path: p.path, Dir: t.TempDir(), Env: []string{"DATABASE=" + db}}
+	wantUnchanged := func(when string) {
+		t.Helper()
+		if content := testkit.Must(os.ReadFile(db)); string(content) != "precious" || userfile.Exists(db+".format") {
+			t.Errorf("named file %s = %q, with a companion = %v; want it unchanged, and none", when, content, userfile.Exists(db+".format"))
+		}
+	}
+
+	r := startWeb(t, c)
+	p.putConverting("web-broken")
+	if err := r.sup.Reload(t.Context()); err == nil {
+		t.Fatal("Reload of a broken version = nil, want a refusal")
+	}
+	wantUnchanged("after a refused reload")
+	r.stop()
+
+	startWeb(t, c).expectPage("after a start with the broken version", "1")
+	wantUnchanged("after a refused start")
+}
+
+func TestVersionsNeverShareANamedFile(t *testing.T) {
+	t.Parallel()
+	for name, unmanaged := range map[string]bool{"not yet written": false, "next version unmanaged": true} {
+		t.Run(name, func(t *testing.T) {
+			old := Config{Name: "site", Path: install(t, "web-1").path, Dir: t.TempDir(), Env: []string{"DATABASE=" + t.TempDir() + "/db"}}
+			next := old
+			next.StartLimit = testkit.HangLimit
+			next.UnmanagedData = unmanaged
+			startWeb(t, old).stop() // this leaves the state directory empty
+
+			r := startWeb(t, old)
+			testkit.Check(t, r.sup.ReloadFrom(t.Context(), next))
+			if log := r.logs.String(); !strings.Contains(log[:strings.LastIndex(log, "plugin ready")], "exit status 0") {
+				t.Error("the new process was ready before the old one had exited")
+			}
+		})
+	}
+}

@@ -205,7 +205,7 @@ func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 func (s *Supervisor) tryAtStart(ctx context.Context, next, confirmed *spec) (i *instance, err error) {
 	defer s.beginPause(healthcheck.ErrPaused)()
 	var plan *plugindata.Plan
-	if s.data().HasData() {
+	if s.needsCopy(next) {
 		plan, err = s.planCopy(next)
 		if err != nil {
 			return nil, err

@@ -158,7 +158,7 @@ func (s *Supervisor) awaitPorts(ctx context.Context, i *instance, a attempt) err
 		oldExited = a.old.done
 	}
 	limit := s.timing.portGrace
-	if len(a.ports) > 0 || s.data().HasData() {
+	if len(a.ports) > 0 || a.copy != nil || s.data().HasData() {
 		limit = i.startLimit() - time.Since(i.startTime)
 	}
 	timeout := time.NewTimer(limit)

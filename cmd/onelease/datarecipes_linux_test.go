@@ -298,11 +298,20 @@ func TestFirstRollback(t *testing.T) {
 	})
 }
 
-// TestCommandsNameTheExitCopy releases a plugin that does not ask for its directory, in each way that there is.
+func TestFirstReleaseOfASilentPlugin(t *testing.T) {
+	g := startGuestbook(t, true)
+	g.build("next")
+	wantInOutput(t, g.apply(""), "its visitors wait while it restarts", "data.before-release-")
+	g.expect("next", false)
+}
+
+// TestCommandsNameTheExitCopy releases a plugin that has begun to save without asking for its directory, in each way
+// that there is.
 func TestCommandsNameTheExitCopy(t *testing.T) {
 	skipDeployments(t)
 	t.Run("apply", func(t *testing.T) {
 		g := startGuestbook(t, true)
+		markStoppedEmpty(t, g.dir+"/sites/app", "notes")
 		g.build("next")
 		output := g.apply("")
 		awaitStatus(t, g.dir, "[!] app/data notes: files from the exit", "remove them if the site lacks no data", "drops newer writes")
@@ -314,6 +323,7 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 	for _, command := range []string{"reload", "plugin reload notes --json"} {
 		t.Run(command[:6], func(t *testing.T) {
 			g := startGuestbook(t, true)
+			markStoppedEmpty(t, g.dir+"/sites/app", "notes")
 			g.build("next")
 			g.link(g.run(0, "onelease "+command))
 			g.run(0, fromDataPage(t, `'(onelease plugin reload NAME)'`))
@@ -325,16 +335,20 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 		m := newUpMachine(t, edgeTable("edge", w.a), "")
 		m.follow("[[service]]\nname = 'notes'\npath = '"+guestbookPlugin(t, "good", true)+"'\n", "--cluster", m.address)
 		awaitStatus(t, m.dir, "up is ready")
+		markStoppedEmpty(t, m.dir, "notes")
 		wantInOutput(t, do(t, "plugin", "reload", "notes", "--cluster", "--dir", m.dir), "/data.at-exit-")
 	})
 	t.Run("simnet", func(t *testing.T) {
-		app, proxy := guestbookPlugin(t, "good", true), testkit.ReserveAddr(t)
+		savesElsewhere := fmt.Sprintf("#!/bin/sh\nSTATE_DIRECTORY=%s SILENT=1 exec %s\n", t.TempDir(), sitePlugin(t, guestbookVersion))
+		app, proxy := testkit.TempFile(t, "notes", savesElsewhere, 0o755), testkit.ReserveAddr(t)
 		cmd, simnet := program(t, "simnet", "--plugin", app, "--http-proxy", proxy), &process{t: t}
 		cmd.Stdout = simnet
 		simnet.cmd = startCommand(t, cmd).cmd
 		simnet.awaitLog("http://plugin.i2p/")
-		testkit.Check(t, os.Rename(guestbookPlugin(t, "next", true), app))
-		simnet.awaitLog("Reloaded.")
+		for i, release := range []string{"good", "next"} {
+			testkit.Check(t, os.Rename(guestbookPlugin(t, release, true), app))
+			testkit.Until(t, "the reload", func() bool { return strings.Count(simnet.log(), "Reloaded.") > i })
+		}
 		wantInOutput(t, simnet.log(), "/data.at-exit-")
 		simnet.stop()
 	})

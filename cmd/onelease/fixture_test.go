@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	siteplugin "github.com/onelease/onelease/plugins/site"
@@ -353,6 +354,21 @@ func page(t *testing.T, text string) string {
 		testkit.WriteFile(t, filepath.Join(dir, name), content, 0o644)
 	}
 	return dir
+}
+
+// readOnlyPage is like page, for a plugin that is to have no data.
+func readOnlyPage(t *testing.T, text string) string {
+	t.Helper()
+	dir := page(t, text)
+	testkit.Check(t, os.Chmod(dir, 0o555))
+	t.Cleanup(func() { testkit.Check(t, os.Chmod(dir, 0o755)) })
+	return dir
+}
+
+// markStoppedEmpty stands in for an earlier stop at which a plugin saved nothing. Its next release needs no pause.
+func markStoppedEmpty(t *testing.T, siteDir, service string) {
+	t.Helper()
+	testkit.Check(t, plugindata.Of(siteDir, service).SetStoppedEmpty(true))
 }
 
 // startDownload starts a download and returns a function that reads the rest.

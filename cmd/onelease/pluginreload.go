@@ -27,7 +27,7 @@ func pluginReloadCommand() *cobra.Command {
 settings. The new process starts beside the old one, and gets new streams once it has
 served a page. If it is still healthy after 5 s, the old one finishes its streams and exits.
 Otherwise the old one keeps serving, also across restarts, and the command reports why. A
-process that has data, or keeps a file locked, is stopped first, while new streams wait.
+process that may have data, or keeps a file locked, is stopped first, while new streams wait.
 
 NAME is the service's name in "onelease status". SIGHUP does the same for all changed
 plugins, and reports to the log.

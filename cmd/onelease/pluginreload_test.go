@@ -32,11 +32,12 @@ func TestReloadRollsBack(t *testing.T) {
 	d := newDeployment(t)
 	d.join("backend", "worker")
 	path, worker := filepath.Join(d.dir, "site.plugin"), d.nodeDir("worker")
-	settings := testkit.WriteFile(t, filepath.Join(d.dir, "site.toml"), `root = "`+page(t, "one")+`"`, 0o644)
+	settings := testkit.WriteFile(t, filepath.Join(d.dir, "site.toml"), `root = "`+readOnlyPage(t, "one")+`"`, 0o644)
 	putProgram(t, sitePlugin(t, "1.0"), path)
 	b := d.backend("--dir", worker, "--plugin", "site="+path, "--settings", "site="+settings)
 	d.wantPage("one")
 
+	markStoppedEmpty(t, worker, "site")
 	bad, arm := failingPlugin(t, "2.0")
 	putProgram(t, bad, path)
 	arm()

@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/machine"
@@ -96,6 +97,7 @@ func startUp(t *testing.T, s *scene, limit time.Duration, services ...serviceset
 func startPlugin(t *testing.T, s *scene, limit time.Duration) {
 	startUp(t, s, limit, serviceset.Service{Name: "app", Path: s.plugin})
 	s.reload = func(t *testing.T) {
+		testkit.Check(t, plugindata.Of(s.dir, "app").SetStoppedEmpty(true)) // a first release would pause
 		_, err := backendprocess.Reload(t.Context(), backendprocess.ControlPath(s.dir), "app")
 		testkit.Check(t, err)
 	}

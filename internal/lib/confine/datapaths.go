@@ -1,6 +1,7 @@
 package confine
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -90,4 +91,43 @@ func (v *View) isLasting(name string) bool {
 		}
 	}
 	return true
+}
+
+// installedDirs hold programs and their resources, which only root could change.
+var installedDirs = []string{"/sys", "/usr/bin", "/usr/lib", "/usr/share"}
+
+// SavablePaths returns the named paths at which the program may have data, or may yet create a file. They have no links.
+func SavablePaths(hidden, named []string) (paths []string) {
+	v := &View{hidden: secretsAmong(hidden)}
+	for _, name := range named {
+		path := v.savablePath(name)
+		isInstalled := slices.ContainsFunc(installedDirs, func(dir string) bool { return path == dir || isBelow(path, dir) })
+		if path == "" || isInstalled || slices.Contains(systemDirs, path) {
+			continue
+		}
+
+		trusted, _ := v.follow(name)
+		isBelowHidden := slices.ContainsFunc(v.hidden, func(dir string) bool { return isBelow(path, dir) })
+		if trusted != "" || !isBelowHidden { // otherwise the program may have linked to another's file
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// savablePath resolves a named path that the program could change or create, and otherwise returns "".
+func (v *View) savablePath(name string) string {
+	if v.isSaved(name) {
+		path, _ := resolve(name)
+		return path
+	}
+	if _, err := os.Stat(name); !errors.Is(err, fs.ErrNotExist) || isBelow(name, "/proc") {
+		return ""
+	}
+
+	dir, err := resolve(filepath.Dir(name))
+	if err != nil || dir == "/" || savingDir(dir) != dir || isLikelyURL(name, dir) {
+		return ""
+	}
+	return filepath.Join(dir, filepath.Base(name))
 }

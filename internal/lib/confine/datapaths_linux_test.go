@@ -4,6 +4,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
@@ -47,6 +48,30 @@ func TestLastingPaths(t *testing.T) {
 		named := []string{testkit.WriteFile(t, filepath.Join(dir, name), "", 0o600)}
 		if got := len(LastingPaths(hidden, named)) == 1; got != want {
 			t.Errorf("%s lasts = %v, want %v", name, got, want)
+		}
+	}
+}
+
+func TestSavablePaths(t *testing.T) {
+	dir := testkit.Must(filepath.EvalSymlinks(t.TempDir()))
+	for _, name := range []string{"up.toml", "db/posts", "lib/forum/db", "lib/site/key"} {
+		testkit.WriteFile(t, filepath.Join(dir, name), "content", 0o600)
+	}
+	testkit.WriteFile(t, dir+"/db/read-only", "content", 0o400)
+	testkit.Check(t, os.Symlink("posts", dir+"/db/alias"))
+	testkit.Check(t, os.Symlink("../lib/forum/db", dir+"/db/theft"))
+	hidden := []string{dir + "/up.toml", dir + "/lib", dir + "/lib/site"}
+
+	for name, want := range map[string]string{
+		"db": "db", "db/posts": "db/posts", "db/new": "db/new", "db/alias": "db/posts", "lib/forum/db": "lib/forum/db",
+		".": "", "up.toml": "", "lib": "", "db/read-only": "", "db/theft": "", "missing/db": "",
+		"/feed": "", "/home/news": "", "/usr": "", "/usr/bin/env": "", "/dev/null": "", "/proc/self/cwd": "",
+	} {
+		if !filepath.IsAbs(name) {
+			name = filepath.Join(dir, name)
+		}
+		if got := strings.Join(SavablePaths(hidden, []string{name}), " "); strings.TrimPrefix(got, dir+"/") != want {
+			t.Errorf("savable path for %s = %q, want %q", name, got, want)
 		}
 	}
 }

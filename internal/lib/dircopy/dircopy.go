@@ -170,6 +170,21 @@ func (c *Copier) Copy(to, from string) error {
 	return c.copyEntry(to, from, info)
 }
 
+// CopyEntry copies an entry of one directory into another, unless it is missing or no part of a copy.
+func (c *Copier) CopyEntry(toDir, fromDir, name string) error {
+	path := filepath.Join(fromDir, name)
+	info, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist): // a child of the plugin may have outlived it
+		return nil
+	case err != nil:
+		return err
+	case isOmitted(path, info):
+		return nil
+	}
+	return c.copyEntry(filepath.Join(toDir, name), path, info)
+}
+
 func (c *Copier) copyEntry(to, from string, info fs.FileInfo) (err error) {
 	switch info.Mode().Type() {
 	case fs.ModeSymlink:
@@ -211,15 +226,7 @@ func (c *Copier) copyDir(to, from string) error {
 		return err
 	}
 	for _, entry := range entries {
-		path := filepath.Join(from, entry.Name())
-		info, err := entry.Info()
-		if errors.Is(err, fs.ErrNotExist) { // a child of the plugin has outlived it
-			continue
-		}
-		if err == nil && !isOmitted(path, info) {
-			err = c.copyEntry(filepath.Join(to, entry.Name()), path, info)
-		}
-		if err != nil {
+		if err := c.CopyEntry(to, from, entry.Name()); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/onelease/onelease/internal/lib/atomicfile"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -21,13 +22,41 @@ func Revert(dir, copy, aside string) error {
 	if err := errors.Join(r.compare("."), os.MkdirAll(aside, 0o700)); err != nil {
 		return err
 	}
+	if err := r.apply(); err != nil {
+		return err
+	}
+	return Sync(dir)
+}
 
+// RevertEntries is like Revert, for some entries of a directory. It neither reads nor changes the others.
+func RevertEntries(dir, copy, aside string, names []string) error {
+	r := reversion{dir: dir, copy: copy, aside: aside, Copier: New(context.Background(), nil)}
+	if err := r.compareEntries(".", names); err != nil {
+		return err
+	}
+	if err := r.apply(); err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		if err := Sync(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	if !isReadable(dir) {
+		return nil
+	}
+	return atomicfile.Sync(dir)
+}
+
+// apply replaces the entries that differ.
+func (r *reversion) apply() error {
 	for _, name := range r.changed {
 		if err := r.setAside(name); err != nil {
 			return err
 		}
 	}
-	if err := Sync(aside); err != nil {
+	if err := Sync(r.aside); err != nil {
 		return err
 	}
 	r.Copier = New(context.Background(), nil) // it must not link to the displaced files
@@ -37,11 +66,11 @@ func Revert(dir, copy, aside string) error {
 		}
 	}
 	for _, name := range r.opened {
-		if info, err := os.Lstat(filepath.Join(copy, name)); err == nil {
-			_ = os.Chmod(filepath.Join(dir, name), info.Mode()&modeBits) // it may be another user's
+		if info, err := os.Lstat(filepath.Join(r.copy, name)); err == nil {
+			_ = os.Chmod(filepath.Join(r.dir, name), info.Mode()&modeBits) // it may be another user's
 		}
 	}
-	return Sync(dir)
+	return nil
 }
 
 // A reversion is the state of Revert. Its names are relative to the three directories.
@@ -68,11 +97,17 @@ func (r *reversion) compare(parent string) error {
 	if err != nil {
 		return err
 	}
+	return r.compareEntries(parent, names)
+}
+
+// compareEntries is like compare, for some entries of a directory.
+func (r *reversion) compareEntries(parent string, names []string) (err error) {
 	for _, name := range names {
-		path, pathOfCopy := filepath.Join(dir, name), filepath.Join(copy, name)
+		path, pathOfCopy := filepath.Join(r.dir, parent, name), filepath.Join(r.copy, parent, name)
 		is, _ := os.Lstat(path) // nil if it is missing
 		was, _ := os.Lstat(pathOfCopy)
 		switch {
+		case is == nil && was == nil:
 		case is != nil && isOmitted(path, is), was != nil && isOmitted(pathOfCopy, was):
 		case is != nil && was != nil && is.IsDir() && was.IsDir():
 			err = errors.Join(err, r.compare(filepath.Join(parent, name)))

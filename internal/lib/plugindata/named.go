@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// A plugin may also keep data at the paths that its settings name. That data gets no copy, but its absence is noticed.
+// A plugin may also keep data at the paths that its settings name.
 
 // namedFile, in Dir.Versions, has the result of NamedPaths, separated by NUL bytes.
 const namedFile = "named-paths"

@@ -61,6 +61,24 @@ func (d Dir) HasData() bool {
 	return slices.ContainsFunc(d.users(), hasAsked) || d.HasFiles() || slices.Contains(d.expected(), dataName)
 }
 
+// stoppedEmptyName is an empty file: see HasStoppedEmpty.
+const stoppedEmptyName = "stopped-empty"
+
+// HasStoppedEmpty reports whether a stop has left the state directory empty, and no later exit has left files. Until then,
+// a plugin without files may have data in its memory.
+func (d Dir) HasStoppedEmpty() bool { return d.has(stoppedEmptyName) }
+
+// SetStoppedEmpty sets the result of HasStoppedEmpty.
+func (d Dir) SetStoppedEmpty(isEmpty bool) error {
+	switch {
+	case d == "", isEmpty == d.HasStoppedEmpty():
+		return nil
+	case isEmpty:
+		return atomicfile.Replace(d.path(stoppedEmptyName), nil, 0o600)
+	}
+	return atomicfile.RemoveIfExists(d.path(stoppedEmptyName))
+}
+
 // ExpectExit reserves a copy for the files of a process that is stopping beside another one, which may overwrite them.
 // The caller must call exited once it has exited. That returns the copy, or "" if there are no files.
 func (d Dir) ExpectExit() (exited func() (string, error)) {
