@@ -49,9 +49,9 @@ func setupCommand() *cobra.Command {
 		Example: `  onelease setup
   onelease setup --proxy http://127.0.0.1:8080
   onelease setup --definition sites.toml
-  onelease setup --cluster 10.0.0.1:7660
+  onelease setup --cluster 10.0.0.1:7660 --name east
   onelease setup --invite 2 > invitation
-  onelease setup --cluster 10.0.0.2:7660 --join invitation --yes
+  onelease setup --cluster 10.0.0.2:7660 --name west --join invitation --yes
   onelease setup --restore everything.backup --passphrase-file passphrase
   onelease setup --undo`,
 		Args: noArgs,

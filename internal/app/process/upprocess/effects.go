@@ -32,7 +32,7 @@ func (h *host) Check(ctx context.Context, r *revision.Installed, first bool) (ro
 	if r == nil && len(next.sites()) == 0 {
 		return rollout.Effects{}, errors.New("the machine's own file has no site")
 	}
-	if err := cmp.Or(h.checkLists(&next), h.checkCandidates(ctx, &next, first)); err != nil {
+	if err := cmp.Or(h.checkListedNames(&next), h.checkLists(&next), h.checkCandidates(ctx, &next, first)); err != nil {
 		return rollout.Effects{}, err
 	}
 

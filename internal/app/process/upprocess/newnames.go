@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/internal/lib/nodename"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -57,6 +60,46 @@ func (c *Config) checkNewSiteName(name string) error {
 		return userfile.Mark(fmt.Errorf("site: %w", err), ErrConfig)
 	}
 	return nil
+}
+
+// checkListedNames refuses a name that next adds to a site's one-at-a-time, unless it is a machine's. The list takes
+// effect only after the trial, so a typo would take the site down. A name that is already listed may be a lost machine's.
+func (h *host) checkListedNames(next *Config) error {
+	members := h.memberNames()
+	if len(members) == 0 {
+		return nil
+	}
+
+	now := h.config.Load().sites()
+	for _, cfg := range next.sites() {
+		known := slices.Concat(members, h.machine.Choice(cfg.Called()).Machines)
+		if i := indexOfSite(now, cfg.Called()); i >= 0 {
+			known = append(known, now[i].OneAtATime...)
+		}
+		for _, name := range cfg.OneAtATime {
+			if !slices.Contains(known, name) {
+				return fmt.Errorf("site %s: one-at-a-time lists %s, but the cluster's members are %s: correct the name, or let that machine join first",
+					cfg.Called(), name, strings.Join(members, ", "))
+			}
+		}
+	}
+	return nil
+}
+
+// memberNames returns the sorted names of the cluster's machines and separate backends, or none without a cluster.
+func (h *host) memberNames() (names []string) {
+	if h.machine == nil {
+		return nil
+	}
+	members, _ := h.machine.Store().Members() // fails only when the process stops
+	for _, m := range members {
+		names = append(names, m.ID)
+	}
+	for _, n := range roster.OfRole(h.machine.Node().Nodes(), pki.Backend) {
+		names = append(names, n.GetName())
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // checkAddedName checks the name of a site that a reload adds.
