@@ -69,6 +69,39 @@ func TestApplyHidesNoData(t *testing.T) {
 	awaitStatus(t, w.dir, "no service uses the data")
 }
 
+// TestLinkedDataIsNotLeftBehind gives a site its first plugin in each way that there is.
+func TestLinkedDataIsNotLeftBehind(t *testing.T) {
+	skipDeployments(t)
+	const advice, withoutPlugin = `name = "program"`, "[[site]]\nname = 'app'\n[[site.service]]\nbuiltin = 'echo'\n"
+	program := scriptPlugin(t, "notes", writesNote)
+	startWithLinkedData := func(t *testing.T) *sitesWorld {
+		w := sitesOnStockRouters(t)
+		w.follow(withoutPlugin)
+		awaitStatus(t, w.dir, "up is ready")
+		testkit.WriteFile(t, filepath.Join(w.dir, "sites/app/services/program/data/index.html"), "linked", 0o600)
+		return w
+	}
+
+	t.Run("kept", func(t *testing.T) {
+		w := startWithLinkedData(t)
+		own := string(testkit.Must(os.ReadFile(w.file)))
+		testkit.WriteFile(t, w.file, strings.Replace(own, withoutPlugin, w.notesSite(program, ""), 1), 0o644)
+		wantInOutput(t, try(t, "", "reload", "--dir", w.dir).stderr, advice)
+		w.process.stop()
+		fails(t, exitUsage, []string{advice}, "", "up", "--config", w.file, "--dir", w.dir)
+
+		w.follow(w.notesSite(program, advice))
+		awaitStatus(t, w.dir, "up is ready")
+		w.awaitPage("app", "", "linked")
+	})
+	t.Run("dropped", func(t *testing.T) {
+		w := startWithLinkedData(t)
+		failsAfterPlan(t, exitUsage, "--drop data", w.applying(w.notesSite(program, "")))
+		do(t, append(w.applying(w.notesSite(program, "")), "--drop", "data")...)
+		w.awaitPage("app", "", "first")
+	})
+}
+
 func TestKillDuringAMigrationLeavesTheData(t *testing.T) {
 	skipDeployments(t)
 	w := sitesOnStockRouters(t)

@@ -78,3 +78,30 @@ func TestRenamedPluginSharesNoNamedFile(t *testing.T) {
 		}
 	}
 }
+
+func TestLinkedDataLosses(t *testing.T) {
+	const linked = "program/data/db"
+	app := Service{Path: "/bin/app"}
+	for name, c := range map[string]struct {
+		files  string
+		next   Service
+		isLost bool
+	}{
+		"first plugin":        {files: linked, next: app, isLost: true},
+		"same name":           {files: linked, next: Service{Name: "program", Path: "/bin/app"}},
+		"built in":            {files: linked, next: Service{Builtin: "echo"}},
+		"unmanaged":           {files: linked, next: Service{Path: "/bin/app", UnmanagedData: true}},
+		"data was copied":     {files: linked + " app/data/db", next: app},
+		"plugin has run":      {files: linked + " app/versions/catalog.toml", next: app},
+		"a removed plugin's":  {files: "old/data/db old/versions/catalog.toml", next: app},
+		"program had no data": {files: "program/last-stop", next: app},
+	} {
+		dir := t.TempDir()
+		for file := range strings.FieldsSeq(c.files) {
+			testkit.WriteFile(t, filepath.Join(plugindata.ServicesDir(dir), file), "", 0o600)
+		}
+		if losses := LinkedDataLosses(dir, []Service{c.next}); (len(losses) > 0) != c.isLost {
+			t.Errorf("%s: losses = %q, want any = %v", name, losses, c.isLost)
+		}
+	}
+}
