@@ -65,7 +65,7 @@ func TestApplyReleasesPlugins(t *testing.T) {
 	first := putProgram(t, sitePlugin(t, "1.0"), filepath.Join(t.TempDir(), "web"))
 	do(t, w.applying(app(first))...)
 	testkit.Check(t, os.Remove(first))
-	fails(t, exitFailed, []string{"comes from a revision"}, "", "plugin", "reload", "web", "--dir", w.dir)
+	fails(t, exitFailed, []string{"comes from a revision"}, "", "plugin", "rollback", "web", "--dir", w.dir)
 
 	failing, arm := failingPlugin(t, "2.0")
 	arm()

@@ -161,7 +161,7 @@ func TestBackupRecipes(t *testing.T) {
 	o.expectEntries(after)
 
 	o.run(east, "sh", "If the plugin is running")
-	do(t, east.applying(definition+fromDataPage(t, `'(env = .*?)'`))...)
+	do(t, "plugin", "reload", "app/notes", "--dir", east.dir)
 	if last := after[len(after)-1]; slices.Contains(o.expectEntries(before), last) {
 		t.Errorf("entry %s from after the backup is served, want the backup's data", last)
 	}

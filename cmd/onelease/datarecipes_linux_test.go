@@ -180,29 +180,28 @@ const advisedRevision = `onelease apply --revision \d+`
 
 func TestDataRecipesWithRevisions(t *testing.T) {
 	skipDeployments(t)
-	for name, recipe := range map[string]func(g *guestbook, released string, putBack func()){
-		"rollback": func(g *guestbook, released string, _ func()) { g.run(0, g.link(released)) },
-		"later": func(g *guestbook, released string, _ func()) {
+	for name, recipe := range map[string]func(g *guestbook, released string){
+		"rollback": func(g *guestbook, released string) { g.run(0, g.link(released)) },
+		"later": func(g *guestbook, released string) {
 			g.apply("[[site.service]]\nbuiltin = 'echo'")
 			refusal := g.run(exitFailed, g.link(released))
 			g.run(exitFailed, "onelease apply --revision 3")
 			g.run(0, mustMatch(g.t, advisedRevision, refusal)[0])
 		},
-		"variable": func(g *guestbook, released string, putBack func()) {
+		"reload": func(g *guestbook, released string) {
 			g.run(0, "onelease apply --rollback")
 			g.expect("good", true)
-			putBack()
 			g.link(released)
-			g.apply(fromDataPage(g.t, `'(env = .*?)'`))
+			g.run(0, fromDataPage(g.t, `'(onelease plugin reload NAME)'`))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := startGuestbook(t, false)
 			g.apply("")
-			putBack := g.build("bad")
+			g.build("bad")
 			released := g.apply("")
 			g.expect("bad", true)
-			recipe(g, released, putBack)
+			recipe(g, released)
 			g.expect("good", false)
 			wantInOutput(t, g.run(0, fromDataPage(t, `'(onelease status --site .*?)'`)), "data.before-good")
 		})
@@ -316,7 +315,7 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 		output := g.apply("")
 		awaitStatus(t, g.dir, "[!] app/data notes: files from the exit", "remove them if the site lacks no data", "drops newer writes")
 		g.link(output)
-		g.apply(fromDataPage(t, `'(env = .*?)'`))
+		g.run(0, fromDataPage(t, `'(onelease plugin reload NAME)'`))
 		g.expect("next", false)
 		awaitStatus(t, g.dir, "[+] app/data notes")
 	})

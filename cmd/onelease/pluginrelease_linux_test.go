@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,13 +75,12 @@ func TestReturnToACopyAfterARollback(t *testing.T) {
 	}
 	w.awaitPage("app", "", "damaged")
 
-	sameVersion := w.applying(w.notesSite(converting(t, 1, ""), `env = { RESTORED = "1" }`))
-	plan := try(t, "", append(slices.Clone(sameVersion[:4]), "--dry-run")...)
+	plan := try(t, "", append(w.applying(w.notesSite(converting(t, 2, ""), ""))[:4], "--dry-run")...)
 	wantInOutput(t, plan.stdout, "the release deletes the copy "+good)
 
 	testkit.Check(t, os.Rename(good, dir+"/data.before-damage"))
 	testkit.Check(t, os.Symlink("data.before-damage", dir+"/data.next"))
-	do(t, sameVersion...)
+	do(t, "plugin", "reload", "notes", "--dir", w.dir)
 	w.awaitPage("app", "", "1")
 	awaitStatus(t, w.dir, "up is ready", "data.before-damage")
 }
@@ -227,4 +225,22 @@ func longestWait(w *sitesWorld, args []string) (longest time.Duration) {
 			}
 		}
 	}
+}
+
+func TestReloadRestartsADeployedPlugin(t *testing.T) {
+	w := newEdgeWorld(t)
+	m := newUpMachine(t, edgeTable("edge", w.a), "")
+	m.follow("", "--cluster", m.address, "--name", "east", "--echo")
+	awaitStatus(t, m.dir, "up is ready")
+	program := scriptPlugin(t, "notes", "printf 1 >>index.html")
+	do(t, m.applying(fmt.Sprintf("service = [{ path = %q, settings = { root = '/proc/self/cwd' } }]", program))...)
+	testkit.Check(t, os.Rename(scriptPlugin(t, "notes", "printf 2 >>index.html"), program))
+
+	do(t, "plugin", "reload", "notes", "--dir", m.dir)
+	do(t, "plugin", "reload", "notes", "--cluster", "--dir", m.dir)
+	if starts := string(testkit.Must(os.ReadFile(m.dir + "/services/notes/data/index.html"))); starts != "111" {
+		t.Errorf("versions that have started = %s, want the deployed one three times", starts)
+	}
+	awaitStatus(t, m.dir, "up is ready", "revision 1 is in force")
+	wantInOutput(t, try(t, "", "plugin", "rollback", "notes", "--cluster", "--dir", m.dir).stderr, "comes from a revision")
 }

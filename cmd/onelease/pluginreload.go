@@ -29,8 +29,9 @@ served a page. If it is still healthy after 5 s, the old one finishes its stream
 Otherwise the old one keeps serving, also across restarts, and the command reports why. A
 process that may have data, or keeps a file locked, is stopped first, while new streams wait.
 
-NAME is the service's name in "onelease status". SIGHUP does the same for all changed
-plugins, and reports to the log.
+NAME is the service's name in "onelease status". A plugin that "onelease apply" has deployed
+keeps the program and settings of its revision. SIGHUP reloads all changed plugins, and
+reports to the log.
 
 --cluster reloads the plugin on all backends of a cluster, one at a time, and stops at the
 first failure. --dir is then the directory of an operator or a balancer, and --timeout

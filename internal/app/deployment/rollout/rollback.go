@@ -90,7 +90,7 @@ func (p *Plan) unusedLinks() []string {
 }
 
 // releaseAdvice says how to use a link data.next without a stored revision.
-const releaseAdvice = `To return to the copy, apply the wanted program with a new variable, such as env = { RESTORED = "1" }, and without unmanaged-data`
+const releaseAdvice = "To return to the copy, run onelease plugin reload NAME, or apply the wanted program; neither works with unmanaged-data"
 
 // adviseRelease names the newest of the older revisions that would use all links.
 func (c Client) adviseRelease(ctx context.Context, base Record, older []Revision) string {
