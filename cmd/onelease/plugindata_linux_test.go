@@ -46,6 +46,26 @@ func TestPluginCannotReadSecrets(t *testing.T) {
 	w.awaitPage("app", "", "yyyy")
 }
 
+// TestNewKeyFileIsHiddenFromTheStart checks that no plugin on trial needs a restart for that, which could fail the trial.
+func TestNewKeyFileIsHiddenFromTheStart(t *testing.T) {
+	skipDeployments(t)
+	if !confine.Supported() {
+		return // nothing is hidden
+	}
+	w, keys := sitesOnStockRouters(t), filepath.Join(t.TempDir(), "shop.dat")
+	do(t, "key", "generate", keys)
+	w.follow("[[site]]\nname = 'app'\nservice = [{ builtin = 'echo' }]\n")
+	awaitStatus(t, w.dir, "up is ready")
+
+	program := scriptPlugin(t, "notes", fmt.Sprintf("if cat %s >/dev/null; then exit 1; fi; %s", keys, writesNote))
+	app := w.notesSite(program, "")
+	do(t, w.applying(app+strings.Replace(app, "name = 'app'", fmt.Sprintf("name = 'shop'\nkeys = %q", keys), 1))...)
+	w.awaitPage("app", "", "first")
+	if strings.Contains(w.process.log(), "new view") {
+		t.Error("a plugin was restarted for a new view of the file system")
+	}
+}
+
 func TestApplyHidesNoData(t *testing.T) {
 	skipDeployments(t)
 	w := sitesOnStockRouters(t)

@@ -24,9 +24,13 @@ const maxDeployedStartLimit = 10 * time.Minute
 
 // secrets returns the files and directories that plugins must not use.
 func (p *Process) secrets() []string {
+	next := p.revisions.adopting.Load() // first, since it is cleared after config is set
 	c := p.revisions.config.Load()
 	if c == nil {
 		c = &p.cfg
+	}
+	if next != nil {
+		return append(c.secrets(), next.secrets()...)
 	}
 	return c.secrets()
 }

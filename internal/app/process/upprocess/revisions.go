@@ -27,6 +27,8 @@ type host struct {
 
 	// config is the machine's own file, merged with the revision that it serves.
 	config atomic.Pointer[Config]
+	// adopting is the config that Adopt is working towards, or nil.
+	adopting atomic.Pointer[Config]
 	// awaited means that sites are missing until an adoption succeeds, so the process must not finish without them.
 	awaited atomic.Bool
 	// overridden is the result of checkOwnEdits at the start, or nil.
