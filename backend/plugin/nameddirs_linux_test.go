@@ -170,6 +170,29 @@ func TestRefusedReleaseLeavesNamedFiles(t *testing.T) {
 	wantUnchanged("after a refused start")
 }
 
+// TestRefusalLeavesAFileToItsOtherUser has a second plugin that keeps the named file open, and later stops.
+func TestRefusalLeavesAFileToItsOtherUser(t *testing.T) {
+	t.Parallel()
+	p, db := install(t, "web-1"), testkit.TempFile(t, "db", "", 0o600)
+	env := []string{"DATABASE=" + db}
+	otherDir := plugindata.Dir(t.TempDir())
+	other := startWeb(t, Config{Path: install(t, "web-1").path, Dir: string(otherDir), Env: env})
+	testkit.Until(t, "the other plugin to be confirmed", func() bool { return len(otherDir.NamedPaths()) > 0 })
+	r := startWeb(t, Config{Path: p.path, Dir: t.TempDir(), Env: env})
+	p.putConverting("web-broken")
+
+	refuse := func(when string) {
+		t.Helper()
+		err := r.sup.Reload(t.Context())
+		if content := string(testkit.Must(os.ReadFile(db))); err == nil || content != "web-broken;" {
+			t.Errorf("%s: Reload = %v, file = %q; want a refusal, and only the first conversion", when, err, content)
+		}
+	}
+	refuse("beside the other plugin")
+	other.stop()
+	refuse("after its stop")
+}
+
 func TestVersionsNeverShareANamedFile(t *testing.T) {
 	t.Parallel()
 	for name, unmanaged := range map[string]bool{"not yet written": false, "next version unmanaged": true} {

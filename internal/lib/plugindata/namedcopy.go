@@ -1,12 +1,14 @@
 package plugindata
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/onelease/onelease/internal/lib/dircopy"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -35,6 +37,36 @@ func chooseNamed(paths []string, data string) (chosen []string) {
 		}
 	}
 	return chosen
+}
+
+// served has a *Dir as a key for each plugin that is being served.
+var served sync.Map
+
+// BeginServing records that the plugin may use its NamedPaths at any time, until end is called.
+func (d Dir) BeginServing() (end func()) {
+	key := new(d.absolute())
+	if d != "" {
+		served.Store(key, nil)
+	}
+	return func() { served.Delete(key) }
+}
+
+// isShared reports whether another plugin that is being served names a path, or one within it. That keeps running
+// during a release, so a restore would take its writes away.
+func (d Dir) isShared(path string) bool {
+	for key := range served.Range {
+		other := *key.(*Dir)
+		if other == d.absolute() {
+			continue
+		}
+		for _, name := range other.NamedPaths() {
+			resolved, _ := filepath.EvalSymlinks(name) // it may not exist yet
+			if dircopy.IsWithin(cmp.Or(resolved, name), path) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func isInServiceDir(path string) bool {
