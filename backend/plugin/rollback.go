@@ -235,9 +235,9 @@ func (s *Supervisor) confirm() {
 	if s.cfg.Dir == "" {
 		return
 	}
-	err := s.current.preserve(s.cfg.TempDir)
-	if err == nil {
-		err = s.archive().confirm(s.current)
+	err := s.storeCurrent()
+	if errors.Is(err, ErrChecksum) { // the next program was moved into place meanwhile
+		err = s.storeCurrent()
 	}
 	if err != nil {
 		s.log.Warn("cannot store the confirmed version", "err", err)
@@ -252,4 +252,12 @@ func (s *Supervisor) confirm() {
 	if err := s.logRemoved(plugindata.Dir(s.cfg.Dir).Keep()); err != nil {
 		s.log.Warn("cannot keep the copy of the data", "err", err)
 	}
+}
+
+// storeCurrent puts the current version into the archive, from a copy if its path has another program.
+func (s *Supervisor) storeCurrent() error {
+	if err := s.current.preserve(s.cfg.TempDir); err != nil {
+		return err
+	}
+	return s.archive().confirm(s.current)
 }
