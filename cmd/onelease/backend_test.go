@@ -235,7 +235,7 @@ func TestBackendReloadsItsFile(t *testing.T) {
 	d := newDeployment(t)
 	file := filepath.Join(d.dir, "backend.toml")
 	program := sitePlugin(t, "1.0")
-	one, two := page(t, "one"), page(t, "two")
+	one, two := readOnlyPage(t, "one"), readOnlyPage(t, "two")
 	text := func(root, otherRoot, more string) string {
 		return "keys = \"" + d.keys + "\"\ncontrol = \"c\"\n" + more +
 			"[[service]]\nname = \"site\"\npath = \"" + program + "\"\nsettings = { root = \"" + root + "\" }\n" +
