@@ -298,7 +298,8 @@ func Sync(dir string) (err error) {
 		if err != nil { // then nothing was written there
 			return nil
 		}
-		if entry.IsDir() || entry.Type().IsRegular() {
+		syncsFileSystem := len(paths) > maxSingleSyncs && canSyncFileSystem // then further paths would only take memory
+		if !syncsFileSystem && (entry.IsDir() || entry.Type().IsRegular()) {
 			paths = append(paths, path)
 		}
 		if !entry.IsDir() {
