@@ -2,10 +2,9 @@
 # The commands of docs/plugin-data.md on the machines of testedge.sh, which reads this file. A single machine keeps
 # a plugin's data on a volume, makes its nightly backup, and is lost. Run it with "make test-restore".
 #
-# shellcheck disable=SC2154 # testboot.sh sets here and tmp
+# shellcheck disable=SC2154 # testboot.sh sets here
 
-# The site app counts its visitors in its state directory, and the site blog in a file that a setting names.
-named_file=/var/lib/onelease/blog-db/count
+# Both sites count their visitors in their state directories.
 backups=/var/backups/onelease
 
 # build_counter runs outside, and leaves the program beside the repository's other binaries.
@@ -19,7 +18,7 @@ define_counters() {
 	install -d -m 700 /root
 	install /dev/stdin /root/counter
 	append '[[site]]' 'name = "app"' '[[site.service]]' 'name = "notes"' 'path = "counter"'
-	append '[[site]]' 'name = "blog"' '[[site.service]]' 'path = "counter"' "settings = { file = \"$named_file\" }"
+	append '[[site]]' 'name = "blog"' '[[site.service]]' 'path = "counter"'
 }
 
 mount_volume() { mkdir -p /mnt/volume && mount -t tmpfs -o mode=755 volume /mnt/volume; }
@@ -29,19 +28,11 @@ install_nightly_job() {
 	(umask 077 && echo 'a passphrase for the backup' >/root/backup-passphrase)
 }
 
-# run_nightly_job gives the files the date of the page's examples, and saves the named file too.
+# run_nightly_job gives the file the date of the page's examples.
 run_nightly_job() {
 	/etc/cron.daily/onelease-backup
 	cd $backups || exit
-	mv notes-*.tar notes.new && mv notes.new notes-2027-01-04.tar
 	mv site-*.backup site.new && mv site.new site-2027-01-04.backup
-	cp $named_file count
-}
-
-is_waiting() {
-	if systemctl is-active --quiet onelease-up@site || systemctl is-enabled --quiet onelease-up@site; then
-		fail "the site runs, or would after a reboot, although its data is missing"
-	fi
 }
 
 # The functions below run in the world.
@@ -105,15 +96,11 @@ restore() {
 	on east lose_everything
 
 	task restore
-	type_block north "$(block_with 'setup --restore')" | tee "$tmp/restored"
-	grep -F "    $named_file" "$tmp/restored" || fail "setup does not ask for $named_file"
-	on north is_waiting
-	type_block north "$(sed '$d' <<<"$volume_recipe")"
-	on north install -o onelease -g onelease -m 600 $backups/count $named_file
-	type_block north "$(block_with 'tar -xpf /var/backups/onelease/notes-2027-01-04.tar -C data ')"
+	type_block north "$(block_with 'setup --restore')"
+	type_block north "$volume_recipe"
 	new_visitor
 	counts_on north "$app" /mnt/volume/notes/count "$app_count"
-	counts_on north "$blog" $named_file "$blog_count"
+	counts_on north "$blog" /var/lib/onelease/site/sites/blog/services/counter/data/count "$blog_count"
 	on north await "a status without warnings" onelease status --check
 	echo PASS
 }

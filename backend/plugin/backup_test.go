@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 
@@ -105,8 +106,8 @@ func TestBackupAwaitsTheSave(t *testing.T) {
 
 	warnings, err := backUp(t, r.sup)
 	testkit.Check(t, err)
-	if _, err := os.Stat(file); err != nil || len(warnings) > 0 {
-		t.Errorf("saved file: %v, and warnings = %q; want the file, and no warning", err, warnings)
+	if _, err := os.Stat(file); err != nil || !slices.Equal(warnings, []string{plugindata.NamedGap(file)}) {
+		t.Errorf("saved file: %v, and warnings = %q; want the file, and only its gap", err, warnings)
 	}
 }
 
@@ -114,5 +115,5 @@ func backUp(t *testing.T, s *Supervisor) (warnings []string, err error) {
 	b := testkit.Must(s.data().PlanBackup(t.Context(), plugindata.Secrets{}))
 	defer b.Close()
 	err = servingInstance{s}.BackUp(t.Context(), b, func(int64) {})
-	return b.Warnings(), err
+	return append(b.Gaps(), b.Warnings()...), err
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/internal/lib/confine"
-	"github.com/onelease/onelease/internal/lib/dircopy"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -49,19 +48,6 @@ func (s *Supervisor) unusablePaths(spec *spec) []string {
 // savablePaths returns the named paths at which the plugin of a spec may keep data.
 func (s *Supervisor) savablePaths(spec *spec) []string {
 	return confine.SavablePaths(s.unusablePaths(spec), spec.namedPaths())
-}
-
-// savedElsewhere returns the named paths outside the state directory at which the current version may have data.
-func (s *Supervisor) savedElsewhere() []string {
-	if s.current == nil {
-		return nil
-	}
-	hidden := s.unusablePaths(s.current)
-	data, _ := filepath.EvalSymlinks(plugindata.Dir(s.cfg.Dir).Data()) // a missing one contains nothing
-	return slices.DeleteFunc(confine.SavedPaths(hidden, s.current.namedPaths()), func(path string) bool {
-		resolved, err := filepath.EvalSymlinks(path)
-		return err != nil || dircopy.IsWithin(resolved, data) || !plugindata.ContainsFile(path)
-	})
 }
 
 // mayHaveData reports whether the instance has a state directory in use, or named files.

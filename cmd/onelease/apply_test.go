@@ -99,17 +99,14 @@ func TestOneFileRestoresEverything(t *testing.T) {
 	loseAndRestore := func(args ...string) {
 		t.Helper()
 		file := filepath.Join(t.TempDir(), "backup")
-		if out := do(t, "backup", file+".keyless", "--dir", w.dir); !strings.Contains(out, "the key file of "+blog) {
-			t.Errorf("backup without a passphrase printed %q, want the key that it lacks", out)
-		}
 		do(t, "backup", file, "--dir", w.dir, "--passphrase-file", passphrase)
 		w.process.kill()
 		testkit.Check(t, os.RemoveAll(w.dir))
 		testkit.Check(t, os.RemoveAll(content))
 
 		whole := testkit.Must(os.ReadFile(file))
-		if keyless := testkit.Must(os.ReadFile(file + ".keyless")); !strings.Contains(string(keyless), content) || strings.Contains(string(whole), content) {
-			t.Errorf("want the setting %q to be readable only in the backup without a passphrase", content)
+		if strings.Contains(string(whole), content) {
+			t.Errorf("the setting %q is readable in the backup", content)
 		}
 		fails(t, exitFailed, []string{"truncated"}, "", "restore", secretFile(t, string(whole[:len(whole)-100])), "--dir", w.dir, "--passphrase-file", passphrase)
 		fails(t, exitUsage, []string{"--passphrase-file"}, "", "restore", file, "--dir", w.dir)

@@ -10,140 +10,198 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/keystore"
-	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/deployment/backupfile"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/longhaul"
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/raftstate"
 )
 
+// backupFlags holds the flags of the backup command.
+type backupFlags struct {
+	access  accessFlags
+	secret  secretFlags
+	control string
+}
+
 func backupCommand() *cobra.Command {
-	var (
-		access  accessFlags
-		secret  secretFlags
-		control string
-	)
+	var f backupFlags
 	cmd := &cobra.Command{
 		Use:   "backup FILE --dir DIR",
-		Short: "Write the state of running sites or of a cluster to a file",
-		Long: `Backup writes the state of "onelease up" or of a cluster to a new file, and verifies it. The
-file has the drains, policies and LeaseSet counters, a cluster's CA, and the keys of all sites but
-the first. The first site's keys encrypt the other keys.
+		Short: "Save the sites with their keys, files and data in one encrypted file",
+		Long: `Backup writes all that "onelease restore" needs to a new file, and verifies it: the keys and the
+state, the sites' definition, static files and plugins, and the plugins' data. Run it on any
+machine of a cluster. Each plugin with data pauses while its own machine copies that.
 
-With a passphrase or an identity, a backup of "onelease up" also has those keys, and the sites'
-definition, static files and plugins, all encrypted. "onelease setup --restore" needs nothing else.
-Without one, a machine that follows revisions adds all but the keys, and does not encrypt that.
-Services that only flags such as --site define are never backed up, and neither are their files.
+The whole file is encrypted, so the command needs a passphrase or an identity. At a terminal it
+asks for one. If the machine's keys are encrypted, give the passphrase that it starts with.
 
-The command ends with a list of what the backup lacks. "onelease plugin backup" saves the data
-of a plugin.`,
-		Example: `  onelease backup onelease-$(date +%F).backup --dir site-1
-  onelease backup everything.backup --passphrase-file passphrase`,
+If anything cannot be saved, such as the data on a machine that is down, the command writes the
+rest, and names the gap. For separate processes it saves only the keys and the state.
+
+Exit codes: 0 the backup is complete; 1 it has a gap, or none was made; 2 invalid usage.`,
+		Example: `  onelease backup onelease-$(date +%F).backup --passphrase-file passphrase
+  onelease backup site.backup --dir site-1 --identity-file identity`,
 		Args: oneArg("file"),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := access.check(cmd); err != nil {
-				return err
-			}
-			passphrase, err := secret.read(cmd)
-			if err != nil {
-				return err
-			}
-			file, err := backupState(cmd, &access, control)
-			if err != nil {
-				return err
-			}
-			if err := file.Collect(cmd.Context(), cmp.Or(control, backendprocess.ControlPath(access.dir)), passphrase); err != nil {
-				return startError(cmd, err)
-			}
-
-			if err := writeNew(args[0], file.Write); err != nil {
-				return err
-			}
-			if _, err := backupfile.Read(args[0]); err != nil {
-				return err
-			}
-			warnIfReadable(cmd, args[0])
-			return describeBackup(cmd.OutOrStdout(), file)
-		},
+		RunE: f.run,
 	}
-	access.add(cmd)
-	secret.add(cmd)
-	cmd.Flags().Lookup("dir").Usage = "`directory` of onelease up, or of an operator or a balancer of a cluster"
-	cmd.Flags().StringVar(&control, "control", "", "`path` of the control socket of onelease up, if that is not in --dir")
+	f.access.add(cmd)
+	f.secret.add(cmd)
+	flags := cmd.Flags()
+	flags.Lookup("dir").Usage = "`directory` of onelease up, or of an operator or a balancer of separate processes"
+	flags.Lookup("timeout").Usage = "how long to wait for the state; the files and the data have no limit"
+	flags.Lookup("passphrase-file").Usage = "`file` with the passphrase that encrypts the backup"
+	flags.StringVar(&f.control, "control", "", "`path` of the control socket of onelease up, if that is not in --dir")
 	return cmd
 }
 
-// backupState returns the state of a cluster, or of an "onelease up" without one.
-func backupState(cmd *cobra.Command, access *accessFlags, control string) (*backupfile.File, error) {
-	if _, err := nodedir.Read(access.dir); errors.Is(err, fs.ErrNotExist) {
-		return backupSingle(cmd, access, cmp.Or(control, backendprocess.ControlPath(access.dir)))
+func (f *backupFlags) run(cmd *cobra.Command, args []string) error {
+	defer cancelOnHangup(cmd)()
+	if err := f.access.check(cmd); err != nil {
+		return err
 	}
-	if control != "" && !clustermember.Is(access.dir) {
+	secret, err := f.readSecret(cmd)
+	if err != nil {
+		return err
+	}
+	draft, err := f.collect(cmd, secret)
+	if err != nil {
+		return err
+	}
+
+	path := args[0]
+	fetch := func(from backendprocess.DataSource, read func(*backendprocess.DataArchive) error) error {
+		copying, cancel := context.WithTimeout(cmd.Context(), releaseTimeout)
+		defer cancel()
+		return fetchData(copying, cmd, from, func(_ context.Context, archive *backendprocess.DataArchive) error { return read(archive) })
+	}
+	err = writeNew(path, func(w io.Writer) error {
+		return draft.Write(cmd.Context(), plugindata.SparingRoom(w, filepath.Dir(f.controlPath())), secret, fetch)
+	})
+	if err != nil && cmd.Context().Err() != nil {
+		return errBackupInterrupted
+	}
+	if err != nil {
+		return err
+	}
+	if err := verifyBackup(path, secret); err != nil {
+		return err
+	}
+
+	warnIfReadable(cmd, path)
+	describeBackup(cmd.OutOrStdout(), draft)
+	return reportGaps(cmd, path, draft.Gaps, draft.Warnings)
+}
+
+func (f *backupFlags) readSecret(cmd *cobra.Command) (*keystore.Secret, error) {
+	secret, err := f.secret.read(cmd)
+	switch {
+	case secret != nil || err != nil:
+		return secret, err
+	case atTerminal():
+		return askNewPassphrase(cmd, "the backup")
+	}
+	return nil, wrongUse(cmd, errors.New("a backup has the sites' keys, so it must be encrypted: put a passphrase in a file with the mode 0600, and add --passphrase-file FILE"))
+}
+
+func (f *backupFlags) controlPath() string {
+	return cmp.Or(f.control, backendprocess.ControlPath(f.access.dir))
+}
+
+// collect returns all of a backup but the plugins' data.
+func (f *backupFlags) collect(cmd *cobra.Command, secret *keystore.Secret) (draft *backupfile.Draft, _ error) {
+	_, err := nodedir.Read(f.access.dir)
+	isSingle := errors.Is(err, fs.ErrNotExist)
+	isMachine := isSingle || clustermember.Is(f.access.dir)
+	if f.control != "" && !isMachine {
 		return nil, wrongUse(cmd, errors.New("--control does not apply to a cluster: leave it out"))
 	}
 
+	state, err := f.askState(cmd, isSingle)
+	switch {
+	case err != nil:
+	case isMachine:
+		draft, err = backupfile.CollectMachine(cmd.Context(), state, f.access.dir, f.controlPath(), secret)
+	default:
+		draft, err = backupfile.CollectBalancers(state, secret)
+	}
+
+	isStopped := errors.Is(err, backendprocess.ErrNotRunning) || errors.Is(err, cluster.ErrNotRunning)
+	if isMachine && isStopped {
+		return nil, fmt.Errorf("onelease up is not running in %s, and only a running one makes a backup: start it, or give the --dir that it uses", f.access.dir)
+	}
+	if errors.Is(err, userfile.ErrMistake) {
+		return nil, usageError{err}
+	}
+	return draft, err
+}
+
+// askState returns the state of a cluster, or of an "onelease up" without one.
+func (f *backupFlags) askState(cmd *cobra.Command, isSingle bool) ([]byte, error) {
+	if isSingle {
+		ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
+		defer cancel()
+		return upprocess.Backup(ctx, f.controlPath())
+	}
+
 	var state bytes.Buffer
-	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+	err := f.access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
 		state.Reset()
 		_, err := leader.BackupTo(ctx, &state)
 		return err
 	})
-	if errors.Is(err, cluster.ErrNotRunning) && clustermember.Is(access.dir) {
-		return nil, errStoppedForBackup(access.dir)
-	}
+	return state.Bytes(), err
+}
+
+// verifyBackup reads a backup as a restore would.
+func verifyBackup(path string, secret *keystore.Secret) error {
+	file, err := backupfile.Read(path)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return backupfile.New(state.Bytes())
+	defer file.Close()
+	if _, err := file.Open(nil, secret); err != nil {
+		return fmt.Errorf("verify %s: %w", path, err)
+	}
+	return nil
 }
 
-func errStoppedForBackup(dir string) error {
-	return fmt.Errorf("onelease up is not running in %s, and only a running one makes a backup: start it, or give the --dir that it uses", dir)
+func describeBackup(w io.Writer, draft *backupfile.Draft) {
+	b := draft.Backup
+	fmt.Fprintf(w, "Backed up the keys and the state of %s.\n", quantity.Of(len(b.State.Added())+1, "site"))
+	if draft.Manifest != nil {
+		fmt.Fprintln(w, "The backup has their definition, static files and plugins.")
+	}
+	for _, site := range draft.Data {
+		for _, service := range site.Saved {
+			fmt.Fprintf(w, "It has the data of %s/%s.\n", cmp.Or(site.Name, upprocess.MainSite), service)
+		}
+	}
+	if len(draft.Omitted) > 0 {
+		fmt.Fprintf(w, "Keep these yourself:\n  %s\n", strings.Join(draft.Omitted, "\n  "))
+	}
 }
 
-// backupSingle backs up the "onelease up" process at a control socket.
-func backupSingle(cmd *cobra.Command, access *accessFlags, control string) (*backupfile.File, error) {
-	ctx, cancel := context.WithTimeout(cmd.Context(), access.timeout)
-	defer cancel()
-	state, err := upprocess.Backup(ctx, control)
-	if errors.Is(err, backendprocess.ErrNotRunning) {
-		return nil, errStoppedForBackup(access.dir)
+// reportGaps prints the warnings of a file that has been written, and fails if that lacks anything.
+func reportGaps(cmd *cobra.Command, file string, gaps, warnings []string) error {
+	for _, text := range warnings {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %s.\n", text)
 	}
-	if err != nil {
-		return nil, err
+	if len(gaps) > 0 {
+		return fmt.Errorf("%s was written, but is incomplete:\n  %s", file, strings.Join(gaps, "\n  "))
 	}
-	return backupfile.New(state)
-}
-
-func describeBackup(w io.Writer, file *backupfile.File) error {
-	if b := file.Backup; clustermember.IsSingle(b) {
-		fmt.Fprintf(w, "Backed up %s.\n", quantity.Of(len(b.State.Destinations), "site"))
-	} else {
-		fmt.Fprintf(w, "Backed up the state of cluster %s from balancer %s: entry %d, term %d.\n", b.Cluster, b.Node, b.Index, b.Term)
-	}
-	if file.Manifest != nil {
-		fmt.Fprintln(w, "It has the sites' definition, with their static files and plugins.")
-	}
-	if file.ExposesSettings() {
-		fmt.Fprintln(w, "Any secrets in the settings are readable in it; --passphrase-file encrypts them.")
-	}
-	_, err := fmt.Fprintf(w, "It lacks:\n  %s\n", strings.Join(file.Lacks(), "\n  "))
-	return err
+	return nil
 }
 
 // warnIfReadable reports a new file with secrets on a file system that cannot keep it private, such as exFAT.
@@ -179,174 +237,4 @@ func writeNew(path string, write func(io.Writer) error) error {
 		return err
 	}
 	return asOperator(f.Publish)
-}
-
-// restoreFlags holds the flags of the restore command.
-type restoreFlags struct {
-	access  accessFlags
-	offline bool
-	keys    string
-	secret  secretFlags
-	into    clustermember.Restoration
-}
-
-func restoreCommand() *cobra.Command {
-	var f restoreFlags
-	cmd := &cobra.Command{
-		Use:   "restore FILE --dir DIR",
-		Short: "Restore a backup into a new directory, or into a running cluster",
-		Long: `Restore creates --dir from a backup and the first site's key file or the passphrase, after
-everything was lost. Make sure that the lost machines never return. Then run "onelease up" or
-"onelease balancer" with that directory. Restore first asks the backup's machines, and refuses
-while one of them runs: to replace a machine, remove it there, and join again.
-
-The data of plugins comes from "onelease plugin backup". Restore prints the directories that it
-leaves empty, and the clients that each private site admits.
-
-A cluster begins again with one balancer, which has the name and address of the one that made
-the backup unless you give others. Invite the other machines and balancers again. Frontends and
-backends that have survived keep their certificates.
-
-With the directory of a running cluster's node, restore replaces that cluster's state. The
-balancers stay members, and LeaseSet counters never go back. Unused tokens become invalid. A
-backup that lacks a current site is refused.`,
-		Example: `  onelease restore onelease-2030-01-31.backup --dir site-1 --keys site.dat
-  onelease restore onelease-2030-01-31.backup --dir b1 --passphrase-file passphrase --address 10.0.1.1:7660
-  onelease restore onelease-2030-01-31.backup --dir b1    # while the cluster runs`,
-		Args: oneArg("file"),
-		RunE: f.run,
-	}
-	flags := cmd.Flags()
-	flags.BoolVar(&f.offline, "offline", false, "restore into the directory of a stopped balancer that has its files but no state")
-	flags.StringVar(&f.keys, "keys", "", "for a new directory: the first site's private key `file`")
-	flags.StringVar(&f.into.Name, "name", "", "for a cluster's new directory: the balancer's `name`")
-	flags.StringVar(&f.into.Address, "address", "", "for a cluster's new directory: `host:port` at which other nodes reach the balancer")
-	f.secret.add(cmd)
-	f.access.add(cmd)
-	flags.Lookup("dir").Usage = "new `directory`, or that of a cluster's operator or balancer"
-	return cmd
-}
-
-func (f *restoreFlags) run(cmd *cobra.Command, args []string) error {
-	if err := needDir(cmd); err != nil {
-		return err
-	}
-	file, err := backupfile.Read(args[0])
-	if err != nil {
-		return err
-	}
-	backup := file.Backup
-	forNewDir := slices.ContainsFunc([]string{"keys", "name", "address", "passphrase-file", "passphrase-fd", "identity-file"}, cmd.Flags().Changed)
-	switch _, err := nodedir.Read(f.access.dir); {
-	case errors.Is(err, fs.ErrNotExist) || forNewDir || clustermember.IsSingle(backup):
-		return f.restoreNew(cmd, file)
-	case f.offline:
-		return restoreOffline(cmd, f.access.dir, backup)
-	}
-	if file.Manifest != nil || file.Sealed != nil {
-		fmt.Fprintln(cmd.ErrOrStderr(), "A running cluster keeps its revision; onelease apply changes that.")
-	}
-	return restore(cmd, &f.access, file.State, backup)
-}
-
-// restoreNew creates a directory from a backup.
-func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (err error) {
-	r := &f.into
-	backup := file.Backup
-	if r.Name != backup.Node {
-		if err := checkNewName(cmd, r.Name); err != nil {
-			return err
-		}
-	}
-
-	r.Dir = f.access.dir
-	r.Dial = longhaul.Dial
-	r.Keys, r.Secret, err = readBackupSecrets(cmd, file, f.keys, &f.secret)
-	if err != nil {
-		return err
-	}
-	if err := file.Restore(r); err != nil {
-		return startError(cmd, err)
-	}
-	out := cmd.OutOrStdout()
-	dir := userfile.Quote(r.Dir)
-	created := backup.Created.UTC().Format("2006-01-02 15:04:05 MST")
-	needs := "your routers and services"
-	secretArgs := either(r.Secret != nil, f.secret.args(), "")
-	if file.Manifest != nil {
-		needs = "your routers"
-		dir += " --follow-revisions"
-	}
-	if clustermember.IsSingle(backup) {
-		printRestoreNotes(out, file.Notes(r))
-		_, err = fmt.Fprintf(out, "Restored the backup of %s. Next, with %s:\n  onelease up --dir %s\n", created, needs, dir)
-		return err
-	}
-	fmt.Fprintf(out, restoredFormat, backup.Node, created)
-	fmt.Fprintf(out, "The restored machine is named %s.\n", r.Name)
-	if r.NewCA {
-		fmt.Fprintln(out, "The backup lacks the cluster's CA, so there is a new one: all other nodes must join again.")
-	}
-	printRestoreNotes(out, file.Notes(r))
-	switch {
-	case backup.Origin.GetFirstSite() != "" || file.Manifest != nil:
-		_, err = fmt.Fprintf(out, "Next, with %s:\n  onelease up --dir %s --cluster %s%s\n", needs, dir, r.Address, secretArgs)
-	case r.Secret == nil:
-		_, err = fmt.Fprintf(out, "Next:\n  onelease balancer --dir %[1]s\n  onelease cluster unlock --dir %[1]s --keys %s\n", dir, userfile.Quote(f.keys))
-	default:
-		_, err = fmt.Fprintf(out, "Next:\n  onelease balancer --dir %s%s\n", dir, f.secret.args())
-	}
-	return err
-}
-
-func printRestoreNotes(w io.Writer, notes []string) {
-	for _, note := range notes {
-		fmt.Fprintln(w, "Note:", note)
-	}
-}
-
-// readBackupSecrets returns what the flags offer to open a backup, or else asks for its passphrase.
-func readBackupSecrets(cmd *cobra.Command, file *backupfile.File, keyFile string, flags *secretFlags) (keys *i2p.Keys, secret *keystore.Secret, err error) {
-	if keyFile != "" {
-		keys, err = readKeys(keyFile)
-		if err != nil {
-			return nil, nil, err
-		}
-	}
-
-	secret, err = flags.read(cmd)
-	hasNothing := err == nil && keys == nil && secret == nil
-	if hasNothing && file.HasKeys() && atTerminal() {
-		secret, err = askPassphrase(cmd)
-	}
-	return keys, secret, err
-}
-
-const restoredFormat = "Restored the backup that balancer %s made at %s.\n"
-
-func restore(cmd *cobra.Command, access *accessFlags, state []byte, backup *raftstate.Backup) error {
-	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
-		_, err := leader.RestoreFrom(ctx, state)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), restoredFormat, backup.Node, backup.Created.UTC().Format("2006-01-02 15:04:05 MST"))
-	return err
-}
-
-func restoreOffline(cmd *cobra.Command, dir string, backup *raftstate.Backup) error {
-	if _, err := raftstate.HasState(filepath.Join(dir, sitestate.RaftName)); err != nil { // such as a balancer that still runs there
-		return err
-	}
-	if err := cluster.CheckLost(dir, backup, nil); err != nil {
-		return err
-	}
-	if err := cluster.RestoreDir(dir, backup); err != nil {
-		return err
-	}
-	_, err := fmt.Fprintf(cmd.OutOrStdout(), restoredFormat+"Next:\n  onelease balancer --dir %s\n",
-		backup.Node, backup.Created.UTC().Format("2006-01-02 15:04:05 MST"), userfile.Quote(dir))
-	return err
 }

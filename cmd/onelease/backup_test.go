@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/switches"
@@ -19,37 +19,55 @@ func (m *upMachine) lose() {
 	testkit.Check(m.t, os.RemoveAll(m.dir))
 }
 
-// keepKeys returns a copy of the main site's key file outside the machine's directory.
-func (m *upMachine) keepKeys() string {
-	return secretFile(m.t, string(ct.Must(os.ReadFile(filepath.Join(m.dir, onelease.KeysFile)))))
+// encrypted adds the secret of the tests' backups to a command's arguments.
+func encrypted(t *testing.T, args ...string) []string {
+	return append(args, "--identity-file", identityFile(t))
 }
 
-// TestRestoreSingle restores two sites and a drain from a backup and one key file.
+// wantGaps runs a backup that must write its file, and fail with the texts.
+func wantGaps(t *testing.T, texts []string, args ...string) {
+	t.Helper()
+	r := try(t, "", args...)
+	if r.code != exitFailed {
+		t.Fatalf("onelease %q = %+v, want exit code %d", args, r, exitFailed)
+	}
+	wantInOutput(t, r.stderr, append(texts, "was written, but is incomplete")...)
+}
+
+// backUpKeys backs up a machine whose main site has the flag --site, and therefore lacks its files.
+func backUpKeys(t *testing.T, file, dir string) {
+	t.Helper()
+	wantGaps(t, []string{"site main: the backup lacks its files"}, encrypted(t, "backup", file, "--dir", dir)...)
+}
+
+// TestRestoreSingle restores two sites and a drain from a backup.
 func TestRestoreSingle(t *testing.T) {
 	w := newEdgeWorld(t)
 	m := newUpMachine(t, edgeTable("a", w.a)+edgeTable("b", w.b)+siteTable("blog", page(t, "blog")), "home")
 	m.run()
 	ct.Await(t, "the drain of router b to be accepted", func() bool { return try(t, "", "drain", "b", "--dir", m.dir).code == 0 })
 	home, blog := destinationIn(m.dir), destinationIn(m.dir, "sites", "blog")
-	backup, keys := filepath.Join(t.TempDir(), "site.backup"), m.keepKeys()
-	do(t, "backup", backup, "--dir", m.dir)
+	backup := filepath.Join(t.TempDir(), "site.backup")
+	fails(t, exitUsage, []string{"add --passphrase-file FILE"}, "", "backup", backup, "--dir", m.dir)
+	backUpKeys(t, backup, m.dir) // which would refuse an existing file
 	fails(t, exitFailed, []string{"single machine, so there is nothing to wait for"}, "", "status", "--dir", m.dir, "--wait-reboot")
 	m.lose()
 
-	fails(t, exitFailed, []string{"only a running one makes a backup"}, "", "backup", backup+"2", "--dir", m.dir)
-	fails(t, exitUsage, []string{"no name or address: leave those out"}, "", "restore", backup, "--dir", m.dir, "--keys", keys, "--address", "127.0.0.1:7660")
-	fails(t, exitUsage, []string{"--keys"}, "", "restore", backup, "--dir", m.dir)
-	fails(t, exitUsage, []string{"not the backup's first site"}, "", "restore", backup, "--dir", m.dir, "--keys", keyFile(t))
-	do(t, "restore", backup, "--dir", m.dir, "--keys", keys)
-	fails(t, exitUsage, []string{"restore into a new directory"}, "", "restore", backup, "--dir", m.dir, "--keys", keys)
+	fails(t, exitFailed, []string{"only a running one makes a backup"}, "", encrypted(t, "backup", backup+"2", "--dir", m.dir)...)
+	restoring := encrypted(t, "restore", backup, "--dir", m.dir)
+	fails(t, exitUsage, []string{"no name or address: leave those out"}, "", slices.Concat(restoring, []string{"--address", "127.0.0.1:7660"})...)
+	fails(t, exitUsage, []string{"--passphrase-file"}, "", "restore", backup, "--dir", m.dir)
+	fails(t, exitUsage, []string{"not the backup's first site"}, "", slices.Concat(restoring, []string{"--keys", keyFile(t)})...)
+	do(t, restoring...)
+	fails(t, exitUsage, []string{"restore into a new directory"}, "", restoring...)
 	m.run()
 	w.awaitPages(home, "home")
 	w.awaitPages(blog, "blog")
 	awaitStatus(t, m.dir, "drain b")
 }
 
-// TestRestoreNamesDataAndClients also checks that a single machine starts without its data.
-func TestRestoreNamesDataAndClients(t *testing.T) {
+// TestRestoreSingleWithData also checks that the restore names the clients, and what the operator keeps elsewhere.
+func TestRestoreSingleWithData(t *testing.T) {
 	w := newEdgeWorld(t)
 	m := newUpMachine(t, edgeTable("a", w.a), "")
 	const sites = `[[site]]
@@ -64,17 +82,22 @@ service = [{ name = "cache", path = %[1]q, unmanaged-data = true }]
 	for _, name := range []string{"alice", "bob"} {
 		do(t, "client", "add", name, "--site", "club", "--dir", m.dir)
 	}
+	awaitWrites := w.keepJournal(destinationIn(m.dir, "sites", "app"))
+	awaitWrites()
+	resume := w.pauseJournals()
+	defer resume()
 	backup, passphrase := filepath.Join(t.TempDir(), "backup"), secretFile(t, "a passphrase for the backup")
-	do(t, "backup", backup, "--dir", m.dir, "--passphrase-file", passphrase)
+	wantInOutput(t, do(t, "backup", backup, "--dir", m.dir, "--passphrase-file", passphrase), "It has the data of app/notes.")
 	m.lose()
 
 	out := do(t, "restore", backup, "--dir", m.dir, "--passphrase-file", passphrase)
-	wantInOutput(t, out, filepath.Join(m.dir, "sites/app/services/notes/data")+" is empty", "site club: it admits the clients alice, bob")
+	wantInOutput(t, out, "club/cache, which has unmanaged-data", "site club: it admits the clients alice, bob")
 	if notes := strings.Count(out, "Note:"); notes != 2 {
 		t.Errorf("restore printed %d notes, want 2:\n%s", notes, out)
 	}
 	m.follow("")
-	w.keepJournal(destinationIn(m.dir, "sites", "app"))()
+	resume()
+	awaitWrites()
 }
 
 // TestRestoreMachines follows docs/recovery.md after all machines of a cluster were lost.
@@ -85,17 +108,17 @@ func TestRestoreMachines(t *testing.T) {
 	old.runInCluster()
 	awaitStatus(t, old.dir, "up is ready")
 	home, blog := destinationIn(old.dir), destinationIn(old.dir, "sites", "blog")
-	backup, keys := filepath.Join(t.TempDir(), "site.backup"), old.keepKeys()
-	do(t, "backup", backup, "--dir", old.dir)
+	backup := filepath.Join(t.TempDir(), "site.backup")
+	backUpKeys(t, backup, old.dir)
 	old.process.kill()
 	if text := try(t, "", "status", "--dir", old.dir, "--timeout", "1s").stdout; !strings.Contains(text, "is NOT RUNNING") {
 		t.Errorf("status of a killed machine = %q, want NOT RUNNING", text)
 	}
-	fails(t, exitFailed, []string{"only a running one makes a backup"}, "", "backup", backup+"2", "--dir", old.dir)
+	fails(t, exitFailed, []string{"only a running one makes a backup"}, "", encrypted(t, "backup", backup+"2", "--dir", old.dir)...)
 	old.lose()
 
 	one, two := newUpMachine(t, edgeTable("a", w.a)+blogTable, "home"), newUpMachine(t, edgeTable("a", w.b)+blogTable, "home")
-	if out := do(t, "restore", backup, "--dir", one.dir, "--keys", keys, "--address", one.address); !strings.Contains(out, "--cluster "+one.address) {
+	if out := do(t, encrypted(t, "restore", backup, "--dir", one.dir, "--address", one.address)...); !strings.Contains(out, "--cluster "+one.address) {
 		t.Errorf("restore printed %q, want the command that starts the machine", out)
 	}
 	one.runInCluster()
@@ -118,12 +141,13 @@ func TestRestoreBalancer(t *testing.T) {
 	s.cluster("remove", "removed", "--role", "operator")
 	s.cluster("destination", "add", "shop", "--keys", keyFile(t))
 	backup := filepath.Join(t.TempDir(), "site.backup")
-	do(t, "backup", backup, "--dir", s.nodeDir("b1"))
+	fails(t, exitUsage, []string{"passphrase or identity of b1"}, "", "backup", backup, "--dir", s.nodeDir("b1"), "--passphrase-file", secretFile(t, "not the secret of this cluster"))
+	do(t, "backup", backup, "--dir", s.nodeDir("b1"), "--identity-file", s.identity)
 	s.kill("b1")
 	testkit.Check(t, os.RemoveAll(s.nodeDir("b1")))
 
 	fails(t, exitUsage, []string{"--passphrase-file"}, "", "restore", backup, "--dir", s.nodeDir("b1"))
-	fails(t, exitUsage, []string{"does not open"}, "", "restore", backup, "--dir", s.nodeDir("b1"), "--passphrase-file", secretFile(t, "not the secret of this cluster"))
+	fails(t, exitUsage, []string{"needs its identity"}, "", "restore", backup, "--dir", s.nodeDir("b1"), "--passphrase-file", secretFile(t, "not the secret of this cluster"))
 	do(t, "restore", backup, "--dir", s.nodeDir("b1"), "--identity-file", s.identity)
 	s.start("b1")
 	if list := do(t, "cluster", "destination", "list", "--dir", s.nodeDir("kept")); !testkit.Mentions(list, "shop") {

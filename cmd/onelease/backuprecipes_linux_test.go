@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -150,12 +149,13 @@ func TestBackupRecipes(t *testing.T) {
 	for _, m := range []*upMachine{west, north} {
 		fails(t, exitFailed, []string{"machine east has the live copy"}, "", "plugin", "backup", "notes", "-", "--dir", m.dir)
 	}
-	wantInOutput(t, o.run(east, "sh", "## Back up"), "Saved the data of app/notes in notes.tar: ")
+	wantInOutput(t, o.run(east, "sh", "### One plugin.s archive"), "Saved the data of app/notes in notes.tar: ")
 	o.run(east, "bash", "In bash:")
 	wantInOutput(t, o.shell(east, "sh", "tar -tf notes.tar"), "./notes.db")
 
 	before := o.awaitEntries()
-	wantInOutput(t, o.run(east, "sh", "### A nightly job"), "onelease plugin backup NAME FILE")
+	wantInOutput(t, o.run(north, "sh", "### A nightly job"), "It has the data of app/notes.")
+	do(t, "plugin", "backup", "notes", o.backups+"/notes-1.tar", "--dir", east.dir)
 	after := o.awaitEntries()
 	stopWriting()
 	o.expectEntries(after)
@@ -174,22 +174,11 @@ func TestBackupRecipes(t *testing.T) {
 	t.Logf("restored all %d entries from before the backup", len(before))
 }
 
-// restoreAll follows the page, and the recipes of docs/recovery.md to which it refers.
+// restoreAll follows docs/recovery.md.
 func (o *backupOperator) restoreAll() {
 	m := o.newMachine()
-	testkit.Check(o.T, os.CopyFS(filepath.Dir(m.dir), os.DirFS(o.backups)))
-	o.run(m, "sh", "If the machine is lost")
-
 	backup := testkit.Must(filepath.Glob(o.backups + "/site-*.backup"))[0]
 	r := readRecipe(o.T, recoveryPage, "By hand, restore", "\n## ")
-	out := do(o.T, r.nextOn(m, "site.backup", backup, "restored", m.dir, "--keys site.dat", "--passphrase-file "+o.passphrase, "10.0.0.4:7660", m.address)...)
+	do(o.T, r.nextOn(m, "site.backup", backup, "restored", m.dir, "file passphrase", "file "+o.passphrase, "10.0.0.4:7660", m.address)...)
 	r.start(m, "restored", "10.0.0.4:7660", m.address)
-	awaitStatus(o.T, m.dir, "waiting for the data that east had", journalDir(m, "app"))
-	fails(o.T, exitFailed, []string{"data is awaited"}, "", "plugin", "backup", "notes", "-", "--dir", m.dir)
-
-	r = readRecipe(o.T, recoveryPage, "## Bring back a live copy", "\n## ")
-	for len(r.commands) > 1 {
-		o.shell(m, "sh", strings.Join(r.next(), " "))
-	}
-	awaitCommand(o.T, 0, nil, r.nextOn(m, "east", mustMatch(o.T, `is named (\w+)`, out)[1])...)
 }

@@ -97,7 +97,7 @@ func balancerSecret(cmd *cobra.Command, file *balancerprocess.Config, flags secr
 	case secret != nil || err != nil:
 		return secret, err
 	case stored && atTerminal():
-		return askPassphrase(cmd)
+		return askPassphrase(cmd, keysSubject)
 	case stored:
 		log.Warn("balancer is locked", "hint", "start it with --passphrase-file, --passphrase-fd or --identity-file, or unlock it with \"onelease cluster unlock\"")
 	default:

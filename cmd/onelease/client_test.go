@@ -57,12 +57,12 @@ func TestPrivateSite(t *testing.T) {
 	second.run("--replaces", first.dir)
 	expect(alice, "second", second, "alice")
 	backup, keys := filepath.Join(t.TempDir(), "backup"), filepath.Join(first.dir, onelease.KeysFile)
-	do(t, "backup", backup, "--dir", second.dir)
+	backUpKeys(t, backup, second.dir)
 	first.process.stop()
 	second.process.stop()
 
 	second.dir = filepath.Join(testkit.SocketDir(t), "site")
-	do(t, "restore", backup, "--dir", second.dir, "--keys", keys)
+	do(t, encrypted(t, "restore", backup, "--dir", second.dir)...)
 	fails(t, exitUsage, []string{"needs Onelease routers"}, "", "up", "--dir", second.dir, "--keys", keys, "--echo", "--router", "a=127.0.0.1:1")
 	testkit.WriteFile(t, filepath.Join(second.content, "index.html"), "cluster", 0o644)
 	second.runInCluster("--keys", keys)
@@ -74,10 +74,10 @@ func TestPrivateSite(t *testing.T) {
 	expect(carol, "third", second, "alice carol")
 
 	restored := newUpMachine(t, edgeTable("b", w.b), "restored")
-	do(t, "backup", backup+"-2", "--dir", second.dir)
+	backUpKeys(t, backup+"-2", second.dir)
 	third.process.stop()
 	second.process.stop()
-	do(t, "restore", backup+"-2", "--dir", restored.dir, "--keys", keys, "--address", restored.address)
+	do(t, encrypted(t, "restore", backup+"-2", "--dir", restored.dir, "--address", restored.address)...)
 	restored.runInCluster()
 	expect(carol, "restored", restored, "alice carol")
 

@@ -117,9 +117,9 @@ func TestOperator(t *testing.T) {
 	// Restoring a backup restores the earlier policy.
 	file := filepath.Join(t.TempDir(), "state.backup")
 	before := s.members().Generation
-	asOperator("backup", file)
+	asOperator(encrypted(t, "backup", file)...)
 	asOperator("cluster", "policy", "set", "--own-life", "0s")
-	if got := asOperator("restore", file); !strings.Contains(got, "Restored") {
+	if got := asOperator(encrypted(t, "restore", file)...); !strings.Contains(got, "Restored") {
 		t.Errorf("restore printed %q, want a confirmation", got)
 	}
 	if got := asOperator("cluster", "policy", "show"); !strings.Contains(got, "1m20s") {
@@ -129,7 +129,7 @@ func TestOperator(t *testing.T) {
 	if after := s.members().Generation; after <= before {
 		t.Errorf("generation after restore = %d, want more than %d", after, before)
 	}
-	fails(t, exitFailed, []string{"already exists"}, "", "backup", file, "--dir", s.nodeDir("alice"))
+	fails(t, exitFailed, []string{"already exists"}, "", encrypted(t, "backup", file, "--dir", s.nodeDir("alice"))...)
 	fails(t, exitFailed, []string{"not an Onelease backup"}, "", "restore", s.keys, "--dir", s.nodeDir("alice"))
 	s.cluster("remove", "alice", "--role", "operator")
 	fails(t, exitFailed, []string{"removed"}, "", "status", "--dir", s.nodeDir("alice"))
@@ -199,7 +199,7 @@ func TestRecover(t *testing.T) {
 	s.join("operator", "alice")
 	backup := filepath.Join(t.TempDir(), "state.backup")
 	s.await("a balancer leads", func(m membersView) bool { return m.Leader != "" }) // a busy machine may cause another election
-	s.do("backup", backup)
+	s.do(encrypted(t, "backup", backup)...)
 	s.kill("b2")
 	fails(t, exitFailed, []string{"in use"}, "", "cluster", "recover", "--dir", s.nodeDir("b1"), "--member", "b1="+s.addrs["b1"])
 	s.kill("b1")
@@ -220,12 +220,12 @@ func TestRecover(t *testing.T) {
 		t.Errorf("address of b1 after recovery: want %s, got members %+v", s.addrs["b1"], m)
 	}
 
-	fails(t, exitFailed, []string{"in use"}, "", "restore", backup, "--offline", "--dir", s.nodeDir("b1"))
+	fails(t, exitFailed, []string{"in use"}, "", encrypted(t, "restore", backup, "--offline", "--dir", s.nodeDir("b1"))...)
 	s.kill("b1")
 	if err := os.RemoveAll(filepath.Join(s.nodeDir("b1"), "raft")); err != nil {
 		t.Fatal(err)
 	}
-	do(t, "restore", backup, "--offline", "--dir", s.nodeDir("b1"))
+	do(t, encrypted(t, "restore", backup, "--offline", "--dir", s.nodeDir("b1"))...)
 	s.start("b1")
 	s.await("b1 is the leader and only member", func(m membersView) bool { return m.Leader == "b1" && len(m.Members) == 1 })
 }

@@ -135,18 +135,18 @@ func TestDestinationCommands(t *testing.T) {
 	if format := s.members().Format; format != 2 {
 		t.Errorf("format %d before a Destination was added, want 2", format)
 	}
-	s.do("backup", s.nodeDir("before"))
+	s.do(encrypted(t, "backup", s.nodeDir("before"))...)
 
 	s.cluster("destination", "add", "blog", "--new-keys", blogKeys)
 	s.cluster("destination", "add", "blog", "--keys", blogKeys)
 	refused(exitFailed, "already has a Destination named", "destination", "add", "blog", "--new-keys", s.nodeDir("other.dat"))
 	refused(exitFailed, "already serves", "destination", "add", "diary", "--keys", blogKeys)
-	fails(t, exitFailed, []string{"added after the backup"}, "", append([]string{"restore", s.nodeDir("before")}, s.access("b1")...)...)
+	fails(t, exitFailed, []string{"added after the backup"}, "", append(encrypted(t, "restore", s.nodeDir("before")), s.access("b1")...)...)
 	s.cluster("policy", "set", "--hops", "2", "--destination", "blog")
 	token := s.cluster("invite", "--role", "backend", "--name", "web", "--destination", "blog")
 	try(t, token, "cluster", "join", "--dir", s.nodeDir("web"))
 	fails(t, exitUsage, []string{"was invited for Destination blog"}, "", "backend", "--dir", s.nodeDir("web"), "--destination", "default", "--builtin", "echo")
-	s.do("backup", s.nodeDir("after"))
+	s.do(encrypted(t, "backup", s.nodeDir("after"))...)
 
 	want := "default=" + s.members().Destination + " blog=" + ct.Must(i2p.ReadKeyFile(blogKeys)).Destination.Base32()
 	check := func(when string) {
@@ -164,13 +164,13 @@ func TestDestinationCommands(t *testing.T) {
 	check("after add")
 	s.cluster("destination", "remove", "blog")
 	testkit.Until(t, "the keys are deleted", func() bool { return len(ct.Must(os.ReadDir(filepath.Join(s.nodeDir("b1"), "destinations")))) == 0 })
-	s.do("restore", s.nodeDir("after"))
+	s.do(encrypted(t, "restore", s.nodeDir("after"))...)
 	check("after restore")
 
 	s.kill("b1")
 	ct.Check(os.RemoveAll(filepath.Join(s.nodeDir("b1"), "raft")))
 	ct.Check(os.RemoveAll(filepath.Join(s.nodeDir("b1"), "destinations")))
-	do(t, "restore", s.nodeDir("after"), "--dir", s.nodeDir("b1"), "--offline")
+	do(t, encrypted(t, "restore", s.nodeDir("after"), "--dir", s.nodeDir("b1"), "--offline")...)
 	s.start("b1")
 	check("after an offline restore")
 }

@@ -299,23 +299,27 @@ func (c *journalCluster) loseMajority() {
 }
 
 func (c *journalCluster) restoreBackup() {
-	backup := filepath.Join(c.TempDir(), "site.backup")
-	do(c.T, readRecipe(c.T, clusterPage, "## Back up", "    ...").nextOn(c.east, "site.backup", backup)...)
-	keys := filepath.Join(c.TempDir(), "site.dat")
-	do(c.T, "key", "export", "--site", "blog", "--dir", c.east.dir, "--output", keys)
-	for _, m := range []*upMachine{c.west, c.north, c.east} {
-		m.process.kill()
+	backup, passphrase := filepath.Join(c.TempDir(), "site.backup"), secretFile(c.T, "a passphrase for the backup")
+	resume := c.pauseJournals()
+	defer resume()
+	do(c.T, readRecipe(c.T, clusterPage, "## Back up", "    Backed up").nextOn(c.north, "site.backup", backup, "file passphrase", "file "+passphrase)...)
+	c.east.process.kill()
+	isIncomplete := func() bool { // which needs a leader
+		return strings.Contains(try(c.T, "", encrypted(c.T, "backup", filepath.Join(c.TempDir(), "partial"), "--dir", c.north.dir)...).stderr, "site app: machine east may have data")
 	}
+	testkit.Until(c.T, "a backup to name the machine that is down", isIncomplete)
+	c.west.process.kill()
+	c.north.process.kill()
 
 	restored := c.newMachine()
 	r := readRecipe(c.T, recoveryPage, "By hand, restore", "\n## ")
-	out := do(c.T, r.nextOn(restored, "site.backup", backup, "restored", restored.dir, "site.dat", keys, "10.0.0.4:7660", restored.address)...)
-	wantInOutput(c.T, out, journalDir(restored, "app")+" is empty", journalDir(restored, "wiki")+" is empty", "east had the live copy")
+	out := do(c.T, r.nextOn(restored, "site.backup", backup, "restored", restored.dir, "file passphrase", "file "+passphrase, "10.0.0.4:7660", restored.address)...)
 	r.start(restored, "restored", "10.0.0.4:7660", restored.address)
 
 	name := regexp.MustCompile(`is named (\w+)`).FindStringSubmatch(out)[1]
 	for _, other := range slices.DeleteFunc([]string{"east", "west"}, func(listed string) bool { return listed == name }) {
 		c.join(other, restored)
 	}
-	c.bringBack(restored, name)
+	resume()
+	c.expectServed()
 }

@@ -27,7 +27,7 @@ func TestDamagedWitness(t *testing.T) {
 	}
 	joinWitness()
 	backup := filepath.Join(t.TempDir(), "site.backup")
-	do(t, "backup", backup, "--dir", s.nodeDir("b1"))
+	do(t, encrypted(t, "backup", backup, "--dir", s.nodeDir("b1"))...)
 	s.kill("witness")
 
 	const remedy = `run "onelease cluster remove `
@@ -53,8 +53,8 @@ func TestDamagedWitness(t *testing.T) {
 
 	testkit.Check(t, os.RemoveAll(filepath.Join(dir, "raft")))
 	fails(t, exitFailed, []string{remedy + `witness"`}, "", "balancer", "--dir", dir)
-	fails(t, exitFailed, []string{"would split it"}, "", "restore", backup, "--dir", dir, "--offline")
-	fails(t, exitFailed, []string{"would split it"}, "", "restore", backup, "--dir", s.nodeDir("new"), "--keys", s.keys)
+	fails(t, exitFailed, []string{"would split it"}, "", encrypted(t, "restore", backup, "--dir", dir, "--offline")...)
+	fails(t, exitFailed, []string{"would split it"}, "", encrypted(t, "restore", backup, "--dir", s.nodeDir("new"), "--keys", s.keys)...)
 
 	s.cluster("remove", "witness")
 	testkit.Check(t, os.RemoveAll(dir))

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -184,6 +185,8 @@ type edgeWorld struct {
 	file    string // describes the network
 	a, b    *edgetest.Edge
 	hosting *onelease.Hosting
+
+	posting sync.RWMutex // see pauseJournals
 }
 
 func newEdgeWorld(t *testing.T) *edgeWorld {

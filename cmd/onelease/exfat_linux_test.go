@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -31,12 +32,12 @@ func TestBackupAndKeysOnExFAT(t *testing.T) {
 	t.Parallel()
 	stick := mountStick(t)
 	w := newUpWorld(t)
-	_, site := w.up(append(w.routers, "--site", page(t, "hello"))...)
+	_, site := w.up(append(w.routers, "--config", testkit.TempFile(t, "up.toml", fmt.Sprintf("service = [{ builtin = 'site', settings = { root = %q } }]", page(t, "hello")), 0o644))...)
 	w.wantPage(site.Destination, "hello")
 
 	backup, keys := filepath.Join(stick, "site.backup"), filepath.Join(stick, "site.dat")
 	for _, args := range [][]string{
-		{"backup", backup, "--dir", w.dir},
+		encrypted(t, "backup", backup, "--dir", w.dir),
 		{"key", "export", "--site", "main", "--dir", w.dir, "--output", keys},
 	} {
 		out, err := combinedOutput(program(t, args...))
@@ -53,5 +54,5 @@ func TestBackupAndKeysOnExFAT(t *testing.T) {
 	if out := do(t, "key", "import", keys, imported); !strings.Contains(out, site.Destination) {
 		t.Errorf("key import printed %q, want the address %s", out, site.Destination)
 	}
-	do(t, "restore", backup, "--dir", filepath.Join(t.TempDir(), "restored"), "--keys", imported)
+	do(t, encrypted(t, "restore", backup, "--dir", filepath.Join(t.TempDir(), "restored"), "--keys", imported)...)
 }

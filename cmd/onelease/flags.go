@@ -286,9 +286,12 @@ func (s *secretFlags) args() string {
 // atTerminal reports whether stdin is a terminal, so that the user can be prompted.
 func atTerminal() bool { return term.IsTerminal(int(os.Stdin.Fd())) }
 
+// keysSubject is the usual subject of a prompt.
+const keysSubject = "the Destination's keys"
+
 // askPassphrase prompts for the passphrase of an existing file.
-func askPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
-	text, err := prompt(cmd, "Passphrase of the Destination's keys: ")
+func askPassphrase(cmd *cobra.Command, subject string) (*keystore.Secret, error) {
+	text, err := prompt(cmd, "Passphrase of "+subject+": ")
 	if err != nil {
 		return nil, err
 	}
@@ -297,8 +300,8 @@ func askPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
 }
 
 // askNewPassphrase prompts for a new passphrase twice.
-func askNewPassphrase(cmd *cobra.Command) (*keystore.Secret, error) {
-	text, err := prompt(cmd, "New passphrase for the Destination's keys: ")
+func askNewPassphrase(cmd *cobra.Command, subject string) (*keystore.Secret, error) {
+	text, err := prompt(cmd, "New passphrase for "+subject+": ")
 	if err != nil {
 		return nil, err
 	}

@@ -48,6 +48,12 @@ func serveJournal(ctx context.Context, node backend.Node) error {
 	return errors.Join(err, atomicfile.Replace(path, entries, 0o600))
 }
 
+// pauseJournals keeps the visitors of keepJournal from posting, so that a backup has all entries.
+func (w *edgeWorld) pauseJournals() (resume func()) {
+	w.posting.Lock()
+	return sync.OnceFunc(w.posting.Unlock)
+}
+
 // keepJournal posts entries until the test ends, and fails it if a response lacks one that was acknowledged. The returned
 // function waits for three more.
 func (w *edgeWorld) keepJournal(dest i2p.Destination) (awaitWrites func()) {
@@ -55,6 +61,8 @@ func (w *edgeWorld) keepJournal(dest i2p.Destination) (awaitWrites func()) {
 	var acknowledged []string
 	var posted, count atomic.Int64
 	post := func(client *http.Client) bool {
+		w.posting.RLock()
+		defer w.posting.RUnlock()
 		entry := fmt.Sprint(posted.Add(1))
 		response, err := client.Post("http://"+dest.Base32()+"/?"+entry, "text/plain", nil)
 		if err != nil {

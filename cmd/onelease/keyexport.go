@@ -65,7 +65,7 @@ func (f *siteKeysFlags) read(cmd *cobra.Command) (*i2p.Keys, error) {
 		Secret: func() (*keystore.Secret, error) {
 			secret, err := f.secret.read(cmd)
 			if secret == nil && err == nil && atTerminal() {
-				return askPassphrase(cmd)
+				return askPassphrase(cmd, keysSubject)
 			}
 			return secret, err
 		},

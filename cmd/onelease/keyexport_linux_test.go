@@ -54,7 +54,7 @@ func TestKeysOfSites(t *testing.T) {
 	do(t, "cluster", "policy", "show", "--destination", "blog", "--dir", m.dir)
 	fails(t, exitFailed, []string{"serves blog, wiki"}, "", "cluster", "policy", "show", "--destination", "main", "--dir", m.dir)
 	backup := filepath.Join(t.TempDir(), "site.backup")
-	do(t, "backup", backup, "--dir", m.dir)
+	do(t, "backup", backup, "--dir", m.dir, "--passphrase-file", passphrase)
 	m.lose()
 
 	do(t, "restore", backup, "--dir", m.dir, "--passphrase-file", passphrase)
@@ -88,9 +88,9 @@ func TestBackupKeepsRetiredSite(t *testing.T) {
 	blogKeys, backup := exportSite(t, m.dir, "blog"), filepath.Join(t.TempDir(), "site.backup")
 	testkit.WriteFile(t, m.file, edgeTable("a", w.a), 0o644)
 	do(t, "reload", "--dir", m.dir)
-	do(t, "backup", backup, "--dir", m.dir)
+	backUpKeys(t, backup, m.dir)
 
 	restored := filepath.Join(t.TempDir(), "restored")
-	do(t, "restore", backup, "--dir", restored, "--keys", exportSite(t, m.dir, "main"))
+	do(t, encrypted(t, "restore", backup, "--dir", restored)...)
 	expectSameKeys(t, exportSite(t, restored, "blog"), blogKeys)
 }

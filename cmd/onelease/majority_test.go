@@ -222,7 +222,7 @@ func (m *upMachine) checkNeedsMajority(outlook string) {
 		args []string
 	}{
 		{outlook, []string{"status", "--balancer", m.address}},
-		{"no balancer leads", []string{"backup", backup}},
+		{"no balancer leads", encrypted(m.t, "backup", backup)},
 		{"no balancer leads", []string{"cluster", "destination", "remove", "blog", "--yes"}},
 		{"nothing was changed", []string{"apply", testkit.TempFile(m.t, "sites.toml", "[[site]]\nname = 'new'\n"+echoService, 0o644), "--yes"}},
 		{"no balancer leads", []string{"block", testkit.Keys(m.t).Destination.Base32(), "--site", "main"}},

@@ -79,38 +79,3 @@ func TestMoveData(t *testing.T) {
 	testkit.Check(t, os.RemoveAll(filepath.Join(west.dir, serviceDir, "old")))
 	awaitWrites()
 }
-
-// TestRestoreLiveCopies follows the recipe of release 0.8, which has no choice, after the loss of two machines that had a live copy each.
-func TestRestoreLiveCopies(t *testing.T) {
-	w := newEdgeWorld(t)
-	east, west := newUpMachine(t, edgeTable("edge", w.a), ""), newUpMachine(t, edgeTable("edge", w.b), "")
-	east.follow(siteTable("blog", page(t, "blog")), "--cluster", east.address, "--name", "east")
-	west.follow("", "--cluster", west.address, "--name", "west", "--join", east.invite(1))
-	awaitStatus(t, east.dir, "2 of 2 up")
-
-	program := scriptPlugin(t, "notes", "[ -e index.html ] || printf empty >index.html")
-	const site = "[[site]]\nname = %q\none-at-a-time = [%q]\nservice = [{ path = %q, settings = { root = '/proc/self/cwd' } }]\n"
-	definition := do(t, "apply", "--show", "--dir", east.dir) + fmt.Sprintf(site, "shop", "west", program) + fmt.Sprintf(site, "wiki", "east", program)
-	do(t, east.applying(definition)...)
-	shop, wiki := destinationIn(east.dir, "sites", "shop"), destinationIn(east.dir, "sites", "wiki")
-	backup, passphrase := filepath.Join(t.TempDir(), "backup"), secretFile(t, "a passphrase for the backup")
-	do(t, "backup", backup, "--dir", east.dir, "--passphrase-file", passphrase)
-	east.lose()
-	west.lose()
-
-	restored := newUpMachine(t, edgeTable("edge", w.a), "")
-	out := do(t, "restore", backup, "--dir", restored.dir, "--passphrase-file", passphrase, "--address", restored.address, "--name", "west")
-	wantInOutput(t, out, "The restored machine is named west.")
-	for _, name := range []string{"shop", "wiki"} {
-		data := filepath.Join(restored.dir, "sites", name, "services/notes/data")
-		testkit.Check(t, os.MkdirAll(data, 0o755))
-		testkit.WriteFile(t, filepath.Join(data, "index.html"), "saved "+name, 0o644)
-	}
-	restored.follow("", "--cluster", restored.address)
-	w.awaitPages(shop, "saved shop")
-
-	definition = do(t, "apply", "--show", "--dir", restored.dir)
-	do(t, restored.applying(regexp.MustCompile(`\[.east.\]`).ReplaceAllString(definition, `["east", "west"]`))...)
-	awaitStatus(t, restored.dir, "up is ready")
-	w.awaitPages(wiki, "saved wiki")
-}

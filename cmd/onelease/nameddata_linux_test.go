@@ -39,15 +39,13 @@ func TestNamedDatabaseIsAwaited(t *testing.T) {
 	awaitWrites()
 
 	backup := filepath.Join(t.TempDir(), "site.backup")
-	keys := filepath.Join(t.TempDir(), "site.dat")
-	do(t, "key", "export", "--site", "blog", "--dir", m.dir, "--output", keys)
-	do(t, "backup", backup, "--dir", m.dir)
+	wantGaps(t, []string{db + "/journal"}, encrypted(t, "backup", backup, "--dir", m.dir)...)
 	m.process.stop()
 	testkit.Check(t, os.Rename(m.dir, m.dir+".lost"))
 	testkit.Check(t, os.Rename(db, db+".saved"))
 
-	notes := do(t, "restore", backup, "--dir", m.dir, "--keys", keys, "--address", m.address)
-	wantInOutput(t, notes, "files that a plugin's settings name", "put the data in place, then start")
+	notes := do(t, encrypted(t, "restore", backup, "--dir", m.dir, "--address", m.address)...)
+	wantInOutput(t, notes, db+"/journal", "onelease cluster choose east --destination app")
 	m.follow("", "--cluster", m.address)
 	awaitStatus(t, m.dir, "waiting for the data that east had", "put it in "+db+"/journal")
 	time.Sleep(15 * time.Second) // longer than a permit

@@ -147,10 +147,10 @@ func TestLimitsAreDeployedAndRestored(t *testing.T) {
 	w.wantApp("web", "1", allLimits)
 }
 
-// loseAndRestore replaces the process's directory with a backup of it.
+// loseAndRestore replaces the process's directory with a backup of it. That lacks the plugin's pages, which stay in place.
 func (w *sitesWorld) loseAndRestore(args ...string) {
 	file, passphrase := filepath.Join(w.t.TempDir(), "backup"), secretFile(w.t, "a passphrase for the backup")
-	do(w.t, "backup", file, "--dir", w.dir, "--passphrase-file", passphrase)
+	wantGaps(w.t, []string{"the plugin's settings name"}, "backup", file, "--dir", w.dir, "--passphrase-file", passphrase)
 	w.process.stop()
 	testkit.Check(w.t, os.RemoveAll(w.dir))
 

@@ -90,21 +90,17 @@ func TestBackupNamesARolledBackPlugin(t *testing.T) {
 	w, path := sitesOnStockRouters(t), scriptPlugin(t, "notes", writesNote)
 	w.follow(siteTable("blog", page(t, "blog")) + w.notesSite(path, ""))
 	w.awaitPage("app", "", "first")
-	backUp := func() string { return do(t, "backup", filepath.Join(t.TempDir(), "backup"), "--dir", w.dir) }
+	backingUp := func() []string { return encrypted(t, "backup", filepath.Join(t.TempDir(), "backup"), "--dir", w.dir) }
 
 	oldProgram := string(testkit.Must(os.ReadFile(path)))
 	testkit.Check(t, os.Rename(scriptPlugin(t, "notes", ""), path))
 	do(t, "plugin", "reload", "notes", "--dir", w.dir)
-	if out := backUp(); strings.Contains(out, "the running version") {
-		t.Errorf("the backup has the running version, but printed:\n%s", out)
-	}
+	do(t, backingUp()...)
 	do(t, "plugin", "rollback", "notes", "--dir", w.dir)
-	wantInOutput(t, backUp(), "the running version of plugin notes", "put the old one back, and repeat the backup")
+	wantGaps(t, []string{"the running version of plugin notes", "put the old one back, and repeat the backup"}, backingUp()...)
 
 	testkit.WriteFile(t, path, oldProgram, 0o755)
-	if out := backUp(); strings.Contains(out, "the running version") {
-		t.Errorf("the old program is back, but the backup printed:\n%s", out)
-	}
+	do(t, backingUp()...)
 }
 
 func TestRollbackEndsATrial(t *testing.T) {

@@ -30,9 +30,6 @@ It shows every change, and asks before it applies them; --yes skips the question
 kept as FILE.before-onelease. If i2pd does not come back, or a site that was taken over is not
 served, everything is restored. Running setup again changes nothing.
 
-If the backup of --restore has plugins, setup ends before the start, and names the places for their
-data. Put that there, and run setup again without flags.
-
 --cluster makes the machine the first of a cluster. --invite then prints an invitation with the
 sites' configuration, which further machines take with --join. Tunnels other than HTTP stay
 on their machine unless --share names them. --undo stops Onelease, and returns the sites to
@@ -174,6 +171,9 @@ func (f *setupFlags) run(cmd *cobra.Command, _ []string) error {
 	}
 	if err := f.readBackup(cmd); err != nil {
 		return usageError{err}
+	}
+	if f.Restore != nil {
+		defer f.Restore.Close()
 	}
 	plan, err := f.plan(cmd.Context(), host)
 	if err != nil {

@@ -98,13 +98,13 @@ func TestRootBacksUpAndRestores(t *testing.T) {
 	running := start(t, "balancer", "--dir", dir)
 	running.awaitLog("balancer started")
 	f.mustAsRoot("cluster", "unlock", "--dir", dir, "--keys", keys)
-	f.mustAsRoot("backup", backup, "--dir", dir)
+	f.mustAsRoot("backup", backup, "--dir", dir, "--passphrase-file", passphrase)
 	running.stop()
 	f.mustAsRoot("restore", backup, "--dir", f.mkdir("restored"), "--passphrase-file", passphrase)
 
 	// A link in the owner's directory does not lead root's file elsewhere.
 	testkit.Check(t, f.symlink(f.top, filepath.Join(dir, "backups")))
-	for _, args := range [][]string{{"backup", dir + "/backups/new", "--dir", dir}, {"status", "--dir", dir + "/backups"}} {
+	for _, args := range [][]string{{"backup", dir + "/backups/new", "--dir", dir, "--passphrase-file", passphrase}, {"status", "--dir", dir + "/backups"}} {
 		if out, err := f.asRoot(args...); err == nil || !strings.Contains(out, "another user's link") {
 			t.Errorf("%s: %v: %s; want a refusal of the link", args, err, out)
 		}

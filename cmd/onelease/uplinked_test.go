@@ -27,6 +27,7 @@ func TestLinkedMachine(t *testing.T) {
 	testkit.Check(t, err)
 	defer linked.Close()
 	awaitCommand(t, 0, []string{"up is ready", "service program"}, "status", "--admin", admin)
+	do(t, encrypted(t, "backup", filepath.Join(t.TempDir(), "backup"), "--dir", dir)...)
 	up.process, up.view = up.up("--config", up.file, "--cluster", up.address, "--name", "up", "--join", successor.invite(1))
 	dest := linked.Destination()
 	w.awaitPages(dest, "linked")
@@ -45,7 +46,7 @@ func TestLinkedMachine(t *testing.T) {
 	awaitCommand(t, 0, []string{"is blocked"}, "block", visitor, "--dir", dir)
 	awaitCommand(t, 0, []string{visitor}, "visitors", "--dir", dir)
 	awaitCommand(t, 0, []string{"linked", "up"}, "cluster", "members", "--dir", dir)
-	awaitCommand(t, 0, nil, "backup", filepath.Join(t.TempDir(), "backup"), "--dir", dir)
+	wantGaps(t, []string{"site chat: the backup lacks its files"}, encrypted(t, "backup", filepath.Join(t.TempDir(), "backup"), "--dir", dir)...) // only the other machine has its pages
 	fails(t, exitFailed, []string{"restart the program"}, "", "plugin", "reload", "program", "--dir", dir)
 	if out := try(t, "", "doctor", "--dir", dir).stdout; !strings.Contains(out, "service chat/program") {
 		t.Errorf("doctor printed:\n%s\nwant the program's checks", out)

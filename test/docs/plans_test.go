@@ -8,9 +8,10 @@ const drawing = "a drawing"
 // Setup for a reader who already has a cluster. Its directories are under given/, so that they do
 // not collide with those that the page creates. Its routers belong to an embedded network.
 const (
-	simnet     = "onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674"
-	makeKey    = "onelease key generate site.dat"
-	passphrase = "correct horse battery"
+	simnet         = "onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674"
+	makeKey        = "onelease key generate site.dat"
+	passphrase     = "correct horse battery"
+	makePassphrase = "(umask 077 && echo " + passphrase + " > passphrase)"
 )
 
 // cluster starts a balancer. Its keys are encrypted with an age identity, because a passphrase
@@ -133,7 +134,7 @@ var plans = map[string]Plan{
 		{Of: "systemctl", Not: "it restarts the reader's application"},
 	}},
 	"docs/cluster.md": {
-		Given: concat(edge, []string{makeKey}),
+		Given: concat(edge, []string{makeKey, makePassphrase}),
 		Web:   "127.0.0.1:8080",
 		Notes: []Note{
 			{Of: "onelease demo --keep", Not: "TestDemoKeep runs it"},
@@ -149,7 +150,8 @@ var plans = map[string]Plan{
 			makeKey,
 			"mkdir site && cp -p site.dat site/destination.dat",
 			"onelease up --dir site --router a=/var/lib/i2pd --proxy http://127.0.0.1:8080 --cluster 10.0.0.1:7660",
-			"onelease backup site.backup --dir site",
+			makePassphrase,
+			"onelease backup site.backup --dir site --passphrase-file passphrase",
 		}),
 		Web: "127.0.0.1:8080",
 		Notes: []Note{

@@ -49,7 +49,7 @@ func (p *place) followRemedy(path string, backup []byte) *place {
 		return p.awaitReady()
 	case !strings.Contains(err.Error(), path):
 		p.Fatalf("start = %v, want it to name %s", err, path)
-	case strings.Contains(err.Error(), `run "onelease restore" with a backup, the key file of the machine's first site and a new directory`):
+	case strings.Contains(err.Error(), `run "onelease restore" with a backup, its passphrase and a new directory`):
 		p = p.newPlace(p.name)
 		r := clustermember.Restoration{Dir: p.dir, Keys: p.keys, Backup: testkit.Must(raftstate.ReadBackup(bytes.NewReader(backup)))}
 		testkit.Check(p, r.Run())

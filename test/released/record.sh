@@ -488,8 +488,10 @@ start_notes() {
 # save_choice CLUSTER SUFFIX waits until the stored choice has that suffix, and makes a backup.
 save_choice() {
 	await grep -qF "$2" "$1/one/raft/raft.db"
-	await onelease backup "$1.backup" --dir "$1/one" --passphrase-file passphrase
+	await back_up "$1"
 }
+# back_up CLUSTER also accepts a backup with a gap, as after the loss of the live copy.
+back_up() { onelease backup "$1.backup" --dir "$1/one" --passphrase-file passphrase || [ -e "$1.backup" ]; }
 for name in one two; do
 	provide counted/$name
 	plugin counted/$name/notes.plugin 1

@@ -122,7 +122,7 @@ func restoredWhole(t *testing.T, name string) string {
 	passphrase := goldenfiles.Read(t, filepath.Dir(name)+"/passphrase")
 	path := testkit.WriteFile(t, filepath.Join(t.TempDir(), "passphrase"), passphrase, 0o600)
 	r := &clustermember.Restoration{Dir: testkit.SocketDir(t), Secret: testkit.Must(keystore.PassphraseFile(path))}
-	testkit.Check(t, testkit.Must(backupfile.Read(goldenfiles.Unpack(t, name))).Restore(r))
+	testkit.Check(t, testkit.Must(backupfile.Read(goldenfiles.Unpack(t, name))).Restore(t.Context(), r))
 	return r.Dir
 }
 

@@ -56,7 +56,7 @@ func derive(first *i2p.Keys, purpose string) [32]byte {
 // CASeal returns the key that seals the CA's key.
 func CASeal(first *i2p.Keys) pki.Seal { return derive(first, caPurpose) }
 
-// BackupKey returns the key that encrypts the settings and files in a backup.
+// BackupKey returns the key that encrypts the settings and files in a backup of version 3.
 func BackupKey(first *i2p.Keys) [32]byte { return derive(first, backupPurpose) }
 
 func newAEAD(first *i2p.Keys) (cipher.AEAD, error) {

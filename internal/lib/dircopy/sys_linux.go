@@ -51,6 +51,8 @@ func hasMount(dir string) bool {
 
 func isReadable(path string) bool { return unix.Access(path, unix.R_OK) == nil }
 
+func isWritable(path string) bool { return unix.Access(path, unix.W_OK) == nil }
+
 func makePipe(path string) error { return os.NewSyscallError("mkfifo", unix.Mkfifo(path, 0o600)) }
 
 // findData returns the position and length of the first data from offset on. It changes the file's offset.

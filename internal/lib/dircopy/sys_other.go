@@ -27,6 +27,7 @@ func findData(_ *os.File, offset, size int64) (start, length int64) { return off
 
 func hasMount(string) bool        { return true }
 func isReadable(string) bool      { return true }
+func isWritable(string) bool      { return true }
 func makePipe(string) error       { return errors.ErrUnsupported }
 func beginWriteback(*os.File)     {}
 func syncFileSystem(string) error { return errors.ErrUnsupported }

@@ -84,8 +84,8 @@ func TestBackupOfOrdinaryData(t *testing.T) {
 	defer testkit.Must(net.Listen("unix", volume.path("data/s"))).Close()
 
 	b := d.backUp(t, string(d))
-	if len(b.Warnings()) > 0 || len(d.list("")) != 1 {
-		t.Errorf("warnings = %q, entries = %q; want none, and only the data", b.Warnings(), d.list(""))
+	if remarks := append(b.Gaps(), b.Warnings()...); len(remarks) > 0 || len(d.list("")) != 1 {
+		t.Errorf("gaps and warnings = %q, entries = %q; want none, and only the data", remarks, d.list(""))
 	}
 	testkit.Check(t, os.RemoveAll(string(volume)))
 
@@ -146,8 +146,8 @@ func TestBackupHasNoKeys(t *testing.T) {
 	if strings.Contains(b.content().String(), secret) {
 		t.Error("archive has a key")
 	}
-	if len(b.Warnings()) != len(targets)+1 {
-		t.Errorf("warnings = %q, want one for each link", b.Warnings())
+	if remarks := append(b.Gaps(), b.Warnings()...); len(remarks) != len(targets)+1 {
+		t.Errorf("gaps and warnings = %q, want one for each link", remarks)
 	}
 
 	wantRefusal := func(kind string) {
@@ -163,14 +163,53 @@ func TestBackupHasNoKeys(t *testing.T) {
 	}
 }
 
+func TestLinkIsAGapIfItMayLeadToData(t *testing.T) {
+	secret := testkit.TempFile(t, "site.dat", "key", 0o600)
+	for target, wantGaps := range map[string]int{
+		testkit.TempFile(t, "db", "posts", 0o600): 1,
+		"/missing/volume/db":                      1,
+		os.DevNull:                                0,
+		secret:                                    0,
+	} {
+		d := Dir(t.TempDir())
+		d.write(t, "data/file", "")
+		testkit.Check(t, os.Symlink(target, d.path("data/link")))
+		if b := d.backUp(t, secret); len(b.Gaps()) != wantGaps || len(b.Warnings()) != 1-wantGaps {
+			t.Errorf("link to %s: gaps = %q, warnings = %q; want %d gaps, and otherwise a warning", target, b.Gaps(), b.Warnings(), wantGaps)
+		}
+	}
+}
+
+func TestNamedFileIsAGapUntilItIsReadOnly(t *testing.T) {
+	d, named := Dir(t.TempDir()), testkit.TempFile(t, "template", "text", 0o600)
+	d.write(t, "data/db", "notes")
+	testkit.Check(t, errors.Join(os.Mkdir(d.Versions(), 0o700), d.SetNamedPaths([]string{named, d.path("data/db")})))
+	if gaps := d.backUp(t).Gaps(); len(gaps) != 1 || !strings.Contains(gaps[0], "chmod a-w") {
+		t.Errorf("gaps = %q, want one for %s", gaps, named)
+	}
+
+	testkit.Check(t, exec.Command("chmod", "a-w", named).Run())
+	if gaps := d.backUp(t).Gaps(); len(gaps) > 0 {
+		t.Errorf("gaps after chmod = %q, want none", gaps)
+	}
+}
+
+func TestVanishedDataGetsNoEmptyArchive(t *testing.T) {
+	d := Dir(t.TempDir())
+	testkit.Check(t, errors.Join(os.Mkdir(d.Data(), 0o700), d.ExpectData()))
+	if err := d.planBackup(t).Copy(t.Context(), func(int64) {}); !errors.Is(err, ErrVanished) {
+		t.Errorf("Copy = %v, want %v", err, ErrVanished)
+	}
+}
+
 func TestBackupNoticesOtherWriters(t *testing.T) {
 	d := Dir(t.TempDir())
 	d.write(t, "data/db", strings.Repeat("x", 2*backupStep))
 
 	b := d.planBackup(t)
 	testkit.Check(t, b.Copy(t.Context(), func(int64) { os.Chtimes(d.path("data/db"), time.Time{}, time.Unix(1, 0)) }))
-	if len(b.Warnings()) != 1 {
-		t.Errorf("warnings for a changed file = %q, want one", b.Warnings())
+	if len(b.Gaps()) != 1 {
+		t.Errorf("gaps for a changed file = %q, want one", b.Gaps())
 	}
 	if err := d.planBackup(t).Copy(t.Context(), func(int64) { os.Truncate(d.path("data/db"), 0) }); err == nil {
 		t.Error("backup of a shrinking file succeeded")

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -15,81 +16,146 @@ import (
 	"github.com/onelease/onelease/internal/app/deployment/deploy"
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// Collect adds what the "onelease up" at a control socket serves, and with a secret the keys. Without a secret
-// it adds nothing unless that process follows revisions, so that other backups keep their size and format.
+// A Draft is a backup that has yet to be written:
+//
+//	CollectMachine or CollectBalancers --> Write, which fetches the data
+type Draft struct {
+	File
+	// Warnings describes what the operator should know, although the backup lacks nothing for it.
+	Warnings []string
+
+	control string // empty for separate processes
+	seq     uint64 // of the deployments' record
+	plugins []plugin
+}
+
+func newDraft(state []byte) (*Draft, error) {
+	d := new(Draft)
+	return d, d.setState(state)
+}
+
+// CollectBalancers begins the backup of a cluster of separate processes, given its state.
+func CollectBalancers(state []byte, secret *keystore.Secret) (*Draft, error) {
+	d, err := newDraft(state)
+	if err != nil {
+		return nil, err
+	}
+	if d.Backup.Origin.GetFirstSite() != "" {
+		return nil, userfile.Mistake(errors.New("only a machine of this cluster has the sites' files and data: run the command on one, with the --dir of its onelease up"))
+	}
+
+	if len(d.Backup.Origin.GetSealedKeys()) == 0 { // each start of a balancer needs that file too
+		d.Omitted = append(d.Omitted, "the first site's key file, which the leader does not store: a restore needs it as --keys")
+	} else if err := d.openLeadersKeys(secret); err != nil {
+		return nil, err
+	}
+	d.Omitted = append(d.Omitted, "the configuration, files and data of the backends; for a plugin, run onelease plugin backup NAME FILE")
+	for _, site := range d.sites() {
+		if choice := d.Backup.State.Destination(site.hash).Choice; choice.DataDirectories > 0 {
+			d.Gaps = append(d.Gaps, describe(site.name, "", "backend "+choice.Chosen+" has its data: save that there with onelease plugin backup NAME FILE"))
+		}
+	}
+	return d, nil
+}
+
+// CollectMachine begins the backup of the "onelease up" with a directory and a control socket, given its state.
 // ctx must last until Write has returned.
-func (f *File) Collect(ctx context.Context, control string, secret *keystore.Secret) error {
+func CollectMachine(ctx context.Context, state []byte, dir, control string, secret *keystore.Secret) (*Draft, error) {
+	d, err := newDraft(state)
+	if err != nil {
+		return nil, err
+	}
 	client := rollout.Client{Control: control}
 	machine, err := deploy.Ask(ctx, client)
-	isOtherRole := errors.Is(err, backendprocess.ErrNotRunning) || errors.Is(err, errors.ErrUnsupported)
-	switch {
-	case isOtherRole && secret == nil:
-		return nil
-	case isOtherRole:
-		return userfile.Mistake(fmt.Errorf("only a running onelease up can add the keys to a backup: %w", err))
-	case err != nil:
-		return err
-	case secret == nil && !machine.Follows:
-		return nil
-	}
-
-	if secret != nil {
-		if err := f.addKeys(machine.Keys, secret); err != nil {
-			return err
-		}
-	}
-	if content, err := os.ReadFile(machine.File); err == nil {
-		f.OwnFile = string(userfile.Text(content))
-	}
-	if err := f.addSites(ctx, client, machine); err != nil {
-		f.Omitted = append(f.Omitted, "the sites' files: "+err.Error())
-	} else {
-		f.noteOmissions(machine.OwnSites)
-	}
-	return ctx.Err()
-}
-
-// addKeys encrypts the first site's keys, which one of the files has. They then encrypt the content.
-func (f *File) addKeys(files []string, secret *keystore.Secret) (err error) {
-	for _, path := range files {
-		keys, readErr := statedir.Use(path, i2p.ReadKeyFile)
-		if readErr == nil && bytes.Equal(keys.Destination.Bytes(), f.Backup.Origin.GetDestination()) {
-			f.first = keys
-			f.Keys, err = clustermember.SealKeys(keys, secret)
-			return err
-		}
-	}
-
-	if !f.HasKeys() {
-		return errors.New("cannot read the first site's key file: make the backup as root, or on a machine that has no passphrase")
-	}
-	f.first, err = clustermember.OpenKeys(f.Backup.Origin.GetSealedKeys(), secret)
 	if err != nil {
-		return userfile.Mistake(fmt.Errorf("the leader stores its keys encrypted, and the backup has them in that form: give the passphrase of %s, or none", f.Backup.Node))
+		return nil, err
 	}
-	return nil
+	if machine.Record.Trial.ID != 0 {
+		return nil, serviceset.ErrChanging
+	}
+	survey, err := upprocess.AskSurvey(ctx, control)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return nil, errors.New("the running onelease up is an older version, which cannot add the plugins' data: restart it")
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	d.control = control
+	d.seq = machine.Record.Seq
+	if err := d.addKeys(dir, machine.Keys, secret); err != nil {
+		return nil, err
+	}
+	if err := d.addSites(ctx, client, machine); err != nil {
+		d.Gaps = append(d.Gaps, "the sites' definition and files: "+err.Error())
+	}
+	if err := d.planSites(survey); err != nil {
+		return nil, err
+	}
+	return d, ctx.Err()
 }
 
-// addSites adds the revision in force, or else makes one of the machine's own file.
-func (f *File) addSites(ctx context.Context, client rollout.Client, machine deploy.Machine) error {
+// addKeys finds the first site's keys: in one of the files, or else encrypted on this machine or on the leader.
+func (d *Draft) addKeys(dir string, files []string, secret *keystore.Secret) error {
+	isFirst := func(keys *i2p.Keys) bool {
+		return bytes.Equal(keys.Destination.Bytes(), d.Backup.Origin.GetDestination())
+	}
+	for _, path := range files {
+		if keys, err := statedir.Use(path, i2p.ReadKeyFile); err == nil && isFirst(keys) {
+			d.first = keys
+			return nil
+		}
+	}
+
+	sealed := filepath.Join(dir, sealedkeys.FirstFile)
+	if keys, err := keystore.Open(sealed, secret); err == nil && isFirst(keys) {
+		d.first = keys
+		return nil
+	}
+	hasLeadersKeys := len(d.Backup.Origin.GetSealedKeys()) > 0
+	switch {
+	case hasLeadersKeys && d.openLeadersKeys(secret) == nil:
+		return nil
+	case userfile.Exists(sealed):
+		return userfile.Mistake(fmt.Errorf("the %v does not open this machine's keys: make the backup with the passphrase that the machine starts with", secret))
+	}
+	return errors.New("cannot read the first site's key file: make the backup as root, or on another machine")
+}
+
+func (d *Draft) openLeadersKeys(secret *keystore.Secret) (err error) {
+	d.first, err = clustermember.OpenKeys(d.Backup.Origin.GetSealedKeys(), secret)
+	if errors.Is(err, keystore.ErrWrongSecret) {
+		return userfile.Mistake(fmt.Errorf("the %v does not open the cluster's keys: make the backup with the passphrase or identity of %s", secret, d.Backup.Node))
+	}
+	return err
+}
+
+// addSites adds the revision in force, or else makes one of the machine's own file, if that has any site.
+func (d *Draft) addSites(ctx context.Context, client rollout.Client, machine deploy.Machine) error {
+	content, readErr := os.ReadFile(machine.File)
+	d.OwnFile = string(userfile.Text(content))
+
 	switch {
 	case machine.Manifest != nil:
-		f.Revision = machine.Record.Confirmed
-		f.Manifest = machine.Manifest
-		f.objects = func(w io.Writer) error { return client.Export(ctx, f.Revision.Digest, w) }
+		d.Revision = machine.Record.Confirmed
+		d.Manifest = machine.Manifest
+		d.objects = func(w io.Writer) error { return client.Export(ctx, d.Revision.Digest, w) }
 		return nil
 	case machine.Problem != "":
-		f.OwnFile = "" // its sites are outdated, and may lack a protection
+		d.OwnFile = "" // its sites are outdated, and may lack a protection
 		return errors.New(machine.Problem)
-	case machine.File == "":
-		return errors.New("the process has neither a revision nor a configuration file")
+	case readErr != nil && machine.File != "":
+		return readErr
+	case !upprocess.HasSites(d.OwnFile): // planSites reports those of the flags
+		return nil
 	}
 
 	bundle, err := machine.Pack(ctx, machine.File)
@@ -100,65 +166,38 @@ func (f *File) addSites(ctx context.Context, client rollout.Client, machine depl
 	if err != nil {
 		return err
 	}
-	f.Revision = rollout.Revision{Number: machine.Record.LastNumber + 1, Digest: digest}
-	f.Manifest = &bundle.Manifest
-	f.objects = func(w io.Writer) error { return bundle.Send(w, bundle.Objects()) }
-	f.noteOtherVersions(ctx, client.Control)
-	return nil
+	d.Revision = rollout.Revision{Number: machine.Record.LastNumber + 1, Digest: digest}
+	d.Manifest = &bundle.Manifest
+	d.objects = func(w io.Writer) error { return bundle.Send(w, bundle.Objects()) }
+	return d.checkVersions(ctx)
 }
 
-// noteOtherVersions names each plugin that does not run its configured program, as after a rollback.
-func (f *File) noteOtherVersions(ctx context.Context, control string) {
-	status, _ := upprocess.Ask(ctx, control) // the backup is worth having without this note
+// checkVersions adds a gap for each plugin that does not run its configured program, as after a rollback.
+func (d *Draft) checkVersions(ctx context.Context) error {
+	status, err := upprocess.Ask(ctx, d.control)
 	for _, s := range status.AllServices() {
 		if len(s.Instances) == 0 || s.Instances[0].SHA256 == "" {
 			continue
 		}
+		isConfigured := func(p revision.Part) bool {
+			return p.Kind == revision.Program && strings.Contains(p.Key, ": service "+s.Name+": ")
+		}
 		isRunning := func(p revision.Part) bool { return strings.EqualFold(p.Digest.String(), s.Instances[0].SHA256) }
-		if !slices.ContainsFunc(f.Manifest.Parts, isRunning) {
-			f.Omitted = append(f.Omitted, "the running version of plugin "+s.Name+": a restore starts the configured program; after a rollback, put the old one back, and repeat the backup")
+		if slices.ContainsFunc(d.Manifest.Parts, isConfigured) && !slices.ContainsFunc(d.Manifest.Parts, isRunning) {
+			d.Gaps = append(d.Gaps, "the running version of plugin "+s.Name+": a restore starts the configured program; after a rollback, put the old one back, and repeat the backup")
 		}
 	}
+	return err
 }
 
-func (f *File) noteOmissions(ownSites []string) {
-	names := slices.Clone(ownSites)
-	for _, d := range f.Backup.State.Destinations { // other machines may have sites of their own
-		names = append(names, d.Name)
+// checkUnchanged fails if the data may belong to other programs than those in the backup.
+func (d *Draft) checkUnchanged(ctx context.Context) error {
+	if d.control == "" || len(d.plugins) == 0 {
+		return nil
 	}
-	slices.Sort(names)
-	for _, name := range slices.Compact(names) {
-		if name != "" && !slices.Contains(f.Manifest.Sites, name) {
-			f.Omitted = append(f.Omitted, "the settings and files of site "+name+", which is not in the definition")
-		}
+	current, err := rollout.Client{Control: d.control}.Current(ctx)
+	if err == nil && current.Record.Seq != d.seq {
+		return errors.New("a deployment has begun during the backup: try again when it has finished")
 	}
-
-	for _, p := range f.Manifest.Parts {
-		if p.Kind == revision.Local && !strings.HasSuffix(p.Key, ": keys") {
-			f.Omitted = append(f.Omitted, p.Source+", which the definition keeps local")
-		}
-	}
-}
-
-// HasKeys reports whether a secret is enough to restore the backup.
-func (f *File) HasKeys() bool { return len(f.Keys)+len(f.Backup.Origin.GetSealedKeys()) > 0 }
-
-// ExposesSettings reports whether a collected backup has settings that are not encrypted.
-func (f *File) ExposesSettings() bool {
-	return f.first == nil && (f.Manifest != nil || f.OwnFile != "")
-}
-
-// Lacks lists what the operator has to keep besides the backup.
-func (f *File) Lacks() (all []string) {
-	if len(f.Keys) > 0 {
-		all = append(all, "the passphrase, or the --identity-file, that opens its keys")
-	} else if f.HasKeys() { // each machine may have its own passphrase
-		all = append(all, "the passphrase or --identity-file of "+f.Backup.Node+", which opens its keys; the first site's key file does too")
-	} else if first, _, err := i2p.ParseDestination(f.Backup.Origin.GetDestination()); err == nil {
-		all = append(all, "the key file of "+first.Base32()+", without which nothing can be restored; on a machine of onelease up, --passphrase-file includes it")
-	}
-	if f.Manifest == nil && f.OwnFile == "" {
-		all = append(all, "the configuration, static files and plugins")
-	}
-	return append(append(all, f.Omitted...), "the data of plugins, and of the servers behind a proxy; for a plugin, run onelease plugin backup NAME FILE")
+	return err
 }

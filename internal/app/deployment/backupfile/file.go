@@ -1,50 +1,29 @@
-// Package backupfile reads and writes the files of "onelease backup". Besides the state, which package raftstate
-// encodes, they can hold the definition and the content. With the first site's keys, all three are encrypted.
+// Package backupfile reads and writes the files of "onelease backup": the keys, the state, the sites' definition and
+// content, and the plugins' data. It writes version 4, and reads all versions.
 //
 //	f, err := backupfile.Read(path)
-//	err = f.Restore(&clustermember.Restoration{Dir: dir, Secret: passphrase})
+//	defer f.Close()
+//	err = f.Restore(ctx, &clustermember.Restoration{Dir: dir, Secret: passphrase})
 package backupfile
 
 import (
 	"bytes"
-	"crypto/sha256"
-	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 
+	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/deployment/revision"
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/lib/statedir"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A file with only the state is version 1 of raftstate's format. Version 2 is:
-//
-//	magic | the header's size, in 4 bytes | Header, as JSON | a stream of objects | SHA-256 of all before
-//
-// Version 3 differs in that the Content and the objects are encrypted.
-const (
-	magic         = "onelease backup\n\x02"
-	sealedMagic   = "onelease backup\n\x03"
-	headerOffset  = int64(len(magic) + 4)
-	maxHeaderSize = 64 << 20
-)
-
-// A Header is all of a backup but the revision's objects.
-type Header struct {
-	// State is a file of version 1.
-	State []byte `json:"state"`
-	// Keys are the first site's, as package keystore encrypts them.
-	Keys []byte `json:"keys,omitempty"`
-	// Sealed is the encrypted Content, which is zero until File.Open.
-	Sealed []byte `json:"sealed,omitempty"`
-	Content
-}
+var errDamaged = fmt.Errorf("%w: the file was changed or truncated; use another backup", ledger.ErrCorrupt)
 
 // Content describes what the sites served. Their settings may hold secrets.
 type Content struct {
@@ -53,86 +32,87 @@ type Content struct {
 	Revision rollout.Revision `json:"revision,omitzero"`
 	// Manifest is that of Revision, or nil.
 	Manifest *revision.Manifest `json:"manifest,omitempty"`
-	// Omitted describes what else the sites needed.
+	// Data has the sites that had data, or may have had some. Versions before 4 have none.
+	Data []SiteData `json:"data,omitempty"`
+	// Gaps describes what the backup should have, but lacks.
+	Gaps []string `json:"gaps,omitempty"`
+	// Omitted describes what else the sites needed. The operator has chosen to keep that outside Onelease.
 	Omitted []string `json:"omitted,omitempty"`
 }
 
-// A File is a backup.
-type File struct {
-	Header
-	// Backup is the decoded State.
-	Backup *raftstate.Backup
+// SiteData says which of a site's data a backup has.
+type SiteData struct {
+	// Name is as in upprocess.SiteConfig, so it is empty for the main site.
+	Name string `json:"name"`
+	// Saved names the services that have an archive.
+	Saved []string `json:"saved,omitempty"`
+	// HasGap means that the site lacks data after a restore. The other fields say which, as far as that is known.
+	HasGap bool `json:"has_gap,omitempty"`
+	// Lacking names the services whose state directory is missing or incomplete.
+	Lacking []string `json:"lacking,omitempty"`
+	// Named has the paths in the settings at which services had data, by service.
+	Named map[string][]string `json:"named,omitempty"`
+}
 
-	objects func(io.Writer) error // writes the stream
-	first   *i2p.Keys             // if set, Write encrypts the content
+// A File is a backup. One that IsLocked has nothing but the method Open.
+type File struct {
+	// State is a file of version 1, and Backup its decoded form.
+	State  []byte
+	Backup *raftstate.Backup
+	Content
+
+	first   *i2p.Keys             // the first site's, or nil
+	objects func(io.Writer) error // writes the revision's stream of objects
+
+	file    *os.File                     // nil unless Read has opened it
+	locked  *io.SectionReader            // a file of version 4, until Open
+	entries map[string]*io.SectionReader // of version 4, after Open
+	legacy  legacyHeader                 // of versions 2 and 3
 }
 
 // New returns a File with only a state.
 func New(state []byte) (*File, error) {
-	backup, err := raftstate.ReadBackup(bytes.NewReader(state))
-	if err != nil {
+	f := &File{objects: func(io.Writer) error { return nil }}
+	if err := f.setState(state); err != nil {
 		return nil, err
 	}
-	return &File{Header: Header{State: state}, Backup: backup, objects: func(io.Writer) error { return nil }}, nil
+	return f, nil
 }
 
-// Write writes the file, in version 1 if that holds all of it.
-func (f *File) Write(w io.Writer) error {
-	if f.Manifest == nil && f.Keys == nil && f.OwnFile == "" {
-		_, err := w.Write(f.State)
-		return err
-	}
-	if f.first == nil {
-		return write(w, magic, f.Header, f.objects)
-	}
-	header, objects, err := f.sealed()
-	if err != nil {
-		return err
-	}
-	return write(w, sealedMagic, header, objects)
-}
-
-func write(w io.Writer, magic string, h Header, objects func(io.Writer) error) error {
-	header, err := json.Marshal(h)
-	if err != nil {
-		return err
-	}
-
-	hash := sha256.New()
-	hashed := io.MultiWriter(w, hash)
-	prefix := binary.BigEndian.AppendUint32([]byte(magic), uint32(len(header)))
-	if _, err := hashed.Write(append(prefix, header...)); err != nil {
-		return err
-	}
-	if err := objects(hashed); err != nil {
-		return err
-	}
-	_, err = w.Write(hash.Sum(nil))
+func (f *File) setState(state []byte) (err error) {
+	f.State = state
+	f.Backup, err = raftstate.ReadBackup(bytes.NewReader(state))
 	return err
 }
 
-// Read verifies a backup of any version. Restore reads the file again.
+// Read opens a backup of any version, and verifies it as far as that needs no secret. The caller must close it.
 func Read(path string) (*File, error) {
 	file, err := statedir.Use(path, os.Open)
 	if err != nil {
 		return nil, err
 	}
-	defer file.Close()
 
 	f, err := read(file)
 	if err != nil {
+		file.Close()
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	f.file = file
 	return f, nil
 }
 
 func read(file *os.File) (*File, error) {
-	start, err := io.ReadAll(io.LimitReader(file, maxHeaderSize))
+	start, err := io.ReadAll(io.LimitReader(file, int64(len(agePrefix))))
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.HasPrefix(start, []byte(magic)) && !bytes.HasPrefix(start, []byte(sealedMagic)) {
-		return New(start)
+	isEncrypted := string(start) == agePrefix
+	if !isEncrypted && !isLegacy(start) {
+		rest, err := io.ReadAll(io.LimitReader(file, maxEntrySize))
+		if err != nil {
+			return nil, err
+		}
+		return New(append(start, rest...))
 	}
 
 	info, err := file.Stat()
@@ -142,63 +122,67 @@ func read(file *os.File) (*File, error) {
 	if !info.Mode().IsRegular() {
 		return nil, errors.New("a backup with content is read twice: save it to a file first")
 	}
-	end := info.Size() - sha256.Size
-	if err := verify(file, end); err != nil {
-		return nil, err
+	whole := io.NewSectionReader(file, 0, info.Size())
+	if isEncrypted {
+		return &File{locked: whole}, nil
+	}
+	return readLegacy(whole)
+}
+
+// Close releases the file that Read has opened.
+func (f *File) Close() {
+	if f.file != nil {
+		f.file.Close()
+	}
+}
+
+// IsLocked reports whether the whole file is encrypted, and Open has yet to decrypt it.
+func (f *File) IsLocked() bool { return f.locked != nil }
+
+// HasData reports whether the file's version includes the plugins' data.
+func (f *File) HasData() bool { return f.IsLocked() || f.entries != nil }
+
+// NeedsSecret reports whether a secret opens the backup, or its keys.
+func (f *File) NeedsSecret() bool {
+	return f.HasData() || len(f.legacy.Keys)+len(f.Backup.Origin.GetSealedKeys()) > 0
+}
+
+// Open decrypts the backup, and verifies all of it. It returns the first site's keys: those given, or else the backup's,
+// or nil. Versions before 4 need only one of first and secret.
+func (f *File) Open(first *i2p.Keys, secret *keystore.Secret) (*i2p.Keys, error) {
+	if !f.HasData() {
+		return f.openLegacy(first, secret)
 	}
 
-	f, offset, err := parseHeader(start)
-	if err != nil {
-		return nil, err
-	}
-	f.objects = func(w io.Writer) error {
-		again, err := statedir.Use(file.Name(), os.Open)
-		if err != nil {
-			return err
+	if f.IsLocked() {
+		if err := f.unlock(secret); err != nil {
+			return nil, err
 		}
-		defer again.Close()
-		_, err = io.Copy(w, io.NewSectionReader(again, offset, end-offset))
-		return err
 	}
-	return f, nil
+	if first != nil {
+		return first, nil
+	}
+	return f.first, nil
 }
 
-var errDamaged = fmt.Errorf("%w: the file was changed or truncated; use another backup", ledger.ErrCorrupt)
+func (f *File) unlock(secret *keystore.Secret) error {
+	if secret == nil {
+		return userfile.Mistake(errors.New("the backup is encrypted: give its passphrase with --passphrase-file, or its --identity-file"))
+	}
 
-// verify checks the digest at end.
-func verify(file io.ReaderAt, end int64) error {
-	if end < headerOffset {
+	plain, err := secret.Decrypt(f.locked, f.locked.Size())
+	switch {
+	case errors.Is(err, keystore.ErrWrongSecret):
+		return userfile.Mistake(fmt.Errorf("%w: give the one with which the backup was made", err))
+	case errors.Is(err, keystore.ErrDamaged):
 		return errDamaged
-	}
-	hash := sha256.New()
-	want := make([]byte, sha256.Size)
-	if _, err := io.Copy(hash, io.NewSectionReader(file, 0, end)); err != nil {
+	case err != nil:
 		return err
 	}
-	if _, err := file.ReadAt(want, end); err != nil {
+
+	if err := f.readArchive(plain); err != nil {
 		return err
 	}
-	if !bytes.Equal(hash.Sum(nil), want) {
-		return errDamaged
-	}
+	f.locked = nil
 	return nil
-}
-
-// parseHeader parses the start of a file of version 2 or 3, and returns the offset of its objects.
-func parseHeader(start []byte) (*File, int64, error) {
-	if int64(len(start)) < headerOffset {
-		return nil, 0, errDamaged
-	}
-	offset := headerOffset + int64(binary.BigEndian.Uint32(start[len(magic):]))
-	var header Header
-	if offset > int64(len(start)) || json.Unmarshal(start[headerOffset:offset], &header) != nil {
-		return nil, 0, errDamaged
-	}
-
-	f, err := New(header.State)
-	if err != nil {
-		return nil, 0, err
-	}
-	f.Header = header
-	return f, offset, nil
 }

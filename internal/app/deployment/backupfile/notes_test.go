@@ -12,22 +12,10 @@ import (
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 
-func TestNotesSayWhetherASiteWaits(t *testing.T) {
-	f := &File{Backup: new(raftstate.Backup)}
-	f.Backup.Origin = &statepb.BackupOrigin{FirstSite: "app"}
-	for directories, waits := range map[uint32]bool{0: false, 1: true} {
-		choice := ledger.Choice{Machines: []string{"east"}, Chosen: "east", Counted: true, DataDirectories: directories}
-		text := strings.Join(f.dataNotes(&clustermember.Restoration{Dir: "site", Name: "east"}, "app", nil, choice), "\n")
-		if strings.Contains(text, "cluster choose east") != waits || strings.Contains(text, "does not wait") == waits {
-			t.Errorf("notes for %d directories:\n%s\nwant those of a site that waits: %v", directories, text, waits)
-		}
-	}
-}
-
 // clusterFile returns the backup of a cluster that east leads. Either of its copies of the keys may be empty.
 func clusterFile(ownKeys, leadersKeys string) *File {
 	f := &File{Backup: new(raftstate.Backup)}
-	f.Keys = []byte(ownKeys)
+	f.legacy.Keys = []byte(ownKeys)
 	f.Backup.Cluster, f.Backup.Node, f.Backup.State = "c", "east", ledger.New()
 	f.Backup.Origin = &statepb.BackupOrigin{FirstSite: "main", SealedKeys: []byte(leadersKeys)}
 	return f
@@ -51,15 +39,6 @@ func TestNotesSayHowTheKeysAreStored(t *testing.T) {
 		text := strings.Join(notes, "\n")
 		if !strings.Contains(text, c.want) || strings.Contains(text, "encrypted") != (c.want != "") {
 			t.Errorf("%s: notes = %q, want %q about the keys", name, notes, c.want)
-		}
-	}
-}
-
-func TestLacksNamesTheLeadersPassphrase(t *testing.T) {
-	for ownKeys, wantsLeader := range map[string]bool{"": true, "sealed": false} {
-		got := clusterFile(ownKeys, "sealed").Lacks()[0]
-		if strings.Contains(got, "of east") != wantsLeader {
-			t.Errorf("a backup with own keys %q lacks %q, want the leader named: %v", ownKeys, got, wantsLeader)
 		}
 	}
 }

@@ -120,7 +120,9 @@ type Config struct {
 	Host    Host
 	// Cluster is nil for a single machine.
 	Cluster Cluster
-	Log     *slog.Logger
+	// Other, if set, serves the requests of other machines whose paths lack Prefix.
+	Other http.Handler
+	Log   *slog.Logger
 }
 
 // aloneName is the name of a machine without a cluster.

@@ -62,6 +62,9 @@ func (a *Agent) serveMachines(ctx context.Context) {
 	handle(mux, endPath, a.end)
 	handle(mux, dataPath, func(context.Context, struct{}) (Data, error) { return a.Host.Data(), nil })
 	handle(mux, objectsPath, func(_ context.Context, objects []revision.Digest) (stream, error) { return a.streamOf(objects), nil })
+	if a.Other != nil {
+		mux.Handle("/", a.Other)
+	}
 
 	server := &http.Server{
 		Handler:     httpfault.Handler(mux, a.Log),

@@ -4,7 +4,10 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
+	"net/url"
 
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
@@ -65,4 +68,57 @@ func (h *host) backUpData(ctx context.Context, order serviceset.BackupOrder) (*p
 	order.Machine = h.Machine()
 	order.Chosen = h.chosenFor(s.Name())
 	return s.set.BackUp(ctx, order)
+}
+
+// backUpWholeData is like backUpData, but also reports a gap if other machines may have data of the site.
+func (h *host) backUpWholeData(ctx context.Context, order serviceset.BackupOrder) (*plugindata.Backup, error) {
+	var doubt error
+	if s, _, err := h.findService(order.Service); err == nil && h.machine != nil && h.chosenFor(s.Name()) == "" {
+		_, doubt = h.survey(ctx).Holder(s.Name(), h.machine.Choice(s.Name()), true)
+	}
+
+	b, err := h.backUpData(ctx, order)
+	if err == nil && doubt != nil {
+		b.Lack(doubt.Error())
+	}
+	return b, err
+}
+
+// relayBackup serves POST /backup/NAME from any machine of the cluster.
+func (h *host) relayBackup(w http.ResponseWriter, r *http.Request) {
+	machine := r.PathValue("machine")
+	if h.machine == nil {
+		backendprocess.Answer(w, nil, errors.New("this machine has no cluster"))
+		return
+	}
+	if machine == h.Machine() {
+		backendprocess.BackupHandler(h.log, h.backUpData)(w, r)
+		return
+	}
+
+	ctx, cancel := h.whileResponding(r.Context(), machine)
+	defer cancel()
+	response, err := h.callPeer(ctx, machine, http.MethodPost, "/backup/"+url.PathEscape(r.PathValue("name")))
+	if err != nil {
+		backendprocess.Answer(w, nil, fmt.Errorf("machine %s: %w", machine, err))
+		return
+	}
+	defer response.Body.Close()
+
+	w.Header().Set("Content-Type", response.Header.Get("Content-Type"))
+	if _, err := io.Copy(flushingWriter{w}, response.Body); err != nil {
+		h.log.Warn("backup of another machine's data not delivered", "machine", machine, "err", err)
+		panic(http.ErrAbortHandler)
+	}
+}
+
+// A flushingWriter passes lines of progress on immediately.
+type flushingWriter struct{ http.ResponseWriter }
+
+func (w flushingWriter) Write(p []byte) (int, error) {
+	n, err := w.ResponseWriter.Write(p)
+	if err != nil {
+		return n, err
+	}
+	return n, http.NewResponseController(w.ResponseWriter).Flush()
 }

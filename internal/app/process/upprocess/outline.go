@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/onelease/onelease/internal/app/deployment/revision"
-	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
 	"github.com/pelletier/go-toml/v2"
 )
@@ -42,20 +41,29 @@ func (c Config) Expecting(m *revision.Manifest) (Config, error) {
 	return c, nil
 }
 
-// DataDirectories returns the state directories of a revision's plugins in a machine's directory, by site. It omits
-// those with unmanaged-data.
-func DataDirectories(dir string, m *revision.Manifest) (map[string][]string, error) {
-	_, sites, err := new(Default()).outline(m)
-	paths := map[string][]string{}
+// ManagedPlugins returns the names of the plugins without unmanaged-data, by SiteConfig.Name. It omits sites without any.
+func ManagedPlugins(sites []SiteConfig) map[string][]string {
+	plugins := map[string][]string{}
 	for _, s := range sites {
-		paths[s.Called()] = nil
 		for _, service := range s.Services {
 			if service.Builtin == "" && !service.UnmanagedData {
-				paths[s.Called()] = append(paths[s.Called()], plugindata.Of(SiteDir(dir, s.Name), service.Name).Data())
+				plugins[s.Name] = append(plugins[s.Name], service.Called())
 			}
 		}
 	}
-	return paths, err
+	return plugins
+}
+
+// OutlineSites returns a revision's sites, with their settings but without any path.
+func OutlineSites(m *revision.Manifest) ([]SiteConfig, error) {
+	_, sites, err := new(Default()).outline(m)
+	return sites, err
+}
+
+// HasSites reports whether a machine's file defines a site, or is invalid.
+func HasSites(ownFile string) bool {
+	c := Default()
+	return tomlconf.Decode([]byte(ownFile), &c) != nil || len(c.Services)+len(c.Sites) > 0
 }
 
 // WithoutSites returns a machine's file for one that gets its sites from a revision. It names only the sites

@@ -54,6 +54,7 @@ func (p *Process) openRevisions(ctx context.Context) (err error) {
 	config := rollout.Config{Dir: c.Dir, Follows: c.FollowRevisions, Host: h, Log: p.log}
 	if p.machine != nil {
 		config.Cluster = p.machine
+		config.Other = h.peerHandler()
 	}
 
 	var timeout time.Duration

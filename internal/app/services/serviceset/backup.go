@@ -29,6 +29,34 @@ type BackupOrder struct {
 	Progress func(copied, total int64)
 }
 
+// A Stock says where a service with managed data keeps that on this machine.
+type Stock struct {
+	Service string `json:"service"`
+	// HasState means that the state directory has data, or should have.
+	HasState bool `json:"has_state,omitempty"`
+	// Named is the result of plugindata.Dir.NamedData.
+	Named []string `json:"named,omitempty"`
+}
+
+// HasData reports whether a backup must cover the service.
+func (s Stock) HasData() bool { return s.HasState || len(s.Named) > 0 }
+
+// Stocks describes the plugins without unmanaged-data, or the linked program.
+func (set *Set) Stocks() (stocks []Stock) {
+	for _, u := range set.current() {
+		if u.Builtin != "" || u.snapshot().UnmanagedData {
+			continue
+		}
+		dir := set.dirOf(u.Name)
+		stocks = append(stocks, Stock{Service: u.Name, HasState: dir.HasData(), Named: dir.NamedData(set.secretPaths())})
+	}
+	return stocks
+}
+
+func (set *Set) secretPaths() []string {
+	return slices.AppendSeq(set.hidden(), maps.Keys(userfile.ProtectedPaths()))
+}
+
 // A backupTaker is the process of a plugin, as unitNode.Enter receives it.
 type backupTaker interface {
 	BackUp(ctx context.Context, b *plugindata.Backup, progress func(bytes int64)) error
@@ -123,7 +151,7 @@ func (u *unit) copyData(ctx context.Context, progress func(copied, total int64))
 	defer context.AfterFunc(u.set.group.ctx, func() { cancel(plugin.ErrNotServing) })()
 
 	b, err := u.set.dirOf(u.Name).PlanBackup(ctx, plugindata.Secrets{
-		Paths: slices.AppendSeq(u.set.hidden(), maps.Keys(userfile.ProtectedPaths())),
+		Paths: u.set.secretPaths(),
 		Kind:  secretfile.OwnKind,
 	})
 	if err != nil {
