@@ -42,7 +42,7 @@ func TestBackupPausesTheSameVersion(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, n *notebook) {
 		n.program.put("notes-" + n.database + ".v2")
 		testkit.Check(t, os.Mkdir(n.config.Dir+"/data.before-empty", 0o700))
-		testkit.Check(t, os.Symlink("data.before-empty", n.config.Dir+"/data.next"))
+		defer testkit.Must(plugindata.Dir(n.config.Dir).ReturnToCopy("data.before-empty")).Close()
 
 		finish := n.beginBackup(t.Context())
 		if running := len(n.sup.Stats().Instances); running != 0 {
@@ -62,8 +62,8 @@ func TestBackupPausesTheSameVersion(t *testing.T) {
 		if stats := n.sup.Stats(); stats.Restarts+stats.Reloads+stats.Refusals != 0 {
 			t.Errorf("stats = %+v, want no restart, reload or refusal", stats)
 		}
-		if copies, _ := filepath.Glob(n.config.Dir + "/data.*"); len(copies) != 2 {
-			t.Errorf("entries beside the data = %q, want the operator's two", copies)
+		if copies, _ := filepath.Glob(n.config.Dir + "/data.*"); len(copies) != 1 {
+			t.Errorf("entries beside the data = %q, want only the operator's", copies)
 		}
 	})
 }

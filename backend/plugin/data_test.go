@@ -135,8 +135,8 @@ func TestFailedCopyAdvisesNoOlderData(t *testing.T) {
 	testkit.Check(t, data.MkdirAll(strings.Repeat(strings.Repeat("x", 250)+"/", 20), 0o700))
 
 	text := fmt.Sprint(n.sup.Reload(t.Context()))
-	if !strings.Contains(text, "copy the data") || strings.Contains(text, "data.next") {
-		t.Errorf("release = %s, want the copy's error without advice on data.next", text)
+	if !strings.Contains(text, "copy the data") || strings.Contains(text, "plugin restore") {
+		t.Errorf("release = %s, want the copy's error without advice on plugin restore", text)
 	}
 	n.node.await(t, webPort).Close()
 	n.expectPage("after the refusal", "v2:a")

@@ -132,7 +132,7 @@ func TestFilesLeftAtExitAreKept(t *testing.T) {
 	for range 3 {
 		testkit.Check(t, r.sup.Reload(t.Context()))
 	}
-	testkit.Check(t, os.Symlink(announced[0], filepath.Join(string(dir), "data.next")))
+	defer testkit.Must(dir.ReturnToCopy(announced[0])).Close()
 	testkit.Check(t, r.sup.Reload(t.Context()))
 	r.expectPage("after the return to the copy", "a")
 }

@@ -72,7 +72,10 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, erro
 	defer target.release()
 
 	isRunning := i != nil && i.spec.sum == target.sum
-	if err := s.checkLinkUsed(isRunning); err != nil {
+	if isRunning && s.data().IsReturning() {
+		return i, errors.New("the earlier version runs already: restore the data without --rollback")
+	}
+	if err := plugindata.Dir(s.cfg.Dir).CheckNoLink(); err != nil {
 		return i, err
 	}
 	if !isRunning {
@@ -89,18 +92,6 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, erro
 	}
 	s.confirm()
 	return i, nil
-}
-
-// checkLinkUsed refuses a rollback that would not return to the copy that the operator has chosen.
-func (s *Supervisor) checkLinkUsed(targetIsRunning bool) error {
-	switch link := plugindata.Dir(s.cfg.Dir).Next(); {
-	case link == "":
-	case s.source.Load().UnmanagedData:
-		return fmt.Errorf("with unmanaged-data, a rollback would not use %s: first reload without that setting, or remove the link", link)
-	case targetIsRunning:
-		return fmt.Errorf("the earlier version runs already, so a rollback would not use %s: put the wanted program back and run onelease plugin reload, or remove the link", link)
-	}
-	return nil
 }
 
 // withSettings calls start with the current settings in a stored version, since they may hold a newer

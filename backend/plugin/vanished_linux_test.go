@@ -144,8 +144,8 @@ func TestCopyReplacesVanishedData(t *testing.T) {
 	r, _ := startWithoutData(t, c)
 
 	testkit.WriteFile(t, c.Dir+"/data.before-good/db", "precious", 0o600)
-	testkit.Check(t, os.Symlink("data.before-good", c.Dir+"/data.next"))
-	testkit.Check(t, r.sup.Reload(t.Context()))
+	defer testkit.Must(plugindata.Dir(c.Dir).ReturnToCopy("data.before-good")).Close()
+	testkit.Check(t, r.sup.Restart(t.Context()))
 	r.node.await(t, webPort).Close()
 	r.expectPage("on the copy", "1")
 }

@@ -155,13 +155,12 @@ func TestBackupRecipes(t *testing.T) {
 
 	before := o.awaitEntries()
 	wantInOutput(t, o.run(north, "sh", "### A nightly job"), "It has the data of app/notes.")
-	do(t, "plugin", "backup", "notes", o.backups+"/notes-1.tar", "--dir", east.dir)
 	after := o.awaitEntries()
 	stopWriting()
 	o.expectEntries(after)
 
-	o.run(east, "sh", "If the plugin is running")
-	do(t, "plugin", "reload", "app/notes", "--dir", east.dir)
+	fails(t, exitFailed, []string{"machine east has the live copy"}, "", "plugin", "restore", "notes", "-", "--dir", west.dir)
+	o.run(east, "sh", "## Restore a backup")
 	if last := after[len(after)-1]; slices.Contains(o.expectEntries(before), last) {
 		t.Errorf("entry %s from after the backup is served, want the backup's data", last)
 	}

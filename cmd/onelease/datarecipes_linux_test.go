@@ -159,20 +159,21 @@ func (g *guestbook) apply(keys string) string {
 	return g.run(0, g.applyLine(g.definition(keys)))
 }
 
-// link runs the page's shell commands for the newest copy that a release has named, and returns the command after them.
-func (g *guestbook) link(output string) (rollback string) {
+// keep runs the page's shell commands for the newest copy that a release has named. It returns the command after them,
+// without its flag --rollback.
+func (g *guestbook) keep(output string) (restore string) {
 	g.t.Helper()
 	name := mustMatch(g.t, `(?s).*/(data\.\S+Z)`, output)[1]
 	testkit.Until(g.t, "the copy to exist", func() bool {
 		_, err := os.Stat(filepath.Join(g.dir, "sites/app/services/notes", name))
 		return err == nil
 	})
-	script, rollback, _ := strings.Cut(fromDataPage(g.t, `(?s)## Return to a copy.*?\n\n(    .*?)\n\n`), "    onelease")
+	script, restore, _ := strings.Cut(fromDataPage(g.t, `(?s)## Return to a copy.*?\n\n(    .*?)\n\n`), "    onelease")
 	script = strings.NewReplacer("/var/lib/onelease/site", g.dir, "data.before-release-20270104T091500.000Z", name).Replace(script)
 	if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
 		g.t.Fatalf("%s: %v: %s", script, err, out)
 	}
-	return "onelease" + rollback
+	return "onelease" + strings.TrimSuffix(restore, " --rollback")
 }
 
 // advisedRevision matches the advice of a refused rollback.
@@ -181,18 +182,18 @@ const advisedRevision = `onelease apply --revision \d+`
 func TestDataRecipesWithRevisions(t *testing.T) {
 	skipDeployments(t)
 	for name, recipe := range map[string]func(g *guestbook, released string){
-		"rollback": func(g *guestbook, released string) { g.run(0, g.link(released)) },
+		"rollback": func(g *guestbook, released string) { g.run(0, g.keep(released)+" --rollback") },
 		"later": func(g *guestbook, released string) {
 			g.apply("[[site.service]]\nbuiltin = 'echo'")
-			refusal := g.run(exitFailed, g.link(released))
-			g.run(exitFailed, "onelease apply --revision 3")
-			g.run(0, mustMatch(g.t, advisedRevision, refusal)[0])
+			restore := g.keep(released)
+			refusal := g.run(exitFailed, restore+" --rollback")
+			g.run(exitFailed, restore+" --revision 3")
+			g.run(0, restore+mustMatch(g.t, ` --revision \d+`, refusal)[0])
 		},
-		"reload": func(g *guestbook, released string) {
+		"afterwards": func(g *guestbook, released string) {
 			g.run(0, "onelease apply --rollback")
 			g.expect("good", true)
-			g.link(released)
-			g.run(0, fromDataPage(g.t, `'(onelease plugin reload NAME)'`))
+			g.run(0, g.keep(released))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -209,17 +210,24 @@ func TestDataRecipesWithRevisions(t *testing.T) {
 }
 
 func TestDataRecipesWithReloads(t *testing.T) {
-	g := startGuestbook(t, false)
-	putBack := g.build("bad")
-	released := g.run(0, fromDataPage(t, `'(onelease reload)'`))
-	g.run(0, "onelease plugin rollback notes")
-	g.expect("good", true)
+	t.Run("rollback", func(t *testing.T) {
+		g := startGuestbook(t, false)
+		g.build("bad")
+		g.run(0, g.keep(g.run(0, "onelease reload"))+" --rollback")
+		g.expect("good", false)
+	})
+	t.Run("afterwards", func(t *testing.T) {
+		g := startGuestbook(t, false)
+		g.build("bad")
+		released := g.run(0, "onelease reload")
+		g.run(0, "onelease plugin rollback notes")
+		g.expect("good", true)
 
-	g.link(released)
-	wantInOutput(t, g.run(exitFailed, "onelease plugin rollback notes"), "run onelease plugin reload")
-	putBack()
-	g.run(0, fromDataPage(t, `'(onelease plugin reload NAME)'`))
-	g.expect("good", false)
+		restore := g.keep(released)
+		wantInOutput(t, g.run(exitFailed, restore+" --rollback"), "without --rollback")
+		g.run(0, restore) // the bad program is still configured
+		g.expect("good", false)
+	})
 }
 
 // TestDataRecipesWithoutACopy begins while the plugin's directory is still empty.
@@ -314,8 +322,7 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 		g.build("next")
 		output := g.apply("")
 		awaitStatus(t, g.dir, "[!] app/data notes: files from the exit", "remove them if the site lacks no data", "drops newer writes")
-		g.link(output)
-		g.run(0, fromDataPage(t, `'(onelease plugin reload NAME)'`))
+		g.run(0, g.keep(output))
 		g.expect("next", false)
 		awaitStatus(t, g.dir, "[+] app/data notes")
 	})
@@ -324,8 +331,7 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 			g := startGuestbook(t, true)
 			markStoppedEmpty(t, g.dir+"/sites/app", "notes")
 			g.build("next")
-			g.link(g.run(0, "onelease "+command))
-			g.run(0, fromDataPage(t, `'(onelease plugin reload NAME)'`))
+			g.run(0, g.keep(g.run(0, "onelease "+command)))
 			g.expect("next", false)
 		})
 	}

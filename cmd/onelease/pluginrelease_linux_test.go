@@ -51,12 +51,10 @@ func TestReturnToACopy(t *testing.T) {
 	wantInOutput(t, out, "its visitors wait while its data is copied (2 files, 3 bytes)", kept)
 	w.awaitPage("app", "", "12")
 	refused := try(t, "", "apply", "--rollback", "--yes", "--dir", w.dir)
-	wantInOutput(t, refused.stderr, "exited before it was ready", "link data.next", "the displaced files are in "+dir)
+	wantInOutput(t, refused.stderr, "exited before it was ready", "onelease plugin restore NAME COPY --rollback", "the displaced files are in "+dir)
 	awaitStatus(t, w.dir, "up is ready", kept)
 
-	testkit.Check(t, os.Symlink(filepath.Base(kept), dir+"/data.next"))
-	awaitStatus(t, w.dir, "remove the link "+dir+"/data.next")
-	out = try(t, "", "apply", "--rollback", "--yes", "--dir", w.dir).stdout
+	out = do(t, "plugin", "restore", "notes", kept, "--rollback", "--dir", w.dir)
 	wantInOutput(t, out, "the data returns to the copy "+kept, "Done: revision 1")
 	w.awaitPage("app", "", "1")
 	if left := testkit.Must(filepath.Glob(dir + "/data.before-*/index.html")); len(left) != 2 || string(testkit.Must(os.ReadFile(left[1]))) != "12" {
@@ -79,8 +77,7 @@ func TestReturnToACopyAfterARollback(t *testing.T) {
 	wantInOutput(t, plan.stdout, "the release deletes the copy "+good)
 
 	testkit.Check(t, os.Rename(good, dir+"/data.before-damage"))
-	testkit.Check(t, os.Symlink("data.before-damage", dir+"/data.next"))
-	do(t, "plugin", "reload", "notes", "--dir", w.dir)
+	do(t, "plugin", "restore", "notes", "data.before-damage", "--dir", w.dir)
 	w.awaitPage("app", "", "1")
 	awaitStatus(t, w.dir, "up is ready", "data.before-damage")
 }

@@ -52,8 +52,8 @@ func pluginRollbackCommand() *cobra.Command {
 		Long: `Rollback runs the last confirmed version before the configured one, from the copy in --dir.
 It replaces the process as "onelease plugin reload" does, and takes the same arguments. That
 version stays, also across restarts, until "onelease plugin reload" or another program
-at the service's path. The plugin's data is not rolled back, unless you choose a copy as
-docs/plugin-data.md describes.
+at the service's path. The plugin's data is not rolled back: "onelease plugin restore" with
+--rollback does both.
 
 Exit codes: 0 the earlier version runs, with --cluster everywhere; 1 it does not; 2 invalid
 usage.`,

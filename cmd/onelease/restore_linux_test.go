@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
@@ -33,9 +33,13 @@ func TestRestoredPluginWaitsForItsGaps(t *testing.T) {
 	awaitStatus(t, w.dir, "the data has vanished from "+data)
 	wantGaps(t, []string{"site app: service notes: "}, encrypted(t, "backup", backup+".waiting", "--dir", w.dir)...)
 
-	testkit.Check(t, exec.Command("sh", "-c", mustMatch(t, `run "(mv .*)"`, out)[1]).Run())
-	awaitStatus(t, w.dir, "the data has vanished from "+named)
+	advice := strings.Fields(mustMatch(t, `run "onelease (plugin restore .*)"`, out)[1])
+	fails(t, exitFailed, []string{"the data has vanished from " + named}, "", advice...)
 	testkit.WriteFile(t, named, "posts", 0o600)
+	fromBackup := encrypted(t, "plugin", "restore", "notes", backup, "--dir", w.dir)
+	fails(t, exitUsage, []string{"/missing/volume", "add --drop data"}, "", fromBackup...)
+	do(t, advice...)
+	do(t, append(fromBackup, "--drop", "data")...)
 	w.dial = w.network.Remote().DialContext // an earlier visitor has the lost process's LeaseSet
 	w.awaitPage("app", "", "saved")
 }

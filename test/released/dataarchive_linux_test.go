@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
+	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/programs"
@@ -35,7 +36,7 @@ func archivedFiles() map[string]string {
 	return files
 }
 
-// TestDataArchive restores the archive of "onelease plugin backup" to a running plugin, as docs/plugin-data.md says.
+// TestDataArchive restores the archive of "onelease plugin backup" to a running plugin.
 func TestDataArchive(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
@@ -52,21 +53,21 @@ func testDataArchive(t *testing.T, release, program string) {
 	data, process := runNotes(t, copyOf(t, release+"plugin"), program)
 	testkit.Until(t, "all sites are ready", func() bool { return process.Watch().Ready() })
 
-	unpacked := string(data) + ".before-restore"
-	testkit.Check(t, os.Mkdir(unpacked, 0o700))
-	if out, err := exec.Command("tar", "-xpf", goldenfiles.Unpack(t, release+"notes.tar"), "-C", unpacked).CombinedOutput(); err != nil {
-		t.Fatalf("tar: %v\n%s", err, out)
-	}
-	link := filepath.Join(unpacked, "program")
-	testkit.Check(t, os.Remove(link)) // it leads to the recording's program
-	testkit.Check(t, os.Symlink(program, link))
-	starts := notesData(unpacked).starts()
+	archive := goldenfiles.Read(t, release+"notes.tar")
+	starts := string(testkit.Must(exec.Command("tar", "-xOf", goldenfiles.Unpack(t, release+"notes.tar"), "./starts").Output()))
 	if !strings.HasPrefix(starts, "1\n2\n2\n") {
 		t.Fatalf("archived starts = %q, want those of the recording", starts)
 	}
 
-	testkit.Check(t, os.Symlink(filepath.Base(unpacked), string(data)+".next"))
-	testkit.Must(backendprocess.Reload(t.Context(), process.Control(), "notes"))
+	// The archive's link leads to the recording's program, so it is replaced before the release.
+	relink := func() error {
+		link := filepath.Join(testkit.Must(filepath.Glob(string(data) + ".restoring-*"))[0], "program")
+		testkit.Check(t, errors.Join(os.Remove(link), os.Symlink(program, link)))
+		_, err := backendprocess.Reload(t.Context(), process.Control(), "notes")
+		return err
+	}
+	from := serviceset.RestoreSource{Archive: strings.NewReader(archive)}
+	testkit.Check(t, backendprocess.RestoreData(t.Context(), process.Control(), "notes", from, backendprocess.RestoreWithDeployment, relink))
 	data.wantStart(t, starts, "2")
 	for name, want := range archivedFiles() {
 		if got := string(testkit.Must(os.ReadFile(filepath.Join(string(data), name)))); got != want {

@@ -202,7 +202,7 @@ echo converted >uploads/picture
 crash plugin reload
 test -L plugin-linked/services/notes/data.undo/.onelease-linked-0.origin
 
-# data.displaced-TIME: the release is refused. data.next: the operator wants the next one to start from what it left.
+# data.displaced-TIME: the release is refused. data.next: a link of 0.12 to what it left, which the operator has yet to use.
 cp -a plugin plugin-next
 begin_release plugin-next
 mend_copy plugin-next

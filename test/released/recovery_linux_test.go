@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease/internal/app/deployment/rollout"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/app/services/serviceset"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -82,10 +83,30 @@ func testLinkedFolder(t *testing.T, release, program string) {
 	}
 }
 
+func restoreNotes(t *testing.T, process *upprocess.Process, from serviceset.RestoreSource, mode backendprocess.RestoreMode) {
+	t.Helper()
+	testkit.Check(t, backendprocess.RestoreData(t.Context(), process.Control(), "notes", from, mode, nil))
+}
+
+// testNextData follows the advice for a link data.next, which releases up to 0.12 have used.
 func testNextData(t *testing.T, release, program string) {
 	dir, _ := pluginWithLinks(t, release, "plugin-next")
+	data, process := runNotes(t, dir, program)
+	advice := "onelease plugin restore notes " + onlyMatch(t, dir, "data.displaced-*")
+	testkit.Until(t, "all sites are ready, and the status names the command", func() bool {
+		status := process.Watch()
+		return status.Ready() && strings.Contains(fmt.Sprint(status.Checks), advice)
+	})
+	if _, err := backendprocess.Rollback(t.Context(), process.Control(), "notes"); !strings.Contains(fmt.Sprint(err), advice) {
+		t.Errorf("rollback beside the link = %v, want a refusal with %q", err, advice)
+	}
+
+	restoreNotes(t, process, serviceset.RestoreSource{Copy: strings.Fields(advice)[4]}, backendprocess.RestoreWithRollback)
 	const displaced = "1\n2\n2\n3\n"
-	runAndRelease(t, dir, program).wantStart(t, displaced, "1")
+	data.wantStart(t, displaced, "1")
+	if _, err := os.Lstat(string(data) + ".next"); err == nil {
+		t.Error("the link exists after the restore, want it removed")
+	}
 }
 
 func testFullDisk(t *testing.T, release, program string) {
@@ -185,8 +206,7 @@ func testExitCopy(t *testing.T, release, program string) {
 	files := testkit.Files(exitCopy)
 	data, process := runBesideExitCopy(t, dir, program, exitCopy)
 
-	testkit.Check(t, os.Symlink(filepath.Base(exitCopy), string(data)+".next"))
-	testkit.Must(backendprocess.Reload(t.Context(), process.Control(), "notes"))
+	restoreNotes(t, process, serviceset.RestoreSource{Copy: exitCopy}, backendprocess.RestoreOnly)
 	data.wantStart(t, "1\n", "2")
 	if got := testkit.Files(string(data)); !slices.Equal(got, files) {
 		t.Errorf("files after the return = %q, want %q", got, files)

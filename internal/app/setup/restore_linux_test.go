@@ -42,7 +42,7 @@ func TestRestoredPluginsWaitForData(t *testing.T) {
 
 			dir := plugindata.Of(m.path(stateDir+"/sites/app"), "notes")
 			err := dir.CheckData()
-			if (err != nil) != waits || strings.Contains(out.String(), "until its data is in "+dir.Data()) != waits {
+			if (err != nil) != waits || strings.Contains(out.String(), "onelease plugin restore app/notes ARCHIVE") != waits {
 				t.Errorf("with %s: check of the data = %v, output = %s; want a plugin that waits: %v", service, err, &out, waits)
 			}
 		})

@@ -60,7 +60,7 @@ func TestReturnToACopyOfNamedFiles(t *testing.T) {
 	d.restore(t)
 	elsewhere.want(t, "db", "new")
 
-	testkit.Check(t, os.Symlink(d.Kept()[0], d.path(nextName)))
+	defer testkit.Must(d.ReturnToCopy(d.Kept()[0])).Close()
 	release("db")
 	elsewhere.want(t, "db", "old")
 	elsewhere.want(t, "abandoned", "new")

@@ -308,12 +308,12 @@ func TestReturnToACopy(t *testing.T) {
 			d.write(t, "data/sub/db", "new")
 			d.release(t, "2")
 
-			testkit.Check(t, os.Symlink("typo", d.path(nextName)))
-			if _, err := d.Plan(nil); err == nil {
-				t.Error("Plan accepts a link to no copy")
+			for _, other := range []string{"typo", d.Data(), t.TempDir()} {
+				if _, err := d.ReturnToCopy(other); err == nil {
+					t.Errorf("ReturnToCopy accepts %s, which is no copy", other)
+				}
 			}
-			testkit.Check(t, os.Remove(d.path(nextName)))
-			testkit.Check(t, os.Symlink(filepath.Base(d.Kept()[0]), d.path(nextName)))
+			defer testkit.Must(d.ReturnToCopy(filepath.Base(d.Kept()[0]))).Close()
 			d.begin(t)
 			d.want(t, "data/sub/db", "old")
 			d.restore(t)
@@ -322,7 +322,7 @@ func TestReturnToACopy(t *testing.T) {
 			d.release(t, "3")
 			d.want(t, "data/sub/db", "old")
 			Dir(d.Kept()[1]).want(t, "db", "2")
-			if d.has(nextName) {
+			if d.IsReturning() {
 				t.Error("the next release would return to the copy again")
 			}
 		})

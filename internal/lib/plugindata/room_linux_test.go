@@ -155,7 +155,7 @@ func TestOnlyCopiesThatFillTheDiskGiveWay(t *testing.T) {
 	}
 }
 
-// TestLinkedCopyIsNeverRemoved covers each caller of withoutNext, with each form of link that a release accepts.
+// TestLinkedCopyIsNeverRemoved covers each caller of withoutWanted, with each form of link that 0.12 has accepted.
 func TestLinkedCopyIsNeverRemoved(t *testing.T) {
 	for _, prefix := range []string{keptPrefix, displacedPrefix} {
 		for _, form := range []string{"NAME", "NAME/", "DIR/NAME", "services/app/NAME"} {
@@ -166,7 +166,7 @@ func TestLinkedCopyIsNeverRemoved(t *testing.T) {
 			testkit.Check(t, os.Symlink(strings.NewReplacer("NAME", name, "DIR", string(d)).Replace(form), d.path(nextName)))
 
 			testkit.Must(d.Keep())
-			p := testkit.Must(d.Plan(nil))
+			p := &Plan{dir: d}      // Plan refuses the link, unless a restore overrides it
 			_ = p.findRoom(1 << 60) // all others give way
 			testkit.Must(p.MakeRoom())
 			if left := d.copies(); len(left) != 1 || filepath.Base(left[0]) != name || len(d.expendable()) > 0 {

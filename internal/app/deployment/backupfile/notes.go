@@ -49,17 +49,17 @@ func (f *File) waitNotes(r *clustermember.Restoration, site SiteData) (notes []s
 		return nil
 	}
 	if !clustermember.IsSingle(f.Backup) {
-		const format = `it waits for its data: start, put the data where onelease status says, and run "onelease cluster choose %s --destination %s --dir %s"`
+		const format = `it waits for its data: start, and put that back with onelease plugin restore; to serve what is there, run "onelease cluster choose %s --destination %s --dir %s"`
 		return []string{describe(site.Name, "", fmt.Sprintf(format, r.Name, called(site.Name), userfile.Quote(r.Dir)))}
 	}
 
 	for _, service := range site.Lacking {
-		data := site.dirOf(r.Dir, service).Data()
-		text := "it does not start until its data is in " + data
+		text, from := "it waits for its data", "ARCHIVE"
 		if slices.Contains(site.Saved, service) {
-			text = fmt.Sprintf(`it waits: put back what the backup lacks, and run "mv -T %s %s"`, userfile.Quote(f.placeOf(site, r.Dir, service)), userfile.Quote(data))
+			text, from = "it waits, since its data is incomplete", partialName
 		}
-		notes = append(notes, describe(site.Name, service, text))
+		command := fmt.Sprintf("onelease plugin restore %s/%s %s --dir %s", called(site.Name), service, from, userfile.Quote(r.Dir))
+		notes = append(notes, describe(site.Name, service, text+`: start, and run "`+command+`"`))
 	}
 	for _, service := range slices.Sorted(maps.Keys(site.Named)) {
 		notes = append(notes, describe(site.Name, service, "it does not start until you have put back "+strings.Join(site.Named[service], " and ")))

@@ -49,8 +49,6 @@ type Data struct {
 	Pauses []string `json:"pauses"`
 	// Copies names the copies of each service's data, and the data that no service uses.
 	Copies []string `json:"copies"`
-	// Links are the paths of the links data.next.
-	Links []string `json:"links,omitempty"`
 	// Unbound describes each one-at-a-time that does not protect its site yet, and Waiting each that the cluster has
 	// yet to relax.
 	Unbound []string `json:"unbound,omitempty"`
@@ -84,8 +82,8 @@ type Effects struct {
 	PausesLiveCopy bool `json:"pauses_live_copy,omitempty"`
 	// ChangesList means that a running site gets another one-at-a-time or failover-delay.
 	ChangesList bool `json:"changes_list,omitempty"`
-	// UnusedLinks are the Data.Links that no release would use.
-	UnusedLinks []string `json:"unused_links,omitempty"`
+	// MissedRestores names the plugins whose restore awaits a release, which the revision would not bring.
+	MissedRestores []string `json:"missed_restores,omitempty"`
 	// Unrestored has the reasons why a return to the revision would not bring an earlier version back.
 	Unrestored []string `json:"unrestored,omitempty"`
 	// NewKeys are the keys that only an upgraded machine can read, unless the revision in force has such a key too.

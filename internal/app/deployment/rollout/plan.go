@@ -85,7 +85,6 @@ type Plan struct {
 
 	bystanders int  // the number of machines that take no part
 	isCanceled bool // a revert is the wanted outcome
-	isReturn   bool // see PlanReturn
 }
 
 type planRequest struct {
@@ -333,7 +332,6 @@ func (a *Agent) collectData(ctx context.Context, machines []string) (all Data, _
 	for i, name := range machines {
 		all.Pauses = appendOn(all.Pauses, name, each[i].Pauses)
 		all.Copies = appendOn(all.Copies, name, each[i].Copies)
-		all.Links = appendOn(all.Links, name, each[i].Links)
 		all.Unbound = appendOn(all.Unbound, name, each[i].Unbound)
 		all.Waiting = append(all.Waiting, each[i].Waiting...)
 		if errs[i] != nil {

@@ -59,8 +59,8 @@ func (c Client) PlanRollback(ctx context.Context, base Record) (*Plan, error) {
 	return p, nil
 }
 
-// PlanReturn is like Plan, for a stored revision. Number 0 is the local configuration. It fails if the operator has chosen
-// a copy of a plugin's data that this revision would not use.
+// PlanReturn is like Plan, for a stored revision. Number 0 is the local configuration. It fails if a restore of a
+// plugin's data awaits a release that this revision would not bring.
 func (c Client) PlanReturn(ctx context.Context, base Record, number uint64) (*Plan, error) {
 	stored := base.stored()
 	at := slices.IndexFunc(stored, func(r Revision) bool { return r.Number == number })
@@ -71,11 +71,9 @@ func (c Client) PlanReturn(ctx context.Context, base Record, number uint64) (*Pl
 	if err != nil {
 		return nil, err
 	}
-	if links := p.unusedLinks(); len(links) > 0 {
-		return nil, fmt.Errorf("%v would not release the plugin, so its data would not return to the copy that this link names:\n  %s\n%s. To keep the present data, remove the link",
-			stored[at], strings.Join(links, "\n  "), c.adviseRelease(ctx, base, stored[:at]))
+	if plugins := p.missedRestores(); len(plugins) > 0 {
+		return nil, fmt.Errorf("%v has the running version of %s: %s", stored[at], strings.Join(plugins, ", "), c.adviseRelease(ctx, base, stored[:at]))
 	}
-	p.isReturn = true
 	p.Notes = append(p.Notes, p.merged(func(e Effects) []string { return e.Unrestored })...)
 	return p, nil
 }
@@ -85,20 +83,18 @@ func (c Client) PlanConfirmed(ctx context.Context, base Record) (*Plan, error) {
 	return c.plan(ctx, base, base.Confirmed)
 }
 
-func (p *Plan) unusedLinks() []string {
-	return p.merged(func(e Effects) []string { return e.UnusedLinks })
+func (p *Plan) missedRestores() []string {
+	return p.merged(func(e Effects) []string { return e.MissedRestores })
 }
 
-// releaseAdvice says how to use a link data.next without a stored revision.
-const releaseAdvice = "To return to the copy, run onelease plugin reload NAME, or apply the wanted program; neither works with unmanaged-data"
-
-// adviseRelease names the newest of the older revisions that would use all links.
+// adviseRelease names the newest of the older revisions that would release the plugin of a restore.
 func (c Client) adviseRelease(ctx context.Context, base Record, older []Revision) string {
+	const advice = "to restore only the data, omit --rollback and --revision"
 	for _, r := range slices.Backward(older) {
 		var p Plan
-		if c.call(ctx, planPath, planRequest{base.Seq, r}, &p) == nil && len(p.unusedLinks()) == 0 {
-			return fmt.Sprintf("To return to the copy with the plugin's previous release, run onelease apply --revision %d", r.Number)
+		if c.call(ctx, planPath, planRequest{base.Seq, r}, &p) == nil && len(p.missedRestores()) == 0 {
+			return fmt.Sprintf("to return to the plugin's previous version, and undo the revisions since, give --revision %d instead; %s", r.Number, advice)
 		}
 	}
-	return releaseAdvice
+	return advice
 }

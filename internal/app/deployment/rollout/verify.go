@@ -32,10 +32,6 @@ func (p *Plan) verify(d Data) (waiting []string, err error) {
 		return nil, fmt.Errorf("%v is confirmed, but one-at-a-time has not taken effect:\n  %s\nThe machines keep trying, and need a leader: see onelease status",
 			p.Trial.Revision, strings.Join(d.Unbound, "\n  "))
 	}
-	if p.isReturn && len(d.Links) > 0 {
-		return nil, fmt.Errorf("%v is in force, but the data has not returned to the copy that this link names:\n  %s\n%s",
-			p.Trial.Revision, strings.Join(d.Links, "\n  "), releaseAdvice)
-	}
 
 	changesList := slices.ContainsFunc(p.Effects, func(e Effects) bool { return e.ChangesList })
 	if !changesList && !p.Empty() {

@@ -54,20 +54,27 @@ func Backup(ctx context.Context, control string) ([]byte, error) {
 	return response.File, err
 }
 
-// backUpData backs up the data of a plugin of any site.
-func (h *host) backUpData(ctx context.Context, order serviceset.BackupOrder) (*plugindata.Backup, error) {
+// locate finds the plugin of any site whose data is to be backed up or restored.
+func (h *host) locate(name string) (backendprocess.Located, error) {
 	if h.agent.Status().Record.Trial.ID != 0 { // it may not have reached this machine yet
-		return nil, serviceset.ErrChanging
+		return backendprocess.Located{}, serviceset.ErrChanging
 	}
-	s, service, err := h.findService(order.Service)
+	s, service, err := h.findService(name)
+	if err != nil {
+		return backendprocess.Located{}, err
+	}
+
+	order := serviceset.BackupOrder{Service: service, Machine: h.Machine(), Chosen: h.chosenFor(s.Name())}
+	return backendprocess.Located{Set: s.set, Order: order, Site: s.Name(), Address: s.b32}, nil
+}
+
+func (h *host) backUpData(ctx context.Context, order serviceset.BackupOrder) (*plugindata.Backup, error) {
+	at, err := h.locate(order.Service)
 	if err != nil {
 		return nil, err
 	}
-
-	order.Service = service
-	order.Machine = h.Machine()
-	order.Chosen = h.chosenFor(s.Name())
-	return s.set.BackUp(ctx, order)
+	at.Order.Progress = order.Progress
+	return at.Set.BackUp(ctx, at.Order)
 }
 
 // backUpWholeData is like backUpData, but also reports a gap if other machines may have data of the site.

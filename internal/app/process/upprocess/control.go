@@ -34,6 +34,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("POST /backup/{name}", backendprocess.BackupHandler(p.log, p.revisions.backUpWholeData))
 	mux.HandleFunc("POST /machines/{machine}/backup/{name}", p.revisions.relayBackup)
 	mux.HandleFunc("GET /survey", func(w http.ResponseWriter, r *http.Request) { backendprocess.Answer(w, p.survey(r.Context()), nil) })
+	backendprocess.HandleRestores(mux, p.log, p.revisions.locate)
 	mux.HandleFunc("GET /paths", p.revisions.servePaths)
 	mux.Handle(rollout.Prefix, p.revisions.agent.Handler())
 	mux.HandleFunc("GET /services", p.describeServices)

@@ -24,7 +24,9 @@ func (h *host) planReturn(ctx context.Context, e *rollout.Effects, now, next *Co
 		if i := indexOfSite(next.sites(), s.Name()); i >= 0 {
 			services = next.sites()[i].Services
 		}
-		e.UnusedLinks = append(e.UnusedLinks, s.set.UnusedLinks(services)...)
+		for _, name := range s.set.MissedRestores(services) {
+			e.MissedRestores = append(e.MissedRestores, s.Name()+"/"+name)
+		}
 	}
 
 	returnsToOwnFile := now.revision() != nil && next.revision() == nil

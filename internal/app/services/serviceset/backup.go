@@ -20,7 +20,7 @@ var ErrChanging = errors.New("a deployment or a reload is in progress: try again
 
 var errStarting = errors.New("the services are still starting: try again later")
 
-// A BackupOrder says which data to back up.
+// A BackupOrder says which data to back up, or to restore.
 type BackupOrder struct {
 	Service string
 	// Machine is the name of this machine, and Chosen that of the one with the site's live copy, if there is any.
@@ -65,13 +65,12 @@ type backupTaker interface {
 // BackUp stops a plugin, copies its data, and starts it again. A Change, or the backup of another service, waits
 // meanwhile. The caller must Close the result.
 func (set *Set) BackUp(ctx context.Context, order BackupOrder) (*plugindata.Backup, error) {
-	units := set.current()
-	at := slices.IndexFunc(units, func(u *unit) bool { return u.Name == order.Service })
-	if at < 0 {
-		return nil, userfile.Mark(fmt.Errorf("no service %q is running here: see onelease status --all", order.Service), ErrUnknownService)
+	u, err := set.orderedUnit(order)
+	if err != nil {
+		return nil, err
 	}
 
-	b, err := units[at].backUp(ctx, order)
+	b, err := u.backUp(ctx, order)
 	if errors.Is(err, plugin.ErrNotServing) {
 		err = errors.New("the plugin has stopped, or is stopping")
 	}
@@ -79,6 +78,15 @@ func (set *Set) BackUp(ctx context.Context, order BackupOrder) (*plugindata.Back
 		return nil, fmt.Errorf("back up service %s: %w", order.Service, err)
 	}
 	return b, nil
+}
+
+func (set *Set) orderedUnit(order BackupOrder) (*unit, error) {
+	units := set.current()
+	at := slices.IndexFunc(units, func(u *unit) bool { return u.Name == order.Service })
+	if at < 0 {
+		return nil, userfile.Mark(fmt.Errorf("no service %q is running here: see onelease status --all", order.Service), ErrUnknownService)
+	}
+	return units[at], nil
 }
 
 func (u *unit) backUp(ctx context.Context, order BackupOrder) (*plugindata.Backup, error) {
@@ -128,21 +136,30 @@ func (u *unit) checkLive(order BackupOrder) error {
 		return err
 	}
 
-	g := u.set.group
-	isChosen := backend.DutyOf(g.node).Chosen
+	if err := u.checkChosen(order); err != nil {
+		return err
+	}
 	switch {
-	case g.ctx.Err() != nil, !slices.Contains(u.set.current(), u):
-		return plugin.ErrNotServing
-	case !isChosen && order.Chosen != "" && order.Chosen != order.Machine:
-		return fmt.Errorf("machine %s has the live copy: run the command there", order.Chosen)
-	case !isChosen:
-		return errors.New("no leader confirms that this machine has the live copy: see onelease status --all")
 	case u.process.Load() == nil:
 		return errStarting
 	case !u.set.dirOf(u.Name).HasData():
 		return errors.New("the plugin has no data in its state directory, and files elsewhere get no backup")
 	}
 	return nil
+}
+
+// checkChosen returns an error unless this machine serves the site.
+func (u *unit) checkChosen(order BackupOrder) error {
+	g := u.set.group
+	switch {
+	case g.ctx.Err() != nil, !slices.Contains(u.set.current(), u):
+		return plugin.ErrNotServing
+	case backend.DutyOf(g.node).Chosen:
+		return nil
+	case order.Chosen != "" && order.Chosen != order.Machine:
+		return fmt.Errorf(`machine %s has the live copy: run the command there; if it is lost for good, first run "onelease cluster remove %[1]s"`, order.Chosen)
+	}
+	return errors.New("no leader confirms that this machine has the live copy: see onelease status --all")
 }
 
 func (u *unit) copyData(ctx context.Context, progress func(copied, total int64)) (*plugindata.Backup, error) {

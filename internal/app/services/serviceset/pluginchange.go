@@ -15,7 +15,7 @@ import (
 type pluginChange struct {
 	unit     *unit
 	from, to Service
-	method   reloadMethod
+	method   reloadMethod // nil to keep the running version
 	// These describe the unit before launch.
 	hadProcess, wasRolledBack bool
 
@@ -53,7 +53,11 @@ func (r *pluginChange) launch() {
 	r.unit.setSettings(&r.to)
 	go func() {
 		defer close(r.done)
-		r.err = r.unit.reloadBy(ctx, r.method)
+		if r.method == nil {
+			r.err = r.unit.plugin.Restart(ctx)
+		} else {
+			r.err = r.unit.reloadBy(ctx, r.method)
+		}
 	}()
 }
 
