@@ -122,6 +122,34 @@ func TestLinkedDataIsNotLeftBehind(t *testing.T) {
 	})
 }
 
+// TestSiteWaitsForVanishedData loses the data of a single machine's plugin during a restart, and while its site is removed.
+func TestSiteWaitsForVanishedData(t *testing.T) {
+	skipDeployments(t)
+	w := sitesOnStockRouters(t)
+	app := w.notesSite(scriptPlugin(t, "notes", writesNote), "")
+	dir := filepath.Join(w.dir, "sites/app/services/notes")
+	w.follow("")
+	awaitStatus(t, w.dir, "no site to serve yet")
+	do(t, w.applying(app)...)
+	awaitStatus(t, w.dir, "up is ready")
+	w.process.stop()
+
+	testkit.Check(t, os.Rename(dir+"/data/index.html", dir+"/saved"))
+	w.follow("")
+	awaitStatus(t, w.dir, "the data has vanished from "+dir+"/data", "remove "+dir+"/has-data")
+	testkit.WriteFile(t, dir+"/data/index.html", "saved", 0o600)
+	w.awaitPage("app", "", "saved")
+
+	blog := siteTable("blog", page(t, "blog"))
+	do(t, append(w.applying(blog), "--drop", "data")...)
+	testkit.Until(t, "the plugin to stop", func() bool { return strings.Contains(w.process.log(), `"service stopped" site=app`) })
+	testkit.Check(t, os.RemoveAll(dir+"/data"))
+	failsAfterPlan(t, exitFailed, "remove "+dir+"/has-data", w.applying(blog+app))
+	testkit.Check(t, os.Remove(dir+"/has-data"))
+	do(t, w.applying(blog+app)...)
+	awaitStatus(t, w.dir, "up is ready")
+}
+
 func TestKillDuringAMigrationLeavesTheData(t *testing.T) {
 	skipDeployments(t)
 	w := sitesOnStockRouters(t)
