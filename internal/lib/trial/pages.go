@@ -29,14 +29,14 @@ var (
 
 // A Standard is what the services achieved before a change. Their successors need be no better.
 type Standard struct {
-	// works has an entry for each port that was measured. It is false if the page was slow, protected or missing.
-	works map[uint16]bool
+	// Works has an entry for each port that was measured. It is false if the page was slow, protected or missing.
+	Works map[uint16]bool
 	// Failed means that a page had no response in time, or a server error. Health is then no reason to refuse.
 	Failed bool
 }
 
 // HasHome reports whether the home page has worked.
-func (s Standard) HasHome() bool { return s.works[HomePort] }
+func (s Standard) HasHome() bool { return s.Works[HomePort] }
 
 // Measure adds the pages of the given services to the Standard. They must be among t.Before.
 func (t *Trial) Measure(ctx context.Context, services []Service) {
@@ -53,7 +53,7 @@ func (t *Trial) Measure(ctx context.Context, services []Service) {
 func (t *Trial) measureDisplaced(ctx context.Context) {
 	before, port := serviceOf(t.Before, HomePort)
 	after, _ := serviceOf(t.After, HomePort)
-	if _, measured := t.Standard.works[HomePort]; !measured && port.HTTP && before != after {
+	if _, measured := t.Standard.Works[HomePort]; !measured && port.HTTP && before != after {
 		t.measure(ctx, before, port.Number)
 	}
 }
@@ -71,10 +71,10 @@ func (t *Trial) measure(ctx context.Context, s Service, port uint16) {
 	if home, _ := serviceOf(t.Before, HomePort); port == 0 && home == s {
 		port = HomePort
 	}
-	if t.Standard.works == nil {
-		t.Standard.works = map[uint16]bool{}
+	if t.Standard.Works == nil {
+		t.Standard.Works = map[uint16]bool{}
 	}
-	t.Standard.works[port] = err == nil && isSuccess(status) && time.Since(began) < slowPage
+	t.Standard.Works[port] = err == nil && isSuccess(status) && time.Since(began) < slowPage
 }
 
 func isSuccess(status int) bool { return status >= http.StatusOK && status < http.StatusBadRequest }
@@ -129,8 +129,8 @@ func (t *Trial) CheckPages(ctx context.Context) error {
 		port uint16
 	}
 	var passed []page
-	for _, number := range slices.Sorted(maps.Keys(t.Standard.works)) {
-		if !t.Standard.works[number] {
+	for _, number := range slices.Sorted(maps.Keys(t.Standard.Works)) {
+		if !t.Standard.Works[number] {
 			continue
 		}
 		s, port := serviceOf(t.After, number)
