@@ -100,7 +100,7 @@ func (h *Host) updateShareLocked() {
 		return
 	}
 	s := share{weight: h.weight, unhealthy: h.health.err() != nil, ports: h.health.workingPorts()}
-	if h.drained {
+	if h.drained || h.lacksData {
 		s.weight = 0
 	}
 	h.transport.setShare(s)

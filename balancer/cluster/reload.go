@@ -153,6 +153,8 @@ type ReloadResult struct {
 	Version, SHA256 string
 	// Copies names the copies of the plugin's data for the operator, if the reload has changed them.
 	Copies string
+	// StandsBy is why the plugin stays stopped, or empty.
+	StandsBy string
 }
 
 // ReloadPlugin makes a backend of the named Destination reload a service, with the program and settings
@@ -165,11 +167,12 @@ func (c *Conn) ReloadPlugin(ctx context.Context, destination, backend, service s
 		Service:     service,
 	})
 	return ReloadResult{
-		Absent:  r.GetAbsent(),
-		Error:   graphicText(r.GetError(), 2000),
-		Version: graphicText(r.GetVersion(), 64),
-		SHA256:  graphicText(r.GetSha256(), 64),
-		Copies:  graphicText(r.GetCopies(), 4000),
+		Absent:   r.GetAbsent(),
+		Error:    graphicText(r.GetError(), 2000),
+		Version:  graphicText(r.GetVersion(), 64),
+		SHA256:   graphicText(r.GetSha256(), 64),
+		Copies:   graphicText(r.GetCopies(), 4000),
+		StandsBy: graphicText(r.GetStandsBy(), 200),
 	}, plainError(err)
 }
 

@@ -76,12 +76,12 @@ func (ConnState) EnumDescriptor() ([]byte, []int) {
 	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{0}
 }
 
-// Succession says whether a backend can take the place of a live copy that is lost.
+// Succession is a backend's reply to a live copy that is lost, or to UnsettledData.
 type Health_Succession int32
 
 const (
 	Health_SUCCESSION_UNSPECIFIED Health_Succession = 0 // it cannot tell
-	Health_SUCCESSION_PENDING     Health_Succession = 1 // it knows of no loss, or is still stopping its plugins
+	Health_SUCCESSION_PENDING     Health_Succession = 1 // it knows of neither, or is still stopping its plugins
 	Health_SUCCESSION_BY_COMMAND  Health_Succession = 2 // it may lack the data
 	Health_SUCCESSION_AUTOMATIC   Health_Succession = 3
 )
@@ -126,7 +126,7 @@ func (x Health_Succession) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Health_Succession.Descriptor instead.
 func (Health_Succession) EnumDescriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30, 0}
 }
 
 type RouterRequest_Method int32
@@ -190,7 +190,7 @@ func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouterRequest_Method.Descriptor instead.
 func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46, 0}
 }
 
 // FrontendMessage is a message from a frontend. The first is a Hello.
@@ -2042,11 +2042,12 @@ type Status struct {
 	// than any of its balancers'; 0 if not within a LeaseSet's lifetime. Stock routers cannot tell.
 	ForeignFoundMs int64 `protobuf:"varint,18,opt,name=foreign_found_ms,json=foreignFoundMs,proto3" json:"foreign_found_ms,omitempty"`
 	// Only the owner serves visitors. preference lists the backends that may, best first.
-	Exclusive      bool     `protobuf:"varint,19,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
-	Preference     []string `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
-	PrivateAddress string   `protobuf:"bytes,21,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // the b33 address of a private Destination; empty if it is public
-	Choice         *Choice  `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`                                       // unset unless exclusive
-	Paused         bool     `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because the owner's services are paused for a release
+	Exclusive      bool           `protobuf:"varint,19,opt,name=exclusive,proto3" json:"exclusive,omitempty"`
+	Preference     []string       `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
+	PrivateAddress string         `protobuf:"bytes,21,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // the b33 address of a private Destination; empty if it is public
+	Choice         *Choice        `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`                                       // unset unless exclusive
+	Paused         bool           `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because the owner's services are paused for a release
+	Unsettled      *UnsettledData `protobuf:"bytes,24,opt,name=unsettled,proto3" json:"unsettled,omitempty"`                                 // unset unless the services have data, and no backend is chosen
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2242,6 +2243,66 @@ func (x *Status) GetPaused() bool {
 	return false
 }
 
+func (x *Status) GetUnsettled() *UnsettledData {
+	if x != nil {
+		return x.Unsettled
+	}
+	return nil
+}
+
+// UnsettledData describes data that has no live copy. It is split if several backends hold some.
+type UnsettledData struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Holders       []string               `protobuf:"bytes,1,rep,name=holders,proto3" json:"holders,omitempty"`       // the connected backends that have data
+	Unreported    []string               `protobuf:"bytes,2,rep,name=unreported,proto3" json:"unreported,omitempty"` // those that may have some: they are absent, or have not looked yet
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UnsettledData) Reset() {
+	*x = UnsettledData{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnsettledData) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnsettledData) ProtoMessage() {}
+
+func (x *UnsettledData) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnsettledData.ProtoReflect.Descriptor instead.
+func (*UnsettledData) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *UnsettledData) GetHolders() []string {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+func (x *UnsettledData) GetUnreported() []string {
+	if x != nil {
+		return x.Unreported
+	}
+	return nil
+}
+
 // Choice describes the one live copy of a Destination.
 type Choice struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2255,14 +2316,15 @@ type Choice struct {
 	Unstored        bool    `protobuf:"varint,7,opt,name=unstored,proto3" json:"unstored,omitempty"`                                             // only the leader knows this, because a balancer cannot read state version 8
 	Lost            bool    `protobuf:"varint,8,opt,name=lost,proto3" json:"lost,omitempty"`                                                     // the chosen backend's directory is gone, and no other has taken its place
 	StandIn         bool    `protobuf:"varint,9,opt,name=stand_in,json=standIn,proto3" json:"stand_in,omitempty"`                                // a command has chosen a backend that the machines' own lists lack
-	DataDirectories *uint32 `protobuf:"varint,10,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // the live copy's Health.data_directories; unset if that is unknown
+	DataDirectories *uint32 `protobuf:"varint,10,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // not 0 if the live copy has data; unset if that is unknown
+	Move            *Move   `protobuf:"bytes,11,opt,name=move,proto3" json:"move,omitempty"`                                                     // unset unless the leader has ordered one
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Choice) Reset() {
 	*x = Choice{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2274,7 +2336,7 @@ func (x *Choice) String() string {
 func (*Choice) ProtoMessage() {}
 
 func (x *Choice) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[25]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2287,7 +2349,7 @@ func (x *Choice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Choice.ProtoReflect.Descriptor instead.
 func (*Choice) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{25}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Choice) GetChosen() string {
@@ -2360,6 +2422,160 @@ func (x *Choice) GetDataDirectories() uint32 {
 	return 0
 }
 
+func (x *Choice) GetMove() *Move {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+// Move is the leader's order that the chosen backend carries its data to another.
+type Move struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // random, and not 0
+	To            string                 `protobuf:"bytes,2,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Move) Reset() {
+	*x = Move{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Move) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Move) ProtoMessage() {}
+
+func (x *Move) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Move.ProtoReflect.Descriptor instead.
+func (*Move) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *Move) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Move) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+// MoveReport is the chosen backend's progress with a Move.
+type MoveReport struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Id        uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Step      string                 `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"` // what it is doing, for people
+	SentBytes int64                  `protobuf:"varint,3,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
+	Paused    bool                   `protobuf:"varint,4,opt,name=paused,proto3" json:"paused,omitempty"` // it has stopped serving
+	// The other backend runs on the final data. This one serves no more, unless a leader reports that the Move has ended.
+	Ready         bool   `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
+	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"` // why it has given up
+	Warning       string `protobuf:"bytes,7,opt,name=warning,proto3" json:"warning,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveReport) Reset() {
+	*x = MoveReport{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveReport) ProtoMessage() {}
+
+func (x *MoveReport) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveReport.ProtoReflect.Descriptor instead.
+func (*MoveReport) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *MoveReport) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *MoveReport) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *MoveReport) GetSentBytes() int64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *MoveReport) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *MoveReport) GetReady() bool {
+	if x != nil {
+		return x.Ready
+	}
+	return false
+}
+
+func (x *MoveReport) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *MoveReport) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 // BackendStatus is one backend of a cluster.
 type BackendStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2376,7 +2592,7 @@ type BackendStatus struct {
 
 func (x *BackendStatus) Reset() {
 	*x = BackendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2388,7 +2604,7 @@ func (x *BackendStatus) String() string {
 func (*BackendStatus) ProtoMessage() {}
 
 func (x *BackendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[26]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2401,7 +2617,7 @@ func (x *BackendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendStatus.ProtoReflect.Descriptor instead.
 func (*BackendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{26}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *BackendStatus) GetName() string {
@@ -2468,16 +2684,17 @@ type Health struct {
 	FailoverDelayMs       uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
 	Paused                bool                   `protobuf:"varint,11,opt,name=paused,proto3" json:"paused,omitempty"`                                            // all of failed_services are only paused for a release
 	Succession            Health_Succession      `protobuf:"varint,12,opt,name=succession,proto3,enum=onelease.control.v1.Health_Succession" json:"succession,omitempty"`
-	DataDirectories       *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"`               // from the chosen backend: how many of its services have data, plus 1000 for each path with data that their settings name
+	DataDirectories       *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"`               // not 0 if its services have data, other than an older copy
 	ServesWithoutMajority bool                   `protobuf:"varint,14,opt,name=serves_without_majority,json=servesWithoutMajority,proto3" json:"serves_without_majority,omitempty"` // it has that setting
 	OwnerIsSilent         bool                   `protobuf:"varint,15,opt,name=owner_is_silent,json=ownerIsSilent,proto3" json:"owner_is_silent,omitempty"`                         // with that setting: the owner's machine neither accepts nor refuses its connections
+	Placement             *Placement             `protobuf:"bytes,16,opt,name=placement,proto3" json:"placement,omitempty"`                                                         // unset if data_directories may omit data
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2489,7 +2706,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[27]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2502,7 +2719,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{27}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Health) GetRoutersError() string {
@@ -2610,6 +2827,98 @@ func (x *Health) GetOwnerIsSilent() bool {
 	return false
 }
 
+func (x *Health) GetPlacement() *Placement {
+	if x != nil {
+		return x.Placement
+	}
+	return nil
+}
+
+// Placement is a backend's report on the services that can have data.
+type Placement struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Services      []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`  // their names, sorted
+	Starting      bool                   `protobuf:"varint,2,opt,name=starting,proto3" json:"starting,omitempty"` // one of them is not running yet, so it may be about to create data
+	Live          bool                   `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"`         // the backend knows that it is chosen
+	Move          *MoveReport            `protobuf:"bytes,4,opt,name=move,proto3" json:"move,omitempty"`          // of the last Move
+	Files         bool                   `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`       // its data is more than an empty directory that a plugin has asked for
+	Fresh         bool                   `protobuf:"varint,6,opt,name=fresh,proto3" json:"fresh,omitempty"`       // all of its data belongs to services that a change has added since its start
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Placement) Reset() {
+	*x = Placement{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Placement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Placement) ProtoMessage() {}
+
+func (x *Placement) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Placement.ProtoReflect.Descriptor instead.
+func (*Placement) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Placement) GetServices() []string {
+	if x != nil {
+		return x.Services
+	}
+	return nil
+}
+
+func (x *Placement) GetStarting() bool {
+	if x != nil {
+		return x.Starting
+	}
+	return false
+}
+
+func (x *Placement) GetLive() bool {
+	if x != nil {
+		return x.Live
+	}
+	return false
+}
+
+func (x *Placement) GetMove() *MoveReport {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+func (x *Placement) GetFiles() bool {
+	if x != nil {
+		return x.Files
+	}
+	return false
+}
+
+func (x *Placement) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return false
+}
+
 // Share is a backend as the owner sees it.
 type Share struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2625,7 +2934,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2637,7 +2946,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[28]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2959,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{28}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Share) GetName() string {
@@ -2708,7 +3017,7 @@ type Publication struct {
 
 func (x *Publication) Reset() {
 	*x = Publication{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +3029,7 @@ func (x *Publication) String() string {
 func (*Publication) ProtoMessage() {}
 
 func (x *Publication) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[29]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +3042,7 @@ func (x *Publication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publication.ProtoReflect.Descriptor instead.
 func (*Publication) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{29}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Publication) GetAtMs() int64 {
@@ -2781,7 +3090,7 @@ type NetDB struct {
 
 func (x *NetDB) Reset() {
 	*x = NetDB{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2793,7 +3102,7 @@ func (x *NetDB) String() string {
 func (*NetDB) ProtoMessage() {}
 
 func (x *NetDB) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[30]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2806,7 +3115,7 @@ func (x *NetDB) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetDB.ProtoReflect.Descriptor instead.
 func (*NetDB) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{30}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NetDB) GetAtMs() int64 {
@@ -2887,7 +3196,7 @@ type FrontendStatus struct {
 
 func (x *FrontendStatus) Reset() {
 	*x = FrontendStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2899,7 +3208,7 @@ func (x *FrontendStatus) String() string {
 func (*FrontendStatus) ProtoMessage() {}
 
 func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[31]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2912,7 +3221,7 @@ func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FrontendStatus.ProtoReflect.Descriptor instead.
 func (*FrontendStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{31}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *FrontendStatus) GetName() string {
@@ -3099,7 +3408,7 @@ type LeaseSetStatus struct {
 
 func (x *LeaseSetStatus) Reset() {
 	*x = LeaseSetStatus{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3111,7 +3420,7 @@ func (x *LeaseSetStatus) String() string {
 func (*LeaseSetStatus) ProtoMessage() {}
 
 func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[32]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3124,7 +3433,7 @@ func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseSetStatus.ProtoReflect.Descriptor instead.
 func (*LeaseSetStatus) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{32}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LeaseSetStatus) GetTerm() uint64 {
@@ -3186,7 +3495,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3198,7 +3507,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[33]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3211,7 +3520,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{33}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Revocations) GetNodes() []*Revocation {
@@ -3233,7 +3542,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3245,7 +3554,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[34]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3258,7 +3567,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{34}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Revocation) GetRole() string {
@@ -3294,7 +3603,7 @@ type FromRouter struct {
 
 func (x *FromRouter) Reset() {
 	*x = FromRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3306,7 +3615,7 @@ func (x *FromRouter) String() string {
 func (*FromRouter) ProtoMessage() {}
 
 func (x *FromRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[35]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3319,7 +3628,7 @@ func (x *FromRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromRouter.ProtoReflect.Descriptor instead.
 func (*FromRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{35}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FromRouter) GetName() string {
@@ -3355,7 +3664,7 @@ type ToRouter struct {
 
 func (x *ToRouter) Reset() {
 	*x = ToRouter{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3367,7 +3676,7 @@ func (x *ToRouter) String() string {
 func (*ToRouter) ProtoMessage() {}
 
 func (x *ToRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[36]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3380,7 +3689,7 @@ func (x *ToRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToRouter.ProtoReflect.Descriptor instead.
 func (*ToRouter) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{36}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ToRouter) GetName() string {
@@ -3431,7 +3740,7 @@ type RouterOrders struct {
 
 func (x *RouterOrders) Reset() {
 	*x = RouterOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3443,7 +3752,7 @@ func (x *RouterOrders) String() string {
 func (*RouterOrders) ProtoMessage() {}
 
 func (x *RouterOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[37]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3765,7 @@ func (x *RouterOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterOrders.ProtoReflect.Descriptor instead.
 func (*RouterOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{37}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RouterOrders) GetKey() []byte {
@@ -3581,7 +3890,7 @@ type TunnelOrders struct {
 
 func (x *TunnelOrders) Reset() {
 	*x = TunnelOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3593,7 +3902,7 @@ func (x *TunnelOrders) String() string {
 func (*TunnelOrders) ProtoMessage() {}
 
 func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[38]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3606,7 +3915,7 @@ func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelOrders.ProtoReflect.Descriptor instead.
 func (*TunnelOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TunnelOrders) GetOrders() []*TunnelOrders_Order {
@@ -3627,7 +3936,7 @@ type SuppliedTunnel struct {
 
 func (x *SuppliedTunnel) Reset() {
 	*x = SuppliedTunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3639,7 +3948,7 @@ func (x *SuppliedTunnel) String() string {
 func (*SuppliedTunnel) ProtoMessage() {}
 
 func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[39]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3652,7 +3961,7 @@ func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuppliedTunnel.ProtoReflect.Descriptor instead.
 func (*SuppliedTunnel) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{39}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SuppliedTunnel) GetOrder() uint64 {
@@ -3692,7 +4001,7 @@ type RouterReport struct {
 
 func (x *RouterReport) Reset() {
 	*x = RouterReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3704,7 +4013,7 @@ func (x *RouterReport) String() string {
 func (*RouterReport) ProtoMessage() {}
 
 func (x *RouterReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[40]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3717,7 +4026,7 @@ func (x *RouterReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
 func (*RouterReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{40}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RouterReport) GetState() ConnState {
@@ -3828,7 +4137,7 @@ type TunnelSpec struct {
 
 func (x *TunnelSpec) Reset() {
 	*x = TunnelSpec{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3840,7 +4149,7 @@ func (x *TunnelSpec) String() string {
 func (*TunnelSpec) ProtoMessage() {}
 
 func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[41]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3853,7 +4162,7 @@ func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
 func (*TunnelSpec) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
@@ -3884,7 +4193,7 @@ type RouterRequest struct {
 
 func (x *RouterRequest) Reset() {
 	*x = RouterRequest{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3896,7 +4205,7 @@ func (x *RouterRequest) String() string {
 func (*RouterRequest) ProtoMessage() {}
 
 func (x *RouterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[42]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3909,7 +4218,7 @@ func (x *RouterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
 func (*RouterRequest) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RouterRequest) GetId() uint64 {
@@ -3971,7 +4280,7 @@ type RouterReply struct {
 
 func (x *RouterReply) Reset() {
 	*x = RouterReply{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3983,7 +4292,7 @@ func (x *RouterReply) String() string {
 func (*RouterReply) ProtoMessage() {}
 
 func (x *RouterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[43]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3996,7 +4305,7 @@ func (x *RouterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
 func (*RouterReply) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RouterReply) GetId() uint64 {
@@ -4068,7 +4377,7 @@ type FromOwner struct {
 
 func (x *FromOwner) Reset() {
 	*x = FromOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4080,7 +4389,7 @@ func (x *FromOwner) String() string {
 func (*FromOwner) ProtoMessage() {}
 
 func (x *FromOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[44]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4093,7 +4402,7 @@ func (x *FromOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
 func (*FromOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{44}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FromOwner) GetAttach() bool {
@@ -4137,7 +4446,7 @@ type ToOwner struct {
 
 func (x *ToOwner) Reset() {
 	*x = ToOwner{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4149,7 +4458,7 @@ func (x *ToOwner) String() string {
 func (*ToOwner) ProtoMessage() {}
 
 func (x *ToOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[45]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4162,7 +4471,7 @@ func (x *ToOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
 func (*ToOwner) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ToOwner) GetDetached() bool {
@@ -4205,7 +4514,7 @@ type OwnerReport struct {
 
 func (x *OwnerReport) Reset() {
 	*x = OwnerReport{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4217,7 +4526,7 @@ func (x *OwnerReport) String() string {
 func (*OwnerReport) ProtoMessage() {}
 
 func (x *OwnerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[46]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4230,7 +4539,7 @@ func (x *OwnerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
 func (*OwnerReport) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
@@ -4274,7 +4583,7 @@ type OwnerOrders struct {
 
 func (x *OwnerOrders) Reset() {
 	*x = OwnerOrders{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4595,7 @@ func (x *OwnerOrders) String() string {
 func (*OwnerOrders) ProtoMessage() {}
 
 func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[47]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4608,7 @@ func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
 func (*OwnerOrders) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{47}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
@@ -4334,7 +4643,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4346,7 +4655,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[48]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4359,7 +4668,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{48}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -4388,7 +4697,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4400,7 +4709,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[49]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4413,7 +4722,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{49}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -4447,7 +4756,7 @@ type Destinations_Entry struct {
 
 func (x *Destinations_Entry) Reset() {
 	*x = Destinations_Entry{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4459,7 +4768,7 @@ func (x *Destinations_Entry) String() string {
 func (*Destinations_Entry) ProtoMessage() {}
 
 func (x *Destinations_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[50]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4500,7 +4809,7 @@ type TunnelOrders_Order struct {
 
 func (x *TunnelOrders_Order) Reset() {
 	*x = TunnelOrders_Order{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4512,7 +4821,7 @@ func (x *TunnelOrders_Order) String() string {
 func (*TunnelOrders_Order) ProtoMessage() {}
 
 func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[51]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4525,7 +4834,7 @@ func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelOrders_Order.ProtoReflect.Descriptor instead.
 func (*TunnelOrders_Order) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{38, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
 }
 
 func (x *TunnelOrders_Order) GetId() uint64 {
@@ -4560,7 +4869,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4572,7 +4881,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4585,7 +4894,7 @@ func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
 func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{41, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{45, 0}
 }
 
 func (x *TunnelSpec_Side) GetLength() int32 {
@@ -4619,7 +4928,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4631,7 +4940,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4644,7 +4953,7 @@ func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
 func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{43, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{47, 0}
 }
 
 func (x *RouterReply_Tunnel) GetHops() [][]byte {
@@ -4678,7 +4987,7 @@ type OwnerReport_Route struct {
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4690,7 +4999,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4703,7 +5012,7 @@ func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
 func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{46, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 func (x *OwnerReport_Route) GetName() string {
@@ -4774,7 +5083,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4786,7 +5095,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4799,7 +5108,7 @@ func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
 func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{47, 0}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{51, 0}
 }
 
 func (x *OwnerOrders_Route) GetName() string {
@@ -4963,7 +5272,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
 	"\rStatusRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\x8a\a\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xcc\a\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -4992,7 +5301,13 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"preference\x12'\n" +
 	"\x0fprivate_address\x18\x15 \x01(\tR\x0eprivateAddress\x123\n" +
 	"\x06choice\x18\x16 \x01(\v2\x1b.onelease.control.v1.ChoiceR\x06choice\x12\x16\n" +
-	"\x06paused\x18\x17 \x01(\bR\x06paused\"\xbf\x02\n" +
+	"\x06paused\x18\x17 \x01(\bR\x06paused\x12@\n" +
+	"\tunsettled\x18\x18 \x01(\v2\".onelease.control.v1.UnsettledDataR\tunsettled\"I\n" +
+	"\rUnsettledData\x12\x18\n" +
+	"\aholders\x18\x01 \x03(\tR\aholders\x12\x1e\n" +
+	"\n" +
+	"unreported\x18\x02 \x03(\tR\n" +
+	"unreported\"\xee\x02\n" +
 	"\x06Choice\x12\x16\n" +
 	"\x06chosen\x18\x01 \x01(\tR\x06chosen\x12\x18\n" +
 	"\aawaited\x18\x02 \x01(\bR\aawaited\x12\x18\n" +
@@ -5006,8 +5321,22 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x04lost\x18\b \x01(\bR\x04lost\x12\x19\n" +
 	"\bstand_in\x18\t \x01(\bR\astandIn\x12.\n" +
 	"\x10data_directories\x18\n" +
-	" \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01B\x13\n" +
-	"\x11_data_directories\"\xda\x01\n" +
+	" \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01\x12-\n" +
+	"\x04move\x18\v \x01(\v2\x19.onelease.control.v1.MoveR\x04moveB\x13\n" +
+	"\x11_data_directories\"&\n" +
+	"\x04Move\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\tR\x02to\"\xad\x01\n" +
+	"\n" +
+	"MoveReport\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
+	"\x04step\x18\x02 \x01(\tR\x04step\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\x03 \x01(\x03R\tsentBytes\x12\x16\n" +
+	"\x06paused\x18\x04 \x01(\bR\x06paused\x12\x14\n" +
+	"\x05ready\x18\x05 \x01(\bR\x05ready\x12\x14\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\x12\x18\n" +
+	"\awarning\x18\a \x01(\tR\awarning\"\xda\x01\n" +
 	"\rBackendStatus\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x12\x18\n" +
@@ -5015,7 +5344,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\xef\x05\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\xad\x06\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
@@ -5036,14 +5365,22 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"succession\x12.\n" +
 	"\x10data_directories\x18\r \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01\x126\n" +
 	"\x17serves_without_majority\x18\x0e \x01(\bR\x15servesWithoutMajority\x12&\n" +
-	"\x0fowner_is_silent\x18\x0f \x01(\bR\rownerIsSilent\"u\n" +
+	"\x0fowner_is_silent\x18\x0f \x01(\bR\rownerIsSilent\x12<\n" +
+	"\tplacement\x18\x10 \x01(\v2\x1e.onelease.control.v1.PlacementR\tplacement\"u\n" +
 	"\n" +
 	"Succession\x12\x1a\n" +
 	"\x16SUCCESSION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12SUCCESSION_PENDING\x10\x01\x12\x19\n" +
 	"\x15SUCCESSION_BY_COMMAND\x10\x02\x12\x18\n" +
 	"\x14SUCCESSION_AUTOMATIC\x10\x03B\x13\n" +
-	"\x11_data_directories\"\x9b\x01\n" +
+	"\x11_data_directories\"\xb8\x01\n" +
+	"\tPlacement\x12\x1a\n" +
+	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1a\n" +
+	"\bstarting\x18\x02 \x01(\bR\bstarting\x12\x12\n" +
+	"\x04live\x18\x03 \x01(\bR\x04live\x123\n" +
+	"\x04move\x18\x04 \x01(\v2\x1f.onelease.control.v1.MoveReportR\x04move\x12\x14\n" +
+	"\x05files\x18\x05 \x01(\bR\x05files\x12\x14\n" +
+	"\x05fresh\x18\x06 \x01(\bR\x05fresh\"\x9b\x01\n" +
 	"\x05Share\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x18\n" +
@@ -5267,7 +5604,7 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
 var file_balancer_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
 	(Health_Succession)(0),     // 1: onelease.control.v1.Health.Succession
@@ -5297,37 +5634,41 @@ var file_balancer_controlpb_control_proto_goTypes = []any{
 	(*LookReply)(nil),          // 25: onelease.control.v1.LookReply
 	(*StatusRequest)(nil),      // 26: onelease.control.v1.StatusRequest
 	(*Status)(nil),             // 27: onelease.control.v1.Status
-	(*Choice)(nil),             // 28: onelease.control.v1.Choice
-	(*BackendStatus)(nil),      // 29: onelease.control.v1.BackendStatus
-	(*Health)(nil),             // 30: onelease.control.v1.Health
-	(*Share)(nil),              // 31: onelease.control.v1.Share
-	(*Publication)(nil),        // 32: onelease.control.v1.Publication
-	(*NetDB)(nil),              // 33: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),     // 34: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),     // 35: onelease.control.v1.LeaseSetStatus
-	(*Revocations)(nil),        // 36: onelease.control.v1.Revocations
-	(*Revocation)(nil),         // 37: onelease.control.v1.Revocation
-	(*FromRouter)(nil),         // 38: onelease.control.v1.FromRouter
-	(*ToRouter)(nil),           // 39: onelease.control.v1.ToRouter
-	(*RouterOrders)(nil),       // 40: onelease.control.v1.RouterOrders
-	(*TunnelOrders)(nil),       // 41: onelease.control.v1.TunnelOrders
-	(*SuppliedTunnel)(nil),     // 42: onelease.control.v1.SuppliedTunnel
-	(*RouterReport)(nil),       // 43: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 44: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 45: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 46: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 47: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 48: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 49: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 50: onelease.control.v1.OwnerOrders
-	(*Renew)(nil),              // 51: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 52: onelease.control.v1.Renewed
-	(*Destinations_Entry)(nil), // 53: onelease.control.v1.Destinations.Entry
-	(*TunnelOrders_Order)(nil), // 54: onelease.control.v1.TunnelOrders.Order
-	(*TunnelSpec_Side)(nil),    // 55: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 56: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 57: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 58: onelease.control.v1.OwnerOrders.Route
+	(*UnsettledData)(nil),      // 28: onelease.control.v1.UnsettledData
+	(*Choice)(nil),             // 29: onelease.control.v1.Choice
+	(*Move)(nil),               // 30: onelease.control.v1.Move
+	(*MoveReport)(nil),         // 31: onelease.control.v1.MoveReport
+	(*BackendStatus)(nil),      // 32: onelease.control.v1.BackendStatus
+	(*Health)(nil),             // 33: onelease.control.v1.Health
+	(*Placement)(nil),          // 34: onelease.control.v1.Placement
+	(*Share)(nil),              // 35: onelease.control.v1.Share
+	(*Publication)(nil),        // 36: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 37: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 38: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 39: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 40: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 41: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 42: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 43: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 44: onelease.control.v1.RouterOrders
+	(*TunnelOrders)(nil),       // 45: onelease.control.v1.TunnelOrders
+	(*SuppliedTunnel)(nil),     // 46: onelease.control.v1.SuppliedTunnel
+	(*RouterReport)(nil),       // 47: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 48: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 49: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 50: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 51: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 52: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 53: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 54: onelease.control.v1.OwnerOrders
+	(*Renew)(nil),              // 55: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 56: onelease.control.v1.Renewed
+	(*Destinations_Entry)(nil), // 57: onelease.control.v1.Destinations.Entry
+	(*TunnelOrders_Order)(nil), // 58: onelease.control.v1.TunnelOrders.Order
+	(*TunnelSpec_Side)(nil),    // 59: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 60: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 61: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 62: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	6,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
@@ -5337,7 +5678,7 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	18, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
 	23, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
 	25, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	38, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	42, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
 	7,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
 	8,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
 	11, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
@@ -5346,67 +5687,71 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	10, // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
 	18, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
 	24, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	39, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
-	36, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	43, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	40, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
 	5,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
-	53, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
+	57, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
 	13, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
 	16, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
 	15, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
 	19, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
-	29, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
+	32, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
 	8,  // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	34, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	35, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	32, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	33, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
-	29, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
-	28, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
-	30, // 32: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
-	31, // 33: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
-	1,  // 34: onelease.control.v1.Health.succession:type_name -> onelease.control.v1.Health.Succession
-	13, // 35: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	35, // 36: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	44, // 37: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
-	37, // 38: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	43, // 39: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	46, // 40: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
-	40, // 41: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	45, // 42: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
-	35, // 43: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	41, // 44: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
-	54, // 45: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
-	13, // 46: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
-	0,  // 47: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	13, // 48: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	44, // 49: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	42, // 50: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
-	55, // 51: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	55, // 52: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	2,  // 53: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	14, // 54: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	56, // 55: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	56, // 56: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	49, // 57: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	38, // 58: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	51, // 59: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	50, // 60: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	39, // 61: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	52, // 62: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	57, // 63: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	58, // 64: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	0,  // 65: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	3,  // 66: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	20, // 67: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	26, // 68: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	4,  // 69: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	21, // 70: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	27, // 71: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	69, // [69:72] is the sub-list for method output_type
-	66, // [66:69] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	38, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	39, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	36, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	37, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	32, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
+	29, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
+	28, // 32: onelease.control.v1.Status.unsettled:type_name -> onelease.control.v1.UnsettledData
+	30, // 33: onelease.control.v1.Choice.move:type_name -> onelease.control.v1.Move
+	33, // 34: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
+	35, // 35: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
+	1,  // 36: onelease.control.v1.Health.succession:type_name -> onelease.control.v1.Health.Succession
+	34, // 37: onelease.control.v1.Health.placement:type_name -> onelease.control.v1.Placement
+	31, // 38: onelease.control.v1.Placement.move:type_name -> onelease.control.v1.MoveReport
+	13, // 39: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	39, // 40: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	48, // 41: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	41, // 42: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	47, // 43: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	50, // 44: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	44, // 45: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	49, // 46: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	39, // 47: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	45, // 48: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
+	58, // 49: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
+	13, // 50: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
+	0,  // 51: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	13, // 52: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	48, // 53: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	46, // 54: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
+	59, // 55: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	59, // 56: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	2,  // 57: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	14, // 58: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	60, // 59: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	60, // 60: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	53, // 61: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	42, // 62: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	55, // 63: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	54, // 64: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	43, // 65: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	56, // 66: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	61, // 67: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	62, // 68: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	0,  // 69: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	3,  // 70: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	20, // 71: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	26, // 72: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	4,  // 73: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	21, // 74: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	27, // 75: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	73, // [73:76] is the sub-list for method output_type
+	70, // [70:73] is the sub-list for method input_type
+	70, // [70:70] is the sub-list for extension type_name
+	70, // [70:70] is the sub-list for extension extendee
+	0,  // [0:70] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -5437,16 +5782,16 @@ func file_balancer_controlpb_control_proto_init() {
 		(*BalancerMessage_Revocations)(nil),
 		(*BalancerMessage_Destinations)(nil),
 	}
-	file_balancer_controlpb_control_proto_msgTypes[25].OneofWrappers = []any{}
-	file_balancer_controlpb_control_proto_msgTypes[27].OneofWrappers = []any{}
-	file_balancer_controlpb_control_proto_msgTypes[47].OneofWrappers = []any{}
+	file_balancer_controlpb_control_proto_msgTypes[26].OneofWrappers = []any{}
+	file_balancer_controlpb_control_proto_msgTypes[30].OneofWrappers = []any{}
+	file_balancer_controlpb_control_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   56,
+			NumMessages:   60,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -142,21 +142,17 @@ func (c *journalCluster) expectAwaited(m *upMachine) {
 	awaitStatus(c.T, m.dir, texts...)
 }
 
-// bringBack copies the data of the first east, which has stopped, and chooses a machine.
-func (c *journalCluster) bringBack(m *upMachine, name string) {
+// bringBack restores the data of the first east, which has stopped, on another machine.
+func (c *journalCluster) bringBack(m *upMachine) {
 	c.Helper()
 	c.expectAwaited(m)
 	for _, site := range journalSites {
-		r := readRecipe(c.T, recoveryPage, "## Bring back a live copy", "\n## ")
-		for len(r.commands) > 1 {
-			words := r.next("saved", journalDir(c.east, site), "app", site)
-			command := exec.Command(words[0], words[1:]...)
-			command.Dir = filepath.Dir(m.dir)
-			if out, err := command.CombinedOutput(); err != nil {
-				c.Fatalf("%s: %v\n%s", words, err, out)
-			}
+		r := readRecipe(c.T, recoveryPage, "## Bring back a live copy", "\n- ")
+		pack, restore, _ := strings.Cut(strings.Join(r.next("saved", journalDir(c.east, site), "app", site, "--dir site", "--dir "+m.dir), " "), " | onelease ")
+		archive := testkit.Must(exec.Command("sh", "-c", pack).Output())
+		if got := try(c.T, string(archive), strings.Fields(restore)...); got.code != 0 {
+			c.Fatalf("onelease %s = %+v, want success", restore, got)
 		}
-		awaitCommand(c.T, 0, nil, r.nextOn(m, "east", name, "app", site)...)
 	}
 	c.expectServed()
 }
@@ -221,7 +217,7 @@ func (c *journalCluster) replaceAndShrink() {
 	south := c.join("south", c.west)
 	c.expectAwaited(south)
 	c.applyList(south, "south") // which must not choose it
-	c.bringBack(south, "south")
+	c.bringBack(south)
 
 	readRecipe(c.T, clusterPage, "| shrink to one |", "\n")
 	remove("west", c.west, south)
@@ -245,12 +241,12 @@ func (c *journalCluster) repairDisk() {
 
 	testkit.WriteFile(c.T, filepath.Join(journalDir(repaired, "app"), "journal"), "", 0o600) // a reboot interrupts the copy
 	c.restart(repaired)
-	c.bringBack(repaired, "east")
+	c.bringBack(repaired)
 	c.restart(repaired)
 	c.expectServed()
 }
 
-// copyBeforeTheStart needs no choice, and neither does a plugin without data.
+// copyBeforeTheStart needs a choice, but a plugin without data does not.
 func (c *journalCluster) copyBeforeTheStart() {
 	const site = "[[site]]\nname = 'plain'\none-at-a-time = ['east']\nservice = [{ name = 'plain', path = %q, settings = { root = %q } }]\n"
 	do(c.T, c.east.applying(do(c.T, "apply", "--show", "--dir", c.east.dir)+fmt.Sprintf(site, sitePlugin(c.T, "1.0"), page(c.T, "plain")))...)
@@ -266,13 +262,17 @@ func (c *journalCluster) copyBeforeTheStart() {
 		testkit.Check(c.T, os.CopyFS(journalDir(m, site), os.DirFS(journalDir(c.east, site))))
 	}
 	m.follow("", "--cluster", m.address, "--name", "east", "--join", c.west.invite(1))
-	c.expectServed()
 	c.awaitPages(plain, "plain")
+	c.expectAwaited(m)
+	for _, site := range journalSites {
+		awaitCommand(c.T, 0, nil, "cluster", "choose", "east", "--destination", site, "--dir", m.dir)
+	}
+	c.expectServed()
 }
 
 func (c *journalCluster) forgetTheRemoval() {
 	c.recoverWest()
-	c.bringBack(c.join("east", c.west), "east")
+	c.bringBack(c.join("east", c.west))
 }
 
 func (c *journalCluster) recoverWest() {
@@ -289,7 +289,7 @@ func (c *journalCluster) loseMajority() {
 		awaitCommand(c.T, 0, nil, readRecipe(c.T, clusterPage, "It is now a cluster of one.", "\n## ").nextOn(c.west, "NAME", name)...)
 	}
 	c.join("east", c.west) // which is listed, but must not get the live copy, now or later
-	c.bringBack(c.west, "west")
+	c.bringBack(c.west)
 
 	awaitStatus(c.T, c.west.dir, "up is ready", "west stands in for a lost machine")
 	c.restart(c.west)

@@ -239,7 +239,7 @@ func TestDataRecipesWithoutACopy(t *testing.T) {
 	wantInOutput(t, successor.stderr, "may save data in")
 
 	g.build("next")
-	g.apply(fromDataPage(t, `without the copy, set '(.*?)'`))
+	g.apply("unmanaged-data = true")
 	g.apply("")
 	g.expect("next", false)
 	if strings.Contains(g.printed, "data.before-") {

@@ -38,8 +38,9 @@ others. "onelease status" shows the progress too.
 In a cluster NAME may also be a machine, or a separate backend. Its routers are drained, and its
 services get no new streams. HTTP connections move after their next response. After drain-limit,
 most large downloads continue on another machine, and other streams are reset. --wait then
-returns when the machine's applications can be stopped, without waiting for its routers. This
-needs state version 6.
+returns when the machine's applications can be stopped, without waiting for its routers.
+A site whose plugins have their data on the machine first moves to another, as with
+"onelease cluster choose". If that fails, the machine is not drained.
 
 Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease drain a --dir /var/lib/onelease/site-1

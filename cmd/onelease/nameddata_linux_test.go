@@ -47,7 +47,7 @@ func TestNamedDatabaseIsAwaited(t *testing.T) {
 	notes := do(t, encrypted(t, "restore", backup, "--dir", m.dir, "--address", m.address)...)
 	wantInOutput(t, notes, db+"/journal", "onelease cluster choose east --destination app")
 	m.follow("", "--cluster", m.address)
-	awaitStatus(t, m.dir, "waiting for the data that east had", "put it in "+db+"/journal")
+	awaitStatus(t, m.dir, "waiting for the data that east had", " and "+db+"/journal")
 	time.Sleep(15 * time.Second) // longer than a permit
 	if userfile.Exists(db) {
 		t.Fatalf("%s was created while its data is awaited", db)

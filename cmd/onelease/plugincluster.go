@@ -42,6 +42,7 @@ type rolloutStep struct {
 const (
 	stepReloaded = "reloaded"
 	stepFailed   = "failed"
+	stepStandby  = "standby" // another backend has the data
 	stepAbsent   = "absent"  // the backend has no such service
 	stepDown     = "down"    // the backend was not asked
 	stepPending  = "pending" // an earlier backend failed
@@ -154,6 +155,8 @@ func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service strin
 		s.Result = stepFailed
 	case r.Absent:
 		s.Result = stepAbsent
+	case r.StandsBy != "":
+		s.Result = stepStandby
 	default:
 		s.Result = stepReloaded
 	}
@@ -182,6 +185,7 @@ func (s rolloutStep) text(w io.Writer, service string) {
 	fmt.Fprintf(w, "backend %s: %s\n", s.label(), map[string]string{
 		stepReloaded: fmt.Sprintf("reloaded, version %s, SHA-256 %.16s", cmp.Or(s.Version, "unknown"), s.SHA256),
 		stepFailed:   "FAILED",
+		stepStandby:  fmt.Sprintf("stands by without the data, SHA-256 %.16s", s.SHA256),
 		stepAbsent:   "skipped, has no service " + service,
 		stepSpared:   "skipped, runs the earlier version",
 		stepDown:     "skipped, is down",
@@ -200,8 +204,12 @@ func (v rolloutView) with(result string) []rolloutStep {
 func (v rolloutView) text(w io.Writer) {
 	done := v.with(stepReloaded)
 	fmt.Fprintf(w, "%s %s on %s.\n", either(v.verb == reload.Rollback, "Rolled back", "Reloaded"), v.Service, quantity.Of(len(done), "backend"))
-	if slices.ContainsFunc(done, func(s rolloutStep) bool { return s.SHA256 != done[0].SHA256 }) {
+	differs := func(s rolloutStep) bool { return len(done) > 0 && s.SHA256 != done[0].SHA256 }
+	switch {
+	case slices.ContainsFunc(done, differs):
 		fmt.Fprintln(w, "Their programs differ. Unless that is intended, put the same program at the service's path on each machine, and reload again.")
+	case slices.ContainsFunc(v.with(stepStandby), differs):
+		fmt.Fprintln(w, "A backend that stands by has another program. The site can move there once the running one is at the service's path.")
 	}
 }
 
@@ -215,6 +223,9 @@ func (v rolloutView) err() error {
 	}
 	if len(v.with(stepReloaded)) == 0 && len(v.with(stepSpared)) > 0 {
 		return errors.New("the backends disagree on which version is the earlier one: roll back each without --cluster")
+	}
+	if len(v.with(stepReloaded)) == 0 && len(v.with(stepStandby)) > 0 {
+		return errors.New("no backend runs the service: see onelease status")
 	}
 	if len(v.with(stepReloaded)) == 0 {
 		return fmt.Errorf("no backend has a service %q: see onelease status on their machines", v.Service)

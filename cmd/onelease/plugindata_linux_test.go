@@ -170,25 +170,3 @@ func TestKillDuringAMigrationLeavesTheData(t *testing.T) {
 		t.Errorf("data after the restart = %v, want index.html alone", entries)
 	}
 }
-
-func TestPlanWarnsOfUnreplicatedData(t *testing.T) {
-	skipDeployments(t)
-	w := sitesOnOneleaseRouters(t)
-	program := scriptPlugin(t, "notes", writesNote)
-	listing := func(machines, keys string) string {
-		return strings.Replace(w.notesSite(program, keys), "name = 'app'", "name = 'app'\none-at-a-time = "+machines, 1)
-	}
-	w.follow(listing("['east', 'west']", ""), "--cluster", testkit.ReserveAddr(t), "--name", "east")
-	awaitStatus(t, w.dir, "a machine that takes over serves its own")
-
-	for definition, want := range map[string]bool{
-		listing("['east', 'west']", ""):                      true,
-		listing("['east']", ""):                              false,
-		listing("['east', 'west']", "unmanaged-data = true"): false,
-	} {
-		plan := try(t, "", append(w.applying(definition)[:4], "--dry-run")...)
-		if warns := strings.Contains(plan.stdout, "is not replicated"); warns != want || !strings.Contains(plan.stdout, "Replace ") {
-			t.Errorf("plan for\n%s= %+v, want a warning = %v", definition, plan, want)
-		}
-	}
-}

@@ -103,6 +103,10 @@ func replaceCommand(verb reload.Verb, request func(ctx context.Context, control,
 type reloadedView serviceset.ServiceStatus
 
 func (v reloadedView) text(w io.Writer) {
+	if v.StandsBy != "" {
+		fmt.Fprintf(w, "Installed %s. It stays stopped, since %s.\n", v.Name, v.StandsBy)
+		return
+	}
 	if len(v.Instances) == 0 {
 		fmt.Fprintf(w, "Reloaded %s.\n", v.Name)
 		return

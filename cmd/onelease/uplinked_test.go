@@ -1,14 +1,20 @@
 package main
 
 import (
+	"context"
+	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/testkit"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/testkit/edgetest"
 	"github.com/onelease/onelease/machine"
 )
 
@@ -56,4 +62,40 @@ func TestLinkedMachine(t *testing.T) {
 	successor.process, successor.view = successor.up("--config", successor.file, "--cluster", successor.address)
 	awaitCommand(t, 0, []string{"linked is chosen"}, "cluster", "choose", "linked", "--dir", dir)
 	w.awaitPages(dest, "successor")
+}
+
+// TestLinkedDataStaysWithItsMachine lets a second linked program join one that has a file.
+func TestLinkedDataStaysWithItsMachine(t *testing.T) {
+	w := newEdgeWorld(t)
+	var starts atomic.Int32
+	service := backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		dir, err := backend.StateDirectory(ctx)
+		if err != nil {
+			return err
+		}
+		text := fmt.Sprint("start ", starts.Add(1))
+		if err := os.WriteFile(filepath.Join(dir, "notes"), []byte(text), 0o600); err != nil {
+			return err
+		}
+		return ct.Page(text).Serve(ctx, node)
+	})
+	link := func(name string, edge *edgetest.Edge, token string) (*machine.Machine, string) {
+		dir := filepath.Join(testkit.SocketDir(t), name)
+		config := onelease.Config{Dir: dir, Routers: []onelease.Router{{Name: "a", Edge: edge.Dir}}, Service: service, Logger: slog.New(slog.DiscardHandler)}
+		m := testkit.Must(machine.Start(config, machine.Options{Address: testkit.ReserveAddr(t), Name: name, Token: token}))
+		t.Cleanup(func() { m.Close() })
+		return m, dir
+	}
+
+	east, eastDir := link("east", w.a, "")
+	w.awaitPages(east.Destination(), "start 1")
+	_, westDir := link("west", w.b, do(t, "cluster", "invite", "--role", "node", "--dir", eastDir))
+	awaitStatus(t, westDir, "up is ready", "stands by, since east has the site's data")
+	fails(t, exitFailed, []string{"the data of a linked program", "--drop data"}, "", "drain", "east", "--dir", westDir)
+	if n := starts.Load(); n != 1 {
+		t.Errorf("the service has started %d times, want only on east", n)
+	}
+
+	do(t, "cluster", "choose", "west", "--drop", "data", "--dir", westDir)
+	w.awaitPages(east.Destination(), "start 2")
 }

@@ -71,6 +71,7 @@ type tenure struct {
 	mu      sync.Mutex
 	endedAt time.Time // when the backend last gave up a permit
 	final   bool      // the backend is stopping, and takes no more permits
+	paused  bool      // it takes none while its data moves
 }
 
 // exclusive reports whether only the owner serves, by a setting of this backend or of another.
@@ -81,7 +82,7 @@ func (c *candidate) serveUntil(t time.Time) {
 	c.tenure.mu.Lock()
 	defer c.tenure.mu.Unlock()
 	defer c.tenure.MarkKnown()
-	if c.tenure.final {
+	if c.tenure.final || c.tenure.paused {
 		t = time.Now()
 	}
 
@@ -94,6 +95,16 @@ func (c *candidate) serveUntil(t time.Time) {
 	}
 	if chosen != wasChosen && !t.IsZero() {
 		c.site.log.Info("choice of this backend changed", "chosen", chosen)
+	}
+}
+
+// setPaused gives up the permit, or lets the next one apply.
+func (c *candidate) setPaused(paused bool) {
+	c.tenure.mu.Lock()
+	c.tenure.paused = paused
+	c.tenure.mu.Unlock()
+	if paused {
+		c.serveUntil(time.Now())
 	}
 }
 

@@ -2,6 +2,7 @@ package changes
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -14,6 +15,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // writeInterval is the delay between a writer's posts to one port.
@@ -211,8 +214,9 @@ func (r *run) survivors() (problems []string) {
 	}
 
 	for _, m := range r.deployment.machines {
-		if n := bytes.Count(environments, []byte("STATE_DIRECTORY="+m.state()+"/")); n != plugins {
-			problems = append(problems, fmt.Sprintf("%s has %d processes of plugins, want %d", m.name, n, plugins))
+		running := plugins - m.standingBy()
+		if n := bytes.Count(environments, []byte("STATE_DIRECTORY="+m.state()+"/")); n != running {
+			problems = append(problems, fmt.Sprintf("%s has %d processes of plugins, want %d", m.name, n, running))
 		}
 		log := m.log.String()
 		log = log[max(0, strings.LastIndex(log, exitMark)):]
@@ -221,4 +225,45 @@ func (r *run) survivors() (problems []string) {
 		}
 	}
 	return problems
+}
+
+// standingBy counts the plugins whose data other machines have.
+func (m *machine) standingBy() (n int) {
+	s, _ := m.status() // the report shows an error
+	for _, site := range s.sites() {
+		for _, v := range site.Backend.Services {
+			if v.StandsBy != "" {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+// followLists moves the data of each site whose next list lacks its machine, as the refusal of that list advises.
+func (r *run) followLists(next definition) {
+	s, _ := r.deployment.machines[0].status()
+	for _, c := range s.Checks {
+		name, isChoice := strings.CutSuffix(c.Name, "chosen")
+		holder, rest, hasData := strings.Cut(c.Text, " serves alone, since it has the site's data")
+		site := next.site(cmp.Or(strings.TrimSuffix(name, "/"), mainSite))
+		hasList := strings.Contains(rest, "order of preference")
+		if !isChoice || hasList || site == nil || site.oneAtATime == nil {
+			continue
+		}
+		if hasData && holder != site.oneAtATime[0] {
+			r.choose(site.name, site.oneAtATime[0])
+		}
+	}
+}
+
+// hasUnmanagedFiles reports whether the machine has live data of one of a definition's unmanaged plugins.
+func (m *machine) hasUnmanagedFiles(def definition) bool {
+	return slices.ContainsFunc(def, func(s site) bool {
+		return slices.ContainsFunc(s.plugins(), func(v service) bool {
+			service := filepath.Dir(m.dataDir(s.name, v))
+			isOlderCopy := userfile.Exists(filepath.Join(service, "../../not-live"))
+			return v.unmanaged && !isOlderCopy && userfile.Exists(filepath.Join(service, "versions"))
+		})
+	})
 }

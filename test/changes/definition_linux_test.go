@@ -289,14 +289,15 @@ func (g *generator) withFault(st step, now, next definition) definition {
 		}
 		s.services[0] = home
 	}
-	breakPlugin := func(machine string) {
+	// A plugin runs only on the machine with its data, so it has its defect on all.
+	breakPlugin := func() {
 		if !inBook {
-			breakHome(&next[0], plugin, f, machine)
+			breakHome(&next[0], plugin, f, "")
 			return
 		}
 		services := next.site(g.book).services
 		book := g.newBook()
-		book.defect, book.defectOn = f, machine
+		book.defect = f
 		services[len(services)-1] = book
 	}
 	kept := func(is func(s site) bool) *site {
@@ -309,13 +310,11 @@ func (g *generator) withFault(st step, now, next definition) definition {
 	}
 
 	switch f {
-	case noStart, answers500, exitsLate:
-		breakPlugin(pick(g, "", last))
-	case killsHost:
-		breakPlugin(last)
+	case noStart, answers500, exitsLate, killsHost:
+		breakPlugin()
 	case brokenTarget:
 		machine := last
-		if now[0].oneAtATime != nil {
+		if now[0].oneAtATime != nil || len(now[0].plugins())+len(next[0].plugins()) > 0 {
 			machine = "" // on all, since only the live copy's target must work
 		}
 		breakHome(&next[0], proxy, f, machine)
@@ -324,7 +323,7 @@ func (g *generator) withFault(st step, now, next definition) definition {
 		if s == nil {
 			return nil
 		}
-		breakHome(s, plugin, exitsLate, last)
+		breakHome(s, plugin, exitsLate, "")
 	case deletedClient:
 		s := kept(func(s site) bool { return len(s.clients) > 1 })
 		if s == nil {

@@ -303,7 +303,7 @@ func (d *deployment) pluginFile(v service) string {
 	if _, err := os.Stat(path); err == nil {
 		return path
 	}
-	script := fmt.Sprintf("#!/bin/sh\nexec %q %d %q %q %q %t\n", d.plugin, v.port, v.text, v.defect, v.defectOn, v.savesAtStop)
+	script := fmt.Sprintf("#!/bin/sh\nexec %q %d %q %q %t\n", d.plugin, v.port, v.text, v.defect, v.savesAtStop)
 	return testkit.WriteFile(d.t, path, script, 0o755)
 }
 

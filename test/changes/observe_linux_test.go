@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -62,6 +63,7 @@ type siteStatus struct {
 	Backend           struct {
 		Services []struct {
 			Name, Kind, Error string
+			StandsBy          string `json:"stands_by"`
 			Instances         []struct{ State, SHA256 string }
 		}
 	}
@@ -114,6 +116,8 @@ const (
 	liveCopyOf = "live copy of "
 )
 
+var listedChoice = regexp.MustCompile(`^(\w+) serves alone.*; the order of preference is ([^;]*)`)
+
 // report returns the status of all machines and the replicated state, and the addresses of the sites.
 func (d *deployment) report() (f facts, addresses map[string]string) {
 	f, addresses = facts{}, map[string]string{}
@@ -127,14 +131,13 @@ func (d *deployment) report() (f facts, addresses map[string]string) {
 		f[m.name+": ready"] = fmt.Sprint(s.Ready)
 		for _, c := range s.Checks {
 			site, isChoice := strings.CutSuffix(c.Name, "chosen")
-			if chosen, list, ok := strings.Cut(c.Text, " serves alone; "); isChoice && ok {
+			if match := listedChoice.FindStringSubmatch(c.Text); isChoice && match != nil {
 				site = cmp.Or(strings.TrimSuffix(site, "/"), mainSite)
-				list, _, _ = strings.Cut(list, "; last moved")
-				f[m.name+": "+liveCopyOf+site], f[m.name+": list of "+site] = chosen, list
+				f[m.name+": "+liveCopyOf+site], f[m.name+": list of "+site] = match[1], match[2]
 			}
 			// The machines' SAM ports differ.
 			isExpected := c.Name == "settings" && strings.Contains(c.Text, "sam")
-			isExpected = isExpected || strings.HasSuffix(c.Name, "replication") // each machine has its own notes
+			isExpected = isExpected || strings.Contains(c.Text, "is split over") // as after unmanaged-data
 			if !c.OK && !isIncidental(c.Name) && !isExpected {
 				f[m.name+failing+c.Name] = c.Text
 			}
@@ -148,7 +151,11 @@ func (d *deployment) report() (f facts, addresses map[string]string) {
 			addresses[site.Name] = site.Destination
 			f[m.name+": address of "+site.Name] = d.describeAddress(site.Name, site.Destination)
 			for _, v := range site.Backend.Services {
-				f[m.name+": service "+site.Name+"/"+v.Name] = fmt.Sprint(v.Kind, v.Instances, v.Error)
+				subject := "service " + site.Name + "/" + v.Name
+				f[m.name+": "+subject] = fmt.Sprint(v.Kind, v.Error)
+				if v.StandsBy == "" { // without a list, any machine may have the data
+					f[fmt.Sprint(subject, " runs ", v.Instances)] = "yes"
+				}
 			}
 		}
 	}

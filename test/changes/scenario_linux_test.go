@@ -164,6 +164,9 @@ func (r *run) take(name string, st step) {
 	if st.choose {
 		r.chooseUnlisted(next)
 	}
+	if st.fault != otherLiveCopy {
+		r.followLists(next)
+	}
 	if st.hold != "" {
 		r.holdStreams(st.hold)
 	}
@@ -407,10 +410,11 @@ func (r *run) reload(st step, next definition) outcome {
 	// A reload does not hide data, so the operator follows the advice of its error.
 	giveUpData := func(m *machine, from, to definition) bool {
 		def := from.givingUpData(to)
-		if def != nil {
-			mustReload(m, def)
+		if def == nil || !m.hasUnmanagedFiles(def) {
+			return false
 		}
-		return def != nil
+		mustReload(m, def)
+		return true
 	}
 
 	for i, m := range r.deployment.machines {

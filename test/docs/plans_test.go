@@ -108,16 +108,17 @@ var plans = map[string]Plan{
 	}},
 	"docs/deploying.md":           {Notes: []Note{{Of: "sudo", Each: true, Not: "packaging/testmonth.sh runs it"}, {Of: "#: revision", Not: "a part of the output"}}},
 	"docs/replicated-database.md": {Notes: []Note{{Each: true, Not: "packaging/testboard.sh runs it"}}},
-	"docs/plugin-data.md":         {Notes: []Note{{Each: true, Not: "TestMoveData, TestBackupRecipes, TestDataRecipesWithRevisions and packaging/testrestore.sh run it"}}},
+	"docs/plugin-data.md":         {Notes: []Note{{Each: true, Not: "TestDataMovesWithItsSite, TestBackupRecipes, TestDataRecipesWithRevisions and packaging/testrestore.sh run it"}}},
 	"docs/tutorial.md": {Notes: []Note{
 		{Of: "curl -x", Before: []string{"until curl --fail --silent -x http://127.0.0.1:4444 http://plugin.i2p/; do sleep 0.2; done"}},
 		{Of: "curl -x", Again: true},
 		{Of: "cat > greeter/main_test.go", Stop: []string{"onelease simnet --plugin"}},
 		{Of: "onelease apply", Prints: "(3 of 3)", Before: []string{"until onelease status --dir greeter/west | grep -q '3 of 3 up'; do sleep 0.5; done"}},
 		{Of: "curl --fail", Again: true},
-		{Of: "onelease status", Prints: "1 more failure"},
+		{Of: "onelease cluster choose", Prints: "has moved to north"},
+		{Of: "onelease status", Prints: "site main depends on north"},
 		{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
-		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on north, west"},
+		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
 	}},
 	"docs/abuse.md": {
 		Given: concat(edge, []string{
@@ -157,8 +158,7 @@ var plans = map[string]Plan{
 		Notes: []Note{
 			{Of: "onelease cluster remove east", Not: "it needs another machine, as in TestEachDamagedFileHasARemedy"},
 			{Of: "onelease up --dir site-new", Not: "it runs on another machine, as in TestRecipesKeepData"},
-			{Of: "mv site/sites", Not: "it needs a lost machine, as in TestRecipesKeepData"},
-			{Of: "onelease cluster choose east", Not: "it needs a lost machine, as in TestRecipesKeepData"},
+			{Of: "tar -c -C saved", Not: "it needs a lost machine, as in TestRecipesKeepData"},
 			{Of: "onelease restore", Stop: []string{"onelease up"}},
 		},
 	},

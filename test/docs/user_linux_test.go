@@ -32,6 +32,18 @@ func TestTutorial(t *testing.T) {
 	runAndLog(t, tutorial, program(t), envUser+"=../..")
 }
 
+// listedTutorial is the plan of the tutorials whose guest book has one-at-a-time.
+var listedTutorial = Plan{Notes: []Note{
+	{Of: "curl -x", Before: []string{"until curl --fail --silent -x http://127.0.0.1:4444 http://plugin.i2p/; do sleep 0.2; done"}},
+	{Of: "curl -x", Again: true},
+	{Of: "cat > greeter/main_test.go", Stop: []string{"onelease simnet --plugin"}},
+	{Of: "onelease apply", Prints: "(3 of 3)", Before: []string{"until onelease status --dir greeter/west | grep -q '3 of 3 up'; do sleep 0.5; done"}},
+	{Of: "curl --fail", Again: true},
+	{Of: "onelease status", Prints: "1 more failure"},
+	{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
+	{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on north, west"},
+}}
+
 // releasedPlans are the plans of the pages that TestReleasedPages adds to the source of a release.
 var releasedPlans = map[string]Plan{
 	"tutorial-0.6.md": {Notes: []Note{
@@ -41,12 +53,12 @@ var releasedPlans = map[string]Plan{
 		{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
 		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
 	}},
-	"tutorial-0.7.md":  plans[tutorial],
-	"tutorial-0.8.md":  plans[tutorial],
-	"tutorial-0.9.md":  plans[tutorial],
-	"tutorial-0.10.md": plans[tutorial],
-	"tutorial-0.11.md": plans[tutorial],
-	"tutorial-0.12.md": plans[tutorial],
+	"tutorial-0.7.md":  listedTutorial,
+	"tutorial-0.8.md":  listedTutorial,
+	"tutorial-0.9.md":  listedTutorial,
+	"tutorial-0.10.md": listedTutorial,
+	"tutorial-0.11.md": listedTutorial,
+	"tutorial-0.12.md": listedTutorial,
 	"upgrade.md": {Web: "127.0.0.1:8080", Notes: []Note{
 		{Of: "install today", Stop: []string{"onelease up"}},
 		{Of: "onelease up --config", Stop: []string{"onelease up"}},

@@ -123,6 +123,16 @@ func TestClocksThatMoveNothing(t *testing.T) {
 	}
 }
 
+func TestHarmlessClockKeepsTheLiveCopy(t *testing.T) {
+	for _, offset := range []time.Duration{-90 * time.Second, 90 * time.Second} {
+		runClockTest(t, fmt.Sprint(offset), []string{"m1", "m2", "m3"}, func(c *webCluster) {
+			c.Machines[0].SetClock(offset)
+			c.expectOwnerFor(c.Machines[0], 4*time.Minute)
+			c.expectPage(c.NewVisitor())
+		})
+	}
+}
+
 // TestOnlyRightClockDatesLeaseSets has a leader that was elected with a wrong clock, which most machines share.
 func TestOnlyRightClockDatesLeaseSets(t *testing.T) {
 	runClockTest(t, "an hour ahead", nil, func(c *webCluster) {

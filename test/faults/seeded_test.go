@@ -257,7 +257,8 @@ func (r *trial) checkAudience(a *audience, victim *mt.Machine, leases map[*mt.Ma
 // checkOwnersClock checks that the owner's clock is right, if a working machine with a right one could replace it.
 func (r *trial) checkOwnersClock() {
 	owner := r.Owner(r.site)
-	if owner != nil && owner.HasWrongClock() && r.LAN.Connected(owner.Name, cmp.Or(r.Leader(), owner).Name) {
+	isUnfit := owner != nil && owner.HasWrongClock() && (len(r.site.OneAtATime) == 0 || owner.ClockRefusesVisitors())
+	if isUnfit && r.LAN.Connected(owner.Name, cmp.Or(r.Leader(), owner).Name) {
 		r.t.Errorf("%s is the owner with a wrong clock, want it replaced", owner.Name)
 	}
 }

@@ -1364,8 +1364,9 @@ func (x *DrainMachineReply) GetFrontends() []string {
 type ChooseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Backend       string                 `protobuf:"bytes,1,opt,name=backend,proto3" json:"backend,omitempty"`
-	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"` // name or b32 address; empty for the first
-	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`                // instead of backend: end one-at-a-time
+	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"`            // name or b32 address; empty for the first
+	All           bool                   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`                           // instead of backend: end one-at-a-time
+	DropData      bool                   `protobuf:"varint,4,opt,name=drop_data,json=dropData,proto3" json:"drop_data,omitempty"` // serve the backend's own files, although another has the data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1421,9 +1422,17 @@ func (x *ChooseRequest) GetAll() bool {
 	return false
 }
 
+func (x *ChooseRequest) GetDropData() bool {
+	if x != nil {
+		return x.DropData
+	}
+	return false
+}
+
 type ChooseReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ServiceError  string                 `protobuf:"bytes,1,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // as the backend last reported
+	Chosen        string                 `protobuf:"bytes,2,opt,name=chosen,proto3" json:"chosen,omitempty"`                                 // after all: the backend that stays chosen, because it has data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1465,6 +1474,175 @@ func (x *ChooseReply) GetServiceError() string {
 	return ""
 }
 
+func (x *ChooseReply) GetChosen() string {
+	if x != nil {
+		return x.Chosen
+	}
+	return ""
+}
+
+// CarryRequest has either from, or destination and to.
+type CarryRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`               // all sites leave this backend
+	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"` // as in ChooseRequest
+	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CarryRequest) Reset() {
+	*x = CarryRequest{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CarryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CarryRequest) ProtoMessage() {}
+
+func (x *CarryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CarryRequest.ProtoReflect.Descriptor instead.
+func (*CarryRequest) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CarryRequest) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *CarryRequest) GetDestination() string {
+	if x != nil {
+		return x.Destination
+	}
+	return ""
+}
+
+func (x *CarryRequest) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+// CarryProgress is sent about once a second during a move.
+type CarryProgress struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Site          string                 `protobuf:"bytes,1,opt,name=site,proto3" json:"site,omitempty"`
+	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	Step          string                 `protobuf:"bytes,4,opt,name=step,proto3" json:"step,omitempty"`      // for people
+	Paused        bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"` // visitors wait
+	Done          bool                   `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
+	SentBytes     int64                  `protobuf:"varint,7,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
+	Warning       string                 `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CarryProgress) Reset() {
+	*x = CarryProgress{}
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CarryProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CarryProgress) ProtoMessage() {}
+
+func (x *CarryProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CarryProgress.ProtoReflect.Descriptor instead.
+func (*CarryProgress) Descriptor() ([]byte, []int) {
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *CarryProgress) GetSite() string {
+	if x != nil {
+		return x.Site
+	}
+	return ""
+}
+
+func (x *CarryProgress) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *CarryProgress) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *CarryProgress) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *CarryProgress) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *CarryProgress) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *CarryProgress) GetSentBytes() int64 {
+	if x != nil {
+		return x.SentBytes
+	}
+	return 0
+}
+
+func (x *CarryProgress) GetWarning() string {
+	if x != nil {
+		return x.Warning
+	}
+	return ""
+}
+
 // PrivacyRequest is a privacy.Change. Lists of clients are in the format of privacy.FormatClients.
 type PrivacyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1481,7 +1659,7 @@ type PrivacyRequest struct {
 
 func (x *PrivacyRequest) Reset() {
 	*x = PrivacyRequest{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1671,7 @@ func (x *PrivacyRequest) String() string {
 func (*PrivacyRequest) ProtoMessage() {}
 
 func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[17]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1684,7 @@ func (x *PrivacyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivacyRequest.ProtoReflect.Descriptor instead.
 func (*PrivacyRequest) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{17}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PrivacyRequest) GetDestination() string {
@@ -1555,7 +1733,7 @@ type PrivacyReply struct {
 
 func (x *PrivacyReply) Reset() {
 	*x = PrivacyReply{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1567,7 +1745,7 @@ func (x *PrivacyReply) String() string {
 func (*PrivacyReply) ProtoMessage() {}
 
 func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[18]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1580,7 +1758,7 @@ func (x *PrivacyReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrivacyReply.ProtoReflect.Descriptor instead.
 func (*PrivacyReply) Descriptor() ([]byte, []int) {
-	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{18}
+	return file_internal_cluster_nodepb_nodes_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PrivacyReply) GetAuth() string {
@@ -1616,7 +1794,7 @@ type LeaseHistory_Router struct {
 
 func (x *LeaseHistory_Router) Reset() {
 	*x = LeaseHistory_Router{}
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[19]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1628,7 +1806,7 @@ func (x *LeaseHistory_Router) String() string {
 func (*LeaseHistory_Router) ProtoMessage() {}
 
 func (x *LeaseHistory_Router) ProtoReflect() protoreflect.Message {
-	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[19]
+	mi := &file_internal_cluster_nodepb_nodes_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,13 +1972,29 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
 	"\x04fast\x18\x03 \x01(\bR\x04fast\"1\n" +
 	"\x11DrainMachineReply\x12\x1c\n" +
-	"\tfrontends\x18\x01 \x03(\tR\tfrontends\"]\n" +
+	"\tfrontends\x18\x01 \x03(\tR\tfrontends\"z\n" +
 	"\rChooseRequest\x12\x18\n" +
 	"\abackend\x18\x01 \x01(\tR\abackend\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all\"2\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12\x1b\n" +
+	"\tdrop_data\x18\x04 \x01(\bR\bdropData\"J\n" +
 	"\vChooseReply\x12#\n" +
-	"\rservice_error\x18\x01 \x01(\tR\fserviceError\"\x8a\x01\n" +
+	"\rservice_error\x18\x01 \x01(\tR\fserviceError\x12\x16\n" +
+	"\x06chosen\x18\x02 \x01(\tR\x06chosen\"T\n" +
+	"\fCarryRequest\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\tR\x04from\x12 \n" +
+	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x0e\n" +
+	"\x02to\x18\x03 \x01(\tR\x02to\"\xc0\x01\n" +
+	"\rCarryProgress\x12\x12\n" +
+	"\x04site\x18\x01 \x01(\tR\x04site\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x03 \x01(\tR\x02to\x12\x12\n" +
+	"\x04step\x18\x04 \x01(\tR\x04step\x12\x16\n" +
+	"\x06paused\x18\x05 \x01(\bR\x06paused\x12\x12\n" +
+	"\x04done\x18\x06 \x01(\bR\x04done\x12\x1d\n" +
+	"\n" +
+	"sent_bytes\x18\a \x01(\x03R\tsentBytes\x12\x18\n" +
+	"\awarning\x18\b \x01(\tR\awarning\"\x8a\x01\n" +
 	"\x0ePrivacyRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x12\n" +
 	"\x04auth\x18\x02 \x01(\tR\x04auth\x12\x18\n" +
@@ -1818,13 +2012,14 @@ const file_internal_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\aRouters\x12\x13\n" +
 	"\x0fROUTERS_UNKNOWN\x10\x00\x12\x11\n" +
 	"\rROUTERS_STOCK\x10\x01\x12\x0f\n" +
-	"\vROUTERS_OWN\x10\x022\xb9\x04\n" +
+	"\vROUTERS_OWN\x10\x022\x87\x05\n" +
 	"\x05Nodes\x12B\n" +
 	"\x06Follow\x12\x19.onelease.nodes.v1.Report\x1a\x19.onelease.nodes.v1.Update(\x010\x01\x12C\n" +
 	"\x04List\x12\x1e.onelease.nodes.v1.ListRequest\x1a\x1b.onelease.nodes.v1.NodeList\x12_\n" +
 	"\rRemoveMachine\x12'.onelease.nodes.v1.RemoveMachineRequest\x1a%.onelease.nodes.v1.RemoveMachineReply\x12\\\n" +
 	"\fDrainMachine\x12&.onelease.nodes.v1.DrainMachineRequest\x1a$.onelease.nodes.v1.DrainMachineReply\x12J\n" +
-	"\x06Choose\x12 .onelease.nodes.v1.ChooseRequest\x1a\x1e.onelease.nodes.v1.ChooseReply\x12S\n" +
+	"\x06Choose\x12 .onelease.nodes.v1.ChooseRequest\x1a\x1e.onelease.nodes.v1.ChooseReply\x12L\n" +
+	"\x05Carry\x12\x1f.onelease.nodes.v1.CarryRequest\x1a .onelease.nodes.v1.CarryProgress0\x01\x12S\n" +
 	"\rChangePrivacy\x12!.onelease.nodes.v1.PrivacyRequest\x1a\x1f.onelease.nodes.v1.PrivacyReply\x12G\n" +
 	"\x05Probe\x12\x1f.onelease.nodes.v1.ProbeRequest\x1a\x1d.onelease.nodes.v1.ProbeReplyB6Z4github.com/onelease/onelease/internal/cluster/nodepbb\x06proto3"
 
@@ -1841,7 +2036,7 @@ func file_internal_cluster_nodepb_nodes_proto_rawDescGZIP() []byte {
 }
 
 var file_internal_cluster_nodepb_nodes_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_internal_cluster_nodepb_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(Exposure)(0),                // 0: onelease.nodes.v1.Exposure
 	(Routers)(0),                 // 1: onelease.nodes.v1.Routers
@@ -1863,9 +2058,11 @@ var file_internal_cluster_nodepb_nodes_proto_goTypes = []any{
 	(*DrainMachineReply)(nil),    // 17: onelease.nodes.v1.DrainMachineReply
 	(*ChooseRequest)(nil),        // 18: onelease.nodes.v1.ChooseRequest
 	(*ChooseReply)(nil),          // 19: onelease.nodes.v1.ChooseReply
-	(*PrivacyRequest)(nil),       // 20: onelease.nodes.v1.PrivacyRequest
-	(*PrivacyReply)(nil),         // 21: onelease.nodes.v1.PrivacyReply
-	(*LeaseHistory_Router)(nil),  // 22: onelease.nodes.v1.LeaseHistory.Router
+	(*CarryRequest)(nil),         // 20: onelease.nodes.v1.CarryRequest
+	(*CarryProgress)(nil),        // 21: onelease.nodes.v1.CarryProgress
+	(*PrivacyRequest)(nil),       // 22: onelease.nodes.v1.PrivacyRequest
+	(*PrivacyReply)(nil),         // 23: onelease.nodes.v1.PrivacyReply
+	(*LeaseHistory_Router)(nil),  // 24: onelease.nodes.v1.LeaseHistory.Router
 }
 var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	0,  // 0: onelease.nodes.v1.Report.exposure:type_name -> onelease.nodes.v1.Exposure
@@ -1878,24 +2075,26 @@ var file_internal_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	4,  // 7: onelease.nodes.v1.Node.paths:type_name -> onelease.nodes.v1.Paths
 	13, // 8: onelease.nodes.v1.Destination.lease_history:type_name -> onelease.nodes.v1.LeaseHistory
 	12, // 9: onelease.nodes.v1.Destination.caretaker:type_name -> onelease.nodes.v1.Caretaker
-	22, // 10: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
+	24, // 10: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
 	10, // 11: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
 	3,  // 12: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
 	8,  // 13: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
 	14, // 14: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
 	16, // 15: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
 	18, // 16: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
-	20, // 17: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
-	5,  // 18: onelease.nodes.v1.Nodes.Probe:input_type -> onelease.nodes.v1.ProbeRequest
-	7,  // 19: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
-	9,  // 20: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
-	15, // 21: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
-	17, // 22: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
-	19, // 23: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
-	21, // 24: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
-	6,  // 25: onelease.nodes.v1.Nodes.Probe:output_type -> onelease.nodes.v1.ProbeReply
-	19, // [19:26] is the sub-list for method output_type
-	12, // [12:19] is the sub-list for method input_type
+	20, // 17: onelease.nodes.v1.Nodes.Carry:input_type -> onelease.nodes.v1.CarryRequest
+	22, // 18: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
+	5,  // 19: onelease.nodes.v1.Nodes.Probe:input_type -> onelease.nodes.v1.ProbeRequest
+	7,  // 20: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
+	9,  // 21: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
+	15, // 22: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
+	17, // 23: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
+	19, // 24: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
+	21, // 25: onelease.nodes.v1.Nodes.Carry:output_type -> onelease.nodes.v1.CarryProgress
+	23, // 26: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
+	6,  // 27: onelease.nodes.v1.Nodes.Probe:output_type -> onelease.nodes.v1.ProbeReply
+	20, // [20:28] is the sub-list for method output_type
+	12, // [12:20] is the sub-list for method input_type
 	12, // [12:12] is the sub-list for extension type_name
 	12, // [12:12] is the sub-list for extension extendee
 	0,  // [0:12] is the sub-list for field type_name
@@ -1912,7 +2111,7 @@ func file_internal_cluster_nodepb_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_cluster_nodepb_nodes_proto_rawDesc), len(file_internal_cluster_nodepb_nodes_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   20,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

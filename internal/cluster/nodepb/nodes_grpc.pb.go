@@ -26,6 +26,7 @@ const (
 	Nodes_RemoveMachine_FullMethodName = "/onelease.nodes.v1.Nodes/RemoveMachine"
 	Nodes_DrainMachine_FullMethodName  = "/onelease.nodes.v1.Nodes/DrainMachine"
 	Nodes_Choose_FullMethodName        = "/onelease.nodes.v1.Nodes/Choose"
+	Nodes_Carry_FullMethodName         = "/onelease.nodes.v1.Nodes/Carry"
 	Nodes_ChangePrivacy_FullMethodName = "/onelease.nodes.v1.Nodes/ChangePrivacy"
 	Nodes_Probe_FullMethodName         = "/onelease.nodes.v1.Nodes/Probe"
 )
@@ -47,6 +48,9 @@ type NodesClient interface {
 	DrainMachine(ctx context.Context, in *DrainMachineRequest, opts ...grpc.CallOption) (*DrainMachineReply, error)
 	// Choose moves a Destination that one backend serves at a time to the named backend.
 	Choose(ctx context.Context, in *ChooseRequest, opts ...grpc.CallOption) (*ChooseReply, error)
+	// Carry moves sites together with their data. It does nothing for a site that has none. Canceling the call ends the
+	// move in progress.
+	Carry(ctx context.Context, in *CarryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CarryProgress], error)
 	// ChangePrivacy makes a Destination private or changes its clients, and returns the result.
 	ChangePrivacy(ctx context.Context, in *PrivacyRequest, opts ...grpc.CallOption) (*PrivacyReply, error)
 	// Probe lets a voter check its path to another. The reply has the same padding.
@@ -114,6 +118,25 @@ func (c *nodesClient) Choose(ctx context.Context, in *ChooseRequest, opts ...grp
 	return out, nil
 }
 
+func (c *nodesClient) Carry(ctx context.Context, in *CarryRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CarryProgress], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Nodes_ServiceDesc.Streams[1], Nodes_Carry_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[CarryRequest, CarryProgress]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Nodes_CarryClient = grpc.ServerStreamingClient[CarryProgress]
+
 func (c *nodesClient) ChangePrivacy(ctx context.Context, in *PrivacyRequest, opts ...grpc.CallOption) (*PrivacyReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PrivacyReply)
@@ -151,6 +174,9 @@ type NodesServer interface {
 	DrainMachine(context.Context, *DrainMachineRequest) (*DrainMachineReply, error)
 	// Choose moves a Destination that one backend serves at a time to the named backend.
 	Choose(context.Context, *ChooseRequest) (*ChooseReply, error)
+	// Carry moves sites together with their data. It does nothing for a site that has none. Canceling the call ends the
+	// move in progress.
+	Carry(*CarryRequest, grpc.ServerStreamingServer[CarryProgress]) error
 	// ChangePrivacy makes a Destination private or changes its clients, and returns the result.
 	ChangePrivacy(context.Context, *PrivacyRequest) (*PrivacyReply, error)
 	// Probe lets a voter check its path to another. The reply has the same padding.
@@ -179,6 +205,9 @@ func (UnimplementedNodesServer) DrainMachine(context.Context, *DrainMachineReque
 }
 func (UnimplementedNodesServer) Choose(context.Context, *ChooseRequest) (*ChooseReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Choose not implemented")
+}
+func (UnimplementedNodesServer) Carry(*CarryRequest, grpc.ServerStreamingServer[CarryProgress]) error {
+	return status.Error(codes.Unimplemented, "method Carry not implemented")
 }
 func (UnimplementedNodesServer) ChangePrivacy(context.Context, *PrivacyRequest) (*PrivacyReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangePrivacy not implemented")
@@ -286,6 +315,17 @@ func _Nodes_Choose_Handler(srv interface{}, ctx context.Context, dec func(interf
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Nodes_Carry_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(CarryRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(NodesServer).Carry(m, &grpc.GenericServerStream[CarryRequest, CarryProgress]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Nodes_CarryServer = grpc.ServerStreamingServer[CarryProgress]
+
 func _Nodes_ChangePrivacy_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PrivacyRequest)
 	if err := dec(in); err != nil {
@@ -360,6 +400,11 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 			Handler:       _Nodes_Follow_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "Carry",
+			Handler:       _Nodes_Carry_Handler,
+			ServerStreams: true,
 		},
 	},
 	Metadata: "internal/cluster/nodepb/nodes.proto",

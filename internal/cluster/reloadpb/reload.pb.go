@@ -197,6 +197,7 @@ type Result struct {
 	Sha256         string                 `protobuf:"bytes,5,opt,name=sha256,proto3" json:"sha256,omitempty"`                                       // of its program, in hexadecimal
 	RollbackSha256 string                 `protobuf:"bytes,6,opt,name=rollback_sha256,json=rollbackSha256,proto3" json:"rollback_sha256,omitempty"` // for reload.Inspect: of the program that a rollback would run
 	Copies         string                 `protobuf:"bytes,7,opt,name=copies,proto3" json:"copies,omitempty"`                                       // names the copies of the plugin's data, if the order has changed those
+	StandsBy       string                 `protobuf:"bytes,8,opt,name=stands_by,json=standsBy,proto3" json:"stands_by,omitempty"`                   // why the plugin stays stopped; sha256 is then that of the configured program
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -280,6 +281,13 @@ func (x *Result) GetCopies() string {
 	return ""
 }
 
+func (x *Result) GetStandsBy() string {
+	if x != nil {
+		return x.StandsBy
+	}
+	return ""
+}
+
 type FinishReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -330,7 +338,7 @@ const file_internal_cluster_reloadpb_reload_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x14\n" +
 	"\x05leads\x18\x03 \x01(\bR\x05leads\x12%\n" +
-	"\x0eleader_address\x18\x04 \x01(\tR\rleaderAddress\"\xb9\x01\n" +
+	"\x0eleader_address\x18\x04 \x01(\tR\rleaderAddress\"\xd6\x01\n" +
 	"\x06Result\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06absent\x18\x02 \x01(\bR\x06absent\x12\x14\n" +
@@ -338,7 +346,8 @@ const file_internal_cluster_reloadpb_reload_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x16\n" +
 	"\x06sha256\x18\x05 \x01(\tR\x06sha256\x12'\n" +
 	"\x0frollback_sha256\x18\x06 \x01(\tR\x0erollbackSha256\x12\x16\n" +
-	"\x06copies\x18\a \x01(\tR\x06copies\"\r\n" +
+	"\x06copies\x18\a \x01(\tR\x06copies\x12\x1b\n" +
+	"\tstands_by\x18\b \x01(\tR\bstandsBy\"\r\n" +
 	"\vFinishReply2\xdd\x01\n" +
 	"\aReloads\x12G\n" +
 	"\x06Reload\x12!.onelease.reload.v1.ReloadRequest\x1a\x1a.onelease.reload.v1.Result\x12B\n" +

@@ -2,42 +2,79 @@ package fence
 
 import "errors"
 
-// ErrDataAwaited is the cause with which a plugin is stopped that must not save anything, because the operator may
-// have put the live copy's data in its directory.
+// ErrDataAwaited means that a service does not run, because the live copy of its site is lost.
 var ErrDataAwaited = errors.New("the live copy's data is awaited")
 
-// A Place says where a site's live copy is, as one backend sees it.
+// A Place says where a site's data is, as one backend sees it.
 type Place int
 
-// The places of a live copy.
+// The places of a site's data.
 const (
 	Unknown   Place = iota // no leader has responded yet
+	Shared                 // the leader knows of no data, and has not chosen this backend
+	Unchosen               // likewise, but one backend is to serve at a time, and none is chosen yet
+	Unsettled              // there is data, but no backend is chosen for it
 	Here                   // this backend is chosen
-	Shared                 // this backend may serve with whatever data it has: it is listed, or there is no list
-	Elsewhere              // another backend is chosen, and this one is not listed
+	Elsewhere              // another backend is chosen, and has data
 	Lost                   // the chosen backend's directory is gone
 )
 
-// A LiveCopy is what the leader has reported of a site's live copy.
+// A LiveCopy is what the leader has reported of a site's data.
 type LiveCopy struct {
 	Place Place
-	// Directories is the last DataReport.Directories of a lost copy, or nil if that is unknown.
-	Directories *uint32
-	// Command is the command line that chooses this backend in place of a lost copy.
+	// HasData means that the site's services have data, or may have had some.
+	HasData bool
+	// Chosen is the chosen backend, or "".
+	Chosen string
+	// Services are those that can have data on the backends that hold some, if the Place is Unsettled.
+	Services []string
+	// IsOutranked means that the Place is Unsettled, and that another backend has the better claim unless this one has files.
+	IsOutranked bool
+	// WasChosen means that the Place is Lost, and that this backend has the lost one's name.
+	WasChosen bool
+	// Command is the command line that chooses this backend instead of a lost copy.
 	Command string
+	// AwaitsOwner means that another backend, usually the owner, may be about to report data.
+	AwaitsOwner bool
+	// Move is the zero value unless the leader has ordered one from or to this backend.
+	Move Move
+}
+
+// A Move is the leader's order to carry the live copy to another backend.
+type Move struct {
+	ID uint64
+	// To is the other backend, or "" if this one receives the data.
+	To string
+}
+
+// A MoveReport is the progress of a Move, on the backend that sends the data. Its fields are as in controlpb.MoveReport.
+type MoveReport struct {
+	ID            uint64
+	Step          string
+	Sent          int64
+	Paused, Ready bool
+	Err, Warning  string
 }
 
 // A DataReport is what a backend's services reply to a LiveCopy.
 type DataReport struct {
-	// Directories counts the services' data, and is 0 if they have none. It is nil unless the live copy is Here.
-	Directories *uint32
-	// Prepared means that the live copy is Lost, and that the plugins would read their directories again if this
-	// backend were chosen. LacksData means that only a command may choose it.
+	// Services are the sorted names of those that can have data. Starting means that one of them is not running yet.
+	Services []string
+	Starting bool
+	// HasData means that one of them has data, other than an older copy.
+	HasData bool
+	// HasFiles and IsFresh describe that data, as in controlpb.Placement.
+	HasFiles, IsFresh bool
+	// IsLive means that they have acted on the place Here.
+	IsLive bool
+	// Prepared means that they have acted on the place Lost or Unsettled. LacksData means that they must get no visitors.
 	Prepared, LacksData bool
+	// Move has the ID 0 if they have sent no data.
+	Move MoveReport
 }
 
-// A DataGuard keeps a backend's services from replacing a lost live copy with empty directories.
+// A DataGuard keeps a backend's services from serving empty or older directories.
 type DataGuard interface {
-	// Follow is called periodically, by one goroutine.
+	// Follow is called periodically, by one goroutine at a time.
 	Follow(LiveCopy) DataReport
 }

@@ -13,7 +13,7 @@ type clock struct {
 	// leaderOffset follows offset while the machine does not lead. A real leader reads the monotonic clock, on which a
 	// step has no effect.
 	leaderOffset atomic.Int64
-	wrongSince   time.Time // zero unless it is wrong; guarded by World.mu
+	wrongSince   time.Time // zero unless it refuses visitors; guarded by World.mu
 }
 
 func (c *clock) now() time.Time       { return time.Now().Add(time.Duration(c.offset.Load())) }
@@ -29,7 +29,7 @@ func (m *Machine) SetClock(offset time.Duration) {
 	isWrong := m.HasWrongClock()
 	m.Edge.SetClockWrong(isWrong)
 	m.update(func() {
-		if !isWrong {
+		if !m.ClockRefusesVisitors() {
 			m.clock.wrongSince = time.Time{}
 		} else if m.clock.wrongSince.IsZero() {
 			m.clock.wrongSince = time.Now()
@@ -56,6 +56,11 @@ func (m *Machine) followClock() bool {
 // HasWrongClock reports whether the machine's clock is a minute or more off.
 func (m *Machine) HasWrongClock() bool {
 	return time.Duration(m.clock.offset.Load()).Abs() >= time.Minute
+}
+
+// ClockRefusesVisitors reports whether the machine's clock is two minutes or more off.
+func (m *Machine) ClockRefusesVisitors() bool {
+	return time.Duration(m.clock.offset.Load()).Abs() >= 2*time.Minute
 }
 
 // hasFailedForClockLocked reports whether a wrong clock, alone or after a failed application, has lasted for failoverDelay.

@@ -1,6 +1,5 @@
 // Command plugin serves one page for the tests of package changes, and stores what visitors post. Each version is a
-// script that runs it with a port, the page's text, a defect, the machine that has the defect, and whether it saves
-// only at its stop.
+// script that runs it with a port, the page's text, a defect, and whether it saves only at its stop.
 //
 // The text is also the format of its data, which it converts at its start: each note begins with it. The file "formats"
 // has a line for each conversion.
@@ -34,12 +33,9 @@ var dir = os.Getenv("STATE_DIRECTORY")
 func main() {
 	port, err := strconv.ParseUint(os.Args[1], 10, 16)
 	check(err)
-	text, defect, machine := os.Args[2], os.Args[3], os.Args[4]
-	home, _, found := strings.Cut(dir, "/state/")
-	if !found || !strings.HasSuffix(home, machine) {
-		defect = ""
-	}
-	savesAtStop := os.Args[5] == "true"
+	text, defect := os.Args[2], os.Args[3]
+	home, _, _ := strings.Cut(dir, "/state/")
+	savesAtStop := os.Args[4] == "true"
 	var unsaved memory
 	store, receipt := unsaved.add, "stored"+inMemory
 	if !savesAtStop {

@@ -17,6 +17,7 @@ func newLoss(list ...string) *scene {
 }
 
 func (s *scene) step() Result {
+	s.Choice = s.Placed()
 	s.Choice = s.Configured()
 	r := s.Decide()
 	s.Choice = s.ChoiceAfter(r)
@@ -67,21 +68,115 @@ func TestStandInOutlastsTheOldList(t *testing.T) {
 	}
 }
 
-func TestDataIsCounted(t *testing.T) {
-	s := newScene(true)
-	for _, c := range []struct {
-		reported, want uint32
-		failed         int
+// newReporting returns a scene whose machines manage one plugin, and have reacted to the state of its data.
+func newReporting(exclusive bool, holders ...string) *scene {
+	s := newScene(exclusive)
+	for _, c := range s.Candidates {
+		c.ReportsData = true
+		c.Services = []string{"notes"}
+		c.HasData = slices.Contains(holders, c.Name)
+		c.LacksData = len(holders) > 0 && !c.HasData
+	}
+	return s
+}
+
+func TestFirstChoiceFollowsTheData(t *testing.T) {
+	for name, c := range map[string]struct {
+		holders []string
+		event   event
+		chosen  string
+		hasData bool
 	}{
-		{2, 2, 1}, {0, 2, 1}, {1, 1, 0},
-		{1000, 1001, 1}, // a new named path hides no state directory
-		{3, 1003, 1},    // nor the reverse
-		{2, 2, 0},
+		"no data":                       {nil, func(*scene) {}, "", false},
+		"one has data":                  {[]string{"m2"}, func(*scene) {}, "m2", true},
+		"a list prefers another":        {[]string{"m2"}, listing("m1", "m3"), "m2", true},
+		"it is drained":                 {[]string{"m1"}, drained, "m1", true},
+		"two have data":                 {[]string{"m2", "m3"}, func(*scene) {}, "", true},
+		"two have data, with a list":    {[]string{"m2", "m3"}, listing("m2"), "", true},
+		"a command ends a split":        {[]string{"m1", "m2"}, requested, "m3", true},
+		"another is absent":             {[]string{"m2"}, absent(3600), "", true},
+		"fresh, and another is absent":  {[]string{"m2"}, func(s *scene) { s.m2.IsFresh = true; absent(3600)(s) }, "m2", true},
+		"fresh, and another is running": {[]string{"m2"}, func(s *scene) { s.m2.IsFresh, s.m3.Unexamined = true, true }, "", true},
+		"another reports no data":       {[]string{"m2"}, func(s *scene) { s.m3.ReportsData = false }, "", true},
+		"another has not stopped":       {[]string{"m2"}, func(s *scene) { s.m3.Unexamined = true }, "", true},
+		"the data is gone again":        {nil, func(s *scene) { s.Choice.DataDirectories = 1 }, "", false},
+		"its machine has been removed":  {nil, func(s *scene) { s.Choice.DataDirectories, s.Choice.Lost = 1, true }, "", true},
 	} {
-		s.m1.DataDirectories, s.m1.Failed = &c.reported, c.failed
+		s := newReporting(false, c.holders...)
+		c.event(s)
 		s.step()
-		if !s.Choice.Counted || s.Choice.DataDirectories != c.want {
-			t.Errorf("choice after %+v = %+v", c, s.Choice)
+		if s.Choice.Chosen != c.chosen || s.Choice.HasData() != c.hasData {
+			t.Errorf("%s: choice = %+v, want %q chosen, and data = %v", name, s.Choice, c.chosen, c.hasData)
+		}
+	}
+}
+
+// TestDataStaysWithItsMachine gives each reason for a move to a site with data, and to one without.
+func TestDataStaysWithItsMachine(t *testing.T) {
+	for name, events := range map[string][]event{
+		"death":          {absent(2)},
+		"long reboot":    {absent(3600), awaited},
+		"failed service": {failing("m1"), lasting(3600)},
+		"wrong clock":    {wrongClock("m1"), lasting(3600)},
+		"drain":          {drained},
+		"another list":   {listing("m2", "m3")},
+	} {
+		for holder, want := range map[string]string{"m1": "m1", "": "m2"} {
+			s := newReporting(true, holder)
+			s.m1.IsLive = true
+			s.step()
+			for _, event := range events {
+				event(s)
+			}
+			s.step()
+			if s.Choice.Chosen != want {
+				t.Errorf("%s, with data on %q: %s is chosen, want %s", name, holder, s.Choice.Chosen, want)
+			}
+		}
+	}
+}
+
+func TestChoiceEndsWithItsData(t *testing.T) {
+	for name, c := range map[string]struct {
+		event event
+		ends  bool
+	}{
+		"no machine has the plugin":      {func(*scene) {}, true},
+		"another machine still has it":   {func(s *scene) { s.m3.Services = []string{"notes"} }, false},
+		"it does not know of its choice": {func(s *scene) { s.m1.IsLive = false }, false},
+		"it is absent":                   {absent(3600), false},
+	} {
+		s := newReporting(false, "m1")
+		s.step()
+		for _, c := range s.Candidates {
+			c.Services = nil
+		}
+		s.m1.HasData, s.m1.IsLive = false, true
+		c.event(s)
+		s.step()
+		if s.Choice.Exclusive() == c.ends || s.Choice.HasData() == c.ends {
+			t.Errorf("%s: choice = %+v, want it to end = %v", name, s.Choice, c.ends)
+		}
+	}
+}
+
+func TestLostDataNeedsACommand(t *testing.T) {
+	s := newLoss("m1", "m2")
+	s.Choice = s.Choice.WithData(true)
+	s.m2.LacksData = false // as a listed machine of release 0.12 reports
+	if r := s.step(); r.Next != "" {
+		t.Errorf("result = %+v, want no successor", r)
+	}
+}
+
+func TestFirstOwnerAwaitsItsServices(t *testing.T) {
+	for seconds, want := range map[int]string{1: "", 3: "m1"} {
+		s := newReporting(false)
+		s.Owner = ""
+		s.Candidates = s.Candidates[:1]
+		s.m1.Starting, s.m1.Since = true, ago(seconds)
+		if r := s.step(); r.Next != want {
+			t.Errorf("result after %d s = %+v, want the owner %q", seconds, r, want)
 		}
 	}
 }

@@ -32,9 +32,10 @@ type Draft struct {
 	// Warnings describes what the operator should know, although the backup lacks nothing for it.
 	Warnings []string
 
-	control string // empty for separate processes
-	seq     uint64 // of the deployments' record
-	plugins []plugin
+	control    string // empty for separate processes
+	seq        uint64 // of the deployments' record
+	isDeployed bool   // the sites are a revision's, and not those of this machine's own file
+	plugins    []plugin
 }
 
 func newDraft(state []byte) (*Draft, error) {
@@ -90,6 +91,7 @@ func CollectMachine(ctx context.Context, state []byte, dir, control string, secr
 	}
 
 	d.control = control
+	d.isDeployed = machine.Manifest != nil
 	d.seq = machine.Record.Seq
 	if err := d.addKeys(dir, machine.Keys, secret); err != nil {
 		return nil, err

@@ -64,9 +64,15 @@ func (d *Draft) planSites(survey upprocess.Survey) (err error) {
 		holder, err := survey.Holder(site.name, d.Backup.State.Destination(site.hash).Choice, len(plugins[name]) > 0)
 		if err != nil {
 			d.addGap(name, "", err.Error())
-			d.dataOf(name).Lacking = plugins[name]
-		} else if holder != nil {
+		}
+		switch {
+		case holder != nil:
 			d.planData(holder, site.name)
+		case err != nil:
+			d.dataOf(name).Lacking = plugins[name]
+		}
+		if holder != nil && holder.Machine != survey[0].Machine && !d.isDeployed {
+			d.checkPrograms(holder, site.name)
 		}
 	}
 	return nil
@@ -98,6 +104,23 @@ func (d *Draft) planData(holder *upprocess.Inventory, site string) {
 			d.plugins = append(d.plugins, plugin{stock.Name, s.Service, source})
 		}
 	}
+}
+
+// checkPrograms adds a gap if another machine's data belongs to a program that this machine's own file lacks.
+func (d *Draft) checkPrograms(holder *upprocess.Inventory, site string) {
+	stock, _ := holder.Site(site)
+	for _, s := range stock.Services {
+		if !d.hasProgram(s.Service, s.Program) {
+			d.Gaps = append(d.Gaps, describe(stock.Name, s.Service, "this machine's file lacks the program that "+holder.Machine+" runs on the data: run the command there"))
+		}
+	}
+}
+
+// hasProgram reports whether the backup has the program with a checksum for a service of that name.
+func (d *Draft) hasProgram(service, sum string) bool {
+	return d.Manifest != nil && slices.ContainsFunc(d.Manifest.Parts, func(p revision.Part) bool {
+		return p.Kind == revision.Program && strings.Contains(p.Key, ": service "+service+": ") && strings.EqualFold(p.Digest.String(), sum)
+	})
 }
 
 func (d *Draft) noteLocalParts() {

@@ -80,6 +80,12 @@ type Effects struct {
 	Omitted []string `json:"omitted"`
 	// PausesLiveCopy means that the trial stops a plugin which only this machine serves.
 	PausesLiveCopy bool `json:"pauses_live_copy,omitempty"`
+	// BringsData means that the machine has the data of a plugin that the revision adds.
+	BringsData bool `json:"brings_data,omitempty"`
+	// ListPlace is the machine's place, from 1, in the new one-at-a-time of a site that may be about to get data.
+	ListPlace int `json:"list_place,omitempty"`
+	// LiveCopies are the sites whose plugins change, and run on only one machine.
+	LiveCopies []LiveCopy `json:"live_copies,omitempty"`
 	// ChangesList means that a running site gets another one-at-a-time or failover-delay.
 	ChangesList bool `json:"changes_list,omitempty"`
 	// MissedRestores names the plugins whose restore awaits a release, which the revision would not bring.
@@ -90,6 +96,12 @@ type Effects struct {
 	NewKeys []string `json:"new_keys,omitempty"`
 	// Programs are those that would run.
 	Programs Programs `json:"-"`
+}
+
+// A LiveCopy names the machine that has a site's data.
+type LiveCopy struct {
+	Site    string `json:"site"`
+	Machine string `json:"machine"`
 }
 
 // A Gain is a new protection that only the machines with the revision apply.

@@ -77,7 +77,7 @@ func TestPlanHasOnlyFollowers(t *testing.T) {
 
 func TestLiveCopyComesLast(t *testing.T) {
 	p := Plan{Trial: Trial{Machines: []string{"a", "b", "c"}}, Effects: []Effects{{PausesLiveCopy: true}, {}, {}}}
-	p.putLiveCopiesLast()
+	p.orderMachines()
 	if !slices.Equal(p.Trial.Machines, []string{"b", "c", "a"}) || !p.Effects[2].PausesLiveCopy || p.Trial.First != "a" {
 		t.Errorf("plan = %+v, want a to come last, and still to add new sites", p)
 	}
@@ -87,5 +87,13 @@ func TestLongFailureKeepsItsEnd(t *testing.T) {
 	got := Record{}.revert("m1: %s; the restore failed", strings.Repeat("é", maxFailureLength)).Outcomes[0].Failure
 	if len(got) > maxFailureLength || !strings.HasPrefix(got, "m1: ") || !strings.HasSuffix(got, "the restore failed") {
 		t.Errorf("failure = %q, want its beginning and its end within %d bytes", got, maxFailureLength)
+	}
+}
+
+func TestDataDecidesWhoBegins(t *testing.T) {
+	p := Plan{Trial: Trial{Machines: []string{"a", "b", "c", "d"}}, Effects: []Effects{{}, {ListPlace: 2}, {ListPlace: 1}, {BringsData: true}}}
+	p.orderMachines()
+	if want := []string{"d", "c", "b", "a"}; !slices.Equal(p.Trial.Machines, want) {
+		t.Errorf("order = %q, want %q", p.Trial.Machines, want)
 	}
 }

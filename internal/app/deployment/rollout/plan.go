@@ -1,10 +1,12 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -114,9 +116,12 @@ func (a *Agent) plan(ctx context.Context, request planRequest) (*Plan, error) {
 	if err := a.checkEverywhere(ctx, p, r); err != nil {
 		return nil, err
 	}
+	if err := p.checkLiveCopies(reports); err != nil {
+		return nil, err
+	}
 	p.checkGains(reports)
 	p.checkAbsent(reports)
-	p.putLiveCopiesLast()
+	p.orderMachines()
 
 	p.Files, err = a.store.Changes(r.Confirmed.Digest, next.Digest)
 	if err != nil {
@@ -208,21 +213,44 @@ func (a *Agent) checkEverywhere(ctx context.Context, p *Plan, r Record) error {
 	return nil
 }
 
-// putLiveCopiesLast reorders the machines, so that visitors do not wait for the trials of the others.
-func (p *Plan) putLiveCopiesLast() {
-	p.Trial.First = p.Trial.Machines[0]
-	machines := p.Trial.Machines
-	effects := p.Effects
-	p.Trial.Machines = nil
-	p.Effects = nil
-	for _, pauses := range []bool{false, true} {
-		for i, e := range effects {
-			if e.PausesLiveCopy == pauses {
-				p.Trial.Machines = append(p.Trial.Machines, machines[i])
-				p.Effects = append(p.Effects, e)
+// checkLiveCopies refuses a change of plugins that no machine would try.
+func (p *Plan) checkLiveCopies(reports []Report) error {
+	for _, e := range p.Effects {
+		for _, live := range e.LiveCopies {
+			if slices.ContainsFunc(reports, func(m Report) bool { return m.Name == live.Machine && m.Unreachable != "" }) {
+				return fmt.Errorf("site %s: %s has its data, and must try the change of its plugins, but does not respond: start it", live.Site, live.Machine)
 			}
 		}
 	}
+	return nil
+}
+
+// orderMachines sorts the machines by their priority.
+func (p *Plan) orderMachines() {
+	p.Trial.First = p.Trial.Machines[0]
+	effects := map[string]Effects{}
+	for i, name := range p.Trial.Machines {
+		effects[name] = p.Effects[i]
+	}
+
+	slices.SortStableFunc(p.Trial.Machines, func(a, b string) int { return cmp.Compare(effects[a].priority(), effects[b].priority()) })
+	for i, name := range p.Trial.Machines {
+		p.Effects[i] = effects[name]
+	}
+}
+
+// priority is lower for a machine that must try a revision earlier. The first one to run a plugin with data gets its
+// site, and the visitors of a live copy must not wait for the trials of the others.
+func (e Effects) priority() int {
+	switch {
+	case e.BringsData:
+		return 0
+	case e.ListPlace > 0:
+		return e.ListPlace
+	case e.PausesLiveCopy:
+		return math.MaxInt
+	}
+	return math.MaxInt - 1
 }
 
 // partialLoss is the name with which an operator accepts a protection that some machines lack.

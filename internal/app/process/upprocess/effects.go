@@ -162,7 +162,7 @@ func (h *host) effects(ctx context.Context, now, next *Config) (e rollout.Effect
 			e.Notes = append(e.Notes, "site "+cfg.Called()+" is not in the definition, and stays as the machine's own file has it")
 		}
 		e.Changes = append(e.Changes, next.describeChanges(prev, cfg)...)
-		e.Notes = slices.Concat(e.Notes, h.notes(ctx, cfg), h.splitDataNotes(cfg), next.confinementNotes(cfg))
+		e.Notes = slices.Concat(e.Notes, h.notes(ctx, cfg), next.confinementNotes(cfg))
 		e.Losses = slices.Concat(e.Losses, losses(prev, cfg), h.ignoredClients(ctx, prev, cfg), next.linkedDataLosses(cfg))
 		e.Gains = append(e.Gains, h.gains(prev, cfg)...)
 	}

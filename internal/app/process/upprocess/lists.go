@@ -7,10 +7,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// This file finds out whether a revision's one-at-a-time has taken effect. That needs the leader to store it.
+// This file finds out whether a revision's one-at-a-time, and its plugins' data, have taken effect on the choice of a
+// machine. That needs the leader to store it.
 
 // changesList reports whether next gives a running site another one-at-a-time or failover-delay.
 func (h *host) changesList(next SiteConfig) bool {
@@ -22,7 +24,7 @@ func (h *host) changesList(next SiteConfig) bool {
 	return !slices.Equal(now.OneAtATime, next.OneAtATime) || now.FailoverDelay != next.FailoverDelay
 }
 
-// awaitLists waits for at most additionTimeout until the lists of the sites have taken effect.
+// awaitLists waits for at most additionTimeout until the lists and the data of the sites have taken effect.
 func (h *host) awaitLists(ctx context.Context, sites, changed []SiteConfig) {
 	awaitNone(ctx, sites, func(cfg SiteConfig) bool {
 		unbound, waiting := h.listState(cfg)
@@ -30,8 +32,27 @@ func (h *host) awaitLists(ctx context.Context, sites, changed []SiteConfig) {
 		if isNewList && waiting != "" {
 			return true
 		}
-		return unbound != ""
+		return unbound != "" || h.awaitsPlacement(cfg)
 	})
+}
+
+// awaitsPlacement reports whether the leader is about to choose this machine for a site's data, or to end that choice.
+func (h *host) awaitsPlacement(cfg SiteConfig) bool {
+	s := h.runningSite(cfg.Name)
+	if s == nil || s.member == nil || !h.cfg.hasOwnRouters() {
+		return false
+	}
+	choice := h.machine.Choice(s.Name())
+	if !s.set.HasLiveData() {
+		return choice.HasData() && !choice.Lost && choice.Chosen == h.Machine()
+	}
+
+	leader := s.member.Leader()
+	cannotReport := func(b *controlpb.BackendStatus) bool { return !b.GetForeign() && b.GetHealth().GetPlacement() == nil }
+	if len(leader.GetUnsettled().GetHolders()) > 1 || slices.ContainsFunc(leader.GetBackends(), cannotReport) {
+		return false
+	}
+	return choice.Chosen == "" || (choice.Chosen == h.Machine() && !choice.HasData())
 }
 
 // listState calls compareList for a running site.

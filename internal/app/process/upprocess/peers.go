@@ -24,12 +24,13 @@ const (
 
 var errOldPeer = errors.New("it runs an older version of Onelease: upgrade it")
 
-// peerHandler serves the requests of callPeer.
+// peerHandler serves the requests of callPeer and dialMove.
 func (h *host) peerHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /ping", func(http.ResponseWriter, *http.Request) {})
 	mux.HandleFunc("GET /inventory", func(w http.ResponseWriter, _ *http.Request) { backendprocess.Answer(w, h.inventory(), nil) })
 	mux.HandleFunc("POST /backup/{name}", backendprocess.BackupHandler(h.log, h.backUpData))
+	mux.HandleFunc("POST "+movePath+"{address}", h.serveMove)
 	return mux
 }
 

@@ -3,6 +3,7 @@ package upprocess
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -72,6 +73,11 @@ func (p *Process) dataLosses(next []SiteConfig) (losses []safeguard.Loss) {
 	return losses
 }
 
+// hasLiveCopy reports whether a cluster has chosen this machine for a site.
+func (p *Process) hasLiveCopy(s *Site) bool {
+	return p.machine != nil && p.chosenFor(s.Name()) == p.machine.Name()
+}
+
 // checkUnusedData names plugins' data in the directories of other sites than the running ones, as after the
 // removal of their tables. Each site warns of its own unused data.
 func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Site) {
@@ -137,62 +143,49 @@ func (h *host) planReleases(e *rollout.Effects, cfg SiteConfig) error {
 	for _, note := range notes {
 		e.Notes = append(e.Notes, "site "+s.Name()+": "+note)
 	}
-	hasLiveCopy := h.machine != nil && h.chosenFor(s.Name()) == h.Machine()
-	if hasLiveCopy && h.releasesData(cfg) {
+	if h.hasLiveCopy(s) && h.releasesData(cfg) {
 		e.PausesLiveCopy = true
 	}
-	return s.wrap(err)
+	return s.wrap(cmp.Or(err, h.planPlacement(e, s, cfg)))
 }
 
-// splitDataWarning returns why the data of some services is at risk on several machines, or "".
-func splitDataWarning(services, oneAtATime []string, machines int) string {
-	const remedies = "list one machine in one-at-a-time, or replicate the data and set unmanaged-data"
-	subject := "the data of service " + strings.Join(services, ", ") + " is not replicated"
-	switch {
-	case len(services) == 0 || len(oneAtATime) == 1:
-		return ""
-	case len(oneAtATime) > 1:
-		return subject + ", so a machine that takes over serves its own: " + remedies
-	case machines > 1:
-		return fmt.Sprintf("%s, so each of %d machines serves its own: %s", subject, machines, remedies)
-	}
-	return ""
-}
-
-// checkSplitData adds the warning of splitDataWarning for a running site.
-func (h *host) checkSplitData(snap *admin.Snapshot, s *Site) {
-	if s.member == nil {
-		return
-	}
-	if warning := splitDataWarning(s.set.ServicesWithData(), s.config().OneAtATime, len(h.backendsOf(s))); warning != "" {
-		snap.Advise("replication", false, "", warning)
-	}
-}
-
-// splitDataNotes returns that warning for a plan. A plugin that has yet to run may write data.
-func (h *host) splitDataNotes(next SiteConfig) []string {
+// planPlacement adds what the trial of a revision needs of the machine with a site's data.
+func (h *host) planPlacement(e *rollout.Effects, s *Site, next SiteConfig) error {
 	if h.machine == nil {
 		return nil
 	}
-	var running []serviceset.Service
-	var withData []string
-	members, _ := h.machine.Store().Members() // fails only when the process stops
-	machines := len(members)
-	if s := h.runningSite(next.Name); s != nil {
-		running = s.Services()
-		withData = s.set.ServicesWithData()
-		machines = len(h.backendsOf(s))
+	choice := h.machine.Choice(s.Name())
+	if choice.IsUnsettled() && len(next.OneAtATime) > 0 && len(choice.Machines) == 0 {
+		return errors.New("one-at-a-time could hide a part of its data: first follow the check replication of onelease status")
 	}
 
-	var names []string
-	for _, service := range next.Services {
-		isNew := !slices.ContainsFunc(running, func(old serviceset.Service) bool { return old.Name == service.Name && old.Builtin == "" })
-		if service.Builtin == "" && !service.UnmanagedData && (isNew || slices.Contains(withData, service.Name)) {
-			names = append(names, service.Name)
+	if h.hasLiveCopy(s) {
+		for _, name := range s.set.Unmanaged(next.Services) {
+			const format = "site %s: with unmanaged-data, other machines would serve service %s without the data of %s"
+			e.Losses = append(e.Losses, safeguard.Loss{Name: dataLoss, Text: fmt.Sprintf(format, s.Name(), name, h.Machine())})
 		}
 	}
-	if warning := splitDataWarning(names, next.OneAtATime, machines); warning != "" {
-		return []string{"site " + next.Called() + ": " + warning}
+
+	e.BringsData = e.BringsData || s.set.BringsData(next.Services)
+	switch {
+	case !s.set.ChangesManaged(next.Services):
+	case !choice.HasData() && choice.Chosen == "":
+		e.ListPlace = cmp.Or(e.ListPlace, 1+slices.Index(next.OneAtATime, h.Machine()))
+	case choice.HasData() && choice.Chosen != "" && !choice.Lost:
+		e.LiveCopies = append(e.LiveCopies, rollout.LiveCopy{Site: s.Name(), Machine: choice.Chosen})
 	}
 	return nil
+}
+
+// checkSplitData warns of data on several machines behind I2CP routers, where no machine can be chosen.
+func (h *host) checkSplitData(snap *admin.Snapshot, s *Site) {
+	if s.member == nil || h.cfg.hasOwnRouters() {
+		return
+	}
+	services := s.set.ServicesWithData()
+	if machines := len(h.backendsOf(s)); len(services) > 0 && machines > 1 {
+		const format = "the data of service %s is not replicated, so each of %d machines serves its own: " +
+			"run behind edges, or replicate the data and set unmanaged-data"
+		snap.Advise("replication", false, "", fmt.Sprintf(format, strings.Join(services, ", "), machines))
+	}
 }

@@ -117,7 +117,8 @@ func AskSurvey(ctx context.Context, control string) (survey Survey, err error) {
 	return survey, err
 }
 
-// Holder returns the machine that has all of a site's data, or nil if there is no data. It fails unless that is certain.
+// Holder returns the machine that has all of a site's data, or nil if there is no data. It fails unless that is certain,
+// and then also returns the only machine that is known to have some.
 // hasPlugins says whether the site's definition has a plugin without unmanaged-data.
 func (s Survey) Holder(site string, choice ledger.Choice, hasPlugins bool) (*Inventory, error) {
 	var holders, silent []*Inventory
@@ -136,7 +137,7 @@ func (s Survey) Holder(site string, choice ledger.Choice, hasPlugins bool) (*Inv
 		}
 	}
 
-	isRecorded := choice.Counted && choice.DataDirectories > 0
+	isRecorded := choice.HasData()
 	hasReported := slices.ContainsFunc(s, func(i Inventory) bool { return i.Machine == choice.Chosen && i.Problem == "" })
 	if hasReported && !mayHaveData { // the operator has removed the site or its plugins, or has set unmanaged-data
 		return nil, nil
@@ -146,10 +147,14 @@ func (s Survey) Holder(site string, choice ledger.Choice, hasPlugins bool) (*Inv
 	switch {
 	case choice.Lost && mayHaveData:
 		return nil, fmt.Errorf("the site waits for the data that %s had: see onelease status", choice.Chosen)
+	case len(silent) > 0 && (mayHaveData || len(holders) > 1):
+		err := fmt.Errorf("machine %s may have data, but %s", silent[0].Machine, silent[0].Problem)
+		if len(holders) == 1 {
+			return holders[0], err
+		}
+		return nil, err
 	case len(holders) > 1:
 		return nil, fmt.Errorf("the data is split over %s: save each part with onelease plugin backup, and merge them", machineNames(holders))
-	case len(silent) > 0 && mayHaveData:
-		return nil, fmt.Errorf("machine %s may have data, but %s", silent[0].Machine, silent[0].Problem)
 	case len(holders) == 1:
 		return holders[0], nil
 	case isRecorded:

@@ -48,7 +48,7 @@ func TestHolder(t *testing.T) {
 		"split":                        {full, full, split, true, "", "split over east, west"},
 		"split, not yet recorded":      {full, full, none, true, "", "split over east, west"},
 		"the chosen one runs 0.12":     {full, old, onWest, true, "", "west may have data, but it runs an older version"},
-		"another one runs 0.12":        {full, old, none, true, "", "upgrade it"},
+		"another one runs 0.12":        {full, old, none, true, "east", "upgrade it"},
 		"its own site on 0.12":         {retired, old, none, false, "", "upgrade it"},
 		"lost, with a namesake's data": {empty, full, lost, true, "", "waits for the data that west had"},
 		"recorded, but missing":        {full, empty, onWest, true, "", "recorded data on west"},

@@ -32,6 +32,8 @@ type BackupOrder struct {
 // A Stock says where a service with managed data keeps that on this machine.
 type Stock struct {
 	Service string `json:"service"`
+	// Program is the checksum of the plugin that runs, or else of the configured one.
+	Program string `json:"program,omitempty"`
 	// HasState means that the state directory has data, or should have.
 	HasState bool `json:"has_state,omitempty"`
 	// Named is the result of plugindata.Dir.NamedData.
@@ -48,7 +50,7 @@ func (set *Set) Stocks() (stocks []Stock) {
 			continue
 		}
 		dir := set.dirOf(u.Name)
-		stocks = append(stocks, Stock{Service: u.Name, HasState: dir.HasData(), Named: dir.NamedData(set.secretPaths())})
+		stocks = append(stocks, Stock{Service: u.Name, Program: u.program(), HasState: dir.HasData(), Named: dir.NamedData(set.secretPaths())})
 	}
 	return stocks
 }
@@ -136,7 +138,9 @@ func (u *unit) checkLive(order BackupOrder) error {
 		return err
 	}
 
-	if err := u.checkChosen(order); err != nil {
+	// Only a command takes data from its machine, so that can save it without a leader.
+	isPlacedHere := order.Chosen != "" && order.Chosen == order.Machine && u.set.HasLiveData()
+	if err := u.checkChosen(order); err != nil && !(isPlacedHere && err == errUnconfirmed) {
 		return err
 	}
 	switch {
@@ -159,8 +163,10 @@ func (u *unit) checkChosen(order BackupOrder) error {
 	case order.Chosen != "" && order.Chosen != order.Machine:
 		return fmt.Errorf(`machine %s has the live copy: run the command there; if it is lost for good, first run "onelease cluster remove %[1]s"`, order.Chosen)
 	}
-	return errors.New("no leader confirms that this machine has the live copy: see onelease status --all")
+	return errUnconfirmed
 }
+
+var errUnconfirmed = errors.New("no leader confirms that this machine has the live copy: see onelease status --all")
 
 func (u *unit) copyData(ctx context.Context, progress func(copied, total int64)) (*plugindata.Backup, error) {
 	ctx, cancel := context.WithCancelCause(ctx)

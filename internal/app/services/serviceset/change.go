@@ -136,6 +136,7 @@ func (c *Change) beginHandover() { c.set.ports.begin(append(c.reloaded(), c.adde
 
 // start starts all new services and versions, and waits until they have opened their ports.
 func (c *Change) start(ctx context.Context) error {
+	c.installHeld()
 	c.beginHandover()
 	for _, r := range c.reloads {
 		r.launch()
@@ -154,7 +155,8 @@ func (c *Change) start(ctx context.Context) error {
 	for _, u := range c.added {
 		u.onTrial.Store(true)
 		c.forgetNamedPaths(u)
-		if !c.terms.Force && u.hasData() {
+		u.isFresh.Store(u.isManaged() && !u.hasRun() && !u.holdsData())
+		if !c.terms.Force && u.hasData() && !u.isHeld() {
 			releases = append(releases, c.startOnData(u))
 			started = without(started, []*unit{u})
 			continue
@@ -205,7 +207,7 @@ func (c *Change) awaitsPortOf(u *unit) bool {
 	return len(c.outgoing()) > 0 || c.terms.Strict
 }
 
-// replacePlugin gives a plugin whose next version does not start a new supervisor, which keeps trying as at a start.
+// replacePlugin gives the next version of a plugin a new supervisor, which keeps trying as at a start.
 func (c *Change) replacePlugin(r *pluginChange) {
 	u := c.set.newUnitOrPlaceholder(r.to)
 	r.unit.setSettings(&r.from)
@@ -252,7 +254,7 @@ func (c *Change) Abort(reason error) error {
 func (c *Change) abort(reason error) error {
 	result := reason
 	c.once.Do(func() {
-		defer c.set.changeMu.Unlock()
+		defer c.end()
 		c.set.setUnits(c.prev)
 		c.set.ports.end(outgoing, c.added)
 		for _, u := range c.added {
@@ -279,7 +281,7 @@ func (c *Change) abort(reason error) error {
 func (c *Change) Commit() (err error) {
 	c.stopWatching()
 	c.once.Do(func() {
-		defer c.set.changeMu.Unlock()
+		defer c.end()
 		c.set.setUnits(c.next)
 		c.set.ports.end(incoming, c.leaving())
 		for _, u := range c.leaving() {
@@ -293,6 +295,12 @@ func (c *Change) Commit() (err error) {
 		}
 	})
 	return err
+}
+
+// end lets the next Change begin.
+func (c *Change) end() {
+	c.set.holder.setFrozen(false)
+	c.set.changeMu.Unlock()
 }
 
 func (c *Change) stopWatching() {

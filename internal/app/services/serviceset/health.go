@@ -55,6 +55,9 @@ func (set *Set) health() (ports map[uint16]error, portless error) {
 			continue
 		}
 		err := u.Health()
+		if u.isManaged() && set.mover.isRestarting.Load() {
+			err = nil
+		}
 		if err != nil {
 			err = fmt.Errorf("service %s: %w", u.Name, err)
 		}
@@ -92,6 +95,9 @@ func (u *unit) Health() error {
 	}
 	if err := u.startErr.Load(); err != nil {
 		return *err
+	}
+	if u.isHeld() {
+		return nil
 	}
 	if u.plugin != nil {
 		return u.plugin.Health()

@@ -36,19 +36,16 @@ func (set *Set) dataPathsAmong(named []string) []string {
 	return confine.DataPaths(hidden, named)
 }
 
-// countNamedData returns how many of the managed plugins' paths have data.
-func (set *Set) countNamedData(pathsOf func(*unit) []string) (n uint32) {
-	for _, u := range set.current() {
-		if !u.isManagedPlugin() {
-			continue
-		}
-		for _, path := range pathsOf(u) {
-			if plugindata.ContainsFile(path) && !isEmptyFile(path) {
-				n++
-			}
-		}
-	}
-	return n
+// hasNamedData reports whether a named path has data, or has had some that is missing.
+func (u *unit) hasNamedData() bool {
+	return len(u.namedData()) > 0 || u.set.dirOf(u.Name).CheckNamedData(u.confirmedDataPaths()) != nil
+}
+
+// namedData returns the plugin's named paths that have data.
+func (u *unit) namedData() []string {
+	paths := slices.Concat(u.configuredDataPaths(), u.confirmedDataPaths())
+	paths = slices.DeleteFunc(paths, func(path string) bool { return !plugindata.ContainsFile(path) || isEmptyFile(path) })
+	return slices.Compact(slices.Sorted(slices.Values(paths)))
 }
 
 func isEmptyFile(path string) bool {

@@ -1,6 +1,7 @@
 package serviceset
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -41,39 +42,51 @@ func namingSet(t *testing.T, files string, unmanaged bool) *Set {
 	return set
 }
 
-func TestWhoLacksTheNamedData(t *testing.T) {
+func TestNamedFilesAreData(t *testing.T) {
 	for name, c := range map[string]struct {
-		lost, brought    string
-		unmanaged, lacks bool
+		files              string
+		unmanaged, hasData bool
 	}{
-		"nothing copied":             {lost: "db", lacks: true},
-		"empty file":                 {lost: "db", brought: "empty-db", lacks: true},
-		"only the state copied":      {lost: "db state", brought: "state", lacks: true},
-		"only the template is there": {lost: "db template", brought: "template", lacks: true},
-		"state instead of the file":  {lost: "db", brought: "state", lacks: true},
-		"files instead of the state": {lost: "state", brought: "db template", lacks: true},
-		"all copied":                 {lost: "db state", brought: "db state"},
-		"template on all machines":   {lost: "template", brought: "template"},
-		"never written":              {},
-		"unmanaged":                  {lost: "db", unmanaged: true},
+		"never written": {},
+		"empty file":    {files: "empty-db"},
+		"database":      {files: "db", hasData: true},
+		"unmanaged":     {files: "db", unmanaged: true},
 	} {
-		live := namingSet(t, c.lost, c.unmanaged)
-		testkit.Check(t, live.dirOf("a").SetNamedPaths(live.units[0].NamedPaths()))
-		count := live.GuardData().Follow(fence.LiveCopy{Place: fence.Here}).Directories
-
-		next := namingSet(t, c.brought, c.unmanaged)
-		report := next.GuardData().Follow(fence.LiveCopy{Place: fence.Lost, Directories: count})
-		if report.LacksData != c.lacks {
-			t.Errorf("%s: lacks the data = %v, want %v", name, report.LacksData, c.lacks)
+		set := namingSet(t, c.files, c.unmanaged)
+		if report := set.GuardData(nil).Follow(fence.LiveCopy{Place: fence.Shared}); report.HasData != c.hasData {
+			t.Errorf("%s: has data = %v, want %v", name, report.HasData, c.hasData)
 		}
-		if !c.lacks {
-			continue
+		if err := set.units[0].checkPortable(); !c.unmanaged && strings.Contains(fmt.Sprint(err), "posts.db") != c.hasData {
+			t.Errorf("%s: error of a move = %v, want one that names the database = %v", name, err, c.hasData)
 		}
+	}
+}
 
-		advice := fmt.Sprint(next.units[0].awaitedData())
-		namesState := strings.Contains(advice, next.dirOf("a").Data())
-		if !strings.Contains(advice, "blog-db/posts.db") || namesState != strings.Contains(c.lost, "state") {
-			t.Errorf("%s: advice = %q, want the database, and the state directory only if that had data", name, advice)
+func TestLossNamesAllPaths(t *testing.T) {
+	set := namingSet(t, "", false)
+	set.GuardData(nil).Follow(fence.LiveCopy{Place: fence.Lost, HasData: true, Command: "choose"})
+	advice := fmt.Sprint(set.units[0].awaitedData())
+	if !strings.Contains(advice, "blog-db/posts.db") || !strings.Contains(advice, set.dirOf("a").Data()) {
+		t.Errorf("advice = %q, want the database and the state directory", advice)
+	}
+}
+
+func TestOnlyAMissingNamedFileKeepsTheChoice(t *testing.T) {
+	for _, isMissing := range []bool{true, false} {
+		set := namingSet(t, "db", false)
+		u, chosen := set.units[0], fence.LiveCopy{Place: fence.Here, HasData: true}
+		db := u.namedData()[0]
+		testkit.Check(t, errors.Join(set.dirOf("a").SetNamedPaths(u.NamedPaths()), set.dirOf("a").ExpectNamedData([]string{db})))
+		guard := set.GuardData(nil)
+		guard.Follow(chosen)
+
+		if isMissing {
+			testkit.Check(t, os.Remove(db))
+		} else {
+			testkit.Check(t, os.Chmod(db, 0o400))
+		}
+		if got := guard.Follow(chosen).HasData; got != isMissing {
+			t.Errorf("missing = %v, or else read-only: has data = %v", isMissing, got)
 		}
 	}
 }

@@ -32,6 +32,9 @@ func (set *Set) serveUnit(ctx context.Context, u *unit, node backend.Node) error
 		return u.servePlugin(ctx, node)
 	}
 	if set.linked {
+		if !u.awaitRelease(ctx, nil) {
+			return nil
+		}
 		return u.serveLinked(ctx, node)
 	}
 	for {

@@ -68,7 +68,7 @@ func (c *Change) enterCandidates() {
 	for _, u := range c.next {
 		candidate, isNew := c.candidateFor(u)
 		t.After = append(t.After, candidate.Service)
-		if !isNew {
+		if !isNew || u.isHeld() {
 			continue
 		}
 		candidate.Name = u.Name
@@ -227,6 +227,8 @@ func (u *unit) awaitStart(ctx context.Context, awaitsPort bool) error {
 		switch err := u.Exited(); {
 		case err != nil, syncutil.IsClosed(u.done):
 			return err
+		case u.isHeld():
+			return nil
 		case isStarting:
 			deadline = time.Now().Add(limit)
 		case !lacksPorts:
@@ -243,8 +245,8 @@ func (u *unit) Exited() error {
 	if syncutil.IsClosed(u.done) {
 		return u.err
 	}
-	if err := u.awaitedData(); err != nil {
-		return err
+	if u.isHeld() {
+		return u.awaitedData()
 	}
 	if err := u.startErr.Load(); err != nil {
 		return *err
@@ -255,7 +257,7 @@ func (u *unit) Exited() error {
 	if reason := u.rolledBack(); reason != "" {
 		return errors.New(reason)
 	}
-	if stats := u.plugin.Stats(); stats.Restarts > 0 {
+	if stats := u.plugin.Stats(); stats.Restarts > u.obsoleteRestarts.Load() {
 		return fmt.Errorf("new process exited: %s", stats.LastExit.Reason)
 	}
 	return nil

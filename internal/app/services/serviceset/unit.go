@@ -33,12 +33,13 @@ type unit struct {
 	lastPorts    []uint16           // see portNumbers; only Set.reportHealth uses it
 
 	// A Change sets these.
-	onTrial         atomic.Bool // a failure concerns only the Change
-	wasUnhealthy    bool
-	inheritsPorts   bool // a service that leaves has a working home page
-	isPreview       bool // see Change.startPreviews
-	change          atomic.Pointer[pluginChange]
-	obsoleteRefusal atomic.Uint64 // its number in plugin.Stats.Refusals, or 0; see rolledBack
+	onTrial          atomic.Bool // a failure concerns only the Change
+	wasUnhealthy     bool
+	inheritsPorts    bool // a service that leaves has a working home page
+	isPreview        bool // see Change.startPreviews
+	change           atomic.Pointer[pluginChange]
+	obsoleteRefusal  atomic.Uint64 // its number in plugin.Stats.Refusals, or 0; see rolledBack
+	obsoleteRestarts atomic.Uint64 // those from before the plugin was held
 
 	placeholder    bool                  // see Set.newPlaceholder
 	startErr       atomic.Pointer[error] // set while a start is to be retried
@@ -47,7 +48,8 @@ type unit struct {
 	process atomic.Pointer[trial.Service] // see unitNode.Enter
 	waiting atomic.Pointer[func() int]    // see unitNode.WatchQueue
 
-	hold atomic.Pointer[context.CancelCauseFunc] // stops a running plugin; see servePlugin
+	isFresh   atomic.Bool               // a Change has added it, and it had no data before
+	startedAt atomic.Pointer[time.Time] // nil while a managed service is held, or has yet to start
 
 	isInBackup atomic.Bool // a backup is copying its data, or waiting to
 

@@ -43,7 +43,7 @@ var serviceKinds = []checkKind{
 		"For example, its service [did not stop cleanly](stops.md#unclean-stops), no service uses it, or the disk is filling up.",
 		"The check also lists [its copies](plugin-data.md).").withSubject("the data of NAME needs attention"),
 	kind("stop", neverFails, "It appears while Onelease [waits for a service to stop](stops.md), and gives the limit."),
-	kind("replication", "the data of a plugin is not replicated", "Several machines can serve the site, each with its own data."),
+	kind("replication", "the site's data is not on one machine", "It is [split](plugin-data.md#split-data), or a machine has yet to report its own."),
 	kind("sam", neverFails, "It describes the port, options and sessions of the service `sam`."),
 	kind("shared", "another program publishes the Destination of a SAM session"),
 }
