@@ -22,6 +22,8 @@ set -euo pipefail
 . "$(dirname "$0")/testboard.sh"
 # shellcheck source=/dev/null
 . "$(dirname "$0")/testrestore.sh"
+# shellcheck source=/dev/null
+. "$(dirname "$0")/testmove.sh"
 
 peers=(1 2 3 4 5 6 7 8)
 machines=(east west north)
@@ -465,13 +467,14 @@ case ${1:-} in
 boot) boot ;;
 inside) inside ;;
 call) "${@:2}" ;;
-world | month | changeover | board | restore) "$1" >>"$tmp/result/log" 2>&1 ;;
+world | month | changeover | board | restore | move) "$1" >>"$tmp/result/log" 2>&1 ;;
 *)
 	i2pd=$(printf '%s\n' "${XDG_CACHE_HOME:-$HOME/.cache}"/onelease/routers/i2pd-* | sort -V | tail -n 1)
 	[ -x "$i2pd/i2pd" ] || fail "no i2pd: run make routers"
 	export i2pd unified=yes first=${SCENARIO:-world}
 	if [ "$first" = board ]; then build_board; fi
 	if [ "$first" = restore ]; then build_counter; fi
+	if [ "$first" = move ]; then build_notes; fi
 	versions=(1.0)
 	if [ "$first" = changeover ]; then versions+=(release-0.6 release-0.7); fi
 	outside 1200 "${versions[@]}"

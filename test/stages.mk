@@ -170,8 +170,8 @@ test-units: ## The package's units under a systemd of their own; a cluster upgra
 	packaging/testownunit.sh
 
 .PHONY: test-edge-units test-setup test-changeover
-test-edge-units: ## test-setup, test-changeover, test-month, test-board and test-restore, on machines with systemd and Debian's i2pd; needs root
-	$(MAKE) -k -j2 -O test-board test-setup test-month test-changeover test-restore
+test-edge-units: ## test-setup, test-changeover, test-month, test-board, test-restore and test-move, on machines with systemd and Debian's i2pd; needs root
+	$(MAKE) -k -j2 -O test-board test-move test-setup test-month test-changeover test-restore
 
 test-setup: routers ## The commands of docs/setup.md on three machines; needs root
 	packaging/testedge.sh
@@ -190,6 +190,10 @@ test-board: routers ## The commands of docs/replicated-database.md on those mach
 .PHONY: test-restore
 test-restore: routers ## The commands of docs/plugin-data.md for a volume, a nightly backup and a lost single machine; needs root
 	SCENARIO=restore packaging/testedge.sh
+
+.PHONY: test-move
+test-move: routers ## A plugin with SQLite on those machines, each drained and rebooted under writes, and then all restored; needs root
+	SCENARIO=move packaging/testedge.sh
 
 .PHONY: test-package
 test-package: ## The package, built twice and installed into a root of its own, and test-units; needs root
