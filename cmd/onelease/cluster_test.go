@@ -172,7 +172,7 @@ func TestCopiedDirectory(t *testing.T) {
 	if text := do(t, "status", "--dir", dir); !strings.Contains(text, ".b32.i2p") {
 		t.Errorf("status:\n%s\nwant a b32 address", text)
 	}
-	for _, command := range []string{"cluster invite --role operator --name eve", "cluster policy set --hand-over-keys", "cluster remove b1", "backup " + filepath.Join(dir, "f")} {
+	for _, command := range []string{"cluster invite --role operator --name eve", "cluster policy set --hand-over-keys", "cluster remove b1", "backup " + filepath.Join(dir, "f") + " --identity-file " + identityFile(t)} {
 		fails(t, exitFailed, []string{"no balancer runs with that directory", "use an operator's"}, "", append(strings.Fields(command), "--dir", dir)...)
 	}
 }

@@ -140,7 +140,7 @@ var namedCommand = regexp.MustCompile(`(?:^|[^\w/.-])onelease((?:[ \n](?:--)?[a-
 // notCommands lists what follows the program's name in sentences and in the headers of files.
 var notCommands = []string{
 	"there", "has no access to", "client makes later changes", "client with the --dir of a machine", "sam user and",
-	"configuration", "ledger", "netdb", "port",
+	"archive", "configuration", "ledger", "netdb", "port",
 }
 
 // TestMessagesNameCommands checks that the commands and flags exist which errors, advice, help and alerts name.
