@@ -59,13 +59,20 @@ func (c liveCopy) testDirectory(t *testing.T, program string) {
 	}
 
 	process, logs := c.run(t, dir)
-	if c.lost {
+	switch {
+	case c.lost:
 		wantDataAwaited(t, process, logs, dir, starts)
-		return
-	}
-	data.wantStart(t, starts, "1")
-	if c.standIn {
+	case c.standIn:
+		data.wantStart(t, starts, "1")
 		testkit.Until(t, "the site is ready", func() bool { return process.Watch().Ready() })
+	default:
+		testkit.Until(t, "the plugin stands by for the machine two", func() bool {
+			services := testkit.Must(upprocess.Ask(t.Context(), process.Control())).Backend.Services
+			return strings.Contains(services[0].StandsBy, "two")
+		})
+		if got := data.starts(); got != starts {
+			t.Errorf("starts of the plugin = %q, want only the recorded %q", got, starts)
+		}
 	}
 }
 
@@ -128,16 +135,23 @@ func wantDataAwaited(t *testing.T, process *upprocess.Process, logs *logtest.Buf
 		t.Errorf("starts of the plugin before the choice = %q, want %q", got, starts)
 	}
 
+	chooseMachineOne(t, process)
+	data.wantStart(t, starts, "1")
+	testkit.Until(t, "the site is ready, and not-live is gone", func() bool {
+		return process.Watch().Ready() && !userfile.Exists(filepath.Join(dir, "not-live"))
+	})
+}
+
+// chooseMachineOne lets the machine one serve the first site with the files that it has.
+func chooseMachineOne(t *testing.T, process *upprocess.Process) {
+	t.Helper()
 	machine, _ := process.Member()
 	operator := testkit.Must(machine.Node().Client().Commander(t.Context()))
 	leader := testkit.Must(operator.AwaitLeader(t.Context()))
 	defer leader.Close()
+
 	testkit.Until(t, "the machine is chosen", func() bool {
 		_, err := leader.Nodes().Choose(t.Context(), &nodepb.ChooseRequest{Backend: "one"}) // it needs tunnels
 		return err == nil
-	})
-	data.wantStart(t, starts, "1")
-	testkit.Until(t, "the site is ready, and not-live is gone", func() bool {
-		return process.Watch().Ready() && !userfile.Exists(filepath.Join(dir, "not-live"))
 	})
 }

@@ -133,7 +133,10 @@ func (n *namedData) restore(t *testing.T) {
 
 func (n *namedData) testBackup(t *testing.T) {
 	n.restore(t)
-	process, _ := n.run(t)
+	process, logs := n.run(t)
+	awaitLoss(t, logs)
+
+	chooseMachineOne(t, process)
 	n.wantServed(t, process)
 }
 

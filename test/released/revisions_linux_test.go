@@ -168,6 +168,9 @@ func testRevisions(t *testing.T, release, name, program string) {
 		cfg.FollowRevisions, cfg.Services, cfg.Sites = true, nil, nil
 		access = cfg.OwnRouters[0].Access
 	})
+	if isBackup && inCluster {
+		chooseMachineOne(t, process) // the backup lacks the plugin's data, for which the site waits
+	}
 	testkit.Until(t, "all sites are ready", func() bool { return len(process.Sites()) == 3 && process.Watch().Ready() })
 	for i, want := range []string{main.Base32(), blog.Base32(), privacy.Address(shop.Destination, blind.PSK)} {
 		if s := process.Sites()[i]; s.Address() != want {
