@@ -118,8 +118,10 @@ func (b *bodyBuffer) fill(ctx context.Context, r *http.Request) error {
 	switch {
 	case err == io.EOF:
 		r.Body = io.NopCloser(&b.chunks)
-		r.ContentLength = b.size
-		r.TransferEncoding = nil
+		if !exchangeOf(r).hasTrailers() { // they need chunks
+			r.ContentLength = b.size
+			r.TransferEncoding = nil
+		}
 		return nil
 	case err == nil:
 	case errors.Is(context.Cause(ctx), errNoRoom):

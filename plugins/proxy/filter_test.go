@@ -105,11 +105,11 @@ func TestFilters(t *testing.T) {
 		{name: "redirect", handler: toWeb, want: lines("Location: /a\r\n"), unwanted: lines("alice")},
 		{name: "web-hosts", filter: Filter{WebHosts: lines("alice.example")}, handler: toWeb, want: lines("Location: https://alice.example/a")},
 		{name: "trailers", handler: func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Trailer", "X-A")
-			w.Header().Set(http.TrailerPrefix+"X-B", "alice")
+			w.Header().Set("Trailer", "X-Served-By")
+			w.Header().Set(http.TrailerPrefix+"X-Backend", "alice")
 			io.WriteString(w, page)
-			w.Header().Set("X-A", "alice")
-		}, want: lines("<html>"), unwanted: lines("alice", "X-A")},
+			w.Header().Set("X-Served-By", "alice")
+		}, want: lines("<html>"), unwanted: lines("alice", "X-Served-By")},
 		{name: "early hints", handler: func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusEarlyHints)
 			w.WriteHeader(http.StatusTeapot)

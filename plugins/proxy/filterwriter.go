@@ -19,12 +19,14 @@ type handlerWriter struct {
 	visitor http.ResponseWriter // lies behind next
 	request context.Context
 	visit   *visit
-	header  http.Header // the handler's; later changes to it, such as trailers, reach nobody
+	header  http.Header // the handler's; of later changes to it only trailers reach the visitor
 
-	status   int    // 0 until the handler has responded
-	head     []byte // the body, until begun
-	begun    bool   // next has the header, or the connection is hijacked
-	replaced bool   // the visitor gets another body
+	status    int      // 0 until the handler has responded
+	head      []byte   // the body, until begun
+	announced []string // the names of trailers
+	begun     bool     // next has the header, or the connection is hijacked
+	hijacked  bool
+	replaced  bool // the visitor gets another body
 }
 
 // Header implements http.ResponseWriter.
@@ -44,9 +46,8 @@ func (w *handlerWriter) WriteHeader(status int) {
 	h := w.next.Header()
 	clear(h)
 	maps.Copy(h, canonical(w.header))
-	maps.DeleteFunc(h, func(name string, _ []string) bool {
-		return name == "Trailer" || strings.HasPrefix(name, http.TrailerPrefix)
-	})
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, http.TrailerPrefix) })
+	w.announced = w.visit.announceTrailers(h)
 	w.visit.filterResponse(status, h)
 
 	switch {
@@ -107,15 +108,27 @@ func (w *handlerWriter) begin() error {
 
 // finish is called when the handler has returned.
 func (w *handlerWriter) finish(method string) {
-	if w.begun {
+	if w.hijacked {
 		return
 	}
 	w.WriteHeader(http.StatusOK)
+
+	trailers := handlerTrailers(w.header, w.announced)
+	w.visit.filterResponseTrailers(trailers)
+	if len(trailers) > 0 {
+		_ = w.FlushError() // otherwise net/http gives a short body a length, and no chunks
+	}
+
 	h := w.next.Header()
-	if _, hasLength := h["Content-Length"]; !hasLength && method != http.MethodHead {
+	if _, hasLength := h["Content-Length"]; !w.begun && !hasLength && method != http.MethodHead {
 		h.Set("Content-Length", strconv.Itoa(len(w.head))) // net/http removes it if the status allows no body
 	}
 	_ = w.begin() // fails only if the visitor is gone
+
+	for name, values := range trailers {
+		delete(h, name) // net/http would repeat an announced trailer's value from the header
+		h[http.TrailerPrefix+name] = values
+	}
 }
 
 // Flush implements http.Flusher.
@@ -139,6 +152,7 @@ func (w *handlerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	conn, buffer, err := http.NewResponseController(w.visitor).Hijack()
 	if err == nil {
 		w.begun = true
+		w.hijacked = true
 	}
 	return conn, buffer, err
 }

@@ -119,6 +119,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	e := &exchange{visit: h.newVisit(r)}
 	e.url, _ = targetURL(r)
+	e.trailers = e.requestTrailers(r.Trailer)
 	if visitor := backend.RemoteOf(r.Context()); visitor != nil {
 		e.visitor = visitor.Hash
 	}
@@ -129,6 +130,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	defer release()
 	r = r.WithContext(context.WithValue(r.Context(), exchangeKey{}, e))
+	r.Trailer = nil // ReverseProxy would copy the map while the body's reader writes to it
 	refused := h.checkLimits(r, e.visitor)
 	if refused == nil {
 		e.answered, refused = h.awaitTurn(w, r, e.visitor)
@@ -146,7 +148,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer work.Abandon() // a response that is cut off panics
 	e.stallTimer = time.AfterFunc(healthcheck.StallTimeout, h.health.Suspect)
 	defer e.stallTimer.Stop()
-	e.body.source = r.Body
+	e.body.source = e.withTrailers(r.Body, e.trailers)
 	r.Body = &e.body
 	_ = http.NewResponseController(w).EnableFullDuplex() // the transport reads the body, so nothing else need buffer it
 	h.limitUpgrade(r.Header)
@@ -183,6 +185,7 @@ type exchange struct {
 	*visit
 	url      *url.URL // the URL to request from the target, without a host
 	body     body
+	trailers http.Header // for the target; the values arrive with the end of body
 	visitor  i2p.Hash
 	answered func() // see awaitTurn
 	// stallTimer makes the target suspect unless it responds in time.
@@ -229,7 +232,7 @@ func (h *handler) rewrite(r *httputil.ProxyRequest) {
 	visitor := backend.RemoteOf(r.In.Context())
 	r.Out.URL = e.url
 	r.Out.Host = e.targetHost
-	r.Out.Trailer = nil
+	r.Out.Trailer = e.trailers
 	r.Out.URL.Host = h.poolKey(visitor) // dial adds TLS
 	e.filterRequest(r.Out.Header, visitor)
 }
@@ -249,7 +252,7 @@ func (h *handler) modifyResponse(response *http.Response) error {
 		response.Status = "" // ReverseProxy forwards the target's reason phrase only for this status
 	} else {
 		replaceServerPage(response)
-		dropTrailers(response)
+		e.passResponseTrailers(response)
 	}
 	return nil
 }

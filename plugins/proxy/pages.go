@@ -15,6 +15,7 @@ var errorPageText = map[int]string{
 	http.StatusBadRequest:            "The request was incomplete or malformed.",
 	http.StatusForbidden:             "This site is for I2P only: it is not served to proxies from the web.",
 	http.StatusMethodNotAllowed:      "This method is not allowed.",
+	http.StatusPreconditionFailed:    "This site cannot check a condition on a date. Use If-Match with an ETag instead.",
 	http.StatusRequestEntityTooLarge: "The request is too large for this site.",
 	http.StatusTooManyRequests:       "There have been too many requests. Please try again later.",
 	http.StatusBadGateway:            "The site has an internal error. Please try again later.",
@@ -62,6 +63,7 @@ func replaceServerPage(r *http.Response) {
 	r.Body.Close()
 	r.Body = io.NopCloser(strings.NewReader(page))
 	r.ContentLength = int64(len(page))
+	r.Trailer = nil
 }
 
 func isRedirect(status int, h http.Header) bool {
@@ -72,6 +74,7 @@ func isRedirect(status int, h http.Header) bool {
 func announceStatusPage(status int, h http.Header) string {
 	page := statusPage(status)
 	h.Del("Content-Encoding")
+	h.Del("Trailer")
 	h.Set("Content-Type", pageType)
 	h.Set("Content-Length", strconv.Itoa(len(page)))
 	return page

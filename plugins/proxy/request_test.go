@@ -163,11 +163,11 @@ func TestResponseIsNotExtended(t *testing.T) {
 	for _, answer := range []string{
 		"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n<html>",
 		"HTTP/1.1 404 Not Found\r\nContent-Length: 6\r\n\r\n<html>",
-		"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: X-A\r\n\r\n6\r\n<html>\r\n0\r\nX-A: alice\r\nX-B: alice\r\n\r\n",
+		"HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\nTrailer: Via\r\n\r\n6\r\n<html>\r\n0\r\nVia: alice\r\nServer: alice\r\n\r\n",
 	} {
 		target, _ := rawTarget(t, answer)
 		got := newWorld(t, &Service{Target: target}).send("GET / HTTP/1.1", "Host: B32", "TE: trailers")
-		for _, unwanted := range []string{"Content-Type", "Date", "X-A", "alice"} {
+		for _, unwanted := range []string{"Content-Type", "Date", "Via", "alice"} {
 			if strings.Contains(got, unwanted) || !strings.Contains(got, "<html>") {
 				t.Errorf("response = %q, want the body and no %s", got, unwanted)
 			}

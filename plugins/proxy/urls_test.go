@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -126,6 +127,25 @@ func FuzzFilterResponse(f *testing.F) {
 		got := filtered(Service{}, "Location", "http://alice/"+value).Get("Location")
 		if !strings.HasPrefix(got, "/") || strings.HasPrefix(got, "//") || strings.HasPrefix(got, `/\`) {
 			t.Errorf("Location with the path %q became %q, want a path on this site", value, got)
+		}
+	})
+}
+
+// TestRedirectConfirmsNoGuess has a target that redirects to its own public name, and also to a visitor's URL.
+func TestRedirectConfirmsNoGuess(t *testing.T) {
+	redirect := func(w http.ResponseWriter, r *http.Request) {
+		http.Redirect(w, r, cmp.Or(r.FormValue("next"), "https://alice.example/account"), http.StatusSeeOther)
+	}
+	bothWays(t, Filter{}, redirect, func(t *testing.T, w *world) {
+		own := w.send("GET /login HTTP/1.1", "Host: B32")
+		if !strings.Contains(own, "Location: /account\r\n") {
+			t.Fatalf("redirect to the target's own name = %q, want one to /account", own)
+		}
+
+		for _, guess := range []string{"alice.example", "bob.example", "alice", "192.0.2.1"} {
+			if got := w.send("GET /login?next=https://"+guess+"/account HTTP/1.1", "Host: B32"); got != own {
+				t.Errorf("response to the guess %s = %q, want %q", guess, got, own)
+			}
 		}
 	})
 }

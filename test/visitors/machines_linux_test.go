@@ -142,9 +142,11 @@ func (m mockTarget) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		h.Set("Link", fmt.Sprintf("<http://%s:%d/s.css>; rel=preload", m.ip, m.port))
 		w.WriteHeader(http.StatusEarlyHints)
 	case path == "/trailers":
-		h.Set("Trailer", "X-Node")
+		h.Set("Trailer", "X-Served-By, X-Next")
 		io.WriteString(w, "body")
-		h.Set("X-Node", m.name)
+		h.Set("X-Served-By", m.name)
+		h.Set("X-Next", "http://"+m.fullName()+"/next")
+		h.Set(http.TrailerPrefix+"Expires", date(time.Hour))
 	case path == "/garbage":
 		m.writeRaw(w, "SSH-2.0-"+m.name+"\r\n\r\n")
 	case r.Header.Get("Upgrade") == "websocket":
