@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -177,20 +178,12 @@ func (s *spec) renewCopy(tempDir string) error {
 }
 
 func (s *spec) copyProgram(tempDir string) error {
-	program, err := io.ReadAll(io.NewSectionReader(s.file, 0, math.MaxInt64))
-	if err != nil {
-		return err
-	}
-	if sum := sha256.Sum256(program); hex.EncodeToString(sum[:]) != s.sum {
-		return fmt.Errorf("%s was overwritten: move a new program into place instead: %w", s.path, ErrChecksum)
-	}
-
 	dir, err := tempdir.Make(tempDir, "onelease-")
 	if err != nil {
 		return err
 	}
 	path := filepath.Join(dir.Path(), filepath.Base(s.path))
-	if err := os.WriteFile(path, program, 0o500); err != nil {
+	if err := s.writeProgram(path); err != nil {
 		dir.Remove()
 		return err
 	}
@@ -198,5 +191,24 @@ func (s *spec) copyProgram(tempDir string) error {
 	s.copyDir.Remove()
 	s.path = path
 	s.copyDir = dir
+	return nil
+}
+
+// writeProgram copies the open program to a new file, and checks that the copy has its checksum.
+func (s *spec) writeProgram(path string) error {
+	copied, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o500)
+	if err != nil {
+		return err
+	}
+
+	h := sha256.New()
+	_, err = io.Copy(io.MultiWriter(h, copied), io.NewSectionReader(s.file, 0, math.MaxInt64))
+	if err := errors.Join(err, copied.Close()); err != nil {
+		return err
+	}
+
+	if hex.EncodeToString(h.Sum(nil)) != s.sum {
+		return fmt.Errorf("%s was overwritten: move a new program into place instead: %w", s.path, ErrChecksum)
+	}
 	return nil
 }

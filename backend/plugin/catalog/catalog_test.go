@@ -5,10 +5,14 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func newCatalog(t *testing.T) *Catalog {
@@ -298,5 +302,37 @@ func TestChangesAtOnce(t *testing.T) {
 	all.Wait()
 	if list, err := c.entries(); err != nil || len(list) != 8 {
 		t.Errorf("List after concurrent Adds = %d plugins, %v; want 8", len(list), err)
+	}
+}
+
+func TestLargestProgramIsNotHeldInMemory(t *testing.T) {
+	switches.SkipUnlessLong(t) // copies 1 GiB
+	c := newCatalog(t)
+	path := program(t, "largest")
+	testkit.Check(t, os.Truncate(path, maxProgram))
+
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	testkit.Must(c.Add(Entry{Name: "site"}, path))
+	testkit.Check(t, verify(c, "site"))
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 8<<20 {
+		t.Errorf("Add and Inspect allocated %d MiB, want at most 8", allocated>>20)
+	}
+
+	testkit.Check(t, os.Truncate(path, maxProgram+1))
+	if _, err := c.Add(Entry{Name: "site"}, path); err == nil || !strings.Contains(err.Error(), "over 1024 MiB") {
+		t.Errorf("Add of a larger program = %v, want an error with the limit", err)
+	}
+}
+
+func TestChangedProgramIsNotInstalled(t *testing.T) {
+	c := newCatalog(t)
+	e := Entry{Name: "site", File: "site-0123456789abcdef.plugin", SHA256: testkit.Must(Sum(program(t, "checked")))}
+	if err := c.install(e, program(t, "changed")); !errors.Is(err, ErrChecksum) {
+		t.Errorf("install = %v, want ErrChecksum", err)
+	}
+	if left := testkit.Must(os.ReadDir(c.dir)); len(left) > 0 {
+		t.Errorf("files = %v, want none", left)
 	}
 }

@@ -97,34 +97,24 @@ func (c *Catalog) removeUnheld(name string) {
 	}
 }
 
-// Sum returns the SHA-256 of a file in hexadecimal.
-func Sum(path string) (string, error) {
+// Sum returns the SHA-256 of a program in hexadecimal.
+func Sum(path string) (string, error) { return copyProgram(io.Discard, path) }
+
+// copyProgram writes a program to w, and returns its Sum. It holds only a small buffer in memory.
+func copyProgram(w io.Writer, path string) (sum string, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
+
 	h := sha256.New()
-	if _, err := io.Copy(h, io.LimitReader(f, maxProgram)); err != nil {
+	size, err := io.Copy(io.MultiWriter(h, w), io.LimitReader(f, maxProgram+1))
+	if err != nil {
 		return "", err
+	}
+	if size > maxProgram {
+		return "", fmt.Errorf("%s: over %d MiB", path, maxProgram>>20)
 	}
 	return hex.EncodeToString(h.Sum(nil)), nil
-}
-
-func sumOf(b []byte) string {
-	sum := sha256.Sum256(b)
-	return hex.EncodeToString(sum[:])
-}
-
-func readProgram(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxProgram+1))
-	if err == nil && len(b) > maxProgram {
-		err = fmt.Errorf("%s: over %d MiB", path, maxProgram>>20)
-	}
-	return b, err
 }

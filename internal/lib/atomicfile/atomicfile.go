@@ -1,5 +1,5 @@
 // Package atomicfile atomically and durably writes and removes small files, such as keys and
-// certificates. A Pending is for a large one.
+// certificates. ReplaceLarge and Pending are for large ones.
 package atomicfile
 
 import (
@@ -80,6 +80,11 @@ func Replace(path string, content []byte, mode fs.FileMode) error {
 // set its owner.
 func ReplaceWith(path string, content []byte, mode fs.FileMode, prepare func(*os.File) error) error {
 	return timed(path, content, func() error { return replace(path, content, mode, prepare) })
+}
+
+// ReplaceLarge is like Replace, for content that need not fit in memory. If write fails, the file stays as it was.
+func ReplaceLarge(path string, mode fs.FileMode, write func(*os.File) error) error {
+	return replace(path, nil, mode, write)
 }
 
 func replace(path string, content []byte, mode fs.FileMode, prepare func(*os.File) error) error {
