@@ -19,6 +19,8 @@ const (
 	minTestTimeout     = 2 * time.Second
 	initialTestTimeout = 5 * time.Second
 	maxTestTimeout     = 10 * time.Second
+	// sharedEndDelay is added for a pair with one far end. i2pd holds such a message for about a second, or longer.
+	sharedEndDelay = 5 * time.Second
 	// testLifetime is how long a late test message still counts and is measured.
 	testLifetime = 30 * time.Second
 )
@@ -40,5 +42,9 @@ func (p *Pool) hedgeDelayLocked() time.Duration {
 // testTimeoutLocked returns how long a test of a pair may take.
 func (p *Pool) testTimeoutLocked(pair pair) time.Duration {
 	defaultTimeout := p.testRTT.Timeout(max(p.buildRTT.Timeout(0), initialTestTimeout/2))
-	return min(max(2*pair.in.rtt.Timeout(defaultTimeout), 2*pair.out.rtt.Timeout(defaultTimeout), minTestTimeout), maxTestTimeout)
+	timeout := min(max(2*pair.in.rtt.Timeout(defaultTimeout), 2*pair.out.rtt.Timeout(defaultTimeout), minTestTimeout), maxTestTimeout)
+	if pair.sharesFarEnd() {
+		return timeout + sharedEndDelay
+	}
+	return timeout
 }

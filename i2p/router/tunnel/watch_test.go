@@ -1,6 +1,8 @@
 package tunnel
 
 import (
+	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -54,8 +56,8 @@ func TestLostTests(t *testing.T) {
 	})
 }
 
-// TestTunnelsWithoutPartnerCarryMessages checks that tunnels which cannot be tested, because their far
-// ends are the same router, are neither left unused nor judged by their messages.
+// TestTunnelsWithoutPartnerCarryMessages checks that tunnels whose far ends are the same router are
+// neither left unused nor judged by the delay at that router.
 func TestTunnelsWithoutPartnerCarryMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newNetwork(t, 10, unlimited)
@@ -87,21 +89,60 @@ func TestTunnelsWithoutPartnerCarryMessages(t *testing.T) {
 		}
 		mu.Unlock()
 
-		net.setIntercept(func(_, to *node, _ i2np.Message) (int, time.Duration) {
-			if to == farEnd {
-				return 1, time.Minute
+		net.setIntercept(func(from, to *node, _ i2np.Message) (int, time.Duration) {
+			if from == net.order[0] && to == farEnd {
+				return 1, rand.N(testLifetime / 2)
 			}
 			return 1, 0
 		})
 		time.Sleep(unusedLifetime)
 		for _, tunnel := range []*path{in[0].path, in[1].path, out[0].path, out[1].path} {
 			p.mu.Lock()
-			if tunnel.dead {
-				t.Error("a tunnel counts as dead because the common far end has delayed a message")
+			if tunnel.dead || tunnel.slow {
+				t.Error("a tunnel counts as dead or congested because the common far end has delayed a message")
 			}
 			p.mu.Unlock()
 		}
 	})
+}
+
+// TestDeadTunnelWithoutPartnerIsReplaced silences a middle hop in a pool whose only two tunnels share their far end.
+func TestDeadTunnelWithoutPartnerIsReplaced(t *testing.T) {
+	for _, isInbound := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			net := newNetwork(t, 10, unlimited)
+			hop := func(i int) Hop { return net.order[i].hop }
+			p := startPool(t, net, PoolConfig{
+				Inbound: 1, InboundHops: []Hop{hop(1), hop(2), hop(3)},
+				Outbound: 1, OutboundHops: []Hop{hop(4), hop(5), hop(1)},
+			})
+			time.Sleep(time.Minute)
+			in, out := p.Tunnels()
+
+			silent := net.order[5]
+			if isInbound {
+				silent = net.order[2]
+			}
+			net.setIntercept(func(_, to *node, m i2np.Message) (int, time.Duration) {
+				if to == silent && m.Type == i2np.TypeTunnelData {
+					return 0, 0
+				}
+				return 1, 0
+			})
+			time.Sleep(maxTestInterval + 2*(maxTestTimeout+sharedEndDelay))
+			net.setIntercept(func(_, _ *node, _ i2np.Message) (int, time.Duration) { return 1, 0 })
+			time.Sleep(time.Minute)
+
+			nextIn, nextOut := p.Tunnels()
+			isKept := slices.Contains(nextOut, out[0])
+			if isInbound {
+				isKept = slices.Contains(nextIn, in[0])
+			}
+			if isKept || len(nextIn) == 0 || len(nextOut) == 0 {
+				t.Errorf("inbound = %t: dead tunnel kept = %t, with %d and %d tunnels; want a new one in its place", isInbound, isKept, len(nextIn), len(nextOut))
+			}
+		})
+	}
 }
 
 // TestSlowNetwork checks that the timeouts adapt to a network in which builds and tests take 12 s,
