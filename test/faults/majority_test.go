@@ -198,6 +198,27 @@ func TestOwnerServesAlone(t *testing.T) {
 	})
 }
 
+// TestLoneOwnerSurvivesTheCorrectionOfItsClock has a clock that is wrong when the leader is lost, or becomes so later.
+func TestLoneOwnerSurvivesTheCorrectionOfItsClock(t *testing.T) {
+	for seed, offset := range []time.Duration{-90 * time.Second, 90 * time.Second, time.Hour} {
+		for _, isAlone := range []bool{false, true} {
+			runOutliving(t, fmt.Sprintf("%v, already alone: %t", offset, isAlone), uint64(seed), func(c *webCluster) {
+				owner := c.Owner(c.site)
+				if isAlone {
+					c.separateAll(owner)
+				}
+				lostLinks(c.World, nil, true)
+				disturb(c.World, wrongClock(offset), 30*time.Second, owner)
+
+				c.Await(owner.Name+" to serve alone", time.Minute+aloneLimit, func() bool { return owner.ServesAlone(c.site) })
+				time.Sleep(20 * time.Second) // the other machines' leases are replaced
+				c.expectRenewed(i2p.MaxLeaseSetLife)
+				c.NewVisitor().Await(c.site, "", time.Minute)
+			})
+		}
+	}
+}
+
 func TestSiteOutlivesItsMajority(t *testing.T) {
 	runOutliving(t, "no links for an hour", 2, func(c *webCluster) {
 		c.assign(victimRoles[1], 2)

@@ -44,8 +44,7 @@ func (d *doubts) noteClock(clock time.Time) (hasJumped bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	now := time.Now()
-	expected := d.clock.Add(now.Sub(d.readAt))
-	hasJumped = !d.clock.IsZero() && clock.Sub(expected).Abs() >= minClockStep
+	hasJumped = !d.clock.IsZero() && !d.isExpectedLocked(clock)
 	if hasJumped {
 		d.steppedAt = now
 	}
@@ -53,6 +52,12 @@ func (d *doubts) noteClock(clock time.Time) (hasJumped bool) {
 	d.clock = clock.Round(0) // without its monotonic reading
 	d.readAt = now
 	return hasJumped
+}
+
+// isExpectedLocked reports whether a time agrees with the last reading of the router's clock.
+func (d *doubts) isExpectedLocked(clock time.Time) bool {
+	expected := d.clock.Add(time.Since(d.readAt))
+	return clock.Sub(expected).Abs() < minClockStep
 }
 
 // reason returns nil if there is no doubt.
@@ -70,6 +75,17 @@ func (d *doubts) reason() error {
 
 // InDoubt reports whether the network may be rejecting the router.
 func (d *Driver) InDoubt() bool { return d.doubts.reason() != nil }
+
+// ConfirmsTime reports whether the router works with a clock that shows that time, which the network has then accepted.
+// It is false for a reading after a jump, even if the Driver has yet to notice that.
+func (d *Driver) ConfirmsTime(now time.Time) bool {
+	d.doubts.mu.Lock()
+	isExpected := d.doubts.isExpectedLocked(now)
+	d.doubts.mu.Unlock()
+
+	s := d.session.Load()
+	return isExpected && s != nil && (*s).CanSend() && !d.InDoubt()
+}
 
 // clock returns the router's time, or the zero time if that is unknown. An embedded router's is known while it is down
 // too, which its clock may have caused.

@@ -46,7 +46,7 @@ var (
 // These errors may pass.
 var (
 	errWaiting    = errors.New("a majority of the other machines may still publish the site")
-	errWrongClock = errors.New("this machine's clock has jumped since the leader was lost")
+	errWrongClock = errors.New("this machine's clock has jumped, and no router is known to reach the network with it")
 )
 
 // Config connects a Caretaker to its machine. All fields are required.

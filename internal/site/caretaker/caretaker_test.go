@@ -25,7 +25,7 @@ type scene struct {
 	issued     ledger.Destination
 	generation uint64
 	hasLeader  bool
-	clockStep  time.Duration
+	clockError time.Duration // from a minute on, no router confirms the time
 
 	entry       []byte // the netDB's answer; nil for none
 	lookupDelay time.Duration
@@ -44,16 +44,22 @@ func runScene(t *testing.T, name string, test func(*scene)) {
 				Keys:      s.keys,
 				State:     s.state,
 				HasLeader: func() bool { return s.hasLeader },
-				WallClock: func() time.Time { return time.Now().Add(s.clockStep) },
+				WallClock: func() time.Time { return time.Now().Add(s.clockError) },
 				Log:       slog.New(slog.DiscardHandler),
 			})
-			o := newOutage(t.Context(), c, Tenure{Generation: 1, Number: 7})
-			defer o.close()
-			o.lookUp = s.answer
-			s.renewal = o.newRenewal(func() {})
+			s.begin(c, Tenure{Generation: 1, Number: 7})
 			test(s)
 		})
 	})
+}
+
+// begin starts an outage, which replaces the scene's.
+func (s *scene) begin(c *Caretaker, tenure Tenure) {
+	o := newOutage(s.t.Context(), c, tenure)
+	s.t.Cleanup(o.close)
+	o.lookUp = s.answer
+	o.isConfirmed = func(now time.Time) bool { return time.Until(now).Abs() < time.Minute }
+	s.renewal = o.newRenewal(func() {})
 }
 
 func (s *scene) state() *ledger.State {
@@ -127,8 +133,8 @@ func TestPassingObstacles(t *testing.T) {
 		"no answer":        {func(s *scene) { s.entry = nil }, i2p.ErrNotFound},
 		"an expired entry": {func(s *scene) { s.store(time.Now().Add(-9*time.Minute), -time.Second) }, errOnlyExpired},
 		"a leader":         {func(s *scene) { s.hasLeader = true }, ErrLeader},
-		"a clock ahead":    {func(s *scene) { s.clockStep = time.Minute }, errWrongClock},
-		"a clock behind":   {func(s *scene) { s.clockStep = -time.Minute }, errWrongClock},
+		"a clock ahead":    {func(s *scene) { s.clockError = time.Minute }, errWrongClock},
+		"a clock behind":   {func(s *scene) { s.clockError = -time.Minute }, errWrongClock},
 	} {
 		runScene(t, name, func(s *scene) {
 			entry := s.entry
@@ -137,10 +143,40 @@ func TestPassingObstacles(t *testing.T) {
 
 			s.entry = entry
 			s.hasLeader = false
-			s.clockStep = 5 * time.Second
+			s.clockError = 5 * time.Second
 			s.expect(nil)
 		})
 	}
+}
+
+func TestCorrectedClock(t *testing.T) {
+	for _, clockError := range []time.Duration{-time.Hour, -90 * time.Second, 90 * time.Second, time.Hour} {
+		runScene(t, clockError.String(), func(s *scene) {
+			s.clockError = clockError
+			s.begin(s.Caretaker, s.tenure)
+			entry := s.entry
+			s.entry = nil // the network rejects the routers
+			if _, err := s.renewLeaseSet(); err == nil {
+				s.t.Fatal("a LeaseSet was signed with the wrong clock")
+			}
+
+			time.Sleep(30 * time.Second)
+			s.clockError = 0
+			s.entry = entry
+			ls, err := s.renewLeaseSet()
+			if err != nil || !ls.Published.Equal(time.Now().Add(-dateLag)) {
+				s.t.Errorf("LeaseSet after the correction = %+v, %v; want one dated by the corrected clock", ls, err)
+			}
+		})
+	}
+
+	runScene(t, "it shows that the LeaseSet has expired", func(s *scene) {
+		s.clockError = -time.Hour
+		s.begin(s.Caretaker, s.tenure)
+		time.Sleep(6 * time.Minute)
+		s.clockError = 0
+		s.expect(errExpired)
+	})
 }
 
 func TestLastingObstacles(t *testing.T) {
@@ -187,8 +223,7 @@ func TestOwnersLeaseSetIsKnown(t *testing.T) {
 		s.store(time.Now().Add(-time.Second), 10*time.Minute)
 		tenure := s.tenure
 		tenure.LeaseSet = s.entry
-		s.outage = newOutage(s.t.Context(), s.Caretaker, tenure)
-		s.lookUp = s.answer
+		s.begin(s.Caretaker, tenure)
 		s.expect(nil)
 	})
 }
@@ -246,7 +281,7 @@ func TestWait(t *testing.T) {
 		want    time.Duration
 	}{
 		"undisturbed":           {func(*scene, bool) {}, waitTime},
-		"failures do not count": {func(s *scene, on bool) { s.clockStep = map[bool]time.Duration{true: time.Hour}[on] }, waitTime + 2*lookupInterval},
+		"failures do not count": {func(s *scene, on bool) { s.clockError = map[bool]time.Duration{true: time.Hour}[on] }, waitTime + 2*lookupInterval},
 		"a leader restarts it":  {func(s *scene, on bool) { s.hasLeader = on }, waitTime + 4*lookupInterval},
 	} {
 		runScene(t, name, func(s *scene) {
