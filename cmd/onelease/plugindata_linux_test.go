@@ -141,7 +141,7 @@ func TestSiteWaitsForVanishedData(t *testing.T) {
 	w.awaitPage("app", "", "saved")
 
 	blog := siteTable("blog", page(t, "blog"))
-	do(t, append(w.applying(blog), "--drop", "data")...)
+	do(t, append(w.applying(blog), "--drop", "data", "--drop", "sites")...)
 	testkit.Until(t, "the plugin to stop", func() bool { return strings.Contains(w.process.log(), `"service stopped" site=app`) })
 	testkit.Check(t, os.RemoveAll(dir+"/data"))
 	failsAfterPlan(t, exitFailed, "remove "+dir+"/has-data", w.applying(blog+app))

@@ -143,7 +143,7 @@ func TestOtherFailuresLeaveTheData(t *testing.T) {
 	failsAfterPlan(t, exitFailed, "exited", w.applying(next+sibling))
 	wantUnchanged("the return of the service")
 
-	do(t, w.applying(blog)...)
+	do(t, append(w.applying(blog), "--drop", "sites")...)
 	failsAfterPlan(t, exitFailed, "exited", w.applying(blog+next+sibling))
 	wantUnchanged("the return of the site")
 

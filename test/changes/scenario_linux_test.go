@@ -313,7 +313,7 @@ var rejection = regexp.MustCompile(`nothing was changed|was reverted`)
 
 // apply deploys a definition. If the command cannot know the outcome, the status tells it.
 func (r *run) apply(name string, st step, next definition) outcome {
-	args := []string{"apply", "--yes", "--drop", "accesslist", "--drop", "one-at-a-time", "--drop", "data"}
+	args := []string{"apply", "--yes", "--drop", "accesslist", "--drop", "one-at-a-time", "--drop", "data", "--drop", "sites"}
 	switch {
 	case st.rollback && next.String() == r.now.String(): // a first rollback that changes nothing is refused
 		args = append(args, "--revision", "0")

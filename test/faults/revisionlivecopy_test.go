@@ -162,11 +162,11 @@ func TestRemovalWaitsForConfirmation(t *testing.T) {
 		before := d.Machines[0].Backend(extra)
 
 		d.Machines[2].Application(other).Set(mt.Failing)
-		d.refuse(d.write(proxiedSite("notes", "http://other", ""), ""), "--drop page")
+		d.refuse(d.write(proxiedSite("notes", "http://other", ""), ""), "--drop page", "sites")
 		if d.Machines[0].Backend(extra) != before {
 			t.Error("a revision that was reverted has stopped the site that it would have removed")
 		}
-		_, err := d.try(0, d.write(proxiedSite("notes", "http://other", ""), ""), "page")
+		_, err := d.try(0, d.write(proxiedSite("notes", "http://other", ""), ""), "page", "sites")
 		testkit.Check(t, err)
 	})
 }

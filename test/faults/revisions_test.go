@@ -78,7 +78,20 @@ func (d *deployer) try(machine int, file string, drop ...string) (string, error)
 
 func (d *deployer) apply(machine int, file string, wantOutput ...string) {
 	d.t.Helper()
-	out, err := d.try(machine, file)
+	d.applyDropping(machine, file, nil, wantOutput...)
+}
+
+// removeSites is like apply, for a revision that lacks a site. That must be refused without --drop sites.
+func (d *deployer) removeSites(machine int, file string, wantOutput ...string) {
+	d.t.Helper()
+	_, err := d.try(machine, file)
+	expectError(d.t, "apply", err, "add --drop sites")
+	d.applyDropping(machine, file, []string{"sites"}, wantOutput...)
+}
+
+func (d *deployer) applyDropping(machine int, file string, drop []string, wantOutput ...string) {
+	d.t.Helper()
+	out, err := d.try(machine, file, drop...)
 	testkit.Check(d.t, err)
 	for _, want := range wantOutput {
 		if !strings.Contains(out, want) {
@@ -87,10 +100,10 @@ func (d *deployer) apply(machine int, file string, wantOutput ...string) {
 	}
 }
 
-func (d *deployer) refuse(file, want string) {
+func (d *deployer) refuse(file, want string, drop ...string) {
 	d.t.Helper()
 	before := d.Machines[0].Revision()
-	_, err := d.try(0, file)
+	_, err := d.try(0, file, drop...)
 	expectError(d.t, "apply", err, want)
 	d.expectRevision(before)
 }
@@ -166,7 +179,7 @@ func TestGoodDeploymentsLoseNoRequest(t *testing.T) {
 		d.apply(2, d.write(staticSite("notes", "max-streams = 500")+staticSite("extra", fmt.Sprintf("keys = %q", extra.KeyFile())), "three"), "add site extra")
 		d.NewVisitor().Await(extra, "three", time.Minute)
 
-		d.apply(0, "", "stop serving site extra")
+		d.removeSites(0, "", "stop serving site extra")
 		d.apply(0, "", "with revision 2")
 		d.apply(0, "", "with revision 1")
 		d.apply(0, "", "with the local configuration")

@@ -42,7 +42,7 @@ func TestSitesComeAndGo(t *testing.T) {
 		plainCopy := filepath.Join(clustermember.SiteDir(m1.Dir, "wiki"), "destination.dat")
 		oldWiki := testkit.Must(i2p.ReadKeyFile(plainCopy))
 
-		d.apply(1, d.write(blog, "x"), "stop serving site notes", "stop serving site wiki", "the first site's keys are copied")
+		d.removeSites(1, d.write(blog, "x"), "stop serving site notes", "stop serving site wiki", "the first site's keys are copied")
 		testkit.Check(t, os.Remove(d.site.KeyFile()))
 		testkit.Check(t, m1.Restart())
 		d.awaitHealthy()
@@ -76,6 +76,17 @@ func TestSitesComeAndGo(t *testing.T) {
 	})
 }
 
+// TestSiteKeepsItsName tries to rename a deployed site, with and without its key file.
+func TestSiteKeepsItsName(t *testing.T) {
+	runDeployer(t, func(t *testing.T, d *deployer) {
+		d.apply(0, d.write(staticSite("notes", ""), "first"))
+
+		d.refuse(d.write(staticSite("journal", ""), "x"), "site notes would go offline")
+		d.refuse(d.write(staticSite("journal", fmt.Sprintf("keys = %q", d.site.KeyFile())), "x"), "cannot rename")
+		d.NewVisitor().Await(d.site, "first", time.Minute)
+	})
+}
+
 // TestUnconfirmedRemovalKeepsKeyFile removes a Destination as a script without --yes does. Its key file brings it
 // back, also if an earlier removal of the same keys was confirmed.
 func TestUnconfirmedRemovalKeepsKeyFile(t *testing.T) {
@@ -85,7 +96,7 @@ func TestUnconfirmedRemovalKeepsKeyFile(t *testing.T) {
 		keyFile := filepath.Join(clustermember.SiteDir(m1.Dir, "wiki"), "destination.dat")
 		keys := testkit.Must(i2p.ReadKeyFile(keyFile))
 		for _, isConfirmed := range []bool{true, false} {
-			d.apply(0, d.write(notes, "x"))
+			d.removeSites(0, d.write(notes, "x"))
 			time.Sleep(15 * time.Second) // the site drains
 			testkit.Check(t, d.RemoveDestination(&mt.Site{Keys: keys}, isConfirmed))
 			time.Sleep(time.Minute)
@@ -113,7 +124,7 @@ func TestRevertedSitesLeaveNoTrace(t *testing.T) {
 			return staticSite(s.Name, fmt.Sprintf("keys = %q\n%s", s.KeyFile(), keys))
 		}
 		d.apply(0, d.write(notes+withKeys(retired, ""), "x"))
-		d.apply(0, d.write(notes, "x"))
+		d.removeSites(0, d.write(notes, "x"))
 		d.awaitHealthy()
 		describeState := func() (all []string) {
 			for hash, dest := range d.Leader().Node().Store().State().Destinations {

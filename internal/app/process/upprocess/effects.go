@@ -144,7 +144,7 @@ func (h *host) probe(ctx context.Context, target string) error {
 // effects compares two configurations.
 func (h *host) effects(ctx context.Context, now, next *Config) (e rollout.Effects) {
 	before, after := now.sites(), next.sites()
-	e.Losses = h.dataLosses(after)
+	e.Losses = slices.Concat(siteLosses(now, next), h.dataLosses(after))
 	if next.merged != nil {
 		e.Omitted = next.merged.omitted
 	}
@@ -178,6 +178,38 @@ func (h *host) effects(ctx context.Context, now, next *Config) (e rollout.Effect
 		}
 	}
 	return e
+}
+
+// siteLoss is the name with which an operator accepts that a site goes offline.
+const siteLoss = "sites"
+
+// siteLosses returns a loss for each site that next lacks.
+func siteLosses(now, next *Config) (losses []safeguard.Loss) {
+	before, after := now.definedSites(), next.definedSites()
+	addsSite := slices.ContainsFunc(after, func(name string) bool { return !slices.Contains(before, name) })
+
+	for _, name := range before {
+		if slices.Contains(after, name) {
+			continue
+		}
+		text := "site " + name + " would go offline, because the revision lacks it"
+		if addsSite {
+			text += " (a definition lists all sites, and a site with another name gets another address)"
+		}
+		losses = append(losses, safeguard.Loss{Name: siteLoss, Text: text})
+	}
+	return losses
+}
+
+// definedSites returns the names of the machine's sites, and of those that its revision leaves to other machines.
+func (c *Config) definedSites() (names []string) {
+	for _, s := range c.sites() {
+		names = append(names, s.Called())
+	}
+	if c.merged != nil {
+		names = append(names, c.merged.elsewhere...)
+	}
+	return names
 }
 
 func (c *Config) describeChanges(prev, next SiteConfig) (lines []string) {

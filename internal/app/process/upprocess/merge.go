@@ -20,6 +20,8 @@ type merge struct {
 	revision *revision.Installed
 	sites    []SiteConfig
 	omitted  []string // as in rollout.Effects
+	// elsewhere names the omitted sites, which other machines serve.
+	elsewhere []string
 }
 
 // revision returns the revision that c includes, or nil.
@@ -80,6 +82,7 @@ func (c *Config) merge(r *revision.Installed, d *Definition, deployed []SiteConf
 		if s.IsLocal() && !isWanted {
 			m.omitted = append(m.omitted, fmt.Sprintf("site %s forwards more than HTTP, so it is served only where a machine's own file names it; "+
 				"if every machine runs that server, add share = [%[1]q] to the definition, or else list the machine in one-at-a-time", s.Called()))
+			m.elsewhere = append(m.elsewhere, s.Called())
 			continue
 		}
 		m.sites = append(m.sites, c.withOwnSettings(s, own))

@@ -41,3 +41,25 @@ func TestGuardedSettingsNeedDrop(t *testing.T) {
 		testkit.Check(t, plan.CheckLosses([]string{test.drop}))
 	}
 }
+
+func TestOmittedSiteIsALoss(t *testing.T) {
+	serving := func(name string, elsewhere ...string) *Config {
+		return &Config{merged: &merge{sites: []SiteConfig{{Name: name}}, elsewhere: elsewhere}}
+	}
+	both := &Config{merged: &merge{sites: []SiteConfig{{Name: "blog"}, {Name: "irc"}}}}
+
+	for name, test := range map[string]struct {
+		now, next *Config
+		want      int
+	}{
+		"removed":                      {both, serving("blog"), 1},
+		"renamed":                      {serving("blog"), serving("journal"), 1},
+		"removed from another machine": {serving("blog", "irc"), serving("blog"), 1},
+		"added":                        {serving("blog"), both, 0},
+		"left to another machine":      {both, serving("blog", "irc"), 0},
+	} {
+		if got := siteLosses(test.now, test.next); len(got) != test.want {
+			t.Errorf("%s: losses = %v, want %d", name, got, test.want)
+		}
+	}
+}
