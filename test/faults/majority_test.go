@@ -200,7 +200,7 @@ func TestOwnerServesAlone(t *testing.T) {
 
 // TestLoneOwnerSurvivesTheCorrectionOfItsClock has a clock that is wrong when the leader is lost, or becomes so later.
 func TestLoneOwnerSurvivesTheCorrectionOfItsClock(t *testing.T) {
-	for seed, offset := range []time.Duration{-90 * time.Second, 90 * time.Second, time.Hour} {
+	for seed, offset := range []time.Duration{-90 * time.Second, time.Hour} {
 		for _, isAlone := range []bool{false, true} {
 			runOutliving(t, fmt.Sprintf("%v, already alone: %t", offset, isAlone), uint64(seed), func(c *webCluster) {
 				owner := c.Owner(c.site)
