@@ -361,7 +361,7 @@ deploy() {
 	TOML
 	apply "$1"
 }
-apply() { onelease apply "$tree/definition/sites.toml" --dir "$1" --yes; }
+apply() { onelease apply "$tree/definition/sites.toml" --dir "$1" --yes --drop sites; }
 # protect DIR blocks a visitor of blog, and leaves shop with the clients alice and carol, and an emptied list of blocks.
 protect() {
 	local visitor=ukeu3k5oycgaauneqgtnvselmt4yemvoilkln7jpvamvfx7dnkdq.b32.i2p
