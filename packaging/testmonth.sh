@@ -151,8 +151,6 @@ month() {
 	on north lose_everything
 	on west tar -c site.backup passphrase | on north tar -x
 	on north type_in 'sudo onelease setup --restore site.backup --passphrase-file passphrase --cluster 10.0.0.3:7660'
-	on north is_waiting # the site club has a plugin
-	on north type_in 'sudo onelease setup'
 	[ "$(on north address_of club)" = "$club" ] || fail "the private site has another address"
 	on north onelease client list --site club | grep alice
 	new_visitor
