@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net/http"
 	"slices"
 	"sync"
 	"syscall"
@@ -96,6 +97,8 @@ func (a *audience) gather() {
 	arriveAt(7*time.Second, a.rest)
 	arriveAt(30*time.Second, a.browse)
 	arriveAt(25*time.Second, a.browse)
+	arriveAt(12*time.Second, a.order)
+	arriveAt(11*time.Second, a.order)
 	for _, lead := range []time.Duration{20, 15, 8, 6, 5, 4} {
 		arriveAt(lead*time.Second, a.download)
 	}
@@ -152,6 +155,16 @@ func (a *audience) browse(v *mt.Visitor) {
 			continue
 		}
 		a.update(b.notePage)
+	}
+}
+
+// orderInterval is shorter than the time in which a cluster notices a fault, so that each fault meets an order.
+const orderInterval = 1900 * time.Millisecond
+
+// order sends one POST after another. The referee counts their executions.
+func (a *audience) order(v *mt.Visitor) {
+	for retry.Sleep(a.ctx, orderInterval) {
+		a.visits.Go(func() { v.Send(a.site, http.MethodPost, 3*mt.PageTimeout) })
 	}
 }
 

@@ -36,6 +36,7 @@ const (
 	pagePath     = "/page"
 	downloadPath = "/download"
 	filePath     = "/file"
+	countedPath  = "/counted"
 )
 
 // A download has a chunk of downloadChunk bytes for each second.
@@ -55,6 +56,8 @@ type Application struct {
 	downAt    time.Time // when it last went down
 	conns     []net.Conn
 	fileGets  int
+
+	onExecution func()
 }
 
 // target returns the address of the site's application on each machine.
@@ -147,6 +150,9 @@ func (a *Application) serve(w http.ResponseWriter, r *http.Request) {
 		return
 	case filePath:
 		a.serveFile(w, r)
+		return
+	case countedPath:
+		a.serveCounted(w, r)
 		return
 	}
 

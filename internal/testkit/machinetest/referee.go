@@ -3,6 +3,7 @@ package machinetest
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -93,6 +94,16 @@ func (w *World) checkRequest(m *Machine, s *Site) {
 	w.checkLiveCopyLocked(s)
 	if s.live.holder != m {
 		w.violationLocked("the application of %s on %s got a request, but does not have the live copy", s.Name, m.Name)
+	}
+}
+
+// countExecution checks that only a GET is executed more than once.
+func (w *World) countExecution(m *Machine, method string, request int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.executions[request] = append(w.executions[request], m.Name)
+	if machines := w.executions[request]; len(machines) > 1 && method != http.MethodGet {
+		w.violationLocked("one %s was executed by %v", method, machines)
 	}
 }
 

@@ -94,7 +94,12 @@ func (v *Visitor) GetLarge(s *Site, size int, timeout time.Duration) (string, er
 func (v *Visitor) get(s *Site, path string, timeout time.Duration) (string, error) {
 	browser := http.Client{Transport: &http.Transport{DialContext: v.host.DialContext, DisableKeepAlives: true}, Timeout: timeout}
 	defer browser.CloseIdleConnections() // cancels a pending dial
-	response, err := browser.Get("http://" + s.Address() + path)
+	return v.fetch(&browser, testkit.Must(http.NewRequest(http.MethodGet, "http://"+s.Address()+path, nil)))
+}
+
+// fetch returns the body of a response with status 200.
+func (v *Visitor) fetch(browser *http.Client, request *http.Request) (string, error) {
+	response, err := browser.Do(request)
 	if err != nil {
 		return "", err
 	}
@@ -155,13 +160,14 @@ func (v *Visitor) Await(s *Site, machine string, limit time.Duration) time.Durat
 	}
 }
 
-// Browse fetches pages, with a pause after each, until stop is called.
+// Browse fetches a page and sends a POST in turn, with a pause after each pair, until stop is called.
 func (v *Visitor) Browse(s *Site, pause time.Duration) (stop func()) {
 	ctx, cancel := context.WithCancel(v.w.t.Context())
 	var browsing sync.WaitGroup
 	browsing.Go(func() {
 		for retry.Sleep(ctx, pause) {
 			_, _ = v.Get(s, SlowPage+PageTimeout) // the referee checks where it arrives
+			v.Send(s, http.MethodPost, PageTimeout)
 		}
 	})
 	return func() {

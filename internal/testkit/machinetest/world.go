@@ -54,8 +54,9 @@ type World struct {
 	hosting        *onelease.Hosting // runs the visitors
 	visitorsRouter *router.Router
 	records        records
-	secrets        []string // must not be logged
-	cookies        []string // of Visitor.GetFile
+	secrets        []string   // must not be logged
+	cookies        []string   // of Visitor.GetFile
+	executions     [][]string // for each request of Visitor.Send, the machines that have executed it
 	running        sync.WaitGroup
 
 	// mu guards what the referee reads: the lists above, and the marked fields of their elements.
