@@ -262,3 +262,13 @@ func (r *ring[T]) pop() T {
 	r.count--
 	return item
 }
+
+// popLast removes the newest item.
+func (r *ring[T]) popLast() T {
+	var none T
+	r.count--
+	slot := &r.items[(r.first+r.count)&(len(r.items)-1)]
+	item := *slot
+	*slot = none
+	return item
+}

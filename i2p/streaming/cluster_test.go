@@ -178,6 +178,15 @@ func randomFile(seed uint64, size int) []byte {
 	return testkit.Must(io.ReadAll(noise(byte(seed), size)))
 }
 
+// resumable holds the fields without which a response is no download. All files have that tag, so only their bytes
+// can show that they differ.
+const resumable = "Accept-Ranges: bytes\r\nETag: \"file\"\r\n"
+
+func setResumable(w http.ResponseWriter) {
+	w.Header().Set("Accept-Ranges", "bytes")
+	w.Header().Set("ETag", `"file"`)
+}
+
 // A fileServer serves a page at /, and elsewhere a file in pieces of random sizes.
 type fileServer struct {
 	file    []byte
@@ -193,6 +202,7 @@ func (s fileServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("X-Padding", strings.Repeat("x", int(s.seed%3000))) // machines' headers may differ
 	w.Header().Set("Content-Length", fmt.Sprint(len(s.file)))
+	setResumable(w)
 
 	random := rand.New(rand.NewPCG(s.seed, 1))
 	for at := 0; at < len(s.file); {

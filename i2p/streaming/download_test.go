@@ -31,6 +31,7 @@ func clusterBubble(t *testing.T, test func(*testing.T, *cluster)) {
 var testFile = randomFile(1, 3_000_000)
 
 func serveTestFile(w http.ResponseWriter, r *http.Request) {
+	setResumable(w)
 	http.ServeContent(w, r, "file.bin", time.Time{}, bytes.NewReader(testFile))
 }
 
@@ -73,7 +74,15 @@ func TestOtherExchangesAreNotRepeated(t *testing.T) {
 		"no-store request":  {"GET /secret", []string{"cache-control: max-age=0, No-Store"}, serveTestFile},
 		"no-store response": {"GET /secret", nil, withHeader("Cache-Control", "private, no-store")},
 		"long request":      {"GET /secret", []string{"Cookie: " + strings.Repeat("x", download.MaxRequest)}, serveTestFile},
-		"unknown length":    {"GET /secret", nil, func(w http.ResponseWriter, _ *http.Request) { w.Write(testFile) }},
+		"unknown length":    {"GET /secret", nil, func(w http.ResponseWriter, _ *http.Request) { setResumable(w); w.Write(testFile) }},
+		"no ETag": {"GET /secret", nil, func(w http.ResponseWriter, r *http.Request) {
+			http.ServeContent(w, r, "file.bin", time.Time{}, bytes.NewReader(testFile))
+		}},
+		"no ranges": {"GET /secret", nil, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("ETag", `"file"`)
+			w.Header().Set("Content-Length", fmt.Sprint(len(testFile)))
+			w.Write(testFile)
+		}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			clusterBubble(t, func(t *testing.T, c *cluster) {
@@ -98,44 +107,67 @@ func TestOtherExchangesAreNotRepeated(t *testing.T) {
 	}
 }
 
-// TestPartOfADownloadArrives checks that a handler which sends a part and then waits has no byte held back.
-func TestPartOfADownloadArrives(t *testing.T) {
-	for _, part := range []int{1, 5000, checkpointStep + 1, 1_500_001, len(testFile) - 1} {
-		clusterBubble(t, func(t *testing.T, c *cluster) {
-			proceed := make(chan struct{})
-			c.start(Config{}, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-				w.Header().Set("Content-Length", fmt.Sprint(len(testFile)))
-				w.Write(testFile[:part])
-				w.(http.Flusher).Flush()
-				<-proceed
-				w.Write(testFile[part:])
-			}))
-
-			began := time.Now()
-			p := follow(c.connect().request("GET /file"))
-			p.reach(part)
-			if took, limit := time.Since(began), time.Duration(4+part/150_000)*time.Second; took > limit {
-				t.Errorf("a part of %d bytes took %v, want at most %v", part, took, limit)
-			}
-			close(proceed)
-			expectOutcome(t, p, "intact", testFile)
-		})
+// writePart returns a handler that sends a part of testFile, and the rest once proceed is closed. If that is nil, it
+// breaks the response off.
+func writePart(isResumable bool, part int, proceed <-chan struct{}) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		if isResumable {
+			setResumable(w)
+		}
+		w.Header().Set("Content-Length", fmt.Sprint(len(testFile)))
+		w.Write(testFile[:part])
+		w.(http.Flusher).Flush()
+		if proceed != nil {
+			<-proceed
+			w.Write(testFile[part:])
+		}
 	}
 }
 
-// TestBrokenOffDownloadKeepsItsData checks that a service which closes too early still has its bytes delivered.
-func TestBrokenOffDownloadKeepsItsData(t *testing.T) {
-	clusterBubble(t, func(t *testing.T, c *cluster) {
-		const part = 2_000_001
-		c.start(Config{}, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Content-Length", fmt.Sprint(len(testFile)))
-			w.Write(testFile[:part])
-		}))
-		got, err := io.ReadAll(c.connect().request("GET /file"))
-		if err != io.ErrUnexpectedEOF || !bytes.Equal(got, testFile[:part]) {
-			t.Errorf("got %d bytes and %v, want the first %d and an unexpected EOF", len(got), err, part)
+// mayHoldBack returns how many written bytes of a response may wait for further ones.
+func mayHoldBack(isResumable bool, written int) int {
+	const defaultPayload = 1812
+	if isResumable && written >= checkpointStep {
+		return defaultPayload - 1
+	}
+	return 0
+}
+
+// TestPartOfAResponseArrives checks how much is held back of a handler that sends a part and then waits.
+func TestPartOfAResponseArrives(t *testing.T) {
+	for _, isResumable := range []bool{false, true} {
+		for _, part := range []int{1, 5000, checkpointStep + 1, 1_500_001, len(testFile) - 1} {
+			clusterBubble(t, func(t *testing.T, c *cluster) {
+				proceed := make(chan struct{})
+				c.start(Config{}, writePart(isResumable, part, proceed))
+
+				began := time.Now()
+				p := follow(c.connect().request("GET /file"))
+				p.reach(part - mayHoldBack(isResumable, part))
+				if took, limit := time.Since(began), time.Duration(4+part/150_000)*time.Second; took > limit {
+					t.Errorf("a part of %d bytes took %v, want at most %v", part, took, limit)
+				}
+				time.Sleep(3 * time.Minute)
+				close(proceed)
+				expectOutcome(t, p, "intact", testFile)
+			})
 		}
-	})
+	}
+}
+
+// TestBrokenOffResponseKeepsItsData checks that a service which closes too early still has its bytes delivered.
+func TestBrokenOffResponseKeepsItsData(t *testing.T) {
+	for _, isResumable := range []bool{false, true} {
+		clusterBubble(t, func(t *testing.T, c *cluster) {
+			const part = 2_000_001
+			c.start(Config{}, writePart(isResumable, part, nil))
+			got, err := io.ReadAll(c.connect().request("GET /file"))
+			least := part - mayHoldBack(isResumable, part)
+			if err != io.ErrUnexpectedEOF || len(got) < least || !bytes.HasPrefix(testFile[:part], got) {
+				t.Errorf("got %d bytes and %v, want at least the first %d and an unexpected EOF", len(got), err, least)
+			}
+		})
+	}
 }
 
 // TestCheckpointsEndWithTheirDownload checks downloads and pages on one stream, and how many records they cost.
@@ -211,6 +243,7 @@ func TestHeirRefuses(t *testing.T) {
 	other := bytes.Clone(testFile)
 	other[12345]++
 	breakOff := func(w http.ResponseWriter, _ *http.Request) {
+		setResumable(w)
 		w.Header().Set("Content-Length", fmt.Sprint(len(testFile)))
 		w.Write(testFile[:1_500_000])
 	}

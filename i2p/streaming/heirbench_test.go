@@ -37,6 +37,7 @@ func measureTakeover(b *testing.B, downloads int, size int64) {
 			w.Write(testFile[:5000])
 			return
 		}
+		setResumable(w)
 		http.ServeFile(w, r, path)
 	})
 
@@ -112,7 +113,7 @@ func (c *cluster) skipAhead(distance int64) {
 
 		var watcher download.Watcher
 		watcher.NoteRead(checkpoint.Request)
-		body := watcher.NoteWrite(fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", checkpoint.Length))
+		body := watcher.NoteWrite(fmt.Appendf(nil, "HTTP/1.1 200 OK\r\n"+resumable+"Content-Length: %d\r\n\r\n", checkpoint.Length))
 		for covered := checkpoint.Covered + distance; body.Written < covered; {
 			watcher.NoteWrite(zeros[:min(covered-body.Written, int64(len(zeros)))])
 		}
@@ -162,7 +163,7 @@ func BenchmarkWatchedResponse(b *testing.B) {
 			chunk, buffer := make([]byte, 32<<10), make([]byte, 1e6)
 			go func() {
 				out.Read(chunk)
-				_, err := io.WriteString(out, "HTTP/1.1 200 OK\r\nContent-Length: 1000000000000\r\n\r\n")
+				_, err := io.WriteString(out, "HTTP/1.1 200 OK\r\n"+resumable+"Content-Length: 1000000000000\r\n\r\n")
 				for err == nil {
 					_, err = out.Write(chunk)
 				}

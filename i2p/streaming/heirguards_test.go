@@ -384,6 +384,80 @@ func TestOutdatedCheckpointIsRefused(t *testing.T) {
 	})
 }
 
+// TestCutOffOwnerAndHeirSendTheSameBytes has an owner whose service pauses or breaks off after its successor has
+// stopped hearing from it. The visitor may get each later packet from either of them.
+func TestCutOffOwnerAndHeirSendTheSameBytes(t *testing.T) {
+	for name, goesOn := range map[string]bool{"pause": true, "breaking off": false} {
+		t.Run(name, func(t *testing.T) {
+			clusterBubble(t, func(t *testing.T, c *cluster) {
+				const part = 1_500_001
+				isCutOff, never := make(chan struct{}), make(chan struct{})
+				defer close(never)
+				first := c.start(Config{}, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					writePart(true, part, nil)(w, r)
+					<-isCutOff
+					w.Write(testFile[part:][:10_000])
+					w.(http.Flusher).Flush()
+					if goesOn {
+						<-never
+					}
+				}))
+				p := follow(c.connect().request("GET /file"))
+				c.awaitCheckpoint(part - checkpointStep)
+				copied := c.saved()
+
+				c.compareWithHeir(first, copied)
+				close(isCutOff)
+				time.Sleep(20 * time.Second)
+				c.lose()
+				c.mu.Lock()
+				c.records = copied
+				c.mu.Unlock()
+				c.takeOver(Config{}, http.HandlerFunc(serveTestFile))
+				expectOutcome(t, p, "intact", testFile)
+			})
+		})
+	}
+}
+
+// checkpointOf returns the checkpoint of the only record.
+func checkpointOf(records map[uint32][]byte) *download.Checkpoint {
+	for _, encoded := range records {
+		if c, err := download.ParseCheckpoint(testkit.Must(streamrecord.Parse(encoded)).Download); err == nil {
+			return c
+		}
+	}
+	return new(download.Checkpoint)
+}
+
+func (c *cluster) awaitCheckpoint(covered int64) {
+	for checkpointOf(c.saved()).Covered < covered {
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// compareWithHeir holds back the data that a backend sends beyond the checkpoint in records, and checks that the heir's
+// packets with those numbers have the same.
+func (c *cluster) compareWithHeir(first *member, records map[uint32][]byte) {
+	uncovered := checkpointOf(records).End()
+	delayed := map[uint32][]byte{}
+	c.wire.set(func() {
+		drop := c.wire.drop
+		c.wire.drop = func(from *end, p *Packet) bool {
+			switch {
+			case from == first.end && p.Seq >= uncovered:
+				if len(p.Payload) > 0 {
+					delayed[p.Seq] = bytes.Clone(p.Payload)
+				}
+				return true
+			case from != c.visitor && delayed[p.Seq] != nil && !bytes.Equal(delayed[p.Seq], p.Payload):
+				c.t.Errorf("packet %d has %d bytes from the owner, and %d from its heir; want the same", p.Seq, len(delayed[p.Seq]), len(p.Payload))
+			}
+			return drop(from, p)
+		}
+	})
+}
+
 // TestSlowServicesDelayOnlyTheirDownloads loses a backend with 24 downloads from a slow service, and one of a file.
 func TestSlowServicesDelayOnlyTheirDownloads(t *testing.T) {
 	small := testFile[:1_200_000]
@@ -443,6 +517,7 @@ func TestHeirWaitsForTheHashOfALargeFile(t *testing.T) {
 	serve := func(hashing time.Duration) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
 			time.Sleep(hashing)
+			setResumable(w)
 			w.Header().Set("Content-Length", fmt.Sprint(int64(8<<30)))
 			w.Write(testFile)
 		}
@@ -456,8 +531,8 @@ func TestHeirWaitsForTheHashOfALargeFile(t *testing.T) {
 
 		<-p.done
 		expectCounts(t, heir, 1, 0)
-		if !bytes.Equal(p.data, testFile) {
-			t.Errorf("the visitor has %d bytes and %v, want the %d that the service has written", len(p.data), p.err, len(testFile))
+		if least := len(testFile) - mayHoldBack(true, len(testFile)); len(p.data) < least || !bytes.HasPrefix(testFile, p.data) {
+			t.Errorf("the visitor has %d bytes and %v, want at least the first %d that the service has written", len(p.data), p.err, least)
 		}
 	})
 }

@@ -38,7 +38,7 @@ const (
 	scriptCovered = (scriptEnd-scriptFirst)*scriptSegment + 100
 )
 
-var scriptHeader = fmt.Sprintf("HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", len(testFile))
+var scriptHeader = fmt.Sprintf("HTTP/1.1 200 OK\r\n"+resumable+"Content-Length: %d\r\n\r\n", len(testFile))
 
 // scriptCheckpoint returns a checkpoint that covers that many bytes of testFile.
 func scriptCheckpoint(covered int) download.Checkpoint {

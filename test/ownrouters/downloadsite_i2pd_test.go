@@ -77,7 +77,11 @@ func (m *fileMachine) prepareUp(plugin string) {
 	m.ns.Do(m.t, func() { ln, err = net.Listen("tcp", webServerAddr) })
 	testkit.Check(m.t, err)
 	m.t.Cleanup(func() { ln.Close() })
-	go http.Serve(ln, http.FileServer(http.Dir(m.root)))
+	files := http.FileServer(http.Dir(m.root))
+	go http.Serve(ln, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("ETag", `"file"`) // the same for all content, so that only the bytes can differ
+		files.ServeHTTP(w, r)
+	}))
 
 	config := testkit.TempFile(m.t, "up.toml", fmt.Sprintf(fileServices, m.root, webServerAddr, plugin), 0o644)
 	m.args = []string{m.program, "up", "--config", config, "--router", "a=" + m.edge.Dir(), "--hops", "1"}

@@ -40,6 +40,7 @@ func (s *fileServer) handler(label string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.firstMachines.LoadOrStore(r.URL.RawQuery, label)
 		w.Header().Set("Content-Type", "application/octet-stream")
+		w.Header().Set("ETag", `"file"`) // or the download would not continue
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(fileContent()))
 	})
 }

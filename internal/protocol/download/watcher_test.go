@@ -9,8 +9,11 @@ import (
 )
 
 const (
+	ranges = "Accept-Ranges: bytes\r\n"
+	tag    = "ETag: \"a\"\r\n"
+
 	get  = "GET /file HTTP/1.1\r\nHost: site\r\n\r\n"
-	file = "HTTP/1.1 200 OK\r\nContent-Length: 2000000\r\n\r\n"
+	file = "HTTP/1.1 200 OK\r\n" + ranges + tag + "Content-Length: 2000000\r\n\r\n"
 	page = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nhi"
 )
 
@@ -38,8 +41,8 @@ func TestWatcherFindsDownloads(t *testing.T) {
 	whole := file + strings.Repeat("x", 2_000_000)
 	for name, turns := range map[string][]string{
 		"plain":            {get, file},
-		"HTTP/1.0":         {"GET / HTTP/1.0\r\n\r\n", "HTTP/1.0 200 OK\r\ncontent-length:2000000\r\n\r\n"},
-		"range":            {with(get, "Range: bytes=5-"), "HTTP/1.1 206 Partial Content\r\nContent-Length: 1048576\r\n\r\n"},
+		"HTTP/1.0":         {"GET / HTTP/1.0\r\n\r\n", "HTTP/1.0 200 OK\r\naccept-ranges:Bytes\r\netag:\"a\"\r\ncontent-length:2000000\r\n\r\n"},
+		"range":            {with(get, "Range: bytes=5-"), "HTTP/1.1 206 Partial Content\r\n" + tag + "Content-Length: 1048576\r\n\r\n"},
 		"no-cache":         {with(get, "Cache-Control: no-cache"), with(file, "Cache-Control: no-cache")},
 		"empty body":       {with(get, "Content-Length: 0"), file},
 		"after a page":     {get, page, get, file},
@@ -66,8 +69,16 @@ func TestWatcherIgnoresOtherExchanges(t *testing.T) {
 		"long request":        {with(get, "Cookie: "+strings.Repeat("x", MaxRequest)), file},
 		"no-store request":    {with(get, "Cache-Control: no-store"), file},
 		"no-store response":   {get, with(with(file, "Cache-Control: private"), "CACHE-CONTROL: NO-STORE")},
-		"short body":          {get, "HTTP/1.1 200 OK\r\nContent-Length: 1048575\r\n\r\n"},
-		"no length":           {get, "HTTP/1.1 200 OK\r\n\r\n"},
+		"short body":          {get, strings.Replace(file, "2000000", "1048575", 1)},
+		"no ranges":           {get, strings.Replace(file, ranges, "", 1)},
+		"ranges refused":      {get, strings.Replace(file, "bytes", "none", 1)},
+		"no tag":              {get, strings.Replace(file, tag, "", 1)},
+		"weak tag":            {get, strings.Replace(file, `"a"`, `W/"a"`, 1)},
+		"empty tag":           {get, strings.Replace(file, `"a"`, `""`, 1)},
+		"tag without quotes":  {get, strings.Replace(file, `"a"`, `abc`, 1)},
+		"two tags":            {get, with(file, `ETag: "b"`)},
+		"range without a tag": {get, "HTTP/1.1 206 Partial Content\r\nContent-Length: 2000000\r\n\r\n"},
+		"no length":           {get, "HTTP/1.1 200 OK\r\n" + ranges + tag + "\r\n"},
 		"two lengths":         {get, with(file, "Content-Length: 3000000")},
 		"chunks":              {get, with(file, "Transfer-Encoding: chunked")},
 		"error":               {get, strings.Replace(file, "200", "404", 1)},
@@ -177,19 +188,19 @@ func TestCheckpointMatchesOnlyTheSameBytes(t *testing.T) {
 
 // TestCheckpointComparesTags checks that only the fields which identify the content count.
 func TestCheckpointComparesTags(t *testing.T) {
-	part := with(strings.Replace(file, "200", "206", 1), "Content-Range: bytes 0-1999999/9000000")
+	untagged := strings.Replace(file, tag, "", 1)
+	part := with(strings.Replace(untagged, "200", "206", 1), "Content-Range: bytes 0-1999999/9000000")
 	for _, test := range []struct {
 		header, first, second string
 		want                  bool
 	}{
-		{file, `ETag: "xs4u-Z"`, `ETag: "xs4u-Z"`, true},
-		{file, `ETag: "xs4u-Z"`, `ETag: "AQTQ-c"`, false},
+		{untagged, `ETag: "xs4u-Z"`, `ETag: "xs4u-Z"`, true},
+		{untagged, `ETag: "xs4u-Z"`, `ETag: "AQTQ-c"`, false},
 		{part, `ETag: "xs4u-Z"`, `ETag: "AQTQ-c"`, false},
 		{file, "Repr-Digest: sha-256=:a:", "Repr-Digest: sha-256=:b:", false},
-		{file, `ETag: "6553f100-1e8480"`, `ETag: "6553f1ff-1e8480"`, true},              // nginx
-		{part, `ETag: "895440-60a24181e4000"`, `ETag: "895440-60a24181e4fff"`, true},    // Apache
-		{file, `ETag: "1700000000.0-2000000-123"`, `ETag: "17000.5-2000000-456"`, true}, // Flask
-		{file, `ETag: W/"a"`, `ETag: W/"b"`, true},
+		{untagged, `ETag: "6553f100-1e8480"`, `ETag: "6553f1ff-1e8480"`, false},              // nginx
+		{part, `ETag: "895440-60a24181e4000"`, `ETag: "895440-60a24181e4fff"`, false},        // Apache
+		{untagged, `ETag: "1700000000.0-2000000-123"`, `ETag: "17000.5-2000000-456"`, false}, // Flask
 		{file, "Last-Modified: Sun, 03 Jan 2027 00:00:00 GMT", "Set-Cookie: a=b", true},
 	} {
 		var c Checkpoint

@@ -30,6 +30,8 @@ func (a *Application) serveFile(w http.ResponseWriter, r *http.Request) {
 	size, _ := strconv.ParseInt(r.URL.RawQuery, 10, 64) // Visitor.GetFile has formatted it
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", r.URL.RawQuery)
+	w.Header().Set("Accept-Ranges", "bytes")
+	w.Header().Set("ETag", strconv.Quote(r.URL.RawQuery))
 	io.Copy(w, fileContent(size))
 }
 

@@ -66,6 +66,7 @@ func newHandler(version string) http.Handler {
 }
 
 func serveDownload(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("ETag", `"download"`) // only a download with a strong ETag continues on another machine
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(downloadContent()))
 }
 

@@ -57,7 +57,7 @@ func beginResponse(t *testing.T, host *backend.Host, ln net.Listener, cacheContr
 	service := testkit.Must(ln.Accept())
 	testkit.Must(io.ReadFull(service, make([]byte, len(request))))
 
-	fmt.Fprintf(service, "HTTP/1.1 200 OK\r\nContent-Length: 9000000\r\nCache-Control: %s\r\n\r\n", cacheControl)
+	fmt.Fprintf(service, "HTTP/1.1 200 OK\r\nAccept-Ranges: bytes\r\nETag: \"file\"\r\nContent-Length: 9000000\r\nCache-Control: %s\r\n\r\n", cacheControl)
 	for range 2 { // the first part nearly fills the visitor's buffer, so the second stays ahead of it
 		testkit.Must(service.Write(make([]byte, 900_000)))
 		time.Sleep(10 * time.Second)

@@ -22,7 +22,11 @@ import (
 const port = 8082
 
 func main() {
-	service := backend.HTTP(port, http.FileServer(http.Dir(os.Getenv("FILES"))))
+	files := http.FileServer(http.Dir(os.Getenv("FILES")))
+	service := backend.HTTP(port, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("ETag", `"file"`) // the same for all content, so that only the bytes can differ
+		files.ServeHTTP(w, r)
+	}))
 	if len(os.Args) == 1 {
 		backend.Serve(service)
 		return
