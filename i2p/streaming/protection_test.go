@@ -133,10 +133,16 @@ func TestProtectionFollowsTheService(t *testing.T) {
 		"it pauses within a segment": {func(s *script, st *Stream) {
 			write(st, 0, 200*st.payloadLimit+1)
 			s.ackAll(st)
+		}, true},
+		"it falls behind": {func(s *script, st *Stream) {
+			write(st, 0, 200*st.payloadLimit)
+			write(st, 200*st.payloadLimit, 201*st.payloadLimit+1)
+			s.ackAll(st)
 		}, false},
-		"it goes on after such a pause": {func(s *script, st *Stream) {
-			paused := 200*st.payloadLimit + 1
-			write(st, 0, paused)
+		"it catches up again": {func(s *script, st *Stream) {
+			paused := 201*st.payloadLimit + 1
+			write(st, 0, 200*st.payloadLimit)
+			write(st, 200*st.payloadLimit, paused)
 			s.ackAll(st)
 			write(st, paused, paused+checkpointStep)
 		}, true},
