@@ -105,7 +105,7 @@ func (s *rivalScene) expectRead(when, want string) {
 func TestFirstDataWaitsForTheVisitor(t *testing.T) {
 	for name, test := range map[string]struct {
 		payloads []string
-		early    string // what the service gets before the visitor's answer
+		early    string // the data that the service gets before the visitor's answer
 	}{
 		"GET":                     {[]string{firstGet}, firstGet},
 		"long GET":                {[]string{firstGet[:20], firstGet[20:]}, firstGet},

@@ -161,6 +161,36 @@ func TestProtectionFollowsTheService(t *testing.T) {
 	}
 }
 
+// TestCutOffOwnerAndHeirSendTheSameBytes has an heir that knows only the first checkpoint. The visitor may get each later
+// packet from either backend, so the owner's must have the bytes that this checkpoint gives its number.
+func TestCutOffOwnerAndHeirSendTheSameBytes(t *testing.T) {
+	for name, then := range map[string]func(st *Stream, written int){
+		"the service pauses":     func(*Stream, int) {},
+		"the service goes on":    func(st *Stream, written int) { write(st, written, len(testFile)) },
+		"the service breaks off": func(st *Stream, _ int) { st.CloseWrite() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runResponse(t, func(s *script, st *Stream) {
+				const part = 5000
+				written := checkpointStep
+				write(st, 0, written)
+				s.checkpoint = *s.savedCheckpoint()
+				for range 3 {
+					s.ackAll(st)
+					write(st, written, written+part)
+					written += part
+				}
+				s.ackAll(st)
+				s.expectProtected(false)
+
+				then(st, written)
+				s.ackAll(st)
+				s.expectData(s.checkpoint.FirstSeq)
+			})
+		})
+	}
+}
+
 func TestEndOfTheBodyIsCovered(t *testing.T) {
 	runResponse(t, func(s *script, st *Stream) {
 		write(st, 0, len(testFile)-1)

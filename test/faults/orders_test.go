@@ -24,10 +24,10 @@ const orderTimeout = 3 * time.Minute
 var orderFaults = []trouble{paused, cutOff, offline, {"killed", killedProcess}}
 
 // runOrderFaults runs a test for each role of a machine, and each of orderFaults.
-func runOrderFaults(t *testing.T, roles []victimRole, faults []trouble, test func(c *webCluster, victim *mt.Machine, fault disturbance)) {
+func runOrderFaults(t *testing.T, test func(c *webCluster, victim *mt.Machine, fault disturbance)) {
 	switches.SkipUnlessLong(t) // simulates a cluster for minutes
-	for seed, role := range roles {
-		for _, fault := range faults {
+	for seed, role := range victimRoles {
+		for _, fault := range orderFaults {
 			t.Run(role.name+"/"+fault.name, func(t *testing.T) {
 				t.Parallel()
 				mt.Run(t, uint64(seed), func(t *testing.T, w *mt.World) {
@@ -73,56 +73,63 @@ func (c *webCluster) sendAround(method string, victim *mt.Machine, fault disturb
 // checkOrder checks that an order has succeeded or was reset.
 func (c *webCluster) checkOrder(order mt.Outcome) {
 	c.t.Helper()
+	if order.Err != nil {
+		c.t.Logf("an order failed after %v", order.Took)
+	}
 	isReset := errors.Is(order.Err, syscall.ECONNRESET) || errors.Is(order.Err, syscall.ECONNREFUSED)
 	if order.Err != nil && !isReset {
 		c.t.Errorf("an order ended with %q after %v, want a response or a reset", order.Err, order.Took)
 	}
 }
 
-func TestOrdersAroundAFault(t *testing.T) { testOrders(t, victimRoles, orderFaults) }
-
-// TestOrdersAroundAPause is the part of TestOrdersAroundAFault that every change must pass.
-func TestOrdersAroundAPause(t *testing.T) {
-	testOrders(t, []victimRole{victimRoles[0], victimRoles[3]}, []trouble{paused})
-}
-
-func testOrders(t *testing.T, roles []victimRole, faults []trouble) {
-	runOrderFaults(t, roles, faults, func(c *webCluster, victim *mt.Machine, fault disturbance) {
-		failed := 0
-		orders := c.sendAround(http.MethodPost, victim, fault)
-		for _, order := range orders {
+func TestOrdersAroundAFault(t *testing.T) {
+	runOrderFaults(t, func(c *webCluster, victim *mt.Machine, fault disturbance) {
+		for _, order := range c.sendAround(http.MethodPost, victim, fault) {
 			c.checkOrder(order)
-			if order.Err != nil {
-				failed++
-			}
 		}
-		c.t.Logf("%d of %d orders were reset", failed, len(orders))
 	})
 }
 
 // TestFaultAtAnOrdersExecution has a fault that begins once the application has an order, so its response is lost.
 func TestFaultAtAnOrdersExecution(t *testing.T) {
-	runOrderFaults(t, victimRoles, orderFaults, func(c *webCluster, victim *mt.Machine, fault disturbance) {
-		v := c.visitorOf(victim)
-		began := make(chan struct{})
-		victim.Application(c.site).OnExecution(sync.OnceFunc(func() {
-			fault(c.World, victim, true)
-			close(began)
-		}))
+	runOrderFaults(t, (*webCluster).disturbAtExecution)
+}
 
-		done := make(chan mt.Outcome)
-		go func() { done <- v.Send(c.site, http.MethodPost, orderTimeout) }()
-		<-began
-		time.Sleep(time.Minute)
-		fault(c.World, victim, false)
-		c.checkOrder(<-done)
-		time.Sleep(aftermath)
-	})
+// TestLiveCopysFaultAtAnOrdersExecution is like TestFaultAtAnOrdersExecution for an owner without witnesses.
+func TestLiveCopysFaultAtAnOrdersExecution(t *testing.T) {
+	for _, fault := range orderFaults {
+		t.Run(fault.name, func(t *testing.T) {
+			t.Parallel()
+			runWorld(t, func(t *testing.T, w *mt.World) {
+				c := newFileCluster(t, w, 3, "m1", "m2")
+				w.StartAll()
+				time.Sleep(time.Minute)
+				c.disturbAtExecution(w.Machines[0], fault.disturb)
+			})
+		})
+	}
+}
+
+func (c *webCluster) disturbAtExecution(victim *mt.Machine, fault disturbance) {
+	v := c.visitorOf(victim)
+	began := make(chan struct{})
+	victim.Application(c.site).OnExecution(sync.OnceFunc(func() {
+		fault(c.World, victim, true)
+		close(began)
+	}))
+
+	done := make(chan mt.Outcome)
+	go func() { done <- v.Send(c.site, http.MethodPost, orderTimeout) }()
+	<-began
+	time.Sleep(time.Minute)
+	fault(c.World, victim, false)
+	c.checkOrder(<-done)
+	time.Sleep(aftermath)
 }
 
 // TestPagesAroundAFault checks that a GET within a SYN fails over.
 func TestPagesAroundAFault(t *testing.T) {
-	runOrderFaults(t, victimRoles, orderFaults, func(c *webCluster, victim *mt.Machine, fault disturbance) {
+	runOrderFaults(t, func(c *webCluster, victim *mt.Machine, fault disturbance) {
 		pages := c.sendAround(http.MethodGet, victim, fault)
 		var waits []time.Duration
 		for _, page := range pages[len(pages)/2:] { // the earlier ones may have a part of their response
