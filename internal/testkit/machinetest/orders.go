@@ -50,6 +50,11 @@ func (a *Application) serveCounted(w http.ResponseWriter, r *http.Request) {
 	if onExecution != nil {
 		onExecution()
 	}
+
+	if a.Condition().Failed() {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		return
+	}
 	io.WriteString(w, a.m.Name)
 }
 

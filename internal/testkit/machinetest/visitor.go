@@ -160,14 +160,13 @@ func (v *Visitor) Await(s *Site, machine string, limit time.Duration) time.Durat
 	}
 }
 
-// Browse fetches a page and sends a POST in turn, with a pause after each pair, until stop is called.
+// Browse fetches pages, with a pause after each, until stop is called.
 func (v *Visitor) Browse(s *Site, pause time.Duration) (stop func()) {
 	ctx, cancel := context.WithCancel(v.w.t.Context())
 	var browsing sync.WaitGroup
 	browsing.Go(func() {
 		for retry.Sleep(ctx, pause) {
 			_, _ = v.Get(s, SlowPage+PageTimeout) // the referee checks where it arrives
-			v.Send(s, http.MethodPost, PageTimeout)
 		}
 	})
 	return func() {
