@@ -29,7 +29,8 @@ func TestHandlersAtAStop(t *testing.T) {
 		{name: "short drain limit", answersAt: time.Hour, works: time.Hour, drainLimit: 10 * s, took: 10 * s, isAbandoned: true},
 		{name: "no spare time", answersAt: time.Hour, works: time.Hour, drainLimit: 2 * s, took: 3 * s, isAbandoned: true},
 		{name: "feed between two events", works: 4 * s, drainLimit: 300 * s, took: 4 * s},
-		{name: "stuck feed", works: time.Hour, drainLimit: 300 * s, took: 5 * s, isAbandoned: true},
+		{name: "work after the response", works: 20 * s, drainLimit: 300 * s, took: 20 * s},
+		{name: "stuck feed", works: time.Hour, drainLimit: 300 * s, took: 32 * s, isAbandoned: true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			defer time.Sleep(time.Hour)
@@ -39,6 +40,7 @@ func TestHandlersAtAStop(t *testing.T) {
 				<-Draining(req.Context())
 				time.Sleep(test.answersAt)
 				io.WriteString(w, "begun")
+				w.(http.Flusher).Flush()
 				time.Sleep(test.works - test.answersAt)
 			})
 

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/internal/lib/quantity"
@@ -37,12 +36,12 @@ func (n *pluginNode) endInputWhenIdle(service, limitReached context.Context, rea
 	retry.Sleep(limitReached, graceful.PauseLimit)
 	for n.hasStreams() && retry.Sleep(limitReached, acceptedPollInterval) {
 	}
-	n.accepted.awaitHandlers(TimeToEnd(service), spare())
+	n.accepted.awaitHandlers(graceful.HandlerTimeout(TimeToEnd(service), spare()))
 	for n.hasInput() && spare() > 0 && reaction.IsBusy() {
 		time.Sleep(reactionPollInterval)
 	}
 
-	if open, _ := n.accepted.count(); open > 0 && len(n.openListeners()) > 0 {
+	if open := n.accepted.count(); open > 0 && len(n.openListeners()) > 0 {
 		graceful.Abandon(service, fmt.Errorf("abandoned %s: close a connection once its stream has been reset", quantity.Of(open, "running handler")))
 	}
 	n.endInput()
@@ -53,8 +52,7 @@ func (n *pluginNode) hasInput() bool { return len(n.openListeners())+len(n.openP
 
 // hasStreams reports whether the service has an accepted stream, or can still accept one. A stopping plugin gets no others.
 func (n *pluginNode) hasStreams() bool {
-	open, _ := n.accepted.count()
-	return open > 0 || slices.ContainsFunc(n.openListeners(), (*pluginListener).hasPending)
+	return n.accepted.count() > 0 || slices.ContainsFunc(n.openListeners(), (*pluginListener).hasPending)
 }
 
 // endInput closes the listeners, and ends the reading of datagrams. A service can still send them while it saves.
@@ -104,56 +102,24 @@ func (s *acceptedSet) remove(c *acceptedConn) {
 	delete(s.open, c)
 }
 
-func (s *acceptedSet) count() (open, unanswered int) {
+func (s *acceptedSet) count() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for c := range s.open {
-		if c.isUnanswered.Load() {
-			unanswered++
-		}
-	}
-	return len(s.open), unanswered
+	return len(s.open)
 }
 
-// awaitHandlers waits until the service has closed the streams that have been reset. The arguments
-// are those of graceful.HandlerTimeouts.
-func (s *acceptedSet) awaitHandlers(limit, spare time.Duration) {
-	unansweredTimeout, _ := graceful.HandlerTimeouts(limit, spare)
-	answeredTimeout, _ := graceful.HandlerTimeouts(limit, 0) // the least, since some services never close a failed stream
-
-	for began := time.Now(); ; time.Sleep(acceptedPollInterval) {
-		open, unanswered := s.count()
-		timeout := answeredTimeout
-		if unanswered > 0 {
-			timeout = unansweredTimeout
-		}
-		if open == 0 || time.Since(began) >= timeout {
-			return
-		}
+// awaitHandlers waits until the service has closed the streams that have been reset.
+func (s *acceptedSet) awaitHandlers(timeout time.Duration) {
+	deadline := time.Now().Add(timeout)
+	for s.count() > 0 && time.Now().Before(deadline) {
+		time.Sleep(acceptedPollInterval)
 	}
 }
 
 // An acceptedConn is a stream of an acceptedSet.
 type acceptedConn struct {
 	*pluginwire.Conn
-	set          *acceptedSet
-	isUnanswered atomic.Bool // the service has read something, and has not written since
-}
-
-func (c *acceptedConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	if n > 0 {
-		c.isUnanswered.Store(true)
-	}
-	return n, err
-}
-
-func (c *acceptedConn) Write(p []byte) (int, error) {
-	n, err := c.Conn.Write(p)
-	if n > 0 { // a handler that responds only after the reset is still at work
-		c.isUnanswered.Store(false)
-	}
-	return n, err
+	set *acceptedSet
 }
 
 func (c *acceptedConn) Close() error {

@@ -48,6 +48,9 @@ func TestPlainPluginSaves(t *testing.T) {
 			r.send("GET /work?b HTTP/1.0\r\n\r\n")
 			r.untilLogged("work has begun")
 		}, "ab"},
+		"handler that has flushed": {func(r *rig) {
+			testkit.Must(r.send("GET /accepted-work?b HTTP/1.0\r\n\r\n").Read(make([]byte, 1)))
+		}, "ab"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -65,7 +68,7 @@ func TestPlainPluginSaves(t *testing.T) {
 func TestPlainPluginReportsAnAbandonedHandler(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
-	r := startPlain(t, "plain", Config{})
+	r := startPlain(t, "plain", Config{DrainLimit: 5 * time.Second})
 	r.get("/?a")
 	testkit.Must(r.send("GET /stuck-feed HTTP/1.0\r\n\r\n").Read(make([]byte, 1)))
 

@@ -116,10 +116,13 @@ func (n *plainNotes) add(word string) []byte {
 
 func (n *plainNotes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
+	case "/accepted-work":
+		w.(http.Flusher).Flush()
+		fallthrough
 	case "/work":
 		fmt.Println("work has begun")
 		<-r.Context().Done()
-		time.Sleep(graceful.ReturnTimeout)
+		time.Sleep(2 * graceful.PauseLimit)
 	case "/stuck-feed":
 		w.(http.Flusher).Flush()
 		sleep()
