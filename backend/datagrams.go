@@ -161,15 +161,17 @@ func (t *portTable) close(p *tap) {
 	}
 }
 
-// endInput ends the reading on all open ports.
-func (t *portTable) endInput() {
+// endInput ends the reading on all open ports, and reports whether there were any.
+func (t *portTable) endInput() (wasOpen bool) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for _, p := range t.taps {
 		if p.endInput != nil {
 			p.endInput()
+			wasOpen = true
 		}
 	}
+	return wasOpen
 }
 
 // closeAll closes all ports and refuses new ones.

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,6 +63,40 @@ func TestPortsCloseAtTheLimit(t *testing.T) {
 					t.Errorf("WriteTo during the save = %v, want nil", sendErr)
 				}
 			})
+		})
+	}
+}
+
+// TestLinkedSaveOutlastsItsPorts stops a service that ends in http.Serve, and saves in another goroutine.
+func TestLinkedSaveOutlastsItsPorts(t *testing.T) {
+	const s = time.Second
+	for _, test := range []struct {
+		name         string
+		writes, took time.Duration // from the cancellation
+	}{
+		{"short save", 5 * s, 30 * s},
+		{"save beyond the limit", 32 * s, 35 * s},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			service := backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+				file := testkit.Must(backend.StateDirectory(ctx)) + "/notes"
+				context.AfterFunc(ctx, func() {
+					for range test.writes / s {
+						time.Sleep(s)
+						testkit.WriteFile(t, file, "", 0o600)
+						os.Chtimes(file, time.Now(), time.Now()) // the kernel does not know virtual time
+					}
+				})
+				return http.Serve(testkit.Must(node.Listen(0)), http.NotFoundHandler())
+			})
+			world := servicetest.Start(t, service, servicetest.Options{})
+			time.Sleep(time.Minute)
+
+			began := time.Now()
+			testkit.Check(t, world.Stop())
+			if took := time.Since(began); took < test.writes || took > test.took {
+				t.Errorf("%s: the stop took %v, want %v to %v", test.name, took, test.writes, test.took)
+			}
 		})
 	}
 }

@@ -10,41 +10,51 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/woken"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
-// A service that ends in http.Serve never looks at its context, and learns of a stop only from Accept or ReadFrom. It
-// then saves and returns, which ends its handlers. So those calls fail only after the streams and their handlers,
-// and after whatever the cancellation has set off, such as a save in another goroutine.
+// A service that ends in http.Serve learns of a stop from Accept or ReadFrom. It then saves and returns, which ends its
+// handlers. So those calls fail only after the streams and their handlers. If the service has looked at its context,
+// they also wait for a save in another goroutine.
 
-const (
-	// acceptedPollInterval is how often a stopping plugin looks for the streams that its service still uses.
-	acceptedPollInterval = 20 * time.Millisecond
-	// reactionPollInterval is how often it checks whether the service is still saving.
-	reactionPollInterval = 200 * time.Millisecond
-)
+// acceptedPollInterval is how often a stopping plugin looks for the streams that its service still uses.
+const acceptedPollInterval = 20 * time.Millisecond
 
-// endInputWhenIdle makes Accept and ReadFrom fail once a canceled service has closed its streams and has finished its
-// reaction, or has had the time for that. limitReached is canceled when the streams have been reset.
-func (n *pluginNode) endInputWhenIdle(service, limitReached context.Context, reaction *woken.Watch) {
-	canceledAt := time.Now()
-	spare := func() time.Duration { return graceful.DrainLimit(service) - time.Since(canceledAt) }
+// endInputWhenIdle makes Accept and ReadFrom fail once a canceled service has closed its streams and has saved, or
+// has had the time for that. limitReached is canceled when the streams have been reset.
+func (n *pluginNode) endInputWhenIdle(service, limitReached context.Context, outcome *graceful.Outcome) {
+	deadline := time.Now().Add(graceful.DrainLimit(service))
 
 	// A service that does look at its context may take a failed Accept for fatal, so it gets to close its ports first.
 	retry.Sleep(limitReached, graceful.PauseLimit)
 	for n.hasStreams() && retry.Sleep(limitReached, acceptedPollInterval) {
 	}
-	n.accepted.awaitHandlers(graceful.HandlerTimeout(TimeToEnd(service), spare()))
-	for n.hasInput() && spare() > 0 && reaction.IsBusy() {
-		time.Sleep(reactionPollInterval)
+	n.accepted.awaitHandlers(graceful.HandlerTimeout(TimeToEnd(service), time.Until(deadline)))
+
+	hasSaved := true
+	if outcome.HasLooked() && n.hasInput() {
+		n.log.Info("keeping ports open for 30s and while data is written, since the service uses its context and may be saving", "hint", n.closingHint())
+		hasSaved = outcome.AwaitReaction(n.ctx, deadline)
 	}
 
 	if open := n.accepted.count(); open > 0 && len(n.openListeners()) > 0 {
 		graceful.Abandon(service, fmt.Errorf("abandoned %s: close a connection once its stream has been reset", quantity.Of(open, "running handler")))
 	}
-	n.endInput()
+	if hasSaved {
+		n.endInput()
+		return
+	}
+	outcome.CloseAtLimit(n.endInput, graceful.SaveTimeout/2)
+}
+
+// closingHint names the line with which a service closes its port itself.
+func (n *pluginNode) closingHint() string {
+	port := "ln"
+	if len(n.openListeners()) == 0 {
+		port = "conn"
+	}
+	return fmt.Sprintf("to stop sooner, add context.AfterFunc(ctx, func() { %s.Close() }), and wait in Serve for your handlers and saves", port)
 }
 
 // hasInput reports whether the service has an open port.
@@ -56,13 +66,16 @@ func (n *pluginNode) hasStreams() bool {
 }
 
 // endInput closes the listeners, and ends the reading of datagrams. A service can still send them while it saves.
-func (n *pluginNode) endInput() {
+// It reports whether any port was open.
+func (n *pluginNode) endInput() (wasOpen bool) {
+	wasOpen = n.hasInput()
 	for _, l := range n.openListeners() {
 		l.Close()
 	}
 	for _, c := range n.openPackets() {
 		c.CloseRead()
 	}
+	return wasOpen
 }
 
 func (n *pluginNode) openListeners() []*pluginListener {

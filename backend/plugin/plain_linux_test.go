@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -19,10 +20,15 @@ import (
 func startPlain(t *testing.T, kind string, c Config, change ...func(*Supervisor)) *rig {
 	c.Path = smallProgram(t, kind)
 	c.Dir = t.TempDir()
-	r := start(t, c, append(change, fast, func(s *Supervisor) { s.timing.saveGrace = testkit.HangLimit })...)
+	r := start(t, c, append([]func(*Supervisor){fast, saveFor(testkit.HangLimit)}, change...)...)
 	r.node.await(t, webPort).Close()
 	r.untilRunning()
 	return r
+}
+
+// saveFor sets the time after the drain limit. A plugin takes what exceeds graceful.SaveTimeout for part of that limit.
+func saveFor(grace time.Duration) func(*Supervisor) {
+	return func(s *Supervisor) { s.timing.saveGrace = grace }
 }
 
 func (r *rig) wantCleanStops() {
@@ -68,7 +74,7 @@ func TestPlainPluginSaves(t *testing.T) {
 func TestPlainPluginReportsAnAbandonedHandler(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
-	r := startPlain(t, "plain", Config{DrainLimit: 5 * time.Second})
+	r := startPlain(t, "plain", Config{DrainLimit: 3 * time.Second}, saveFor(graceful.SaveTimeout))
 	r.get("/?a")
 	testkit.Must(r.send("GET /stuck-feed HTTP/1.0\r\n\r\n").Read(make([]byte, 1)))
 
@@ -79,20 +85,67 @@ func TestPlainPluginReportsAnAbandonedHandler(t *testing.T) {
 	}
 }
 
+const slowStopHint = "add context.AfterFunc(ctx, func() { ln.Close() })"
+
 // TestPortsOutlastASave has a drain limit that exceeds the test's timeout.
 func TestPortsOutlastASave(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	t.Parallel()
+	var plugins sync.WaitGroup // they mostly wait, so the limit of t.Parallel would be too low
+	defer plugins.Wait()
+	for _, version := range []string{"background", "busy", "fatal", "worker"} {
+		plugins.Go(func() {
+			t.Run(version, func(t *testing.T) {
+				r := startPlain(t, "watching-"+version, Config{})
+				r.get("/?a")
+
+				testkit.Check(t, r.sup.Reload(t.Context()))
+				r.expectPage("after the release", "a")
+				r.wantCleanStops()
+				r.untilLogged(slowStopHint)
+				r.killAtEnd()
+			})
+		})
+	}
+}
+
+// killAtEnd spares a test the slow stop of its last process.
+func (r *rig) killAtEnd() {
+	r.cancel()
+	for _, i := range r.sup.liveInstances() {
+		i.killAndWait()
+	}
+}
+
+func TestPortsCloseWithoutDelay(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
-	for _, version := range []string{"background", "fatal", "worker"} {
-		t.Run(version, func(t *testing.T) {
+	for _, kind := range []string{"plain", "plain-combined", "watching-advised"} {
+		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			r := startPlain(t, "watching-"+version, Config{})
+			r := startPlain(t, kind, Config{})
 			r.get("/?a")
 
-			testkit.Check(t, r.sup.Reload(t.Context()))
-			r.expectPage("after the release", "a")
+			r.cancel()
+			r.wait(nil)
+			if notes, isSlow := r.savedNotes(), strings.Contains(r.logs.String(), slowStopHint); notes != "a" || isSlow {
+				t.Errorf("saved notes = %q, and the stop was delayed: %v; want a without a delay", notes, isSlow)
+			}
 			r.wantCleanStops()
 		})
+	}
+}
+
+func TestSaveThatOutlastsTheLimitIsUnclean(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	t.Parallel()
+	r := startPlain(t, "watching-endless", Config{DrainLimit: 3 * time.Second}, saveFor(graceful.SaveTimeout))
+	r.get("/?a")
+
+	r.cancel()
+	r.wait(nil)
+	if record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop(); !strings.Contains(record, "still being written") {
+		t.Errorf("unclean stop = %q, want the unfinished save", record)
 	}
 }
 
@@ -152,12 +205,7 @@ func TestRestartWithoutDataDoesNotWaitForTheOldProcess(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := startPlain(t, "plain-stuck", Config{Env: []string{"PREFIX=/blog"}}, watchOften)
-	defer func() {
-		for _, i := range r.sup.liveInstances() {
-			i.killAndWait()
-		}
-	}()
-	defer r.cancel()
+	defer r.killAtEnd()
 	r.get("/")
 
 	r.outdate()

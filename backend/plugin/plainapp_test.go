@@ -23,8 +23,13 @@ import (
 //	none     saves nothing
 //	portless opens no port
 //	stuck    saves nothing, and never returns
+//	combined is one of several services
 //	single   saves nothing, and fails beside another process
 func plainApp(version string) backend.Service {
+	if version == "combined" {
+		idle := backend.Listener(1, func(_ context.Context, ln net.Listener) error { return http.Serve(ln, nil) })
+		return backend.Services(plainApp(""), backend.HTTP(2, http.NotFoundHandler()), idle)
+	}
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 		file := os.Getenv("NOTES")
 		if version == "" && file == "" {
@@ -58,6 +63,9 @@ func plainApp(version string) backend.Service {
 // watchingApp is like plainApp, but a goroutine waits for its context. Its versions are:
 //
 //	background saves slowly in that goroutine
+//	busy       is at other work when the stop begins, and then polls its context and saves
+//	endless    never finishes writing in that goroutine
+//	advised    ends a worker, closes its port as the log advises, and saves after http.Serve
 //	fatal      saves slowly before it closes its server, and exits if that fails earlier
 //	worker     only ends a worker, and saves after http.Serve
 //	hidden     closes its server, and saves slowly at a path that the host does not know
@@ -87,6 +95,24 @@ func watchingApp(version string) backend.Service {
 				saveSlowly()
 			}()
 			return server.Serve(ln)
+		case "busy":
+			go func() {
+				for ctx.Err() == nil {
+					time.Sleep(graceful.PauseLimit)
+				}
+				saveSlowly()
+			}()
+			return server.Serve(ln)
+		case "endless":
+			context.AfterFunc(ctx, func() {
+				for range time.Tick(100 * time.Millisecond) {
+					os.WriteFile(file+".new", []byte("more"), 0o600)
+				}
+			})
+			return server.Serve(ln)
+		case "advised":
+			context.AfterFunc(ctx, func() { ln.Close() })
+			fallthrough
 		case "worker":
 			go func() { <-ctx.Done() }()
 			return errors.Join(server.Serve(ln), save())

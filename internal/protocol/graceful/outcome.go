@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,13 +18,22 @@ const UncleanMessage = "service did not stop cleanly"
 // it learns of abandoned handlers whatever the service does with their errors. It is safe for concurrent use.
 type Outcome struct {
 	service context.Context
+	looks   atomic.Int64 // see Observe
 
-	mu         sync.Mutex
-	drainLimit time.Duration
-	abandoned  []error
+	mu           sync.Mutex
+	drainLimit   time.Duration
+	abandoned    []error
+	paths        []string  // see WatchFiles
+	saveDeadline time.Time // see CloseAtLimit
 }
 
 type outcomeKey struct{}
+
+// outcomeOf returns the Outcome of a service's context, or nil.
+func outcomeOf(service context.Context) *Outcome {
+	o, _ := service.Value(outcomeKey{}).(*Outcome)
+	return o
+}
 
 // Watch returns the context for a service, and its Outcome.
 func Watch(ctx context.Context) (context.Context, *Outcome) {
@@ -40,8 +50,8 @@ func (o *Outcome) SetDrainLimit(limit time.Duration) {
 
 // DrainLimit returns the value of SetDrainLimit for a service's context, or 0.
 func DrainLimit(service context.Context) time.Duration {
-	o, ok := service.Value(outcomeKey{}).(*Outcome)
-	if !ok {
+	o := outcomeOf(service)
+	if o == nil {
 		return 0
 	}
 
@@ -53,15 +63,19 @@ func DrainLimit(service context.Context) time.Duration {
 // Abandon records that a service's stop leaves the work that err describes unfinished. It reports false if nobody
 // will read that, because only a part of the service is stopping, or its context is not from Watch.
 func Abandon(service context.Context, err error) bool {
-	o, ok := service.Value(outcomeKey{}).(*Outcome)
-	if !ok || o.service.Err() == nil {
+	o := outcomeOf(service)
+	if o == nil || o.service.Err() == nil {
 		return false
 	}
 
+	o.abandon(err)
+	return true
+}
+
+func (o *Outcome) abandon(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.abandoned = append(o.abandoned, err)
-	return true
 }
 
 // Err returns why the stop was unclean, or nil. The service has been canceled, and has returned served.

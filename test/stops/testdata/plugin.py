@@ -19,7 +19,7 @@ read_frame, write_frame, handler = (example[name] for name in ("read_frame", "wr
 
 DATA, END = 0, 1
 WORK_TIME, SAVE_TIME = 10, 13
-RETURN_TIMEOUT, WORK_TIMEOUT, SAVE_TIMEOUT = 3, 30, 10
+WORK_TIMEOUT, SAVE_TIMEOUT = 30, 10
 
 
 class Context(Protocol):
@@ -41,7 +41,6 @@ class Application:
     def __init__(self) -> None:
         self.outgoing: queue.Queue[bytes | None] = queue.Queue()
         self.handlers: list[threading.Thread] = []
-        self.answered: set[threading.Thread] = set()
         self.paths: set[str] = set()
         self.is_draining = False
         self.errors: list[str] = []
@@ -90,7 +89,6 @@ class Application:
             return
 
         write_frame(conn, DATA, b"HTTP/1.0 200 OK\r\n\r\n")
-        self.answered.add(threading.current_thread())
         if path == "/stuck-feed":
             threading.Event().wait()
         if path == "/feed":
@@ -101,7 +99,7 @@ class Application:
         self.outgoing.put(field(3, field(1, 1)))  # Close
         reset_at = time.monotonic() + limit
         for thread in self.handlers:
-            timeout = min(RETURN_TIMEOUT if thread in self.answered else WORK_TIMEOUT, grace - SAVE_TIMEOUT)
+            timeout = min(WORK_TIMEOUT, grace - SAVE_TIMEOUT)
             thread.join(max(0, reset_at + timeout - time.monotonic()))
             if thread.is_alive():
                 self.errors.append("abandoned 1 running handler")

@@ -41,7 +41,8 @@ func (u *unit) serveLinked(ctx context.Context, node backend.Node) error {
 	ctx, returned := plugindata.WithLinked(ctx, dir)
 	defer returned()
 
-	err := u.impl.Serve(ctx, node)
+	err := u.impl.Serve(graceful.Observe(ctx), node)
+	outcome.AwaitSave()
 	if unwatch() && ctx.Err() == nil { // it has returned by itself
 		return err
 	}

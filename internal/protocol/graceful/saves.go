@@ -1,0 +1,113 @@
+package graceful
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/onelease/onelease/internal/lib/lastwrite"
+	"github.com/onelease/onelease/internal/lib/retry"
+)
+
+// A service that ends in http.Serve returns when its ports close, and its process then exits. If it has looked at its
+// context, another goroutine may still be saving. Only the times of its files show that.
+
+const (
+	// reactionTimeout is how long such a service keeps its ports after its streams, and after each write.
+	reactionTimeout = 30 * time.Second
+	// writeTimeout is the longest pause of a save that is awaited after Serve has returned.
+	writeTimeout = 3 * time.Second
+)
+
+var errStillWriting = errors.New("its data was still being written after Serve had returned: wait for the save in Serve")
+
+// WatchFiles names the paths at which the service may keep data.
+func (o *Outcome) WatchFiles(paths ...string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, path := range paths {
+		if !slices.Contains(o.paths, path) {
+			o.paths = append(o.paths, path)
+		}
+	}
+}
+
+// UseDirectory records that a service has asked for its state directory.
+func UseDirectory(service context.Context, dir string) {
+	if o := outcomeOf(service); o != nil {
+		o.WatchFiles(dir)
+	}
+}
+
+func (o *Outcome) lastWrite() time.Time {
+	o.mu.Lock()
+	paths := slices.Clone(o.paths)
+	o.mu.Unlock()
+	return lastwrite.Of(paths...)
+}
+
+// AwaitReaction waits for a save that may be running in a service whose streams have ended. It returns false if it
+// gives up at the deadline, or because ctx is canceled.
+func (o *Outcome) AwaitReaction(ctx context.Context, deadline time.Time) bool {
+	_, isQuiet := o.awaitQuiet(ctx, time.Now(), reactionTimeout, deadline)
+	return isQuiet
+}
+
+// awaitQuiet waits until a pause has passed after since, and after the last write. It returns the later of those two times.
+func (o *Outcome) awaitQuiet(ctx context.Context, since time.Time, pause time.Duration, deadline time.Time) (last time.Time, isQuiet bool) {
+	for last = since; ; {
+		if written := o.lastWrite(); written.After(last) {
+			last = written
+		}
+
+		missing := pause - time.Since(last)
+		if missing <= 0 {
+			return last, true
+		}
+		left := time.Until(deadline)
+		if left <= 0 || !retry.Sleep(ctx, min(missing, left)) {
+			return last, false
+		}
+	}
+}
+
+// CloseAtLimit closes the ports of a service whose time is over, although it may still be saving. If closePorts reports
+// that any was open, AwaitSave waits for at most timeout from now.
+func (o *Outcome) CloseAtLimit(closePorts func() bool, timeout time.Duration) {
+	o.mu.Lock() // Serve may return immediately
+	defer o.mu.Unlock()
+	if closePorts() {
+		o.saveDeadline = time.Now().Add(timeout)
+	}
+}
+
+// savesUntil returns the deadline from CloseAtLimit, or the zero time. The ports may belong to a service around this one.
+func (o *Outcome) savesUntil() time.Time {
+	if o == nil {
+		return time.Time{}
+	}
+
+	o.mu.Lock()
+	deadline := o.saveDeadline
+	o.mu.Unlock()
+	if deadline.IsZero() {
+		return outcomeOf(o.service).savesUntil()
+	}
+	return deadline
+}
+
+// AwaitSave must be called when Serve has returned. If closed ports have made it return during a save, AwaitSave waits
+// for that. A save that takes too long makes the stop unclean.
+func (o *Outcome) AwaitSave() {
+	deadline := o.savesUntil()
+	if deadline.IsZero() || !o.HasLooked() {
+		return
+	}
+
+	returnedAt := time.Now()
+	last, isQuiet := o.awaitQuiet(context.Background(), time.Time{}, writeTimeout, deadline)
+	if !isQuiet && last.After(returnedAt) {
+		o.abandon(errStillWriting)
+	}
+}
