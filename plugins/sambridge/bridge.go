@@ -180,6 +180,10 @@ type Bridge struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	group  sync.WaitGroup
+	// deliveries is canceled when the data of closed sessions has had its time after that.
+	deliveries    context.Context
+	endDeliveries context.CancelFunc
+	delivering    atomic.Int64 // the number of such sessions
 }
 
 // New returns a Bridge, which serves once Run is called. Errors match ErrConfig.
@@ -196,15 +200,14 @@ func New(cfg Config) (*Bridge, error) {
 	b.checkSlots = make(chan struct{}, maxChecks)
 	b.auth.Store(cfg.Auth)
 	b.ctx, b.cancel = context.WithCancel(context.Background())
+	b.deliveries, b.endDeliveries = context.WithCancel(context.Background())
 	return b, nil
 }
 
-// Run serves until ctx is canceled, then closes all sessions and returns nil. It may be called only
-// once.
+// Run serves until ctx is canceled, then closes all sessions and returns nil. Data that clients have written
+// gets up to 20 s for its delivery, or 5 s with a Site. Run may be called only once.
 func (b *Bridge) Run(ctx context.Context) error {
-	defer b.sessions.closeKept()
-	defer b.group.Wait()
-	defer b.cancel()
+	defer b.shutDown()
 	stop := context.AfterFunc(ctx, b.cancel)
 	defer stop()
 	stopPackets, err := b.servePackets()
@@ -223,6 +226,16 @@ func (b *Bridge) Run(ctx context.Context) error {
 	case err := <-failed:
 		return err
 	}
+}
+
+// shutDown closes all sessions, and waits for their data and their Destinations.
+func (b *Bridge) shutDown() {
+	defer b.endDeliveries()
+	defer b.limitDeliveries().Stop()
+
+	b.cancel()
+	b.group.Wait()
+	b.sessions.closeKept()
 }
 
 // accept serves the connections of a listener until it is closed.

@@ -65,6 +65,7 @@ func (s *session) sendLater(out outgoingPacket, payload []byte, report func(erro
 	w.byName[out.name] = append(queue, queuedPacket{out: out, payload: bytes.Clone(payload), report: report})
 	w.bytes += len(payload)
 	if !inProgress {
+		s.root().resolving.Add(1)
 		go s.resolve(out.name)
 	}
 	return nil
@@ -72,7 +73,8 @@ func (s *session) sendLater(out outgoingPacket, payload []byte, report func(erro
 
 // resolve looks up a name and sends the datagrams that wait for it. A failed lookup is reported once.
 func (s *session) resolve(name string) {
-	ctx, cancel := context.WithTimeout(s.ctx, lookupTimeout)
+	defer s.root().resolving.Add(-1)
+	ctx, cancel := context.WithTimeout(s.b.deliveries, lookupTimeout) // the client may have exited
 	defer cancel()
 	dest, err := s.Hosted.Host().Lookup(ctx, name)
 	if err != nil {

@@ -6,10 +6,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
@@ -92,7 +94,7 @@ func (r *registry) release(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.removeLocked(s)
-	if s.primary == nil && s.Hosted != nil {
+	if s.ownsDestination() {
 		hash := s.Hosted.Keys().Destination.Hash()
 		delete(r.byHash, hash)
 		r.closing[hash] = make(chan struct{})
@@ -133,14 +135,14 @@ func (r *registry) all() []*session {
 	return sessions
 }
 
-// close removes a Destination from the routers.
-func (r *registry) close(h destination) {
-	hash := h.Keys().Destination.Hash()
+// close removes the Destination of a closed session from the routers.
+func (r *registry) close(s *session) {
+	hash := s.Hosted.Keys().Destination.Hash()
 	r.mu.Lock()
 	done := r.closing[hash]
 	r.mu.Unlock()
 
-	h.Close()
+	s.Hosted.Close()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -179,61 +181,65 @@ func (r *registry) awaitClosed(ctx context.Context, hash i2p.Hash) bool {
 // and a half minutes, since they keep using sessions and tunnels that no longer exist. A published
 // Destination therefore stays on the routers for Limits.KeepTime after its session closes. It
 // refuses streams during that time, and the next session with the same keys takes it over
-// immediately.
+// immediately. Any other Destination is kept in that way for as long as it delivers data.
 
-// maxKept limits the number of kept Destinations. At the limit, the oldest is closed to make room.
+// maxKept limits the number of published ones among the kept Destinations. At the limit, the oldest is closed to make room.
 const maxKept = 32
 
 // A keptDestination is a Destination that is served without a session.
 type keptDestination struct {
-	hosted  destination
-	user    string
-	options i2p.Mapping // its last session's options
-	since   time.Time
-	timer   *time.Timer
+	last        *session
+	since       time.Time
+	isTakenOver atomic.Bool
+	timer       *time.Timer // nil during the delivery; guarded by registry.mu
 }
 
-// keep keeps the Destination of a closed session on the routers, and reports whether it did.
-func (r *registry) keep(s *session) bool {
-	keepTime := s.b.cfg.Limits.KeepTime
-	if keepTime < 0 || s.onSite() {
-		return false
-	}
-	if !s.published.Load() || s.dontPublish || s.b.ctx.Err() != nil || isStopped(s.Hosted) {
-		return false
-	}
-	hash := s.Hosted.Keys().Destination.Hash()
-	k := &keptDestination{hosted: s.Hosted, user: s.User, options: s.options, since: time.Now()}
+func (k *keptDestination) hash() i2p.Hash { return k.last.Hosted.Keys().Destination.Hash() }
+
+// keep keeps the Destination of a closed session on the routers. The caller must call dropAfter.
+func (r *registry) keep(s *session) *keptDestination {
+	k := &keptDestination{last: s, since: time.Now()}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.kept) >= maxKept {
-		oldest := slices.MinFunc(slices.Collect(maps.Values(r.kept)), func(a, b *keptDestination) int { return a.since.Compare(b.since) })
-		r.dropLocked(oldest)
+	published := slices.DeleteFunc(slices.Collect(maps.Values(r.kept)), func(k *keptDestination) bool { return !k.last.isFindable() })
+	if s.isFindable() && len(published) >= maxKept {
+		r.dropLocked(slices.MinFunc(published, func(a, b *keptDestination) int { return a.since.Compare(b.since) }))
 	}
-	k.timer = time.AfterFunc(keepTime, func() { r.drop(k) })
+
+	hash := k.hash()
 	r.kept[hash] = k
 	close(r.closing[hash])
 	delete(r.closing, hash)
-	return true
+	return k
 }
 
-// reuse returns the kept Destination with the given hash for s to take over, or nil. If the
-// Destination was opened with different options, reuse closes it and returns nil; the caller can
-// open it again after awaitClosed.
-func (r *registry) reuse(s *session, hash i2p.Hash) destination {
+// reuse returns the session whose kept Destination s takes over, or nil. If the Destination was opened with different
+// options, reuse closes it and returns nil; the caller can open it again after awaitClosed.
+func (r *registry) reuse(s *session, hash i2p.Hash) (last *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	k := r.kept[hash]
 	if k == nil {
 		return nil
 	}
-	if k.user != s.User || !maps.Equal(k.options, s.options) || isStopped(k.hosted) {
+	if k.last.User != s.User || !maps.Equal(k.last.options, s.options) || isStopped(k.last.Hosted) {
 		r.dropLocked(k)
 		return nil
 	}
-	k.timer.Stop()
-	delete(r.kept, hash)
-	return k.hosted
+
+	k.isTakenOver.Store(true)
+	r.forgetLocked(k)
+	return k.last
+}
+
+// dropAfter calls drop after a delay.
+func (r *registry) dropAfter(k *keptDestination, delay time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.kept[k.hash()] == k {
+		k.timer = time.AfterFunc(delay, func() { r.drop(k) })
+	}
 }
 
 // drop closes a kept Destination, unless a session has taken it over.
@@ -244,14 +250,23 @@ func (r *registry) drop(k *keptDestination) {
 }
 
 func (r *registry) dropLocked(k *keptDestination) {
-	hash := k.hosted.Keys().Destination.Hash()
-	if r.kept[hash] != k {
+	if r.kept[k.hash()] != k {
 		return
 	}
-	k.timer.Stop()
-	delete(r.kept, hash)
-	r.closing[hash] = make(chan struct{})
-	go r.close(k.hosted)
+
+	r.forgetLocked(k)
+	r.closing[k.hash()] = make(chan struct{})
+	go func() {
+		k.last.finishDestination(k.since)
+		r.close(k.last)
+	}()
+}
+
+func (r *registry) forgetLocked(k *keptDestination) {
+	if k.timer != nil {
+		k.timer.Stop()
+	}
+	delete(r.kept, k.hash())
 }
 
 // retireTimeout is how long a new session waits for an existing session with the same ID or
@@ -270,19 +285,33 @@ func awaitRetired(s *session) bool {
 	}
 }
 
-// closeKept closes all kept Destinations. It waits until they, and those that were already closing,
-// are removed from the routers. It reports whether there were any.
-func (r *registry) closeKept() (found bool) {
+// dropAll begins to close all kept Destinations. It returns a channel for each that is closing.
+func (r *registry) dropAll() []chan struct{} {
 	r.mu.Lock()
+	defer r.mu.Unlock()
 	for _, k := range r.kept {
 		r.dropLocked(k)
 	}
-	closing := slices.Collect(maps.Values(r.closing))
-	r.mu.Unlock()
-	for _, done := range closing {
+	return slices.Collect(maps.Values(r.closing))
+}
+
+// closeKept closes all kept Destinations. It waits until they, and those that were already closing,
+// are removed from the routers.
+func (r *registry) closeKept() {
+	for _, done := range r.dropAll() {
 		<-done
 	}
-	return len(closing) > 0
+}
+
+// makeRoom is like closeKept, but waits only for the first. It reports whether any has closed, or has been kept.
+func (r *registry) makeRoom(ctx context.Context) bool {
+	closing := r.dropAll()
+	for !slices.ContainsFunc(closing, func(done chan struct{}) bool { return syncutil.IsClosed(done) }) {
+		if len(closing) == 0 || !retry.Sleep(ctx, deliveryPollInterval) {
+			return false
+		}
+	}
+	return true
 }
 
 // isStopped reports whether a Destination is no longer served.
