@@ -16,13 +16,18 @@
 package main
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"io"
 	"log"
+	"net"
 	"net/http"
 	"os"
+	"os/signal"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/eyedeekay/sam3"
@@ -38,12 +43,13 @@ func main() {
 	flag.Parse()
 	log.SetOutput(io.Discard) // sam3 logs the address of every visitor
 
-	err := serve(*keyFile, *page)
-	fmt.Fprintln(os.Stderr, "sam-server:", err)
-	os.Exit(1)
+	if err := serve(*keyFile, *page); err != nil {
+		fmt.Fprintln(os.Stderr, "sam-server:", err)
+		os.Exit(1)
+	}
 }
 
-// serve serves the page until the session fails.
+// serve serves the page until the session fails, or a signal arrives.
 func serve(keyFile, page string) error {
 	private, err := os.ReadFile(keyFile)
 	if err != nil {
@@ -75,5 +81,37 @@ func serve(keyFile, page string) error {
 		}),
 	}
 	fmt.Println("serving through the bridge at", bridge)
-	return server.Serve(ln)
+	return serveUntilSignal(&server, ln)
+}
+
+// serveUntilSignal lets open requests finish for up to 30 s. It does not use Server.Shutdown, since sam3's listener
+// closes the whole session. The bridge delivers what has been written even after the program's exit.
+func serveUntilSignal(server *http.Server, ln net.Listener) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop) // a second Ctrl-C exits immediately
+
+	var open atomic.Int64
+	server.ConnState = func(_ net.Conn, state http.ConnState) {
+		switch state {
+		case http.StateNew:
+			open.Add(1)
+		case http.StateClosed, http.StateHijacked:
+			open.Add(-1)
+		}
+	}
+
+	failed := make(chan error, 1)
+	go func() { failed <- server.Serve(ln) }()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+
+	server.SetKeepAlivesEnabled(false) // also closes the idle connections
+	deadline := time.Now().Add(30 * time.Second)
+	for open.Load() > 0 && time.Now().Before(deadline) {
+		time.Sleep(50 * time.Millisecond)
+	}
+	return nil
 }

@@ -62,7 +62,7 @@ var sampleVariables = map[string]string{
 // otherImports has the packages of other modules that samples use.
 var otherImports = []string{
 	"context", "crypto/ecdh", "crypto/tls", "crypto/x509", "encoding/binary", "fmt", "io", "log/slog", "net", "net/http",
-	"net/netip", "os", "testing", "testing/synctest", "time",
+	"net/netip", "os", "os/signal", "syscall", "testing", "testing/synctest", "time",
 	"google.golang.org/grpc", "google.golang.org/grpc/credentials/insecure", "google.golang.org/grpc/health",
 	"google.golang.org/grpc/health/grpc_health_v1",
 }
