@@ -157,13 +157,16 @@ func (n *plainNotes) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // feedApp returns a plugin without data that has the pages of plainApp. After its server has stopped, the version "fails"
-// returns an error, and "hangs" never returns.
+// returns an error, "careless" saves with its canceled context, and "hangs" never returns.
 func feedApp(version string) backend.Service {
 	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 		err := backend.HTTP(webPort, new(plainNotes)).Serve(ctx, node)
 		switch version {
 		case "fails":
 			return errors.New("cannot save")
+		case "careless":
+			save := backend.ServiceFunc(func(ctx context.Context, _ backend.Node) error { return fmt.Errorf("save: %w", ctx.Err()) })
+			return backend.Services(save).Serve(ctx, node)
 		case "hangs":
 			sleep()
 		}

@@ -70,3 +70,20 @@ func TestAbandonedHandlersOfOlderPlugins(t *testing.T) {
 		}
 	}
 }
+
+func TestSaveWithTheCanceledContextWarns(t *testing.T) {
+	t.Parallel()
+	for _, hasData := range []bool{false, true} {
+		dir := plugindata.Dir(t.TempDir())
+		r := startWeb(t, Config{Path: program(t, "feed-careless"), Dir: string(dir)})
+		r.get("/")
+		if hasData {
+			testkit.WriteFile(t, dir.Data()+"/notes", "", 0o600)
+		}
+
+		r.stop()
+		if record := dir.UncleanStop(); strings.Contains(record, "context.WithoutCancel") != hasData {
+			t.Errorf("unclean stop = %q, want advice on the save: %v", record, hasData)
+		}
+	}
+}

@@ -34,6 +34,33 @@ func TestOnlyReportsStop(t *testing.T) {
 	}
 }
 
+func TestSaveWithTheCanceledContext(t *testing.T) {
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cause := errors.New("shutting down")
+	cancel(cause)
+	wrap := func(err error) error { return fmt.Errorf("save: %w", err) }
+
+	for _, test := range []struct {
+		served             error
+		hasData, isUnclean bool
+	}{
+		{wrap(context.Canceled), true, true},
+		{errors.Join(net.ErrClosed, wrap(cause)), true, true},
+		{wrap(context.Canceled), false, false},
+		{errors.Join(wrap(net.ErrClosed), context.Canceled, cause), true, false},
+		{wrap(MarkClean(wrap(context.Canceled))), true, false},
+	} {
+		service, outcome := Watch(ctx)
+		outcome.WatchFiles(t.TempDir())
+		if test.hasData {
+			UseDirectory(service, t.TempDir())
+		}
+		if err := outcome.Err(test.served); (err != nil) != test.isUnclean {
+			t.Errorf("Err(%q) with data %v = %v, want unclean: %v", test.served, test.hasData, err, test.isUnclean)
+		}
+	}
+}
+
 // TestAbandonOutsideAStop checks that a server which a service has stopped by itself does not taint its later stop.
 func TestAbandonOutsideAStop(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())

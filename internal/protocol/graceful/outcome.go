@@ -3,6 +3,7 @@ package graceful
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"slices"
@@ -20,11 +21,12 @@ type Outcome struct {
 	service context.Context
 	looks   atomic.Int64 // see Observe
 
-	mu           sync.Mutex
-	drainLimit   time.Duration
-	abandoned    []error
-	paths        []string  // see WatchFiles
-	saveDeadline time.Time // see CloseAtLimit
+	mu            sync.Mutex
+	drainLimit    time.Duration
+	abandoned     []error
+	usesDirectory bool
+	paths         []string  // see WatchFiles
+	saveDeadline  time.Time // see CloseAtLimit
 }
 
 type outcomeKey struct{}
@@ -80,13 +82,41 @@ func (o *Outcome) abandon(err error) {
 
 // Err returns why the stop was unclean, or nil. The service has been canceled, and has returned served.
 func (o *Outcome) Err(served error) error {
-	if OnlyReportsStop(o.service, served) {
+	switch {
+	case !OnlyReportsStop(o.service, served):
+	case WrapsCancellation(o.service, served) && o.hasData():
+		served = fmt.Errorf("%w: %s", served, canceledSaveHint)
+	default:
 		served = nil
 	}
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return errors.Join(served, errors.Join(o.abandoned...))
+}
+
+const canceledSaveHint = "save with context.WithoutCancel(ctx), or return ctx.Err() unchanged if nothing has failed"
+
+// WrapsCancellation reports whether err says that an operation has failed because the service was canceled, as a
+// save with its context does. The context's own error, unchanged, does not say that.
+func WrapsCancellation(service context.Context, err error) bool {
+	cause := context.Cause(service)
+	return hasWrappedLeaf(err, false, func(leaf error) bool { return errors.Is(leaf, context.Canceled) || errors.Is(cause, leaf) })
+}
+
+// hasWrappedLeaf reports whether an innermost error matches, and has been given a message. Joining errors adds none.
+func hasWrappedLeaf(err error, isWrapped bool, matches func(error) bool) bool {
+	switch wrapper := err.(type) {
+	case nil, cleanError:
+		return false
+	case interface{ Unwrap() []error }:
+		return slices.ContainsFunc(wrapper.Unwrap(), func(err error) bool { return hasWrappedLeaf(err, isWrapped, matches) })
+	case interface{ Unwrap() error }:
+		if inner := wrapper.Unwrap(); inner != nil {
+			return hasWrappedLeaf(inner, true, matches)
+		}
+	}
+	return isWrapped && matches(err)
 }
 
 // A cleanError is the result of MarkClean.

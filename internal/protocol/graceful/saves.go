@@ -35,9 +35,23 @@ func (o *Outcome) WatchFiles(paths ...string) {
 
 // UseDirectory records that a service has asked for its state directory.
 func UseDirectory(service context.Context, dir string) {
-	if o := outcomeOf(service); o != nil {
-		o.WatchFiles(dir)
+	o := outcomeOf(service)
+	if o == nil {
+		return
 	}
+	o.WatchFiles(dir)
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.usesDirectory = true
+}
+
+// hasData reports whether the service has asked for its state directory, or has files.
+func (o *Outcome) hasData() bool {
+	o.mu.Lock()
+	usesDirectory := o.usesDirectory
+	o.mu.Unlock()
+	return usesDirectory || !o.lastWrite().IsZero()
 }
 
 func (o *Outcome) lastWrite() time.Time {
