@@ -19,3 +19,10 @@ func parentDeathSignal() unix.Signal {
 	}
 	return unix.Signal(signal)
 }
+
+// killOwnGroup kills this process together with its children, if it leads their process group.
+func killOwnGroup() {
+	if unix.Getpgrp() == unix.Getpid() {
+		_ = unix.Kill(0, unix.SIGKILL) // a process may always signal itself
+	}
+}

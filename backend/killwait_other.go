@@ -4,3 +4,5 @@ package backend
 
 // diesWithParent is false, because a host asks only Linux to kill its plugins.
 const diesWithParent = false
+
+func killOwnGroup() {}

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Runs "A unit of your own" of docs/packaging.md under a systemd of its own (testboot.sh). Its plugins die of SIGTERM: one
-# is written in Python, and one is built with release 0.11. Both save only at their stop. Needs python3-grpcio.
+# is written in Python, and one is built with release 0.11. Both save only at their stop. A third, built with this release, also
+# saves when Onelease is killed. Needs python3-grpcio.
 # shellcheck source=/dev/null
 . "$(dirname "$0")/testboot.sh"
 
-plugins=(python released)
+plugins=(python released current)
 dir=/var/lib/onelease/site
 
 # build_extras puts the manual and the application of test/stops beside the packages.
@@ -14,10 +15,11 @@ build_extras() {
 	mkdir "$tree"
 	git -C "$repository" archive "$("$repository/test/released/releases/commit.sh" 0.11)" | tar -x -C "$tree"
 	CGO_ENABLED=0 nice go -C "$tree" build -trimpath -gcflags=all=-dwarf=false -o "$extras/released" ./test/stops/testdata/plugin
+	CGO_ENABLED=0 nice go -C "$repository" build -trimpath -gcflags=all=-dwarf=false -o "$extras/current" ./test/stops/testdata/plugin
 
 	sed 's|ROOT/examples/plugin-python|/packages|' "$repository/test/stops/testdata/plugin.py" >"$extras/python"
 	cp "$repository/examples/plugin-python/shout.py" "$repository/docs/packaging.md" "$extras"
-	chmod 755 "$extras"/{released,python,shout.py}
+	chmod 755 "$extras"/{released,current,python,shout.py}
 }
 
 inside() {
@@ -30,7 +32,8 @@ inside() {
 	[ "$(shows mine TimeoutStopUSec)" = 6min ] || fail "systemd would not wait for a save of drain-limit + 10 s"
 
 	saves_at_a_restart
-	reports_the_loss_without_kill_mode
+	saves_at_a_crash
+	reports_the_loss_without_exec_stop
 	echo PASS
 }
 
@@ -74,7 +77,7 @@ write_unit() {
 }
 
 visit() { curl -sSf --max-time 15 --proxy http://127.0.0.1:4444 "http://$(cat "/result/$1.address")$2"; }
-all_serve() { visit python / && visit released /; }
+all_serve() { visit python / && visit released / && visit current /; }
 saves_of() { find "$dir" -path "*/services/$1/data/journal" -exec grep -c saved {} + || true; }
 
 # restart_with_slow_saves makes sure that no plugin has saved before systemd's signal could reach it.
@@ -94,14 +97,23 @@ saves_at_a_restart() {
 	await_long "the status has no warning" as onelease status --dir "$dir" --check
 }
 
-# reports_the_loss_without_kill_mode is the control: by default, systemd signals every process of a unit.
-reports_the_loss_without_kill_mode() {
+saves_at_a_crash() {
+	await_long "current prepares a slow save" visit current /slow-save
+	kill -9 "$(shows mine MainPID)"
+	await_long "current has saved again" has_saved_twice
+	await_long "the plugins serve after the crash" all_serve
+}
+
+has_saved_twice() { [ "$(saves_of current)" = 2 ]; }
+
+# reports_the_loss_without_exec_stop is the control: by default, systemd signals every process of a unit.
+reports_the_loss_without_exec_stop() {
 	local name
-	write_unit /^KillMode=/d
+	write_unit /^ExecStop=/d
 	restart_with_slow_saves
 	await_long "the plugins serve again" all_serve
 	as onelease status --dir "$dir" >/result/status || true
-	for name in "${plugins[@]}"; do
+	for name in python released; do
 		grep "data $name: writes may be lost.*signal: terminated" /result/status || fail "no warning for $name: $(cat /result/status)"
 	done
 }

@@ -170,7 +170,7 @@ func (i *instance) startService() (err error) {
 	if !utf8.ValidString(i.data.path) {
 		return fmt.Errorf("socket %q: a plugin needs a path in UTF-8: set TMPDIR to another directory", i.data.path)
 	}
-	i.control, err = pluginpb.NewPluginClient(i.conn).Run(i.ctx)
+	i.control, err = pluginpb.NewPluginClient(i.conn).Run(i.runContext())
 	if err != nil {
 		return err
 	}

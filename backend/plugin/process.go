@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/syncutil"
 )
 
@@ -31,6 +32,7 @@ type process struct {
 	handshake firstLine
 	out, in   [2]*os.File // pipes for standard output and error: out holds our read ends, and in the process's write ends
 	readers   sync.WaitGroup
+	survival  *survival // nil if the process dies with this one
 
 	exited chan struct{} // closed when the process has exited, its group is killed and its output is read
 	err    error         // exit error, valid after exited is closed
@@ -39,10 +41,10 @@ type process struct {
 	reaped bool // the PID may have been reused
 }
 
-// startProcess runs cmd by calling start. The new process is killed when the current process exits, and its children
-// are killed when it exits, unless they leave its process group. The limits are set before its
-// service starts.
-func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs) (*process, error) {
+// startProcess runs cmd by calling start. When the current process exits, the new one gets SIGTERM if it could be
+// marked in dir, and is otherwise killed. Its children are killed when it exits, unless they leave its process group.
+// The limits are set before its service starts.
+func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs, dir plugindata.Dir) (*process, error) {
 	p := &process{cmd: cmd, logs: logs, exited: make(chan struct{}), handshake: firstLine{ready: make(chan struct{})}}
 	if err := isolate(cmd); err != nil {
 		return nil, err
@@ -50,6 +52,10 @@ func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs) 
 	if err := p.pipes(); err != nil {
 		return nil, err
 	}
+	if dir != "" {
+		p.prepareSurvival(dir)
+	}
+
 	cmd.Stdin = nil
 	cmd.Stdout = p.in[0]
 	cmd.Stderr = p.in[1]
@@ -58,10 +64,24 @@ func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs) 
 	started := make(chan error)
 	go p.startAndWait(start, limits, started)
 	if err := <-started; err != nil {
+		p.survival.release()
 		p.drainOutputs()
 		return nil, err
 	}
 	return p, nil
+}
+
+// prepareSurvival lets the process outlive this one, if possible.
+func (p *process) prepareSurvival(dir plugindata.Dir) {
+	var err error
+	p.survival, err = newSurvival(dir, p.out[:])
+	if err != nil {
+		p.logs.log.Warn("plugin cannot save if Onelease crashes", "err", err)
+		return
+	}
+
+	p.cmd.ExtraFiles = p.survival.files()
+	spareAtExit(p.cmd)
 }
 
 func (p *process) pipes() (err error) {
@@ -82,7 +102,7 @@ func closeAll(files []*os.File) {
 }
 
 // startAndWait starts the program and waits for it to exit. It locks the OS thread, because the
-// kernel kills the program when the thread that started it exits, not the process (prctl(2),
+// kernel signals the program when the thread that started it exits, not the process (prctl(2),
 // PR_SET_PDEATHSIG).
 func (p *process) startAndWait(start func() error, limits Limits, started chan<- error) {
 	runtime.LockOSThread()
@@ -100,13 +120,18 @@ func (p *process) startAndWait(start func() error, limits Limits, started chan<-
 		return
 	}
 	_ = preferForOOMKill(p.cmd.Process.Pid) // otherwise the kernel chooses by size alone
+	if p.survival != nil {
+		_ = p.survival.mark.SetGroup(p.cmd.Process.Pid) // a full disk must not prevent the start
+	}
 	started <- nil
+
 	awaitExit(p.cmd.Process.Pid)
 	p.mu.Lock()
 	killGroup(p.cmd.Process.Pid) // kill the remaining child processes
 	p.reaped = true
 	p.mu.Unlock()
 	p.err = p.cmd.Wait()
+	p.survival.release()
 	p.drainOutputs()
 	close(p.exited)
 }

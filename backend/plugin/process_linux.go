@@ -20,6 +20,9 @@ func isolate(cmd *exec.Cmd) error {
 	return nil
 }
 
+// spareAtExit replaces the kill of isolate with SIGTERM.
+func spareAtExit(cmd *exec.Cmd) { cmd.SysProcAttr.Pdeathsig = syscall.SIGTERM }
+
 // setLimits sets the resource limits of a process.
 func setLimits(pid int, l Limits) error {
 	for _, r := range []struct {

@@ -12,6 +12,8 @@ import (
 // elsewhere.
 func isolate(*exec.Cmd) error { return errors.New("plugins run only on Linux") }
 
+func spareAtExit(*exec.Cmd) {}
+
 func setLimits(int, Limits) error { return nil }
 
 func preferForOOMKill(int) error { return nil }

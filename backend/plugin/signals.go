@@ -57,7 +57,7 @@ func (i *instance) reportDeath() {
 			return
 		}
 		reason := errors.New(i.exit().Reason)
-		i.log.Error(graceful.UncleanMessage, "err", reason, "hint", "signal only Onelease, as systemd does with KillMode=mixed")
+		i.log.Error(graceful.UncleanMessage, "err", reason, "hint", "signal only Onelease, as the unit in packaging.md does")
 		i.endStop(plugindata.Dir(i.s.cfg.Dir).BeginStop(graceful.PauseLimit, ""), reason)
 	})
 }

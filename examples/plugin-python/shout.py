@@ -202,7 +202,7 @@ class Plugin:
                 conn.connect(self.start["data_socket"])
                 conn.sendall(b"OLP1" + self.start["token"] + struct.pack(">BQ", 4, 0))
                 read_frame(conn)  # OK
-        except OSError:  # an older Onelease
+        except OSError:  # Onelease has died, or is an older one; a plugin with data would save now
             os._exit(1)
 
     def finish(self, limit, outgoing):

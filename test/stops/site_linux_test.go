@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"os"
@@ -128,6 +129,7 @@ func (w *world) startSite(t *testing.T, k kind, program string) *site {
 	defer func() { <-w.starting }()
 	s := &site{world: w, t: t, kind: k, program: program, home: testkit.SocketDir(t), clusterAddr: testkit.ReserveAddr(t), drainLimit: "5m"}
 	t.Cleanup(func() {
+		s.data().AwaitOrphans(context.Background(), 0, slog.New(slog.DiscardHandler)) // the machine has been killed
 		if t.Failed() {
 			t.Logf("journal: %s\nlog:\n%s", s.journal(), s.log())
 		}

@@ -209,3 +209,36 @@ func TestKills(t *testing.T) {
 	testkit.Check(t, os.Remove(record)) // as the warning says
 	s.wantNoWarning("removal of the record", "")
 }
+
+// TestCrashOfOnelease kills Onelease, and starts it again while its plugin is still saving.
+func TestCrashOfOnelease(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	t.Parallel()
+	w := newWorld(t)
+
+	var sites sync.WaitGroup // they mostly wait
+	defer sites.Wait()
+	for _, test := range []struct {
+		kind          kind
+		path, journal string
+	}{
+		{kinds[0], "/slow-save", "saved"},
+		{kinds[0], "/work", "worked saved"},
+		{kind{name: "plain", isPlain: true}, "/slow-save", "saved"},
+	} {
+		sites.Go(func() {
+			t.Run(test.kind.name+test.path, func(t *testing.T) {
+				s := w.startSite(t, test.kind, test.kind.build(t))
+				s.prepare(test.path)
+				journaled := len(s.journal())
+
+				s.kill()
+				s.launch()
+				if got := strings.Join(s.awaitStart(journaled), " "); got != test.journal {
+					t.Errorf("journal before the next start = %q, want %q", got, test.journal)
+				}
+				s.wantNoWarning("crash", "")
+			})
+		})
+	}
+}

@@ -135,7 +135,8 @@ func (state *stopState) settledLocked(stored string) string {
 	return stored
 }
 
-// InterruptStops records that this process exits during the stops in progress.
+// InterruptStops records that this process exits during the stops in progress. It kills the plugin, which would
+// otherwise keep the next start waiting.
 func (d Dir) InterruptStops() {
 	state := d.stopState()
 	state.mu.Lock()
@@ -145,6 +146,7 @@ func (d Dir) InterruptStops() {
 	for _, s := range pending {
 		s.markSlow()
 	}
+	d.killProcesses()
 }
 
 // End records the result of the stop, which is nil if it was clean. It returns an error if a restart would forget that.

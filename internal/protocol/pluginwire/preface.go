@@ -84,3 +84,7 @@ const (
 	Cookie          = "3c1f0c1d5d0e4b0c9c7a"
 	ProtocolVersion = 1
 )
+
+// OrphanLimitKey is the key of gRPC metadata on the call of Run. Its value is the drain limit that applies if the host
+// dies, in milliseconds. Without it, the next host does not wait for the plugin.
+const OrphanLimitKey = "onelease-orphan-limit-ms"

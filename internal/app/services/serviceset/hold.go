@@ -91,6 +91,12 @@ func (h *holder) hasStopped() bool {
 	return h.released != nil
 }
 
+// hasStoppedManaged is like holder.hasStopped, but also counts the processes that have outlived an earlier Onelease.
+func (set *Set) hasStoppedManaged() bool {
+	hasOrphans := func(u *unit) bool { return set.dirOf(u.Name).HasOrphans() }
+	return set.holder.hasStopped() && !slices.ContainsFunc(set.managed(), hasOrphans)
+}
+
 func (h *holder) setFrozen(frozen bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -148,6 +154,10 @@ func (u *unit) awaitRelease(ctx context.Context, stop context.CancelFunc) bool {
 // servePlugin runs a plugin whenever it is not held. Once it has been held, no failure of it stops the site.
 func (u *unit) servePlugin(ctx context.Context, node backend.Node) error {
 	wasHeld := u.isHeld()
+	if wasHeld { // otherwise its supervisor does this
+		u.set.awaitOrphans(ctx, u.Name)
+	}
+
 	for {
 		err := u.serveUntilHeld(ctx, node)
 		switch {

@@ -110,7 +110,7 @@ func (r *reception) startSession() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	isOrdered := r.offer.ID != 0 && m.ordered == fence.Move{ID: r.offer.ID}
-	if !isOrdered || m.session != nil || !r.set.holder.hasStopped() {
+	if !isOrdered || m.session != nil || !r.set.hasStoppedManaged() {
 		return false
 	}
 	r.session = &moveSession{id: r.offer.ID, cancel: r.cancel, done: make(chan struct{})}

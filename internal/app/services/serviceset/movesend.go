@@ -106,7 +106,7 @@ func (set *Set) stopForMove(ctx context.Context, to string) error {
 	set.mover.isRestarting.Store(true)
 	set.mover.setPaused(true)
 	set.holder.hold(holding{reason: "the site is moving to " + to})
-	for !set.holder.hasStopped() {
+	for !set.hasStoppedManaged() {
 		if !retry.Sleep(ctx, startPollInterval) {
 			return context.Cause(ctx)
 		}

@@ -59,6 +59,12 @@ func (u *unit) serveLinked(ctx context.Context, node backend.Node) error {
 	return err
 }
 
+// awaitOrphans waits for a plugin's processes that have outlived an earlier Onelease, or until ctx is canceled.
+func (set *Set) awaitOrphans(ctx context.Context, name string) {
+	timeout := time.Duration(set.config.DrainLimit) + graceful.SaveTimeout
+	_ = set.dirOf(name).AwaitOrphans(ctx, timeout, set.log.With("service", name)) // what needs their exit checks that
+}
+
 // isStopping reports whether a process that was replaced or removed is still running.
 func (set *Set) isStopping() bool {
 	return set.retiring.Load() > 0 || slices.ContainsFunc(set.current(), func(u *unit) bool { return set.dirOf(u.Name).IsStopping() })

@@ -1,0 +1,98 @@
+package plugin
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"strconv"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/protocol/pluginwire"
+)
+
+// When Onelease dies, a plugin gets SIGTERM, and may save. The next Onelease waits for it. A process that cannot be
+// marked for that is killed instead.
+
+// A survival has the files with which a process can outlive this one.
+type survival struct {
+	mark *plugindata.Mark
+	// readers are further read ends of the process's output. Without them, its next log line would kill it.
+	readers []*os.File
+}
+
+// newSurvival prepares a process whose output is read from the pipes.
+func newSurvival(dir plugindata.Dir, pipes []*os.File) (*survival, error) {
+	mark, err := dir.NewMark()
+	if err != nil {
+		return nil, err
+	}
+
+	s := &survival{mark: mark}
+	for _, pipe := range pipes {
+		reader, err := reopen(pipe)
+		if err != nil {
+			s.release()
+			return nil, err
+		}
+		s.readers = append(s.readers, reader)
+	}
+	return s, nil
+}
+
+// reopen opens a pipe again. A duplicate would share its flags, which a child makes blocking.
+func reopen(pipe *os.File) (*os.File, error) {
+	raw, err := pipe.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+
+	var path string
+	if err := raw.Control(func(fd uintptr) { path = fmt.Sprint("/proc/self/fd/", fd) }); err != nil {
+		return nil, err
+	}
+	return os.Open(path)
+}
+
+// files returns what the process inherits.
+func (s *survival) files() []*os.File { return append([]*os.File{s.mark.File}, s.readers...) }
+
+// release must be called once the process has exited, or has failed to start. s may be nil.
+func (s *survival) release() {
+	if s != nil {
+		closeAll(s.readers)
+		s.mark.Remove()
+	}
+}
+
+// survivalDir returns where the instance's process is marked, or "" if it has nothing to save.
+func (i *instance) survivalDir() plugindata.Dir {
+	if i.s.node == nil { // it only describes itself
+		return ""
+	}
+	return plugindata.Dir(i.s.cfg.Dir)
+}
+
+// runContext returns the context for the call of Run. That announces the time which the plugin has as an orphan.
+func (i *instance) runContext() context.Context {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.process.survival == nil {
+		return i.ctx
+	}
+	limit := strconv.FormatInt(i.s.cfg.DrainLimit.Milliseconds(), 10)
+	return metadata.AppendToOutgoingContext(i.ctx, pluginwire.OrphanLimitKey, limit)
+}
+
+// awaitOrphans waits for the processes that an earlier Onelease has left.
+func (s *Supervisor) awaitOrphans() error {
+	dir := plugindata.Dir(s.cfg.Dir)
+	if !dir.HasOrphans() {
+		return nil
+	}
+
+	defer s.beginPause(healthcheck.ErrPaused)()
+	return dir.AwaitOrphans(s.serveCtx, s.cfg.DrainLimit+s.timing.saveGrace, s.log)
+}

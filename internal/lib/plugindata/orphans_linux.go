@@ -1,0 +1,24 @@
+package plugindata
+
+import (
+	"errors"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+func tryLock(file *os.File) error { return unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) }
+
+// isLocked reports whether any process holds the lock of tryLock.
+func isLocked(path string) bool {
+	file, err := os.Open(path)
+	if err != nil {
+		return !errors.Is(err, os.ErrNotExist) && !errors.Is(err, os.ErrPermission) // as with too many open files
+	}
+	defer file.Close()
+	return errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
+}
+
+func groupExists(group int) bool { return !errors.Is(unix.Kill(-group, 0), unix.ESRCH) }
+
+func killGroup(group int) { _ = unix.Kill(-group, unix.SIGKILL) } // it may just have exited

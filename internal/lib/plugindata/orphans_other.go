@@ -1,0 +1,18 @@
+//go:build !linux
+
+package plugindata
+
+import (
+	"errors"
+	"os"
+)
+
+// Plugins run only on Linux.
+
+func tryLock(*os.File) error { return errors.ErrUnsupported }
+
+func isLocked(string) bool { return false }
+
+func groupExists(int) bool { return false }
+
+func killGroup(int) {}
