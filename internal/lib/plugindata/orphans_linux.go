@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func tryLock(file *os.File) error { return unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) }
+// tryLock takes a shared lock. A plugin with an exclusive one would never run beside its successor.
+func tryLock(file *os.File) error { return unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB) }
 
 // isLocked reports whether any process holds the lock of tryLock.
 func isLocked(path string) bool {
@@ -16,7 +17,7 @@ func isLocked(path string) bool {
 		return !errors.Is(err, os.ErrNotExist) && !errors.Is(err, os.ErrPermission) // as with too many open files
 	}
 	defer file.Close()
-	return errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EWOULDBLOCK)
+	return errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
 
 func groupExists(group int) bool { return !errors.Is(unix.Kill(-group, 0), unix.ESRCH) }
