@@ -74,7 +74,7 @@ func TestLinkedSaveOutlastsItsPorts(t *testing.T) {
 		name         string
 		writes, took time.Duration // from the cancellation
 	}{
-		{"short save", 5 * s, 30 * s},
+		{"no save", 0, 30 * s},
 		{"save beyond the limit", 32 * s, 35 * s},
 	} {
 		synctest.Test(t, func(t *testing.T) {

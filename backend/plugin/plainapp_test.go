@@ -105,8 +105,9 @@ func watchingApp(version string) backend.Service {
 			return server.Serve(ln)
 		case "endless":
 			context.AfterFunc(ctx, func() {
+				out := testkit.Must(os.Create(file))
 				for range time.Tick(100 * time.Millisecond) {
-					os.WriteFile(file+".new", []byte("more"), 0o600)
+					out.WriteString("more")
 				}
 			})
 			return server.Serve(ln)

@@ -13,12 +13,8 @@ import (
 // A service that ends in http.Serve returns when its ports close, and its process then exits. If it has looked at its
 // context, another goroutine may still be saving. Only the times of its files show that.
 
-const (
-	// reactionTimeout is how long such a service keeps its ports after its streams, and after each write.
-	reactionTimeout = 30 * time.Second
-	// writeTimeout is the longest pause of a save that is awaited after Serve has returned.
-	writeTimeout = 3 * time.Second
-)
+// reactionTimeout is how long such a service may be saving after its streams, and after each write.
+const reactionTimeout = 30 * time.Second
 
 var errStillWriting = errors.New("its data was still being written after Serve had returned: wait for the save in Serve")
 
@@ -64,18 +60,18 @@ func (o *Outcome) lastWrite() time.Time {
 // AwaitReaction waits for a save that may be running in a service whose streams have ended. It returns false if it
 // gives up at the deadline, or because ctx is canceled.
 func (o *Outcome) AwaitReaction(ctx context.Context, deadline time.Time) bool {
-	_, isQuiet := o.awaitQuiet(ctx, time.Now(), reactionTimeout, deadline)
+	_, isQuiet := o.awaitQuiet(ctx, time.Now(), deadline)
 	return isQuiet
 }
 
-// awaitQuiet waits until a pause has passed after since, and after the last write. It returns the later of those two times.
-func (o *Outcome) awaitQuiet(ctx context.Context, since time.Time, pause time.Duration, deadline time.Time) (last time.Time, isQuiet bool) {
+// awaitQuiet waits until reactionTimeout has passed after since, and after the last write. It returns the later of those two times.
+func (o *Outcome) awaitQuiet(ctx context.Context, since time.Time, deadline time.Time) (last time.Time, isQuiet bool) {
 	for last = since; ; {
 		if written := o.lastWrite(); written.After(last) {
 			last = written
 		}
 
-		missing := pause - time.Since(last)
+		missing := reactionTimeout - time.Since(last)
 		if missing <= 0 {
 			return last, true
 		}
@@ -111,8 +107,8 @@ func (o *Outcome) savesUntil() time.Time {
 	return deadline
 }
 
-// AwaitSave must be called when Serve has returned. If closed ports have made it return during a save, AwaitSave waits
-// for that. A save that takes too long makes the stop unclean.
+// AwaitSave must be called when Serve has returned. If closed ports have made it return soon after a write, AwaitSave
+// lets that save continue. A further write makes the stop unclean, since nothing shows that it was the last.
 func (o *Outcome) AwaitSave() {
 	deadline := o.savesUntil()
 	if deadline.IsZero() || !o.HasLooked() {
@@ -120,8 +116,8 @@ func (o *Outcome) AwaitSave() {
 	}
 
 	returnedAt := time.Now()
-	last, isQuiet := o.awaitQuiet(context.Background(), time.Time{}, writeTimeout, deadline)
-	if !isQuiet && last.After(returnedAt) {
+	last, _ := o.awaitQuiet(context.Background(), time.Time{}, deadline)
+	if last.After(returnedAt) {
 		o.abandon(errStillWriting)
 	}
 }

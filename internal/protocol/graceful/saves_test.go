@@ -86,14 +86,14 @@ func TestAwaitSave(t *testing.T) {
 	for _, test := range []struct {
 		name               string
 		hasLooked, hasPort bool
-		writes, took       time.Duration // Serve returns after 10 s
+		writes, took       time.Duration // Serve returns after 40 s
 		want               error
 	}{
-		{"never looked", false, true, 20 * s, 0, nil},
-		{"closed its ports", true, false, 20 * s, 0, nil},
+		{"never looked", false, true, 50 * s, 0, nil},
+		{"closed its ports", true, false, 50 * s, 0, nil},
 		{"saved long ago", true, true, 5 * s, 0, nil},
-		{"saves in time", true, true, 11 * s, 4 * s, nil},
-		{"saves too long", true, true, 20 * s, 5 * s, errStillWriting},
+		{"saved just in time", true, true, 39 * s, 5 * s, nil},
+		{"saves too long", true, true, 50 * s, 5 * s, errStillWriting},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			defer time.Sleep(test.writes)
@@ -101,7 +101,7 @@ func TestAwaitSave(t *testing.T) {
 			if test.hasLooked {
 				Observe(service).Done()
 			}
-			time.Sleep(10 * s)
+			time.Sleep(40 * s)
 
 			began := time.Now()
 			outcome.CloseAtLimit(func() bool { return test.hasPort }, 5*s)
