@@ -92,7 +92,7 @@ func startPluginCommand(t *testing.T, service string, cmd *exec.Cmd) *fakeHost {
 		runErr: make(chan error, 1), opened: make(chan *pluginpb.Open, 10), closed: make(chan uint64, 10),
 		dials: make(chan *hostDial, 10), packets: make(chan *pluginwire.PacketConn, 10), waiting: make(map[uint64]chan *pluginwire.Conn),
 	}
-	h.cmd.Env = append(os.Environ(), testService+"="+service, "TMPDIR="+dir)
+	h.cmd.Env = []string{testService + "=" + service, "TMPDIR=" + dir, "PATH=/usr/bin:/bin"}
 	h.client = plugin.NewClient(&plugin.ClientConfig{
 		HandshakeConfig: plugin.HandshakeConfig{
 			ProtocolVersion: pluginwire.ProtocolVersion, MagicCookieKey: pluginwire.CookieKey, MagicCookieValue: pluginwire.Cookie,
