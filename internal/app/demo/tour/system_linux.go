@@ -30,7 +30,7 @@ func machineAttributes() *syscall.SysProcAttr {
 // started. The returned function kills them and waits for them. It must be called after all machines have exited.
 func adoptOrphans() (killOrphans func()) {
 	inherited := children()                                 // from a shell that has replaced itself with the demo
-	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // without it, plugins still die with their machine
+	_ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) // without it, plugins still stop with their machine
 	return func() {
 		for killed := true; killed; {
 			killed = false
