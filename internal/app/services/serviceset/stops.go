@@ -62,7 +62,7 @@ func (u *unit) serveLinked(ctx context.Context, node backend.Node) error {
 // awaitOrphans waits for a plugin's processes that have outlived an earlier Onelease, or until ctx is canceled.
 func (set *Set) awaitOrphans(ctx context.Context, name string) {
 	timeout := time.Duration(set.config.DrainLimit) + graceful.SaveTimeout
-	_ = set.dirOf(name).AwaitOrphans(ctx, timeout, set.log.With("service", name)) // what needs their exit checks that
+	_ = set.dirOf(name).AwaitOrphans(ctx, timeout, set.log.With("service", name)) // a restore and a move check for orphans again
 }
 
 // isStopping reports whether a process that was replaced or removed is still running.
