@@ -56,6 +56,7 @@ func TestResponseTrailers(t *testing.T) {
 	}{
 		{name: "announced", announced: "export-status, Content-Digest, X-Next, Server-Timing, Last-Modified, Expires", size: 10 * minCompressed},
 		{name: "partly announced", announced: "Export-Status, Never-Sent", size: 10},
+		{name: "announced and compressed", announced: "Export-Status", size: 10 * minCompressed, compressed: true},
 		{name: "unannounced", size: 10},
 		{name: "unannounced and compressed", size: 10 * minCompressed, compressed: true},
 	} {

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"net/http"
+	"slices"
 	"strings"
 )
 
@@ -51,7 +52,8 @@ func dependsOnDate(r *http.Request) bool {
 	for name, values := range r.Header {
 		switch normalizeHeaderName(name) {
 		case "if-unmodified-since":
-			if r.Header.Get("If-Match") == "" { // which overrides it
+			isOverridden := r.Header.Get("If-Match") != ""
+			if !isOverridden && slices.ContainsFunc(values, mayBeDate) {
 				return true
 			}
 		case "if-range":
@@ -62,6 +64,9 @@ func dependsOnDate(r *http.Request) bool {
 	}
 	return false
 }
+
+// mayBeDate reports whether a target may read a value as a date. Targets ignore other values, but accept more formats than HTTP's.
+func mayBeDate(value string) bool { return strings.ContainsAny(value, "0123456789") }
 
 // stripDateConditions removes the conditions on dates from a request that does not depend on them.
 func stripDateConditions(h http.Header) {

@@ -29,6 +29,7 @@ func TestConditionsOnDates(t *testing.T) {
 
 		{method: "PUT", header: unmodified + "\r\nIf-Match: \"v1\"", want: `map[If-Match:["v1"]]`},
 		{method: "PUT", header: unmodified, fileDates: true, want: "map[If-Unmodified-Since:[" + testDate + "]]"},
+		{method: "GET", header: "If-Unmodified-Since: junk", want: "map[]"},
 		{method: "OPTIONS", header: unmodified, want: "map[]"},
 		{method: "GET", header: modified, want: "map[]"},
 		{method: "POST", header: modified, want: "map[]"},
