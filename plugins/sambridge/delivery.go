@@ -19,6 +19,8 @@ const (
 	lastWriteTimeout = 2 * time.Second
 	// deliveryTimeout limits the delivery of a closed session's data.
 	deliveryTimeout = graceful.DefaultDrainLimit
+	// reopenTimeout limits it once a session with other options waits for the Destination. Clients give up after a minute.
+	reopenTimeout = 45 * time.Second
 	// stopTimeout limits it once the bridge is stopping. The packaged unit allows 30 s.
 	stopTimeout = 20 * time.Second
 
@@ -46,13 +48,13 @@ func (s *session) isSending() bool { return s.streams.Load() > 0 || s.resolving.
 // awaitDelivery waits for the data of a closed session that has a Destination. It does not wait for acknowledgments on
 // a Host that others use: the Site's, or one that the next session has taken over.
 func (s *session) awaitDelivery(isShared func() bool) {
-	s.b.awaitDone(time.Now(), func() bool { return !s.isSending() && (isShared() || s.Hosted.Host().Idle()) })
+	s.b.awaitDone(time.Now().Add(deliveryTimeout), func() bool { return !s.isSending() && (isShared() || s.Hosted.Host().Idle()) })
 	s.b.delivering.Add(-1)
 }
 
-// awaitDone waits until isDone reports true, or the time for the delivery of a session that closed at closedAt is over.
-func (b *Bridge) awaitDone(closedAt time.Time, isDone func() bool) {
-	ctx, cancel := context.WithDeadline(b.deliveries, closedAt.Add(deliveryTimeout))
+// awaitDone waits until isDone reports true, until the deadline, or until the bridge's deliveries end.
+func (b *Bridge) awaitDone(deadline time.Time, isDone func() bool) {
+	ctx, cancel := context.WithDeadline(b.deliveries, deadline)
 	defer cancel()
 	for !isDone() && retry.Sleep(ctx, deliveryPollInterval) {
 	}
@@ -90,10 +92,10 @@ func (s *session) keepTime() time.Duration {
 func (s *session) isFindable() bool { return s.published.Load() && !s.dontPublish }
 
 // finishDestination lets a Destination that no session will take over deliver its data.
-func (s *session) finishDestination(closedAt time.Time) {
+func (s *session) finishDestination(deadline time.Time) {
 	host := s.Hosted.Host()
 	host.GracefulStop().SetLimit(deliveryTimeout) // this gives up on peers that have vanished
-	s.b.awaitDone(closedAt, func() bool { return isStopped(s.Hosted) || (!s.isSending() && host.Idle()) })
+	s.b.awaitDone(deadline, func() bool { return isStopped(s.Hosted) || (!s.isSending() && host.Idle()) })
 }
 
 // limitDeliveries ends the deliveries of a stopping bridge in time. Those of a Site have had DrainSite.

@@ -106,6 +106,20 @@ func TestReconnectWithOtherOptions(t *testing.T) {
 	})
 }
 
+func TestStalledPeerDoesNotLockOutOtherOptions(t *testing.T) {
+	options := "STYLE=STREAM ID=site DESTINATION=" + testkit.Keys(t).Base64()
+	inWorld(t, nil, func(w *world) {
+		control, out, _ := w.openToPeer(options)
+		exitAfterWriting(control, out, lastWrite)
+
+		began := time.Now()
+		w.session(options + " inbound.length=1")
+		if took := time.Since(began); took >= time.Minute {
+			t.Errorf("the next session took %v, want less than a minute", took)
+		}
+	})
+}
+
 func TestDestinationEndsAfterItsDelivery(t *testing.T) {
 	for name, isRead := range map[string]bool{"read": true, "never read": false} {
 		t.Run(name, func(t *testing.T) {

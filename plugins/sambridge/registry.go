@@ -190,6 +190,7 @@ const maxKept = 32
 type keptDestination struct {
 	last        *session
 	since       time.Time
+	deadline    time.Time // of its delivery; guarded by registry.mu until it is dropped
 	isTakenOver atomic.Bool
 	timer       *time.Timer // nil during the delivery; guarded by registry.mu
 }
@@ -198,7 +199,7 @@ func (k *keptDestination) hash() i2p.Hash { return k.last.Hosted.Keys().Destinat
 
 // keep keeps the Destination of a closed session on the routers. The caller must call dropAfter.
 func (r *registry) keep(s *session) *keptDestination {
-	k := &keptDestination{last: s, since: time.Now()}
+	k := &keptDestination{last: s, since: time.Now(), deadline: time.Now().Add(deliveryTimeout)}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -224,6 +225,8 @@ func (r *registry) reuse(s *session, hash i2p.Hash) (last *session) {
 		return nil
 	}
 	if k.last.User != s.User || !maps.Equal(k.last.options, s.options) || isStopped(k.last.Hosted) {
+		s.b.log.Info("session has other options than its predecessor; waiting for that one's data", "at-most", reopenTimeout)
+		k.deadline = time.Now().Add(min(reopenTimeout, time.Until(k.deadline)))
 		r.dropLocked(k)
 		return nil
 	}
@@ -257,7 +260,7 @@ func (r *registry) dropLocked(k *keptDestination) {
 	r.forgetLocked(k)
 	r.closing[k.hash()] = make(chan struct{})
 	go func() {
-		k.last.finishDestination(k.since)
+		k.last.finishDestination(k.deadline)
 		r.close(k.last)
 	}()
 }
