@@ -23,7 +23,7 @@ const acceptedPollInterval = 20 * time.Millisecond
 
 // endInputWhenIdle makes Accept and ReadFrom fail once a canceled service has closed its streams and has saved, or
 // has had the time for that. limitReached is canceled when the streams have been reset.
-func (n *pluginNode) endInputWhenIdle(service, limitReached context.Context, outcome *graceful.Outcome) {
+func (n *pluginNode) endInputWhenIdle(service, limitReached context.Context, outcome *graceful.Outcome, isOrphan func() bool) {
 	deadline := time.Now().Add(graceful.DrainLimit(service))
 
 	// A service that does look at its context may take a failed Accept for fatal, so it gets to close its ports first.
@@ -33,7 +33,7 @@ func (n *pluginNode) endInputWhenIdle(service, limitReached context.Context, out
 	n.accepted.awaitHandlers(graceful.HandlerTimeout(TimeToEnd(service), time.Until(deadline)))
 
 	hasSaved := true
-	if outcome.HasLooked() && n.hasInput() {
+	if outcome.DeservesReaction(isOrphan()) && n.hasInput() {
 		n.log.Info("keeping ports open for 30s and while data is written, since the service uses its context and may be saving", "hint", n.closingHint())
 		hasSaved = outcome.AwaitReaction(n.ctx, deadline)
 	}

@@ -2,6 +2,7 @@ package plugin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -10,11 +11,14 @@ import (
 
 	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // When Onelease dies, a plugin gets SIGTERM, and may save. The next Onelease waits for it. A process that cannot be
 // marked for that is killed instead.
+
+var errPausedForOrphans = userfile.Mark(healthcheck.MarkBusy(errors.New("waiting until the process from before the crash has saved and exited")), healthcheck.ErrPaused)
 
 // A survival has the files with which a process can outlive this one.
 type survival struct {
@@ -93,6 +97,6 @@ func (s *Supervisor) awaitOrphans() error {
 		return nil
 	}
 
-	defer s.beginPause(healthcheck.ErrPaused)()
+	defer s.beginPause(errPausedForOrphans)()
 	return dir.AwaitOrphans(s.serveCtx, s.cfg.DrainLimit+s.timing.saveGrace, s.log)
 }

@@ -57,6 +57,12 @@ func (o *Outcome) lastWrite() time.Time {
 	return lastwrite.Of(paths...)
 }
 
+// DeservesReaction reports whether the ports must wait for AwaitReaction. After a crash of its host the site is down
+// meanwhile, so an orphan then gets that time only if it has files to save.
+func (o *Outcome) DeservesReaction(isOrphan bool) bool {
+	return o.HasLooked() && (!isOrphan || o.hasData())
+}
+
 // AwaitReaction waits for a save that may be running in a service whose streams have ended. It returns false if it
 // gives up at the deadline, or because ctx is canceled.
 func (o *Outcome) AwaitReaction(ctx context.Context, deadline time.Time) bool {
