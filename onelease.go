@@ -43,8 +43,8 @@
 //		{Name: "c", Addr: "127.0.0.1:7674", Publisher: true},
 //	}
 //
-// Config.OwnRouter embeds an Onelease router without an edge, for experiments. It joins the public
-// network unless Config.Network names a private one, and does not hide its operator: see
+// Config.OwnRouter embeds an Onelease router without an edge, for a private Config.Network. On the
+// public network it needs Config.AllowDirect, since it does not hide its operator: see
 // docs/security.md. [Node.ChangeRouters] adds and removes routers at run time. Package test/embedded
 // provides simulated routers, on which the examples run.
 //

@@ -76,16 +76,16 @@ type OwnRouter struct {
 	// HasEdge declares that Dial leads to a router behind an edge. The Node also learns that from the
 	// router, but only once it responds.
 	HasEdge bool
-	// AllowDirect confirms that this router may connect to the network directly although others of
-	// the Destination are behind edges. It then exposes the site. Without confirmation it is refused:
+	// AllowDirect confirms that this router may connect without an edge: to the public network, or although
+	// other routers of the Destination are behind edges. It then exposes the site. Without confirmation it is refused:
 	// with ErrConfig if that is evident from the Config, and otherwise it is reported as down.
 	AllowDirect bool
 }
 
-// expandRouters replaces the short forms OwnRouter, Network and Router.Edge by Router.Own.
+// expandRouters replaces the short forms OwnRouter, Network, AllowDirect and Router.Edge by Router.Own.
 func (c *Config) expandRouters() (err error) {
 	if c.OwnRouter && len(c.Routers) == 0 {
-		own := new(OwnRouter)
+		own := &OwnRouter{AllowDirect: c.AllowDirect}
 		if c.Network != "" {
 			own.Config.Network, err = router.ReadNetwork(c.Network)
 			if err != nil {
@@ -94,6 +94,7 @@ func (c *Config) expandRouters() (err error) {
 		}
 		c.OwnRouter = false
 		c.Network = ""
+		c.AllowDirect = false
 		c.Routers = []Router{{Name: "own", Own: own}}
 	}
 	c.Routers, err = withEdges(c.Routers)

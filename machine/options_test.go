@@ -84,7 +84,7 @@ func TestSettingsRefused(t *testing.T) {
 
 // TestEverySettingIsKnown fails when onelease.Config gains a field, which a machine must not ignore.
 func TestEverySettingIsKnown(t *testing.T) {
-	applied := []string{"Keys", "Dir", "Routers", "OwnRouter", "Network", "Policy", "AllowShorterTunnels", "Visitors", "Names", "Service", "Patience", "Logger", "Private", "Clients", "ClientKeys"}
+	applied := []string{"Keys", "Dir", "Routers", "OwnRouter", "Network", "AllowDirect", "Policy", "AllowShorterTunnels", "Visitors", "Names", "Service", "Patience", "Logger", "Private", "Clients", "ClientKeys"}
 	refused := []string{"Balancers", "Cluster", "Frontends", "Replaces", "Tunnels", "Backends", "Credentials"}
 	for field := range reflect.TypeFor[onelease.Config]().Fields() {
 		if !slices.Contains(applied, field.Name) && !slices.Contains(refused, field.Name) {

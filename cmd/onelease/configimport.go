@@ -41,7 +41,7 @@ the access file of a running one.
 
 Exit codes: 0 imported; 2 not imported, or invalid usage.`,
 		Example: `  onelease config import /etc/i2pd/tunnels.conf /etc/i2pd/tunnels.d --router a=/var/lib/i2pd --copy-keys keys > up.toml
-  onelease config import ~/.i2p/i2ptunnel.config.d --router own --include 'I2P webserver' > up.toml`,
+  onelease config import ~/.i2p/i2ptunnel.config.d --include 'I2P webserver' > up.toml`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return wrongUse(cmd, errors.New("no file given"))

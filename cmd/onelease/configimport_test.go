@@ -19,10 +19,17 @@ func TestConfigImport(t *testing.T) {
 		if r.code != 0 || !strings.Contains(r.stdout, want) || !strings.Contains(r.stderr, "[web] options not carried over: gzip") {
 			t.Errorf("config import = %+v, want %q and a warning about gzip", r, want)
 		}
-		if strings.Contains(r.stderr, "joins the public I2P network") != (router == "own") {
-			t.Errorf("--router %s: stderr %q, want a warning about the public network only for an Onelease router", router, r.stderr)
+		if strings.Contains(r.stderr, "--allow-direct") != (router == "own") {
+			t.Errorf("--router %s: stderr %q, want a note on allow-direct only for an Onelease router", router, r.stderr)
 		}
+
 		testkit.WriteFile(t, out, r.stdout, 0o644)
+		if router == "own" {
+			if check := try(t, "", "config", "check", out); !strings.Contains(check.stdout, "allow-direct") {
+				t.Errorf("config check = %+v, want a refusal, since an import gives no consent", check)
+			}
+			testkit.WriteFile(t, out, "allow-direct = true\n"+r.stdout, 0o644)
+		}
 		do(t, "config", "check", out)
 	}
 	testkit.WriteFile(t, file, text+"i2cp.leaseSetType = 5\n", 0o644)

@@ -25,8 +25,8 @@ join" with a frontend's token.
 
 --router DIR names an i2pd 2.54 or later by its data directory, which is recommended. It
 becomes an edge: the only peer of an embedded Onelease router. For a running Onelease
-router give its access file, or "own" to embed one that connects directly. In a cluster
-with edges, a directly connected router is refused without --allow-direct. Packets
+router give its access file, or "own" to embed one that connects directly. That needs
+--allow-direct on the public network, and in a cluster with edges. Packets
 then stay encrypted, and the frontend has no key for them. On either kind of router,
 backends learn the --sam address from the cluster. The next three paragraphs apply only
 to stock routers.

@@ -67,7 +67,7 @@ func TestBadProcessKeysAreRefused(t *testing.T) {
 		"builtin = 'echo'\nstreams = 256":       "streams applies only to plugins",
 		"builtin = 'echo'\nno-tls = true":       "no-tls applies only to plugins",
 	} {
-		for role, head := range map[string]string{"up": "own-router = [{ name = 'a' }]", "backend": ""} {
+		for role, head := range map[string]string{"up": "own-router = [{ name = 'a', access = 'a.access' }]", "backend": ""} {
 			file := testkit.TempFile(t, role+".toml", "dir = 'state'\n"+head+"\n[[service]]\n"+lines+"\n", 0o600)
 			view := testkit.Must(checkFile(file, ""))
 			if view.OK || view.Problems[0].Line != 5 || !strings.Contains(view.Problems[0].Error, want) {

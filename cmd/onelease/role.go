@@ -285,9 +285,6 @@ func (k *keyFlags) applyTo(cmd *cobra.Command, config any) {
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil && cmd.Flags().Changed(key.Flag) {
 			tomlconf.Field(v, key.Name).Set(tomlconf.Field(k.values, key.Name))
-			if key.Empty != "" && tomlconf.Field(v, key.Name).IsZero() {
-				fmt.Fprintf(cmd.ErrOrStderr(), "onelease: warning: --%s is empty, so %s\n", key.Flag, key.Empty)
-			}
 		}
 	}
 }

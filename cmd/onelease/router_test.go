@@ -20,18 +20,17 @@ import (
 
 func TestRouterSettings(t *testing.T) {
 	t.Parallel()
-	const warning = "empty, so the router joins the PUBLIC I2P network"
 	for role, head := range map[string]string{
 		"router": "dir = 'r'\n",
 		"up":     "dir = 's'\n[[service]]\nbuiltin = 'echo'\n[[own-router]]\nname = 'a'\n",
 	} {
 		path := filepath.Join(t.TempDir(), role+".toml")
-		for line, warns := range map[string]bool{"": false, `network = ""`: true} {
-			testkit.WriteFile(t, path, head+line, 0o644)
-			if out := do(t, "config", "check", path); strings.Contains(out, warning) != warns {
-				t.Errorf("%s with %q: config check printed %q, want warning = %v", role, line, out, warns)
-			}
+		testkit.WriteFile(t, path, head+`network = ""`, 0o644)
+		if v, err := checkFile(path, ""); err != nil || v.OK || !strings.Contains(v.Problems[0].Error, "allow-direct") {
+			t.Errorf("%s with an empty network: checkFile = %+v, %v; want a refusal that names allow-direct", role, v, err)
 		}
+
+		head = "allow-direct = true\n" + head
 		for settings, ok := range map[string]bool{
 			"address = ['auto']": true, "ssu2 = 'off'": true, "ssu2 = 'yes'": false,
 			"address = ['auto']\nssu2 = 'outbound'": false, "address = ['auto', '91.1.1.2:23456']": false,
@@ -48,10 +47,7 @@ func TestRouterSettings(t *testing.T) {
 			}
 		}
 	}
-	// Without --dir no router starts.
-	if r := try(t, "", "router", "--network", ""); r.code != 2 || !strings.Contains(r.stderr, warning) {
-		t.Errorf("router with an empty --network = %+v, want a usage error and the warning", r)
-	}
+	fails(t, exitUsage, []string{"--allow-direct"}, "", "router", "--dir", t.TempDir(), "--network", "")
 }
 
 func TestZeroedFiles(t *testing.T) {

@@ -25,6 +25,13 @@ func (r Router) hasEdge() bool {
 	return r.Own.Config.Edge != ""
 }
 
+// EmbeddedConfig returns the settings with which an embedded router is started.
+func (r *OwnRouter) EmbeddedConfig() router.Config {
+	config := r.Config
+	config.AllowDirect = config.AllowDirect || r.AllowDirect
+	return config
+}
+
 // edgeInfo returns the RouterInfo of the edge of a router in this process, or nil if it is unknown.
 // If the edge's directory cannot be read, the router itself reports the error.
 func (r Router) edgeInfo() *i2p.RouterInfo {

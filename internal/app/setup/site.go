@@ -333,6 +333,7 @@ func (p *Plan) adopt(cfg upprocess.Config) (err error) {
 	}
 	// The edge is left out, because it is suitable only once the plan has been applied.
 	cfg.OwnRouters = []upprocess.OwnRouter{{Name: routerName}}
+	cfg.AllowDirect = true // for that placeholder, which never starts
 	cfg.Plugins = cmp.Or(cfg.Plugins, p.host.path(pluginsDir))
 	if err := cfg.Check(); err != nil {
 		return fmt.Errorf("%s would be invalid: %w", path, err)

@@ -29,17 +29,8 @@ type Document struct {
 }
 
 // Warnings returns the document's warnings. There is one for each path that begins with ~ and
-// resolves to a directory literally named ~, as in earlier versions (see userfile.Expand). There is
-// also one for each key that has a Key.Empty and is explicitly set to an empty value.
+// resolves to a directory literally named ~, as in earlier versions (see userfile.Expand).
 func (d *Document) Warnings() []string { return d.warnings }
-
-// warnEmpty adds the warning of Key.Empty if the document has the key.
-func (d *Document) warnEmpty(at []any, meaning string) {
-	key := At(errors.New("empty, so "+meaning), at...).(*keyError)
-	if _, given := d.positions[join(key.path)]; given {
-		d.warnings = append(d.warnings, d.Locate(key).Error())
-	}
-}
 
 // A position holds the line and the value of a key.
 type position struct {
@@ -269,8 +260,6 @@ func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
 		tag := sf.Tag
 		at := append(path[:len(path):len(path)], nameOf(sf))
 		switch {
-		case tag.Get("empty") != "" && field.IsZero():
-			d.warnEmpty(at, tag.Get("empty"))
 		case isTables(field.Type()):
 			for n := range field.Len() {
 				if err := d.resolvePaths(field.Index(n), dir, append(at, n)); err != nil {

@@ -30,9 +30,6 @@ type Key struct {
 	Shown bool
 	// Reload means that SIGHUP applies a change of the value, or of the file that it names.
 	Reload bool
-	// Empty, if set, describes what an empty value means. An explicitly empty value causes a
-	// warning, since it is often an unset variable in a template.
-	Empty string
 	// Type is the field's type. If the field is a list of tables, Table holds their keys.
 	Type  reflect.Type
 	Table []Key
@@ -56,7 +53,6 @@ func keys(t reflect.Type) (all []Key) {
 			Comment: tag.Get("comment"),
 			Shown:   tag.Get("shown") != "",
 			Reload:  tag.Get("reload") != "",
-			Empty:   tag.Get("empty"),
 			Type:    field.Type,
 		}
 		if field.Type.Kind() == reflect.Pointer { // it distinguishes an omitted key from a zero value

@@ -209,6 +209,7 @@ func (f *Config) openOwnRouter(cfg *frontend.Config) (io.Closer, error) {
 	}
 	config := opened.Own.Config
 	config.Dir = filepath.Join(f.Dir, "router")
+	config.AllowDirect = f.AllowDirect
 	config.Log = cfg.Logger
 	own.Embedded, err = router.Start(context.Background(), config)
 	return own.Embedded, err

@@ -86,3 +86,12 @@ func JoinEdges(all []onelease.Router) error {
 	}
 	return nil
 }
+
+// CheckDirect refuses a router that would join the public network without an edge, unless allow-direct confirms that.
+func CheckDirect(c router.Config) error {
+	if err := c.CheckDirect(); err != nil {
+		return fmt.Errorf(`%w: name i2pd's data directory as its edge, as in edge = "/var/lib/i2pd", `+
+			`or confirm with --allow-direct, or with allow-direct = true at the top of the file`, err)
+	}
+	return nil
+}

@@ -24,7 +24,7 @@ type OwnRouter struct {
 	Addresses   []string `toml:"address" value:"ip:port" example:"203.0.113.7:PORT" comment:"embedded router: ip:port to publish, or auto"`
 	SSU2        string   `toml:"ssu2" value:"mode" example:"outbound" comment:"embedded router: UDP mode, as for onelease router"`
 	Bandwidth   int      `toml:"bandwidth" value:"KiB/s" default:"256" comment:"embedded router: limit in KiB/s for each direction; 8192 by default behind an edge"`
-	Network     string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"embedded router: file that describes a private network" empty:"the router joins the PUBLIC I2P network"`
+	Network     string   `toml:"network" value:"file" example:"/etc/onelease/network.toml" comment:"embedded router: file that describes a private network"`
 }
 
 // ParseOwnRouter is like routers.ParseOwn, but returns an OwnRouter, and also accepts an edge.
@@ -58,9 +58,20 @@ func (c *Config) checkOwnRouters() error {
 		if err := router.SSU2Mode(r.SSU2).Check(routerprocess.IsAuto(r.Addresses)); err != nil {
 			return tomlconf.At(fmt.Errorf("router %q: %w", r.Name, err), "own-router", i, "ssu2")
 		}
+		if err := c.checkDirect(r); err != nil {
+			return tomlconf.At(fmt.Errorf("router %q: %w", r.Name, err), "own-router", i, "name")
+		}
 		names[r.Name] = true
 	}
 	return c.checkEdges()
+}
+
+// checkDirect refuses an embedded router that would join the public network without an edge or consent.
+func (c *Config) checkDirect(r OwnRouter) error {
+	if r.Access != "" || r.Network != "" {
+		return nil
+	}
+	return routers.CheckDirect(router.Config{Edge: r.Edge, Network: c.Environment.I2P, AllowDirect: c.AllowDirect})
 }
 
 // checkEdges reads the edges' directories, and checks each edge and their combination.
@@ -109,9 +120,10 @@ func (r *OwnRouter) addresses() (all []netip.AddrPort, err error) {
 	return all, nil
 }
 
-// Check validates a single router.
-func (r *OwnRouter) Check() error {
+// Check validates a single router, given the value of the key allow-direct.
+func (r *OwnRouter) Check(allowDirect bool) error {
 	c := Default()
+	c.AllowDirect = allowDirect
 	c.OwnRouters = []OwnRouter{*r}
 	return c.checkOwnRouters()
 }

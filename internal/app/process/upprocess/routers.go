@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/routers"
 	"github.com/onelease/onelease/internal/lib/ramfile"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/site"
 )
 
 // A routerSet holds the routers that all sites share, and runs the embedded ones.
@@ -110,7 +111,7 @@ func (c *routerChange) start() (err error) {
 			continue
 		}
 		c.followRename(r.Own.Config.Dir)
-		r.Own.Running, err = router.Start(context.Background(), r.Own.Config)
+		r.Own.Running, err = router.Start(context.Background(), (*site.OwnRouter)(r.Own).EmbeddedConfig())
 		if err != nil {
 			return fmt.Errorf("router %s: %w", r.Name, err)
 		}

@@ -66,13 +66,17 @@ func (c *converter) advise() {
 			c.notes = slices.Insert(c.notes, 0, "this configuration uses I2CP, which is the choice for Java I2P: only i2pd can be an edge")
 		}
 	}
-	if slices.ContainsFunc(c.OwnRouters, func(r upprocess.OwnRouter) bool { return r.Edge != "" }) {
+	if c.hasEdge() {
 		c.notes = slices.Insert(c.notes, 0, "each edge needs the settings that onelease config example i2pd prints; onelease doctor --config FILE checks them")
 	}
 	if slices.ContainsFunc(c.OwnRouters, func(r upprocess.OwnRouter) bool { return r.Access == "" && r.Edge == "" }) {
-		c.notes = append(c.notes, "an embedded router joins the public I2P network; for a private one, run onelease up with --network FILE")
+		c.notes = append(c.notes, "a router without an edge needs onelease up with --network FILE for a private network, or with --allow-direct for the public one")
 	}
 	c.notes = append(c.notes, "stop the imported tunnels in the old router before you start onelease up: two publishers of one address overwrite each other's LeaseSets")
+}
+
+func (c *converter) hasEdge() bool {
+	return slices.ContainsFunc(c.OwnRouters, func(r upprocess.OwnRouter) bool { return r.Edge != "" })
 }
 
 // render writes the configuration, and checks it as "onelease up" would.
@@ -107,6 +111,8 @@ func (c *converter) render() (*Result, error) {
 	config := upprocess.Default()
 	err := tomlconf.Decode([]byte(d.String()), &config)
 	if err == nil {
+		// The operator confirms a direct router, or names its network, at the start.
+		config.AllowDirect = len(c.OwnRouters) > 0 && !c.hasEdge()
 		err = config.Check()
 	}
 	if err != nil {
