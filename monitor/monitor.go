@@ -34,6 +34,9 @@ import (
 type Options struct {
 	// Token, if set, must be presented by all clients as "Authorization: Bearer TOKEN". It has 32
 	// characters or more. The page asks for it.
+	//
+	// If it is empty, probes and metrics are open. The other routes then need the token in admin.token,
+	// which New generates in $STATE_DIRECTORY, or else in ~/.cache/onelease.
 	Token string
 }
 
@@ -50,7 +53,7 @@ type Handler struct {
 func New(node *onelease.Node, options Options) (*Handler, error) {
 	since := time.Now()
 	watcher := admin.Watch(func() *admin.Snapshot { return snapshot(node, since) })
-	guarded, err := admin.Guard(watcher.Handler(), options.Token)
+	guarded, err := admin.Guard(watcher.Handler(), options.Token, node.Logger())
 	if err != nil {
 		watcher.Close()
 		return nil, fmt.Errorf("%w: monitor: %w", onelease.ErrConfig, err)

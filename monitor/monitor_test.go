@@ -1,6 +1,7 @@
 package monitor_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -8,6 +9,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,6 +18,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/release"
 	"github.com/onelease/onelease/internal/testkit"
@@ -25,6 +29,7 @@ import (
 )
 
 func newHandler(t *testing.T, node *onelease.Node, options monitor.Options) *monitor.Handler {
+	t.Setenv("STATE_DIRECTORY", cmp.Or(os.Getenv("STATE_DIRECTORY"), t.TempDir()))
 	h := testkit.Must(monitor.New(node, options))
 	t.Cleanup(h.Close)
 	synctest.Wait() // a request would share the first sample, which may predate the test's changes
@@ -34,6 +39,14 @@ func newHandler(t *testing.T, node *onelease.Node, options monitor.Options) *mon
 func localRequest(path string) *http.Request {
 	r := httptest.NewRequest(http.MethodGet, "http://127.0.0.1:7680"+path, nil)
 	r.RemoteAddr = "127.0.0.1:50000"
+	return r
+}
+
+// operatorRequest is a localRequest with the generated token.
+func operatorRequest(path string) *http.Request {
+	r := localRequest(path)
+	token := testkit.Must(admin.ReadToken(filepath.Join(os.Getenv("STATE_DIRECTORY"), "admin.token")))
+	r.Header.Set("Authorization", "Bearer "+token)
 	return r
 }
 
@@ -63,11 +76,11 @@ func TestRoutes(t *testing.T) {
 		expect(t, h, localRequest("/"), 200, "page.js")
 		expect(t, h, localRequest("/livez"), 200, "responding")
 		expect(t, h, localRequest("/readyz"), 200, "[+] reachable")
-		expect(t, h, localRequest("/status.json"), 200, node.Destination().Base32())
-		expect(t, h, localRequest("/status.json"), 200, `"version": "`+release.Number+`"`)
+		expect(t, h, operatorRequest("/status.json"), 200, node.Destination().Base32())
+		expect(t, h, operatorRequest("/status.json"), 200, `"version": "`+release.Number+`"`)
 		expect(t, h, localRequest("/metrics"), 200, "\nonelease_streams_open 0\n")
-		expect(t, h, localRequest("/debug/pprof/"), 404, "")
-		expect(t, http.StripPrefix("/i2p", h), localRequest("/i2p/history.json?span=hour"), 200, "{")
+		expect(t, h, operatorRequest("/debug/pprof/"), 404, "")
+		expect(t, http.StripPrefix("/i2p", h), operatorRequest("/i2p/history.json?span=hour"), 200, "{")
 		node.ReportHealth(errors.New("the database is down"))
 		expect(t, h, localRequest("/readyz"), 503, "[-] service: the database is down")
 		node.ReportHealth(nil)
@@ -95,6 +108,7 @@ func TestAccess(t *testing.T) {
 			changes changes
 			want    int
 		}{
+			{"local without the generated token", open, nil, 401},
 			{"foreign Host", open, changes{foreignHost}, 403},
 			{"socket", open, changes{socket, foreignHost}, 200},
 			{"remote, no token configured", open, changes{remote, secure, bearer}, 403},
@@ -150,7 +164,7 @@ func TestClusterBackend(t *testing.T) {
 		expect(t, h, localRequest("/readyz"), 503, "")
 		testkit.Check(t, node.Ready(t.Context()))
 		expect(t, h, localRequest("/readyz"), 200, "[+] owner: this backend owns the Destination")
-		expect(t, h, localRequest("/status.json"), 200, `"name": "w1"`)
+		expect(t, h, operatorRequest("/status.json"), 200, `"name": "w1"`)
 		cluster.Kill("f1")
 		time.Sleep(10 * time.Second)
 		expect(t, h, localRequest("/readyz"), 503, "[-] reachable")

@@ -59,6 +59,7 @@ func TestPluginGetsNoKeysFromASocket(t *testing.T) {
 		{"control.sock", "GET /backup", "403"}, {"control.sock", "GET /services", "403"}, {"control.sock", "GET /survey", "403"},
 		{"control.sock", "POST /revisions/start", "403"}, {"control.sock", "POST /clients", "403"}, {"control.sock", "POST /reload", "403"},
 		{"control.sock", "POST /rollback/notes", "403"}, {"commands.sock", "POST /pass", "403"}, {"commands.sock", "POST /unlock", "403"},
+		{"control.sock", "GET /status.json", "403"}, {"control.sock", "GET /site", "403"}, {"control.sock", "POST /visitors", "403"},
 		{"control.sock", "GET /livez", "200"}, {"admin.sock", "GET /backup", "404"},
 	}
 	var script, want string

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -169,7 +170,10 @@ func TestDemoKeep(t *testing.T) {
 	running.awaitLog(" is down.")
 	awaitOutput(status, "2 of 3 up")
 	awaitOutput(visit, "Hello from version 2.")
-	response := testkit.Must(http.Get(printed(`Status page +(\S+)`)))
+	link := testkit.Must(url.Parse(printed(`Status page +(\S+)`)))
+	tokenFile := secretFile(t, strings.TrimPrefix(link.Fragment, "token="))
+	awaitCommand(t, 0, []string{"Status page  http://" + link.Host}, "status", "--admin", link.Host, "--token-file", tokenFile)
+	response := testkit.Must(http.Get(link.String()))
 	defer response.Body.Close()
 	if page := testkit.Must(io.ReadAll(response.Body)); !bytes.Contains(page, []byte("<title>")) {
 		t.Errorf("status page after the kill = %.200q, want HTML", page)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -484,4 +485,10 @@ func (v membersView) member(id string) memberView {
 		}
 	}
 	return memberView{}
+}
+
+// adminTokenFile returns the file with the token of the process's admin address, which its log names.
+func (p *process) adminTokenFile() string {
+	p.awaitLog("admin server listening")
+	return regexp.MustCompile(`token-file=(\S+)`).FindStringSubmatch(p.log())[1]
 }

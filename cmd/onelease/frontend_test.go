@@ -23,7 +23,7 @@ func TestFrontendServes(t *testing.T) {
 	s := newSite(t)
 	s.join("frontend", "router-1")
 	sam := testkit.ReserveAddr(t)
-	admin := testkit.ReserveAddr(t)
+	admin := s.admin("router-1")
 	f := start(t, "frontend", "--dir", s.nodeDir("router-1"), "--router", quickRouter(t), "--member", "--publisher", "--sam", sam, "--admin", admin)
 	var status statusView
 	testkit.Until(t, "the router has a LeaseSet", func() bool {
@@ -99,7 +99,7 @@ func TestFrontendWithoutRouter(t *testing.T) {
 	admin := testkit.ReserveAddr(t)
 	f := start(t, "frontend", "--dir", s.nodeDir("router-1"), "--router", testkit.ReserveAddr(t), "--sam", "127.0.0.1:0", "--admin", admin)
 	f.awaitLog("attached to the leading balancer")
-	r := try(t, "", "status", "--admin", admin, "--json")
+	r := try(t, "", "status", "--admin", admin, "--token-file", f.adminTokenFile(), "--json")
 	if report := decode[nodeView](t, r.stdout); r.code != exitFailed || report.Ready || report.Role != "frontend" || len(report.Checks) < 3 {
 		t.Errorf("status: exit code %d, output %s; want a frontend that is not ready", r.code, r.stdout)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -85,8 +86,9 @@ func TestMonitoringOnOwnRouters(t *testing.T) {
 	s.add("b2")
 	s.kill("b2")
 	s.running["b1"].awaitLog("no majority of the balancers")
-	awaitCommand(t, 1, []string{"[!] majority: "}, "status", "--check", "--admin", address)
-	if text := try(t, "", "status", "--admin", address).stdout + s.running["b1"].log(); strings.Contains(text, "serve-without-majority") {
+	token := filepath.Join(s.nodeDir("b1"), "admin.token")
+	awaitCommand(t, 1, []string{"[!] majority: "}, "status", "--check", "--admin", address, "--token-file", token)
+	if text := try(t, "", "status", "--admin", address, "--token-file", token).stdout + s.running["b1"].log(); strings.Contains(text, "serve-without-majority") {
 		t.Errorf("status and log without a majority:\n%s\nwant no mention of a setting that separate roles refuse", text)
 	}
 }

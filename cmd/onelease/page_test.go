@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
+	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
@@ -48,6 +49,7 @@ func TestPage(t *testing.T) {
 	if err != nil {
 		t.Fatal("install Chromium: ", err)
 	}
+	t.Setenv("STATE_DIRECTORY", t.TempDir()) // for the token of sam
 	w := newPageWorld(t)
 	w.visit("backend")
 	config, err := json.Marshal(map[string]any{"chromium": chromium, "pages": w.pages, "locked": w.locked})
@@ -173,7 +175,8 @@ func (w *pageWorld) startWatched(role, figure, lost string, charts []string, arg
 	if role == "frontend" {
 		kind = "bad"
 	}
-	w.pages[role] = watchedPage{URL: "http://" + addr + "/", Shows: "All is well", Figures: []string{figure}, Lost: lost, Kind: kind, Charts: charts}
+	link := admin.Link("http://"+addr+"/", testkit.Must(admin.ReadToken(p.adminTokenFile())))
+	w.pages[role] = watchedPage{URL: link, Shows: "All is well", Figures: []string{figure}, Lost: lost, Kind: kind, Charts: charts}
 	return p
 }
 

@@ -301,6 +301,6 @@ func (k *keyFlags) flagOf(name string) string {
 
 // openAdmin listens on the admin address. The endpoint is nil if no address is configured.
 func openAdmin(cmd *cobra.Command, addr admin.Address, log *slog.Logger) (*admin.Endpoint, error) {
-	endpoint, err := admin.Open(addr.Config(log))
+	endpoint, err := admin.Open(addr.Config("", log))
 	return endpoint, startError(cmd, err)
 }

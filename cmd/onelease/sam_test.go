@@ -118,7 +118,7 @@ func TestSAM(t *testing.T) {
 	if got := do(t, "sam", "user", "list", "--users", users); got != "alice\n" {
 		t.Errorf("sam user list = %q, want alice", got)
 	}
-	admin := testkit.ReserveAddr(t)
+	admin := "unix:" + filepath.Join(testkit.SocketDir(t), "admin.sock")
 	p, view := startSAM(t, "sam", "--config", file, "--json", "--admin", admin)
 	stranger, control := dialSAM(t, view.SAM[0]), dialSAM(t, view.SAM[0])
 	stranger.wantReply("HELLO VERSION USER=alice PASSWORD=wrong", "HELLO REPLY RESULT=I2P_ERROR")

@@ -39,6 +39,10 @@ func (v briefView) text(w io.Writer) {
 	if tolerance := s.Overview.Tolerance(); tolerance != "" {
 		fmt.Fprintf(w, "Tolerates    %s\n", tolerance)
 	}
+	if v.Page != nil {
+		nodeView(v).writePage(w)
+		room--
+	}
 	if s.Overview != nil {
 		machinesText(s.Overview, w)
 		room -= len(s.Overview.Machines) + 2

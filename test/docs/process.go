@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"os/signal"
@@ -212,6 +213,9 @@ func readinessCheck(command, workDir, socket string) (string, func(context.Conte
 	if strings.Contains(command, "--admin-tls-cert") {
 		return command, func(ctx context.Context) error { return checkReachable(ctx, given[1]) }
 	}
+	if !strings.HasPrefix(given[1], admin.Unix) {
+		return command, func(ctx context.Context) error { return checkProbe(ctx, given[1]) }
+	}
 	return command, func(ctx context.Context) error { return checkReady(ctx, given[1]) }
 }
 
@@ -232,6 +236,26 @@ func checkReady(ctx context.Context, addr string) error {
 		err = fmt.Errorf("node is not ready: %v", report.Checks)
 	}
 	return err
+}
+
+// checkProbe is like checkReady for a port, where only the probes need no token.
+func checkProbe(ctx context.Context, addr string) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/readyz", nil)
+	if err != nil {
+		return err
+	}
+
+	response, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("node is not ready: %s", response.Status)
+	}
+	return nil
 }
 
 func checkReachable(ctx context.Context, addr string) error {

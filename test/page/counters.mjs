@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 // planted runs in the page.
 async function planted() {
   const { figuresOf, routersOf } = await import('./report.js');
-  const report = await (await fetch('status.json')).json();
+  const report = await (await fetch('status.json', { headers: { Authorization: `Bearer ${sessionStorage.token}` } })).json();
   const labels = () => figuresOf(report, routersOf(report), [0, 0]).map((figure) => figure.label);
 
   const link = { name: 'edge', remotes: 1, packets_in: 0, packets_out: 0 };

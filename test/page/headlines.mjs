@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 // planted runs in the page. It returns the headline for each fault.
 async function planted() {
   const { routersOf, verdictOf } = await import('./report.js');
-  const healthy = await (await fetch('status.json')).json();
+  const healthy = await (await fetch('status.json', { headers: { Authorization: `Bearer ${sessionStorage.token}` } })).json();
   const headline = (plant) => {
     const report = structuredClone(healthy);
     report.overview = report.status.overview;

@@ -42,6 +42,7 @@ async function opened() {
     heard(page, new URL(url).origin);
     await page.goto(url);
     await until(page, shows);
+    assert(!page.url().includes('token'), `${role} keeps the token in the address bar`);
     pages[role] = page;
   }
   return pages;

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict';
 async function planted() {
   const { routersOf, verdictOf } = await import('./report.js');
   const { eventsOf, watch } = await import('./events.js?without-the-events-of-the-page');
-  const report = await (await fetch('status.json')).json();
+  const report = await (await fetch('status.json', { headers: { Authorization: `Bearer ${sessionStorage.token}` } })).json();
   const { at } = report, last_exit = { at, reason: 'exit status 0', planned: true };
   const look = () => {
     watch(report, []);

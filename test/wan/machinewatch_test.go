@@ -3,9 +3,7 @@
 package wan
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -82,12 +80,8 @@ func (m *machineWatch) alarm(name, text string) {
 func (m *machineWatch) readStatus() {
 	ctx, cancel := context.WithTimeout(m.network.tb.Context(), pageTimeout)
 	defer cancel()
-	var body bytes.Buffer
-	var report admin.Report
-	err := get(ctx, m.localClient(), "http://"+adminAddr+"/status.json", &body)
-	if err == nil {
-		err = json.Unmarshal(body.Bytes(), &report)
-	}
+	client := admin.Client{Addr: admin.Unix + m.path("state/control.sock")}
+	report, err := client.Report(ctx)
 	if err != nil {
 		m.alarm("status", err.Error())
 	}

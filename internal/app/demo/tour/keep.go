@@ -77,7 +77,7 @@ func (t *tour) instructions(proxy string, leader *machine) string {
 	if t.network.samAddr() != usualSAM {
 		fmt.Fprintf(&b, "               (7656 is taken, but the library sam3 opens its streams there)\n")
 	}
-	fmt.Fprintf(&b, "  Status page  http://%s/\n", other.adminAddr)
+	fmt.Fprintf(&b, "  Status page  %s\n", other.pageLink())
 	fmt.Fprintf(&b, "  Logs         %s\n", t.dir.join("*.log"))
 	fmt.Fprintf(&b, "\nIn another terminal, visit the site:\n  curl -x http://%s http://%s/\n", proxy, t.site.address())
 	fmt.Fprintf(&b, "Show the status:\n  %s status --dir %s\n", onelease, dir)

@@ -5,11 +5,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"runtime"
 	"strings"
+
+	"github.com/onelease/onelease/internal/app/process/backendprocess"
+	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/internal/lib/unixsock"
 )
 
 // A machine is a directory and two ports, and usually a process of "onelease up --cluster".
@@ -63,7 +66,7 @@ func (m *machine) kill() {
 	os.Remove(m.pidFile()) // the ID may be given to another process
 }
 
-// ask returns a page of the machine's admin server, or a finalError if its process has exited.
+// ask returns a page of the machine's control socket, or a finalError if its process has exited.
 func (m *machine) ask(ctx context.Context, path string) ([]byte, error) {
 	select {
 	case <-m.exited:
@@ -71,7 +74,7 @@ func (m *machine) ask(ctx context.Context, path string) ([]byte, error) {
 		return nil, finalError{fmt.Errorf("machine %s has exited; its log ends with:\n%s", m.name, lastLines(string(log)))}
 	default:
 	}
-	response, err := get(ctx, &http.Transport{DisableKeepAlives: true}, m.adminAddr+path)
+	response, err := get(ctx, unixsock.Transport(backendprocess.ControlPath(m.dir())), "localhost"+path)
 	if err != nil {
 		return nil, fmt.Errorf("machine %s: %w", m.name, err)
 	}
@@ -86,6 +89,12 @@ func (m *machine) status(ctx context.Context) (*status, error) {
 	}
 	s := &status{machine: m}
 	return s, json.Unmarshal(text, s)
+}
+
+// pageLink returns a link that opens the machine's status page.
+func (m *machine) pageLink() string {
+	token, _ := admin.ReadToken(admin.TokenPath(m.dir())) // without one, the page asks for it
+	return admin.Link("http://"+m.adminAddr+"/", token)
 }
 
 func lastLines(text string) string {

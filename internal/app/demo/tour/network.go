@@ -127,7 +127,7 @@ func (v *visitor) get(ctx context.Context, address, path string) (*http.Response
 }
 
 // get sends a request once. Any status but 200 is an error.
-func get(ctx context.Context, transport *http.Transport, hostAndPath string) (*http.Response, error) {
+func get(ctx context.Context, transport http.RoundTripper, hostAndPath string) (*http.Response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+hostAndPath, nil)
 	if err != nil {
 		return nil, err

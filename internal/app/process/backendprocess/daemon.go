@@ -94,7 +94,7 @@ func (d *Daemon) prepare() (err error) {
 	if err != nil {
 		return err
 	}
-	d.admin, err = admin.Open(d.cfg.Address.Config(d.cfg.Logger))
+	d.admin, err = admin.Open(d.cfg.Address.Config(d.cfg.Dir, d.cfg.Logger))
 	if err == nil {
 		d.control, err = OpenControl(d.cfg.Control)
 	}
@@ -109,6 +109,9 @@ func (d *Daemon) prepare() (err error) {
 func (d *Daemon) secrets() []string {
 	c := &d.cfg
 	paths := []string{c.Keys, c.Control, unixsock.CookiePath(c.Control), c.AdminTLSKey, c.AdminTokenFile, serviceset.SocketOf(c.Admin)}
+	if c.Admin != "" {
+		paths = append(paths, admin.TokenPath(c.Dir))
+	}
 	for _, r := range c.OwnRouters {
 		paths = append(paths, r.Access)
 	}

@@ -74,7 +74,7 @@ func Open(settings *Config, log *slog.Logger) (_ *Process, err error) {
 		}
 		p.closers = append(p.closers, opened)
 	}
-	p.admin, err = admin.Open(settings.Address.Config(log))
+	p.admin, err = admin.Open(settings.Address.Config(settings.Dir, log))
 	return p, err
 }
 

@@ -57,7 +57,7 @@ func (p *Process) open(c *Config, config router.Config) (err error) {
 	if err != nil {
 		return err
 	}
-	p.admin, err = admin.Open(c.Address.Config(p.log))
+	p.admin, err = admin.Open(c.Address.Config(c.Dir, p.log))
 	if err != nil {
 		return err
 	}

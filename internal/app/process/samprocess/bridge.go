@@ -82,7 +82,7 @@ func (b *Bridge) prepare() error {
 	if err := b.port.Listen(context.Background(), b.cfg.Listen, b.cfg.UDP, "--"); err != nil {
 		return err
 	}
-	b.admin, err = admin.Open(b.cfg.Address.Config(b.cfg.Logger))
+	b.admin, err = admin.Open(b.cfg.Address.Config("", b.cfg.Logger))
 	if err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func (c *Client) Report(ctx context.Context) (Report, error) {
 	case err != nil:
 		return report, fmt.Errorf("query the node: %w", err)
 	case response.StatusCode == http.StatusUnauthorized:
-		return report, errors.New("the node requires a token, and none or the wrong one was given: check --token-file")
+		return report, errors.New("the node requires a token, and none or the wrong one was given: use --dir instead, or --token-file with admin.token in that directory or the configured file")
 	case response.StatusCode != http.StatusOK:
 		return report, fmt.Errorf("the node responded with %s: %s", response.Status, firstLine(body))
 	}

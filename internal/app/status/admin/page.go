@@ -49,8 +49,8 @@ func servePage(w http.ResponseWriter, r *http.Request) {
 	serve(w, r)
 }
 
-// IsPage reports whether a request is for a file of the page.
-func IsPage(r *http.Request) bool {
+// isPage reports whether a request is for a file of the page.
+func isPage(r *http.Request) bool {
 	_, ok := pages[r.URL.Path]
 	return ok
 }

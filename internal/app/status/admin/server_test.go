@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"compress/gzip"
 	"context"
 	"crypto/ecdsa"
@@ -179,6 +180,7 @@ func TestStuck(t *testing.T) {
 func serve(t *testing.T, c Config) *Endpoint {
 	t.Helper()
 	c.Logger = slog.New(slog.DiscardHandler)
+	c.Dir = cmp.Or(c.Dir, t.TempDir())
 	e, err := Open(c)
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +194,7 @@ func serve(t *testing.T, c Config) *Endpoint {
 func TestHost(t *testing.T) {
 	e := serve(t, Config{Listen: "127.0.0.1:0"})
 	for host, want := range map[string]int{"": 200, "localhost": 200, "[::1]:80": 200, "rebound.example": 403, "127.0.0.1.example:80": 403} {
-		r, _ := http.NewRequest(http.MethodGet, "http://"+e.Addr()+"/status.json", nil)
+		r, _ := http.NewRequest(http.MethodGet, "http://"+e.Addr()+"/readyz", nil)
 		r.Host = host
 		response, err := http.DefaultTransport.RoundTrip(r)
 		if err != nil {
@@ -254,7 +256,7 @@ func TestToken(t *testing.T) {
 			t.Errorf("%s: error = %v, want one containing %q; report = %+v", name, err, c.wantErr, report)
 		}
 	}
-	h := guard(newTestWatcher(t, func() *Snapshot { return testSnapshot(true) }).Handler(), e.token, false)
+	h := e.protect(newTestWatcher(t, func() *Snapshot { return testSnapshot(true) }).Handler())
 	for _, path := range []string{"/metrics", "/livez", "/readyz", "/status.json", "/history.json", "/debug/pprof/", "/page.html", "/page/page.js", "/debug/pprof/profile"} {
 		if code, text := get(h, path); code != 401 || strings.Contains(text, "onelease_") || strings.Contains(text, "session held") {
 			t.Errorf("GET %s without a token: status %d, want 401 and no data: %s", path, code, text)

@@ -178,6 +178,14 @@ type Report struct {
 	// Version and Commit identify the node's program.
 	Version string `json:"version,omitempty"`
 	Commit  string `json:"commit,omitempty"`
+	// Page is nil unless the node serves its status page on a port.
+	Page *Page `json:"page,omitempty"`
+}
+
+// A Page says where a node's status page and its token are.
+type Page struct {
+	URL       string `json:"url"`
+	TokenFile string `json:"token_file"`
 }
 
 // Report returns the JSON form of s.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -39,6 +40,7 @@ type Watcher struct {
 	closed chan struct{}
 	once   sync.Once
 	done   sync.WaitGroup
+	page   atomic.Pointer[Page] // nil unless an Endpoint shows the Watcher on a port
 
 	mu      sync.Mutex
 	pending *pendingSnapshot // nil if no Snapshot is in progress

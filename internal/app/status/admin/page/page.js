@@ -11,7 +11,7 @@ const timeout = 7000; // ms that an answer may take: a node that is stuck says s
 const again = { hour: 5000, day: 60_000 }; // ms between questions for a history
 const recent = 6; // events that are shown without asking
 
-let token = ""; // kept in memory only
+let token = ""; // also in sessionStorage, which survives a reload but not the tab
 let site; // the one that is shown, if the process has several
 let answered = null; // when the last answer came
 const past = { hour: null, day: null }; // histories
@@ -233,9 +233,33 @@ function draw(whole) {
   drawDetails(report, routers, state.check);
 }
 
+function setToken(value) {
+  token = value;
+  try {
+    sessionStorage.setItem("token", value);
+  } catch {
+    // The browser blocks storage, so the page asks again after a reload.
+  }
+}
+
+// takeToken reads the token of a link or of an earlier load, and removes it from the address bar.
+function takeToken() {
+  const linked = new URLSearchParams(location.hash.slice(1)).get("token");
+  if (linked) {
+    history.replaceState(null, "", location.pathname + location.search);
+    setToken(linked);
+    return;
+  }
+  try {
+    token = sessionStorage.getItem("token") ?? "";
+  } catch {
+    // See setToken.
+  }
+}
+
 function askToken() {
   byId("refused").textContent = token ? "That is not the token of this node." : "";
-  token = "";
+  setToken("");
   byId("ask").hidden = false;
   byId("report").hidden = true;
   for (const id of ["title", "age", "figures", "charts", "more-charts", "site-table", "machine-table", "destination-table", "router-table", "plugin-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
@@ -292,9 +316,11 @@ async function go() {
   setTimeout(go, every);
 }
 
+takeToken();
+addEventListener("hashchange", takeToken);
 byId("ask").addEventListener("submit", (e) => {
   e.preventDefault();
-  token = byId("token").value.trim();
+  setToken(byId("token").value.trim());
   byId("token").value = "";
 });
 for (const choice of document.querySelectorAll("input[name=span]")) {
