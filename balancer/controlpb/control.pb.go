@@ -4576,7 +4576,8 @@ type OwnerOrders struct {
 	LeaseSet []byte                 `protobuf:"bytes,2,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"` // empty if this leader has signed none for this owner
 	// A new number means that lease_set lacks the leases of a lost router, which visitors must learn.
 	// It is always set, and 0 if there is no loss to announce.
-	LastLoss      *uint64 `protobuf:"varint,3,opt,name=last_loss,json=lastLoss,proto3,oneof" json:"last_loss,omitempty"`
+	LastLoss      *uint64   `protobuf:"varint,3,opt,name=last_loss,json=lastLoss,proto3,oneof" json:"last_loss,omitempty"`
+	Audience      *Audience `protobuf:"bytes,4,opt,name=audience,proto3" json:"audience,omitempty"` // of lease_set, if the Destination is private
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4632,6 +4633,74 @@ func (x *OwnerOrders) GetLastLoss() uint64 {
 	return 0
 }
 
+func (x *OwnerOrders) GetAudience() *Audience {
+	if x != nil {
+		return x.Audience
+	}
+	return nil
+}
+
+// An Audience describes who can read a private Destination's LeaseSet in the netDB.
+type Audience struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`       // counts the changes of the Destination's privacy
+	Readers       []uint64               `protobuf:"fixed64,2,rep,packed,name=readers,proto3" json:"readers,omitempty"` // a fingerprint of each client's key, or 0 for all who know the address
+	First         bool                   `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`             // the Destination has had no earlier LeaseSet
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Audience) Reset() {
+	*x = Audience{}
+	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Audience) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Audience) ProtoMessage() {}
+
+func (x *Audience) ProtoReflect() protoreflect.Message {
+	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Audience.ProtoReflect.Descriptor instead.
+func (*Audience) Descriptor() ([]byte, []int) {
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *Audience) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *Audience) GetReaders() []uint64 {
+	if x != nil {
+		return x.Readers
+	}
+	return nil
+}
+
+func (x *Audience) GetFirst() bool {
+	if x != nil {
+		return x.First
+	}
+	return false
+}
+
 // Renew asks for a LeaseSet that reflects the last report, without the usual delay.
 type Renew struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4643,7 +4712,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4655,7 +4724,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[52]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4668,7 +4737,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{52}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -4697,7 +4766,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4709,7 +4778,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[53]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4722,7 +4791,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{53}
+	return file_balancer_controlpb_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -4756,7 +4825,7 @@ type Destinations_Entry struct {
 
 func (x *Destinations_Entry) Reset() {
 	*x = Destinations_Entry{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4768,7 +4837,7 @@ func (x *Destinations_Entry) String() string {
 func (*Destinations_Entry) ProtoMessage() {}
 
 func (x *Destinations_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[54]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4809,7 +4878,7 @@ type TunnelOrders_Order struct {
 
 func (x *TunnelOrders_Order) Reset() {
 	*x = TunnelOrders_Order{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4821,7 +4890,7 @@ func (x *TunnelOrders_Order) String() string {
 func (*TunnelOrders_Order) ProtoMessage() {}
 
 func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[55]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +4938,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[56]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +4950,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[56]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4928,7 +4997,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[57]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5009,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[57]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4987,7 +5056,7 @@ type OwnerReport_Route struct {
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[58]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4999,7 +5068,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[58]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5083,7 +5152,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_balancer_controlpb_control_proto_msgTypes[59]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5095,7 +5164,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_balancer_controlpb_control_proto_msgTypes[59]
+	mi := &file_balancer_controlpb_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5562,11 +5631,12 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\adrained\x18\x06 \x01(\bR\adrained\x12\x1a\n" +
 	"\bunlisted\x18\a \x01(\bR\bunlisted\x12\x1d\n" +
 	"\n" +
-	"awaited_ms\x18\b \x01(\x03R\tawaitedMs\"\x8a\x02\n" +
+	"awaited_ms\x18\b \x01(\x03R\tawaitedMs\"\xc5\x02\n" +
 	"\vOwnerOrders\x12>\n" +
 	"\x06routes\x18\x01 \x03(\v2&.onelease.control.v1.OwnerOrders.RouteR\x06routes\x12\x1b\n" +
 	"\tlease_set\x18\x02 \x01(\fR\bleaseSet\x12 \n" +
-	"\tlast_loss\x18\x03 \x01(\x04H\x00R\blastLoss\x88\x01\x01\x1an\n" +
+	"\tlast_loss\x18\x03 \x01(\x04H\x00R\blastLoss\x88\x01\x01\x129\n" +
+	"\baudience\x18\x04 \x01(\v2\x1d.onelease.control.v1.AudienceR\baudience\x1an\n" +
 	"\x05Route\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
@@ -5574,7 +5644,11 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\n" +
 	"awaited_ms\x18\x04 \x01(\x03R\tawaitedMsB\f\n" +
 	"\n" +
-	"_last_loss\"/\n" +
+	"_last_loss\"V\n" +
+	"\bAudience\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x18\n" +
+	"\areaders\x18\x02 \x03(\x06R\areaders\x12\x14\n" +
+	"\x05first\x18\x03 \x01(\bR\x05first\"/\n" +
 	"\x05Renew\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06detour\x18\x02 \x01(\bR\x06detour\"G\n" +
@@ -5604,7 +5678,7 @@ func file_balancer_controlpb_control_proto_rawDescGZIP() []byte {
 }
 
 var file_balancer_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_balancer_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_balancer_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
 	(Health_Succession)(0),     // 1: onelease.control.v1.Health.Succession
@@ -5661,14 +5735,15 @@ var file_balancer_controlpb_control_proto_goTypes = []any{
 	(*ToOwner)(nil),            // 52: onelease.control.v1.ToOwner
 	(*OwnerReport)(nil),        // 53: onelease.control.v1.OwnerReport
 	(*OwnerOrders)(nil),        // 54: onelease.control.v1.OwnerOrders
-	(*Renew)(nil),              // 55: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 56: onelease.control.v1.Renewed
-	(*Destinations_Entry)(nil), // 57: onelease.control.v1.Destinations.Entry
-	(*TunnelOrders_Order)(nil), // 58: onelease.control.v1.TunnelOrders.Order
-	(*TunnelSpec_Side)(nil),    // 59: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 60: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 61: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 62: onelease.control.v1.OwnerOrders.Route
+	(*Audience)(nil),           // 55: onelease.control.v1.Audience
+	(*Renew)(nil),              // 56: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 57: onelease.control.v1.Renewed
+	(*Destinations_Entry)(nil), // 58: onelease.control.v1.Destinations.Entry
+	(*TunnelOrders_Order)(nil), // 59: onelease.control.v1.TunnelOrders.Order
+	(*TunnelSpec_Side)(nil),    // 60: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 61: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 62: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 63: onelease.control.v1.OwnerOrders.Route
 }
 var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	6,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
@@ -5690,7 +5765,7 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	43, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
 	40, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
 	5,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
-	57, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
+	58, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
 	13, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
 	16, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
 	15, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
@@ -5720,38 +5795,39 @@ var file_balancer_controlpb_control_proto_depIdxs = []int32{
 	49, // 46: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
 	39, // 47: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
 	45, // 48: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
-	58, // 49: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
+	59, // 49: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
 	13, // 50: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
 	0,  // 51: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
 	13, // 52: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
 	48, // 53: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
 	46, // 54: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
-	59, // 55: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	59, // 56: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	60, // 55: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	60, // 56: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
 	2,  // 57: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
 	14, // 58: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	60, // 59: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	60, // 60: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	61, // 59: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	61, // 60: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
 	53, // 61: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
 	42, // 62: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	55, // 63: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	56, // 63: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
 	54, // 64: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
 	43, // 65: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	56, // 66: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	61, // 67: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	62, // 68: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	0,  // 69: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	3,  // 70: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	20, // 71: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	26, // 72: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	4,  // 73: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	21, // 74: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	27, // 75: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	73, // [73:76] is the sub-list for method output_type
-	70, // [70:73] is the sub-list for method input_type
-	70, // [70:70] is the sub-list for extension type_name
-	70, // [70:70] is the sub-list for extension extendee
-	0,  // [0:70] is the sub-list for field type_name
+	57, // 66: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	62, // 67: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	63, // 68: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	55, // 69: onelease.control.v1.OwnerOrders.audience:type_name -> onelease.control.v1.Audience
+	0,  // 70: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	3,  // 71: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	20, // 72: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	26, // 73: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	4,  // 74: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	21, // 75: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	27, // 76: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	74, // [74:77] is the sub-list for method output_type
+	71, // [71:74] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_balancer_controlpb_control_proto_init() }
@@ -5791,7 +5867,7 @@ func file_balancer_controlpb_control_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_balancer_controlpb_control_proto_rawDesc), len(file_balancer_controlpb_control_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   60,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -35,6 +35,7 @@ type privateSite struct {
 	Address, Key string
 	kind         blind.Auth
 	hash         i2p.Hash
+	dir          string // of the process
 }
 
 var privateKinds = []blind.Auth{blind.X25519, blind.PSK}
@@ -167,7 +168,7 @@ func (w *testNetwork) startPrivateSites(edges []*edge, floodfill *javai2p.Router
 	}
 	testkit.Check(t, s.Launch(exec.Command(w.program, s.args...)))
 	for _, kind := range privateKinds {
-		added := privateSite{kind: kind, hash: hashes[kind]}
+		added := privateSite{kind: kind, hash: hashes[kind], dir: s.dir}
 		testkit.Within(t, 2*time.Minute, "onelease client add succeeds", func() bool {
 			out, err := exec.Command(w.program, "client", "add", "alice", "--dir", s.dir, "--site", string(kind), "--json").Output()
 			return err == nil && json.Unmarshal(out, &added) == nil
