@@ -94,9 +94,12 @@ func (d *Document) unknownKey(at *toml.DecodeError, text []byte, t reflect.Type)
 	err := fmt.Errorf("unknown key %q", strings.Join(key, "."))
 	near := nearest(last, known)
 	refusal := refusalOf(t, strings.Join(key, "."))
+	table, isMisplaced := enclosingTableOf(t, key)
 	switch {
 	case refusal != nil:
 		err = fmt.Errorf("%w: %w", err, refusal)
+	case isMisplaced:
+		err = fmt.Errorf("%w: %s", err, MoveAdvice(table...))
 	case isSecret(last):
 		err = fmt.Errorf("%w: a secret does not belong here, where backups and other users can read it; put it into a file that only its owner may read%s", err, fileFor(last, known))
 	case near != "":
@@ -109,9 +112,33 @@ func (d *Document) unknownKey(at *toml.DecodeError, text []byte, t reflect.Type)
 	return &Problem{Line: line, Key: strings.Join(key, "."), Err: err}
 }
 
+// enclosingTableOf returns the innermost table around an unknown key's table that has a key of that name.
+func enclosingTableOf(t reflect.Type, key []string) (table []string, found bool) {
+	name := strings.ToLower(key[len(key)-1])
+	for depth := len(key) - 2; depth >= 0; depth-- {
+		table := key[:depth]
+		if slices.Contains(keysOf(t, table), name) && !isTables(typeAt(t, append(slices.Clone(table), name))) {
+			return table, true
+		}
+	}
+	return nil, false
+}
+
+// MoveAdvice says where to move a key that belongs to a list of tables, or to the top level if table is empty.
+// TOML gives each key to the last header above it.
+func MoveAdvice(table ...string) string {
+	if len(table) == 0 {
+		return "move it up to the top of the file, above the first table"
+	}
+	return fmt.Sprintf("move it up, directly below [[%s]]", strings.Join(table, "."))
+}
+
 // isSecret reports whether a key would have a secret as its value.
 func isSecret(key string) bool {
 	key = strings.ToLower(key)
+	if key == "private" { // unlike private-key, it is a switch
+		return false
+	}
 	for _, end := range []string{"file", "fd"} {
 		if strings.HasSuffix(key, end) {
 			return false

@@ -27,8 +27,19 @@ type Definition struct {
 var machineSiteKeys = []string{"weight", "standby", "hosts-cache"}
 
 // ParseDefinition parses a definition, and checks what is independent of any machine. Its paths stay as written.
-func ParseDefinition(text string) (*Definition, error) { return parseDefinition(text, Default()) }
+func ParseDefinition(text string) (*Definition, error) {
+	var d Definition
+	doc, err := tomlconf.Read([]byte(text), &d)
+	if err != nil {
+		return nil, err
+	}
+	if err := d.checkMisplaced(); err != nil {
+		return nil, doc.Locate(err)
+	}
+	return parseDefinition(text, Default())
+}
 
+// parseDefinition is like ParseDefinition, but also accepts all that an earlier release has stored.
 func parseDefinition(text string, defaults Config) (*Definition, error) {
 	d := &Definition{Config: defaults}
 	doc, err := tomlconf.Read([]byte(text), d)

@@ -208,6 +208,15 @@ var builtins = map[string]func() backend.Settings{
 // Builtins returns the names of the built-in services.
 func Builtins() []string { return slices.Sorted(maps.Keys(builtins)) }
 
+// BuiltinKeys returns the settings of a built-in service, or nil if there is none of that name.
+func BuiltinKeys(name string) []tomlconf.Key {
+	create := builtins[name]
+	if create == nil {
+		return nil
+	}
+	return tomlconf.Keys(create())
+}
+
 // newBuiltin creates a built-in service and checks its settings.
 func newBuiltin(name, settings string) (backend.Service, error) {
 	create := builtins[name]
