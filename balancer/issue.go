@@ -82,6 +82,10 @@ const (
 // build creates the LeaseSets, their fallbacks if enough dates are available, and the ledger
 // records for all of them.
 func (b *Balancer) build(pending []pendingLeaseSet, now time.Time) ([]signedLeaseSet, []ledger.Record, error) {
+	if err := b.checkKeysPrivacy(); err != nil {
+		return nil, nil, err
+	}
+
 	b.mu.Lock()
 	earliest := b.earliestDateLocked(now)
 	retired := !b.successorDate.IsZero()

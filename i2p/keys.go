@@ -20,7 +20,7 @@ import (
 type Keys struct {
 	Destination Destination
 	// Encryption is the private key for the Destination's encryption key. It is unused, and is kept
-	// only so that a key file is written as it was read.
+	// so that a key file is written as it was read. It also holds the result of Privacy.
 	Encryption []byte
 	// Signing is the private signing key: the Destination's, or the transient one if Offline is
 	// set. For Ed25519 it is the 32-byte seed, for RSA the modulus and the private exponent.

@@ -40,6 +40,18 @@ func Create(path string, keys *i2p.Keys, s *Secret) error {
 	return writeNew("create", path, sealed)
 }
 
+// Replace is like Create, but replaces the file at path atomically. The caller must have opened it.
+func Replace(path string, keys *i2p.Keys, s *Secret) error {
+	sealed, err := seal(keys, s)
+	if err == nil {
+		err = atomicfile.Replace(path, sealed, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("replace key file %s: %w", path, err)
+	}
+	return nil
+}
+
 // Open returns the keys in the file at path. The errors are ErrWrongSecret, ErrDamaged and those of
 // the file system. The caller must check the Destination, since the public half of an identity is
 // enough to create such a file.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
@@ -101,5 +102,33 @@ func TestPrivateSettingsRefused(t *testing.T) {
 		"--router a=EDGE --private psk --clients CLIENTS": "chmod",
 	} {
 		fails(t, exitUsage, []string{want}, "", append([]string{"up", "--dir", t.TempDir(), "--echo"}, strings.Fields(paths.Replace(flags))...)...)
+	}
+}
+
+// TestExportedKeysStayPrivate exports the keys of a private site whose key file does not say so, as in 0.12.
+func TestExportedKeysStayPrivate(t *testing.T) {
+	t.Parallel()
+	dir, out := t.TempDir(), t.TempDir()
+	keys, file := testkit.Keys(t), filepath.Join(dir, onelease.KeysFile)
+	testkit.Check(t, i2p.WriteKeyFile(file, keys, i2p.KeyBinary))
+	store := testkit.Must(solo.Open(dir))
+	testkit.Must(privacy.Apply(t.Context(), store, keys, privacy.Change{Auth: blind.PSK}))
+	testkit.Check(t, store.Close())
+
+	bySite, byFile, imported := filepath.Join(out, "site"), filepath.Join(out, "file"), filepath.Join(out, "imported")
+	do(t, "key", "export", "--site", "main", "--dir", dir, "--output", bySite)
+	do(t, "key", "export", file, "--output", byFile)
+	do(t, "key", "import", file, imported)
+	for _, path := range []string{bySite, byFile, imported} {
+		if got := do(t, "key", "show", path); !strings.Contains(got, `private = "psk"`) {
+			t.Errorf("key show printed:\n%s\nwant the setting private", got)
+		}
+		fails(t, exitUsage, []string{`add private = "psk"`}, "", "up", "--dir", t.TempDir(), "--keys", path, "--echo", "--router", "a=127.0.0.1:1")
+	}
+
+	public := filepath.Join(out, "public")
+	do(t, "key", "export", bySite, "--drop", "private", "--output", public)
+	if got := testkit.Must(i2p.ReadKeyFile(public)); got.Base64() != keys.Base64() {
+		t.Errorf("keys after --drop private have the privacy %q, want the original keys", got.Privacy())
 	}
 }

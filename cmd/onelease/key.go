@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/quantity"
 	"github.com/onelease/onelease/internal/lib/statedir"
@@ -151,6 +152,8 @@ type keyView struct {
 	// NotInCluster explains why a cluster cannot serve the Destination. It is empty if a cluster
 	// can serve it.
 	NotInCluster string `json:"not_in_cluster"`
+	// Privacy is the kind of private site that the keys belong to.
+	Privacy string `json:"privacy,omitempty"`
 }
 
 // A privateView holds the b33 addresses that a Destination has as a private site.
@@ -173,6 +176,7 @@ func keyViewOf(path string, keys *i2p.Keys, format i2p.KeyFormat) keyView {
 		File:          path,
 		Format:        format.String(),
 		Address:       dest.Base32(),
+		Privacy:       keys.Privacy(),
 		Destination:   dest.Base64(),
 		SignatureType: dest.SigType().Code(),
 	}
@@ -194,6 +198,9 @@ func keyViewOf(path string, keys *i2p.Keys, format i2p.KeyFormat) keyView {
 
 func (v keyView) text(w io.Writer) {
 	rows := [][]string{{"Address", v.Address}}
+	if v.Privacy != "" {
+		rows = append(rows, []string{"Private", fmt.Sprintf("yes: its site needs private = %q", v.Privacy)})
+	}
 	if p := v.Private; p != nil {
 		rows = append(rows, []string{"If private", p.WithClientKeys + " (x25519, psk)"}, []string{"", p.WithoutKeys + " (address)"})
 	}
@@ -463,6 +470,7 @@ the two would overwrite each other's LeaseSets.`,
 			if err != nil {
 				return err
 			}
+			keys = withStoredPrivacy(cmd, keys, sitestate.ProcessDir(filepath.Dir(args[0])))
 			if err := i2p.WriteKeyFile(args[1], keys, form); err != nil {
 				return err
 			}
@@ -493,6 +501,7 @@ func keyExportCommand() *cobra.Command {
 		output string
 		asJSON jsonFlag
 		stored siteKeysFlags
+		drop   string
 	)
 	cmd := &cobra.Command{
 		Use:   "export {FILE | --site NAME} --output NEW",
@@ -503,6 +512,9 @@ be readable only by you.
 
 --site takes the keys of a site from the directory of any of its machines, even if the site was
 removed, and writes the format dat by default. Encrypted keys need their passphrase.
+
+A private site's keys say that it is private, and Onelease refuses to serve them publicly.
+--drop private writes a copy that starts a public site in a new directory.
 
 --output - writes them to stdout for a pipe. It refuses to write to a terminal.`,
 		Example: `  onelease key export site.dat --output site.b64
@@ -518,6 +530,10 @@ removed, and writes the format dat by default. Encrypted keys need their passphr
 			if err := cmp.Or(err, requireFlag(cmd, "output", "name a new file, or - for stdout")); err != nil {
 				return err
 			}
+			if drop != "" && drop != "private" {
+				return wrongUse(cmd, fmt.Errorf("--drop %.80q: want private", drop))
+			}
+
 			var keys *i2p.Keys
 			if stored.site == "" {
 				keys, err = readKeys(args[0])
@@ -528,6 +544,16 @@ removed, and writes the format dat by default. Encrypted keys need their passphr
 			if err != nil {
 				return err
 			}
+
+			switch {
+			case drop != "":
+				keys = keys.WithPrivacy("")
+			case stored.site == "":
+				keys = withStoredPrivacy(cmd, keys, sitestate.ProcessDir(filepath.Dir(args[0])))
+			default:
+				keys = withStoredPrivacy(cmd, keys, stored.dir)
+			}
+
 			if output == "-" {
 				return printKeys(cmd, keys, form)
 			}
@@ -541,6 +567,7 @@ removed, and writes the format dat by default. Encrypted keys need their passphr
 	}
 	format.add(cmd, i2p.KeyBase64)
 	cmd.Flags().StringVar(&output, "output", "", "the new `file`, or - for stdout")
+	cmd.Flags().StringVar(&drop, "drop", "", "`private`: let the copy start a public site")
 	stored.add(cmd)
 	asJSON.add(cmd)
 	return cmd

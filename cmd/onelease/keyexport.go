@@ -14,9 +14,12 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
+	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -89,4 +92,14 @@ func (f *siteKeysFlags) readSingle(paths upprocess.Paths) (*i2p.Keys, error) {
 		}
 	}
 	return nil, userfile.Mistake(fmt.Errorf("%s has no keys of a site %.80q: check the name; a site with the setting keys has them in that file", f.dir, f.site))
+}
+
+// withStoredPrivacy returns keys that say that their site is private, if a process's directory says so. The file
+// itself lacks that mark until this release has served the site.
+func withStoredPrivacy(cmd *cobra.Command, keys *i2p.Keys, dir string) *i2p.Keys {
+	stored, err := sitestate.Find(dir, keys.Destination.Hash())
+	if err != nil && !stored.Private() && keys.Privacy() == "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: cannot determine whether the site is private; if it is, keep its setting private: %v\n", err)
+	}
+	return privacy.Mark(keys, blind.Auth(stored.Privacy.Auth))
 }

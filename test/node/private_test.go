@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"errors"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -16,8 +17,8 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// TestPrivateNode hosts and visits private sites through the Go API: a Node, its successor, which does not
-// repeat the setting, and a Destination with the options of a SAM session.
+// TestPrivateNode hosts and visits private sites through the Go API: a Node, its successor, whose keys
+// replace the setting, and a Destination with the options of a SAM session.
 func TestPrivateNode(t *testing.T) {
 	switches.SkipUnlessLong(t) // simulates a network
 	synctest.Test(t, func(t *testing.T) {
@@ -44,7 +45,7 @@ func TestPrivateNode(t *testing.T) {
 		key := testkit.Must(old.AddClient(onelease.Client{Name: "alice"}))
 		awaitPage(old.Address(), key, "old")
 
-		next := start(onelease.Config{Keys: keys, Replaces: old, Service: ct.Page("new")})
+		next := start(onelease.Config{Keys: keys.WithPrivacy("psk"), Replaces: old, Service: ct.Page("new")})
 		awaitPage(next.Address(), key, "new")
 		if names, err := next.Clients(); next.Address() != old.Address() || !slices.Equal(names, []string{"alice"}) {
 			t.Errorf("the successor has the address %s and the clients %v, %v; want %s and alice", next.Address(), names, err, old.Address())
@@ -71,6 +72,8 @@ func TestPrivateConfigRefused(t *testing.T) {
 		"the site is public":      {Routers: own, Clients: []onelease.Client{{Name: "alice", Key: key}}},
 		"44 characters":           {Routers: own, Private: "psk", Clients: []onelease.Client{{Name: "alice"}}},
 		"combined with a Cluster": {Routers: own, Private: "psk", Cluster: &onelease.Cluster{Dir: t.TempDir()}},
+		`add private = "psk"`:     {Routers: own, Keys: testkit.Keys(t).WithPrivacy("psk")},
+		"--drop private":          {Routers: stock, Keys: testkit.Keys(t).WithPrivacy("address")},
 		"master key":              {Routers: own, Private: "psk", Keys: offline},
 	} {
 		c.Dir, c.Service, c.Logger = t.TempDir(), ct.Page("page"), ct.Quiet
@@ -82,4 +85,36 @@ func TestPrivateConfigRefused(t *testing.T) {
 			t.Errorf("Start = %v, want an ErrConfig with %q", err, want)
 		}
 	}
+}
+
+// TestPrivacyOutlivesTheDirectory checks that a private site's keys or its Config must say that it is private.
+func TestPrivacyOutlivesTheDirectory(t *testing.T) {
+	start := func(c onelease.Config) error {
+		c.Routers = []onelease.Router{{Name: "r", Own: &onelease.OwnRouter{Dial: dialRefused}}}
+		c.Logger = ct.Quiet
+		node, err := onelease.Start(c)
+		if err != nil {
+			return err
+		}
+		return node.Close()
+	}
+	wantRefusal := func(what string, c onelease.Config) {
+		t.Helper()
+		if err := start(c); !errors.Is(err, onelease.ErrConfig) || !strings.Contains(err.Error(), "Config.Private") {
+			t.Errorf("Start with %s = %v, want an ErrConfig that names Config.Private", what, err)
+		}
+	}
+
+	dir := t.TempDir()
+	testkit.Check(t, start(onelease.Config{Dir: dir, Private: "psk"}))
+	testkit.Check(t, start(onelease.Config{Dir: dir}))
+	generated := testkit.Must(i2p.ReadKeyFile(filepath.Join(dir, onelease.KeysFile)))
+	wantRefusal("the keys of a lost directory", onelease.Config{Dir: t.TempDir(), Keys: generated})
+	testkit.Check(t, start(onelease.Config{Dir: t.TempDir(), Keys: generated, Private: "psk"}))
+	testkit.Check(t, start(onelease.Config{Dir: t.TempDir(), Keys: generated.WithPrivacy("")}))
+
+	supplied := onelease.Config{Dir: t.TempDir(), Keys: testkit.Keys(t), Private: "psk"}
+	testkit.Check(t, start(supplied))
+	supplied.Private = ""
+	wantRefusal("supplied keys and no setting", supplied)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease"
@@ -14,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/protocol/blind"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func (w *testCluster) changePrivacy(change privacy.Change) (*nodepb.PrivacyReply, error) {
@@ -87,7 +89,9 @@ func TestPrivateCluster(t *testing.T) {
 		expect(w.newVisitorWithKey(bob), "", 10*time.Second)
 		expect(w.newVisitorWithKey(carol), "w1", 10*time.Second)
 
-		// The limits are those of a public site, in TestOwners and TestLeaderLoss.
+		// Once the revocation is complete, the limits are those of a public site, in TestOwners and TestLeaderLoss.
+		time.Sleep(accessLimit)
+		expect(returning, "w1", 10*time.Second)
 		w.Kill("w1")
 		expect(returning, "w2", 10*time.Second)
 		w.Kill(w.Leader().Name())
@@ -102,5 +106,27 @@ func TestPrivateCluster(t *testing.T) {
 		if err := ct.Command(w.Cluster, (*cluster.Conn).SetPolicy, request); err == nil || !strings.Contains(err.Error(), "private site") {
 			t.Errorf("setting hand_over_keys: %v, want a refusal", err)
 		}
+	})
+}
+
+// TestClusterOfPrivateKeysWaits founds a cluster with a private site's keys.
+func TestClusterOfPrivateKeysWaits(t *testing.T) {
+	switches.SkipUnlessLong(t) // simulates a cluster for minutes
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
+		keys := ct.Must(i2p.GenerateKeys()).WithPrivacy(string(blind.X25519))
+		w := &testCluster{t: t, network: ct.NewNetwork(t), routers: map[string]*ct.Router{}}
+		w.Cluster = ct.NewWithKeys(t, keys, 1, func(_, _ string) time.Duration { return time.Millisecond })
+		w.addFrontend("f1")
+		w.AddBackend("w1", nil)
+
+		time.Sleep(3 * time.Minute)
+		if published, _ := w.routers["f1"].Recorded(); len(published) > 0 {
+			t.Fatalf("%d LeaseSets were published, want none before the site is private", len(published))
+		}
+
+		ct.Must(w.changePrivacy(privacy.Change{Auth: blind.X25519}))
+		w.awaitReady("w1")
+		w.checkEncrypted()
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/cluster/sealedkeys"
 	"github.com/onelease/onelease/internal/lib/statedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -96,6 +97,7 @@ func CollectMachine(ctx context.Context, state []byte, dir, control string, secr
 	if err := d.addKeys(dir, machine.Keys, secret); err != nil {
 		return nil, err
 	}
+	d.first = privacy.Mark(d.first, privacy.AuthOf(d.Backup.State, d.first.Destination.Hash()))
 	if err := d.addSites(ctx, client, machine); err != nil {
 		d.Gaps = append(d.Gaps, "the sites' definition and files: "+err.Error())
 	}

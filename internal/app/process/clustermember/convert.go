@@ -45,6 +45,10 @@ func (m *Machine) stageConversion(_ context.Context, staging string) error {
 		if err == nil && len(sites) > 0 {
 			err = cluster.CheckDestination(s.Name, single.keys)
 		}
+		if err == nil {
+			stored := privacy.AuthOf(single.state, single.keys.Destination.Hash())
+			err = privacy.CheckKeys(single.keys, cmp.Or(s.Privacy.Auth, stored))
+		}
 		if err == nil && !m.cfg.OwnRouters && single.state.Destination(single.keys.Destination.Hash()).Private() {
 			err = privacy.ErrStockRouters
 		}

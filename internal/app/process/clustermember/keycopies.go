@@ -44,7 +44,12 @@ func (c keyCopy) isMarked() bool {
 }
 
 // keyCopies returns the plain keys of all sites but the first.
-func (m *Machine) keyCopies() (all []keyCopy) {
+func (m *Machine) keyCopies() []keyCopy {
+	return slices.DeleteFunc(m.plainKeys(), func(c keyCopy) bool { return c.hash == m.first.Destination.Hash() })
+}
+
+// plainKeys returns the key files in the directories of all sites.
+func (m *Machine) plainKeys() (all []keyCopy) {
 	dirs := []string{m.cfg.Dir}
 	entries, _ := os.ReadDir(SiteDir(m.cfg.Dir, "")) // there may be none
 	for _, entry := range entries {
@@ -53,7 +58,7 @@ func (m *Machine) keyCopies() (all []keyCopy) {
 
 	for _, dir := range dirs {
 		keys, err := i2p.ReadKeyFile(filepath.Join(dir, site.KeysFile))
-		if err == nil && keys.Destination.Hash() != m.first.Destination.Hash() {
+		if err == nil {
 			all = append(all, keyCopy{dir, keys.Destination.Hash()})
 		}
 	}

@@ -125,6 +125,9 @@ func (m *Machine) CheckSite(s Site) error {
 		if err := s.checkNew(local); err != nil {
 			return err
 		}
+		if err := m.checkKeysPrivacy(s, local); err != nil {
+			return err
+		}
 	}
 	_, err = privacy.Settings{Auth: privacy.AuthOf(m.state(), hash)}.With(s.Privacy)
 	return err

@@ -48,6 +48,9 @@ func (m *Machine) maintain(ctx context.Context) {
 		if err := m.checkCertificates(); err != nil {
 			m.log.Log(ctx, failures.Level(), "cannot reissue certificates; retrying", "err", err)
 		}
+		if err := m.markPrivateKeys(); err != nil {
+			m.log.Log(ctx, failures.Level(), "cannot mark the keys of a private site; retrying", "err", err)
+		}
 		if m.node.Store().Leader().ID == "" {
 			continue
 		}

@@ -37,8 +37,21 @@ func (h *host) checkNewSite(next *Config, candidate *Site) error {
 		return nil // the keys will be generated
 	}
 	stored, _ := sitestate.FindSingle(next.Dir, hash) // another site's damage is no reason to refuse this one
-	_, err = privacy.Settings{Auth: blind.Auth(stored.Privacy.Auth)}.With(candidate.privacy)
-	return err
+	settings, err := privacy.Settings{Auth: blind.Auth(stored.Privacy.Auth)}.With(candidate.privacy)
+	if err != nil {
+		return err
+	}
+	return candidate.checkKeysPrivacy(settings.Auth)
+}
+
+// checkKeysPrivacy refuses a new site without a cluster if its keys are more private than it would be.
+func (s *Site) checkKeysPrivacy(auth blind.Auth) error {
+	keys, err := i2p.ReadKeyFile(cmp.Or(s.cfg.Keys, s.keysFile()))
+	if err != nil {
+		return err
+	}
+	beside, _ := sitestate.FindBeside(s.cfg.Keys, keys.Destination.Hash()) // the start reports an error
+	return privacy.CheckKeys(keys, cmp.Or(auth, blind.Auth(beside.Privacy.Auth)))
 }
 
 // hasState reports whether the site has been served without a cluster.

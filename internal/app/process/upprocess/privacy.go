@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/solo"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/cluster/nodepb"
 	"github.com/onelease/onelease/internal/cluster/privacy"
@@ -213,6 +214,7 @@ func (h *host) makePrivate(ctx context.Context, next *Config) error {
 			_, err = s.member.ChangeClients(ctx, change)
 		default:
 			_, err = s.node.Balancer().ChangePrivacy(ctx, change)
+			s.markKeyFiles(s.storedAuth())
 		}
 		if err != nil {
 			return fmt.Errorf("make site %s private: %w", s.Name(), err)
@@ -228,4 +230,42 @@ func (h *host) authOf(ctx context.Context, s *Site) blind.Auth {
 	}
 	settings, _ := s.node.Balancer().ChangePrivacy(ctx, privacy.Change{}) // a real change would report the error
 	return settings.Auth
+}
+
+// storedAuth returns how a site without a cluster is private according to its directory, or "".
+func (s *Site) storedAuth() blind.Auth {
+	hash, err := i2p.ParseBase32(s.b32)
+	if err != nil {
+		return "" // the keys have yet to be generated
+	}
+	dir := s.dir
+	if predecessor, ok := s.replaces.(*predecessorSite); ok && !s.hasState() {
+		dir = predecessor.dir
+	}
+
+	state, err := solo.Read(dir)
+	if err != nil {
+		return "" // the start reports that
+	}
+	return privacy.AuthOf(state, hash)
+}
+
+// markKeyFiles makes a private site's key files say so, and reports whether they do. Otherwise the site starts only
+// with the setting private.
+func (s *Site) markKeyFiles(auth blind.Auth) bool {
+	hash, err := i2p.ParseBase32(s.b32)
+	if auth == "" || err != nil {
+		return false
+	}
+
+	for _, path := range []string{s.keysFile(), s.config().Keys} {
+		if !userfile.Exists(path) {
+			continue
+		}
+		if err := i2p.MarkKeyFile(path, hash, string(auth)); err != nil {
+			s.log.Warn("key file does not say that its site is private", "err", err, "hint", "keep the setting private, and make copies with onelease key export --site")
+			return false
+		}
+	}
+	return true
 }

@@ -192,6 +192,10 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	if err := s.continueState(); err != nil {
 		return s.wrap(err)
 	}
+	auth := s.storedAuth()
+	if s.markKeyFiles(auth) && s.keys != nil {
+		s.keys = privacy.Mark(s.keys, auth)
+	}
 
 	s.node, err = onelease.Start(onelease.Config{
 		Keys:     s.keys,
@@ -216,6 +220,9 @@ func (s *Site) start(routers []onelease.Router) (err error) {
 	}
 	s.running = s.node
 	s.b32 = s.node.Destination().Base32()
+	if started := s.storedAuth(); started != auth {
+		s.markKeyFiles(started)
+	}
 	s.view = View{Node: s.node, Destination: s.b32, Address: s.node.Address, Since: s.since}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -118,7 +119,7 @@ func Convert(o Options, paths ...string) (*Result, error) {
 			result.Clients[s.clientsPath] = s.clientsFile()
 		}
 		if s.keysPath != s.source.path {
-			result.Keys[s.keysPath] = s.source.keys
+			result.Keys[s.keysPath] = privacy.Mark(s.source.keys, s.privacy.Auth)
 		}
 	}
 	return result, nil
