@@ -41,7 +41,7 @@ func (m *Machine) AddClient(ctx context.Context, c onelease.Client) (generatedKe
 	return generatedKey, nil
 }
 
-// RevokeClient hides all later LeaseSets from a client. It does not disconnect the client: Block does that.
+// RevokeClient removes a client, which loses its access within eleven minutes.
 func (m *Machine) RevokeClient(ctx context.Context, name string) error {
 	if name == "" {
 		return configError("RevokeClient needs a name")
