@@ -4646,6 +4646,7 @@ type Audience struct {
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`       // counts the changes of the Destination's privacy
 	Readers       []uint64               `protobuf:"fixed64,2,rep,packed,name=readers,proto3" json:"readers,omitempty"` // a fingerprint of each client's key, or 0 for all who know the address
 	First         bool                   `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`             // the Destination has had no earlier LeaseSet
+	Replaced      bool                   `protobuf:"varint,4,opt,name=replaced,proto3" json:"replaced,omitempty"`       // another process keeps the clients now, and may revoke any of them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4697,6 +4698,13 @@ func (x *Audience) GetReaders() []uint64 {
 func (x *Audience) GetFirst() bool {
 	if x != nil {
 		return x.First
+	}
+	return false
+}
+
+func (x *Audience) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
 	}
 	return false
 }
@@ -5644,11 +5652,12 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\n" +
 	"awaited_ms\x18\x04 \x01(\x03R\tawaitedMsB\f\n" +
 	"\n" +
-	"_last_loss\"V\n" +
+	"_last_loss\"r\n" +
 	"\bAudience\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x18\n" +
 	"\areaders\x18\x02 \x03(\x06R\areaders\x12\x14\n" +
-	"\x05first\x18\x03 \x01(\bR\x05first\"/\n" +
+	"\x05first\x18\x03 \x01(\bR\x05first\x12\x1a\n" +
+	"\breplaced\x18\x04 \x01(\bR\breplaced\"/\n" +
 	"\x05Renew\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06detour\x18\x02 \x01(\bR\x06detour\"G\n" +

@@ -61,7 +61,7 @@ func (r *audienceRecord) update(sessions *ratchet.Sessions, next blind.Audience,
 	if r.last != nil {
 		isKept = keepsReaders(*r.last, next)
 	}
-	if !isKept {
+	if !isKept || next.Replaced {
 		r.excludedAt = now
 	}
 	r.last = &next

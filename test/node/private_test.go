@@ -24,13 +24,7 @@ func TestPrivateNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
 		network, keys := ct.NewNetwork(t), testkit.Keys(t)
-		start := func(c onelease.Config) *onelease.Node {
-			c.Dir, c.Logger = t.TempDir(), ct.Quiet
-			c.Routers = []onelease.Router{{Name: "r", Own: &onelease.OwnRouter{Dial: network.NewRouter().Dial}}}
-			node := testkit.Must(onelease.Start(c))
-			t.Cleanup(func() { node.Close() })
-			return node
-		}
+		start := func(c onelease.Config) *onelease.Node { return startOn(t, network, c) }
 		awaitPage := func(address, key, want string) {
 			t.Helper()
 			ct.Await(t, "a new visitor to get the page "+want, func() bool {
@@ -73,7 +67,7 @@ func TestPrivateConfigRefused(t *testing.T) {
 		"44 characters":           {Routers: own, Private: "psk", Clients: []onelease.Client{{Name: "alice"}}},
 		"combined with a Cluster": {Routers: own, Private: "psk", Cluster: &onelease.Cluster{Dir: t.TempDir()}},
 		`add private = "psk"`:     {Routers: own, Keys: testkit.Keys(t).WithPrivacy("psk")},
-		"--drop private":          {Routers: stock, Keys: testkit.Keys(t).WithPrivacy("address")},
+		"--drop private":          {Routers: own, Keys: testkit.Keys(t).WithPrivacy("address")},
 		"master key":              {Routers: own, Private: "psk", Keys: offline},
 	} {
 		c.Dir, c.Service, c.Logger = t.TempDir(), ct.Page("page"), ct.Quiet
@@ -117,4 +111,45 @@ func TestPrivacyOutlivesTheDirectory(t *testing.T) {
 	testkit.Check(t, start(supplied))
 	supplied.Private = ""
 	wantRefusal("supplied keys and no setting", supplied)
+}
+
+// TestRevocationReachesTheReplacedNode revokes a client at the successor, while the client visits the predecessor.
+func TestRevocationReachesTheReplacedNode(t *testing.T) {
+	switches.SkipUnlessLong(t) // simulates a network
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
+		network, keys := ct.NewNetwork(t), testkit.Keys(t)
+		old := startOn(t, network, onelease.Config{Keys: keys, Private: "psk", Service: ct.Page("old")})
+		visitors := map[string]*onelease.Node{}
+		for _, name := range []string{"alice", "bob"} {
+			key := testkit.Must(old.AddClient(onelease.Client{Name: name}))
+			visitors[name] = startOn(t, network, onelease.Config{ClientKeys: []string{key}})
+		}
+		get := func(name string) string {
+			page, _ := ct.GetByName(visitors[name].Host(), old.Address(), 15*time.Second)
+			return page
+		}
+		ct.Await(t, "both clients to get a page", func() bool { return get("alice") == "old" && get("bob") == "old" })
+
+		next := startOn(t, network, onelease.Config{Keys: keys, Private: "psk", Replaces: old, Service: ct.Page("new")})
+		testkit.Check(t, next.Ready(t.Context()))
+		testkit.Check(t, next.RevokeClient("bob"))
+		for start := time.Now(); time.Since(start) < 11*time.Minute; time.Sleep(10 * time.Second) {
+			get("alice")
+			get("bob")
+		}
+
+		if alice, bob := get("alice"), get("bob"); alice != "new" || bob != "" {
+			t.Errorf("pages after eleven minutes = %q for the client and %q for the revoked one, want new and none", alice, bob)
+		}
+	})
+}
+
+func startOn(t *testing.T, network *ct.Network, c onelease.Config) *onelease.Node {
+	c.Dir = t.TempDir()
+	c.Logger = ct.Quiet
+	c.Routers = []onelease.Router{{Name: "r", Own: &onelease.OwnRouter{Dial: network.NewRouter().Dial}}}
+	node := testkit.Must(onelease.Start(c))
+	t.Cleanup(func() { node.Close() })
+	return node
 }

@@ -70,7 +70,7 @@ func TestStartingAfreshNeedsConsent(t *testing.T) {
 		state, mark := filepath.Join(dir, ledger.SoloFile), filepath.Join(dir, statemark.Name)
 		testkit.Check(w, os.Remove(mark))
 		testkit.Check(w, os.Truncate(state, 0))
-		w.wantError(p.start(), "private site public, and lose its revoked clients and blocks")
+		w.wantError(p.start(), "loses the site's clients, revocations and blocks")
 
 		testkit.Check(w, os.Remove(state))
 		w.wantError(p.renamed("team").start(), state)
@@ -80,6 +80,8 @@ func TestStartingAfreshNeedsConsent(t *testing.T) {
 		w.wantError(p.start(), "delete only ledger.bin and state-required in "+dir)
 
 		testkit.Check(w, os.Remove(mark))
+		w.wantError(p.start(), privateLine)
+		p.site = privateLine
 		p.apply(p.start)
 	})
 }

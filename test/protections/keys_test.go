@@ -2,6 +2,7 @@ package protections
 
 import (
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -102,4 +103,23 @@ func TestAllMachinesMarkTheirKeys(t *testing.T) {
 		w.checkMark(filepath.Join(west.dir, "destination.dat"), "x25519")
 		w.checkMark(w.keyFile, "")
 	})
+}
+
+func TestPublicPredecessorStopsForAPrivateSuccessor(t *testing.T) {
+	for setting, wantStop := range map[string]bool{privateLine: true, "": false} {
+		t.Run(setting, func(t *testing.T) {
+			run(t, func(w *world) {
+				p := w.newPlace("wiki")
+				p.apply(p.start)
+				next := p.successor("wiki")
+				next.site = setting
+				next.apply(next.start)
+
+				time.Sleep(time.Minute)
+				if stopped := strings.Contains(w.log.String(), "site was taken over and no visitors remain"); stopped != wantStop {
+					w.Errorf("the predecessor has stopped = %v, want %v", stopped, wantStop)
+				}
+			})
+		})
+	}
 }

@@ -2,6 +2,8 @@ package released_test
 
 import (
 	"bytes"
+	"errors"
+	"io/fs"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -68,6 +70,10 @@ func TestProtections(t *testing.T) {
 			if got, want := process.Sites()[2].Address(), privacy.Address(shop.Destination, c.auth); got != want {
 				t.Errorf("address of shop = %s, want %s", got, want)
 			}
+			testkit.Until(t, "the key file of shop, if there is one, has its privacy", func() bool {
+				keys, err := i2p.ReadKeyFile(filepath.Join(dir, "sites/shop/destination.dat"))
+				return errors.Is(err, fs.ErrNotExist) || (err == nil && keys.Privacy() == string(c.auth))
+			})
 			if !c.hasBlocks {
 				return
 			}

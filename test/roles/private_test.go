@@ -41,7 +41,7 @@ func (w *testCluster) checkEncrypted() {
 	count := 0
 	for name, r := range w.routers {
 		published, _ := r.Recorded()
-		for _, signed := range published {
+		for _, signed := range published[w.publicLeaseSets[name]:] {
 			count++
 			if _, err := blind.Parse(signed); err != nil || bytes.Contains(signed, w.Keys.Destination.SigningKey().Key) {
 				w.t.Errorf("router %s was given a LeaseSet that is not encrypted: %v", name, err)

@@ -12,7 +12,7 @@ import (
 
 const (
 	accessLimit = 11 * time.Minute
-	observation = 25 * time.Minute
+	observation = 15 * time.Minute
 )
 
 // lastPage loads a page every ten seconds, and sends the time of the last success when the observation is over.
@@ -90,6 +90,9 @@ func TestPublicVisitorLosesAccess(t *testing.T) {
 		w.expectPage(stranger, "w1", time.Minute)
 
 		address := ct.Must(w.changePrivacy(privacy.Change{Auth: blind.X25519})).GetAddress()
+		published, _ := w.routers["f1"].Recorded()
+		w.publicLeaseSets = map[string]int{"f1": len(published)}
+
 		alice := w.newVisitorWithKey(w.addClient("alice")).Host()
 		w.checkAccess(lastPage(alice, address), lastPage(stranger.Host(), w.Keys.Destination.Base32()))
 	})

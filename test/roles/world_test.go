@@ -38,6 +38,8 @@ type testCluster struct {
 	network  *ct.Network
 	routers  map[string]*ct.Router
 	visitors *onelease.Hosting
+	// publicLeaseSets counts what each router published before the site became private.
+	publicLeaseSets map[string]int
 }
 
 // runCluster runs test in virtual time on a cluster with the given numbers of nodes, and then calls

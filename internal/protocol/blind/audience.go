@@ -10,6 +10,8 @@ type Audience struct {
 	Readers []uint64
 	// First means that the site has had no earlier LeaseSet.
 	First bool
+	// Replaced means that another process keeps the clients now, and may revoke any of them.
+	Replaced bool
 }
 
 // Readers returns a fingerprint of each client's key. A single 0 stands for everybody who knows the address.

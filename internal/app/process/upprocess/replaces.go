@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/blind"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -307,8 +308,8 @@ func (s *Site) retire(w http.ResponseWriter, r *http.Request) {
 // idleCheckInterval is how often a site checks for traffic.
 const idleCheckInterval = 5 * time.Second
 
-// watchVisitors closes s.retirement.idle once a retired site has no visitors left. It returns early
-// if ctx is canceled.
+// watchVisitors closes s.retirement.idle once a retired site has no visitors left that it may serve. It returns
+// early if ctx is canceled.
 func (s *Site) watchVisitors(ctx context.Context) {
 	ticker := time.NewTicker(idleCheckInterval)
 	defer ticker.Stop()
@@ -318,6 +319,14 @@ func (s *Site) watchVisitors(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
+
+		if auth := s.successorsNewAuth(); auth != "" {
+			s.log.Info("successor is private; no longer serving public visitors")
+			s.markKeyFiles(auth)
+			close(s.retirement.idle)
+			return
+		}
+
 		messages := uint64(0)
 		for _, f := range s.state().Frontends {
 			messages += f.PacketsIn
@@ -344,3 +353,12 @@ func (r *Retirement) addCheck(snap *admin.Snapshot, now time.Time) {
 }
 
 var _ onelease.Predecessor = (*predecessorSite)(nil)
+
+// successorsNewAuth returns how the successor of a retired public site is private, or "".
+func (s *Site) successorsNewAuth() blind.Auth {
+	if s.retirement.status() == nil || s.storedAuth() != "" {
+		return ""
+	}
+	latest, _ := sitestate.Stored{Dir: s.dir}.Latest(s.node.Destination().Hash()) // the next check reads it again
+	return blind.Auth(latest.Privacy.Auth)
+}
