@@ -110,6 +110,9 @@ func (r *trial) newVisitor() *mt.Visitor {
 }
 
 func (r *trial) run() {
+	if r.site.Private != "" {
+		time.Sleep(11 * time.Minute) // until then, the revocation suspends the notices that an audience must get
+	}
 	defer r.newVisitor().Browse(r.site, 4*time.Second)()
 	for range 3 {
 		r.runRound()
