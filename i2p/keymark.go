@@ -12,7 +12,7 @@ import (
 // could use that key, and any bytes are valid there, so i2pd and Java I2P read such a file like any other.
 
 const (
-	privacyPrefix = "onelease private "
+	privacyPrefix = "onelease-private "
 	// privacyMarkSize is the size of the shortest private encryption key. Zeros follow the kind.
 	privacyMarkSize = 32
 )

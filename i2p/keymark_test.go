@@ -52,7 +52,7 @@ func TestMarkKeyFile(t *testing.T) {
 
 func FuzzPrivacyMark(f *testing.F) {
 	f.Add([]byte(nil))
-	f.Add([]byte("onelease private psk" + strings.Repeat("\x00", 12)))
+	f.Add([]byte("onelease-private psk" + strings.Repeat("\x00", 12)))
 	f.Fuzz(func(t *testing.T, encryption []byte) {
 		keys := &i2p.Keys{Encryption: encryption}
 		if got := keys.WithPrivacy(""); got.Privacy() != "" || len(got.Encryption) != len(encryption) {

@@ -88,7 +88,7 @@ func read(dir string) (term uint64, state *ledger.State, err error) {
 // lostError adds the remedies for a state that is damaged or missing.
 func lostError(dir string, err error) error {
 	return fmt.Errorf(`%s: %w; run "onelease restore" with a backup, its passphrase and a new directory, and repeat later revocations and blocks; `+
-		`starting afresh instead loses the site's clients, revocations and blocks, and a private site must repeat its setting private: to accept that, delete only %s and %s in %s, and start again %s`,
+		`starting afresh instead loses the site's clients, revoked clients and blocks, and a private site must repeat its setting private: to accept that, delete only %s and %s in %s, and start again %s`,
 		filepath.Join(dir, ledger.SoloFile), err, ledger.SoloFile, statemark.Name, dir, restartHint)
 }
 

@@ -123,7 +123,7 @@ func TestExportedKeysStayPrivate(t *testing.T) {
 		if got := do(t, "key", "show", path); !strings.Contains(got, `private = "psk"`) {
 			t.Errorf("key show printed:\n%s\nwant the setting private", got)
 		}
-		fails(t, exitUsage, []string{`add private = "psk"`}, "", "up", "--dir", t.TempDir(), "--keys", path, "--echo", "--router", "a=127.0.0.1:1")
+		fails(t, exitUsage, []string{`add private = "psk"`}, "", "up", "--dir", testkit.SocketDir(t), "--keys", path, "--echo", "--router", "a=127.0.0.1:1")
 	}
 
 	public := filepath.Join(out, "public")

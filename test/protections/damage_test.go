@@ -70,7 +70,7 @@ func TestStartingAfreshNeedsConsent(t *testing.T) {
 		state, mark := filepath.Join(dir, ledger.SoloFile), filepath.Join(dir, statemark.Name)
 		testkit.Check(w, os.Remove(mark))
 		testkit.Check(w, os.Truncate(state, 0))
-		w.wantError(p.start(), "loses the site's clients, revocations and blocks")
+		w.wantError(p.start(), "loses the site's clients, revoked clients and blocks")
 
 		testkit.Check(w, os.Remove(state))
 		w.wantError(p.renamed("team").start(), state)

@@ -30,7 +30,15 @@ var webServers = []webServer{
 	{
 		name: "nginx",
 		config: `daemon off; master_process off; pid %[1]s/pid; events {}
-http { access_log off; server { listen %[2]s; root %[1]s/www; } }`,
+http {
+	access_log off;
+	client_body_temp_path %[1]s/temp; # only root can create the default folders
+	proxy_temp_path %[1]s/temp;
+	fastcgi_temp_path %[1]s/temp;
+	uwsgi_temp_path %[1]s/temp;
+	scgi_temp_path %[1]s/temp;
+	server { listen %[2]s; root %[1]s/www; }
+}`,
 		command: []string{"/usr/sbin/nginx", "-e", "stderr", "-c"},
 	},
 	{
