@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/sitepaths"
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
@@ -39,7 +40,7 @@ func (f KeyFormat) String() string {
 }
 
 // ReadKeyFile reads a key file of either format. It does not check the permissions; see
-// CheckKeyFile.
+// CheckKeyFile. The file is from then on hidden from the Destination's plugins in this process.
 func ReadKeyFile(path string) (*Keys, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -50,6 +51,8 @@ func ReadKeyFile(path string) (*Keys, error) {
 	if err != nil {
 		return nil, fmt.Errorf("key file %s: %w", path, err)
 	}
+
+	sitepaths.Record(k.Destination.Hash(), path)
 	return k, nil
 }
 

@@ -7,10 +7,8 @@
 //	s, err := plugin.New(plugin.Config{Name: "site", Path: "./site", Settings: `root = "/srv/www"`})
 //	err = backend.Run(ctx, host, s)
 //
-// Such a plugin can read all that this program can, including the keys. To confine it, as the onelease command
-// does, name the site's directory and other secrets in Config.Hidden:
-//
-//	config.Hidden = func() []string { return []string{"/var/lib/mysite"} }
+// The plugin is confined, or does not start: it cannot use the node's directory or the site's key file, and has no
+// network. Config.Hidden hides more, while Config.AllowNetwork and Config.Unconfined allow more.
 //
 // A plugin that misbehaves harms only itself: its process group is killed, its streams are reset,
 // and it is restarted. Neither it nor its log can block the host or another service. See

@@ -57,7 +57,6 @@ type instance struct {
 	terminated     chan struct{} // see handleTermination
 
 	confinement atomic.Pointer[confinement] // never nil
-	lackedPath  atomic.Pointer[string]      // see watchFiles
 	lacksData   atomic.Bool                 // see watchFiles
 	outdated    chan struct{}               // see watchFiles
 	tempDir     *tempdir.Dir                // the process's $TMPDIR, if it needs one

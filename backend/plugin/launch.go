@@ -38,7 +38,7 @@ func (s *Supervisor) launchOnData(ctx context.Context, spec *spec) (*instance, e
 		return nil, err
 	}
 	i.log.Info("plugin ready", "pid", i.pid(), "version", i.version(), "sha256", spec.sum, "confined", i.isConfined(),
-		"duration", time.Since(i.startTime).Round(time.Millisecond))
+		"network", spec.hasNetwork(), "duration", time.Since(i.startTime).Round(time.Millisecond))
 	go i.run()
 	return i, nil
 }

@@ -1,6 +1,7 @@
 package plugin
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -39,7 +40,7 @@ func (s *Supervisor) confirmedPaths() []string {
 
 // unusablePaths is like hiddenPaths, also for a plugin that is not confined.
 func (s *Supervisor) unusablePaths(spec *spec) []string {
-	if spec.hidden == nil {
+	if spec.unconfined {
 		return []string{s.cfg.Dir}
 	}
 	return s.hiddenPaths(spec)
@@ -72,7 +73,7 @@ func (i *instance) prepareConfinement() (*confinement, error) {
 	if c.view == nil {
 		return c, nil
 	}
-	if err := i.s.checkMissingDirs(i.spec, c); err != nil {
+	if err := cmp.Or(c.check(), i.s.checkMissingDirs(i.spec, c)); err != nil {
 		return nil, err
 	}
 
@@ -88,7 +89,8 @@ func (i *instance) prepareConfinement() (*confinement, error) {
 		i.log.Info("empty directory created for a path in the plugin's settings", "dir", dir.Path,
 			"hint", "files outside the state directory get no backup")
 	}
-	return i.s.confinementOf(i.spec, i.dir.Path()), nil
+	c = i.s.confinementOf(i.spec, i.dir.Path())
+	return c, c.check()
 }
 
 // checkMissingDirs fails if next, whose confinement is c, would get a new directory instead of the confirmed version's data.

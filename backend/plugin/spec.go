@@ -31,7 +31,8 @@ type spec struct {
 	startLimit          time.Duration // 0 for that of the Supervisor
 	unmanagedData       bool
 	hidden              func() []string // these are as in Config
-	mayRunUnconfined    bool
+	allowNetwork        bool
+	unconfined          bool
 	env                 []string
 
 	users atomic.Int32  // reference count, held by instances and reloads
@@ -53,7 +54,8 @@ func (c Config) resolve() (*spec, error) {
 	s.startLimit = c.StartLimit
 	s.unmanagedData = c.UnmanagedData
 	s.hidden = c.Hidden
-	s.mayRunUnconfined = c.MayRunUnconfined
+	s.allowNetwork = c.AllowNetwork
+	s.unconfined = c.Unconfined
 	s.env = c.Env
 	if c.Edit != nil {
 		s.settings, err = c.Edit(s.settings)

@@ -25,7 +25,7 @@ func (s *Supervisor) UpdateFrom(ctx context.Context, c Config) error {
 
 // sameProgram reports whether two specs differ at most in their settings.
 func (s *spec) sameProgram(other *spec) bool {
-	sameConfinement := (s.hidden == nil) == (other.hidden == nil) && s.mayRunUnconfined == other.mayRunUnconfined
+	sameConfinement := s.unconfined == other.unconfined && s.allowNetwork == other.allowNetwork
 	return s.sum == other.sum && s.noTLS == other.noTLS && s.limits == other.limits && sameConfinement && slices.Equal(s.env, other.env)
 }
 

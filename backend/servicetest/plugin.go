@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/protocol/graceful"
 )
 
@@ -22,8 +23,13 @@ const stepTimeout = 2 * time.Minute
 // itself, rejects unknown settings, opens its ports, serves again after a kill, hands over to a new
 // process, and stops on request. The Config is as for plugin.New, with working settings. To test
 // the service itself use Start, which also accepts the result of plugin.New. Conform does not work
-// inside testing/synctest, since a process has its own clock.
+// inside testing/synctest, since a process has its own clock. On a kernel that cannot confine the plugin, it
+// runs that unconfined, and logs so.
 func Conform(t *testing.T, cfg plugin.Config) {
+	if !cfg.Unconfined && !confine.Works() {
+		t.Log(confine.UnconfinedNotice())
+		cfg.Unconfined = true
+	}
 	cfg.MustStart = true
 	cfg.Probation = cmp.Or(cfg.Probation, time.Second)
 	t.Run("describes itself", func(t *testing.T) { checkDescription(t, cfg) })

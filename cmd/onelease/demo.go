@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"log/slog"
@@ -82,6 +83,7 @@ func demoCommand() *cobra.Command {
 	var keep bool
 	cfg := demo.Config{}
 	sam := demoSAM{}
+	var confinement confinementFlags
 	adminAddr := admin.Address{}
 	cmd := &cobra.Command{
 		Use:     "demo",
@@ -110,9 +112,11 @@ func demoCommand() *cobra.Command {
 			if err := sam.checkUnused(cmd); err != nil {
 				return err
 			}
-			if err := cfg.Check(); err != nil {
+			if err := cmp.Or(cfg.Check(), confinement.check(cfg.Plugin != "")); err != nil {
 				return wrongUse(cmd, err)
 			}
+			cfg.AllowNetwork = confinement.allowNetwork
+			cfg.Unconfined = confinement.unconfined
 			var err error
 			cfg.Admin, err = openAdmin(cmd, adminAddr, slog.New(slog.DiscardHandler))
 			if err != nil {
@@ -125,6 +129,7 @@ func demoCommand() *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&keep, "keep", false, "keep the cluster running until Ctrl-C, and print commands to try")
 	addDemoFlags(cmd, &cfg)
+	confinement.add(cmd)
 	cmd.Flags().StringVar(&adminAddr.Admin, "admin", "", "`host:port` on loopback, or unix:PATH, for the status page")
 	sam.add(cmd)
 	groupFlags(cmd, demoFlagGroups)
@@ -173,7 +178,7 @@ func (d *demoSAM) add(cmd *cobra.Command) {
 }
 
 // nonSAMFlags are the demo's flags that have no meaning with --sam.
-var nonSAMFlags = []string{"balancers", "backends", "plugin", "settings", "plugin-port", "tunnels", "for", "kill", "age", "unpublished", "policy"}
+var nonSAMFlags = []string{"balancers", "backends", "plugin", "settings", "plugin-port", "allow-network", "unconfined", "tunnels", "for", "kill", "age", "unpublished", "policy"}
 
 // checkUnused returns an error if a flag that requires --sam is set.
 func (d *demoSAM) checkUnused(cmd *cobra.Command) error {

@@ -54,7 +54,7 @@ var roles = []role{
 		func(c any) error {
 			cfg := *c.(*backendprocess.Config)
 			cfg.Plugins = cmp.Or(cfg.Plugins, defaultPlugins())
-			return cfg.Check()
+			return cmp.Or(cfg.Check(), cfg.CheckConfinement())
 		},
 	},
 	{
@@ -68,7 +68,7 @@ var roles = []role{
 		func(c any) error {
 			cfg := *c.(*upprocess.Config)
 			cfg.Plugins = cmp.Or(cfg.Plugins, defaultPlugins())
-			return cfg.Check()
+			return cmp.Or(cfg.Check(), cfg.CheckConfinement())
 		},
 	},
 	{

@@ -26,7 +26,8 @@ type simnetFlags struct {
 	simnetprocess.Config
 	plugin, settings, dir string
 	env                   []string
-	noTLS, unconfined     bool
+	noTLS                 bool
+	confinement           confinementFlags
 }
 
 func simnetCommand() *cobra.Command {
@@ -41,7 +42,8 @@ With --plugin PATH it serves that plugin, prints its URL and a proxy for your br
 reloads it whenever PATH or its --settings change. A version that "onelease up" would refuse
 is refused here too, and the old one keeps serving. The plugin's data survives reloads, and
 with --dir also the end of simnet. The proxy is at 127.0.0.1:4444 unless you give another.
-The plugin is confined as in "onelease up", and inherits only the variables that --env names.
+The plugin is confined as in "onelease up": it has no network without --allow-network, and
+inherits only the variables that --env names. Without Landlock it runs unconfined here.
 
 With --edge DIR it runs 14 Onelease routers, and prepares DIR for an i2pd that joins them.
 Start that with "i2pd --datadir DIR", and use it as an edge with --router NAME=DIR.
@@ -82,7 +84,7 @@ losses and pauses. Use that to try your application's timeouts.
 	flags.StringVar(&f.dir, "dir", "", "`directory` that keeps the plugin's data and address; by default a temporary one")
 	flags.StringArrayVar(&f.env, "env", nil, "`name` of an environment variable to pass on to the plugin; repeatable")
 	flags.BoolVar(&f.noTLS, "no-tls", false, "the plugin does not implement TLS on its control socket")
-	flags.BoolVar(&f.unconfined, "unconfined", false, "let the plugin use all your files; =false confines it even if it then cannot save a file")
+	f.confinement.add(cmd)
 	flags.StringArrayVar(&f.I2CP, "i2cp", nil, "`host:port` of a router's I2CP; repeatable, one router each")
 	flags.StringArrayVar(&f.Proxy, "http-proxy", nil, "`host:port` of a proxy into the network; repeatable, one client each")
 	flags.StringArrayVar(&f.Edges, "edge", nil, "new `directory` to prepare for an i2pd that joins the network; repeatable")
@@ -134,7 +136,7 @@ func (f *simnetFlags) check(cmd *cobra.Command) error {
 // setPlugin applies --plugin, and the flags that belong to it.
 func (f *simnetFlags) setPlugin(cmd *cobra.Command) error {
 	if f.plugin == "" {
-		for _, flag := range []string{"settings", "dir", "env", "no-tls", "unconfined"} {
+		for _, flag := range []string{"settings", "dir", "env", "no-tls", "allow-network", "unconfined"} {
 			if cmd.Flags().Changed(flag) {
 				return wrongUse(cmd, fmt.Errorf("--%s requires --plugin", flag))
 			}
@@ -147,13 +149,10 @@ func (f *simnetFlags) setPlugin(cmd *cobra.Command) error {
 		}
 	}
 
-	service := parseProgram(f.plugin)
+	service := f.confinement.program(f.plugin)
 	service.SettingsFile = f.settings
 	service.NoTLS = f.noTLS
 	service.Env = map[string]any{}
-	if cmd.Flags().Changed("unconfined") {
-		service.Unconfined = &f.unconfined
-	}
 	for _, variable := range f.env {
 		name, _, hasValue := strings.Cut(variable, "=")
 		value, isSet := os.LookupEnv(name)

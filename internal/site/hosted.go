@@ -203,6 +203,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 		},
 		Privacy:    privacy.Change{Auth: d.options.privacy.Auth, Initial: d.options.privacy.Clients},
 		ClientKeys: d.options.clientKeys,
+		Secrets:    append(routerPaths(h.cfg.Routers), h.cfg.Dir),
 		store:      solo.Memory(d.hash, published, epoch),
 		kept:       d.kept,
 		links:      h.links,

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/internal/lib/confine"
 )
 
 // pluginDrainLimit is how long a plugin may finish its streams when the demo ends.
@@ -31,15 +32,23 @@ const maxFailures = 6
 
 // newPlugin creates the plugin service configured by --plugin and --settings, with its data in dir.
 func (c Config) newPlugin(dir string) (*plugin.Supervisor, error) {
-	return plugin.New(plugin.Config{
+	config := c.pluginConfig()
+	config.SettingsFile = c.Settings
+	config.MustStart = true
+	config.Dir = dir
+	config.DrainLimit = pluginDrainLimit
+	return plugin.New(config)
+}
+
+// pluginConfig says how the program of --plugin is started.
+func (c Config) pluginConfig() plugin.Config {
+	return plugin.Config{
 		Name:         c.pluginName(),
 		Path:         c.Plugin,
-		SettingsFile: c.Settings,
-		MustStart:    true,
-		Dir:          dir,
+		AllowNetwork: c.AllowNetwork,
+		Unconfined:   c.Unconfined || !confine.Works(),
 		StartLimit:   pluginStartLimit,
-		DrainLimit:   pluginDrainLimit,
-	})
+	}
 }
 
 // A watchedPlugin notices that a plugin's service has finished, which its Stats do not show.
@@ -66,7 +75,10 @@ func (c Config) pluginName() string {
 // describePlugin asks the plugin for its description, so that errors surface before tunnels are
 // built.
 func (c Config) describePlugin(ctx context.Context) (*PluginReport, error) {
-	d, err := plugin.Describe(ctx, plugin.Config{Name: c.pluginName(), Path: c.Plugin, StartLimit: pluginStartLimit})
+	if !c.Unconfined && !confine.Works() && c.Progress != nil {
+		fmt.Fprintln(c.Progress, confine.UnconfinedNotice())
+	}
+	d, err := plugin.Describe(ctx, c.pluginConfig())
 	if err != nil {
 		return nil, err
 	}

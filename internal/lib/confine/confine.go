@@ -1,6 +1,7 @@
-// Package confine starts a program that cannot use some files, with Linux's Landlock. It needs no privilege.
+// Package confine starts a program that cannot use some files, with Linux's Landlock, nor the network, with seccomp.
+// It needs no privilege.
 //
-//	view := confine.NewView(hidden, shown, confine.PathsIn(settings))
+//	view := confine.NewOfflineView(hidden, shown, confine.PathsIn(settings))
 //	err := view.Start(cmd)
 //
 // Landlock only lists what is allowed, by inode. A View therefore lists the neighbours of each hidden path and of
@@ -14,10 +15,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 )
 
-// ErrUnsupported means that the kernel cannot confine programs.
-var ErrUnsupported = errors.New("this kernel lacks Landlock, which needs Linux 5.19")
+var (
+	// ErrUnsupported means that the kernel cannot confine programs.
+	ErrUnsupported = errors.New("this kernel lacks Landlock")
+	// ErrNetworkUnsupported means that it can, but cannot keep them from the network.
+	ErrNetworkUnsupported = errors.New("the network cannot be denied on this architecture")
+)
 
 // A View is the part of the file system that a program may use.
 type View struct {
@@ -32,10 +38,15 @@ type View struct {
 	likelyURLs []string
 	// missingDirs are the result of MissingDirs.
 	missingDirs []MissingDir
+
+	// See offline.go.
+	isOffline      bool
+	onDenial       func()
+	mayLackNetwork atomic.Bool
 }
 
 // NewView returns a View of everything but the hidden files and directories. The shown paths are exceptions
-// within those directories, and so are the named paths of the program's settings: see Conflict. Hidden and shown
+// within those directories, and so are the named paths of the program's settings: see Unsavable. Hidden and shown
 // paths that do not exist are ignored.
 func NewView(hidden, shown, named []string) *View {
 	v := &View{hidden: secretsAmong(hidden), allowed: map[string]fs.FileInfo{}, split: map[string]fs.FileInfo{}}
@@ -171,6 +182,9 @@ func (v *View) Splits(dir string) bool {
 
 // Exposes reports whether the program can use any of the given paths, or of their content, which a new View would hide.
 func (v *View) Exposes(hidden []string) bool {
+	if v.isOffline {
+		hidden = slices.Concat(hidden, resolverPaths())
+	}
 	return slices.ContainsFunc(secretsAmong(hidden), func(path string) bool { return !slices.Contains(v.hidden, path) && v.allows(path) })
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/fault/httpfault"
 	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
@@ -36,6 +37,7 @@ const definitionFormat = `# For a plugin with data, let only one machine serve:
 [[service]]
 %s
 # settings = { title = "My site" }
+# allow-network = true
 `
 
 // ServeIfPlugin runs the demo's plugin and exits, if a machine has started this process as that.
@@ -109,7 +111,11 @@ func (s *site) writePlugin(version string) (service string, err error) {
 		return "", err
 	}
 	script := fmt.Appendf(nil, "#!%s %s%s\n", link, pluginArgument, version)
-	return fmt.Sprintf("path = %q", pluginFile), atomicfile.Replace(s.dir.join(pluginFile), script, 0o700)
+	service = fmt.Sprintf("path = %q", pluginFile)
+	if !confine.Works() {
+		service += "\nunconfined = true"
+	}
+	return service, atomicfile.Replace(s.dir.join(pluginFile), script, 0o700)
 }
 
 func (s *site) startServer(version string) (service string, err error) {

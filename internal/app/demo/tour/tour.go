@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/demo"
 	"github.com/onelease/onelease/internal/app/diagnosis/samvisit"
+	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/retry"
 )
 
@@ -167,6 +168,9 @@ func (t *tour) startCluster(ctx context.Context) error {
 		return err
 	}
 	t.printf("Each runs a router, and the site's plugin in a process of its own.")
+	if !confine.Works() {
+		t.printf("%s", confine.UnconfinedNotice())
+	}
 	return nil
 }
 

@@ -63,6 +63,9 @@ func (p *packer) pack(ctx context.Context) error {
 		if !slices.Contains(p.Sites, s.Called()) {
 			p.Sites = append(p.Sites, s.Called())
 		}
+		for _, service := range s.Services {
+			p.DeniesNetwork = p.DeniesNetwork || service.IsOffline() // otherwise an unchanged definition stays so
+		}
 	}
 	p.Alone = p.machine.Alone
 	return nil

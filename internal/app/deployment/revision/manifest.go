@@ -77,6 +77,9 @@ type Manifest struct {
 	Sites []string `json:"sites"`
 	// Alone means that the revision was made for a machine without a cluster.
 	Alone bool `json:"alone,omitempty"`
+	// DeniesNetwork means that a confined plugin has no network unless the definition allows it. Releases up to 0.12
+	// neither set nor read it, so the plugins of their revisions keep the network.
+	DeniesNetwork bool `json:"denies_network,omitempty"`
 	// Origin may be zero in a stored revision.
 	Origin Origin `json:"origin,omitzero"`
 }
@@ -100,7 +103,8 @@ type Place struct {
 // ServesAs reports whether two manifests differ at most in their Origin.
 func (m *Manifest) ServesAs(other *Manifest) bool {
 	sameSites := slices.Equal(m.Sites, other.Sites) && m.Alone == other.Alone
-	return sameSites && m.Definition == other.Definition && slices.Equal(m.Parts, other.Parts)
+	sameDefinition := m.Definition == other.Definition && m.DeniesNetwork == other.DeniesNetwork
+	return sameSites && sameDefinition && slices.Equal(m.Parts, other.Parts)
 }
 
 // A Kind says how a Part is installed.

@@ -106,8 +106,7 @@ func (d *Daemon) prepare() (err error) {
 }
 
 // secrets returns the files and directories that plugins must not use.
-func (d *Daemon) secrets() []string {
-	c := &d.cfg
+func (c *Config) secrets() []string {
 	paths := []string{c.Keys, c.Control, unixsock.CookiePath(c.Control), c.AdminTLSKey, c.AdminTokenFile, serviceset.SocketOf(c.Admin)}
 	if c.Admin != "" {
 		paths = append(paths, admin.TokenPath(c.Dir))
@@ -131,7 +130,7 @@ func (d *Daemon) Run(ctx, abort context.Context) error {
 	d.spec.ReloadPlugin = d.set.ReloadPlugin
 	d.spec.GuardData = d.set.GuardData
 	d.set.SetSurroundings(d.surroundings())
-	d.set.SetSecrets(d.secrets)
+	d.set.SetSecrets(d.cfg.secrets)
 	running, err := site.Start(d.spec)
 	if err != nil {
 		d.admin.Close()

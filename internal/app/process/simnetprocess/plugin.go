@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/app/demo"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/lib/tempdir"
@@ -70,7 +71,7 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 	site := upprocess.Default()
 	site.Dir = temp.Path()
 	site.Embedded = network.Routers()
-	site.Services = []serviceset.Service{f.Plugin.Service}
+	site.Services = []serviceset.Service{f.Plugin.runnable(out)}
 	site.DrainLimit = backend.Duration(drainLimit)
 	site.Logger = slog.New(pluginLog{Handler: f.Plugin.Logger.Handler()})
 	services := plugindata.ServicesDir(temp.Path())
@@ -114,6 +115,16 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 		return nil
 	})
 	return group.Wait()
+}
+
+// runnable returns the Service, with the keys that it needs on a machine that cannot confine it. It prints those.
+func (p *Plugin) runnable(out io.Writer) serviceset.Service {
+	service := p.Service
+	if !service.Unconfined && !confine.Works() {
+		service.Unconfined = true
+		fmt.Fprintln(out, confine.UnconfinedNotice())
+	}
+	return service
 }
 
 // maxCacheDir leaves room for the control socket's path.

@@ -32,7 +32,7 @@ func (h *host) Check(ctx context.Context, r *revision.Installed, first bool) (ro
 	if r == nil && len(next.sites()) == 0 {
 		return rollout.Effects{}, errors.New("the machine's own file has no site")
 	}
-	if err := cmp.Or(h.checkListedNames(&next), h.checkLists(&next), h.checkCandidates(ctx, &next, first)); err != nil {
+	if err := cmp.Or(h.checkListedNames(&next), h.checkLists(&next), h.checkCandidates(ctx, &next, first), next.checkConfinement(false)); err != nil {
 		return rollout.Effects{}, err
 	}
 
@@ -162,7 +162,7 @@ func (h *host) effects(ctx context.Context, now, next *Config) (e rollout.Effect
 			e.Notes = append(e.Notes, "site "+cfg.Called()+" is not in the definition, and stays as the machine's own file has it")
 		}
 		e.Changes = append(e.Changes, next.describeChanges(prev, cfg)...)
-		e.Notes = slices.Concat(e.Notes, h.notes(ctx, cfg), next.confinementNotes(cfg))
+		e.Notes = slices.Concat(e.Notes, h.notes(ctx, cfg), networkNotes(prev, cfg))
 		e.Losses = slices.Concat(e.Losses, losses(prev, cfg), h.ignoredClients(ctx, prev, cfg), next.linkedDataLosses(cfg))
 		e.Gains = append(e.Gains, h.gains(prev, cfg)...)
 	}

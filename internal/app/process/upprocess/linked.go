@@ -99,6 +99,7 @@ func (l *Linked) checkSite() error {
 // backendSpec returns Spec without the parts that the machine runs.
 func (l *Linked) backendSpec() site.Spec {
 	spec := l.Spec
+	spec.Secrets = append(l.Spec.SecretPaths(), l.AdminTLSKey, l.AdminTokenFile, serviceset.SocketOf(l.Admin))
 	spec.Routers = nil
 	spec.Unpublished = false
 	spec.Privacy = privacy.Change{}

@@ -149,6 +149,7 @@ func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, 
 	for _, s := range sites {
 		for i, service := range s.Services {
 			s.Services[i].Deployed = c.isDeployedPath(service.Path + service.Catalog)
+			s.Services[i].KeepsNetwork = keepsNetwork(r.Manifest, service)
 		}
 	}
 	return d, sites, err

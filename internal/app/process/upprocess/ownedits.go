@@ -31,8 +31,7 @@ func (h *host) readOwnFile() rollout.Settings {
 		digests := map[string]string{}
 		for key, setting := range flattenAsWritten(s) {
 			hasEffect := key == "hops" || key == "tunnels" || key == "keys"
-			isUnrecorded := strings.HasSuffix(key, " unconfined") && setting.value == "false" // as in release 0.7's records
-			if !hasEffect && !isUnrecorded {
+			if !hasEffect {
 				digests[key] = digestOf(setting.value)
 			}
 		}

@@ -36,15 +36,6 @@ func (p *Process) secrets() []string {
 	return c.secrets()
 }
 
-// confinementNotes returns a plan's lines about the plugins of a site whose settings conflict with their confinement.
-func (c *Config) confinementNotes(site SiteConfig) (notes []string) {
-	services := serviceset.Config{Services: site.Services, Dir: SiteDir(c.Dir, site.Name), Plugins: c.Plugins}
-	for _, note := range services.ConfinementNotes(c.secrets()) {
-		notes = append(notes, "site "+site.Called()+": "+note)
-	}
-	return notes
-}
-
 func (c *Config) secrets() []string {
 	paths := []string{c.Dir, c.Replaces, c.File, c.Control, unixsock.CookiePath(c.Control), c.Join, c.PassphraseFile, c.AdminTLSKey, c.AdminTokenFile, serviceset.SocketOf(c.Admin)}
 	for _, s := range c.sites() {

@@ -57,7 +57,7 @@ func (c *Config) storedCatalogs() map[string]string {
 	return dirs
 }
 
-// processKeysIn returns the names of the serviceset.ProcessKeys that the deployed sites use.
+// processKeysIn returns the names of the serviceset.ProcessKeys that the deployed sites use. Onelease 0.12 knows none.
 func (c *Config) processKeysIn() (keys []string) {
 	for _, s := range c.sites() {
 		for _, service := range s.Services {

@@ -15,6 +15,8 @@ type ProcessKeys struct {
 	Processes int  `toml:"processes" example:"512" comment:"limit on the processes and threads of Onelease's user, beyond which a plugin can start none; at least 8" reload:"yes"`
 	Streams   int  `toml:"streams" default:"4096" comment:"limit on a plugin's open streams and datagram ports" reload:"yes"`
 	NoTLS     bool `toml:"no-tls" default:"false" comment:"talk to a plugin without mutual TLS, if it has no support for that" reload:"yes"`
+
+	AllowNetwork bool `toml:"allow-network" default:"false" comment:"let a confined plugin use the network, which can reveal the machine's address; Unix sockets work without it" reload:"yes"`
 }
 
 func processKeysOf(l plugin.Limits, noTLS bool) ProcessKeys {
@@ -45,6 +47,9 @@ func (k ProcessKeys) Given() (given []Assignment) {
 	}
 	if k.NoTLS {
 		given = append(given, Assignment{"no-tls", true})
+	}
+	if k.AllowNetwork {
+		given = append(given, Assignment{"allow-network", true})
 	}
 	return given
 }

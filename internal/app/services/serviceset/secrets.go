@@ -1,13 +1,13 @@
 package serviceset
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/backend/plugin"
-	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
@@ -49,38 +49,34 @@ func (c *Config) hiddenWith(secrets []string) []string {
 	return paths
 }
 
-func (u *unit) checkConfinement(s *admin.Snapshot, stats plugin.Stats) {
-	service := u.snapshot()
-	problem := ""
-	switch {
-	case service.isUnconfined():
-	case !confine.Supported():
-		problem = "the plugin can read the site's keys, since Landlock is missing or disabled: " +
-			"use Linux 5.19 or later with landlock in /sys/kernel/security/lsm, or accept that with unconfined = true"
-	case len(stats.Instances) > 0:
-		problem = stats.Instances[0].ConfinementProblem
-	}
-	if problem != "" {
-		s.Advise("confinement "+u.Name, false, "", problem)
-	}
-}
-
-// ConfinementNotes returns the conflicts that the check of confinement would report for the Services, for a plan.
-// The secrets are those of SetSecrets.
-func (c *Config) ConfinementNotes(secrets []string) (notes []string) {
+// CheckConfinement returns an ErrConfig for the first of the Services whose plugin would not start, because it cannot
+// be confined. The secrets are those of SetSecrets.
+//
+// With forOtherUser, the caller is not the user who will run the plugins. It then cannot know whether they could write
+// the caller's own files, and ignores those.
+func (c *Config) CheckConfinement(secrets []string, forOtherUser bool) error {
 	for _, s := range c.Services {
-		if s.Builtin != "" || s.isUnconfined() || !confine.Supported() {
+		if s.Builtin != "" || s.Unconfined {
 			continue
 		}
-		named := s.NamedPaths()
+		newView := confine.NewView
+		if s.IsOffline() {
+			newView = confine.NewOfflineView
+		}
+
+		named := s.NamedPaths() // first, since it protects the settings file
 		hidden := slices.AppendSeq(c.hiddenWith(secrets), maps.Keys(userfile.ProtectedPaths()))
-		view := confine.NewView(hidden, []string{plugindata.Of(c.Dir, s.Name).Data()}, named)
-		staysConfined := s.Unconfined != nil || !view.LosesWrites(confine.PathsIn(s.Env))
-		if conflict := view.Conflict(staysConfined); conflict != "" {
-			notes = append(notes, "service "+s.Name+": "+conflict)
+		view := newView(hidden, []string{plugindata.Of(c.Dir, s.Name).Data()}, named)
+		unsavable := view.Unsavable(confine.PathsIn(s.Env))
+		if forOtherUser {
+			unsavable = slices.DeleteFunc(unsavable, confine.IsOwn)
+		}
+
+		if err := cmp.Or(view.CheckSupport(), confine.CheckUnsavable(unsavable)); err != nil {
+			return userfile.Mark(fmt.Errorf("service %s: %w", s.Called(), err), ErrConfig)
 		}
 	}
-	return notes
+	return nil
 }
 
 // effectiveSettings is like ConfiguredSettings, but includes those that are stored with the plugin. It ignores

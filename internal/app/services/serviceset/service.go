@@ -34,7 +34,7 @@ type Service struct {
 
 	StartLimit    backend.Duration `toml:"start-limit" value:"duration" example:"10m" comment:"how long a plugin may take to start and to open a port, as for a migration; 5m by default" reload:"yes"`
 	UnmanagedData bool             `toml:"unmanaged-data" default:"false" comment:"a plugin's files are a cache, or replicated by itself, and need no care" reload:"yes"`
-	Unconfined    *bool            `toml:"unconfined" example:"true" comment:"let a plugin use all files of Onelease's user, including the keys; by default only if it could otherwise not save a file in its settings" reload:"yes"`
+	Unconfined    bool             `toml:"unconfined" default:"false" comment:"let a plugin use the network, and all files of Onelease's user, including the keys" reload:"yes"`
 	Env           tomlconf.Table   `toml:"env" example:"{ LANG = \"C.UTF-8\" }" comment:"a plugin's environment variables" reload:"yes"`
 	ProcessKeys
 
@@ -44,6 +44,8 @@ type Service struct {
 	Catalog string `toml:"-"`
 	// Deployed means that the program comes from a revision, and changes only with that.
 	Deployed bool `toml:"-"`
+	// KeepsNetwork stands for AllowNetwork in a revision of a release that lacked that key.
+	KeepsNetwork bool `toml:"-"`
 }
 
 // check validates s and fills in its name. It returns the invalid key, or "", with the error.
@@ -87,10 +89,15 @@ type conditions struct {
 }
 
 func (s *Service) conditions() conditions {
-	return conditions{s.StartLimit, s.UnmanagedData, s.isUnconfined(), strings.Join(s.environment(), "\x00"), s.ProcessKeys}
+	process := s.ProcessKeys
+	process.AllowNetwork = s.allowsNetwork()
+	return conditions{s.StartLimit, s.UnmanagedData, s.Unconfined, strings.Join(s.environment(), "\x00"), process}
 }
 
-func (s *Service) isUnconfined() bool { return s.Unconfined != nil && *s.Unconfined }
+func (s *Service) allowsNetwork() bool { return s.AllowNetwork || s.KeepsNetwork }
+
+// IsOffline reports whether s is a plugin that has no network.
+func (s *Service) IsOffline() bool { return s.Builtin == "" && !s.Unconfined && !s.allowsNetwork() }
 
 // environment returns the value of plugin.Config.Env.
 func (s *Service) environment() (env []string) {

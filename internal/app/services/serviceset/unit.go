@@ -99,19 +99,18 @@ func (set *Set) prepareUnit(s Service, temp string, mustStart bool) (*unit, erro
 // source returns the Config with which a supervisor finds the program of s, and u's settings.
 func (u *unit) source(s *Service) (cfg plugin.Config, err error) {
 	cfg = plugin.Config{
-		Name:             s.Name,
-		Path:             s.Path,
-		Entry:            s.Plugin.Value,
-		StartLimit:       s.startLimit(),
-		UnmanagedData:    s.UnmanagedData,
-		Env:              s.environment(),
-		NoTLS:            s.NoTLS,
-		Limits:           s.limits(),
-		MayRunUnconfined: s.Unconfined == nil,
-		Edit:             func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) },
-	}
-	if !s.isUnconfined() {
-		cfg.Hidden = u.set.hidden
+		Name:          s.Name,
+		Path:          s.Path,
+		Entry:         s.Plugin.Value,
+		StartLimit:    s.startLimit(),
+		UnmanagedData: s.UnmanagedData,
+		Env:           s.environment(),
+		NoTLS:         s.NoTLS,
+		Limits:        s.limits(),
+		Hidden:        u.set.hidden,
+		AllowNetwork:  s.allowsNetwork(),
+		Unconfined:    s.Unconfined,
+		Edit:          func(text string) (string, error) { s := u.snapshot(); return s.mergeSettings(text) },
 	}
 	if s.Plugin.Value != "" {
 		cfg.Catalog, err = catalog.Open(s.Catalog)
@@ -161,7 +160,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 			return "", err
 		}
 		settings, err := s.mergeSettings("")
-		return fmt.Sprint(s.Path, sum, s.conditions(), s.Unconfined == nil, settings), err
+		return fmt.Sprint(s.Path, sum, s.conditions(), settings), err
 	}
 	plugins, err := catalog.Open(s.Catalog)
 	if err != nil {
@@ -176,7 +175,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		return "", err
 	}
 	settings, err = s.mergeSettings(settings)
-	return fmt.Sprint(s.Plugin.Value, s.Catalog, entry.SHA256, entry.NoTLS, entry.Limits, s.conditions(), s.Unconfined == nil, settings), err
+	return fmt.Sprint(s.Plugin.Value, s.Catalog, entry.SHA256, entry.NoTLS, entry.Limits, s.conditions(), settings), err
 }
 
 // reloadBy passes the current program and settings to a method of the plugin's supervisor.
@@ -226,6 +225,7 @@ func (u *unit) setSettings(s *Service) {
 	u.ProcessKeys = s.ProcessKeys
 	u.Catalog = s.Catalog
 	u.Deployed = s.Deployed
+	u.KeepsNetwork = s.KeepsNetwork
 }
 
 // unlessDifferent returns u if s has its configuration, whatever has become of the files that it names.

@@ -35,8 +35,6 @@ var siteKinds = []checkKind{
 var serviceKinds = []checkKind{
 	kind("service", "a service has a problem").withSubject("service NAME has a problem"),
 	kind("queue", "requests wait for a proxy's target").withSubject("requests wait for the target of NAME"),
-	kind("confinement", "a plugin is not fully confined",
-		"A plugin with `unconfined = true` has no such check.").withSubject("plugin NAME is not fully confined"),
 	kind("version", "a plugin does not run its intended version",
 		"Its last reload was rolled back.").withSubject("plugin NAME does not run its intended version"),
 	kind("data", "a plugin's data needs attention",
