@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/test/embedded"
 )
 
@@ -46,7 +47,9 @@ func Example() {
 	program := filepath.Join(dir, "greeter")
 	check(os.Symlink(self, program))
 
-	service, err := plugin.New(plugin.Config{Name: "greeter", Path: program, StartLimit: time.Minute, Settings: `greeting = "Hello from a plugin"`})
+	config := plugin.Config{Name: "greeter", Path: program, StartLimit: time.Minute, Settings: `greeting = "Hello from a plugin"`}
+	config.Unconfined = !canConfine() // only so that the example runs on any kernel: omit this line
+	service, err := plugin.New(config)
 	check(err)
 
 	network := embedded.Start(embedded.Config{})
@@ -74,3 +77,5 @@ func check(err error) {
 		log.Panic(err)
 	}
 }
+
+func canConfine() bool { return confine.Works() }

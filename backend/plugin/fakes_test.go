@@ -64,6 +64,9 @@ func TestMain(m *testing.M) {
 	if kind == "grpc" {
 		backend.Serve(grpcApp())
 	}
+	if kind == "client" {
+		backend.Serve(clientApp(f.version))
+	}
 	if kind == "serial" {
 		backend.Serve(serialApp())
 	}

@@ -15,11 +15,13 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // program returns the path of a fake of the given kind, such as "good" or "good-2".
 func program(t testing.TB, kind string) string {
 	t.Helper()
+	switches.SkipUnlessConfines(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

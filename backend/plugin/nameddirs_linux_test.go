@@ -9,14 +9,15 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestWhichDirectoriesAreCreated(t *testing.T) {
 	t.Parallel()
+	switches.SkipUnlessConfines(t)
 	const changed, vanished = "no longer name", "no longer exists"
 	for name, c := range map[string]struct {
 		confirmed, next string
@@ -49,11 +50,11 @@ func TestWhichDirectoriesAreCreated(t *testing.T) {
 
 		i := &instance{s: &Supervisor{current: naming(c.confirmed)}, spec: naming(c.next), log: slog.New(slog.DiscardHandler)}
 		_, err := i.prepareConfinement()
-		wantCreated := c.refusal == "" && confine.Supported()
+		wantCreated := c.refusal == ""
 		if created := userfile.Exists(dir + "/new"); created != wantCreated {
 			t.Errorf("%s: the directory is created = %v, with the error %v; want %v", name, created, err, wantCreated)
 		}
-		if confine.Supported() && !strings.Contains(fmt.Sprint(err), c.refusal) {
+		if !strings.Contains(fmt.Sprint(err), c.refusal) {
 			t.Errorf("%s: error = %v, want %q", name, err, c.refusal)
 		}
 	}
@@ -61,9 +62,6 @@ func TestWhichDirectoriesAreCreated(t *testing.T) {
 
 func TestCreatedDirectoryReplacesNoData(t *testing.T) {
 	t.Parallel()
-	if !confine.Supported() {
-		return // nothing is created
-	}
 	c, key := besideKey(t, "serial")
 	c.Name = "site"
 	c.Dir = t.TempDir()
@@ -97,9 +95,6 @@ func TestCreatedDirectoryReplacesNoData(t *testing.T) {
 
 func TestBackupOfAPluginWithNamedFiles(t *testing.T) {
 	t.Parallel()
-	if !confine.Supported() {
-		return // nothing is created
-	}
 	c, key := besideKey(t, "serial")
 	c.Name = "site"
 	c.Dir = t.TempDir()

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/cleanertest"
 )
@@ -78,12 +77,6 @@ func TestVanishedTMPDIRIsReplaced(t *testing.T) {
 	defer stream.Close()
 	pid := r.untilRunning()
 	dirs := func() []string { return testkit.Must(filepath.Glob(filepath.Join(c.Dir, "tmp-*"))) }
-	if !confine.Supported() {
-		if got := dirs(); len(got) > 0 {
-			t.Errorf("temporary directories of an unconfined plugin = %q, want none", got)
-		}
-		return
-	}
 
 	testkit.Until(t, "the stream is open", func() bool { return r.sup.Stats().StreamsOpen == 1 })
 	moveAway(t, dirs()[0])

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -8,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/switches"
 )
 
-// TestPluginSavesItsFile follows each remedy of the warning about a file beside a secret.
+// TestPluginSavesItsFile follows each remedy of the refusal of a file beside a secret.
 func TestPluginSavesItsFile(t *testing.T) {
 	skipDeployments(t)
 	w := sitesOnStockRouters(t)
@@ -24,30 +25,98 @@ func TestPluginSavesItsFile(t *testing.T) {
 	w.follow("")
 	awaitStatus(t, w.dir, "no site to serve yet")
 
-	deploy := func(file, keys, page, warning string) {
-		t.Helper()
-		if !confine.Supported() {
-			page, warning = "saved exposed", ""
-		}
+	applying := func(file, keys string) []string {
 		keys += fmt.Sprintf("\nunmanaged-data = true\nenv = { FILE = %q, TOKEN = 'hunter2' }", file)
-		plan := do(t, w.applying(w.notesSite(program, keys))...)
-		w.awaitPage("app", "", page)
-		status := awaitStatus(t, w.dir, "up is ready")
-		for name, text := range map[string]string{"plan": plan, "status": status} {
-			if warns := strings.Contains(text, "beside Onelease's secrets"); warns != (warning != "") || !strings.Contains(text, warning) {
-				t.Errorf("%s for %q =\n%s\nwant the warning %q", name, keys, text, warning)
-			}
+		return w.applying(w.notesSite(program, keys))
+	}
+	for _, keys := range []string{"", "unconfined = false"} {
+		refusal := try(t, "", applying(beside, keys)...)
+		wantInOutput(t, refusal.stderr, "cannot save "+beside, "a directory of its own", "chmod a-w", "unconfined = true")
+		if refusal.code == 0 || strings.Contains(refusal.stdout, "Replace ") || strings.Contains(refusal.stderr, "hunter2") {
+			t.Errorf("apply = %+v, want a refusal before any plan, without a variable's value", refusal)
 		}
+	}
+
+	deploy := func(file, keys, page string) {
+		t.Helper()
+		plan := do(t, applying(file, keys)...)
+		w.awaitPage("app", "", page)
 		if text := plan + do(t, "status", "--dir", w.dir, "--json") + w.process.log(); strings.Contains(text, "hunter2") {
 			t.Errorf("the plan, the status or the log has a variable's value:\n%s", text)
 		}
 	}
-	deploy(beside, "", "saved exposed", "runs unconfined")
-	deploy(beside, "unconfined = false", "lost hidden", "cannot save "+beside)
-	deploy(beside, "unconfined = true", "saved exposed", "")
+	deploy(beside, "unconfined = true", "saved exposed")
 	testkit.Check(t, os.Chmod(beside, 0o444))
-	deploy(beside, "", "lost hidden", "")
-	deploy(apart, "", "saved hidden", "")
+	deploy(beside, "", "lost hidden")
+	deploy(apart, "", "saved hidden")
+}
+
+// checkConfig returns the output of "config check" for a role's file in dir, whose plugin has further keys.
+func checkConfig(t *testing.T, dir, role, keys string) string {
+	routers := map[string]string{"up": "router = [{ name = 'a', address = '127.0.0.1:7654' }]"}
+	text := fmt.Sprintf("dir = 'state'\n%s\n[[service]]\npath = '/bin/true'\n%s\n", routers[role], keys)
+	output, _ := program(t, "config", "check", testkit.WriteFile(t, filepath.Join(dir, role+".toml"), text, 0o600)).Output()
+	return string(output)
+}
+
+func TestConfigCheckRefusesAnUnsavableFile(t *testing.T) {
+	switches.SkipUnlessConfines(t)
+	t.Parallel()
+	for _, role := range []string{"up", "backend"} {
+		dir := t.TempDir()
+		motd := testkit.WriteFile(t, filepath.Join(dir, "motd.txt"), "", 0o644)
+		env := fmt.Sprintf("env = { MOTD = %q }\n", motd)
+		wantInOutput(t, checkConfig(t, dir, role, env), "cannot save "+motd)
+		wantInOutput(t, checkConfig(t, dir, role, env+"unconfined = true"), ": ok")
+
+		testkit.Check(t, os.Chmod(motd, 0o444))
+		wantInOutput(t, checkConfig(t, dir, role, env), ": ok")
+
+		if os.Geteuid() == 0 { // as with the package, whose user cannot write root's file
+			testkit.Check(t, errors.Join(os.Chmod(motd, 0o644), os.Mkdir(dir+"/state", 0o700), os.Chown(dir+"/state", 65534, 65534)))
+			wantInOutput(t, checkConfig(t, dir, role, env), ": ok")
+		}
+	}
+}
+
+const lacksLandlock = "this kernel lacks Landlock"
+
+func TestConfigCheckWithoutLandlock(t *testing.T) {
+	t.Parallel()
+	hideLandlock(t)
+	for _, role := range []string{"up", "backend"} {
+		wantInOutput(t, checkConfig(t, t.TempDir(), role, ""), lacksLandlock, "add unconfined = true to its service")
+		wantInOutput(t, checkConfig(t, t.TempDir(), role, "unconfined = true"), ": ok")
+	}
+}
+
+// TestRevisionWithoutLandlock has a single machine that was upgraded without the consent that its plugin now needs.
+func TestRevisionWithoutLandlock(t *testing.T) {
+	skipDeployments(t)
+	w, program := sitesOnStockRouters(t), scriptPlugin(t, "notes", writesNote)
+	w.storeOldRevision(w.notesSite(program, ""), program)
+	hideLandlock(t)
+	w.follow("")
+	awaitStatus(t, w.dir, lacksLandlock)
+
+	ownFile := testkit.TempFile(t, "up.toml", fmt.Sprintf("dir = %q\nfollow-revisions = true\n%s", w.dir, w.tables), 0o644)
+	wantInOutput(t, try(t, "", "config", "check", ownFile).stdout, "site app: service notes", lacksLandlock)
+	refusal := try(t, "", w.applying(w.notesSite(program, "allow-network = true"))...)
+	if !strings.Contains(refusal.stderr, lacksLandlock) || strings.Contains(refusal.stdout, "Replace ") {
+		t.Errorf("apply = %+v, want a refusal before any plan", refusal)
+	}
+
+	do(t, w.applying(w.notesSite(program, "unconfined = true"))...)
+	w.awaitPage("app", "", "first")
+}
+
+func TestSimnetWithoutLandlock(t *testing.T) {
+	skipDeployments(t)
+	args := []string{"--plugin", scriptPlugin(t, "notes", writesNote), "--settings", cwdSettings(t), "--http-proxy", testkit.ReserveAddr(t)}
+	hideLandlock(t)
+	simnet := startSimnet(t, append([]string{"simnet"}, args...)...)
+	wantInOutput(t, simnet.log(), "The plugin runs unconfined, since "+lacksLandlock)
+	simnet.stop()
 }
 
 // TestPluginGetsNoKeysFromASocket gives the plugin second names of the sockets. It can then connect even with
@@ -78,10 +147,9 @@ func TestPluginGetsNoKeysFromASocket(t *testing.T) {
 		return nil // files come and go
 	}))
 
-	if confine.Supported() {
-		do(t, w.applying(w.notesSite(scriptPlugin(t, "notes", "{\n"+script+"} >index.html"), ""))...)
-		w.awaitPage("app", "", strings.TrimSpace(want))
-	}
+	do(t, w.applying(w.notesSite(scriptPlugin(t, "notes", "{\n"+script+"} >index.html"), ""))...)
+	w.awaitPage("app", "", strings.TrimSpace(want))
+
 	socket := w.dir + "/control.sock"
 	curl := func(args ...string) error {
 		return exec.Command("curl", append(args, "--fail", "--noproxy", "*", "--unix-socket", socket, "http://localhost/services")...).Run()

@@ -193,6 +193,7 @@ func TestDemoKeep(t *testing.T) {
 // hideLandlock makes the calling thread and its children see a kernel without Landlock. The thread exits with the test.
 func hideLandlock(t *testing.T) {
 	runtime.LockOSThread()
+	testkit.Check(t, unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call
 		{Code: unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K, K: unix.SYS_LANDLOCK_CREATE_RULESET, Jf: 1},
@@ -227,7 +228,7 @@ func TestDemoOnOddMachines(t *testing.T) {
 		name, temp, tempOptions, otherOptions, want string
 		lacksLandlock                               bool
 	}{
-		{"long TMPDIR and no Landlock", "/tmp/" + strings.Repeat("long ", 40), "exec", "exec", withPlugin, true},
+		{"long TMPDIR and no Landlock", "/tmp/" + strings.Repeat("long ", 40), "exec", "exec", "The plugin runs unconfined, since " + lacksLandlock, true},
 		{"noexec TMPDIR", "/tmp/t", "noexec", "exec", withPlugin, false},
 		{"no plugins", "/tmp/t", "noexec", "noexec", "No plugin is shown", false},
 	} {

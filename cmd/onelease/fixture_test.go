@@ -27,6 +27,7 @@ import (
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	siteplugin "github.com/onelease/onelease/plugins/site"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // A runResult is the output and exit code of a command.
@@ -242,6 +243,7 @@ func servePlugin() {
 // because the test binary is too large to copy and checksum quickly.
 func sitePlugin(t *testing.T, version string) string {
 	t.Helper()
+	switches.SkipUnlessConfines(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

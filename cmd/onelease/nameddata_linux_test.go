@@ -7,7 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
 )
@@ -15,9 +14,6 @@ import (
 // TestNamedDatabaseIsAwaited deploys a database outside the state directory, mistypes its path, and loses its machine.
 // The visitor fails the test if it misses an acknowledged write.
 func TestNamedDatabaseIsAwaited(t *testing.T) {
-	if !confine.Supported() {
-		return // no directory is created
-	}
 	w := newEdgeWorld(t)
 	m := newUpMachine(t, edgeTable("edge", w.a), "")
 	blog := siteTable("blog", page(t, "blog"))
@@ -72,7 +68,7 @@ func TestReaddedPluginGetsItsDirectory(t *testing.T) {
 	do(t, append(w.applying(withoutPlugin), "--drop", "page")...)
 	testkit.Check(t, os.RemoveAll(db))
 	do(t, w.applying(withPlugin)...)
-	if exists := userfile.Exists(db); exists != confine.Supported() {
-		t.Errorf("the directory exists = %v, with Landlock = %v", exists, confine.Supported())
+	if !userfile.Exists(db) {
+		t.Errorf("the directory %s was not created", db)
 	}
 }

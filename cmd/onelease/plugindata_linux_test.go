@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -35,10 +34,6 @@ func TestPluginCannotReadSecrets(t *testing.T) {
 	done >index.html`, keys))
 
 	w.follow(w.notesSite(program, "") + other)
-	if !confine.Supported() {
-		awaitStatus(t, w.dir, "Landlock is missing")
-		return
-	}
 	awaitStatus(t, w.dir, "up is ready")
 	w.awaitPage("app", "", "nnny")
 
@@ -49,9 +44,6 @@ func TestPluginCannotReadSecrets(t *testing.T) {
 // TestNewKeyFileIsHiddenFromTheStart checks that no plugin on trial needs a restart for that, which could fail the trial.
 func TestNewKeyFileIsHiddenFromTheStart(t *testing.T) {
 	skipDeployments(t)
-	if !confine.Supported() {
-		return // nothing is hidden
-	}
 	w, keys := sitesOnStockRouters(t), filepath.Join(t.TempDir(), "shop.dat")
 	do(t, "key", "generate", keys)
 	w.follow("[[site]]\nname = 'app'\nservice = [{ builtin = 'echo' }]\n")

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -78,7 +77,7 @@ func TestSimnetRunsAnyPlugin(t *testing.T) {
 	app := scriptPlugin(t, "app", `[ -z "$PLUGIN_CLIENT_CERT" ] || exit 1
 		rm "$(mktemp -p /tmp)" "$(mktemp -p /dev/shm)" || GREETING='no temporary files'
 		{ printf %s "$GREETING"; cat ../../../destination.dat >/dev/null 2>&1 && printf y || printf n; } >index.html`)
-	for flag, readsKey := range map[string]bool{"--unconfined": true, "--unconfined=false": !confine.Supported()} {
+	for flag, readsKey := range map[string]bool{"--unconfined": true, "--unconfined=false": false} {
 		proxy := testkit.ReserveAddr(t)
 		cmd := program(t, "simnet", "--plugin", app, "--settings", settings, "--http-proxy", proxy, "--no-tls", "--env", "GREETING", flag)
 		simnet := &process{t: t}

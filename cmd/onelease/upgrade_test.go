@@ -201,6 +201,7 @@ func (r *rollingUpgrade) startFrontends(names ...string) {
 
 // upgrades are the kinds of running cluster. Each is given the program of a release.
 var upgrades = map[string]func(t *testing.T, old string){
+	"board":            testUpgradeBoard,
 	"machines":         testUpgradeMachines,
 	"plugin-data":      testUpgradePluginData,
 	"writes":           testUpgradeLosesNoWrite,

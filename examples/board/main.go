@@ -7,7 +7,7 @@
 //
 //	go -C examples/board build
 //	echo 'database = "host=127.0.0.1 user=board sslmode=disable"' > board.toml
-//	onelease simnet --plugin examples/board/board --settings board.toml
+//	onelease simnet --plugin examples/board/board --settings board.toml --allow-network
 //	curl --fail -x http://127.0.0.1:4444 http://plugin.i2p/
 //
 // With flags it links Onelease, and is a machine of a cluster itself. Each machine then needs an i2pd that is

@@ -68,7 +68,7 @@ var examples = map[string]example{
 	},
 	"examples/board/main.go": {
 		needs: "ls /usr/lib/postgresql/*/bin/initdb && go -C examples/board list -export", // also compiles it, which may outlast a step
-		then:  visitPlugin(`path = "examples/board/board", settings-file = "board.toml"`),
+		then:  visitPlugin(`path = "examples/board/board", settings-file = "board.toml", allow-network = true`),
 		Plan: Plan{
 			Given: []string{"bash test/docs/testdata/postgres.sh"},
 			Notes: []Note{

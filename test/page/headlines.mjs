@@ -23,7 +23,7 @@ async function planted() {
     }),
     majority: headline((_, fail) => fail('majority', 'no majority of the voters can be reached')),
     voters: headline((_, fail) => fail('voters', 'with 2 voters the loss of either one ends the majority')),
-    confinement: headline((_, fail) => fail('confinement notes', 'Landlock is missing')),
+    version: headline((_, fail) => fail('version notes', 'its last reload was rolled back')),
     unknown: headline((_, fail) => fail('new', 'a: b')),
   };
 }
@@ -38,7 +38,7 @@ export async function headlines(page) {
     machine: 'Working, but 1 of 5 machines is down: worker',
     majority: 'The cluster has no majority',
     voters: 'Working, but the cluster has only two voters',
-    confinement: 'Working, but plugin notes is not fully confined',
+    version: 'Working, but plugin notes does not run its intended version',
     unknown: 'Working, but the check “new” fails',
   });
   const transform = await page.$eval('#why', (e) => getComputedStyle(e, '::first-letter').textTransform);

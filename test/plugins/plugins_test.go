@@ -66,7 +66,7 @@ func TestProxy(t *testing.T) {
 	t.Parallel()
 	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, "behind ", r.URL.Path) }))
 	defer target.Close()
-	w := startFixture(t, plugin.Config{Name: "proxy", Path: programs.Build(t, "plugins/proxy/cmd/proxy"), Settings: fmt.Sprintf("target = %q\n", target.URL)})
+	w := startFixture(t, plugin.Config{Name: "proxy", Path: programs.Build(t, "plugins/proxy/cmd/proxy"), Settings: fmt.Sprintf("target = %q\n", target.URL), AllowNetwork: true})
 	if page := w.get("/it"); page != "behind /it" {
 		t.Errorf("page = %q, want the target's response for /it", page)
 	}

@@ -45,6 +45,7 @@ func TestProxyPlugin(t *testing.T) {
 	})
 	supervisor, err := plugin.New(plugin.Config{
 		Name: "proxy", Path: testBinary(t), Settings: fmt.Sprintf("target = %q\n", "http://"+server.addr), MustStart: true,
+		AllowNetwork: true,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -21,6 +21,8 @@ import (
 // error at a machine's first start, when it has no vote to lose.
 func (c *Config) failurePolicy() serviceset.FailurePolicy {
 	switch {
+	case c.Cluster == "" && c.revision() != nil && c.checkConfinement(false) != nil: // only a running process takes the remedy
+		return serviceset.RetryStarts
 	case c.Cluster == "":
 		return serviceset.Stop
 	case clustermember.Is(c.Dir), c.FollowRevisions && c.Join != "": // a revision may bring what is missing

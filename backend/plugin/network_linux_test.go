@@ -1,0 +1,145 @@
+package plugin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/testkit"
+)
+
+// clientApp returns a plugin that connects to $TARGET, which is NETWORK!ADDRESS. It tells nobody why that has failed.
+// Its versions are:
+//
+//	lazy    connects for the page /connect, and has its time zone at /zone
+//	needy   connects for each page
+//	eager   exits unless it can connect at its start
+//	unready is unhealthy unless it can
+func clientApp(version string) backend.Service {
+	canConnect := func() bool {
+		network, address, _ := strings.Cut(os.Getenv("TARGET"), "!")
+		conn, err := net.Dial(network, address)
+		return err == nil && conn.Close() == nil
+	}
+	if version == "eager" && !canConnect() {
+		os.Exit(1)
+	}
+
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case version == "needy" && !canConnect():
+			w.WriteHeader(http.StatusInternalServerError)
+		case r.URL.Path == "/connect":
+			fmt.Fprint(w, canConnect())
+		default:
+			io.WriteString(w, os.Getenv("TZ")+time.Now().Format(" -0700"))
+		}
+	})
+	return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		if version == "unready" && !canConnect() {
+			backend.ReportHealth(node, errors.New("no database"))
+		}
+		return backend.HTTP(webPort, handler).Serve(ctx, node)
+	})
+}
+
+// listenAsTarget returns the variable with which a clientApp connects to a new listener.
+func listenAsTarget(t *testing.T, network string) []string {
+	address := "127.0.0.1:0"
+	if network == "unix" {
+		address = testkit.SocketDir(t) + "/s"
+	}
+	ln := testkit.Must(net.Listen(network, address))
+	t.Cleanup(func() { ln.Close() })
+	return []string{fmt.Sprintf("TARGET=%s!%s", network, ln.Addr())}
+}
+
+const networkKey = "allow-network = true"
+
+func TestNetworkNeedsConsent(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		config   Config
+		network  string
+		connects bool
+	}{
+		"default":       {Config{}, "tcp", false},
+		"Unix socket":   {Config{}, "unix", true},
+		"allow-network": {Config{AllowNetwork: true}, "tcp", true},
+		"unconfined":    {Config{Unconfined: true}, "tcp", true},
+	} {
+		c := test.config
+		c.Path = smallProgram(t, "client-lazy")
+		c.Env = listenAsTarget(t, test.network)
+		r := start(t, c)
+		r.node.await(t, webPort).Close()
+
+		if got := r.get("/zone"); got != "UTC +0000" {
+			t.Errorf("%s: time zone = %q, want UTC", name, got)
+		}
+		for range 2 {
+			if got := r.get("/connect"); got != fmt.Sprint(test.connects) {
+				t.Errorf("%s: the plugin connects = %s, want %v", name, got, test.connects)
+			}
+		}
+		if got := strings.Count(r.logs.String(), networkKey); got > 1 || (got == 0) != test.connects {
+			t.Errorf("%s: the log names the key %d times, want that once after a denial, and otherwise never", name, got)
+		}
+		r.stop()
+	}
+}
+
+func TestFailureNamesAllowNetwork(t *testing.T) {
+	t.Parallel()
+	c := Config{Name: "site", Path: smallProgram(t, "client-lazy"), Env: listenAsTarget(t, "tcp"), StartLimit: testkit.HangLimit}
+	r := start(t, c, fast)
+	r.node.await(t, webPort).Close()
+	r.untilRunning()
+
+	for _, version := range []string{"eager", "needy", "unready"} {
+		c.Path = smallProgram(t, "client-"+version)
+		c.AllowNetwork = false
+		if err := r.sup.ReloadFrom(t.Context(), c); strings.Count(fmt.Sprint(err), networkKey) != 1 {
+			t.Errorf("%s: refusal = %v, want it to name the key once", version, err)
+		}
+
+		c.AllowNetwork = true
+		if err := r.sup.ReloadFrom(t.Context(), c); err != nil {
+			t.Errorf("%s: release with the key = %v, want none", version, err)
+		}
+	}
+}
+
+func TestOtherFailureDoesNotNameAllowNetwork(t *testing.T) {
+	t.Parallel()
+	missing := "TARGET=unix!" + testkit.SocketDir(t) + "/missing"
+	r := start(t, Config{Path: smallProgram(t, "client-eager"), Env: []string{missing}, MustStart: true})
+	err := <-r.done
+	// In a container that filters system calls, the kernel may not report denials.
+	canTell := strings.Contains(string(testkit.Must(os.ReadFile("/proc/self/status"))), "Seccomp:\t0")
+	if err == nil || (canTell && strings.Contains(err.Error(), networkKey)) {
+		t.Errorf("Serve = %v, want a failure that does not name the key", err)
+	}
+}
+
+func TestWithdrawnConsentRestartsThePlugin(t *testing.T) {
+	t.Parallel()
+	c := Config{Name: "site", Path: smallProgram(t, "client-lazy"), Env: listenAsTarget(t, "tcp"), AllowNetwork: true, StartLimit: testkit.HangLimit}
+	r := start(t, c, fast)
+	r.node.await(t, webPort).Close()
+	r.untilRunning()
+
+	c.AllowNetwork = false
+	testkit.Check(t, r.sup.UpdateFrom(t.Context(), c))
+	if got := r.get("/connect"); got != "false" {
+		t.Errorf("the plugin connects = %s after the update, want false", got)
+	}
+}
