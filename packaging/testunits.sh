@@ -146,7 +146,7 @@ follows_table() {
 		path=$(grep -oE '^\| [^ ,]+' <<<"$row" | cut -c3-)
 		case $row in # whether the plugin saves the file, reads it, and reads the key
 		*'confined, and saves'*) want=yyn ;;
-		*'saves, but runs unconfined'*) want=yyy ;;
+		*'does not start'*) want=refused ;;
 		*'confined, and can read it'*) want=nyn ;;
 		*'confined, and cannot use it'*) want=nnn ;;
 		*) fail "unknown result in plugins.md: $row" ;;
@@ -155,8 +155,12 @@ follows_table() {
 			grep -v '^service = ' <<<"$before"
 			echo "service = [{ path = '/saver', unmanaged-data = true, env = { FILE = '$path' }, settings = { root = '/var/lib/onelease/site/services/saver/data' } }]"
 		} >"$3"
-		systemctl reload onelease-up@site
-		await "$row" has_page "$1" "$path $want"
+		if [ $want = refused ]; then
+			grep -qF "cannot save $path" <(onelease config check --role up "$3") || fail "not refused: $row"
+		else
+			systemctl reload onelease-up@site
+			await "$row" has_page "$1" "$path $want"
+		fi
 		echo "true: $row"
 	done <<<"$rows"
 	echo "$before" >"$3"
