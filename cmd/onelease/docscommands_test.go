@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/docs"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // shellWord matches one token of a shell line: a quoted or bare part of a word, or a separator.
@@ -216,6 +217,7 @@ var tomlBlock = regexp.MustCompile("(?s)```toml\n(# onelease (\\w+) --config.*?)
 
 // TestDocsFiles checks that the configuration files in the docs are valid.
 func TestDocsFiles(t *testing.T) {
+	switches.SkipUnlessConfines(t)
 	found := 0
 	for _, page := range docsPages(t, docs.Pages) {
 		for _, block := range tomlBlock.FindAllStringSubmatch(page.Text, -1) {

@@ -11,10 +11,12 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestReleasedFiles checks that the configuration files of released versions are still accepted.
 func TestReleasedFiles(t *testing.T) {
+	switches.SkipUnlessConfines(t)
 	t.Parallel()
 	for _, release := range releases.All() {
 		dir := goldenfiles.Unpack(t, release.String()+"/config")

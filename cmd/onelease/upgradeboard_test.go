@@ -140,6 +140,8 @@ func testUpgradeBoard(t *testing.T, old string) {
 
 	upgrade("m1")
 	wantInOutput(t, try(t, "", applying(definition+key)...).stderr, "If a machine does not know allow-network, upgrade it first")
+	edited := testkit.TempFile(t, "sites.toml", definition+"start-limit = '4m'\n", 0o644)
+	wantInOutput(t, r.command("", "apply", edited, "--dir", r.path("m2"), "--yes"), "on m1: site main: service board has the network")
 	upgrade("m2")
 	upgrade("m3")
 

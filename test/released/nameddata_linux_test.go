@@ -10,7 +10,6 @@ import (
 
 	"github.com/onelease/onelease/internal/app/deployment/backupfile"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/lib/confine"
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/lib/userfile"
 	"github.com/onelease/onelease/internal/testkit"
@@ -33,6 +32,7 @@ type namedData struct {
 
 // TestNamedData opens such a machine and its backup, each with and without that file.
 func TestNamedData(t *testing.T) {
+	switches.SkipUnlessConfines(t)
 	switches.SkipUnlessLong(t)
 	t.Parallel()
 	program := programs.Build(t, "plugins/echo/cmd/echo")
@@ -109,9 +109,7 @@ func (n *namedData) testDirectory(t *testing.T) {
 func (n *namedData) testVanishedFile(t *testing.T) {
 	testkit.Check(t, os.RemoveAll(filepath.Dir(n.db)))
 	_, logs := n.run(t)
-	if confine.Supported() { // only a confined plugin gets directories
-		testkit.Until(t, "the start is refused", func() bool { return strings.Contains(logs.String(), "no longer exists") })
-	}
+	testkit.Until(t, "the start is refused", func() bool { return strings.Contains(logs.String(), "no longer exists") })
 	if userfile.Exists(filepath.Dir(n.db)) {
 		t.Errorf("%s was created, want no empty directory in place of the data", filepath.Dir(n.db))
 	}

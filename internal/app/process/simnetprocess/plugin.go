@@ -71,7 +71,11 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 	site := upprocess.Default()
 	site.Dir = temp.Path()
 	site.Embedded = network.Routers()
-	site.Services = []serviceset.Service{f.Plugin.runnable(out)}
+	site.Services = []serviceset.Service{f.Plugin.Service}
+	lacksConfinement := !f.Plugin.Service.Unconfined && !confine.Works()
+	if lacksConfinement {
+		site.Services[0].Unconfined = true
+	}
 	site.DrainLimit = backend.Duration(drainLimit)
 	site.Logger = slog.New(pluginLog{Handler: f.Plugin.Logger.Handler()})
 	services := plugindata.ServicesDir(temp.Path())
@@ -87,6 +91,10 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
+	if lacksConfinement {
+		fmt.Fprintln(out, confine.UnconfinedNotice())
+	}
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	group, ctx := errgroup.WithContext(ctx)
@@ -115,16 +123,6 @@ func (f *Config) runPlugin(ctx context.Context, out io.Writer) error {
 		return nil
 	})
 	return group.Wait()
-}
-
-// runnable returns the Service, with the keys that it needs on a machine that cannot confine it. It prints those.
-func (p *Plugin) runnable(out io.Writer) serviceset.Service {
-	service := p.Service
-	if !service.Unconfined && !confine.Works() {
-		service.Unconfined = true
-		fmt.Fprintln(out, confine.UnconfinedNotice())
-	}
-	return service
 }
 
 // maxCacheDir leaves room for the control socket's path.
