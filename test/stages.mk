@@ -119,7 +119,7 @@ soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edg
 	ONELEASE_SOAK=1 GOGC=400 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestDisturbances$$' ./test/simulated
 
 .PHONY: soak-upgrade
-soak-upgrade: ## Running clusters of the last release, upgraded node by node under traffic, and the refusal of an older one; needs the git history
+soak-upgrade: ## Running clusters of the last release, upgraded node by node under traffic, and the refusal of an older one; needs the git history and PostgreSQL
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 8 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 # Without the race detector: with it the tests take the processor time that dozens of stock routers

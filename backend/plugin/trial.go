@@ -203,6 +203,9 @@ func (i *instance) Exited() error {
 	return fmt.Errorf("new process exited: %w", cmp.Or(i.err, errServiceDone))
 }
 
+// Explain implements trial.Explainer.
+func (i *instance) Explain(err error) error { return i.mentionConfinement(err) }
+
 // A servingInstance stands for whichever instance has a Supervisor's visitors.
 type servingInstance struct{ *Supervisor }
 
@@ -220,10 +223,19 @@ func (s servingInstance) RequestPage(ctx context.Context, port uint16) (int, err
 	return 0, errNoProcess
 }
 
+func (s servingInstance) Explain(err error) error {
+	if i := s.running(); i != nil {
+		return i.Explain(err)
+	}
+	return err
+}
+
 // Exited returns nil, since a Supervisor starts another process.
 func (s servingInstance) Exited() error { return nil }
 
 var (
-	_ trial.Service = (*instance)(nil)
-	_ trial.Service = servingInstance{}
+	_ trial.Service   = (*instance)(nil)
+	_ trial.Service   = servingInstance{}
+	_ trial.Explainer = (*instance)(nil)
+	_ trial.Explainer = servingInstance{}
 )

@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/plugindata"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
+	proxyplugin "github.com/onelease/onelease/plugins/proxy"
 	siteplugin "github.com/onelease/onelease/plugins/site"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
@@ -221,6 +222,9 @@ func decode[T any](t *testing.T, text string) (v T) {
 	return v
 }
 
+// proxyVersion makes a sitePlugin the proxy.
+const proxyVersion = "proxy"
+
 // servePlugin runs the test binary as a plugin. The version is taken from the program name.
 func servePlugin() {
 	_, version, _ := strings.Cut(filepath.Base(os.Args[0]), "-")
@@ -229,6 +233,9 @@ func servePlugin() {
 	}
 	if version == carelessVersion {
 		backend.Serve(new(carelessService), backend.ServeVersion(forgery))
+	}
+	if version == proxyVersion {
+		backend.Serve(new(proxyplugin.Service))
 	}
 	if version == sqliteVersion {
 		backend.Serve(backend.ServiceFunc(serveSQLite))

@@ -14,12 +14,16 @@ import (
 	"github.com/onelease/onelease/internal/testkit"
 )
 
-// fetchingPlugin returns a plugin whose page is "online" if it can fetch that from a server on this machine at its
-// start. Otherwise it runs a command.
-func fetchingPlugin(t *testing.T, otherwise string) string {
+// onlineServer returns the URL of a new server on this machine, whose page is "online".
+func onlineServer(t *testing.T) string {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "online") }))
 	t.Cleanup(server.Close)
-	return scriptPlugin(t, "notes", fmt.Sprintf("curl -s %s >index.html || %s", server.URL, otherwise))
+	return server.URL
+}
+
+// fetchingPlugin returns a plugin that fetches its page from an onlineServer at its start. If that fails, it runs a command.
+func fetchingPlugin(t *testing.T, otherwise string) string {
+	return scriptPlugin(t, "notes", fmt.Sprintf("curl -s %s >index.html || %s", onlineServer(t), otherwise))
 }
 
 // storeOldRevision makes a notesSite the first revision of w's directory, as 0.12 would have stored it.
@@ -44,6 +48,11 @@ func TestApplyNamesAllowNetwork(t *testing.T) {
 	awaitStatus(t, w.dir, "no site to serve yet")
 
 	failsAfterPlan(t, exitFailed, "add allow-network = true to its service", w.applying(w.notesSite(program, "")))
+
+	// This one starts, but its page fails.
+	proxy := fmt.Sprintf("[[site]]\nname = 'app'\n[[site.service]]\npath = %q\nsettings = { target = %q }\n", sitePlugin(t, proxyVersion), onlineServer(t))
+	failsAfterPlan(t, exitFailed, "add allow-network = true to its service", w.applying(proxy))
+
 	do(t, w.applying(w.notesSite(program, "allow-network = true"))...)
 	w.awaitPage("app", "", "online")
 

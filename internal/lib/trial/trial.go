@@ -31,6 +31,12 @@ type Service interface {
 	Exited() error
 }
 
+// An Explainer is a Service that may know the cause of its failure.
+type Explainer interface {
+	// Explain returns err, or an error that wraps it and adds a remedy.
+	Explain(err error) error
+}
+
 // A Port is an open port.
 type Port struct {
 	Number uint16
@@ -181,6 +187,9 @@ func (r *refusal) Error() string { return fmt.Sprintf("service %s: %v", r.candid
 func (r *refusal) Unwrap() error { return r.reason }
 
 func (c Candidate) wrap(err error) error {
+	if explainer, ok := c.Service.(Explainer); ok {
+		err = explainer.Explain(err)
+	}
 	if c.Name == "" {
 		return err
 	}

@@ -263,6 +263,16 @@ func (u *unit) Exited() error {
 	return nil
 }
 
+// Explain implements trial.Explainer.
+func (u *unit) Explain(err error) error {
+	if process := u.process.Load(); process != nil {
+		if explainer, ok := (*process).(trial.Explainer); ok {
+			return explainer.Explain(err)
+		}
+	}
+	return err
+}
+
 // Ports implements trial.Service.
 func (u *unit) Ports() (all []trial.Port) {
 	if process := u.process.Load(); process != nil {
