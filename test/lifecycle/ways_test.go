@@ -95,7 +95,7 @@ func startUp(t *testing.T, s *scene, limit time.Duration, services ...serviceset
 }
 
 func startPlugin(t *testing.T, s *scene, limit time.Duration) {
-	startUp(t, s, limit, serviceset.Service{Name: "app", Path: s.plugin})
+	startUp(t, s, limit, serviceset.Service{Name: "app", Path: s.plugin, ProcessKeys: serviceset.ProcessKeys{AllowNetwork: true}}) // it reports by TCP
 	s.reload = func(t *testing.T) {
 		testkit.Check(t, plugindata.Of(s.dir, "app").SetStoppedEmpty(true)) // a first release would pause
 		_, err := backendprocess.Reload(t.Context(), backendprocess.ControlPath(s.dir), "app")
