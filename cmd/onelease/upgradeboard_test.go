@@ -117,7 +117,7 @@ func (r *rollingUpgrade) post() (stop func()) {
 }
 
 // testUpgradeBoard upgrades three machines whose deployed plugin reaches PostgreSQL by TCP, and then gives it
-// allow-network as docs/plugins.md says.
+// allow-network as the changelog says.
 func testUpgradeBoard(t *testing.T, old string) {
 	r, database := newMachineUpgrade(t, old), startPostgres(t)
 	settings := testkit.TempFile(t, "board.toml", fmt.Sprintf("database = %q", database), 0o600)
