@@ -2,8 +2,9 @@
 // starts it:
 //
 //	go build ./plugins/proxy/cmd/proxy
-//	onelease simnet --plugin ./proxy --settings proxy.toml
+//	onelease simnet --plugin ./proxy --settings proxy.toml --allow-network
 //
+// It needs allow-network unless its target is a Unix socket.
 // Started by hand, it prints its settings.
 package main
 
