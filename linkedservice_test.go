@@ -83,3 +83,18 @@ func TestServiceKnowsItsPrivateAddress(t *testing.T) {
 		t.Errorf("AddressOf = %q, want the b33 address %q", address, node.Address())
 	}
 }
+
+func TestTagKeyOutlastsARestart(t *testing.T) {
+	network := embedded.Start(embedded.Config{Members: 1})
+	defer network.Close()
+	keyOf := func(dir string) string {
+		node := testkit.Must(onelease.Start(onelease.Config{Dir: dir, Routers: network.Routers(), Logger: slog.New(slog.DiscardHandler)}))
+		defer node.Close()
+		return string(backend.TagKeyOf(node))
+	}
+
+	dir := t.TempDir()
+	if first, again, other := keyOf(dir), keyOf(dir), keyOf(t.TempDir()); first != again || first == other {
+		t.Errorf("keys of a site, of its restart and of another site = %x, %x and %x, want only the first two to be equal", first, again, other)
+	}
+}

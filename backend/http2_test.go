@@ -22,6 +22,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/onelease/onelease/internal/lib/fault"
+	"github.com/onelease/onelease/internal/protocol/conceal"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/internal/testkit/panictest"
@@ -70,7 +71,9 @@ func withHTTP2(t *testing.T, h http.HandlerFunc, visit func(*testing.T, *http2Vi
 				v := &http2Visitor{t: t, node: new(observedNode)}
 				v.stop = sync.OnceValue(r.serve(ServiceFunc(func(ctx context.Context, node Node) error {
 					v.node.Node = node
-					return HTTP(80, http.MaxBytesHandler(h2c.NewHandler(h, new(http2.Server)), 1<<20)).Serve(ctx, v.node)
+					server := new(http2.Server)
+					testkit.Check(t, http2.ConfigureServer(new(http.Server), server)) // or it shares channels with other bubbles
+					return HTTP(80, http.MaxBytesHandler(h2c.NewHandler(h, server), 1<<20)).Serve(ctx, v.node)
 				})))
 				defer v.stop()
 
@@ -103,10 +106,12 @@ func (v *http2Visitor) begin(upgrades bool) {
 	}
 }
 
-func (v *http2Visitor) get(stream uint32) {
+func (v *http2Visitor) get(stream uint32) { v.request(stream, "/") }
+
+func (v *http2Visitor) request(stream uint32, path string, header ...[2]string) {
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
-	for _, field := range [][2]string{{":method", "GET"}, {":scheme", "http"}, {":authority", "x"}, {":path", "/"}} {
+	for _, field := range append([][2]string{{":method", "GET"}, {":scheme", "http"}, {":authority", "x"}, {":path", path}}, header...) {
 		encoder.WriteField(hpack.HeaderField{Name: field[0], Value: field[1], Sensitive: true})
 	}
 	v.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true})
@@ -225,21 +230,93 @@ func TestHTTP2PanicIsLogged(t *testing.T) {
 	})
 }
 
-func TestFrameScannerTakesAnyPieces(t *testing.T) {
+func TestHTTP2PassesTheFilters(t *testing.T) {
+	withHTTP2(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/" {
+			return
+		}
+		w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
+		w.Header().Set("Expires", time.Now().Add(time.Hour).UTC().Format(http.TimeFormat))
+		w.Header().Set(http.TrailerPrefix+"X-Served-By", "alice")
+		w.Header()["Content-Type"] = nil
+		fmt.Fprint(w, r.Header)
+	}, func(t *testing.T, v *http2Visitor) {
+		v.want(":status=200", "content-length=0")
+
+		v.request(3, "/debug/vars")
+		v.want("reset")
+
+		v.request(5, "/page", [2]string{"x-forwarded-for", "127.0.0.1"}, [2]string{"if-none-match", `"guess"`}, [2]string{"a", "b"})
+		const header = `map[A:[b] If-None-Match:["foreign"]]`
+		v.want(":status=200", fmt.Sprint("content-length=", len(header)), "cache-control=max-age=3600", header)
+	})
+}
+
+// readHTTP2 returns what a handler reads from a hijacked stream on which the visitor sends input in pieces of a size.
+func readHTTP2(input []byte, size int) ([]byte, error) {
+	var pieces []io.Reader
+	for piece := range slices.Chunk(input, size) {
+		pieces = append(pieces, bytes.NewReader(piece))
+	}
+	stream, _ := net.Pipe()
+	conn, _ := hijackHTTP2(stream, bufio.NewReader(nil), priorKnowledge, new(requestCounter), conceal.NewSite(nil, func() []byte { return nil }))
+	conn.(*http2Conn).input = io.MultiReader(pieces...)
+	return io.ReadAll(conn)
+}
+
+// visitorFrames returns the end of the preface, and a request with a body.
+func visitorFrames(header ...hpack.HeaderField) []byte {
+	var block bytes.Buffer
+	encoder := hpack.NewEncoder(&block)
+	for _, field := range append([]hpack.HeaderField{{Name: ":method", Value: "POST"}, {Name: ":path", Value: "/"}}, header...) {
+		encoder.WriteField(field)
+	}
+
 	input := bytes.NewBufferString("SM\r\n\r\n")
 	framer := http2.NewFramer(input, nil)
-	framer.WriteData(1, false, make([]byte, 20))
-	framer.WriteData(3, true, nil)
-	framer.WriteRSTStream(5, http2.ErrCodeCancel)
+	framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block.Next(2)})
+	framer.WriteContinuation(1, true, block.Bytes())
+	framer.WriteData(1, true, make([]byte, 20))
+	framer.WriteRSTStream(1, http2.ErrCodeCancel)
+	return input.Bytes()
+}
 
-	for size := 1; size <= input.Len(); size++ {
-		var streams []uint32
-		scanner := frameScanner{skip: 6}
-		for piece := range slices.Chunk(input.Bytes(), size) {
-			scanner.scan(piece, func(h http2.FrameHeader) { streams = append(streams, h.StreamID) })
-		}
-		if want := []uint32{1, 3, 5}; !slices.Equal(streams, want) {
-			t.Errorf("streams in pieces of %d bytes = %v, want %v", size, streams, want)
+var forgedField = hpack.HeaderField{Name: "x-real-ip", Value: "127.0.0.1"}
+
+func TestHTTP2TakesAnyPieces(t *testing.T) {
+	want := testkit.Must(readHTTP2(visitorFrames(), 1<<10))
+	input := visitorFrames(forgedField)
+	for size := 1; size <= len(input); size++ {
+		if got, err := readHTTP2(input, size); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("frames in pieces of %d bytes = %x, %v, want %x", size, got, err, want)
 		}
 	}
+}
+
+func TestHTTP2LimitsAHeader(t *testing.T) {
+	large := hpack.HeaderField{Name: "a", Value: strings.Repeat("a", 2000)} // each repetition takes one byte
+	if _, err := readHTTP2(visitorFrames(slices.Repeat([]hpack.HeaderField{large}, 1000)...), 1<<10); err != errFrameLimit {
+		t.Errorf("reading a header of 2 MB = %v, want %v", err, errFrameLimit)
+	}
+}
+
+func TestOtherProtocolIsNotFiltered(t *testing.T) {
+	const input = "another protocol, although the request has offered h2c"
+	if got, err := readHTTP2([]byte(input), 4); err != nil || string(got) != input {
+		t.Errorf("input = %q, %v, want %q", got, err, input)
+	}
+}
+
+func FuzzHTTP2Requests(f *testing.F) {
+	f.Add(visitorFrames(forgedField)[6:])
+	f.Fuzz(func(t *testing.T, frames []byte) {
+		output, _ := readHTTP2(append([]byte("SM\r\n\r\n"), frames...), 100)
+		framer := http2.NewFramer(nil, bytes.NewReader(output[min(6, len(output)):]))
+		framer.ReadMetaHeaders = hpack.NewDecoder(initialHPACK, nil)
+		for frame, err := framer.ReadFrame(); err == nil; frame, err = framer.ReadFrame() {
+			if header, ok := frame.(*http2.MetaHeadersFrame); ok && slices.Contains(header.Fields, forgedField) {
+				t.Errorf("the handler gets %v, want no %v", header.Fields, forgedField)
+			}
+		}
+	})
 }

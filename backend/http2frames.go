@@ -3,10 +3,8 @@ package backend
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"math"
-	"net/http"
-	"slices"
-	"strconv"
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
@@ -31,42 +29,40 @@ func parseFrameHeader(b []byte) http2.FrameHeader {
 	}
 }
 
-// A frameScanner finds the frame headers in what a visitor sends.
-type frameScanner struct {
-	skip    int    // bytes before the next header
-	partial []byte // the beginning of that header
+// A headerBlock is the header of a request or a response, or its trailers.
+type headerBlock struct {
+	stream    uint32
+	promised  uint32 // the stream of a PUSH_PROMISE, or 0
+	endStream bool
+	fields    []hpack.HeaderField
 }
 
-// scan passes the headers that b completes to found.
-func (s *frameScanner) scan(b []byte, found func(http2.FrameHeader)) {
-	for len(b) > s.skip {
-		b = b[s.skip:]
-		s.skip = 0
-
-		n := min(len(b), frameHeaderSize-len(s.partial))
-		s.partial = append(s.partial, b[:n]...)
-		b = b[n:]
-		if len(s.partial) == frameHeaderSize {
-			header := parseFrameHeader(s.partial)
-			s.partial = s.partial[:0]
-			s.skip = int(header.Length)
-			found(header)
-		}
-	}
-	s.skip -= len(b)
+// A framePolicy follows the frames of one direction, and rewrites their headers.
+type framePolicy interface {
+	// filterBlock changes the block's fields, and reports whether it is passed on.
+	filterBlock(*headerBlock) (passes bool)
+	// noteFrame is called for each frame that is no part of a header block.
+	noteFrame(http2.FrameHeader)
 }
 
-// A responseObserver follows a server's responses by their streams.
-type responseObserver interface {
-	promised(stream uint32)
-	responded(stream uint32, status int)
-	ended(stream uint32)
+// frameLimits bound a frameFilter's memory, in bytes.
+type frameLimits struct {
+	frame, block int
+	table        uint32
 }
 
-// A frameFilter removes the Date header and informational responses from a server's frames. Headers are compressed
-// against earlier ones, so it decodes and encodes all of them.
+var (
+	noFrameLimits = frameLimits{frame: math.MaxInt, block: math.MaxInt32, table: math.MaxUint32}
+	// visitorLimits admit what an http2.Server announces by default, and larger tables.
+	visitorLimits = frameLimits{frame: 1 << 20, block: 1 << 20, table: 64 << 10}
+)
+
+var errFrameLimit = errors.New("HTTP/2 frame or header is too large")
+
+// A frameFilter applies a framePolicy. Headers are compressed against earlier ones, so it decodes and encodes all of them.
 type frameFilter struct {
-	observer responseObserver
+	policy framePolicy
+	limits frameLimits
 
 	in      bytes.Buffer // frames that are not complete yet
 	out     bytes.Buffer // whole frames and whole header blocks only
@@ -75,30 +71,39 @@ type frameFilter struct {
 	encoder *hpack.Encoder
 	encoded bytes.Buffer
 
-	// The current header block.
-	fields    []hpack.HeaderField
-	promised  uint32 // the stream of a PUSH_PROMISE, or 0
-	endStream bool
+	block     headerBlock // the current one
+	blockSize int
 }
 
-func newFrameFilter(observer responseObserver) *frameFilter {
-	f := &frameFilter{observer: observer}
+func newFrameFilter(policy framePolicy, limits frameLimits) *frameFilter {
+	f := &frameFilter{policy: policy, limits: limits}
 	f.framer = http2.NewFramer(&f.out, &f.in)
 	f.framer.AllowIllegalReads = true // it sees only some of the frames
 
-	f.decoder = hpack.NewDecoder(initialHPACK, func(field hpack.HeaderField) { f.fields = append(f.fields, field) })
-	f.decoder.SetAllowedMaxDynamicTableSize(math.MaxUint32)
+	f.decoder = hpack.NewDecoder(initialHPACK, f.addField)
+	f.decoder.SetAllowedMaxDynamicTableSize(limits.table)
+	f.decoder.SetMaxStringLength(limits.block)
 
 	f.encoder = hpack.NewEncoder(&f.encoded)
-	f.encoder.SetMaxDynamicTableSizeLimit(0) // the only size that suits every visitor's settings
+	f.encoder.SetMaxDynamicTableSizeLimit(0) // the only size that suits every recipient's settings
 	return f
 }
 
-// write takes the server's next bytes, and adds the frames that they complete to f.out.
+func (f *frameFilter) addField(field hpack.HeaderField) {
+	f.blockSize += int(field.Size())
+	if f.blockSize <= f.limits.block {
+		f.block.fields = append(f.block.fields, field)
+	}
+}
+
+// write takes the sender's next bytes, and adds the frames that they complete to f.out.
 func (f *frameFilter) write(b []byte) error {
 	f.in.Write(b)
 	for f.in.Len() >= frameHeaderSize {
 		header := parseFrameHeader(f.in.Bytes())
+		if int(header.Length) > f.limits.frame {
+			return errFrameLimit
+		}
 		size := frameHeaderSize + int(header.Length)
 		if f.in.Len() < size {
 			break
@@ -111,10 +116,7 @@ func (f *frameFilter) write(b []byte) error {
 			}
 		default:
 			f.out.Write(f.in.Next(size))
-			isLastData := header.Type == http2.FrameData && header.Flags.Has(http2.FlagDataEndStream)
-			if isLastData || header.Type == http2.FrameRSTStream {
-				f.observer.ended(header.StreamID)
-			}
+			f.policy.noteFrame(header)
 		}
 	}
 	return nil
@@ -128,12 +130,11 @@ func (f *frameFilter) readFragment() error {
 	}
 	switch frame := frame.(type) {
 	case *http2.HeadersFrame:
-		f.promised = 0
-		f.endStream = frame.StreamEnded()
+		f.block.promised = 0
+		f.block.endStream = frame.StreamEnded()
 	case *http2.PushPromiseFrame:
-		f.promised = frame.PromiseID
-		f.endStream = false
-		f.observer.promised(frame.PromiseID)
+		f.block.promised = frame.PromiseID
+		f.block.endStream = false
 	}
 
 	fragment := frame.(interface {
@@ -143,63 +144,59 @@ func (f *frameFilter) readFragment() error {
 	if _, err := f.decoder.Write(fragment.HeaderBlockFragment()); err != nil {
 		return err
 	}
+	if f.blockSize > f.limits.block {
+		return errFrameLimit
+	}
 	if !fragment.HeadersEnded() {
 		return nil
 	}
 	if err := f.decoder.Close(); err != nil {
 		return err
 	}
-	return f.filterBlock(frame.Header().StreamID)
+	f.block.stream = frame.Header().StreamID
+	return f.passBlock()
 }
 
-// filterBlock passes on what a visitor may see of the current header block.
-func (f *frameFilter) filterBlock(stream uint32) error {
-	fields := f.fields
-	f.fields = nil
-
-	if len(fields) > 0 && fields[0].Name == ":status" {
-		status, _ := strconv.Atoi(fields[0].Value)
-		if status > http.StatusContinue && status < http.StatusOK {
-			return nil
-		}
-		f.observer.responded(stream, status)
-		fields = slices.DeleteFunc(fields, func(field hpack.HeaderField) bool { return field.Name == "date" })
-	}
-	if f.endStream {
-		f.observer.ended(stream)
+// passBlock passes on what the policy leaves of the current header block.
+func (f *frameFilter) passBlock() error {
+	block := f.block
+	f.block = headerBlock{}
+	f.blockSize = 0
+	if !f.policy.filterBlock(&block) {
+		return nil
 	}
 
-	for _, field := range fields {
+	for _, field := range block.fields {
 		if err := f.encoder.WriteField(field); err != nil {
 			return err
 		}
 	}
-	return f.writeEncoded(stream)
+	return f.writeEncoded(block)
 }
 
 // writeEncoded writes the encoded header block as frames.
-func (f *frameFilter) writeEncoded(stream uint32) (err error) {
+func (f *frameFilter) writeEncoded(block headerBlock) (err error) {
 	const promiseSize = 4
 	first := f.encoded.Next(safeFrameSize - promiseSize)
-	if f.promised != 0 {
+	if block.promised != 0 {
 		err = f.framer.WritePushPromise(http2.PushPromiseParam{
-			StreamID:      stream,
-			PromiseID:     f.promised,
+			StreamID:      block.stream,
+			PromiseID:     block.promised,
 			BlockFragment: first,
 			EndHeaders:    f.encoded.Len() == 0,
 		})
 	} else {
 		err = f.framer.WriteHeaders(http2.HeadersFrameParam{
-			StreamID:      stream,
+			StreamID:      block.stream,
 			BlockFragment: first,
-			EndStream:     f.endStream,
+			EndStream:     block.endStream,
 			EndHeaders:    f.encoded.Len() == 0,
 		})
 	}
 
 	for err == nil && f.encoded.Len() > 0 {
 		next := f.encoded.Next(safeFrameSize)
-		err = f.framer.WriteContinuation(stream, f.encoded.Len() == 0, next)
+		err = f.framer.WriteContinuation(block.stream, f.encoded.Len() == 0, next)
 	}
 	return err
 }

@@ -62,6 +62,10 @@ func formatValue(t *testing.T, v reflect.Value) string {
 		return fmt.Sprintf("`%q`", text)
 	}
 	switch v.Kind() {
+	case reflect.Pointer:
+		if v.IsNil() {
+			return "not set"
+		}
 	case reflect.String:
 		return fmt.Sprintf("`%q`", v.String())
 	case reflect.Slice:

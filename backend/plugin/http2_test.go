@@ -17,7 +17,10 @@ import (
 )
 
 func http2App() backend.Service {
-	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.Proto) })
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Etag", `"v1"`)
+		io.WriteString(w, r.Proto)
+	})
 	return backend.HTTP(80, h2c.NewHandler(handler, new(http2.Server)))
 }
 

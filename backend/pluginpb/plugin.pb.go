@@ -590,7 +590,10 @@ type Start struct {
 	// promptly.
 	Failover bool `protobuf:"varint,7,opt,name=failover,proto3" json:"failover,omitempty"`
 	// duty holds until the next Duty message.
-	Duty          *Duty `protobuf:"bytes,8,opt,name=duty,proto3" json:"duty,omitempty"`
+	Duty *Duty `protobuf:"bytes,8,opt,name=duty,proto3" json:"duty,omitempty"`
+	// tag_key is a secret for encrypting ETags, and is the same on all of the site's machines. It may be
+	// empty, and a plugin may ignore it.
+	TagKey        []byte `protobuf:"bytes,9,opt,name=tag_key,json=tagKey,proto3" json:"tag_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -677,6 +680,13 @@ func (x *Start) GetFailover() bool {
 func (x *Start) GetDuty() *Duty {
 	if x != nil {
 		return x.Duty
+	}
+	return nil
+}
+
+func (x *Start) GetTagKey() []byte {
+	if x != nil {
+		return x.TagKey
 	}
 	return nil
 }
@@ -1612,7 +1622,7 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\brequests\x18\x11 \x01(\v2\x1c.onelease.plugin.v1.RequestsH\x00R\brequests\x127\n" +
 	"\aworking\x18\x12 \x01(\v2\x1b.onelease.plugin.v1.WorkingH\x00R\aworking\x12J\n" +
 	"\x0euses_directory\x18\x13 \x01(\v2!.onelease.plugin.v1.UsesDirectoryH\x00R\rusesDirectoryB\t\n" +
-	"\amessage\"\xf0\x01\n" +
+	"\amessage\"\x89\x02\n" +
 	"\x05Start\x12 \n" +
 	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1f\n" +
 	"\vdata_socket\x18\x02 \x01(\tR\n" +
@@ -1622,7 +1632,8 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x14\n" +
 	"\x05debug\x18\x06 \x01(\bR\x05debug\x12\x1a\n" +
 	"\bfailover\x18\a \x01(\bR\bfailover\x12,\n" +
-	"\x04duty\x18\b \x01(\v2\x18.onelease.plugin.v1.DutyR\x04duty\"\xb8\x01\n" +
+	"\x04duty\x18\b \x01(\v2\x18.onelease.plugin.v1.DutyR\x04duty\x12\x17\n" +
+	"\atag_key\x18\t \x01(\fR\x06tagKey\"\xb8\x01\n" +
 	"\x04Duty\x12\x1d\n" +
 	"\n" +
 	"not_chosen\x18\x01 \x01(\bR\tnotChosen\x12\x18\n" +

@@ -140,12 +140,7 @@ func (c *checker) connect(ctx context.Context) error {
 // knock begins a TCP handshake, and resets the connection instead of completing it, as HAProxy does.
 // The target's kernel answers, but the server accepts nothing, and so logs nothing.
 func (c *checker) knock(ctx context.Context) error {
-	network := "tcp"
-	if c.UniqueLocal {
-		network = "tcp4" // as in dial
-	}
-	dialer := net.Dialer{Control: delayAck, KeepAlive: -1}
-	conn, err := dialer.DialContext(ctx, network, c.target.address)
+	conn, err := c.dialWith(ctx, net.Dialer{Control: delayAck, KeepAlive: -1})
 	if err != nil {
 		return err
 	}

@@ -54,9 +54,9 @@ func TestCompression(t *testing.T) {
 		{"no-transform", "Cache-Control=no-transform", []string{acceptGzip}, false},
 	} {
 		resp, body := w.get("/?"+test.query, test.header...)
-		wantEncoding, wantTag, wantVary := "", `"v1"`, ""
+		wantEncoding, wantTag, wantVary := "", sealed(`"v1"`), ""
 		if test.compressed {
-			wantEncoding, wantTag, wantVary = "gzip", `"v1.gzipped"`, "Accept-Encoding"
+			wantEncoding, wantTag, wantVary = "gzip", sealed(`"v1.gzipped"`), "Accept-Encoding"
 		}
 		h := resp.Header
 		if h.Get("Content-Encoding") != wantEncoding || h.Get("Etag") != wantTag || h.Get("Vary") != wantVary {
@@ -74,10 +74,10 @@ func TestCompression(t *testing.T) {
 			t.Errorf("%s: the page has %d bytes, want the target's %d", test.name, len(body), len(page))
 		}
 	}
-	if resp, _ := w.get("/", acceptGzip, `If-None-Match: "v1.gzipped"`); resp.StatusCode != http.StatusNotModified {
+	if resp, _ := w.get("/", acceptGzip, "If-None-Match: "+sealed(`"v1.gzipped"`)); resp.StatusCode != http.StatusNotModified {
 		t.Errorf("status of a revalidation = %s, want 304", resp.Status)
 	}
-	if resp, _ := w.get("/", acceptGzip, "Range: bytes=100-", `If-Range: "v1.gzipped"`); resp.StatusCode != http.StatusOK {
+	if resp, _ := w.get("/", acceptGzip, "Range: bytes=100-", "If-Range: "+sealed(`"v1.gzipped"`)); resp.StatusCode != http.StatusOK {
 		t.Errorf("status when resuming a compressed page = %s, want 200 with the whole page", resp.Status)
 	}
 	for path, varies := range map[string]bool{"/": false, "/chunked": true} {

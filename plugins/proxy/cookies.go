@@ -5,7 +5,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 )
 
 // Browsers accept a cookie with one of these prefixes only over HTTPS (RFC 6265bis, section 4.1.3).
@@ -27,14 +26,14 @@ func restoreCookies(h http.Header) {
 	}
 }
 
-// setCookies rewrites Set-Cookie headers. The argument now is the current time on the target's clock.
+// setCookies rewrites Set-Cookie headers.
 //
 // A browser rejects a cookie whose Domain does not cover its host. If that host is unknown, the cookie is
 // sent without a Domain, which works under every name. It is sent with it too only if the site has names
 // that share it, because a script cannot delete both copies with one statement.
-func (v *visit) setCookies(headers []string, now time.Time) (rewritten []string) {
+func (v *visit) setCookies(headers []string) (rewritten []string) {
 	for _, header := range headers {
-		cookie, domain := rewriteCookie(header, now)
+		cookie, domain := rewriteCookie(header)
 		keepsDomain := v.needsDomain(strings.ToLower(strings.TrimPrefix(domain, ".")))
 		if !keepsDomain || v.hidesName {
 			rewritten = append(rewritten, cookie)
@@ -57,16 +56,14 @@ func (v *visit) needsDomain(domain string) bool {
 	})
 }
 
-// rewriteCookie rewrites a Set-Cookie header so that browsers accept it over HTTP, and so that it
-// contains no absolute date. Its Domain is returned separately. The cookie's value is not changed.
-func rewriteCookie(header string, now time.Time) (cookie, domain string) {
+// rewriteCookie rewrites a Set-Cookie header so that browsers accept it over HTTP. Its Domain is returned
+// separately. The cookie's value is not changed.
+func rewriteCookie(header string) (cookie, domain string) {
 	parts := strings.Split(header, ";")
 	if secureCookie.MatchString(parts[0]) {
 		parts[0] = cookieAlias + parts[0]
 	}
 	kept := parts[:1]
-	maxAge := ""
-	hasMaxAge := false
 	for _, attribute := range parts[1:] {
 		name, value, _ := strings.Cut(attribute, "=")
 		name, value = strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(value)
@@ -78,20 +75,10 @@ func rewriteCookie(header string, now time.Time) (cookie, domain string) {
 			keep = !strings.EqualFold(value, "none")
 		case "secure", "partitioned":
 			keep = false
-		case "max-age":
-			hasMaxAge = true
-		case "expires":
-			if at, ok := parseDate(value); ok {
-				maxAge = secondsUntil(at, now)
-			}
-			keep = false
 		}
 		if keep {
 			kept = append(kept, attribute)
 		}
-	}
-	if maxAge != "" && !hasMaxAge {
-		kept = append(kept, " Max-Age="+maxAge)
 	}
 	return strings.Join(kept, ";"), domain
 }

@@ -53,6 +53,14 @@ var allowedDifferences = []struct {
 		},
 	},
 	{
+		"An `ETag` is encrypted, and decrypted again in conditions.", "It often is a file's time.",
+		func(_ *script, direct, _ *outcome) {
+			if tag := direct.response.header.Get("Etag"); tag != "" && tag != "as stored" {
+				direct.response.header.Set("Etag", sealed(tag))
+			}
+		},
+	},
+	{
 		"Informational responses other than 101 are dropped.", "The routers' HTTP proxies take the first header for the response.",
 		func(_ *script, direct, _ *outcome) { direct.hints = 0 },
 	},

@@ -100,7 +100,9 @@ func TestFilters(t *testing.T) {
 		{name: "file-dates", filter: Filter{FileDates: true}, handler: file, header: lines("If-Modified-Since: " + testDate), want: lines(" 304 ")},
 		{name: "resumption by date", handler: untagged, header: lines("Range: bytes=6-8", "If-Range: "+fileDate), want: lines(" 200 ", "<html>")},
 		{name: "resumption with file-dates", filter: Filter{FileDates: true}, handler: untagged, header: lines("Range: bytes=6-8", "If-Range: "+fileDate), want: lines(" 206 ")},
-		{name: "resumption by tag", handler: file, header: lines("Range: bytes=6-8", `If-Range: "v1"`), want: lines(" 206 ")},
+		{name: "resumption by tag", handler: file, header: lines("Range: bytes=6-8", "If-Range: "+sealed(`"v1"`)), want: lines(" 206 ")},
+		{name: "guessed tag", handler: file, header: lines(`If-None-Match: "v1"`), want: lines(" 200 "), unwanted: lines(`"v1"`)},
+		{name: "tag with file-dates", filter: Filter{FileDates: true}, handler: file, header: lines(`If-None-Match: "v1"`), want: lines(" 304 ", `ETag: "v1"`)},
 		{name: "software", handler: set("Server: alice", "x-powered-by: alice", "Strict-Transport-Security: alice"), unwanted: lines("alice")},
 		{name: "redirect", handler: toWeb, want: lines("Location: /a\r\n"), unwanted: lines("alice")},
 		{name: "web-hosts", filter: Filter{WebHosts: lines("alice.example")}, handler: toWeb, want: lines("Location: https://alice.example/a")},
@@ -120,7 +122,7 @@ func TestFilters(t *testing.T) {
 		{name: "short page", handler: write("<html>"), header: lines(acceptGzip), want: lines("Content-Length: 6\r\n", "text/html"), unwanted: lines("gzip")},
 		{name: "empty page", handler: set("Content-Type: text/html"), header: lines(acceptGzip), want: lines("Content-Length: 0\r\n"), unwanted: lines("gzip")},
 		{name: "logged in, from another site", handler: write(page), header: lines(acceptGzip, "Cookie: a=b", "Referer: http://other.i2p/"), unwanted: lines("gzip")},
-		{name: "revalidation", handler: file, header: lines(acceptGzip, `If-None-Match: "v1.gzipped"`), want: lines(" 304 ", `ETag: "v1.gzipped"`), unwanted: lines("Content-Length")},
+		{name: "revalidation", handler: file, header: lines(acceptGzip, "If-None-Match: "+sealed(`"v1.gzipped"`)), want: lines(" 304 ", "ETag: "+sealed(`"v1.gzipped"`)), unwanted: lines("Content-Length")},
 		{name: "range", handler: file, header: lines(acceptGzip, "Range: bytes=0-5"), want: lines(" 206 ", "\r\n\r\n<html>")},
 		{name: "HEAD", handler: file, request: "HEAD /", header: lines(acceptGzip), want: lines(fmt.Sprint("Content-Length: ", len(page))), unwanted: lines("<html>")},
 	} {
@@ -228,6 +230,44 @@ func TestFilterRemovesUploadedFiles(t *testing.T) {
 	w.done <- <-w.done
 	if left := testkit.Must(os.ReadDir(dir)); len(left) > 0 {
 		t.Errorf("temporary files = %v, want none", left)
+	}
+}
+
+// TestFileDatesOfAWrappedFilter checks that the setting applies to its handler, and to no other one.
+func TestFileDatesOfAWrappedFilter(t *testing.T) {
+	file := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		http.ServeContent(w, r, "", time.Unix(1e9, 0), strings.NewReader("content"))
+	})
+	w := newWorld(t, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		mux := http.NewServeMux()
+		mux.Handle("/dated", testkit.Must(Filter{FileDates: true}.Wrap(node, file)))
+		mux.Handle("/other", file)
+		return backend.HTTP(80, mux).Serve(ctx, node)
+	}))
+
+	for path, want := range map[string]bool{"/dated": true, "/other": false} {
+		resp, _ := w.get(path, "If-Modified-Since: "+testDate)
+		if (resp.StatusCode == http.StatusNotModified) != want || (resp.Header["Last-Modified"] != nil) != want {
+			t.Errorf("GET %s = %s with %v, want dates to pass: %v", path, resp.Status, resp.Header, want)
+		}
+	}
+}
+
+func TestFilterUnderAnotherServer(t *testing.T) {
+	w := newWorld(t, backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+		handler := testkit.Must(Filter{}.Wrap(node, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			io.Copy(io.Discard, r.Body)
+			w.Header().Set("Last-Modified", testDate)
+			fmt.Fprint(w, r.Header, r.Trailer)
+		})))
+		return backend.Listener(80, func(_ context.Context, ln net.Listener) error { return http.Serve(ln, handler) }).Serve(ctx, node)
+	}))
+
+	conn := w.dial()
+	io.WriteString(conn, "POST / HTTP/1.1\r\nHost: a\r\nConnection: close\r\nX-Real-IP: forged\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nVia: forged\r\nSum: 1\r\n\r\n")
+	got := string(testkit.Must(io.ReadAll(conn)))
+	if strings.Contains(got, "forged") || strings.Contains(got, "GMT") || !strings.Contains(got, "Sum:[1]") {
+		t.Errorf("response = %q, want the trailer Sum, and no date or forged field", got)
 	}
 }
 

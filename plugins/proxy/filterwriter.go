@@ -47,7 +47,7 @@ func (w *handlerWriter) WriteHeader(status int) {
 	clear(h)
 	maps.Copy(h, canonical(w.header))
 	maps.DeleteFunc(h, func(name string, _ []string) bool { return strings.HasPrefix(name, http.TrailerPrefix) })
-	w.announced = w.visit.announceTrailers(h)
+	w.announced = announceTrailers(h)
 	w.visit.filterResponse(status, h)
 
 	switch {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/conceal"
 	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/internal/testkit/logtest"
 )
@@ -71,6 +72,17 @@ type node struct {
 func (n node) Listen(uint16) (net.Listener, error) { return listener{n.ln, n.w}, nil }
 
 func (n node) Destination() i2p.Destination { return n.w.site }
+
+func (node) TagKey() []byte { return testTagKey() }
+
+func testTagKey() []byte { return []byte("the key of all test sites") }
+
+// sealed returns a target's tag as the visitor receives it.
+func sealed(tag string) string {
+	h := http.Header{"Etag": {tag}}
+	(&conceal.Exchange{Site: conceal.NewSite(nil, testTagKey)}).FilterResponse(h)
+	return canonical(h).Get("Etag")
+}
 
 func (n node) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(&n.w.log, nil)) }
 

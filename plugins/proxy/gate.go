@@ -153,6 +153,9 @@ func (n gatedNode) Listen(port uint16) (net.Listener, error) {
 // HasFailover implements the method that backend.HasFailover calls.
 func (n gatedNode) HasFailover() bool { return backend.HasFailover(n.Node) }
 
+// TagKey implements the method that backend.TagKeyOf calls.
+func (n gatedNode) TagKey() []byte { return backend.TagKeyOf(n.Node) }
+
 // Duty implements the method that backend.DutyOf calls.
 func (n gatedNode) Duty() backend.Duty { return backend.DutyOf(n.Node) }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/ownrouter/fence"
 	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/internal/protocol/conceal"
 )
 
 // expectTimeout is how long a target may take to respond to a visitor's "Expect: 100-continue".
@@ -110,6 +111,11 @@ func (h *handler) dialPool(ctx context.Context, _, pool string) (net.Conn, error
 }
 
 func (h *handler) close() { h.currentTransport().CloseIdleConnections() }
+
+// ConcealOptions implements conceal.Handler.
+func (h *handler) ConcealOptions() conceal.Options {
+	return conceal.Options{FileDates: h.FileDates, NoDefaultMux: true}
+}
 
 // ServeHTTP implements http.Handler.
 func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -249,7 +255,8 @@ func (h *handler) modifyResponse(response *http.Response) error {
 	h.health.recordResponse(response.StatusCode)
 	e.filterResponse(response.StatusCode, response.Header)
 	if response.StatusCode == http.StatusSwitchingProtocols {
-		response.Status = "" // ReverseProxy forwards the target's reason phrase only for this status
+		response.Status = ""                                                            // ReverseProxy forwards the target's reason phrase only for this status
+		conceal.FromContext(response.Request.Context()).FilterResponse(response.Header) // it hijacks the connection to write them
 	} else {
 		replaceServerPage(response)
 		e.passResponseTrailers(response)
@@ -282,7 +289,7 @@ func (h *handler) handleError(w http.ResponseWriter, r *http.Request, err error)
 }
 
 var (
-	_ http.Handler      = (*handler)(nil)
+	_ conceal.Handler   = (*handler)(nil)
 	_ http.RoundTripper = (*handler)(nil)
 )
 

@@ -93,10 +93,18 @@ func TestSpoofHost(t *testing.T) {
 	}
 }
 
+const withheldHeaders = `date server x-powered-by x-runtime age expires warning x-ratelimit-reset x-request-start
+	x-timer x-response-time server-timing x-envoy-upstream-service-time
+	x-aspnet-version x-aspnetmvc-version x-varnish x-hacker x-nananana x-generator
+	via cache-status x-cache x-cache-hits x-served-by x-server x-backend x-backend-server x-hostname
+	x-host x-upstream x-pantheon-styx-hostname x-styx-req-id x-cloud-trace-context
+	alt-svc strict-transport-security public-key-pins public-key-pins-report-only expect-ct
+	report-to reporting-endpoints nel onion-location`
+
 // TestResponseHeaders checks that headers which identify the target are removed.
 func TestResponseHeaders(t *testing.T) {
 	target := startTarget(t, func(w http.ResponseWriter, _ *http.Request) {
-		for name := range responseNames {
+		for _, name := range strings.Fields(withheldHeaders) {
 			w.Header().Set(name, "telltale")
 		}
 		w.Header().Set("Date", "Mon, 02 Jan 2006 15:04:05 GMT")

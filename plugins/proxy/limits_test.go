@@ -80,7 +80,7 @@ func TestRequestBreaksOff(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	target := startTarget(t, func(http.ResponseWriter, *http.Request) {})
 	w := newWorld(t, &Service{Target: target.URL, RejectInproxy: true})
-	for _, name := range inproxyHeaders {
+	for _, name := range []string{"X-Forwarded-For", "X-Forwarded-Server", "X-Forwarded-Host", "Forwarded"} {
 		if resp, body := w.get("/", name+": x"); resp.StatusCode != http.StatusForbidden || !strings.Contains(body, "I2P only") {
 			t.Errorf("response with %s = %s %q, want 403", name, resp.Status, body)
 		}

@@ -14,8 +14,8 @@ import (
 var errorPageText = map[int]string{
 	http.StatusBadRequest:            "The request was incomplete or malformed.",
 	http.StatusForbidden:             "This site is for I2P only: it is not served to proxies from the web.",
+	http.StatusNotFound:              "This page does not exist.",
 	http.StatusMethodNotAllowed:      "This method is not allowed.",
-	http.StatusPreconditionFailed:    "This site cannot check a condition on a date. Use If-Match with an ETag instead.",
 	http.StatusRequestEntityTooLarge: "The request is too large for this site.",
 	http.StatusTooManyRequests:       "There have been too many requests. Please try again later.",
 	http.StatusBadGateway:            "The site has an internal error. Please try again later.",

@@ -61,8 +61,9 @@ func TestHostIsOneOfTheSitesNames(t *testing.T) {
 		host, want string
 	}{
 		{Service{}, "B32", "B32"},
-		{Service{}, "Blog.Shop.i2p", "blog.shop.i2p"},
-		{Service{}, "shop.i2p:8080", "shop.i2p"},
+		{Service{}, "club.i2p", "B32"},
+		{Service{}, "club.i2p.alt", "B32"},
+		{strict, "Shop.i2p:8080", "shop.i2p"},
 		{Service{}, "alice.example", "B32"},
 		{Service{}, "localhost", "B32"},
 		{Service{}, "a..b.i2p", "B32"},
@@ -90,10 +91,8 @@ func TestWeakSettingsAreLogged(t *testing.T) {
 		warning  string
 		want     bool
 	}{
-		{Service{}, "any .i2p virtual host", true},
-		{Service{Names: []string{"b32"}}, "any .i2p virtual host", false},
 		{Service{}, "host=example.org", true},
-		{Service{Names: []string{"b32"}, WebHosts: []string{"example.org"}}, "WARN", false},
+		{Service{WebHosts: []string{"example.org"}}, "WARN", false},
 		{Service{WebHosts: []string{"*"}}, "every public name", true},
 		{Service{Upgrades: []string{"h2c"}}, "bypass the header filters", true},
 	} {

@@ -251,7 +251,7 @@ func (s *script) run(t *testing.T, keys *i2p.Keys) (o outcome) {
 
 func (s *script) startProxy(ctx context.Context, tasks *sync.WaitGroup, keys *i2p.Keys, target func() net.Conn) (dial func() net.Conn) {
 	n := memNode{ln: memconn.Listen("site"), addr: i2p.NewAddr(keys.Destination, 0)}
-	p := testkit.Must((&Service{Target: "http://127.0.0.1:1"}).prepare())
+	p := testkit.Must((&Service{Target: "http://127.0.0.1:1", Names: []string{"site.i2p"}}).prepare())
 	p.health.log = n.Logger()
 	p.dialSocket = func(context.Context, string, string) (net.Conn, error) { return target(), nil }
 	h := p.handler()
@@ -277,6 +277,7 @@ type memNode struct {
 }
 
 func (n memNode) Listen(uint16) (net.Listener, error) { return n.ln, nil }
+func (n memNode) TagKey() []byte                      { return testTagKey() }
 func (n memNode) Logger() *slog.Logger                { return slog.New(slog.DiscardHandler) }
 
 type memStream struct {

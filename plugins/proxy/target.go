@@ -106,25 +106,18 @@ func (p *proxy) dialFor(ctx context.Context, source netip.Addr, stream net.Conn)
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	var dialer net.Dialer
-	network := p.target.network
 	local := netip.AddrPortFrom(source, 0)
 	switch {
-	case source.IsValid() && network == "udp":
+	case source.IsValid() && p.target.network == "udp":
 		dialer.LocalAddr = net.UDPAddrFromAddrPort(local)
 	case source.IsValid():
 		dialer.LocalAddr = net.TCPAddrFromAddrPort(local)
 	}
-	if p.UniqueLocal {
-		network += "4" // "localhost" may also be ::1
-	}
-	dialSocket := dialer.DialContext
-	if p.dialSocket != nil {
-		dialSocket = p.dialSocket
-	}
-	conn, err := dialSocket(ctx, network, p.target.address)
+	conn, err := p.dialWith(ctx, dialer)
 	if err != nil {
 		return nil, err
 	}
+	p.noteSource(conn)
 	p.health.recordConnection()
 	if err := p.announce(conn, stream); err != nil {
 		conn.Close()

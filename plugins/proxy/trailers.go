@@ -58,20 +58,15 @@ func (v *visit) hasTrailers() bool {
 	return false
 }
 
-// isWithheldTrailer reports whether the visitor never receives a trailer of that name.
-func (v *visit) isWithheldTrailer(name string) bool {
-	return !isTrailerName(name) || v.isWithheld(strings.ToLower(name))
-}
-
 // filterResponseTrailers rewrites the target's trailers for the visitor.
 func (v *visit) filterResponseTrailers(h http.Header) {
-	maps.DeleteFunc(h, func(name string, values []string) bool { return len(values) == 0 || v.isWithheldTrailer(name) })
+	maps.DeleteFunc(h, func(name string, values []string) bool { return len(values) == 0 || !isTrailerName(name) })
 	v.filterResponseFields(h)
 }
 
 // passResponseTrailers filters the names that the proxy's target has announced, and later its trailers.
 func (v *visit) passResponseTrailers(r *http.Response) {
-	maps.DeleteFunc(r.Trailer, func(name string, _ []string) bool { return v.isWithheldTrailer(name) })
+	maps.DeleteFunc(r.Trailer, func(name string, _ []string) bool { return !isTrailerName(name) })
 	r.Body = &targetBody{
 		ReadCloser: r.Body,
 		visit:      v,
@@ -100,12 +95,12 @@ func (b *targetBody) Close() error {
 }
 
 // announceTrailers filters the Trailer field of a handler's response, and returns the names that it has left.
-func (v *visit) announceTrailers(h http.Header) []string {
+func announceTrailers(h http.Header) []string {
 	var names []string
 	for name := range strings.SplitSeq(strings.Join(h["Trailer"], ","), ",") {
 		names = append(names, http.CanonicalHeaderKey(strings.TrimSpace(name)))
 	}
-	names = slices.DeleteFunc(names, v.isWithheldTrailer)
+	names = slices.DeleteFunc(names, func(name string) bool { return !isTrailerName(name) })
 
 	delete(h, "Trailer")
 	if len(names) > 0 {

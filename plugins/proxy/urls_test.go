@@ -16,9 +16,10 @@ const testDate = "Mon, 02 Jan 2006 15:04:05 GMT"
 // Host. names_test.go has the visitors that send the address.
 func filtered(s Service, name, value string) http.Header {
 	s.Target = "http://127.0.0.1:8080"
+	s.Names = []string{"site.i2p"}
 	p := testkit.Must(s.prepare())
 	p.warnedOfRedirect.Store(true)
-	h := http.Header{name: {value}, "Date": {testDate}}
+	h := http.Header{name: {value}}
 	p.newVisit(httptest.NewRequest("GET", "http://site.i2p/", nil)).filterResponse(http.StatusOK, h)
 	return h
 }
@@ -79,37 +80,12 @@ func TestHeaderValues(t *testing.T) {
 		{csp, "img-src https: data: alice.example:* *.alice.example/a/; upgrade-insecure-requests; sandbox allow-forms", "img-src 'self' data: site.i2p site.i2p/a/; sandbox allow-forms"},
 		{csp, "script-src 'nonce-a//b' 'sha256-http//x='; report-uri https://alice.example/r", "script-src 'nonce-a//b' 'sha256-http//x='; report-uri http://site.i2p/r"},
 		{csp, "Upgrade-Insecure-Requests", ""},
-		{"Retry-After", "Mon, 02 Jan 2006 15:04:35 GMT", "30"},
 		{"Set-Cookie", "a=http://alice; Domain=127.0.0.1; Path=/; Secure; SameSite=None; Partitioned", "a=http://alice; Path=/"},
 		{"Set-Cookie", "a=b; domain=.Site.i2p; HttpOnly; SameSite=Lax", "a=b; HttpOnly; SameSite=Lax; Domain=.Site.i2p"},
 		{"Set-Cookie", "__Host-id=1; Secure; Path=/", "i2p-__Host-id=1; Path=/"},
-		{"Set-Cookie", "a=b; expires=Mon, 02-Jan-2006 16:04:04 GMT; Path=/", "a=b; Path=/; Max-Age=3600"},
-		{"Set-Cookie", "a=b; Expires=Mon, 02 Jan 2006 16:04:05 GMT; Max-Age=7", "a=b; Max-Age=7"},
-		{"Set-Cookie", "a=; Expires=Thu, 01 Jan 1970 00:00:01 GMT", "a=; Max-Age=0"},
 	} {
 		if got := filtered(Service{}, test.name, test.from).Get(test.name); got != test.to {
 			t.Errorf("%s: %s\nbecame %s\n  want %s", test.name, test.from, got, test.to)
-		}
-	}
-}
-
-func TestExpires(t *testing.T) {
-	for expires, want := range map[string]string{
-		"Mon, 02 Jan 2006 16:04:05 GMT": "max-age=3600",
-		"Mon, 02 Jan 2006 16:04:06 GMT": "max-age=3600",
-		"Thu, 31 Dec 2037 23:55:55 GMT": "max-age=31536000",
-		"Thu, 01 Jan 1970 00:00:00 GMT": "max-age=0",
-		"0":                             "max-age=0",
-	} {
-		if h := filtered(Service{}, "Expires", expires); h.Get("Cache-Control") != want || h["Expires"] != nil {
-			t.Errorf("Expires: %s became %v, want only Cache-Control: %s", expires, h, want)
-		}
-	}
-	now, _ := parseDate(testDate)
-	for control, want := range map[string]string{"private": "private, max-age=60", "no-store": "no-store", "public, Max-Age=5": "public, Max-Age=5"} {
-		h := http.Header{"Expires": {"Mon, 02 Jan 2006 15:05:05 GMT"}, "Cache-Control": {control}}
-		if replaceExpires(h, now); strings.Join(h["Cache-Control"], ", ") != want || h["Expires"] != nil {
-			t.Errorf("Expires with Cache-Control: %s became %v, want %s", control, h, want)
 		}
 	}
 }
@@ -121,7 +97,7 @@ func FuzzFilterResponse(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, value string) {
-		for _, name := range []string{"Link", "Refresh", "Set-Cookie", "Content-Security-Policy", "Permissions-Policy", "Expires", "X-Other"} {
+		for _, name := range []string{"Link", "Refresh", "Set-Cookie", "Content-Security-Policy", "Permissions-Policy", "X-Other"} {
 			filtered(Service{}, name, value)
 		}
 		got := filtered(Service{}, "Location", "http://alice/"+value).Get("Location")

@@ -27,7 +27,7 @@ func TestConditionsOnDates(t *testing.T) {
 		{method: "GET", header: unmodified + "\r\nRange: bytes=1-", want: fails},
 		{method: "PATCH", header: datedRange, want: fails},
 
-		{method: "PUT", header: unmodified + "\r\nIf-Match: \"v1\"", want: `map[If-Match:["v1"]]`},
+		{method: "PUT", header: unmodified + "\r\nIf-Match: " + sealed(`"v1"`), want: `map[If-Match:["v1"]]`},
 		{method: "PUT", header: unmodified, fileDates: true, want: "map[If-Unmodified-Since:[" + testDate + "]]"},
 		{method: "GET", header: "If-Unmodified-Since: junk", want: "map[]"},
 		{method: "OPTIONS", header: unmodified, want: "map[]"},
@@ -36,7 +36,7 @@ func TestConditionsOnDates(t *testing.T) {
 		{method: "GET", header: datedRange, want: "map[]"},
 		{method: "GET", header: datedRange + `"`, want: "map[]"},
 		{method: "GET", header: "If-Range: \"v1\"\r\n" + datedRange, want: "map[]"},
-		{method: "GET", header: "If-Range: \"v1\"\r\nRange: bytes=1-", want: `map[If-Range:["v1"] Range:[bytes=1-]]`},
+		{method: "GET", header: "Range: bytes=1-\r\nIf-Range: " + sealed(`"v1"`), want: `map[If-Range:["v1"] Range:[bytes=1-]]`},
 	} {
 		var requests atomic.Int32
 		showConditions := func(w http.ResponseWriter, r *http.Request) {

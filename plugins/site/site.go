@@ -29,6 +29,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/lib/statemark"
 	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/protocol/conceal"
 )
 
 // Service serves one directory. Root must be set. In Go, a zero MaxAge selects the default, and -1
@@ -143,7 +144,13 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	return nil
 }
 
+// ConcealOptions implements conceal.Handler. A file's tag is the hash of its content, and no response has a date.
+func (*server) ConcealOptions() conceal.Options {
+	return conceal.Options{FileDates: true, NoDefaultMux: true}
+}
+
 var (
+	_ conceal.Handler  = (*server)(nil)
 	_ backend.Settings = (*Service)(nil)
 	_ http.Handler     = (*handler)(nil)
 )

@@ -45,6 +45,14 @@ http {
 		name: "Apache",
 		config: `LoadModule mpm_prefork_module /usr/lib/apache2/modules/mod_mpm_prefork.so
 LoadModule authz_core_module /usr/lib/apache2/modules/mod_authz_core.so
+LoadModule status_module /usr/lib/apache2/modules/mod_status.so
+LoadModule info_module /usr/lib/apache2/modules/mod_info.so
+<Location /server-status>
+SetHandler server-status
+</Location>
+<Location /server-info>
+SetHandler server-info
+</Location>
 ServerName localhost
 PidFile %[1]s/pid
 ErrorLog %[1]s/log
@@ -89,16 +97,17 @@ func writeDownload(t *testing.T, modified time.Time) string {
 	return dir
 }
 
-// continues reports whether a download from one service would continue at another. It checks a whole file and a range.
+// continues reports whether a download from the service on port 80 would continue at that on port 81. It checks a whole
+// file and a range.
 func continues(t *testing.T, first, heir backend.Service) bool {
-	worlds := []*servicetest.World{servicetest.Start(t, first, servicetest.Options{}), servicetest.Start(t, heir, servicetest.Options{})}
+	world := servicetest.Start(t, backend.Services(first, heir), servicetest.Options{})
 	for _, fields := range []string{"", "Range: bytes=1000-\r\n"} {
 		request := "GET /image.iso HTTP/1.1\r\nHost: site.i2p\r\nAccept-Encoding: gzip\r\nConnection: close\r\n" + fields + "\r\n"
 		var bodies []*download.Body
-		for _, world := range worlds {
+		for _, port := range []uint16{80, 81} {
 			var watcher download.Watcher
 			watcher.NoteRead([]byte(request))
-			response := testkit.Must(send(t.Context(), world.Remote(), world.Address(80), request))
+			response := testkit.Must(send(t.Context(), world.Remote(), world.Address(port), request))
 			body := watcher.NoteWrite(response)
 			if body == nil {
 				t.Fatalf("the response %.300q is no download", response)
@@ -126,7 +135,7 @@ func TestDownloadsOfWebServersNeedEqualFileTimes(t *testing.T) {
 		for offset, want := range map[time.Duration]bool{0: true, time.Hour: false} {
 			heir := server.start(t, writeDownload(t, fileTime.Add(offset)))
 			for _, scheme := range []string{"http://", "tcp://"} {
-				got := continues(t, &proxy.Service{Target: scheme + first, Port: 80}, &proxy.Service{Target: scheme + heir, Port: 80})
+				got := continues(t, &proxy.Service{Target: scheme + first, Port: 80}, &proxy.Service{Target: scheme + heir, Port: 81})
 				if got != want {
 					t.Errorf("%s behind %s, with file times %v apart: the download continues: %v, want %v", server.name, scheme, offset, got, want)
 				}
@@ -137,10 +146,10 @@ func TestDownloadsOfWebServersNeedEqualFileTimes(t *testing.T) {
 
 func TestDownloadsOfSiteContinueWithAnyFileTimes(t *testing.T) {
 	switches.SkipUnlessSlow(t) // transfers megabytes
-	serve := func(modified time.Time) backend.Service {
-		return &site.Service{Root: filepath.Join(writeDownload(t, modified), "www")}
+	serve := func(port uint16, modified time.Time) backend.Service {
+		return &site.Service{Port: port, Root: filepath.Join(writeDownload(t, modified), "www")}
 	}
-	if !continues(t, serve(fileTime), serve(fileTime.Add(time.Hour))) {
+	if !continues(t, serve(80, fileTime), serve(81, fileTime.Add(time.Hour))) {
 		t.Error("the download does not continue, want it to")
 	}
 }

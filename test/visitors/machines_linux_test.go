@@ -35,7 +35,7 @@ func TestNoResponseDependsOnTheMachine(t *testing.T) {
 		ports := map[string]uint16{"site": 80, "proxy": 81, "proxy with spoof-host": 82, "proxy without a target": 83, "backend.HTTP": 84}
 		world := servicetest.Start(t, backend.Services(
 			&site.Service{Port: 80, Root: "public", List: true},
-			&proxy.Service{Port: 81, Target: local, UniqueLocal: true},
+			&proxy.Service{Port: 81, Target: local},
 			&proxy.Service{Port: 82, Target: fmt.Sprintf("http://%s:%d", m.ip, m.port), SpoofHost: m.domain},
 			&proxy.Service{Port: 83, Target: "unix:" + os.Getenv("HOME") + "/missing.sock"},
 			backend.HTTP(84, http.HandlerFunc(echoRequest)),

@@ -18,17 +18,16 @@ import (
 )
 
 func TestNginx(t *testing.T) {
-	compareServers(t, "/etc/nginx/conf.d", "server { listen 80; server_name %s; root /var/www/public; }", "file-time target-exposed",
+	compareServers(t, "/etc/nginx/conf.d", "server { listen 80; server_name %s; root /var/www/public; }", "target-exposed",
 		"/usr/sbin/nginx", "-g", "daemon off;")
 }
 
 func TestApache(t *testing.T) {
-	compareServers(t, "/etc/apache2/sites-enabled", "<VirtualHost *:80>\nServerName %s\nDocumentRoot /var/www/public\n</VirtualHost>", "status-page file-time target-exposed",
+	compareServers(t, "/etc/apache2/sites-enabled", "<VirtualHost *:80>\nServerName %s\nDocumentRoot /var/www/public\n</VirtualHost>", "target-exposed",
 		"/usr/sbin/apache2ctl", "-D", "FOREGROUND")
 }
 
-// etag matches the ETag header, which docs/web-server.md tells operators to disable because it
-// contains a file's modification time.
+// etag matches the ETag header, which is encrypted with each site's own key.
 var etag = regexp.MustCompile(`ETag: (W/)?\\".*?\\"`)
 
 // compareServers runs a web server with Debian's default configuration on both machines, and
@@ -56,7 +55,7 @@ func compareServers(t *testing.T, sites, virtualHost, faults string, server ...s
 			return err == nil && conn.Close() == nil
 		})
 
-		service := &proxy.Service{Target: "http://127.0.0.1:80", UniqueLocal: true}
+		service := &proxy.Service{Target: "http://127.0.0.1:80"}
 		var found []string
 		for _, r := range doctor.Run(t.Context(), doctor.Config{Services: []doctor.Service{{Name: "web", Settings: service}}}).Results {
 			if r.Fault != "" {

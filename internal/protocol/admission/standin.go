@@ -2,6 +2,7 @@ package admission
 
 import (
 	"net/netip"
+	"strings"
 
 	"github.com/onelease/onelease/i2p"
 )
@@ -24,6 +25,22 @@ func LocalStandIn(visitor i2p.Hash, server netip.Addr) netip.Addr {
 			return ip
 		}
 	}
+}
+
+// LoopbackOf returns the IPv4 loopback address at which a host is reached, or zero. Only such a host can be reached
+// from a LocalStandIn. It resolves no name.
+func LoopbackOf(host string) netip.Addr {
+	name := strings.ToLower(strings.TrimSuffix(host, "."))
+	ip, _ := netip.ParseAddr(host)
+	ip = ip.Unmap()
+
+	switch {
+	case name == "localhost", ip == netip.IPv4Unspecified():
+		return netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	case ip.Is4() && ip.IsLoopback():
+		return ip
+	}
+	return netip.Addr{}
 }
 
 // trustedPrefix holds the addresses that servers treat as local: 127.0.0.1 and its neighbours, and

@@ -1,0 +1,36 @@
+package backend
+
+import (
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/protocol/conceal"
+)
+
+// TagKeyOf returns the secret with which HTTP encrypts the ETags of the Service that runs on node. It is the same on all of
+// a site's machines, and after a restart. It is nil if node has none, and HTTP then uses a random one.
+func TagKeyOf(node Node) []byte {
+	if n, ok := node.(interface{ TagKey() []byte }); ok {
+		return n.TagKey()
+	}
+	return nil
+}
+
+// TagKey implements the method that TagKeyOf calls. It derives from the key of stream IDs, which is the one secret that
+// all backends have, even those without the site's keys. They have it once the Host is ready.
+func (h *Host) TagKey() []byte {
+	if ids := h.ids.Load(); ids != nil {
+		return conceal.TagKey(ids.Key())
+	}
+
+	keys, ok := h.cfg.Signer.(*i2p.Keys)
+	if !ok {
+		return nil
+	}
+	secret, err := keys.StreamIDKey()
+	if err != nil {
+		return nil
+	}
+	return conceal.TagKey(secret)
+}
+
+// TagKey implements the method that TagKeyOf calls.
+func (n *pluginNode) TagKey() []byte { return n.tagKey }
