@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/deployment/safeguard"
 	"github.com/onelease/onelease/internal/app/process/clustermember"
 	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
@@ -279,5 +278,5 @@ func serviceLosses(now, next upprocess.SiteConfig) []loss {
 		return []loss{uncheckedLoss(err)}
 	}
 	all := offer{services: before}.losses(offer{services: after})
-	return slices.DeleteFunc(all, func(l loss) bool { return l.name == "services" || safeguard.MachinesMayDiffer(l.name) })
+	return slices.DeleteFunc(all, func(l loss) bool { return l.name == "services" })
 }

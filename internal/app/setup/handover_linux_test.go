@@ -138,7 +138,7 @@ func TestUndoKeepsProtections(t *testing.T) {
 		{"expired block", "", storing(privacy.Change{}, admission.Blocks{{2}: time.Unix(1, 0)}), ""},
 		{"limit", "", addingSetting("max-posts = 3"), "max-posts"},
 		{"inproxy", "", addingSetting("reject-inproxy = true"), "reject-inproxy"},
-		{"names", "", addingSetting("names = ['b32']"), "names"},
+		{"names", "", addingSetting("names = ['b32']"), ""},
 		{"live copy here", "", choosing("east"), ""},
 		{"live copy elsewhere", "", choosing("west"), "one-at-a-time"},
 		{"another target", "", replacing(configFile, ":8080", ":8081"), "services"},

@@ -8,6 +8,7 @@ package safeguard
 
 import (
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -22,10 +23,6 @@ type Loss struct {
 	// Raised means that a limit remains, with a higher value.
 	Raised bool `json:"raised,omitempty"`
 }
-
-// MachinesMayDiffer reports whether one machine of a site may lack the named protection without the operator's
-// consent. That holds for the host names: only their removal needs --drop.
-func MachinesMayDiffer(protection string) bool { return protection == "names" }
 
 // A Service is a service with its settings.
 type Service struct {
@@ -78,10 +75,21 @@ func (s Service) visitors(setting string) admission.List {
 	return list
 }
 
-// restrictsNames reports whether s is a proxy that accepts only some host names.
-func (s Service) restrictsNames() bool {
-	names, _ := s.value("names").([]any)
-	return s.target() != "" && len(names) > 0
+// hasUniqueLocal reports whether s is a proxy whose visitors each get their own source address.
+func (s Service) hasUniqueLocal() bool {
+	if value, isSet := s.value("unique-local").(bool); isSet {
+		return value
+	}
+	target, err := url.Parse(s.target())
+	return err == nil && admission.LoopbackOf(target.Hostname()).IsValid()
+}
+
+// losesUniqueLocal reports whether next turns that off, or gives up an explicit one. The default may follow the target.
+func (s Service) losesUniqueLocal(next Service) bool {
+	if next.target() == "" || !s.hasUniqueLocal() || next.hasUniqueLocal() {
+		return false // without a target, no server sees the source address
+	}
+	return s.value("unique-local") != nil || next.value("unique-local") != nil
 }
 
 func (s Service) hasPortOf(other Service) bool {
@@ -102,15 +110,12 @@ func (s Service) successors(now, next []Service) []Service {
 	})
 }
 
-// The proxy's settings that protect its target: limits, for which 0 means none, and switches. Limits with a default
-// are not guarded. A test of package serviceset classifies every setting.
-var (
-	limits = []string{
-		"streams-per-minute", "streams-per-hour", "streams-per-day",
-		"total-streams-per-minute", "total-streams-per-hour", "total-streams-per-day", "max-posts", "max-total-posts",
-	}
-	switches = []string{"reject-inproxy", "unique-local"}
-)
+// limits are the proxy's limits that protect its target, for which 0 means none. Limits with a default are not
+// guarded. A test of package serviceset classifies every setting.
+var limits = []string{
+	"streams-per-minute", "streams-per-hour", "streams-per-day",
+	"total-streams-per-minute", "total-streams-per-hour", "total-streams-per-day", "max-posts", "max-total-posts",
+}
 
 func (s Service) lossesTo(next Service) (all []Loss) {
 	allowed, nextAllowed := s.visitors("allow"), next.visitors("allow")
@@ -120,11 +125,6 @@ func (s Service) lossesTo(next Service) (all []Loss) {
 	}
 	if !isSubset(s.visitors("block"), next.visitors("block")) {
 		all = append(all, Loss{Name: "blocks", Text: "service " + s.Name + " would admit the visitors in its setting block"})
-	}
-
-	// Without a target there are no virtual hosts to select. A changed list still has only names that the operator chose.
-	if s.restrictsNames() && next.target() != "" && !next.restrictsNames() {
-		all = append(all, Loss{Name: "names", Text: "service " + s.Name + " would lose its setting names, and accept any .i2p host name"})
 	}
 
 	for _, name := range limits {
@@ -137,13 +137,14 @@ func (s Service) lossesTo(next Service) (all []Loss) {
 			})
 		}
 	}
-	for _, name := range switches {
-		if name == "unique-local" && next.target() == "" {
-			continue // no server sees the visitors' source address any more
-		}
-		if s.value(name) == true && next.value(name) != true {
-			all = append(all, Loss{Name: name, Text: "service " + s.Name + " would lose its setting " + name})
-		}
+	loseSetting := func(name string) {
+		all = append(all, Loss{Name: name, Text: "service " + s.Name + " would lose its setting " + name})
+	}
+	if s.value("reject-inproxy") == true && next.value("reject-inproxy") != true {
+		loseSetting("reject-inproxy")
+	}
+	if s.losesUniqueLocal(next) {
+		loseSetting("unique-local")
 	}
 	return all
 }

@@ -9,7 +9,7 @@ import (
 
 func TestRemovedServiceLosesNothing(t *testing.T) {
 	service := func(name string, port int64, target string) Service {
-		return Service{name, tomlconf.Table{"port": port, "target": target}}
+		return Service{name, tomlconf.Table{"port": port, "target": target, "unique-local": false}}
 	}
 	web, files := service("web", 80, "http://127.0.0.1:8080"), service("files", 81, "")
 	web.Settings["unique-local"], web.Settings["max-posts"] = true, int64(5)
@@ -36,10 +36,11 @@ func TestRemovedServiceLosesNothing(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
+func TestUniqueLocalAndNames(t *testing.T) {
 	const (
-		open  = "target = 'http://127.0.0.1:8080'\n"
-		named = open + "names = ['a.i2p']\n"
+		local   = "target = 'http://127.0.0.1:8080'\n"
+		socket  = "target = 'unix:/run/app.sock'\n"
+		on, off = "unique-local = true", "unique-local = false"
 	)
 	services := func(settings string) []Service {
 		table, err := tomlconf.ParseTable(settings)
@@ -50,19 +51,15 @@ func TestNames(t *testing.T) {
 	}
 
 	for _, test := range []struct{ change, now, next, want string }{
-		{"removed", named, open, "names"},
-		{"emptied", named, open + "names = []", "names"},
-		{"removed on another port", named, open + "port = 81", "names"},
-		{"bypassed by TCP", named, "target = 'tcp://127.0.0.1:8080'", "names"},
-		{"capitalized and then removed", open + "Names = ['b32']", open, "names"},
-		{"capitalized", named, open + "Names = ['a.i2p']", ""},
-		{"kept", named, named, ""},
-		{"added", open, named, ""},
-		{"extended", named, open + "names = ['a.i2p', 'b.i2p']", ""},
-		{"replaced", named, open + "names = ['b32']", ""},
-		{"empty and then removed", open + "names = []", open, ""},
-		{"removed with the target", named, "root = 'public'", ""},
-		{"a plugin's own setting", "names = ['alice']", open, ""},
+		{"the default is turned off", local, local + off, "unique-local"},
+		{"it is turned off", local + on, local + "Unique-Local = false", "unique-local"},
+		{"it is given up for another target", local + on, "target = 'http://[::1]'", "unique-local"},
+		{"it is left to the default", local + on, local, ""},
+		{"it stays off", local + off, local + off, ""},
+		{"the default follows the target", local, socket, ""},
+		{"it could not work", socket, socket + off, ""},
+		{"the target is removed", local + on, "root = 'public'", ""},
+		{"names is removed", local + "names = ['a.i2p']", local, ""},
 	} {
 		now := services(test.now)
 		var names []string
@@ -70,7 +67,7 @@ func TestNames(t *testing.T) {
 			names = append(names, loss.Name)
 		}
 		if got := strings.Join(names, " "); got != test.want {
-			t.Errorf("losses if names is %s = %q, want %q", test.change, got, test.want)
+			t.Errorf("losses if %s = %q, want %q", test.change, got, test.want)
 		}
 	}
 }

@@ -53,9 +53,7 @@ func addedProtections(prev, next SiteConfig) (all []string) {
 	before, after := guarded(prev.Services), guarded(next.Services)
 	for _, service := range after {
 		for _, undone := range service.Losses(after, before) { // the protections that a rollback would lose
-			if !safeguard.MachinesMayDiffer(undone.Name) {
-				all = append(all, "site "+next.Called()+": service "+service.Name+": "+undone.Name)
-			}
+			all = append(all, "site "+next.Called()+": service "+service.Name+": "+undone.Name)
 		}
 	}
 	return all

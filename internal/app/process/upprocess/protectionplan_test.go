@@ -24,7 +24,8 @@ func TestNewNamesNeedNotReachEveryMachine(t *testing.T) {
 
 func TestGuardedSettingsNeedDrop(t *testing.T) {
 	for _, test := range []struct{ prev, next, drop string }{
-		{"names = ['b32']", "", "names"},
+		{"", "unique-local = false", "unique-local"},
+		{"names = ['b32']", "", ""},
 		{"names = ['b32']", "names = ['shop.i2p']", ""},
 		{"", "names = ['b32']", ""},
 		{"max-posts = 3", "max-posts = 0", "max-posts"},

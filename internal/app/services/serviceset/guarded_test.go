@@ -18,12 +18,12 @@ import (
 var settingClasses = map[string]struct{ guarded, unguarded string }{
 	"echo": {unguarded: "port kinds max-streams"},
 	"proxy": {
-		guarded: `allow block names reject-inproxy unique-local max-posts max-total-posts
+		guarded: `allow block reject-inproxy unique-local max-posts max-total-posts
 			streams-per-minute streams-per-hour streams-per-day
 			total-streams-per-minute total-streams-per-hour total-streams-per-day`,
 		unguarded: `target port default-port check-interval check-path tls-ca tls-server-name tls-insecure
 			max-per-remote max-body max-requests max-uploads response-timeout post-window post-ban total-post-ban
-			spoof-host web-hosts headers upgrades proxy-protocol no-gzip file-dates`,
+			names spoof-host web-hosts headers upgrades proxy-protocol no-gzip file-dates`,
 	},
 	"sam": {
 		unguarded: `listen udp tls-cert tls-key allow-plain users auth forward-anywhere apart
@@ -54,6 +54,9 @@ func isGuarded(key tomlconf.Key) bool {
 	const target = "http://127.0.0.1:8080"
 	with := safeguard.Service{Settings: tomlconf.Table{"target": target, key.Name: value}}
 	without := safeguard.Service{Settings: tomlconf.Table{"target": target}}
+	if value == true {
+		without.Settings[key.Name] = false // it may be on by default
+	}
 	return len(with.Losses([]safeguard.Service{with}, []safeguard.Service{without})) > 0
 }
 

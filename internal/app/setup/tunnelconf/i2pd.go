@@ -98,9 +98,7 @@ func (t tunnel) i2pdSource(s *service, host string) {
 	default:
 		t.unsupported(source, source.key, "Onelease cannot connect from a fixed address, by which the target may recognize visitors")
 	}
-	if unique {
-		t.uniqueLocal(s, t.find("enableuniquelocal"))
-	}
+	t.uniqueLocal(s, unique, t.find("enableuniquelocal"))
 }
 
 func (t tunnel) i2pdStreams(s *service) {

@@ -193,9 +193,7 @@ func (t tunnel) javaServices(scheme string, common []setting) (all []*service) {
 		if useTLS && port != 443 && port != 22 {
 			s.scheme = withTLS[s.scheme]
 		}
-		if unique {
-			t.uniqueLocal(s, t.find("enableUniqueLocal"))
-		}
+		t.uniqueLocal(s, unique, t.find("enableUniqueLocal"))
 		s.settings = append(s.settings, common...)
 		all = append(all, s)
 	}

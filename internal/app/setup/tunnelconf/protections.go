@@ -163,18 +163,24 @@ func (t tunnel) rateLimits() (all []setting) {
 	return all
 }
 
-// uniqueLocal enables a separate loopback source address for each visitor in the cases where the
-// source router uses one: for a loopback target, and only on Linux.
-func (t tunnel) uniqueLocal(s *service, o *option) {
+// uniqueLocal keeps the addresses from which visitors reach the target. The source router may use a separate one for
+// each visitor, but only for a loopback target on Linux. Otherwise the target may admit only 127.0.0.1.
+func (t tunnel) uniqueLocal(s *service, isOn bool, o *option) {
 	host, _, _ := net.SplitHostPort(s.address)
 	ip, err := netip.ParseAddr(host)
+	isLoopback := admission.LoopbackOf(host).IsValid()
+	isAlias := err != nil && isLoopbackName(host, t.hosts)
+
 	switch {
+	case !isOn:
+		if isLoopback || isAlias {
+			s.set("unique-local", explicit(false))
+			t.notef("visitors reach the target from 127.0.0.1, as before: remove unique-local = false unless the target needs that")
+		}
 	case runtime.GOOS != "linux":
 		t.notef("visitors reach the target from 127.0.0.1: unique-local needs Linux")
-	case host == "localhost" || (ip.Is4() && ip.IsLoopback()):
+	case isLoopback:
 		s.set("unique-local", true)
-	case err != nil && isLoopbackName(host, t.hosts):
-		t.notef("%s is a loopback name, so all visitors now come from 127.0.0.1: write its address instead, and set unique-local", host)
 	case ip.IsLoopback() && o != nil:
 		t.unsupported(o, o.key, "unique-local needs an IPv4 loopback target")
 	}

@@ -19,6 +19,9 @@ type document struct{ strings.Builder }
 func (d *document) comment(text string) { d.WriteString("# " + printable(text) + "\n") }
 func (d *document) table(name string)   { d.WriteString("\n[[" + name + "]]\n") }
 
+// An explicit switch is written even if it is false.
+type explicit bool
+
 // set writes a key with its value. It omits zero values.
 func (d *document) set(key string, value any) {
 	switch v := value.(type) {
@@ -26,6 +29,8 @@ func (d *document) set(key string, value any) {
 		if v != "" {
 			fmt.Fprintf(d, "%s = %s\n", key, quote(v))
 		}
+	case explicit:
+		fmt.Fprintf(d, "%s = %v\n", key, v)
 	case []string:
 		if len(v) > 0 {
 			d.WriteString(key + " = [\n")

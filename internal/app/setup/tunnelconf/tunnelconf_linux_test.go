@@ -311,8 +311,8 @@ func TestSourceRouterSemantics(t *testing.T) {
 		"default POST limits":     {text: javaSite, want: []string{"max-posts = 6", "max-total-posts = 20"}},
 		"no POST limits":          {text: javaSite + "option.i2p.streaming.limitsManuallySet=true\noption.postBanTime=60", unwanted: "post"},
 		"chosen POST limit":       {text: javaSite + "option.maxPosts=3\noption.postCheckTime=120\noption.postBanTime=0\noption.postTotalBanTime=60", want: []string{"max-posts = 3", `post-window = "2m"`, `post-ban = "10s"`}, unwanted: "total-post"},
-		"any source":              {text: i2pdSite + "address = 0.0.0.0", unwanted: "unique-local"},
-		"any UDP source":          {text: strings.Replace(i2pdSite, "http", "udpserver", 1) + "address = ::", unwanted: "unique-local"},
+		"any source":              {text: i2pdSite + "address = 0.0.0.0", want: []string{"\nunique-local = false"}},
+		"any UDP source":          {text: strings.Replace(i2pdSite, "http", "udpserver", 1) + "address = ::", want: []string{"\nunique-local = false"}},
 		"odd key in a client":     {text: oddClient + i2pdSite},
 		"odd key":                 {text: i2pdSite + "password " + secret + " = x", want: []string{"line 6 is not a valid option"}, unwanted: secret},
 		"odd Java lines":          {text: numbered("tunnel.0.") + "tunnel.0.junk\nstray=1\n", want: []string{"line 6 is not a valid option"}},
@@ -324,7 +324,7 @@ func TestSourceRouterSemantics(t *testing.T) {
 		"unknown include": {text: javaSite, options: Options{Include: []string{"other"}}, refused: true, want: []string{"no tunnel has that name"}},
 
 		"container target": {text: strings.Replace(i2pdSite, "127.0.0.1", "web-container", 1), unwanted: "loopback"},
-		"loopback name":    {text: strings.Replace(i2pdSite, "127.0.0.1", "app.localhost", 1), want: []string{"is a loopback name"}},
+		"loopback name":    {text: strings.Replace(i2pdSite, "127.0.0.1", "app.localhost", 1), unwanted: "unique-local"},
 	} {
 		got, ok := d.run(c.options, d.write("tunnels", c.text))
 		if ok == c.refused || (c.unwanted != "" && strings.Contains(got, c.unwanted)) {
