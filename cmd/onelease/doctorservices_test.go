@@ -19,7 +19,7 @@ func TestDoctorExaminesServices(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != "/server-status" {
+		if r.URL.Path != "/nginx_status" {
 			http.NotFound(w, r)
 			return
 		}
@@ -48,7 +48,7 @@ settings = { target = "`+target.URL+`", port = 81 }
 
 	for _, args := range [][]string{{"--proxy", target.URL, "--site", root}, {"--config", config}, {"--dir", state}} {
 		r := try(t, "", append([]string{"doctor", "--quick"}, args...)...)
-		for _, want := range []string{"fail  service proxy: visitors can read /server-status", "a2dismod status", "fail  service site: up.toml in " + root} {
+		for _, want := range []string{"fail  service proxy: visitors can read /nginx_status", "restrict it to 127.0.0.1", "fail  service site: up.toml in " + root} {
 			if r.code != exitFailed || !strings.Contains(r.stdout, want) {
 				t.Errorf("doctor %q exited with %d and printed:\n%s\nwant a failure with %q", args, r.code, r.stdout, want)
 			}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
@@ -33,12 +34,11 @@ var plantedInService = map[string]func(t *testing.T, cfg *Config){
 	},
 	"target-down": answerWith(func(w http.ResponseWriter, _ *http.Request) bool { panic(http.ErrAbortHandler) }),
 	"status-page": answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		return r.URL.Path == "/server-status" && respond(w, http.StatusOK, "uptime: 3 days")
+		return r.URL.Path == "/nginx_status" && respond(w, http.StatusOK, "uptime: 3 days")
 	}),
 	"machine-named": answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 		return r.URL.Path == "/../.." && respond(w, http.StatusBadRequest, "Server at alice.example Port 80")
 	}),
-	"file-time": withTag(`"65920080-6"`),
 	"virtual-host": answerWith(func(w http.ResponseWriter, r *http.Request) bool {
 		return r.Host == "alice.example" && respond(w, http.StatusOK, "the public site")
 	}),
@@ -63,47 +63,6 @@ func respond(w http.ResponseWriter, status int, body string) bool {
 	w.WriteHeader(status)
 	io.WriteString(w, body)
 	return true
-}
-
-func withTag(tag string) func(*testing.T, *Config) {
-	return answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
-		w.Header().Set("Etag", tag)
-		return false
-	})
-}
-
-func TestFileTimeInETag(t *testing.T) {
-	for tag, want := range map[string]int{
-		`"65920080-6"`:                           1, // nginx
-		`"29cd-60dd710212000"`:                   1, // Apache
-		`W/"6-18cc251f400"`:                      1, // Express
-		`"1704067200.25-44-123456789"`:           1, // Flask
-		`"1-29cd"`:                               0, // a store that resets all times
-		`"65920080-8f1c-4b6e-9d3a-0242ac120002"`: 0,
-		`"659200808f00b204e9800998ecf8427e-2"`:   0,
-	} {
-		if report := withService(t, withTag(tag)); report.Warned != want {
-			t.Errorf("ETag %s: results = %+v, want %d warnings", tag, report.Results, want)
-		}
-	}
-}
-
-// TestFileTimeBehindARedirect covers a server that redirects / to its index file.
-func TestFileTimeBehindARedirect(t *testing.T) {
-	report := withService(t, answerWith(func(w http.ResponseWriter, r *http.Request) bool {
-		switch r.URL.Path {
-		case "/":
-			w.Header().Set("Location", "/index.html")
-			return respond(w, http.StatusFound, "")
-		case "/index.html":
-			w.Header().Set("Etag", `"65920080-6"`)
-			return respond(w, http.StatusOK, "home")
-		}
-		return false
-	}))
-	if report.Warned != 1 {
-		t.Errorf("results = %+v, want a warning of the ETag of /index.html", report.Results)
-	}
 }
 
 func listeningAt(addr string) func(string, uint16) ([]netip.Addr, error) {
@@ -142,9 +101,25 @@ func withService(t *testing.T, plant func(*testing.T, *Config)) Report {
 	return Run(t.Context(), cfg)
 }
 
+// TestStatusPageRestrictedToOneAddress follows the remedy for the fault status-page.
+func TestStatusPageRestrictedToOneAddress(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("unique-local needs Linux")
+	}
+	report := withService(t, answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+		return r.URL.Path == "/nginx_status" && strings.HasPrefix(r.RemoteAddr, "127.0.0.1:") && respond(w, http.StatusOK, "uptime: 3 days")
+	}))
+	if report.Failed > 0 {
+		t.Errorf("results = %+v, want no failure", report.Results)
+	}
+}
+
 func TestHarmlessServices(t *testing.T) {
 	for name, plant := range map[string]func(*testing.T, *Config){
 		"ordinary": func(*testing.T, *Config) {},
+		"Apache's status page, which the proxy refuses": answerWith(func(w http.ResponseWriter, r *http.Request) bool {
+			return r.URL.Path == "/server-status" && respond(w, http.StatusOK, "uptime: 3 days")
+		}),
 		"one page for all paths": answerWith(func(w http.ResponseWriter, _ *http.Request) bool {
 			return respond(w, http.StatusOK, "<div id=app></div>")
 		}),

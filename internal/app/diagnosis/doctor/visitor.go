@@ -29,9 +29,9 @@ const (
 	missingPath = "/onelease-doctor-missing"
 )
 
-// statusPaths are the paths of pages that servers restrict to local clients. Visitors can reach
-// them, because the proxy connects from a local address.
-var statusPaths = []string{"/server-status", "/server-info", "/nginx_status", "/metrics", "/debug/pprof/"}
+// statusPaths are the paths of pages that servers restrict to local clients. Visitors reach them if the
+// server trusts all local addresses. The proxy itself refuses Apache's.
+var statusPaths = []string{"/nginx_status", "/metrics", "/debug/pprof/"}
 
 // A visitor sends requests through a private instance of a proxy service. It receives the same
 // responses as real visitors, without using the I2P network.
@@ -118,7 +118,6 @@ func (r *run) examineResponses(ctx context.Context, name string, s proxy.Service
 		stable = home.sameAs(v.fetch(ctx, "/"), "")
 		missing := v.fetch(ctx, missingPath)
 		results = append(v.findStatusPages(ctx, name, missing), r.findNames(ctx, v, name, home, missing)...)
-		results = append(results, findFileTime(name, home, v.fetch(ctx, "/index.html"))...)
 	})
 	if err != nil && results == nil {
 		return unknown(checkService, name, err.Error())
