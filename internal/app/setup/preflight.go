@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/nodedir"
 	"github.com/onelease/onelease/internal/lib/userfile"
@@ -36,6 +37,7 @@ func (p *Plan) preflight(ctx context.Context) error {
 	if !p.host.clockIsSynchronized() {
 		p.notef("the clock is not synchronized, and I2P fails once it is a minute off: install systemd-timesyncd or chrony")
 	}
+	p.examineTargets(ctx)
 	if p.Empty() {
 		return nil
 	}
@@ -49,6 +51,30 @@ func (p *Plan) preflight(ctx context.Context) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// examineTargets notes what the doctor finds about the proxies' targets. No finding stops the setup, since each is
+// about another program, and a server tunnel has it too.
+func (p *Plan) examineTargets(ctx context.Context) {
+	var cfg doctor.Config
+	for _, s := range p.config.AllSites() {
+		for _, service := range s.Services {
+			description, _ := service.Describe() // Config.Check has accepted the settings
+			settings, _ := description.Open()
+			if builtin, ok := settings.(*proxy.Service); ok {
+				cfg.Services = append(cfg.Services, doctor.Service{Name: "site " + nameOf(s) + ", target " + builtin.Target, Settings: builtin})
+			}
+		}
+	}
+	if cfg.Services == nil {
+		return
+	}
+
+	for _, result := range p.host.doctor(ctx, cfg).Results {
+		if result.Fault != "" {
+			p.notef("%s: %s: %s. %s", result.State, result.On, result.Found, result.Cure)
+		}
+	}
 }
 
 // unitPath is where systemd's units find programs. The caller's PATH may differ.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"syscall"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
 	"github.com/onelease/onelease/internal/app/process/sitestate"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/services/serviceset"
@@ -47,6 +50,31 @@ func (m *machine) joining() Options {
 	token := testkit.Must(testkit.Must(pki.NewCA(id)).NewToken(pki.MachineIdentity(id), []string{"10.0.0.1:7660"}, time.Now().Add(time.Hour)))
 	m.write("/token", token.Text(), 0o600)
 	return Options{Cluster: "10.0.0.2:7660", Join: m.path("/token"), Proxy: "http://127.0.0.1:8080"}
+}
+
+func TestPlanShowsFindingsAboutATarget(t *testing.T) {
+	const finding = "Note: fail: site main, target URL: visitors can read /metrics. Disable it"
+	for _, isPublic := range []bool{true, false} {
+		target := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/metrics" || !isPublic {
+				http.NotFound(w, r)
+			}
+		}))
+		defer target.Close()
+
+		m := newMachine(t)
+		m.doctor = func(ctx context.Context, cfg doctor.Config) doctor.Report {
+			cfg.Hostnames = func() []string { return []string{"annex7"} }
+			return doctor.Run(ctx, cfg)
+		}
+		var out strings.Builder
+		testkit.Must(m.Plan(t.Context(), Options{Proxy: target.URL})).Describe(&out)
+
+		got := strings.ReplaceAll(out.String(), target.URL, "URL")
+		if strings.Contains(got, finding) != isPublic || strings.Contains(got, ", target URL") != isPublic {
+			t.Errorf("plan =\n%s\nwant the note %q: %v", got, finding, isPublic)
+		}
+	}
 }
 
 func TestForeseeableFailuresChangeNothing(t *testing.T) {
