@@ -22,6 +22,7 @@ func (i *instance) duty() *pluginpb.Duty {
 		OneAtATime: d.OneAtATime,
 		Candidate:  d.Candidate,
 		Address:    backend.AddressOf(i.s.node),
+		TagKey:     backend.TagKeyOf(i.s.node),
 	}
 }
 

@@ -200,7 +200,6 @@ func (i *instance) startMessage() *pluginpb.ToPlugin {
 		Settings:    i.spec.settings,
 		Name:        i.s.cfg.Name,
 		Failover:    backend.HasFailover(i.s.node),
-		TagKey:      backend.TagKeyOf(i.s.node),
 		Debug:       i.log.Enabled(context.Background(), slog.LevelDebug),
 	}}}
 }

@@ -590,10 +590,7 @@ type Start struct {
 	// promptly.
 	Failover bool `protobuf:"varint,7,opt,name=failover,proto3" json:"failover,omitempty"`
 	// duty holds until the next Duty message.
-	Duty *Duty `protobuf:"bytes,8,opt,name=duty,proto3" json:"duty,omitempty"`
-	// tag_key is a secret for encrypting ETags, and is the same on all of the site's machines. It may be
-	// empty, and a plugin may ignore it.
-	TagKey        []byte `protobuf:"bytes,9,opt,name=tag_key,json=tagKey,proto3" json:"tag_key,omitempty"`
+	Duty          *Duty `protobuf:"bytes,8,opt,name=duty,proto3" json:"duty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -684,13 +681,6 @@ func (x *Start) GetDuty() *Duty {
 	return nil
 }
 
-func (x *Start) GetTagKey() []byte {
-	if x != nil {
-		return x.TagKey
-	}
-	return nil
-}
-
 // Duty describes which visitors the service gets. It is sent after each change, and a plugin may
 // ignore it.
 type Duty struct {
@@ -707,7 +697,10 @@ type Duty struct {
 	OneAtATime bool `protobuf:"varint,5,opt,name=one_at_a_time,json=oneAtATime,proto3" json:"one_at_a_time,omitempty"`
 	// address is the host name that visitors use: a b33 address for a private site, and otherwise the
 	// b32 address.
-	Address       string `protobuf:"bytes,6,opt,name=address,proto3" json:"address,omitempty"`
+	Address string `protobuf:"bytes,6,opt,name=address,proto3" json:"address,omitempty"`
+	// tag_key is a secret for encrypting ETags, and is the same on all of the site's machines. It is
+	// empty until the host has it.
+	TagKey        []byte `protobuf:"bytes,7,opt,name=tag_key,json=tagKey,proto3" json:"tag_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -782,6 +775,13 @@ func (x *Duty) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *Duty) GetTagKey() []byte {
+	if x != nil {
+		return x.TagKey
+	}
+	return nil
 }
 
 // Working delays a planned move of the site, for up to 8 s. It is optional. A plugin sends it with active
@@ -1622,7 +1622,7 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\brequests\x18\x11 \x01(\v2\x1c.onelease.plugin.v1.RequestsH\x00R\brequests\x127\n" +
 	"\aworking\x18\x12 \x01(\v2\x1b.onelease.plugin.v1.WorkingH\x00R\aworking\x12J\n" +
 	"\x0euses_directory\x18\x13 \x01(\v2!.onelease.plugin.v1.UsesDirectoryH\x00R\rusesDirectoryB\t\n" +
-	"\amessage\"\x89\x02\n" +
+	"\amessage\"\xf0\x01\n" +
 	"\x05Start\x12 \n" +
 	"\vdestination\x18\x01 \x01(\fR\vdestination\x12\x1f\n" +
 	"\vdata_socket\x18\x02 \x01(\tR\n" +
@@ -1632,8 +1632,7 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x14\n" +
 	"\x05debug\x18\x06 \x01(\bR\x05debug\x12\x1a\n" +
 	"\bfailover\x18\a \x01(\bR\bfailover\x12,\n" +
-	"\x04duty\x18\b \x01(\v2\x18.onelease.plugin.v1.DutyR\x04duty\x12\x17\n" +
-	"\atag_key\x18\t \x01(\fR\x06tagKey\"\xb8\x01\n" +
+	"\x04duty\x18\b \x01(\v2\x18.onelease.plugin.v1.DutyR\x04duty\"\xd1\x01\n" +
 	"\x04Duty\x12\x1d\n" +
 	"\n" +
 	"not_chosen\x18\x01 \x01(\bR\tnotChosen\x12\x18\n" +
@@ -1642,7 +1641,8 @@ const file_backend_pluginpb_plugin_proto_rawDesc = "" +
 	"\tcandidate\x18\x04 \x01(\bR\tcandidate\x12!\n" +
 	"\rone_at_a_time\x18\x05 \x01(\bR\n" +
 	"oneAtATime\x12\x18\n" +
-	"\aaddress\x18\x06 \x01(\tR\aaddress\"!\n" +
+	"\aaddress\x18\x06 \x01(\tR\aaddress\x12\x17\n" +
+	"\atag_key\x18\a \x01(\fR\x06tagKey\"!\n" +
 	"\aWorking\x12\x16\n" +
 	"\x06active\x18\x01 \x01(\bR\x06active\"\x0f\n" +
 	"\rUsesDirectory\"Q\n" +

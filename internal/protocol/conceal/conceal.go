@@ -38,7 +38,7 @@ type Site struct {
 	tags    *tagCipher
 }
 
-// NewSite returns the filters for h. They call tagKey when they first need it, and use a random key if its result is empty.
+// NewSite returns the filters for h. They use a random key for tags until tagKey returns one.
 func NewSite(h http.Handler, tagKey func() []byte) *Site {
 	s := &Site{handler: h, tags: newTagCipher(tagKey)}
 	if h, ok := h.(Handler); ok {

@@ -80,6 +80,18 @@ func TestSitesShareNoTags(t *testing.T) {
 	}
 }
 
+// TestKeyMayArriveLate covers a health check that precedes a backend's first contact with its cluster.
+func TestKeyMayArriveLate(t *testing.T) {
+	var key []byte
+	tags := newTagCipher(func() []byte { return key })
+	early := tags.seal(`"v1"`)
+
+	key = TagKey([]byte("a"))
+	if got, want := tags.seal(`"v1"`), newExchange("a").Site.tags.seal(`"v1"`); got != want || early == `"v1"` {
+		t.Errorf("tags before and with the key = %s and %s, want an encrypted one and %s", early, got, want)
+	}
+}
+
 func TestConditionsOnTags(t *testing.T) {
 	const fails = "412"
 	for _, test := range []struct{ method, name, value, want string }{

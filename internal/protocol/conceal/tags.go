@@ -25,15 +25,18 @@ const (
 // the first 16 bytes of the tag's HMAC-SHA256 authenticate it, and are the IV of AES-CTR. It must not change,
 // or downloads would not continue between two releases.
 type tagCipher struct {
-	keys func() tagKeys
-
-	seed           maphash.Seed
-	sealed, opened tagCache
+	secret func() []byte
+	// final is nil until secret has had a result. Until then the keys are interim.
+	final   atomic.Pointer[tagKeys]
+	interim func() *tagKeys
 }
 
 type tagKeys struct {
 	mac   []byte
 	block cipher.Block
+
+	seed           maphash.Seed
+	sealed, opened tagCache
 }
 
 // A tagCache holds recent results by the hash of their input. It saves most of the time that the filters take.
@@ -41,19 +44,30 @@ type tagCache [256]atomic.Pointer[tagPair]
 
 type tagPair struct{ input, output string }
 
-func newTagCipher(key func() []byte) *tagCipher {
+func newTagCipher(secret func() []byte) *tagCipher {
 	return &tagCipher{
-		keys: sync.OnceValue(func() tagKeys { return newTagKeys(key()) }),
-		seed: maphash.MakeSeed(),
+		secret:  secret,
+		interim: sync.OnceValue(func() *tagKeys { return newTagKeys([]byte(rand.Text())) }),
 	}
 }
 
-func newTagKeys(secret []byte) tagKeys {
-	if len(secret) == 0 {
-		secret = []byte(rand.Text())
+func (t *tagCipher) keys() *tagKeys {
+	if keys := t.final.Load(); keys != nil {
+		return keys
 	}
+
+	secret := t.secret()
+	if len(secret) == 0 {
+		return t.interim()
+	}
+	keys := newTagKeys(secret)
+	t.final.Store(keys)
+	return keys
+}
+
+func newTagKeys(secret []byte) *tagKeys {
 	block, _ := aes.NewCipher(sum(secret, "encryption")) // the length is valid
-	return tagKeys{mac: sum(secret, "authentication"), block: block}
+	return &tagKeys{mac: sum(secret, "authentication"), block: block, seed: maphash.MakeSeed()}
 }
 
 // TagKey derives the key for NewSite from another secret of the site, which it does not reveal.
@@ -66,28 +80,32 @@ func sum(key []byte, text string) []byte {
 }
 
 // seal returns the tag that visitors get.
-func (t *tagCipher) seal(tag string) string { return t.cached(&t.sealed, tag, tagKeys.seal) }
+func (t *tagCipher) seal(tag string) string {
+	k := t.keys()
+	return k.cached(&k.sealed, tag, (*tagKeys).seal)
+}
 
 // open reverses seal. It reports false for any tag that seal has not returned, apart from its weakness.
 func (t *tagCipher) open(sealed string) (tag string, ok bool) {
-	tag = t.cached(&t.opened, sealed, tagKeys.open)
+	k := t.keys()
+	tag = k.cached(&k.opened, sealed, (*tagKeys).open)
 	return tag, tag != ""
 }
 
-func (t *tagCipher) cached(cache *tagCache, input string, convert func(tagKeys, string) string) string {
-	slot := &cache[maphash.String(t.seed, input)%uint64(len(cache))]
+func (k *tagKeys) cached(cache *tagCache, input string, convert func(*tagKeys, string) string) string {
+	slot := &cache[maphash.String(k.seed, input)%uint64(len(cache))]
 	if pair := slot.Load(); pair != nil && pair.input == input {
 		return pair.output
 	}
 
-	output := convert(t.keys(), input)
+	output := convert(k, input)
 	if len(input) <= maxCachedTag {
 		slot.Store(&tagPair{strings.Clone(input), output})
 	}
 	return output
 }
 
-func (k tagKeys) seal(tag string) string {
+func (k *tagKeys) seal(tag string) string {
 	before, plain, after := splitTag(strings.TrimSpace(tag))
 	if plain == "" {
 		return before + after
@@ -101,7 +119,7 @@ func (k tagKeys) seal(tag string) string {
 }
 
 // open returns "" unless the tag is authentic.
-func (k tagKeys) open(tag string) string {
+func (k *tagKeys) open(tag string) string {
 	before, text, after := splitTag(tag)
 	sealed, err := base64.RawURLEncoding.Strict().DecodeString(text)
 	if err != nil || len(sealed) <= aes.BlockSize {
