@@ -121,6 +121,9 @@ func TestImport(t *testing.T) {
 		})
 	}
 	for i, after := range visitAll(secondVisitor) {
+		if visits[i].answers == "store" { // unlike i2pd, the proxy replaces a Host that is not the site's
+			before[i] = strings.Replace(before[i], "for asked.i2p", "for "+keys["shop"].Destination.Base32(), 1)
+		}
 		if t.Logf("%+v: %.150s", visits[i], after); after != before[i] || (after == "refused") != (visits[i].answers == "") {
 			t.Errorf("visit %+v differs\nwith i2pd:     %s\nwith Onelease: %s", visits[i], before[i], after)
 		}
