@@ -170,6 +170,7 @@ await_long() {
 }
 
 ready() { onelease status --admin "unix:/run/onelease/$1.sock"; }
+last_stop_has() { grep -a 'sites draining' /result/nodes | tail -n 1 | grep -F "$1"; }
 shows() { systemctl show -p "$2" --value "$1"; }
 join() { as onelease cluster invite --dir b1 --role "$2" --name "$1" 2>/dev/null | as onelease cluster join --dir "$1" "${@:3}" >/dev/null; }
 

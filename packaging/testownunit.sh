@@ -90,6 +90,7 @@ restart_with_slow_saves() {
 saves_at_a_restart() {
 	local name
 	restart_with_slow_saves
+	last_stop_has restart=true || fail "the restart was not announced"
 	for name in "${plugins[@]}"; do
 		[ "$(saves_of "$name")" = 1 ] || fail "$name has not saved at a restart"
 	done

@@ -66,6 +66,7 @@ inside() {
 	exhausts
 	ends "$site"
 	grows "$site"
+	announces_restarts
 
 	systemctl restart onelease-sam && fail "a bridge with a mistake in its file starts"
 	[ "$(shows onelease-sam ActiveState) $(shows onelease-sam ExecMainStatus)" = "failed 2" ] || fail "it does not end with 2"
@@ -244,6 +245,17 @@ grows() {
 	onelease status --admin unix:/run/onelease/second.sock | grep "$1" || fail "the second machine serves another address"
 }
 
+# announces_restarts: the process can distinguish a restart from a stop.
+announces_restarts() {
+	local unit=onelease-up@second action
+	for action in restart try-restart; do
+		systemctl "$action" $unit
+		last_stop_has restart=true || fail "$action was not announced"
+	done
+	systemctl stop $unit
+	last_stop_has restart=false || fail "a stop was announced as a restart"
+}
+
 open_stream() { curl -sS --unix-socket /run/onelease/site.sock http://onelease/metrics | grep '^onelease_streams_open.* [1-9]'; }
 
 # hangs: a silent node is killed and started again.
@@ -273,7 +285,7 @@ crashes() {
 	cp /etc/onelease/sam.toml /tmp/sam.toml
 	sed -i /^junk/d /etc/onelease/sam.toml
 	for unit in "${units[@]}"; do edit "$unit" RestartSec=0; done
-	for signal in USR2 PWR SEGV; do
+	for signal in ALRM PWR SEGV; do
 		for unit in "${units[@]}"; do
 			was=$(shows "$unit" MainPID)
 			kill "-$signal" "$was"

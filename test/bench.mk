@@ -62,6 +62,6 @@ bench-disturbances: routers ## Pauses, cuts, restarts and wrong clocks, beside a
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -v -timeout 0 -run '^$$' -bench '^BenchmarkDisturbances$$' -benchtime 1x ./test/wan -args -layouts all $(ARGS)
 
 .PHONY: bench-observer
-bench-observer: ## Can an observer count a site's routers? 20 minutes; flags in ARGS, see go doc ./test/observer
+bench-observer: ## Can an observer count a site's routers, or tell a lost machine from a failed tunnel? 30 minutes; flags in ARGS, see go doc ./test/observer
 	$(PROGRAM) go test -vet=off -c -o bin/observer.test ./test/observer
-	$(LONG) GOMAXPROCS=1 GOGC=400 bin/observer.test -test.run '^TestSoakInvisibility$$' -sites 48 $(ARGS)
+	$(LONG) GOMAXPROCS=1 GOGC=400 bin/observer.test -test.run '^TestSoak(Losses|Invisibility)$$' -losses 240 -sites 48 $(ARGS)

@@ -3734,6 +3734,7 @@ type RouterOrders struct {
 	Edges         bool            `protobuf:"varint,15,opt,name=edges,proto3" json:"edges,omitempty"`                                  // a router of the Destination is behind an edge
 	Supply        bool            `protobuf:"varint,16,opt,name=supply,proto3" json:"supply,omitempty"`                                // always set: the router builds inbound tunnels for the LeaseSet only on order
 	TunnelOrders  *TunnelOrders   `protobuf:"bytes,17,opt,name=tunnel_orders,json=tunnelOrders,proto3" json:"tunnel_orders,omitempty"` // unset until the leader knows the router's tunnels
+	StopNoted     bool            `protobuf:"varint,18,opt,name=stop_noted,json=stopNoted,proto3" json:"stop_noted,omitempty"`         // the leader has the report that the router's machine is stopping
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3878,6 +3879,13 @@ func (x *RouterOrders) GetTunnelOrders() *TunnelOrders {
 		return x.TunnelOrders
 	}
 	return nil
+}
+
+func (x *RouterOrders) GetStopNoted() bool {
+	if x != nil {
+		return x.StopNoted
+	}
+	return false
 }
 
 // TunnelOrders lists all inbound tunnels that a router should build or keep for the LeaseSet.
@@ -5056,7 +5064,7 @@ type OwnerReport_Route struct {
 	Error         string                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	Suspected     bool                   `protobuf:"varint,5,opt,name=suspected,proto3" json:"suspected,omitempty"`
 	Drained       bool                   `protobuf:"varint,6,opt,name=drained,proto3" json:"drained,omitempty"`                      // for as long as this backend is the owner
-	Unlisted      bool                   `protobuf:"varint,7,opt,name=unlisted,proto3" json:"unlisted,omitempty"`                    // the drain is fast
+	Unlisted      bool                   `protobuf:"varint,7,opt,name=unlisted,proto3" json:"unlisted,omitempty"`                    // the drain is fast, or a leader has withdrawn the leases before the router went down
 	AwaitedMs     int64                  `protobuf:"varint,8,opt,name=awaited_ms,json=awaitedMs,proto3" json:"awaited_ms,omitempty"` // what remains of the last order of that name, for the next leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5531,7 +5539,7 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\bToRouter\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\x06orders\x18\x02 \x01(\v2!.onelease.control.v1.RouterOrdersR\x06orders\x12<\n" +
-	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\x88\x04\n" +
+	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\xa7\x04\n" +
 	"\fRouterOrders\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aprogram\x18\x02 \x01(\x04R\aprogram\x12\x18\n" +
@@ -5551,7 +5559,9 @@ const file_balancer_controlpb_control_proto_rawDesc = "" +
 	"\tlease_set\x18\x0e \x01(\v2#.onelease.control.v1.LeaseSetStatusR\bleaseSet\x12\x14\n" +
 	"\x05edges\x18\x0f \x01(\bR\x05edges\x12\x16\n" +
 	"\x06supply\x18\x10 \x01(\bR\x06supply\x12F\n" +
-	"\rtunnel_orders\x18\x11 \x01(\v2!.onelease.control.v1.TunnelOrdersR\ftunnelOrdersJ\x04\b\x06\x10\a\"\xa1\x01\n" +
+	"\rtunnel_orders\x18\x11 \x01(\v2!.onelease.control.v1.TunnelOrdersR\ftunnelOrders\x12\x1d\n" +
+	"\n" +
+	"stop_noted\x18\x12 \x01(\bR\tstopNotedJ\x04\b\x06\x10\a\"\xa1\x01\n" +
 	"\fTunnelOrders\x12?\n" +
 	"\x06orders\x18\x01 \x03(\v2'.onelease.control.v1.TunnelOrders.OrderR\x06orders\x1aP\n" +
 	"\x05Order\x12\x0e\n" +

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/internal/cluster/pki"
 	"github.com/onelease/onelease/internal/lib/localrpc"
 	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/protocol/mimic"
 )
 
 // startControl connects the Site to its balancers, or starts one.
@@ -51,7 +52,7 @@ func (s *Site) startBalancer() error {
 	}
 	config.OwnRouters = spec.OwnRouters()
 	if config.OwnRouters && spec.Dir != "" {
-		config.Policy.Leases = cmp.Or(config.Policy.Leases, defaultLeases(spec.Dir))
+		config.Policy.Leases = cmp.Or(config.Policy.Leases, mimic.Tunnels)
 		s.clearStaleDrains()
 	}
 	b, err := balancer.New(config)

@@ -225,10 +225,7 @@ func (d *Hosted) spec(o Opening) (Spec, error) {
 		b.Session = d.options.divide(&b.Policy, len(spec.Routers))
 		return spec, nil
 	}
-	// Release 0.2 listed at least one lease of each router. That rule still applies to
-	// supplied keys, and to clients that request fewer tunnels than there are routers.
 	quantity, _ := strconv.Atoi(d.options.session["inbound.quantity"]) // validated by parseOptions
-	b.ListAll = b.Policy.Leases == 0 && (d.keysSupplied || quantity > 0)
 	b.Policy.Leases = cmp.Or(quantity, b.Policy.Leases, mimic.Tunnels)
 	spec.Routers = h.cfg.Routers
 	b.Session = d.options.divide(&b.Policy, len(h.cfg.Routers))

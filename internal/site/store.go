@@ -5,12 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/mimic"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -39,27 +37,7 @@ func (s *Site) openStore() (err error) {
 	if spec.Keys == nil {
 		spec.Keys, err = storedKeys(spec.Dir, fresh)
 	}
-	if err == nil && fresh && spec.OwnRouters() {
-		err = UseDefaultLeases(spec.Dir)
-	}
 	return err
-}
-
-// fiveLeasesFile is a marker file for a site that lists five leases by default, however many
-// routers it has. A site created by release 0.2 has no marker and keeps listing a lease of
-// each router, because a change would be visible in the netDB.
-const fiveLeasesFile = "five-leases"
-
-// UseDefaultLeases marks a new directory as that of a site that lists five leases by default.
-func UseDefaultLeases(dir string) error {
-	return os.WriteFile(filepath.Join(dir, fiveLeasesFile), nil, 0o600)
-}
-
-func defaultLeases(dir string) int {
-	if _, err := os.Stat(filepath.Join(dir, fiveLeasesFile)); err != nil {
-		return 0
-	}
-	return mimic.Tunnels
 }
 
 // clearStaleDrains returns the configured routers to service if all of them are drained.

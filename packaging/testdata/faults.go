@@ -12,7 +12,7 @@ import (
 
 func init() {
 	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGPWR)
+	signal.Notify(signals, syscall.SIGUSR1, syscall.SIGALRM, syscall.SIGPWR)
 	go misbehave(signals)
 }
 
@@ -23,7 +23,7 @@ func misbehave(signals <-chan os.Signal) {
 		for range 2048 { // MiB; the limit protects a machine whose cgroup does not
 			leak = append(leak, bytes.Repeat([]byte{1}, 1<<20))
 		}
-	case syscall.SIGUSR2:
+	case syscall.SIGALRM:
 		panic("a bug")
 	case syscall.SIGPWR:
 		new(sync.Mutex).Unlock() // a fatal error

@@ -216,8 +216,6 @@ var plans = map[string]Plan{
 		},
 	},
 	"docs/upgrading.md": {Notes: []Note{
-		{Of: "sudo onelease drain", Not: "TestDrainHidesUpgrade follows this recipe"},
-		{Of: "sudo onelease undrain", Not: "TestDrainHidesUpgrade follows this recipe"},
 		{Of: "sudo", Each: true, Not: "it needs the package and a cluster under systemd, as in packaging/testedge.sh"},
 		{Of: "onelease drain", Not: drainWaits},
 		{Of: "onelease undrain", Not: "it follows the drain; docs/quickstart.md runs it"},

@@ -67,6 +67,53 @@ func TestQuickRestartDoesNotShow(t *testing.T) {
 	})
 }
 
+// TestBusyRestartDoesNotShow also checks that the exit waits for the leader's confirmation, and not for its timeout.
+func TestBusyRestartDoesNotShow(t *testing.T) {
+	forLeaderAndFollower(t, func(c *webCluster, m *mt.Machine) {
+		m.File.DrainLimit = "3m"
+		began := time.Now()
+		m.AnnounceRestart()
+		m.Stop()
+		if took := time.Since(began); took >= 2*time.Second {
+			c.t.Errorf("the stop of an idle machine took %v, want under 2s", took)
+		}
+		testkit.Check(c.t, m.Start())
+		time.Sleep(30 * time.Second)
+
+		idle := c.newIdleVisitor()
+		published, held := c.Lookup(c.site), idle.LeaseSet(c.site)
+		download := c.startDownload(m)
+		testkit.Check(c.t, m.Restart())
+		time.Sleep(time.Minute)
+
+		if err := <-download; err != nil {
+			c.t.Errorf("download: %v", err)
+		}
+		if got := c.Lookup(c.site); !got.Published.Equal(published.Published) {
+			c.t.Errorf("the netDB has a LeaseSet of %v, want still that of %v", got.Published, published.Published)
+		}
+		if got := idle.LeaseSet(c.site); !got.Published.Equal(held.Published) {
+			c.t.Error("an idle visitor was sent a LeaseSet, want no notice")
+		}
+		c.expectPage(idle)
+	})
+}
+
+// TestFailedRestartLeavesTheLeaseSet announces a restart, after which the process does not start.
+func TestFailedRestartLeavesTheLeaseSet(t *testing.T) {
+	forLeaderAndFollower(t, func(c *webCluster, m *mt.Machine) {
+		v, leases := c.newIdleVisitor(), c.leasesOf(m)
+		m.AnnounceRestart()
+		m.Stop()
+		time.Sleep(10 * time.Second)
+
+		if listsAny(c.Lookup(c.site), leases) || listsAny(v.LeaseSet(c.site), leases) {
+			c.t.Errorf("the netDB or an idle visitor still has a lease of %s", m.Name)
+		}
+		c.expectPage(v)
+	})
+}
+
 // TestRebootNotifiesIdleVisitor stops a machine without streams, which exits before its leases are unlisted.
 func TestRebootNotifiesIdleVisitor(t *testing.T) {
 	forLeaderAndFollower(t, func(c *webCluster, m *mt.Machine) {
@@ -129,6 +176,12 @@ func TestLastingStopLeavesTheLeaseSet(t *testing.T) {
 			}
 		}
 		<-stopped
+
+		published := c.Lookup(c.site)
+		time.Sleep(20 * time.Second)
+		if got := c.Lookup(c.site); got.Published.After(published.Published) && slices.Equal(got.Leases, published.Leases) {
+			c.t.Errorf("the exit of %s has caused a LeaseSet with the same leases, want none", m.Name)
+		}
 		if err := <-download; err != nil {
 			c.t.Errorf("download: %v", err)
 		}

@@ -10,9 +10,6 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/roster"
 	"github.com/onelease/onelease/internal/lib/retry"
 	"github.com/onelease/onelease/internal/protocol/netprofile"
 	"github.com/onelease/onelease/internal/testkit"
@@ -91,29 +88,19 @@ func (c *watchedCluster) waitReboot(m *mt.Machine) {
 	})
 }
 
-// drainAndWait is "onelease drain --wait".
-func (c *watchedCluster) drainAndWait(m *mt.Machine) {
-	testkit.Check(c.t, m.Drain())
-
-	isDone := func(backend *nodepb.Node) bool { return backend.GetName() == m.Name && backend.GetDrainDone() }
-	c.Await("the drain of "+m.Name, 4*time.Minute, func() bool {
-		leader := c.Leader()
-		return leader != nil && slices.ContainsFunc(roster.OfRole(leader.Node().Nodes(), pki.Backend), isDone)
-	})
-}
-
-// TestDrainHidesUpgrade follows "Upgrade" in docs/upgrading.md, with the drain. Each machine is sending a
-// download when its turn comes.
-func TestDrainHidesUpgrade(t *testing.T) {
+// TestBusyUpgradeDoesNotShow follows "Upgrade" in docs/upgrading.md. Each machine is sending a download when its turn comes.
+func TestBusyUpgradeDoesNotShow(t *testing.T) {
 	runWatched(t, func(c *watchedCluster) {
 		for _, m := range c.Machines {
 			pages := c.pages.Load()
 			c.waitReboot(m)
 			download := c.startDownload(m)
 
-			c.drainAndWait(m)
+			began := time.Now()
 			testkit.Check(c.t, m.Restart())
-			insist(c.World, "the undrain of "+m.Name, m.Undrain)
+			if took := time.Since(began); took < 20*time.Second {
+				c.t.Errorf("the restart of %s took %v, want it to wait for the download", m.Name, took)
+			}
 
 			if err := <-download; err != nil {
 				c.t.Errorf("download from %s: %v", m.Name, err)
@@ -127,22 +114,5 @@ func TestDrainHidesUpgrade(t *testing.T) {
 		if n := c.vanished.Load(); n > 0 {
 			c.t.Errorf("%d leases left the netDB early, want none", n)
 		}
-	})
-}
-
-// TestBusyRestartShows is the control of TestDrainHidesUpgrade: it omits the drain.
-func TestBusyRestartShows(t *testing.T) {
-	runWatched(t, func(c *watchedCluster) {
-		for _, m := range c.Machines {
-			c.waitReboot(m)
-			download := c.startDownload(m)
-			testkit.Check(c.t, m.Restart())
-			<-download
-
-			if c.vanished.Load() > 0 {
-				return
-			}
-		}
-		c.t.Error("no lease left the netDB early, want some, as docs/security.md says")
 	})
 }

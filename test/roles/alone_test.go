@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -112,17 +110,13 @@ func TestHungRouter(t *testing.T) {
 	})
 }
 
-// TestDefaultLeases checks that a new site lists five leases, and that a site created by
-// release 0.2 keeps one lease per router.
+// TestDefaultLeases checks that the number of leases does not count the routers.
 func TestDefaultLeases(t *testing.T) {
 	runStandalone(t, 6, func(t *testing.T, a *standaloneSite) {
-		for _, want := range []int{5, 6} {
-			a.restart("a", "b", "c", "d", "e", "f")
-			time.Sleep(3 * time.Minute) // the sixth lease waits for its place in the schedule
-			if got := a.Status().Own.LeaseSet; got.Leases != want || got.Routers != want {
-				t.Errorf("LeaseSet status = %+v, want %d leases and routers", got, want)
-			}
-			os.Remove(filepath.Join(a.dir, "five-leases"))
+		a.restart("a", "b", "c", "d", "e", "f")
+		time.Sleep(3 * time.Minute) // a sixth lease would wait for its place in the schedule
+		if got := a.Status().Own.LeaseSet; got.Leases != 5 || got.Routers != 5 {
+			t.Errorf("LeaseSet status = %+v, want 5 leases and routers", got)
 		}
 	})
 }

@@ -196,7 +196,7 @@ func TestEarlyRenewalUsesTwoRouters(t *testing.T) {
 }
 
 // TestDeadLeases checks that a dead lease leaves the netDB within 1.5 s, whether its tunnel or its
-// router has died, and that a repaired router gets its leases back.
+// router has died, and that a repaired router gets its lanes back.
 func TestDeadLeases(t *testing.T) {
 	for name, kill := range map[string]func(*world){
 		"tunnel": func(w *world) {
@@ -222,9 +222,11 @@ func TestDeadLeases(t *testing.T) {
 					time.Sleep(3 * time.Second)
 				}
 				time.Sleep(30 * time.Second)
-				if got, want := fmt.Sprint(w.holders()), "map[r00:2 r01:2 r02:1]"; got != want {
-					w.t.Errorf("leases after the repair = %s, want %s", got, want)
+				if got := w.holders(); got["r00"]+got["r01"]+got["r02"] != 5 {
+					w.t.Errorf("leases after the repair = %v, want 5 live ones", got)
 				}
+				time.Sleep(renewalTime)
+				w.checkLanesAreHome()
 			})
 		})
 	}

@@ -77,10 +77,8 @@ func TestStalledRouterIsReplaced(t *testing.T) {
 			w.t.Error("status shows the stalled router as serving, want it not to")
 		}
 		w.setSuspected(false, 1)
-		time.Sleep(time.Minute)
-		if got := w.holders(); !maps.Equal(got, before) {
-			w.t.Errorf("leases after the router's return = %v, want %v", got, before)
-		}
+		time.Sleep(renewalTime)
+		w.checkLanesAreHome()
 	})
 }
 

@@ -77,10 +77,8 @@ func TestLastingStopIsUnlisted(t *testing.T) {
 					time.Sleep(time.Minute)
 				}
 				w.setExited(1, false)
-				time.Sleep(time.Minute)
-				if got := w.holders(); got["r01"] == 0 {
-					w.t.Errorf("leases after the start = %v, want some of r01", got)
-				}
+				time.Sleep(renewalTime)
+				w.checkLanesAreHome()
 			})
 		})
 	}
@@ -139,7 +137,7 @@ func TestStoppingRouterReplacesLostOne(t *testing.T) {
 	})
 }
 
-// TestQuickRestartAfterARebootDoesNotShow restarts routers while leases may still move to their homes.
+// TestQuickRestartAfterARebootDoesNotShow restarts routers while some leases are not on their homes.
 func TestQuickRestartAfterARebootDoesNotShow(t *testing.T) {
 	runWorld(t, 1, 3, func(w *world) {
 		time.Sleep(3 * time.Minute)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
 // TestOrdersThatReflectALoss gives an owner a sequence of orders about a router that is down.
@@ -56,4 +57,24 @@ func TestWaitOutlastsASlowElection(t *testing.T) {
 			t.Errorf("reported wait after its end = %d ms, want 0", got)
 		}
 	})
+}
+
+func TestRouterIsWithdrawnOnlyIfItLeftFirst(t *testing.T) {
+	for _, test := range []struct {
+		state   controlpb.ConnState
+		hasLeft bool
+		want    bool
+	}{
+		{ctlwire.Down, true, true},
+		{ctlwire.Down, false, false},
+		{ctlwire.Up, true, false}, // an ordinary drain must not become a fast one
+	} {
+		r := &route{state: test.state}
+		if test.hasLeft {
+			r.leftAt = time.Now()
+		}
+		if got := r.isWithdrawnLocked(); got != test.want {
+			t.Errorf("%+v: isWithdrawnLocked = %v", test, got)
+		}
+	}
 }

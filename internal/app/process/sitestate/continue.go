@@ -84,11 +84,6 @@ func (s Site) copyFrom(source Stored) error {
 	if err != nil {
 		return err
 	}
-	if len(own.Destinations) == 0 {
-		if err := site.UseDefaultLeases(s.Dir); err != nil {
-			return err
-		}
-	}
 	if err := site.WriteBlocks(s.Dir, source.Blocks); err != nil {
 		return err
 	}

@@ -19,6 +19,8 @@ type Environment struct {
 	Now func() time.Time
 	// WallClock is the clock that the machine reports to the leader. Unlike Now, it may jump.
 	WallClock func() time.Time
+	// IsRestart reports whether the supervisor has announced a restart, as SIGUSR2 does.
+	IsRestart func() bool
 }
 
 // Member returns the site's backend, or nil without a cluster.
