@@ -2,6 +2,7 @@ package roles
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
+	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 )
 
@@ -53,6 +55,42 @@ func TestTunnelSettings(t *testing.T) {
 		}}))
 		if in, out := r.Seize(t, 16); !slices.Equal(distinctLengths(in), []int{1}) || !slices.Equal(distinctLengths(out), []int{2, 3}) {
 			t.Errorf("tunnels have %v inbound and %v outbound hops, want [1] and [2 3]", distinctLengths(in), distinctLengths(out))
+		}
+	})
+}
+
+// TestSessionLeasesIgnoreRouters opens what a SAM session does, on more routers than it has leases.
+func TestSessionLeasesIgnoreRouters(t *testing.T) {
+	runCluster(t, 1, 0, 0, func(t *testing.T, w *testCluster) {
+		config := onelease.HostingConfig{Logger: w.Log}
+		var routers []*ct.Router
+		for i := range 6 {
+			routers = append(routers, w.network.NewRouter())
+			config.Routers = append(config.Routers, onelease.Router{Name: fmt.Sprint("r", i), Own: &onelease.OwnRouter{Dial: routers[i].Dial}})
+		}
+		h := ct.Must(onelease.NewHosting(config))
+		defer h.Close()
+		synctest.Wait()
+
+		supplied := ct.Must(i2p.GenerateKeys())
+		fewer := ct.Must(i2p.GenerateKeys())
+		ct.Must(h.Open(t.Context(), onelease.Opening{Keys: supplied}))
+		ct.Must(h.Open(t.Context(), onelease.Opening{Keys: fewer, Options: i2p.Mapping{"inbound.quantity": "2"}}))
+		time.Sleep(4 * time.Minute)
+
+		most := map[i2p.Hash]int{}
+		for _, r := range routers {
+			published, _ := r.Recorded()
+			for _, signed := range published {
+				ls := ct.Must(leaseplan.Parse(signed))
+				most[ls.Destination.Hash()] = max(most[ls.Destination.Hash()], len(ls.Leases))
+			}
+		}
+		if got := most[supplied.Destination.Hash()]; got != 5 {
+			t.Errorf("a session with its own keys has up to %d leases, want 5", got)
+		}
+		if got := most[fewer.Destination.Hash()]; got != 2 {
+			t.Errorf("a session with inbound.quantity=2 has up to %d leases, want 2", got)
 		}
 	})
 }
