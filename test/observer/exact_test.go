@@ -251,9 +251,15 @@ func runRefusingEdge(t *testing.T, reliable bool) (early, died int) {
 		all = append(all, <-stores)
 	}
 	for i, s := range all {
-		if s.Published.After(start) && s.Published.After(all[i-1].Published) {
-			early += int(crashFeatures(all[i-1:], s.Published)[earlyRemovalsFeature])
+		if !s.Published.After(start) || !s.Published.After(all[i-1].Published) {
+			continue
 		}
+
+		removed := int(crashFeatures(all[i-1:], s.Published)[earlyRemovalsFeature])
+		if !reliable && removed > compare(all[i-1].LeaseSet2, s.LeaseSet2).added {
+			removed = 1 // a failed tunnel may take others along
+		}
+		early += removed
 	}
 	died = countDeaths() - diedBefore
 	t.Logf("%.2f leases on average, %d removed early, %d inbound tunnels died", leases.mean(), early, died)

@@ -52,7 +52,12 @@ func TestSoakLosses(t *testing.T) {
 		if len(lost) > 0 {
 			losses = append(losses, lost)
 		}
-		fmt.Printf("round %d of %d: %d failed tunnels, and %d losses that withdrew leases\n", round, rounds, len(failed), len(lost))
+
+		fmt.Printf("round %d of %d: %d failed tunnels and %d lost machines", round, rounds, len(slices.Concat(failures...)), len(slices.Concat(losses...)))
+		if min(len(failures), len(losses)) >= folds {
+			fmt.Printf("; reader %v, floodfill %v", classify(failures, losses, reader), classify(failures, losses, floodfill))
+		}
+		fmt.Println()
 	}
 
 	fmt.Printf("\n%-44s %-14s %s\n", "mean of", "failed tunnel", "lost machine")
@@ -60,7 +65,7 @@ func TestSoakLosses(t *testing.T) {
 		fmt.Printf("%-44s %-14.2f %.2f\n", name, failures.featureStats(name).mean(), losses.featureStats(name).mean())
 	}
 
-	fmt.Printf("\n%d failed tunnels and %d lost machines: accuracy (95 %% interval)\n", len(slices.Concat(failures...)), len(slices.Concat(losses...)))
+	fmt.Println("\nA failed tunnel or a lost machine: accuracy (95 % interval)")
 	byReader := classify(failures, losses, reader)
 	byFloodfill := classify(failures, losses, floodfill)
 	fmt.Printf("reader     %v\nfloodfill  %v\n\n", byReader, byFloodfill)

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/internal/protocol/leaseplan"
 	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func distinctLengths(tunnels []link.Tunnel) (all []int) {
@@ -61,11 +62,14 @@ func TestTunnelSettings(t *testing.T) {
 
 // TestSessionLeasesIgnoreRouters opens what a SAM session does, on more routers than it has leases.
 func TestSessionLeasesIgnoreRouters(t *testing.T) {
-	runCluster(t, 1, 0, 0, func(t *testing.T, w *testCluster) {
-		config := onelease.HostingConfig{Logger: w.Log}
+	switches.SkipUnlessLong(t) // simulates a network for minutes
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let all timeouts expire
+		network := ct.NewNetwork(t)
+		config := onelease.HostingConfig{Logger: ct.Quiet}
 		var routers []*ct.Router
 		for i := range 6 {
-			routers = append(routers, w.network.NewRouter())
+			routers = append(routers, network.NewRouter())
 			config.Routers = append(config.Routers, onelease.Router{Name: fmt.Sprint("r", i), Own: &onelease.OwnRouter{Dial: routers[i].Dial}})
 		}
 		h := ct.Must(onelease.NewHosting(config))
@@ -74,8 +78,8 @@ func TestSessionLeasesIgnoreRouters(t *testing.T) {
 
 		supplied := ct.Must(i2p.GenerateKeys())
 		fewer := ct.Must(i2p.GenerateKeys())
-		ct.Must(h.Open(t.Context(), onelease.Opening{Keys: supplied}))
-		ct.Must(h.Open(t.Context(), onelease.Opening{Keys: fewer, Options: i2p.Mapping{"inbound.quantity": "2"}}))
+		ct.Must(h.Open(t.Context(), onelease.Opening{Keys: supplied, Publish: true}))
+		ct.Must(h.Open(t.Context(), onelease.Opening{Keys: fewer, Publish: true, Options: i2p.Mapping{"inbound.quantity": "2"}}))
 		time.Sleep(4 * time.Minute)
 
 		most := map[i2p.Hash]int{}

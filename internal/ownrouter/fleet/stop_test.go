@@ -5,9 +5,12 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
 func (w *world) beginStop(routers ...int) {
@@ -167,6 +170,29 @@ func TestStoppingRouterStillServes(t *testing.T) {
 		time.Sleep(time.Minute)
 		if got := w.fleet.Status().GetFrontends()[1]; !got.GetServing() || got.GetListed() > 0 {
 			w.t.Errorf("status of a stopping router = %v, want it to serve without listed leases", got)
+		}
+	})
+}
+
+func TestStopIsNotedOnceTheOwnerWaits(t *testing.T) {
+	runWorld(t, 1, 3, func(w *world) {
+		isNoted := func() bool {
+			synctest.Wait()
+			w.fleet.mu.Lock()
+			defer w.fleet.mu.Unlock()
+			return w.fleet.routers[0].conn.orders.GetStopNoted()
+		}
+
+		time.Sleep(time.Minute)
+		w.beginStop(0)
+		if isNoted() {
+			w.t.Error("the stop is confirmed before the owner has reported the wait")
+		}
+
+		route := &controlpb.OwnerReport_Route{Name: "r00", Address: "r00:1", State: ctlwire.Up, AwaitedMs: 6000}
+		w.owner.Handle(&controlpb.FromOwner{Report: &controlpb.OwnerReport{Routes: []*controlpb.OwnerReport_Route{route}}})
+		if !isNoted() {
+			w.t.Error("the stop is not confirmed after the owner has reported the wait")
 		}
 	})
 }
