@@ -61,15 +61,20 @@ func TestWaitOutlastsASlowElection(t *testing.T) {
 
 func TestRouterIsWithdrawnOnlyIfItLeftFirst(t *testing.T) {
 	for _, test := range []struct {
-		state   controlpb.ConnState
-		hasLeft bool
-		want    bool
+		state     controlpb.ConnState
+		hasLeft   bool
+		isAwaited bool
+		want      bool
 	}{
-		{ctlwire.Down, true, true},
-		{ctlwire.Down, false, false},
-		{ctlwire.Up, true, false}, // an ordinary drain must not become a fast one
+		{ctlwire.Down, true, false, true},
+		{ctlwire.Down, false, false, false},
+		{ctlwire.Up, true, false, false},  // an ordinary drain must not become a fast one
+		{ctlwire.Down, true, true, false}, // not even during a restart
 	} {
 		r := &route{state: test.state}
+		if test.isAwaited {
+			r.setAwaitedLocked(time.Second)
+		}
 		if test.hasLeft {
 			r.leftAt = time.Now()
 		}
