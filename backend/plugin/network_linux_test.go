@@ -2,12 +2,14 @@ package plugin
 
 import (
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/testkit/logtest"
 )
 
 // listenAsTarget returns the variable with which a clientApp connects to a new listener.
@@ -100,5 +102,29 @@ func TestWithdrawnConsentRestartsThePlugin(t *testing.T) {
 	testkit.Check(t, r.sup.UpdateFrom(t.Context(), c))
 	if got := r.get("/connect"); got != "false" {
 		t.Errorf("the plugin connects = %s after the update, want false", got)
+	}
+}
+
+// TestProbeForIPIsNoDeniedNetwork has a runtime that creates a socket while it starts, and needs none.
+func TestProbeForIPIsNoDeniedNetwork(t *testing.T) {
+	logs := new(logtest.Buffer)
+	i := &instance{log: slog.New(slog.NewTextHandler(logs, nil)), state: Starting}
+	onDenial := i.networkDenialLogger()
+	onDenial()
+	if logs.String() != "" {
+		t.Errorf("log after a probe = %q, want nothing", logs)
+	}
+
+	i.state = Running
+	onDenial()
+	onDenial()
+	if count := strings.Count(logs.String(), networkKey); count != 1 {
+		t.Errorf("a running plugin's log names the key %d times, want once", count)
+	}
+
+	for reason, want := range map[string]bool{"unknown key 'prot'": false, "database: cannot connect": true} {
+		if got := mayShowDeniedNetwork(fmt.Errorf("%w: %s", ErrSettings, reason)); got != want {
+			t.Errorf("settings refused with %q: blamed on the network = %v, want %v", reason, got, want)
+		}
 	}
 }

@@ -70,14 +70,12 @@ func ifEqual(value uint32, body ...filter) filter {
 	return append(filter{jump}, steps...)
 }
 
-// networkFilter returns the filter. onIP is its action for a socket of IPv4 or IPv6.
-func networkFilter(onIP uint32) filter {
+// networkFilter returns the filter. denial is its action for any socket but a Unix socket.
+func networkFilter(denial uint32) filter {
 	byFamily := slices.Concat(
 		load(argumentOffset),
 		ifEqual(unix.AF_UNIX, decide(allowCall)),
-		ifEqual(unix.AF_INET, decide(onIP)),
-		ifEqual(unix.AF_INET6, decide(onIP)),
-		decide(denyCall),
+		decide(denial),
 	)
 	clearX32Bit := filter{{Code: unix.BPF_ALU | unix.BPF_AND | unix.BPF_K, K: ^uint32(x32Bit)}}
 
@@ -91,7 +89,7 @@ func networkFilter(onIP uint32) filter {
 			ifEqual(a.socketpair, byFamily),
 		)
 		if a.socketcall != 0 {
-			byCall := ifEqual(a.socketcall, load(argumentOffset), ifEqual(socketcallSocket, decide(onIP)), decide(allowCall))
+			byCall := ifEqual(a.socketcall, load(argumentOffset), ifEqual(socketcallSocket, decide(denial)), decide(allowCall))
 			calls = append(calls, byCall...)
 		}
 		program = append(program, ifEqual(a.arch, calls, decide(allowCall))...)

@@ -65,15 +65,16 @@ func namesResolver(text string) bool {
 // IsOffline reports whether v is the result of NewOfflineView.
 func (v *View) IsOffline() bool { return v.isOffline }
 
-// OnNetworkDenial sets a function that is called when the program first tries to use IP. It must be called before Start.
+// OnNetworkDenial sets a function that is called whenever the program is denied a socket. It must be called before Start.
 func (v *View) OnNetworkDenial(notify func()) { v.onDenial = notify }
 
-// MayLackNetwork reports whether the program has tried to use IP. Where the kernel does not report that, it is true for
+// MayLackNetwork reports whether the program was denied a socket. Where the kernel does not report that, it is true for
 // any offline program.
 func (v *View) MayLackNetwork() bool { return v.mayLackNetwork.Load() }
 
 func (v *View) noteDenial() {
-	if !v.mayLackNetwork.Swap(true) && v.onDenial != nil {
+	v.mayLackNetwork.Store(true)
+	if v.onDenial != nil {
 		v.onDenial()
 	}
 }

@@ -79,7 +79,7 @@ func TestOfflineProgramHasOnlyUnixSockets(t *testing.T) {
 		"tcp":     {unix.EAFNOSUPPORT, true},
 		"udp":     {unix.EAFNOSUPPORT, true},
 		"ipv6":    {unix.EAFNOSUPPORT, true},
-		"netlink": {err: unix.EAFNOSUPPORT},
+		"netlink": {unix.EAFNOSUPPORT, true},
 		"ring":    {err: unix.ENOSYS},
 		"unix":    {},
 		"pair":    {},
