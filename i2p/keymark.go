@@ -50,6 +50,10 @@ func (k *Keys) WithPrivacy(kind string) *Keys {
 // MarkKeyFile makes the key file at path say that its site is private, if it holds the keys of destination. It
 // overwrites only the unused key, in place, so the file keeps its owner and its links, and a crash cannot damage it.
 func MarkKeyFile(path string, destination Hash, kind string) error {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() { // opening a pipe again would block
+		return fmt.Errorf("mark key file %s as private: it is no regular file: %w", path, ErrUnsupported)
+	}
+
 	keys, err := ReadKeyFile(path)
 	if err != nil {
 		return err

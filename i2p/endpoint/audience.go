@@ -32,9 +32,9 @@ func keepsReaders(earlier, a blind.Audience) bool {
 	if changes <= 1 {
 		return true
 	}
-	// Some changes were not seen, so each must have added a reader. Only the first list adds several.
+	// Some changes were not seen, so each must have added a reader.
 	added := len(a.Readers) - len(earlier.Readers)
-	return len(earlier.Readers) > 0 && changes == uint64(added)
+	return changes == uint64(added)
 }
 
 // SetAudience sets the audience of the LeaseSet that is set next. If a reader may have been excluded, no peer is

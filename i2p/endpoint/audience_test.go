@@ -46,6 +46,16 @@ func TestOnlyExclusionsWithhold(t *testing.T) {
 	}
 }
 
+func TestFirstClientsWithholdNothing(t *testing.T) {
+	sessions := testkit.Must(ratchet.New(ratchet.Config{}))
+	var r audienceRecord
+	r.update(sessions, blind.Audience{Revision: 1, First: true}, time.Now())
+	r.update(sessions, audience(4, 1, 2, 3), time.Now())
+	if !r.excludedAt.IsZero() {
+		t.Error("adding three clients to a new site withholds its LeaseSets")
+	}
+}
+
 func TestUnknownAudienceWithholds(t *testing.T) {
 	var r audienceRecord
 	r.update(testkit.Must(ratchet.New(ratchet.Config{})), audience(1, 1), time.Now())
