@@ -4653,7 +4653,7 @@ type Audience struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`       // counts the changes of the Destination's privacy
 	Readers       []uint64               `protobuf:"fixed64,2,rep,packed,name=readers,proto3" json:"readers,omitempty"` // a fingerprint of each client's key, or 0 for all who know the address
-	First         bool                   `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`             // the Destination has had no earlier LeaseSet
+	First         bool                   `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"`             // the Destination has had no LeaseSet with another audience
 	Replaced      bool                   `protobuf:"varint,4,opt,name=replaced,proto3" json:"replaced,omitempty"`       // another process keeps the clients now, and may revoke any of them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

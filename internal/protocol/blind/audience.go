@@ -8,7 +8,7 @@ type Audience struct {
 	Revision uint64
 	// Readers is the result of Site.Readers.
 	Readers []uint64
-	// First means that the site has had no earlier LeaseSet.
+	// First means that the site has had no LeaseSet with another audience.
 	First bool
 	// Replaced means that another process keeps the clients now, and may revoke any of them.
 	Replaced bool
