@@ -201,6 +201,7 @@ changeover() {
 	start_world
 	on west add_tunnel
 	on west start_i2pd
+	on west install_version 0.6 # its files belong to the original
 	on west await "the tunnel's keys" test -s /var/lib/i2pd/blog.dat -a -s /var/lib/i2pd/ssh.dat
 	original=$(i2pd_files west)
 
