@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -163,10 +164,26 @@ func startCommand(t *testing.T, cmd *exec.Cmd) *process {
 	return d
 }
 
-// kill sends SIGKILL and waits for the process to exit.
+// kill sends SIGKILL to the process and its plugins, like a power cut, and waits for the process to exit.
+// A plugin that survived would go on saving in a directory that the test removes.
 func (d *process) kill() {
+	plugins := childrenOf(d.cmd.Process.Pid)
 	d.cmd.Process.Kill()
+	for _, plugin := range plugins {
+		plugin.Kill()
+	}
 	_ = d.cmd.Wait()
+}
+
+func childrenOf(pid int) (children []*os.Process) {
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
+	for _, list := range lists {
+		text, _ := os.ReadFile(list) // the thread may have exited
+		for field := range strings.FieldsSeq(string(text)) {
+			children = append(children, testkit.Must(os.FindProcess(testkit.Must(strconv.Atoi(field)))))
+		}
+	}
+	return children
 }
 
 // stop sends SIGTERM and checks that the process exits with code 0.

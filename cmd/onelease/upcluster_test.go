@@ -174,7 +174,7 @@ func TestMachinesReload(t *testing.T) {
 	two.runInCluster("--name", "two", "--join", one.invite(1))
 	awaitStatus(t, one.dir, "[!] settings: ")
 
-	shop := strings.Replace(siteTable("shop", page(t, "shop")), `builtin = "site"`, fmt.Sprintf("name = \"site\"\npath = %q", sitePlugin(t, "1.0")), 1)
+	shop := strings.Replace(siteTable("shop", page(t, "shop")), `builtin = "site"`, fmt.Sprintf("name = \"site\"\npath = %q\nunmanaged-data = true", sitePlugin(t, "1.0")), 1)
 	two.mustReload(two.tables + shop)
 	dest := destinationIn(two.dir, "sites", "shop")
 	w.awaitPages(dest, "shop")

@@ -204,7 +204,11 @@ var plans = map[string]Plan{
 		},
 	},
 	"docs/other-modes/separate-routers.md": {Given: concat(edge, []string{"mkdir -p /var/lib/onelease"})},
-	"docs/private-sites.md":                {Given: edge, Web: "127.0.0.1:8080"},
+	"docs/private-sites.md": {Given: edge, Web: "127.0.0.1:8080", Notes: []Note{
+		{Of: "onelease up --router a=/var/lib/i2pd --dir site-2", Stop: []string{"onelease up"}, Before: []string{
+			"onelease key export --site main --dir site-1 --output copy.dat",
+		}},
+	}},
 	"docs/metrics.md": {
 		Given: edge,
 		Notes: []Note{
