@@ -50,6 +50,10 @@ var serviceKinds = []checkKind{
 var processKinds = []checkKind{
 	kind("process", "the process hangs", "Only `/livez` and `/readyz` have this check."),
 	kind("log", "the log's output hangs", "The site is not affected; lines are dropped and counted."),
+	kind("starved", "this machine is starved of processor time",
+		"Most timers of `up` were at least 0.1 s late in the last minute.",
+		"Check its CPU quota, its other programs and its swapping.",
+		"A starved owner slows the visitors of all machines: restart it, so that another machine takes over."),
 	kind("reload", "the last reload failed",
 		"Every role has this warning, which stays until a reload succeeds.",
 		"For a balancer or frontend, `status --dir` shows it on the node's own machine."),
