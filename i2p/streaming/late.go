@@ -16,7 +16,7 @@ func (st *Stream) replyLateLocked(p *Packet, now time.Duration) {
 	case p.Flags&FlagReset != 0:
 	case st.err == nil && p.Seq != 0 && st.lateAcks < maxLateReplies:
 		st.lateAcks++
-		st.sendAckLocked(now)
+		st.sendLateAckLocked(p, now)
 	case st.err != nil && !st.resetByPeer && p.awaitsMore():
 		if seq, ok := st.lateResets.take(p, now); ok {
 			st.sendResetLocked(seq)
