@@ -75,6 +75,8 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	info, err := statPublic(root, name)
 	wantsDir := strings.HasSuffix(r.URL.Path, "/")
 	switch {
+	case isMachineFault(err):
+		h.failed(w, r, root, name, err)
 	case err != nil:
 		if wantsDir || !h.serveFormer(w, r, name) {
 			h.notFound(w, r, root)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/internal/lib/healthcheck"
 	"github.com/onelease/onelease/internal/testkit"
 )
 
@@ -29,7 +30,7 @@ func TestMissingDirectoryIsUnhealthy(t *testing.T) {
 			testkit.Check(t, os.Mkdir(dir, 0o755))
 			time.Sleep(checkInterval)
 		}
-		go watchRoot(t.Context(), r, 0, func() *Service { return &Service{Root: dir} })
+		go watchHealth(t.Context(), r, 0, rootCheck(r, func() *Service { return &Service{Root: dir} }))
 		time.Sleep(checkInterval / 2)
 		removeFor(1)
 		if len(r.reports) > 0 {
@@ -41,6 +42,22 @@ func TestMissingDirectoryIsUnhealthy(t *testing.T) {
 		}
 		if err := <-r.reports; err != nil {
 			t.Errorf("health after it was restored = %v, want nil", err)
+		}
+	})
+}
+
+func TestHangingDiskIsUnhealthy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, recovered := reporter{reports: make(chan error, 100)}, make(chan error)
+		start := time.Now()
+		go watchHealth(t.Context(), r, 0, func() error { return <-recovered })
+		if err := <-r.reports; err != errHangs || time.Since(start) != checkInterval+healthcheck.RequestTimeout {
+			t.Errorf("health after %v = %v, want %v after one timeout", time.Since(start), err, errHangs)
+		}
+
+		close(recovered)
+		if err := <-r.reports; err != nil {
+			t.Errorf("health after the disk has responded = %v, want nil", err)
 		}
 	})
 }

@@ -137,7 +137,7 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	defer checks.Wait()
 	defer stopChecks()
 	checks.Go(func() { h.logSecrets(checkCtx) })
-	checks.Go(func() { watchRoot(checkCtx, node, s.Port, h.settings) })
+	checks.Go(func() { watchHealth(checkCtx, node, s.Port, rootCheck(node, h.settings)) })
 	if err := backend.HTTP(s.Port, h).Serve(ctx, node); err != nil {
 		return fmt.Errorf("site: %w", err)
 	}

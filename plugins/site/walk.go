@@ -21,22 +21,32 @@ func (s *Service) Walk(visit func(name string, info fs.FileInfo, open func() (*o
 	}
 	defer root.Close()
 
-	top, err := root.Stat(".")
-	if err != nil || inStateDir(root.Name(), ".") {
-		return err
-	}
-	return walker{s, root, visit}.walk(".", []fs.FileInfo{top})
+	return walker{Service: s, root: root, visit: visit}.walkRoot()
 }
 
 type walker struct {
 	*Service
 	root  *os.Root
 	visit func(string, fs.FileInfo, func() (*os.File, error)) error
+	// unlistable, if set, gets the error of a directory that cannot be listed, and the walk continues.
+	unlistable func(error)
+}
+
+func (w walker) walkRoot() error {
+	top, err := w.root.Stat(".")
+	if err != nil || inStateDir(w.root.Name(), ".") {
+		return err
+	}
+	return w.walk(".", []fs.FileInfo{top})
 }
 
 // walk visits the content of dir, which is the last of ancestors.
 func (w walker) walk(dir string, ancestors []fs.FileInfo) error {
 	names, err := w.names(dir)
+	if err != nil && w.unlistable != nil {
+		w.unlistable(err)
+		return nil
+	}
 	if err != nil {
 		return err
 	}
