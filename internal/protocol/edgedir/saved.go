@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io/fs"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
@@ -40,8 +41,17 @@ func (e *Edge) SavedInfos() (files []string) {
 	return files
 }
 
-// minRouters is how many RouterInfos i2pd must have at its start, or else it reseeds (libi2pd/NetDb.hpp, NETDB_MIN_ROUTERS).
-const minRouters = 90
+// defaultReseedThreshold is the default of i2pd's option reseed.threshold.
+const defaultReseedThreshold = 25
+
+// reseedThreshold returns how many RouterInfos i2pd must have at its start, or else it reseeds (libi2pd/NetDb.cpp, NetDb::Start).
+func (s settings) reseedThreshold() int {
+	threshold, err := strconv.ParseUint(s["reseed.threshold"], 10, 16)
+	if err != nil {
+		return defaultReseedThreshold
+	}
+	return int(threshold)
+}
 
 // ReseedHint explains a closed port if MayBeReseeding is true.
 const ReseedHint = "i2pd knows few routers, so it may be reseeding, which can keep its port closed for three minutes: read its log"
@@ -49,15 +59,16 @@ const ReseedHint = "i2pd knows few routers, so it may be reseeding, which can ke
 // MayBeReseeding reports whether a starting edge would reseed. Versions after 2.60 open no port until that has
 // succeeded, or has failed for three minutes. A restart begins that wait again.
 func (e *Edge) MayBeReseeding() bool {
+	threshold := e.config.reseedThreshold()
 	known := 0
 	_ = filepath.WalkDir(filepath.Join(e.Dir, NetDB)+string(filepath.Separator), func(_ string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.Type().IsRegular() {
 			known++
 		}
-		if known == minRouters {
+		if known >= threshold {
 			return fs.SkipAll
 		}
 		return nil
 	})
-	return known < minRouters
+	return known < threshold
 }

@@ -10,15 +10,27 @@ import (
 )
 
 func TestMayBeReseeding(t *testing.T) {
-	for known, want := range map[int]bool{0: true, minRouters - 1: true, minRouters: false, 200: false} {
+	for _, c := range []struct {
+		config string
+		known  int
+		want   bool
+	}{
+		{"", 0, true},
+		{"", 24, true},
+		{"", 25, false},
+		{"[reseed]\nthreshold = 100\n", 99, true},
+		{"[reseed]\nthreshold = 100\n", 100, false},
+		{"reseed.threshold = 0\n", 0, false},
+	} {
 		edge := Edge{Dir: t.TempDir()}
-		for i := range known {
+		edge.setConfig(c.config)
+		for i := range c.known {
 			dir := filepath.Join(edge.Dir, NetDB, fmt.Sprint("r", i%3))
 			testkit.Check(t, os.MkdirAll(dir, 0o700))
 			testkit.WriteFile(t, filepath.Join(dir, fmt.Sprint("routerInfo-", i, ".dat")), "", 0o600)
 		}
-		if got := edge.MayBeReseeding(); got != want {
-			t.Errorf("with %d routers, MayBeReseeding = %v, want %v", known, got, want)
+		if got := edge.MayBeReseeding(); got != c.want {
+			t.Errorf("with %d routers and the configuration %q, MayBeReseeding = %v, want %v", c.known, c.config, got, c.want)
 		}
 	}
 }
