@@ -73,6 +73,8 @@ func (i *instance) awaitExitBriefly() {
 func (i *instance) earlyExitError(cause, err error) error {
 	known := errors.Is(err, ErrNotPlugin) || errors.Is(err, ErrVersion) || errors.Is(err, ErrSettings) || errors.Is(err, errViolation)
 	switch {
+	case errors.Is(cause, ErrStartLimit) && i.description.Load() == nil:
+		return fmt.Errorf("%s has not answered as a plugin within %v: it must call backend.Serve, or start-limit is too short: %w", i.spec.path, i.startLimit(), ErrStartLimit)
 	case errors.Is(cause, ErrStartLimit):
 		return fmt.Errorf("%s was not ready within %v: the program hangs at startup, or start-limit is too short: %w", i.spec.path, i.startLimit(), ErrStartLimit)
 	case !errors.Is(cause, errDied):

@@ -140,3 +140,42 @@ func TestOneFileRestoresEverything(t *testing.T) {
 	awaitStatus(t, w.dir, "REVISION", private)
 	w.awaitPage("club", "", "club")
 }
+
+// TestApplyNamesSilentProgram deploys an ordinary server as a new site, a new service and a new version, and follows the advice.
+func TestApplyNamesSilentProgram(t *testing.T) {
+	skipDeployments(t)
+	const notice = "has not yet answered as a plugin"
+	w := sitesOnStockRouters(t)
+	w.follow("")
+	awaitStatus(t, w.dir, "no site to serve yet")
+	server := testkit.TempFile(t, "server", "#!/bin/sh\nexec sleep 600\n", 0o755)
+	root := page(t, "app")
+	service := func(name, path string) string {
+		return fmt.Sprintf("[[site.service]]\nname = %q\npath = %q\nsettings = { root = %q }\n", name, path, root)
+	}
+	wantNotice := func(name, services string) {
+		t.Helper()
+		out := filepath.Join(t.TempDir(), "out")
+		apply := program(t, w.applying("[[site]]\nname = 'app'\n"+services)...)
+		file := testkit.Must(os.Create(out))
+		defer file.Close()
+		apply.Stdout = file
+		apply.Stderr = file
+		testkit.Check(t, apply.Start())
+
+		testkit.Until(t, "apply names the silent program", func() bool {
+			return strings.Contains(string(testkit.Must(os.ReadFile(out))), "site app: service "+name+": the program "+notice)
+		})
+		do(t, "apply", "--rollback", "--dir", w.dir, "--yes")
+		if got := code(t, waitOrKill(apply)); got != exitFailed {
+			t.Errorf("exit code of the reverted apply = %d, want %d", got, exitFailed)
+		}
+	}
+
+	wantNotice("web", service("web", server))
+
+	working := service("web", sitePlugin(t, "1.0"))
+	do(t, w.applying("[[site]]\nname = 'app'\n"+working)...)
+	wantNotice("other", working+service("other", server))
+	wantNotice("web", service("web", server))
+}

@@ -45,7 +45,7 @@ type Host interface {
 
 // Data describes the plugins' data and the live copies on a machine, in lines for the operator.
 type Data struct {
-	// Pauses says what each plugin that is being released is waiting for.
+	// Pauses says what each plugin that is being started or released is waiting for.
 	Pauses []string `json:"pauses"`
 	// Copies names the copies of each service's data, and the data that no service uses.
 	Copies []string `json:"copies"`

@@ -64,6 +64,9 @@ func (h *host) rehearse(ctx context.Context, next *Config, sites []SiteConfig, t
 				return err
 			}
 			all[i] = r
+
+			h.rehearsing.Store(r.site, nil)
+			defer h.rehearsing.Delete(r.site)
 			r.check, err = r.site.set.Prove(ctx, trial.Standard{}, terms)
 			return r.site.wrap(err)
 		})

@@ -34,6 +34,8 @@ type host struct {
 	// overridden is the result of checkOwnEdits at the start, or nil.
 	overridden  atomic.Pointer[error]
 	formerRoots atomic.Pointer[[]formerRoot] // see KeepAssets
+	// rehearsing has each *Site whose rehearsal has no verdict yet.
+	rehearsing sync.Map
 	// checks return the failures of the sites that were started for the revision on trial, by name; the others have a Site.open.
 	// Only the Agent's follower uses them, and the rehearsals.
 	checks     map[string]func() error
