@@ -25,10 +25,13 @@ VERSION=${VERSION:-$(described)}
 COMMIT=${COMMIT:-$(git rev-parse HEAD)}
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 
-case $(go env GOARCH) in
-386) arch=i386 ;;
-arm) arch=armhf ;;
-*) arch=$(go env GOARCH) ;;
+arch=$(go env GOARCH)
+case $(go env GOOS)/$arch in
+linux/amd64 | linux/arm64) ;;
+*)
+	echo "The package needs 64-bit Linux (amd64 or arm64), but this is $(go env GOOS)/$arch." >&2
+	exit 1
+	;;
 esac
 
 packaging/checkgo.sh "$(go env GOVERSION)"
