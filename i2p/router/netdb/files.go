@@ -19,6 +19,9 @@ import (
 // two bytes.
 const fileHeader = "onelease netdb 1\n"
 
+// maxFile limits a file that Load reads, in bytes. Save writes less.
+const maxFile = 64 << 20
+
 // Save writes all RouterInfos to a file, atomically.
 func (db *Database) Save(path string) error {
 	b := []byte(fileHeader)
@@ -47,7 +50,7 @@ func (db *Database) Load(path string) (int, error) {
 		if entry.IsDir() || (name != path && !isRouterInfoFile(entry.Name())) {
 			return nil
 		}
-		b, err := os.ReadFile(name)
+		b, err := userfile.Read(name, maxFile, "seed file")
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		} else if err != nil {
@@ -67,7 +70,7 @@ func CheckFile(path string) error {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return err
 	}
-	b, err := os.ReadFile(path)
+	b, err := userfile.Read(path, maxFile, "seed file")
 	if err != nil || bytes.HasPrefix(b, []byte(fileHeader)) {
 		return err
 	}

@@ -297,6 +297,9 @@ func setValue(text, key, value string) string {
 // decode parses a configuration, and resolves the paths that setup uses as onelease up would.
 func (p *Plan) decode(text string) (cfg upprocess.Config, err error) {
 	cfg = upprocess.Default()
+	if len(text) > tomlconf.MaxFile {
+		return cfg, userfile.TooLarge(p.host.path(configFile), tomlconf.MaxFile, "configuration")
+	}
 	if err := tomlconf.Decode([]byte(text), &cfg); err != nil {
 		return cfg, fmt.Errorf("%s: %w", p.host.path(configFile), err)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // maxConfig bounds a configuration file, in bytes.
-const maxConfig = 4 << 20
+const maxConfig = 1 << 20
 
 // Packaged is the parent of the state directories of the Debian package.
 const Packaged = "/var/lib/onelease"

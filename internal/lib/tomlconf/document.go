@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
-// maxFile is the maximum size of a file, in bytes.
-const maxFile = 1 << 20
+// MaxFile is the maximum size of a file, in bytes.
+const MaxFile = 1 << 20
 
 // A Document records the line of each key in a file.
 type Document struct {
@@ -47,7 +47,7 @@ func join(path []string) string { return strings.Join(path, "\x00") }
 // ReadFile decodes a file. Relative paths in it, which are the keys whose "value" tag is file,
 // directory or path, are resolved against the file's directory.
 func ReadFile(path string, into any) (*Document, error) {
-	text, err := userfile.Read(path, maxFile, "configuration")
+	text, err := userfile.Read(path, MaxFile, "configuration")
 	if err != nil {
 		return nil, err
 	}

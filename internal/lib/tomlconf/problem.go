@@ -38,7 +38,7 @@ func (p *Problem) Error() string {
 
 func (p *Problem) Unwrap() error { return p.Err }
 
-// Problems are all errors in a document. There is at least one.
+// Problems are the errors in a document. There is at least one. Beyond userfile.MaxProblems, a last one counts the others.
 type Problems []*Problem
 
 // Error returns the first problem, and the number of further ones.
@@ -46,7 +46,20 @@ func (p Problems) Error() string {
 	if len(p) == 1 {
 		return p[0].Error()
 	}
-	return fmt.Sprintf("%v (and %d more)", p[0], len(p)-1)
+
+	more := len(p) - 1
+	if omitted, ok := p[more].Err.(userfile.OmittedProblems); ok {
+		more += int(omitted) - 1
+	}
+	return fmt.Sprintf("%v (and %d more)", p[0], more)
+}
+
+// shorten returns the problems that are listed, if p are the first of total.
+func (p Problems) shorten(total int) Problems {
+	if total <= userfile.MaxProblems {
+		return p
+	}
+	return append(p[:userfile.MaxProblems], &Problem{Err: userfile.OmittedProblems(total - userfile.MaxProblems)})
 }
 
 func (p Problems) Unwrap() (errs []error) {

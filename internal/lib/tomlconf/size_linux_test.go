@@ -32,3 +32,32 @@ func cpuTime(t *testing.T) time.Duration {
 	}
 	return time.Duration(usage.Utime.Nano())
 }
+
+func TestManyUnknownKeys(t *testing.T) {
+	var text strings.Builder
+	for i := range 50_000 {
+		fmt.Fprintf(&text, "k%d = 1\n", i)
+	}
+	start := cpuTime(t)
+	err := Decode([]byte(text.String()), new(savedFile))
+	if took := cpuTime(t) - start; err == nil || !strings.HasSuffix(err.Error(), "(and 49999 more)") || took > 10*time.Second {
+		t.Errorf("50,000 unknown keys took %v of processor time, error %v; want at most 10s, and their number", took, err)
+	}
+}
+
+// TestManyKnownKeys has the kinds of key that the decoder accepts, although no tag has their name.
+func TestManyKnownKeys(t *testing.T) {
+	type Embedded struct{ Inner int }
+	var config struct {
+		Items []*struct {
+			Embedded
+			Tagged   int `toml:"my-key"`
+			Untagged int
+			Free     map[string]any `toml:"free"`
+		} `toml:"item"`
+	}
+	text := strings.Repeat("[[item]]\ninner = 1\nMY-KEY = 2\nuntagged = 3\n[item.free]\nany.thing = 4\n", 20)
+	if err := Decode([]byte(text), &config); err != nil || len(config.Items) != 20 {
+		t.Errorf("decoded %d items with error %v, want 20", len(config.Items), err)
+	}
+}

@@ -43,6 +43,10 @@ func Read(text []byte, into any) (*Document, error) {
 		return new(Document), err
 	}
 	d := indexOf(text)
+	if found := d.manyUnknownKeys(t); found != nil {
+		return d, found
+	}
+
 	err = toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields().Decode(into)
 	var unknown *toml.StrictMissingError
 	if err != nil && !errors.As(err, &unknown) {
@@ -51,12 +55,13 @@ func Read(text []byte, into any) (*Document, error) {
 	var found Problems
 	if unknown != nil {
 		for i := range unknown.Errors {
-			found = append(found, d.unknownKey(&unknown.Errors[i], text, t))
+			line, _ := unknown.Errors[i].Position()
+			found = append(found, unknownKey(line, d.keyOf(&unknown.Errors[i], text), t))
 		}
 	}
 	if found = append(found, d.checkAmbiguous(t)...); len(found) > 0 {
 		slices.SortStableFunc(found, func(a, b *Problem) int { return a.Line - b.Line })
-		return d, found
+		return d, found.shorten(len(found))
 	}
 	keepZeros(text, into)
 	d.placeRetired(reflect.Indirect(reflect.ValueOf(into)), nil)
@@ -86,9 +91,7 @@ func refusalOf(t reflect.Type, key string) error {
 	return nil
 }
 
-func (d *Document) unknownKey(at *toml.DecodeError, text []byte, t reflect.Type) *Problem {
-	line, _ := at.Position()
-	key := d.keyOf(at, text)
+func unknownKey(line int, key []string, t reflect.Type) *Problem {
 	last := key[len(key)-1]
 	known := keysOf(t, key[:len(key)-1])
 	err := fmt.Errorf("unknown key %q", strings.Join(key, "."))

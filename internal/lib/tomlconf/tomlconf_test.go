@@ -207,8 +207,8 @@ func TestReadFile(t *testing.T) {
 	if !errors.As(err, &p) || p.Line != 3 || strings.Contains(err.Error(), "hunter2") {
 		t.Errorf("ReadFile error = %v, want line 3 without the secret", err)
 	}
-	write(strings.Repeat("#", maxFile+1))
-	if _, err := ReadFile(path, &role{}); err == nil || !strings.Contains(err.Error(), "this is not the configuration") {
+	write(strings.Repeat("#", MaxFile+1))
+	if _, err := ReadFile(path, &role{}); err == nil || !strings.Contains(err.Error(), "too large: the configuration may have at most 1 MiB") {
 		t.Errorf("ReadFile of an oversized file: error = %v, want a size error", err)
 	}
 }

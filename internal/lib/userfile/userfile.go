@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+
+	"github.com/onelease/onelease/internal/lib/quantity"
 )
 
 // ErrMistake marks errors that a person must fix, with another file or path. Retrying does not
@@ -46,9 +48,16 @@ func Read(path string, limit int, kind string) ([]byte, error) {
 	}
 	if len(b) > limit {
 		clear(b)
-		return nil, Mistake(fmt.Errorf("%s has over %d bytes: this is not the %s; name the right file", path, limit, kind))
+		return nil, TooLarge(path, limit, kind)
 	}
 	return b, nil
+}
+
+// TooLarge returns the mistake of a subject, such as a file, that has more than limit bytes. docs/limits.md lists
+// the limits in the same words.
+func TooLarge(subject string, limit int, kind string) error {
+	size := strings.Replace(quantity.Bytes(int64(limit)), ".0 ", " ", 1)
+	return Mistake(fmt.Errorf("%s is too large: the %s may have at most %s", subject, kind, size))
 }
 
 // ErrTempDir means that the directory for temporary files cannot be used.
@@ -151,11 +160,11 @@ func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	if err != nil {
 		return zero, err
 	}
-	cert, err := Read(certFile, maxPEM, "certificate")
+	cert, err := Read(certFile, MaxPEM, "certificate")
 	if err != nil {
 		return zero, err
 	}
-	key, err := Read(keyFile, maxPEM, "key")
+	key, err := Read(keyFile, MaxPEM, "key")
 	if err != nil {
 		return zero, err
 	}
@@ -167,8 +176,8 @@ func KeyPair(certFile, keyFile string) (tls.Certificate, error) {
 	return pair, nil
 }
 
-// maxPEM is the maximum size of a certificate chain, in bytes.
-const maxPEM = 1 << 20
+// MaxPEM is the maximum size of a certificate chain, in bytes.
+const MaxPEM = 1 << 20
 
 // TrimNewlines removes line ends from the end of text.
 func TrimNewlines(text []byte) []byte { return bytes.TrimRight(text, "\r\n") }

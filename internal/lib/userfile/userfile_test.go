@@ -54,7 +54,7 @@ func TestReadSecret(t *testing.T) {
 			t.Errorf("ReadSecret of %q = %q, %v; want %q", content, got, err, want)
 		}
 	}
-	for content, want := range map[string]string{"\r\n": "is empty", "joe\ns3cret\n": "several lines", "s\x003\x00": "UTF-16", strings.Repeat("x", 5000): "this is not the password"} {
+	for content, want := range map[string]string{"\r\n": "is empty", "joe\ns3cret\n": "several lines", "s\x003\x00": "UTF-16", strings.Repeat("x", 5000): "too large: the password may have at most"} {
 		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -124,7 +124,7 @@ func TestReadBounds(t *testing.T) {
 	if b, err := Read(path, 11, "token"); len(b) != 11 || err != nil {
 		t.Errorf("Read = %d bytes, %v; want 11", len(b), err)
 	}
-	if _, err := Read(path, 10, "token"); err == nil || !strings.Contains(err.Error(), "this is not the token") {
+	if _, err := Read(path, 10, "token"); err == nil || !strings.Contains(err.Error(), "too large: the token may have at most 10 bytes") {
 		t.Errorf("Read beyond the limit: error = %v, want a size error", err)
 	}
 }

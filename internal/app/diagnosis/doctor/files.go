@@ -126,7 +126,7 @@ func secretFile(path string) []Result {
 
 // serverCertificate checks the first certificate in the file, which is the server's own.
 func serverCertificate(path string) []Result {
-	text, err := os.ReadFile(path)
+	text, err := userfile.Read(path, userfile.MaxPEM, "certificate")
 	if err != nil {
 		return faultResult("certificate-unusable", path, err.Error())
 	}

@@ -89,10 +89,14 @@ func (c *converter) convert(sections []*section) (*Result, error) {
 		}
 	}
 	if len(c.sites) == 0 && len(c.errs) == 0 {
-		return nil, errors.New(strings.Join(append(c.notes, "found no server tunnel to import"), "\n"))
+		var reasons []error
+		for _, note := range c.notes {
+			reasons = append(reasons, errors.New(note))
+		}
+		return nil, errors.Join(userfile.JoinProblems(reasons), errors.New("found no server tunnel to import"))
 	}
 	if len(c.errs) > 0 {
-		return nil, errors.Join(c.errs...)
+		return nil, userfile.JoinProblems(c.errs)
 	}
 	return c.render()
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/lib/userfile"
 )
 
 // A document is human-editable TOML, in a fixed order and with comments.
@@ -113,6 +114,11 @@ func (c *converter) render() (*Result, error) {
 	for _, s := range c.sites {
 		d.site(s)
 	}
+	if d.Len() > tomlconf.MaxFile {
+		err := userfile.TooLarge("the result", tomlconf.MaxFile, "configuration")
+		return nil, fmt.Errorf("%w; shorten the lists of visitors, or leave a tunnel out with --skip", err)
+	}
+
 	config := upprocess.Default()
 	err := tomlconf.Decode([]byte(d.String()), &config)
 	if err == nil {
