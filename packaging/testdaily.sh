@@ -55,7 +55,7 @@ start_cluster() {
 
 	start_machine east 7661 'keys = "/var/lib/onelease/site.dat"'
 	await_long "east is ready" ready east
-	as onelease cluster invite --dir /var/lib/onelease/east --role node --uses 2 | install -m 600 -o onelease /dev/stdin /etc/onelease/token
+	as onelease cluster invite --dir /var/lib/onelease/east --uses 2 | install -m 600 -o onelease /dev/stdin /etc/onelease/token
 	start_machine west 7662 'join = "/etc/onelease/token"'
 	start_machine north 7663 'join = "/etc/onelease/token"'
 	await_long "west is ready" ready west

@@ -230,7 +230,7 @@ grows() {
 	echo 'cluster = "127.0.0.1:7661"' >>/etc/onelease/up-site.toml
 	systemctl start onelease-up@site
 	await "the converted site is ready" ready site
-	as onelease cluster invite --dir /var/lib/onelease/site --role node >/etc/onelease/token
+	as onelease cluster invite --dir /var/lib/onelease/site >/etc/onelease/token
 	chown onelease /etc/onelease/token
 	settings up-second <<-X
 		dir = "/var/lib/onelease/second"

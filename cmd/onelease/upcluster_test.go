@@ -58,7 +58,7 @@ func (m *upMachine) runInCluster(args ...string) {
 // invite returns a file with a token for that many machines.
 func (m *upMachine) invite(uses int) string {
 	m.t.Helper()
-	return secretFile(m.t, do(m.t, "cluster", "invite", "--dir", m.dir, "--role", "node", "--uses", fmt.Sprint(uses)))
+	return secretFile(m.t, do(m.t, "cluster", "invite", "--dir", m.dir, "--uses", fmt.Sprint(uses)))
 }
 
 // awaitPassed waits until the machine's check of that name passes.
@@ -162,7 +162,13 @@ func TestUpGrowsIntoCluster(t *testing.T) {
 		}
 		awaitStatus(t, machines[2].dir, "1 more failure")
 	}
-	ct.Await(t, "a drain by the router's local name", func() bool { return try(t, "", "drain", "edge", "--dir", machines[1].dir).code == 0 })
+	ct.Await(t, "a drain by the router's local name", func() bool {
+		drain := try(t, "", "drain", "edge", "--dir", machines[1].dir)
+		if strings.Contains(drain.stdout+drain.stderr, "downgrade") {
+			t.Errorf("the first drain in a new cluster = %+v, want no warning about a downgrade", drain)
+		}
+		return drain.code == 0
+	})
 	awaitStatus(t, machines[1].dir, "drain two.edge")
 }
 
@@ -195,7 +201,14 @@ func TestMachinesReload(t *testing.T) {
 		return strings.Contains(status, "two.c") && !strings.Contains(status, "two.b")
 	})
 	one.awaitPassed("machines")
-	awaitCommand(t, 0, []string{"unencrypted"}, "cluster", "remove", "two", "--dir", one.dir)
+	var removal runResult
+	testkit.Until(t, "the removal succeeds", func() bool {
+		removal = try(t, "", "cluster", "remove", "two", "--dir", one.dir)
+		return removal.code == 0
+	})
+	if out := removal.stdout; !strings.HasPrefix(out, "Removed machine two. ") || strings.Count(out, "Removed") != 1 || !strings.Contains(out, "unencrypted") {
+		t.Errorf("cluster remove printed %q, want one removal, and a warning about the keys", out)
+	}
 }
 
 // TestSeparateNodesJoinMachines adds a balancer, a frontend and a backend to a machine's cluster.
@@ -275,7 +288,7 @@ func TestUpClusterRefused(t *testing.T) {
 		up + "NEW --cluster ADDRESS --inbound-variance 1":           "no variance",
 		up + "NEW --cluster ADDRESS --inbound-length 2":             "one length",
 		up + "NEW --cluster ADDRESS --join JUNK":                    "not a join token",
-		up + "NEW --cluster ADDRESS --join FRONTEND":                "--role node",
+		up + "NEW --cluster ADDRESS --join FRONTEND":                "without --role",
 		up + "EXISTING --cluster ADDRESS --join JUNK":               "already holds a site",
 		up + "CONVERTED":                                            "add --cluster " + address,
 		up + "CONVERTED --cluster ADDRESS --name west":              "cannot be renamed",
@@ -284,7 +297,7 @@ func TestUpClusterRefused(t *testing.T) {
 		"cluster join --dir NEW --token-file LITERAL":               "name of a file",
 		"cluster invite --dir NEW --role node --name x":             "onelease up --name",
 		"cluster invite --dir NEW --role node --uses 9":             "want 1 to 8",
-		"cluster invite --dir NEW --role backend --name x --uses 2": "only a token for --role node",
+		"cluster invite --dir NEW --role backend --name x --uses 2": "only a token for machines",
 	} {
 		fails(t, exitUsage, []string{want}, "", strings.Fields(paths.Replace(command))...)
 	}

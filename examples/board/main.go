@@ -14,7 +14,7 @@
 // set up as in docs/edges.md, and DATABASE_URL in its environment:
 //
 //	board -address 10.0.0.1:7660                                # on the first machine
-//	onelease cluster invite --dir state --role node --uses 2 > token
+//	onelease cluster invite --dir state --uses 2 > token
 //	board -address 10.0.0.2:7660 -token-file token              # on the second
 //	board -address 10.0.0.3:7660 -token-file token              # on the third
 //	onelease status --dir state

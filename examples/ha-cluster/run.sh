@@ -93,7 +93,7 @@ stop machine-1 TERM
 say "the four commands"
 up 1 --cluster "127.0.0.1:$((port + 1))"
 await "up is ready" status 1
-(umask 077 && "$onelease" cluster invite --dir "$dir/site-1" --role node --uses 2 >"$dir/token")
+(umask 077 && "$onelease" cluster invite --dir "$dir/site-1" --uses 2 >"$dir/token")
 up 2 --cluster "127.0.0.1:$((port + 2))" --join "$dir/token"
 up 3 --cluster "127.0.0.1:$((port + 3))" --join "$dir/token"
 await "1 more failure" status 1

@@ -66,7 +66,7 @@ func (c *cluster) start(ctx context.Context, service string) error {
 	if err := c.awaitAll(ctx, (*status).checkLeader); err != nil {
 		return err
 	}
-	token, err := c.command(ctx, "cluster", "invite", "--dir", founder.dir(), "--role", "node", "--uses", "2")
+	token, err := c.command(ctx, "cluster", "invite", "--dir", founder.dir(), "--uses", "2")
 	if err != nil {
 		return err
 	}

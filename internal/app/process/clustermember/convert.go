@@ -81,7 +81,7 @@ func (m *Machine) stageConversion(_ context.Context, staging string) error {
 		return err
 	}
 	m.first = sites[0].keys
-	m.log.Info("cluster created", "machine", init.ID, "sites", len(sites), "hint", "add machines with \"onelease cluster invite --role node\"")
+	m.log.Info("cluster created", "machine", init.ID, "sites", len(sites), "hint", "add machines with \"onelease cluster invite\"")
 	for _, s := range m.cfg.Sites {
 		if path := filepath.Join(s.Dir, site.KeysFile); m.cfg.Secret != nil && userfile.Exists(path) {
 			m.log.Warn("unencrypted key file is no longer needed", "file", path, "hint", "move it off this machine")

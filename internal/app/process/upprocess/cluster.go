@@ -136,7 +136,7 @@ const maxToken = 64 << 10
 func (c *ClusterSettings) readToken() (*pki.Token, error) {
 	content, err := userfile.Read(c.Join, maxToken, "token")
 	if errors.Is(err, fs.ErrNotExist) {
-		err = fmt.Errorf(`%w: --join takes the file of a token, not an address: create one with "onelease cluster invite --role node" on a machine of the cluster`, err)
+		err = fmt.Errorf(`%w: --join takes the file of a token, not an address: create one with "onelease cluster invite" on a machine of the cluster`, err)
 	}
 	if err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("--join: %w", err))
@@ -148,7 +148,7 @@ func (c *ClusterSettings) readToken() (*pki.Token, error) {
 func parseToken(text, source string) (*pki.Token, error) {
 	token, err := pki.ParseToken(text)
 	if err == nil && token.Node.Role != pki.Machine {
-		err = fmt.Errorf("the token is for a %s: create one with \"onelease cluster invite --role node\"", token.Node.Role)
+		err = fmt.Errorf("the token is for a %s: create one with \"onelease cluster invite\", without --role", token.Node.Role)
 	}
 	if err != nil {
 		return nil, userfile.Mistake(fmt.Errorf("%s: %w", source, err))
