@@ -22,6 +22,7 @@ import (
 )
 
 // TestFinishedPagesEndNormally has visitors that close their streams after a small page, before the site does.
+// Java I2P sends about half of its CLOSEs only after 90 s.
 func TestFinishedPagesEndNormally(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
