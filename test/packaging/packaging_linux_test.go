@@ -84,3 +84,14 @@ func TestManualInstallsTheNewestPackage(t *testing.T) {
 		t.Errorf("found %d commands that install the package, want at least 3", checked)
 	}
 }
+
+func TestPackageIsOnlyFor64BitLinux(t *testing.T) {
+	for _, target := range []string{"GOARCH=386", "GOARCH=arm", "GOARCH=riscv64", "GOOS=freebsd"} {
+		build := exec.Command("../../packaging/build.sh")
+		build.Env = append(os.Environ(), "GOENV="+testkit.TempFile(t, "env", target+"\n", 0o600),
+			"VERSION=1", "COMMIT=1", "SOURCE_DATE_EPOCH=1", "DIST="+t.TempDir())
+		if out, err := build.CombinedOutput(); err == nil || !strings.Contains(string(out), "needs 64-bit Linux") {
+			t.Errorf("build.sh with %s = %q, %v; want a refusal", target, out, err)
+		}
+	}
+}
