@@ -109,6 +109,9 @@ func TestHealthDoesNotFlap(t *testing.T) {
 			report(errors.New("crashed"), time.Second, false)
 			report(nil, 10*time.Second, i == 0)
 		}
+		if _, isRecovering := host.Health().(recovery); !isRecovering {
+			t.Errorf("health during the recovery = %q, want it not to repeat the outdated failure", host.Health())
+		}
 		report(nil, 6*time.Second, true)
 
 		// A release needs no such proof, but an application that was only busy does.
