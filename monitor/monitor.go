@@ -13,6 +13,7 @@
 //	/livez         503 if the Node is stuck
 //	/status.json   what "onelease status --admin" shows
 //	/history.json  the data of the page's charts
+//	/events.json   the page's events
 //	/metrics       the metrics of a backend, for Prometheus
 //
 // To serve them below a path, use http.StripPrefix.

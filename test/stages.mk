@@ -160,7 +160,7 @@ test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node,
 
 .PHONY: test-page
 test-page: ## The admin pages, and a login through the proxy, in a headless Chromium: needs chromium, node and npm
-	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -run '^(TestPage|TestLoginInABrowser)$$' -v ./cmd/onelease ./test/visitors
+	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -run '^(TestPage|TestPageOfAMachine|TestPageOfACluster|TestLoginInABrowser)$$' -v ./cmd/onelease ./test/visitors
 
 .PHONY: test-units
 test-units: ## The package's units under a systemd of their own; a cluster upgraded while visitors fetch; a failover after a month; the manual's own unit; needs root
@@ -173,7 +173,7 @@ test-units: ## The package's units under a systemd of their own; a cluster upgra
 test-edge-units: ## test-setup, test-changeover, test-month, test-board, test-restore and test-move, on machines with systemd and Debian's i2pd; needs root
 	$(MAKE) -k -j2 -O test-board test-move test-setup test-month test-changeover test-restore
 
-test-setup: routers ## The commands of docs/setup.md on three machines; needs root
+test-setup: routers ## The commands of docs/setup.md on three machines, and their status page; needs root, chromium, node and npm
 	packaging/testedge.sh
 
 test-changeover: routers ## Upgrades from 0.6 and 0.7 behind a NAT; needs root

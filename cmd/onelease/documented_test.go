@@ -43,7 +43,7 @@ func TestDocumented(t *testing.T) {
 	current.addAllKeys()
 	current.addRoutes(documented)
 	current.addMetrics()
-	current.addChecks(t)
+	current.addChecks()
 	current.addFaults()
 	current.addAllFields()
 
@@ -166,18 +166,9 @@ func (inv inventory) addMetrics() {
 	}
 }
 
-// addChecks adds the kinds of the status's checks, from the table that the status page loads.
-func (inv inventory) addChecks(t *testing.T) {
-	t.Helper()
-	response := httptest.NewRecorder()
-	new(admin.Watcher).Handler().ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/checks.js", nil))
-
-	_, table, _ := strings.Cut(response.Body.String(), " = ")
-	var kinds map[string]any
-	if err := json.NewDecoder(strings.NewReader(table)).Decode(&kinds); err != nil {
-		t.Fatalf("decode the page's table of checks: %v", err)
-	}
-	for kind := range kinds {
+// addChecks adds the kinds of the status's checks.
+func (inv inventory) addChecks() {
+	for _, kind := range admin.CheckKinds() {
 		inv["check "+kind] = ""
 	}
 }

@@ -42,27 +42,32 @@ type watchedPage struct {
 // TestPage checks the nodes' status pages in a real browser, before and after a router is killed.
 // The checks are in test/page.
 func TestPage(t *testing.T) {
-	if !switches.On(switches.Page) {
-		t.Skip("needs Chromium and Node: make test-page")
-	}
-	chromium, err := exec.LookPath("chromium")
-	if err != nil {
-		t.Fatal("install Chromium: ", err)
-	}
+	chromium := needChromium(t)
 	t.Setenv("STATE_DIRECTORY", t.TempDir()) // for the token of sam
 	w := newPageWorld(t)
 	w.visit("backend")
-	config, err := json.Marshal(map[string]any{"chromium": chromium, "pages": w.pages, "locked": w.locked})
-	if err != nil {
-		t.Fatal(err)
-	}
-	runBrowser(t, string(config), func() {
+	config := map[string]any{"chromium": chromium, "pages": w.pages, "locked": w.locked}
+	runBrowser(t, "page.mjs", config, func(string, []string) any {
 		w.network.Router("member-1").Kill()
+		return nil
 	})
 }
 
-// runBrowser runs page.mjs, which must succeed, and calls kill when the script requests it.
-func runBrowser(t *testing.T, config string, kill func()) {
+func needChromium(t *testing.T) (path string) {
+	t.Helper()
+	if !switches.On(switches.Page) {
+		t.Skip("needs Chromium and Node: make test-page")
+	}
+	path, err := exec.LookPath("chromium")
+	if err != nil {
+		t.Fatal("install Chromium: ", err)
+	}
+	return path
+}
+
+// runBrowser runs a script of test/page, which must succeed. It calls act for each of the script's requests, and
+// replies with the result, or with the time of the request if that is nil.
+func runBrowser(t *testing.T, script string, config any, act func(action string, args []string) any) {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS("../../test/page")); err != nil {
@@ -74,7 +79,7 @@ func runBrowser(t *testing.T, config string, kill func()) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), pageTimeout)
 	defer cancel()
-	node := exec.CommandContext(ctx, "node", "page.mjs", config)
+	node := exec.CommandContext(ctx, "node", script, string(testkit.Must(json.Marshal(config))))
 	node.Dir, node.WaitDelay = dir, time.Second
 	var stderr bytes.Buffer
 	node.Stderr = &stderr
@@ -87,16 +92,22 @@ func runBrowser(t *testing.T, config string, kill func()) {
 		t.Fatal(err)
 	}
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		if lines.Text() != "kill" {
+		request, isRequest := strings.CutPrefix(lines.Text(), "do ")
+		if !isRequest {
 			t.Log(lines.Text())
 			continue
 		}
-		now := time.Now()
-		kill()
-		fmt.Fprintln(in, now.UnixMilli())
+
+		now := time.Now().UnixMilli()
+		words := strings.Fields(request)
+		result := act(words[0], words[1:])
+		if result == nil {
+			result = now
+		}
+		testkit.Check(t, json.NewEncoder(in).Encode(result))
 	}
 	if err := node.Wait(); err != nil {
-		t.Errorf("page.mjs: %v\n%s", err, stderr.Bytes())
+		t.Errorf("%s: %v\n%s", script, err, stderr.Bytes())
 	}
 }
 
@@ -197,7 +208,7 @@ func (w *pageWorld) startFrontend(name string, links, routers []string) (_, _ []
 	switch name {
 	case "member-1":
 		sam := testkit.ReserveAddr(w.t)
-		w.startWatched("frontend", "tunnel", "Not serving: its router is down", []string{"Tunnels", "Packets"}, append(args, "--sam", sam)...)
+		w.startWatched("frontend", "tunnel", "Not ready: its router is down", []string{"Tunnels", "Packets"}, append(args, "--sam", sam)...)
 		return append(links, "--frontend", name+"="+sam), routers
 	case "member-2":
 		sam := testkit.ReserveAddr(w.t)

@@ -2,11 +2,13 @@ package main
 
 import (
 	"fmt"
+	"net/http"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"testing"
 
+	"github.com/onelease/onelease/internal/app/process/backendprocess"
 	"github.com/onelease/onelease/internal/app/process/upprocess"
 	"github.com/onelease/onelease/internal/app/status/admin"
 	"github.com/onelease/onelease/internal/testkit"
@@ -24,6 +26,23 @@ func (r upReport) hasFault() bool {
 
 func (m *upMachine) report() upReport {
 	return decode[upReport](m.t, try(m.t, "", "status", "--dir", m.dir, "--json").stdout)
+}
+
+// wantEvents checks that the machine has had these events, and no outage since the last of them.
+func (m *upMachine) wantEvents(texts ...string) {
+	m.t.Helper()
+	var events []admin.Incident
+	testkit.Check(m.t, backendprocess.Command(m.t.Context(), backendprocess.ControlPath(m.dir), http.MethodGet, "/events.json", &events))
+	for _, text := range texts {
+		if !slices.ContainsFunc(events, func(e admin.Incident) bool { return e.Text == text }) {
+			m.t.Fatalf("events = %+v, want %q", events, text)
+		}
+	}
+
+	since := slices.IndexFunc(events, func(e admin.Incident) bool { return e.Text == texts[len(texts)-1] })
+	if slices.ContainsFunc(events[:since], func(e admin.Incident) bool { return e.Severity == admin.Bad }) {
+		m.t.Errorf("events = %+v, want no outage", events)
+	}
 }
 
 // TestReleaseIsNoOutage holds up the release of a plugin with data, and later has one refused.
@@ -44,12 +63,13 @@ func TestReleaseIsNoOutage(t *testing.T) {
 		site := r.Status.Overview.Destinations[0]
 		return site.Paused && r.Status.Overview.Machines[0].Paused && !r.hasFault()
 	})
-	awaitCommand(t, exitFailed, []string{"the new version is starting"}, "status", "--dir", m.dir)
+	awaitCommand(t, exitFailed, []string{"Verdict      Paused for a release or a backup\n", "the new version is starting"}, "status", "--dir", m.dir)
 	testkit.WriteFile(t, filepath.Join(m.dir, "services/notes/data/proceed"), "", 0o600)
 	awaitStatus(t, m.dir, "up is ready", "revision 2 is in force")
 	if s := m.report().Status.Backend.Services[0]; !s.LastExit.Planned || s.Reloads != 1 {
 		t.Errorf("after a release: last exit = %+v, reloads = %d; want a planned exit and 1", s.LastExit, s.Reloads)
 	}
+	m.wantEvents("Revision 2 was deployed", "Plugin notes was released", "Paused for a release or a backup")
 
 	try(t, "", m.applying(definition(converting(t, 3, `case $PWD in `+m.dir+`/services/*) exit 1;; esac`)))...)
 	var got []string

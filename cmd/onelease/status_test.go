@@ -64,6 +64,27 @@ func TestStatusSince(t *testing.T) {
 	}
 }
 
+// The report of release 0.12 has no verdict, like that of TestStatusSince.
+func TestStatusShowsTheVerdict(t *testing.T) {
+	v := nodeView{
+		Role:   admin.RoleUp,
+		Status: json.RawMessage(`{"sites": [{"name": "main"}, {"name": "shop"}]}`),
+		Verdict: &admin.Verdict{
+			Headline: "Not serving shop: no owner; 1 more fault",
+			Faults:   []admin.Fault{{Text: "Not serving shop: no owner"}, {Text: "1 of 3 machines is down: west"}},
+			Sites:    []admin.Site{{Name: "main", State: admin.SiteServing}, {Name: "shop", State: admin.SiteDown}},
+		},
+	}
+	const want = "up is NOT READY\nVerdict      Not serving shop: no owner; 1 more fault\n             1 of 3 machines is down: west\n"
+	for _, view := range []view{v, briefView(v)} {
+		var text strings.Builder
+		view.text(&text)
+		if got := text.String(); !strings.HasPrefix(got, want) || strings.Count(got, "NOT READY here; site serving") != 1 {
+			t.Errorf("status:\n%swant main to be served, and the prefix:\n%s", got, want)
+		}
+	}
+}
+
 func TestFirstLineWarnsOfDelivery(t *testing.T) {
 	const warning = "up is ready, but the delivery of most responses is unconfirmed\n"
 	for check, want := range map[string]string{"delivery": warning, "blog/delivery": warning, "overload": "up is ready\n"} {

@@ -30,7 +30,7 @@ func (v briefView) text(w io.Writer) {
 	}
 
 	nodeView(v).writeState(w)
-	room := briefLines - 6 // the state, the tolerance, the sites' heading, the last line, and two blank ones
+	room := briefLines - 7 // the state, the verdict, the tolerance, the sites' heading, the last line, and two blank ones
 	for _, c := range v.Checks {
 		if !c.OK {
 			fmt.Fprintln(w, c.Line(v.At))
@@ -53,7 +53,7 @@ func (v briefView) text(w io.Writer) {
 	}
 	shown := min(len(s.Sites), max(room, 1))
 	fmt.Fprintln(w)
-	sitesText(s.Sites[:shown], w)
+	nodeView(v).sitesText(s.Sites[:shown], w)
 	rest := either(shown < len(s.Sites), fmt.Sprintf("all %d sites", len(s.Sites)), "the details")
 	fmt.Fprintf(w, "\nAdd --all for %s, or --site NAME for those of one site.\n", rest)
 }

@@ -28,6 +28,7 @@ type upWorld struct {
 	visitor *embedded.Remote
 	routers []string // flags
 	dir     string
+	workDir string // of the process; the test's own if it is empty
 }
 
 // newUpWorld starts two members and a publisher. Like i2pd 2.58, they invert the option
@@ -54,6 +55,7 @@ func newUpWorld(t *testing.T) *upWorld {
 func (w *upWorld) up(args ...string) (*process, upView) {
 	w.t.Helper()
 	p := &process{t: w.t, cmd: program(w.t, append([]string{"up", "--json", "--dir", w.dir}, args...)...)}
+	p.cmd.Dir = w.workDir
 	p.cmd.Stderr = p
 	out, err := p.cmd.StdoutPipe()
 	if err == nil {

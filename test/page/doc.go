@@ -1,5 +1,10 @@
-// Package page holds a program that tests the admin web page in headless Chromium, as a user would
-// see it. It consists of page.mjs and its modules, and uses puppeteer-core and axe-core from npm.
-// TestPage in cmd/onelease starts nodes, runs the program against them, and kills a router on its
-// request. Run it with "make test-page".
+// Package page holds the scripts that test the admin web page in headless Chromium, as a user would
+// see it. They use puppeteer-core and axe-core from npm.
+//
+//   - page.mjs looks at the page of each role, before and after the loss of a router.
+//   - machine.mjs follows a single machine with several sites through its faults, and cluster.mjs three machines.
+//   - setup.mjs opens the page after "onelease setup".
+//
+// The tests TestPage* in cmd/onelease start the nodes of the first three, and cause the faults that a script
+// requests. Run them with "make test-page", and setup.mjs with "make test-setup".
 package page

@@ -17,6 +17,7 @@ function measured(phone) {
     const name = `${e.tagName} ${e.className.baseVal ?? e.className} ${e.textContent.slice(0, 40)}`;
     if (box.right > innerWidth + 0.5 || box.left < -0.5) faults.push(`${name} is from ${box.left} to ${box.right} px`);
     if (style.overflowX !== 'visible' && e.scrollWidth > e.clientWidth + 1) faults.push(`${name} is cut off`);
+    if (e.matches('td [class^=mark-]') && /^\S+$/.test(e.textContent) && broken(e)) faults.push(`the state ${name} is broken`);
     if (['TH', 'TD', 'DT', 'DD'].includes(e.tagName) && /^\S{1,14}$/.test(e.textContent) && broken(e)) faults.push(`${name} is broken within a word`);
     const text = [...e.childNodes].some((n) => n.nodeType === Node.TEXT_NODE && n.textContent.trim());
     if (text && parseFloat(style.fontSize) < 12) faults.push(`${name} is written in ${style.fontSize}`);
@@ -33,6 +34,15 @@ async function sized(page, viewport) {
     const shown = ['report', 'ask'].some((id) => !document.getElementById(id).hidden);
     return shown && [...document.querySelectorAll('.chart')].every((c) => c.clientWidth <= innerWidth);
   }, { timeout: 60_000 });
+}
+
+// fits wants a page to be readable at each of the widths.
+export async function fits(page, what, widths) {
+  for (const width of widths) {
+    await sized(page, { width, height: 800 });
+    assert.deepEqual(await page.evaluate(measured, width < 720), [], `${what}, at ${width} px`);
+  }
+  console.log(`${what}: all is readable at ${widths.join(', ')} px`);
 }
 
 // narrow wants a page to be readable at 360 x 640, and then makes it wide again. prepare has it show what

@@ -5,34 +5,20 @@
 // CONFIG is JSON: the pages by the names of their roles, each with its url, what it shows
 // before and after (lost) a router is killed, the colours of both (well and kind), figures that
 // are at its top before, and its charts, of which some are busy; and of one that wants a token
-// (locked) the token, and what nobody may see without (secrets). When it prints "kill" a line is
-// to come by stdin, after the router was killed, with the time of that in ms since 1970.
+// (locked) the token, and what nobody may see without (secrets). Its request "kill" returns
+// when the router was killed, in ms since 1970.
 import assert from 'node:assert/strict';
-import { createInterface } from 'node:readline';
-import { launch } from 'puppeteer-core';
 import { accessible } from './accessible.mjs';
+import { start, until } from './browser.mjs';
 import { counters } from './counters.mjs';
 import { glance } from './glance.mjs';
-import { headlines } from './headlines.mjs';
-import { releases } from './releases.mjs';
 import { narrow } from './narrow.mjs';
+import { hangUp, request } from './requests.mjs';
 import { secret } from './secret.mjs';
 import { clean, heard } from './traffic.mjs';
 
 const config = JSON.parse(process.argv[2]);
-const browser = await launch({
-  executablePath: config.chromium, headless: true, pipe: true,
-  args: ['--no-sandbox', '--disable-gpu', '--disable-dev-shm-usage', '--no-first-run', '--disable-component-update'],
-});
-
-// until waits until the page's text has it.
-async function until(page, text, timeout = 60_000) {
-  try {
-    await page.waitForFunction((text) => document.body.innerText.includes(text), { timeout, polling: 20 }, text);
-  } catch (cause) {
-    throw new Error(`${page.url()} does not show "${text}": ${await page.evaluate(() => document.body.innerText)}`, { cause });
-  }
-}
+const browser = await start(config.chromium);
 
 // opened is the page of each node, as it shows that all is well.
 async function opened() {
@@ -85,10 +71,16 @@ async function looksBelow(pages) {
   }
 }
 
+// tables checks the tables of the page of a healthy leader.
+async function tables(page) {
+  const names = (table) => page.$$eval(`#${table}-table tbody tr`, (rows) => rows.map((row) => row.dataset.key));
+  assert.deepEqual(await names('machine'), ['b1', 'member-1', 'member-2', 'publisher', 'worker']);
+  assert.deepEqual(await names('destination'), ['default']);
+}
+
 // kills has a router killed. Each page polls once a second, and must show the death within two polls and
 // the one that was under way. Polls are counted instead of seconds, which depend on the machine's load.
 async function kills(pages) {
-  const lines = createInterface({ input: process.stdin });
   const seen = Object.entries(pages).filter(([role]) => config.pages[role].lost).map(async ([role, page]) => {
     const { lost } = config.pages[role];
     await page.evaluate((lost) => {
@@ -105,9 +97,7 @@ async function kills(pages) {
     };
   });
   const waits = (await Promise.all(seen)).map((wait) => wait());
-  console.log('kill');
-  const killed = Number((await lines[Symbol.asyncIterator]().next()).value);
-  lines.close();
+  const killed = await request('kill');
   for (const [role, at, stale] of await Promise.all(waits)) {
     const polls = stale.filter((t) => t >= killed).length;
     console.log(`${role}: the page shows the router's death after ${polls} polls, ${at - killed} ms`);
@@ -152,12 +142,11 @@ async function chooses(page) {
 }
 
 try {
-  await secret(browser, until, config);
+  await secret(browser, config);
   const pages = await opened();
   await looks(pages, 'well', ({ well }) => well ?? 'good', ({ figures }) => figures);
   await looksBelow(pages);
-  await headlines(pages.balancer);
-  await releases(pages.up);
+  await tables(pages.balancer);
   await counters(pages.up);
   await kills(pages);
   await looks(pages, 'without a router', ({ kind }) => kind, () => []);
@@ -165,5 +154,6 @@ try {
   await chooses(pages.balancer);
   clean();
 } finally {
+  hangUp();
   await browser.close();
 }

@@ -1,13 +1,14 @@
 // A node that wants a token tells nothing without.
 import assert from 'node:assert/strict';
 import { accessible } from './accessible.mjs';
+import { enter, until } from './browser.mjs';
 import { narrow } from './narrow.mjs';
 import { heard } from './traffic.mjs';
 
-const paths = ['metrics', 'livez', 'readyz', 'status.json', 'history.json', 'history.json?span=day', 'debug/pprof/', 'debug/pprof/goroutine?debug=2', 'debug/pprof/cmdline', 'debug/pprof/profile'];
+const paths = ['metrics', 'livez', 'readyz', 'status.json', 'events.json', 'history.json', 'history.json?span=day', 'debug/pprof/', 'debug/pprof/goroutine?debug=2', 'debug/pprof/cmdline', 'debug/pprof/profile'];
 
 // secret looks without the token, with a wrong one, and with the right one.
-export async function secret(browser, until, { locked }) {
+export async function secret(browser, { locked }) {
   let page = await browser.newPage();
   const seen = []; // all that the browser got, or said
   page.on('response', async (r) => seen.push(JSON.stringify(r.headers()), await r.text().catch(() => '')));
@@ -48,10 +49,4 @@ export async function secret(browser, until, { locked }) {
   await until(page, 'wants its token');
   await page.close();
   console.log(`without the token, and with a wrong one, ${paths.length} paths and the page tell nothing; with it the page does`);
-}
-
-async function enter(page, token) {
-  await page.waitForSelector('#token', { visible: true });
-  await page.type('#token', token);
-  await page.click('#ask button');
 }

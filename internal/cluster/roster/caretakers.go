@@ -20,14 +20,14 @@ func mayBeServedElsewhere(list *nodepb.NodeList, d *nodepb.Destination) bool {
 	return d.GetCaretaker().GetEnabled() && d.GetOwner() != "" && d.GetOwner() != list.GetSource()
 }
 
-// mayOutlive reports whether the expiry of the last leader's LeaseSet says nothing about a Destination.
-func mayOutlive(list *nodepb.NodeList, d *nodepb.Destination) bool {
+// MayOutlive reports whether the expiry of the last leader's LeaseSet says nothing about a Destination.
+func MayOutlive(list *nodepb.NodeList, d *nodepb.Destination) bool {
 	return isServedAlone(d) || mayBeServedElsewhere(list, d)
 }
 
 // HasOutlook reports whether the list says what becomes of any Destination.
 func HasOutlook(list *nodepb.NodeList) bool {
-	return FirstToExpire(list) != nil || slices.ContainsFunc(list.GetDestinations(), func(d *nodepb.Destination) bool { return mayOutlive(list, d) })
+	return FirstToExpire(list) != nil || slices.ContainsFunc(list.GetDestinations(), func(d *nodepb.Destination) bool { return MayOutlive(list, d) })
 }
 
 // CaretakerNote says what the setting means for a Destination. It is empty if the Destination cannot have

@@ -81,7 +81,7 @@ func DrainedProblem(name, other string) string {
 func FirstToExpire(list *nodepb.NodeList) (first *nodepb.Destination) {
 	retired := Retired(list)
 	for _, d := range list.GetDestinations() {
-		if retired[d.GetName()] || mayOutlive(list, d) {
+		if retired[d.GetName()] || MayOutlive(list, d) {
 			continue
 		}
 		if d.GetExpires() != 0 && (first == nil || d.GetExpires() < first.GetExpires()) {
@@ -92,8 +92,9 @@ func FirstToExpire(list *nodepb.NodeList) (first *nodepb.Destination) {
 }
 
 // RecoveryHint tells an operator what to do without a majority.
-const RecoveryHint = "this machine may only be cut off while the others still serve, so check their status first; " +
-	"start the machines that are down; only if they will never return, stop this one and run onelease cluster recover"
+const RecoveryHint = "start the machines that are down; " +
+	"if they run, check their status, since this machine may only be cut off while they still serve; " +
+	"only if they will never return, stop this one and run onelease cluster recover"
 
 // DiskProblem describes a balancer that cannot write.
 func DiskProblem(err error) string {

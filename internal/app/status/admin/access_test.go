@@ -30,7 +30,7 @@ func TestLoopbackHasAGeneratedToken(t *testing.T) {
 			t.Errorf("GET %s without the token = %d, want 200", path, got)
 		}
 	}
-	for _, path := range []string{"/status.json", "/history.json", "/report.json", "/debug/pprof/", "/metrics/../status.json"} {
+	for _, path := range []string{"/status.json", "/history.json", "/events.json", "/report.json", "/debug/pprof/", "/metrics/../status.json"} {
 		for _, wrong := range []string{"", token[1:]} {
 			if got := statusOf(t, e, path, wrong); got != http.StatusUnauthorized {
 				t.Errorf("GET %s without the token = %d, want 401", path, got)

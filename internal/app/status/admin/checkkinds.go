@@ -8,9 +8,9 @@ import (
 // A checkKind is a row of the table of checks. A check's name is "[SITE/]KIND[ SUBJECT]".
 type checkKind struct {
 	name string
-	// clause says that the check fails, in the status page's headline and in the manual.
+	// clause says that the check fails, in the Verdict and in the manual.
 	clause string
-	// subjectClause, if set, replaces clause on the page for a check with a subject. NAME stands for the subject.
+	// subjectClause, if set, replaces clause in the Verdict for a check with a subject. NAME stands for the subject.
 	subjectClause string
 	// notes are the sentences that follow clause in the manual, in Markdown.
 	notes []string
@@ -34,7 +34,7 @@ type checkGroup struct {
 	kinds []checkKind
 }
 
-// checkGroups is the table of checks, from which the bug report, the status page and docs/metrics.md take their
+// checkGroups is the table of checks, from which the bug report, the Verdict and docs/metrics.md take their
 // kinds. A test compares it with the source of all checks. After a change, run "make generate".
 var checkGroups = []checkGroup{
 	{"Checks of a site", siteKinds},
@@ -49,12 +49,31 @@ func kindOf(name string) string {
 	name, _, _ = strings.Cut(name, " ")
 	name = name[strings.LastIndexByte(name, '/')+1:]
 
+	if _, known := lookUpKind(name); !known {
+		return "other"
+	}
+	return name
+}
+
+func lookUpKind(name string) (k checkKind, known bool) {
 	for _, group := range checkGroups {
-		if hasKind(group.kinds, name) {
-			return name
+		for _, k := range group.kinds {
+			if k.name == name {
+				return k, true
+			}
 		}
 	}
-	return "other"
+	return k, false
+}
+
+// CheckKinds returns the names of all kinds of checks.
+func CheckKinds() (names []string) {
+	for _, group := range checkGroups {
+		for _, k := range group.kinds {
+			names = append(names, k.name)
+		}
+	}
+	return names
 }
 
 // IsRouterKind reports whether an Onelease router has checks of the named kind.

@@ -169,6 +169,7 @@ var exemptUses = []string{
 	`admin/snapshot.go: name`,
 	`admin/watcher.go: name`,
 	`main/clusterstatus.go: c.Name`,
+	`rolestatus/facts.go: c.Name`,
 	`routerprocess/embedded.go: c.Name + " " + name`,
 	// These are among router.ProblemKinds.
 	`routerprocess/health.go: string(p.Kind)`,
@@ -245,22 +246,6 @@ func TestReportNamesEveryKind(t *testing.T) {
 	}
 	if encoded, _ := json.Marshal(report); strings.Contains(string(encoded), "secret") {
 		t.Errorf("report has a name or a text that is not in the table: %s", encoded)
-	}
-}
-
-func TestPageHasEveryKind(t *testing.T) {
-	handler := newTestWatcher(t, func() *Snapshot { return testSnapshot(true) }).Handler()
-	_, module := get(handler, "/checks.js")
-
-	var kinds map[string]pageKind
-	object := strings.TrimPrefix(module, "export const kinds = ")
-	if err := json.NewDecoder(strings.NewReader(object)).Decode(&kinds); err != nil {
-		t.Fatalf("decoding %.100q: %v", module, err)
-	}
-	for _, k := range allKinds() {
-		if got, ok := kinds[k.name]; !ok || got.Clause != k.clause {
-			t.Errorf("page's kind %s = %+v, want the clause %q", k.name, got, k.clause)
-		}
 	}
 }
 

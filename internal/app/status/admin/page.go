@@ -1,10 +1,7 @@
 package admin
 
 import (
-	"cmp"
 	"embed"
-	"encoding/json"
-	"fmt"
 	"net/http"
 )
 
@@ -18,7 +15,7 @@ var pageFiles embed.FS
 var pages = listPages()
 
 func listPages() map[string]http.HandlerFunc {
-	all := map[string]http.HandlerFunc{"/checks.js": serveCheckKinds}
+	all := map[string]http.HandlerFunc{}
 
 	files, _ := pageFiles.ReadDir("page") // the directory is embedded
 	for _, file := range files {
@@ -53,29 +50,4 @@ func servePage(w http.ResponseWriter, r *http.Request) {
 func isPage(r *http.Request) bool {
 	_, ok := pages[r.URL.Path]
 	return ok
-}
-
-// A pageKind is a checkKind for the page's scripts.
-type pageKind struct {
-	Clause        string `json:"clause"`
-	SubjectClause string `json:"subjectClause"`
-	OfProcess     bool   `json:"ofProcess"`
-}
-
-// serveCheckKinds serves the table of checks as a JavaScript module.
-func serveCheckKinds(w http.ResponseWriter, _ *http.Request) {
-	kinds := map[string]pageKind{}
-	for _, group := range checkGroups {
-		for _, k := range group.kinds {
-			kinds[k.name] = pageKind{
-				Clause:        k.clause,
-				SubjectClause: cmp.Or(k.subjectClause, k.clause),
-				OfProcess:     hasKind(processKinds, k.name),
-			}
-		}
-	}
-	encoded, _ := json.Marshal(kinds) // cannot fail for these types
-
-	w.Header().Set("Content-Type", "text/javascript; charset=utf-8")
-	fmt.Fprintf(w, "export const kinds = %s;\n", encoded)
 }

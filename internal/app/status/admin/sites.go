@@ -14,6 +14,21 @@ const siteLabel = "site"
 func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 	s.joinChosen(name, part)
 	s.RoundTrips.Add(part.RoundTrips)
+	if part.Cluster != nil {
+		s.Cluster = part.Cluster
+	}
+
+	var site localSite
+	if len(part.sites) > 0 {
+		site = part.sites[0]
+		site.label = name
+		s.sites = append(s.sites, site)
+	}
+	for _, note := range part.notes {
+		note.Site = site.name
+		s.notes = append(s.notes, note)
+	}
+
 	samples := part.samples
 	if name != "" {
 		samples = append([]sample{part.readiness()}, samples...)
@@ -26,15 +41,27 @@ func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 		if name != "" {
 			c.Name = name + "/" + c.Name
 		}
+		c.site = site.name
 		s.Checks = append(s.Checks, c)
 	}
 }
 
+// siteLabelled returns the name of the site whose metrics have that label.
+func (s *Snapshot) siteLabelled(label string) string {
+	for _, site := range s.sites {
+		if site.label == label {
+			return site.name
+		}
+	}
+	return label
+}
+
 // OfSite returns a copy of r that contains only the checks that JoinSite added for the named site.
-// Its readiness is computed from those checks.
+// Its readiness is computed from those checks. It has no Verdict, since that covers all sites.
 func (r Report) OfSite(name string) Report {
 	all := r.Checks
 	r.Checks = nil
+	r.Verdict = nil
 	r.Ready = true
 	r.NotReadySince = nil
 	for _, c := range all {
@@ -78,11 +105,11 @@ func (o *Watcher) recordLocked(now time.Time, samples []sample) {
 	}
 }
 
-// historyLocked returns the history of a site. If there is no such site, it returns the node's
-// history.
-func (o *Watcher) historyLocked(site string) *history {
-	if h := o.sites[site]; h != nil {
-		return h
+// historyLocked returns the history of a site of s, or nil if there is no such site. The site without a label
+// shares the node's history.
+func (o *Watcher) historyLocked(s *Snapshot, site string) *history {
+	if site == "" || site == s.siteLabelled("") {
+		return o.history
 	}
-	return o.history
+	return o.sites[site]
 }

@@ -23,13 +23,19 @@ type Snapshot struct {
 	Status any
 	// RoundTrips counts the visitors that the node has served. Only a BugReport shows it.
 	RoundTrips roundtrips.Histogram
+	// Cluster is nil unless the node has a cluster's list of nodes.
+	Cluster *Cluster
 
+	sites   []localSite
+	notes   []Incident
 	samples []sample
 	chosen  map[string]bool // by site; see SetChosen
 	// at is when the Snapshot was taken, and notReadySince is when the node stopped being ready.
 	// The Watcher sets both.
 	at            time.Time
 	notReadySince *time.Time
+	// judgement is nil unless a Watcher keeps the node's events.
+	judgement *judgement
 }
 
 // A Check is one line of /readyz.
@@ -47,7 +53,9 @@ type Check struct {
 	// Watcher.
 	Since *time.Time `json:"since,omitempty"`
 
-	service string // see NeedService
+	service    string // see NeedService
+	site       string // see SetSite
+	isRepeated bool   // see Repeat
 }
 
 // String formats the check as a line, such as "[+] router: session held". The mark is "[-]" if the
@@ -178,6 +186,8 @@ type Report struct {
 	// Version and Commit identify the node's program.
 	Version string `json:"version,omitempty"`
 	Commit  string `json:"commit,omitempty"`
+	// Verdict is nil in the report of release 0.12.
+	Verdict *Verdict `json:"verdict,omitempty"`
 	// Page is nil unless the node serves its status page on a port.
 	Page *Page `json:"page,omitempty"`
 }
@@ -200,6 +210,7 @@ func (s *Snapshot) Report() Report {
 		Status:        s.Status,
 		Version:       release.Current.Version,
 		Commit:        release.Current.Commit,
+		Verdict:       new(s.Verdict()),
 	}
 }
 

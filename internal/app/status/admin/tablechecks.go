@@ -46,7 +46,7 @@ var serviceKinds = []checkKind{
 	kind("shared", "another program publishes the Destination of a SAM session"),
 }
 
-// processKinds concern all sites of a process, so the status page shows them with each.
+// processKinds concern all sites of a process.
 var processKinds = []checkKind{
 	kind("process", "the process hangs", "Only `/livez` and `/readyz` have this check."),
 	kind("log", "the log's output hangs", "The site is not affected; lines are dropped and counted."),

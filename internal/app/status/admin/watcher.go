@@ -47,6 +47,7 @@ type Watcher struct {
 	faults  faultTimes
 	sites   map[string]*history // see JoinSite
 	history *history            // nil if no history is kept
+	log     *incidentLog        // nil if no history is kept
 }
 
 // A pendingSnapshot is a Snapshot that is being taken.
@@ -59,6 +60,7 @@ type pendingSnapshot struct {
 func Watch(source Source) *Watcher {
 	o := newWatcher(source)
 	o.history = newHistory(time.Now())
+	o.log = newIncidentLog(time.Now())
 	o.done.Go(o.tick)
 	return o
 }
@@ -164,7 +166,7 @@ func (o *Watcher) join() *pendingSnapshot {
 }
 
 // recordSnapshotLocked returns a copy of s that records since when each check has failed, and adds it to the
-// history.
+// history and the events.
 func (o *Watcher) recordSnapshotLocked(s *Snapshot, now time.Time) *Snapshot {
 	if s == nil {
 		return nil
@@ -175,8 +177,17 @@ func (o *Watcher) recordSnapshotLocked(s *Snapshot, now time.Time) *Snapshot {
 	o.faults.record(&seen)
 	if o.history != nil {
 		o.recordLocked(now, append(seen.common(), seen.samples...))
+		seen.judgement = judge(&seen)
+		o.log.record(seen.judgement)
 	}
 	return &seen
+}
+
+// events returns the Incidents, the newest first.
+func (o *Watcher) events() []Incident {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.log.list()
 }
 
 // faultTimes records when each current failure began.

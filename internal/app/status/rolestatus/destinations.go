@@ -67,11 +67,11 @@ func AskCluster(ctx context.Context, leader *cluster.Conn) (all ClusterStatus, e
 // one unreachable.
 func (v *ClusterStatus) add(name string, s *controlpb.Status, now time.Time) admin.Check {
 	checks := slices.DeleteFunc(LeaderChecks(s, now), func(c admin.Check) bool {
-		return c.Name != "reachable" && slices.Contains(v.Checks, CheckResult{c.Name, c.OK, c.Text})
+		return c.Name != "reachable" && slices.Contains(v.Checks, resultOf(c))
 	})
 	check := summarize(name, checks, "new visitors can be served")
 	v.Destinations = append(v.Destinations, ClusterStatusOf(s, now).summary(name))
-	v.Checks = append(v.Checks, CheckResult{check.Name, check.OK, check.Text})
+	v.Checks = append(v.Checks, resultOf(check))
 	return check
 }
 

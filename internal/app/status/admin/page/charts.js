@@ -33,14 +33,16 @@ export function longest(past) {
 const stroke = (i) => `ink ink-${i % inks} dash-${(i + Math.floor(i / inks)) % inks}`;
 
 const known = (line) => line.points.filter((v) => v !== null);
-export const latest = (line) => line?.points.findLast((v) => v !== null);
+// latest is undefined for a line that has stopped, since its last value is outdated.
+export const latest = (line) => line?.points.slice(-2).findLast((v) => v !== null);
 const counts = (chart) => chart.kind === "count" || chart.kind === "changes";
 const unit = (chart) => chart.unit.startsWith("bytes") ? bytes : short;
 
 // figure is what a line shows: the last value, or how many there were in all.
 function figure(chart, line) {
   if (counts(chart)) return `${short(known(line).reduce((a, v) => a + v, 0))} total`;
-  return chart.kind === "rate" ? unit(chart)(latest(line) ?? 0) + "/s" : short(Math.round(latest(line) ?? 0));
+  if (latest(line) === undefined) return "–";
+  return chart.kind === "rate" ? unit(chart)(latest(line)) + "/s" : short(Math.round(latest(line)));
 }
 
 // described is a line in words, for people who do not see the chart.

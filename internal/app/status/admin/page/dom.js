@@ -69,5 +69,5 @@ export const ago = (time) => Math.max(0, -left(time));
 export function clock(time) {
   const at = new Date(new Date(time) - ahead);
   const hour = at.toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
-  return at.toDateString() === new Date().toDateString() ? hour : `${at.toLocaleDateString([], { weekday: "short" })} ${hour}`;
+  return at.toDateString() === new Date().toDateString() ? hour : `${at.toLocaleDateString([], { month: "short", day: "numeric" })} ${hour}`;
 }

@@ -1,19 +1,20 @@
-// The page of a node, drawn from /status.json and /history.json: the summary that an operator
+// The page of a node, drawn from /status.json, /events.json and /history.json: the summary that an operator
 // must see at the top, explanations below.
 import { drawCharts, latest } from "./charts.js";
-import { kinds } from "./checks.js"; // the server makes it from tablechecks.go
 import { ago, byId, clock, counted, left, make, setClock, show, span } from "./dom.js";
-import { eventsOf, watch } from "./events.js";
-import { addressOf, clusterOf, figuresOf, isPaused, routersOf, servicesOf, siteName, titleOf, unexplained, verdictOf } from "./report.js";
+import { addressOf, clusterOf, figuresOf, leaderOf, leads, routersOf, servicesOf, siteName, titleOf } from "./report.js";
 
 const every = 1000; // ms between questions
 const timeout = 7000; // ms that an answer may take: a node that is stuck says so after 5 s
+const staleAfter = 4000; // ms without an answer after which the page is marked as outdated
 const again = { hour: 5000, day: 60_000 }; // ms between questions for a history
 const recent = 6; // events that are shown without asking
 
 let token = ""; // also in sessionStorage, which survives a reload but not the tab
 let site; // the one that is shown, if the process has several
-let answered = null; // when the last answer came
+let last = null; // the last answer
+let answeredAt = 0; // when it came, by the browser's clock
+let isStale = false; // the node has not answered since
 const past = { hour: null, day: null }; // histories
 const asked = { hour: 0, day: 0 }; // when they were asked for
 
@@ -23,9 +24,18 @@ const chosen = () => document.querySelector("input[name=span]:checked").value;
 const figure = ({ label, value, note, kind = "" }) =>
   make("div", { class: kind }, make("dt", {}, label), make("dd", {}, make("b", {}, value), make("span", {}, note)));
 
-function eventFigure([last]) {
-  return last ? { label: "Last event", value: last.text, note: `${span(ago(last.at))} ago`, kind: "event" } : { label: "Last event", value: "none", note: "in the last day", kind: "event" };
+const changedAt = (event) => new Date(event.ended ?? event.at);
+
+// eventFigure shows the event that has begun or ended last. The list of events has its cause.
+function eventFigure(events) {
+  const [event] = events.toSorted((a, b) => changedAt(b) - changedAt(a));
+  if (!event) return { label: "Last event", value: "none", note: "in the last day", kind: "event" };
+  const when = `${event.ended ? "ended " : ""}${span(ago(changedAt(event)))} ago`;
+  return { label: "Last event", value: event.text.split(": ")[0], note: event.site ? `${event.site}, ${when}` : when, kind: "event" };
 }
+
+// mark is a state with its mark. An outdated one is in the past tense, and has no colour.
+const mark = (kind, state) => make("span", { class: isStale ? "mark-" : `mark-${kind} ${kind}` }, isStale ? `was ${state}` : state);
 
 // traffic is how many bytes of streams came and went in a second lately.
 function traffic() {
@@ -33,15 +43,16 @@ function traffic() {
   return ["in", "out"].map((name) => latest(lines.find((line) => line.name === name)));
 }
 
-const states = (r) => r.away ? ["disconnected", "bad"] : !r.up ? ["down", "bad"] : r.draining ? ["draining", "warn"] : r.tunnels?.length === 0 && !r.spare ? ["no tunnels", "warn"] : ["up", "good"];
+const states = (r) => r.away ? ["disconnected", "bad"] : !r.up ? ["down", "bad"] : r.draining ? ["draining", "warn"] : r.tunnels && !r.inbound && !r.spare ? ["no tunnels", "warn"] : ["up", "good"];
 
 // tunnelsOf is how many tunnels a router has, and on demand which.
-function tunnelsOf({ name, tunnels, own, clock: off }) {
-  if (!tunnels?.length) return "0";
-  const items = tunnels.map((t) => make("li", {}, make("code", {}, t.gateway), ` expires in ${span(left(t.ends))}${t.listed ? ", in the LeaseSet" : ""}`));
-  if (own) items.push(make("li", {}, `per-router LeaseSet ${own.seq} of term ${own.term}`));
-  if (Math.abs(off) >= 100) items.push(make("li", {}, `clock ${(Math.abs(off) / 1000).toFixed(1)} s ${off > 0 ? "ahead" : "behind"}`));
-  return make("details", {}, make("summary", { "aria-label": `${counted(tunnels.length, "tunnel")} of ${name}` }, String(tunnels.length)), make("ul", {}, ...items));
+function tunnelsOf({ name, tunnels, inbound, own, clock: off }) {
+  if (!tunnels?.length) return String(inbound);
+  const list = tunnels.map((t) => make("li", {}, make("code", {}, t.gateway), ` expires in ${span(Math.max(0, left(t.ends)))}${t.listed ? ", in the LeaseSet" : ""}`));
+  if (inbound > tunnels.length) list.push(make("li", {}, `${inbound - tunnels.length} more without a lease`));
+  if (own) list.push(make("li", {}, `per-router LeaseSet ${own.seq} of term ${own.term}`));
+  if (Math.abs(off) >= 100) list.push(make("li", {}, `clock ${(Math.abs(off) / 1000).toFixed(1)} s ${off > 0 ? "ahead" : "behind"}`));
+  return make("details", {}, make("summary", { "aria-label": `${counted(inbound, "tunnel")} of ${name}` }, String(inbound)), make("ul", {}, ...list));
 }
 
 // columns of the table: a title, what is in a cell, and whether a router has that.
@@ -50,20 +61,20 @@ const columns = [
   ["State", (r) => {
     const [word, kind] = states(r);
     const since = r.since ? ` for ${span(ago(r.since))}` : "";
-    return make("div", {}, make("span", { class: `mark-${kind} ${kind}` }, word + since), ...(r.error ? [make("span", { class: "soft" }, r.error)] : []));
+    return make("div", {}, mark(kind, word + since), ...(r.error ? [make("span", { class: "soft" }, r.error)] : []));
   }],
   ["Visitors", (r) => String(r.visitors ?? "–"), (r) => r.visitors !== undefined],
   ["Destinations", (r) => String(r.destinations), (r) => r.destinations !== undefined],
   ["Packets in, out", (r) => !r.packets || r.packets.includes(null) ? "–" : r.packets.map((n) => `${Math.round(n)}/s`).join(", "), (r) => r.packets],
-  ["Tunnels", tunnelsOf, (r) => r.tunnels],
+  ["Inbound tunnels", tunnelsOf, (r) => r.tunnels],
 ];
 
 const backendColumns = [
-  ["Backend", (b) => make("div", {}, make("b", {}, b.name), make("span", { class: "soft" }, b.owner ? "owner" : ""))],
+  ["Backend", (b) => make("div", {}, make("b", {}, b.name), make("span", { class: "soft" }, b.owner ? `${isStale ? "was the " : ""}owner` : ""))],
   ["State", ({ state, error, paused }) => {
     if (paused) return stateCell("paused", "", [error]);
-    const kind = { up: "good", standby: "good", stopping: "warn" }[state] ?? "bad";
-    return make("div", {}, make("span", { class: `mark-${kind} ${kind}` }, state), make("span", { class: "soft" }, error));
+    const kind = { up: "good", standby: "good", stopping: "warn", unknown: "" }[state] ?? "bad";
+    return make("div", {}, mark(kind, state), make("span", { class: "soft" }, error));
   }],
 ];
 
@@ -83,14 +94,24 @@ function drawRouters(report, routers) {
   show(byId("backend-table"), ...(backends.length ? [table(backends, backendColumns)] : []));
 }
 
-const stateKinds = { up: "good", degraded: "warn", paused: "warn", unhealthy: "bad", down: "bad", unknown: "" };
+const stateKinds = {
+  up: "good", serving: "good", degraded: "warn", paused: "warn",
+  unhealthy: "bad", down: "bad", "not serving": "bad", "partly serving": "bad",
+};
 
 // stateCell is a state with its mark, and below it the reasons.
 const stateCell = (state, suffix, reasons) => make("div", {},
-  make("span", { class: `mark-${stateKinds[state]} ${stateKinds[state]}` }, state + suffix), ...reasons.map((reason) => make("span", { class: "soft" }, reason)));
+  mark(stateKinds[state] ?? "", state + suffix), ...reasons.map((reason) => make("span", { class: "soft" }, reason)));
 
-const machineColumns = [
-  ["Machine", (m) => make("div", {}, make("b", {}, m.name), make("span", { class: "soft" }, m.self ? `this machine; ${m.roles}` : m.roles))],
+const badge = (text) => make("span", { class: "badge" }, text);
+
+function machineCell(m, leader) {
+  const badges = [...(m.self ? [badge("this machine")] : []), ...(m.name === leader && !isStale ? [badge("leader")] : [])];
+  return make("div", {}, make("span", {}, make("b", {}, m.name), ...badges), make("span", { class: "soft" }, isStale ? "" : m.roles));
+}
+
+const machineColumns = (leader) => [
+  ["Machine", (m) => machineCell(m, leader)],
   ["State", (m) => stateCell(m.paused ? "paused" : m.state, m.last_contact ? ` for ${span(ago(m.last_contact))}` : "", m.problems)],
   ["Address", (m) => m.address || "–"],
   ["Version", (m) => m.version || "–"],
@@ -108,7 +129,7 @@ const destinationColumns = (known) => [
 
 function drawCluster(overview) {
   byId("machines").hidden = byId("destinations").hidden = !overview;
-  show(byId("machine-table"), ...(overview ? [table(overview.machines, machineColumns)] : []));
+  show(byId("machine-table"), ...(overview ? [table(overview.machines, machineColumns(overview.leader))] : []));
   show(byId("destination-table"), ...(overview ? [table(overview.destinations, destinationColumns(overview.tolerates !== null))] : []));
 }
 
@@ -137,38 +158,62 @@ function drawPlugins(report) {
   show(byId("plugin-table"), ...(plugins.length ? [table(plugins, pluginColumns)] : []));
 }
 
+// siteState is what the site's visitors experience, on whichever machine.
+function siteState({ state, ready }) {
+  return stateCell(state, "", !ready && state === "serving" ? ["this machine is not ready"] : []);
+}
+
 const siteColumns = [
-  ["Site", (s) => s.name === site.name ? make("b", {}, s.name) : make("a", { href: `?site=${s.name}` }, s.name)],
-  ["State", (s) => s.paused ? stateCell("paused", "", []) : make("span", { class: s.ready ? "mark-good good" : "mark-bad bad" }, s.ready ? "serving" : "not serving")],
+  ["Site", (s) => s.name === site.name ? make("b", {}, s.name) : make("a", { href: `?site=${encodeURIComponent(s.name)}` }, s.name)],
+  ["State", siteState],
   ["Visitors", (s) => String(s.backend.remotes)],
   ["Address", (s) => make("code", {}, s.destination)],
 ];
 
-// chooseSite lists the sites of a process that has several, and narrows the report to one: that in the
-// page's address, or else one that is not ready, or else the first.
+function forgetHistory() {
+  past.hour = past.day = null;
+  asked.hour = asked.day = 0;
+  show(byId("charts"));
+  show(byId("more-charts"));
+}
+
+// chooseSite lists the sites of a process that has several, and narrows the report's details to one: that in the
+// page's address, or else one that is not ready, or else the first. The verdict covers all of them.
 function chooseSite(report) {
-  const sites = report.role === "up" && report.status.sites || [];
-  const wanted = new URLSearchParams(location.search).get("site") ?? site?.name;
-  site = sites.find((s) => s.name === wanted) ?? sites.find((s) => !s.ready) ?? sites[0];
-  const rows = sites.map((s) => ({ ...s, paused: isPaused(narrow(report, s)) }));
+  const judged = report.verdict.sites ?? [];
+  const sites = (report.role === "up" && report.status.sites || []).map((s) => ({ ...s, state: judged.find((one) => one.name === s.name)?.state }));
+  const linked = new URLSearchParams(location.search).get("site"), before = site?.name;
+  site = sites.find((s) => s.name === linked) ?? sites.find((s) => s.name === before) ?? sites.find((s) => !s.ready) ?? sites[0];
+  if (site?.name !== before) forgetHistory();
+
+  const shown = site?.name ?? judged[0]?.name;
+  const isMissing = Boolean(linked) && linked !== shown;
+  byId("no-site").hidden = !isMissing;
+  show(byId("no-site"), isMissing ? `There is no site “${linked}” here.${shown ? ` The details below are those of ${shown}.` : ""}` : "");
+  show(byId("site"), site ? `Site ${site.name}` : "");
   byId("sites").hidden = !site;
-  show(byId("site-table"), ...(site ? [table(rows, siteColumns)] : []));
-  return site ? narrow(report, site) : report;
+  show(byId("site-table"), ...(site ? [table(sites, siteColumns)] : []));
+  return site ? { ...report, name: site.name, status: site } : report;
 }
 
-// narrow is the part of a process's report that concerns one of its sites.
-function narrow(report, site) {
-  const ofCluster = (c) => report.status.overview && kinds[c.name]?.ofProcess;
-  const prefix = site.main ? "" : site.name + "/";
-  const checks = report.checks.filter((c) => prefix ? c.name.startsWith(prefix) || ofCluster(c) : !c.name.includes("/")).map((c) => ({ ...c, name: ofCluster(c) ? c.name : c.name.slice(prefix.length) }));
-  const since = checks.filter((c) => !c.ok && !c.advisory).map((c) => c.since).sort()[0] ?? null;
-  return { ...report, name: site.name, ready: site.ready, not_ready_since: since, checks, status: site };
+// outcome says whether the fault of an event has ended.
+function outcome({ at, ended, ongoing }) {
+  if (ended) return `ended at ${clock(ended)}, after ${span((new Date(ended) - new Date(at)) / 1000)}`;
+  if (!ongoing) return "";
+  return isStale ? "had not ended" : `ongoing for ${span(ago(at))}`;
 }
 
+function eventItem(event) {
+  const text = make("span", { class: `mark-${event.ended ? "" : event.severity ?? ""}` }, make("b", {}, event.site ? `${event.site}: ` : ""), event.text);
+  return make("li", {}, make("time", { datetime: event.at }, clock(event.at)), make("span", {}, text, " ", make("span", { class: "soft" }, outcome(event))));
+}
+
+// drawEvents folds the older events away, except for those that are ongoing.
 function drawEvents(events) {
-  const list = (some) => make("ol", {}, ...some.map((e) => make("li", {}, make("time", {}, clock(e.at)), make("span", { class: `mark-${e.kind}` }, e.text))));
-  const older = events.slice(recent);
-  show(byId("events"), events.length ? list(events.slice(0, recent)) : make("p", { class: "soft" }, "None in the last day."),
+  const list = (some) => make("ol", {}, ...some.map(eventItem));
+  const isShown = (event, i) => i < recent || event.ongoing;
+  const older = events.filter((event, i) => !isShown(event, i));
+  show(byId("events"), events.length ? list(events.filter(isShown)) : make("p", { class: "soft" }, "None in the last day."),
     ...(older.length ? [make("details", {}, make("summary", {}, `${older.length} earlier`), list(older))] : []));
 }
 
@@ -195,42 +240,86 @@ function values(thing) {
   }));
 }
 
-function drawDetails(report, routers, told) {
+function drawDetails(report) {
   const wrong = report.checks.filter((c) => !c.ok), well = report.checks.filter((c) => c.ok);
-  const more = unexplained(report, routers).filter((c) => c.name !== told);
-  show(byId("wrong"), make("ul", {}, ...more.map(check)));
   show(byId("checks").firstChild, `Checks: ${well.length} passing${wrong.length ? `, ${wrong.length} failing` : ""}`);
   show(byId("check-list"), ...[...wrong, ...well].map(check));
   if (byId("values").open) show(byId("value-list"), values(report.status));
 }
 
-function verdict({ text, kind, since, why }) {
-  byId("state").className = kind;
-  show(byId("verdict"), text); // a reader says it when it changes
-  show(byId("since"), since ? `for ${span(ago(since))}` : "");
-  show(byId("why"), why ?? "");
+const lasting = (since) => since ? `for ${span(ago(since))}` : "";
+const items = (details = []) => details.map((detail) => make("li", {}, detail));
+
+const otherFault = (fault) => make("li", {},
+  make("b", { class: `mark-${fault.severity}` }, fault.text), ` ${lasting(fault.since)}`, make("ul", {}, ...items(fault.details)));
+
+// drawVerdict draws the banner and the tab's title, which leads with any fault.
+function drawVerdict({ severity, headline, faults: [worst, ...others] = [], note = "" }, title) {
+  const alarm = { good: "", warn: `! ${headline} - `, bad: `!! ${headline} - ` }[severity];
+  document.title = `${alarm}${title ? `${title} - ` : ""}Onelease`;
+  byId("state").className = severity;
+  show(byId("verdict"), headline); // a reader says it when it changes
+  show(byId("since"), worst?.since && others.length ? `(the first ${lasting(worst.since)})` : lasting(worst?.since));
+  show(byId("why"), ...items(worst?.details));
+  show(byId("others"), ...others.map(otherFault));
+  show(byId("note"), note);
 }
 
+function drawLeader(report) {
+  const leader = leaderOf(report);
+  byId("leader").hidden = leader === undefined;
+  show(byId("leader"), isStale ? "Leader unknown" : leads(report) ? "Leader: this machine" : leader ? `Leader: ${leader}` : "No leader");
+}
+
+// draw draws all but the verdict.
 function draw(whole) {
-  const report = { ...chooseSite(whole), overview: whole.status.overview, deployments: whole.status.deployments };
-  setClock(report.at);
-  const routers = routersOf(report), state = verdictOf(report, routers), title = titleOf(report), address = addressOf(report);
-  watch(report, routers);
-  const events = eventsOf(report, past);
-  for (const r of routers) if (!r.up) r.since ??= events.find((e) => e.what === "down" && e.who === r.name)?.at;
-  document.title = `${{ good: "", warn: "! ", bad: "!! " }[state.kind]}${title} - Onelease`;
-  show(byId("title"), title);
+  const report = { ...chooseSite(whole), overview: whole.status.overview };
+  const routers = routersOf(report), address = addressOf(report), events = report.events ?? [];
+  for (const r of routers) if (!r.up) r.since ??= report.checks.find((c) => c.name === `${report.name}/router ${r.name}`)?.since;
+  document.body.classList.toggle("stale", isStale);
+  show(byId("title"), titleOf(whole));
+  drawLeader(whole);
+  show(byId("age"), `${isStale ? "last updated" : "as of"} ${clock(report.at)}`);
   show(byId("version"), `Onelease ${report.version}, commit ${report.commit?.replace(/^(\w{8})\w+/, "$1") ?? "unknown"}`);
-  show(byId("address"), address.endsWith(".i2p") ? make("a", { href: `http://${address}/`, rel: "noreferrer" }, address) : address || title);
-  verdict(state);
+  show(byId("address"), address.endsWith(".i2p") ? make("a", { href: `http://${address}/`, rel: "noreferrer" }, address) : address);
   byId("ask").hidden = true;
   byId("report").hidden = false;
-  show(byId("figures"), ...[...figuresOf(report, routers, traffic()), eventFigure(events)].map(figure));
+  byId("outdated").hidden = !isStale;
+  show(byId("outdated"), `Everything below is from ${clock(report.at)}, and may no longer be true.`);
+  const figures = figuresOf(report, routers, traffic()).map((f) => isStale ? { label: f.label, value: "–", note: `was ${f.value}` } : f);
+  show(byId("figures"), ...[...figures, eventFigure(events)].map(figure));
   drawCluster(report.overview);
   drawRouters(report, routers);
   drawPlugins(report);
   drawEvents(events);
-  drawDetails(report, routers, state.check);
+  drawDetails(report);
+}
+
+function markStale() {
+  if (!last || isStale) return;
+  isStale = true;
+  draw(last);
+}
+
+// drawSilence says what to do while the node does not answer. said is its own explanation, if it gave one.
+function drawSilence(said) {
+  markStale();
+  const others = last?.status.overview?.machines.filter((m) => !m.self && m.state !== "down").map((m) => m.name) ?? [];
+  const details = [
+    ...(said ? [said] : []),
+    "Run “onelease status” on its machine. Start Onelease if it has stopped, and restart it if it hangs.",
+    "If it responds there, check your SSH tunnel or your connection to it.",
+    ...(others.length ? [`The other machines may still serve the visitors. Open the page of ${others.join(" or ")}.`] : []),
+    "This page keeps trying.",
+  ];
+  drawVerdict({ severity: "bad", headline: `${last ? titleOf(last) : "The node"} does not answer`, faults: [{ details, since: last?.at }] });
+}
+
+// doubtAfterPause marks the page as outdated if it has not asked lately, as in a background tab or after Back.
+function doubtAfterPause() {
+  if (document.hidden || !last || isStale || Date.now() - answeredAt < staleAfter) return;
+  markStale();
+  drawVerdict({ severity: "warn", headline: "Updating" }, titleOf(last));
 }
 
 function setToken(value) {
@@ -257,22 +346,34 @@ function takeToken() {
   }
 }
 
-function askToken() {
+// lock removes all that the node has told, and asks for the token.
+function lock() {
   byId("refused").textContent = token ? "That is not the token of this node." : "";
   setToken("");
+  last = null;
+  isStale = false;
+  forgetHistory();
+  document.body.classList.remove("stale");
   byId("ask").hidden = false;
-  byId("report").hidden = true;
-  for (const id of ["title", "age", "figures", "charts", "more-charts", "site-table", "machine-table", "destination-table", "router-table", "plugin-table", "backend-table", "events", "wrong", "check-list", "value-list"]) show(byId(id));
-  show(byId("address"), "Onelease");
-  verdict({ text: "Locked", kind: "warn" });
+  for (const id of ["report", "leader", "no-site"]) byId(id).hidden = true;
+  for (const id of ["age", "leader", "site", "address", "no-site", "version", "figures", "site-table", "machine-table", "destination-table", "router-table", "plugin-table", "backend-table", "events", "check-list", "value-list"]) show(byId(id));
+  show(byId("title"), "Onelease");
+  drawVerdict({ severity: "warn", headline: "Locked" });
+  byId("token").focus();
 }
+
+// headerOf returns a text as a header's value, which consists of bytes other than control characters.
+const headerOf = (text) => Array.from(new TextEncoder().encode(text), (byte) => byte < 32 ? "?" : String.fromCharCode(byte)).join("");
+
+// A Refusal is an answer in which the node says why it has no status.
+class Refusal extends Error {}
 
 // ask returns what the node answers, null if it wants its token.
 async function ask(path) {
-  const headers = token ? { Authorization: "Bearer " + token } : {};
+  const headers = token ? { Authorization: headerOf("Bearer " + token) } : {};
   const answer = await fetch(path, { headers, cache: "no-store", signal: AbortSignal.timeout(timeout) });
-  if (answer.status === 401) return askToken(), null;
-  if (!answer.ok) throw new Error(`HTTP ${answer.status}: ${await answer.text()}`);
+  if (answer.status === 401) return null;
+  if (!answer.ok) throw new Refusal(`It responds with status ${answer.status}: ${(await answer.text()).slice(0, 300)}`);
   return answer.json();
 }
 
@@ -283,41 +384,56 @@ function nameSites(history, overview) {
   }
 }
 
-// lookBack asks for the histories, if it is time.
-async function lookBack({ overview }) {
-  for (const span of ["hour", "day"]) {
-    if (Date.now() - asked[span] < again[span]) continue;
-    const answer = await ask(`history.json?span=${span}${site && !site.main ? "&site=" + site.name : ""}`);
-    if (!answer) return;
-    nameSites(answer, overview);
-    [past[span], asked[span]] = [answer, Date.now()];
-    if (span === chosen()) drawCharts(answer);
-  }
+// lookBack asks for a history, if it is time.
+async function lookBack(span) {
+  if (Date.now() - asked[span] < again[span]) return;
+  asked[span] = Date.now();
+  const name = site?.name;
+  const answer = await ask(`history.json?span=${span}${name ? "&site=" + encodeURIComponent(name) : ""}`).catch(() => null);
+  if (!answer) asked[span] = 0; // the next answer's status reports the fault
+  if (!answer || !last || name !== site?.name) return;
+  nameSites(answer, last.status.overview);
+  past[span] = answer;
+  if (span === chosen()) drawCharts(answer);
 }
 
+// look asks for the status once. It does not wait for the histories, so that they cannot delay an alarm.
 async function look() {
-  const report = await ask("status.json");
-  if (!report) return;
+  const alarm = setTimeout(drawSilence, staleAfter), used = token;
+  let report;
+  try {
+    report = await ask("status.json");
+    if (report?.verdict) report.events = await ask("events.json");
+  } catch (err) {
+    return drawSilence(err instanceof Refusal ? err.message : "");
+  } finally {
+    clearTimeout(alarm);
+  }
+  if (!report) return void (token === used && lock());
+
+  last = report;
+  answeredAt = Date.now();
+  isStale = false;
+  setClock(report.at);
+  // A node that has returned with release 0.12 has no verdict, and serves another page.
+  if (!report.verdict) return location.reload();
+  drawVerdict(report.verdict, titleOf(report) + (leads(report) ? " (leader)" : ""));
   draw(report);
-  answered = clock(report.at);
-  show(byId("age"), `as of ${answered}`);
-  const first = !past.hour;
-  await lookBack(report.status);
-  if (first && past.hour && byId("ask").hidden) draw(report); // with its events
+  for (const span of ["hour", "day"]) lookBack(span);
 }
 
 async function go() {
   try {
     if (byId("ask").hidden || token) await look();
-  } catch (err) {
-    verdict({ text: `No response from the node: ${err.message}`, kind: "bad" });
-    show(byId("age"), answered ? `last updated ${answered}` : "");
+  } finally {
+    setTimeout(go, every);
   }
-  setTimeout(go, every);
 }
 
 takeToken();
 addEventListener("hashchange", takeToken);
+addEventListener("pageshow", doubtAfterPause);
+document.addEventListener("visibilitychange", doubtAfterPause);
 byId("ask").addEventListener("submit", (e) => {
   e.preventDefault();
   setToken(byId("token").value.trim());

@@ -1,21 +1,24 @@
-// Answers of /status.json in the same form for every role: a row for each router, the faults,
-// and the figures at the top of the page.
-import { kinds } from "./checks.js"; // the server makes it from tablechecks.go
+// Answers of /status.json in the same form for every role: the node's name, a row for each router,
+// and the figures at the top of the page. The verdict and the events come from the node.
 import { ago, bytes, clock, counted, left, short, span } from "./dom.js";
 
 const measured = 5000; // ms over which a rate is taken
 
-// roles have names for people, and the words for one that does its work and for one that does not.
-const roles = {
-  up: ["Site", "Serving", "Not serving"],
-  frontend: ["Frontend", "Serving", "Not serving"],
-  balancer: ["Balancer", "Working", "Not working"],
-  backend: ["Backend", "Serving", "Not serving"],
-  sam: ["SAM bridge", "Working", "Not working"],
-  router: ["Router", "Working", "Not working"],
-};
+const roleNames = { frontend: "Frontend", balancer: "Balancer", backend: "Backend", sam: "SAM bridge", router: "Router" };
 
-export const titleOf = (report) => `${roles[report.role]?.[0] ?? report.role} ${report.name}`.trim();
+// titleOf names the node. Outside a cluster a machine has no name.
+export function titleOf({ role, name, status: { overview } }) {
+  if (role !== "up") return `${roleNames[role] ?? role} ${name}`.trim();
+  if (!overview) return name ? `Site ${name}` : "Single machine";
+  const self = overview.machines.find((m) => m.self);
+  return self ? `Machine ${self.name}` : "Joining machine";
+}
+
+// leaderOf returns the leader's name, "" if there is none, and undefined for a node that does not know of leaders.
+export const leaderOf = ({ status }) => status.overview?.leader ?? status.leader ?? status.cluster?.leader;
+
+// leads says whether the node is the leader.
+export const leads = ({ status: { overview } }) => Boolean(overview?.machines.some((m) => m.self && m.name === overview.leader));
 
 // Counters as they were lately, by their names: [time, value].
 const counters = new Map();
@@ -44,9 +47,6 @@ export const servicesOf = ({ role, status }) => (role === "up" ? status.backend 
 // siteName is the name by which the operator knows a Destination.
 export const siteName = (destination) => destination.site ?? destination.name;
 
-// isPaused says whether only a release keeps the node from being ready.
-export const isPaused = ({ ready, checks }) => !ready && checks.some((c) => c.paused) && checks.every((c) => c.ok || c.advisory || c.paused);
-
 // routersOf has one row for each router, made of all that the parts of the node say about it.
 export function routersOf({ role, status, name, checks, at, overview }) {
   const leader = clusterOf({ role, status });
@@ -62,29 +62,20 @@ export function routersOf({ role, status, name, checks, at, overview }) {
     // A frontend does not count the packets that it passes to an owner in its own process.
     const counter = link.packets_in === undefined || r.packets_in !== undefined && !balancers.own_router ? r : link;
     const packets = [counter.packets_in, counter.packets_out];
-    const tunnels = r.tunnels?.map((t) => ({ ...t, listed: balancers.tunnels?.some((b) => b.gateway === t.gateway && b.tunnel === t.tunnel && b.listed) }));
+    // As "onelease status" does, prefer the leader's view, which is alike for all routers. Of an Onelease router
+    // it has only the tunnels that have a lease, and the number of all.
+    const tunnels = balancers.tunnels ?? r.tunnels;
     return {
       name: r.name || name, roles: rolesOf(r), up: up && r.attached !== false, away: r.attached === false, draining: r.draining,
       since: up ? null : check?.since ?? (role === "backend" ? r.since : null),
       error: up ? "" : r.router_error || r.error || unusable || "",
-      tunnels: tunnels?.filter((t) => left(t.ends) > 0),
+      tunnels, inbound: Math.max(tunnels?.length ?? 0, balancers.pools?.inbound ?? 0),
       visitors: link.remotes,
       destinations: r.destinations >= 0 ? r.destinations : undefined,
       packets: packets[0] === undefined ? undefined : packets.map((n, i) => rate(`${r.name} ${i}`, n, at)),
       spare: r.own_router, clock: balancers.clock_off_ms, own: balancers.own,
     };
   });
-}
-
-// These checks say in other words that a router is down.
-const ofRouters = (c) => /^(router|router .*|frontends|all-frontends|all-routers)$/.test(c.name);
-
-// problemOf is a check that fails as a clause, and why it does or what to do.
-function problemOf({ name, text, advisory }) {
-  const [word, ...subject] = name.split(" ");
-  const kind = kinds[word];
-  const clause = subject.length ? kind?.subjectClause.replace("NAME", () => subject.join(" ")) : kind?.clause;
-  return { name, text: clause || `the check “${name}” fails`, why: text, needed: !advisory };
 }
 
 // peersFigures describe a router's connections to the network. Behind an edge it has only one.
@@ -97,79 +88,6 @@ function peersFigures(status) {
   ];
 }
 
-const lostMachines = (overview) => overview?.machines.filter((m) => m.state === "down") ?? [];
-
-// These checks say in other words that a machine is down.
-const ofMachines = (c) => c.advisory && (ofRouters(c) || ["machines", "balancers", "backends"].includes(c.name));
-
-// unexplained are the checks that fail, but for those that a release explains, or a machine or router which is down.
-export function unexplained({ role, checks, overview }, routers) {
-  const down = routers.filter((r) => !r.up), failed = checks.filter((c) => !c.ok && !c.paused);
-  const ofRouter = (c) => ofRouters(c) || down.some((r) => c.name === `drain ${r.name}`) || role === "frontend" && ["leaseset", "tunnels"].includes(c.name);
-  // The check "machines" repeats the more specific ones, and "leader" repeats "majority".
-  const repeats = { machines: ["frontends", "backends", "balancers", "locked", "sites"], leader: ["majority"] };
-  return failed.filter((c) => !(down.length && ofRouter(c) || lostMachines(overview).length && ofMachines(c) || failed.some((other) => repeats[c.name]?.includes(other.name))));
-}
-
-// downText says that some of several things are down.
-function downText(down, all, noun) {
-  const names = down.length > 3 ? "" : ": " + down.map((one) => one.site ?? one.name).join(", ");
-  return `${down.length} of ${counted(all.length, noun)} ${down.length === 1 ? "is" : "are"} down${names}`;
-}
-
-// toleranceText says how many more failures a cluster tolerates.
-function toleranceText({ checks }) {
-  const text = checks.find((c) => c.name === "tolerance")?.text;
-  return text && `${text[0].toUpperCase()}${text.slice(1)}.`;
-}
-
-// problemsOf has what is wrong in a clause each, first what keeps the node from its work.
-function problemsOf(report, routers) {
-  const down = routers.filter((r) => !r.up), { overview } = report, lost = lostMachines(overview);
-  const problems = unexplained(report, routers).map(problemOf);
-  const needed = report.checks.some((c) => !c.ok && ofRouters(c) && !c.advisory);
-  if (down.length && (needed || !down.every((r) => lost.some((m) => m.nodes.some((n) => n.name === r.name))))) {
-    problems.unshift({ text: report.role === "frontend" ? "its router is down" : downText(down, routers, "router"), needed });
-  }
-  if (lost.length) problems.unshift({ text: downText(lost, overview.machines, "machine"), why: toleranceText(report), needed: false });
-  return problems.sort((a, b) => b.needed - a.needed);
-}
-
-// clusterVerdict is the verdict if a cluster has lost its majority or a Destination.
-function clusterVerdict({ overview, checks }) {
-  const failing = (...names) => checks.find((c) => !c.ok && names.includes(c.name));
-  const { destinations } = overview, down = destinations.filter((d) => d.state === "down" && !d.paused), majority = failing("majority");
-  if (!down.length && !majority) return null;
-  const check = majority ?? failing(down[0] === destinations[0] ? "reachable" : `destination ${down[0].name}`, "destinations");
-  const outage = destinations.length === 1 ? "The site is down" : down.length === 1 ? `Destination ${siteName(down[0])} is down` : downText(down, destinations, "Destination");
-  const text = !majority ? outage : overview.cut_off ? "This machine is cut off from the others" : down.length ? `${outage}, and the cluster has no majority` : "The cluster has no majority";
-  return { text, kind: "bad", since: check?.since, why: majority?.text ?? down[0].unreachable, check: check?.name };
-}
-
-// releaseVerdict is the verdict while a release is in progress.
-function releaseVerdict(report) {
-  const paused = report.checks.filter((c) => c.paused), { text, since } = paused.find((c) => !c.advisory) ?? paused.at(-1);
-  return { text: report.ready ? "Serving; a release or a backup is in progress" : "Paused for a release or a backup", kind: report.ready ? "good" : "warn", since, why: text };
-}
-
-// verdictOf says how the node is in one line: its text, its class and since when, and of the
-// check that it is about the name, and why it fails.
-export function verdictOf(report, routers) {
-  const [first, ...others] = problemsOf(report, routers);
-  const { role, status, checks, overview } = report, outage = overview && clusterVerdict(report);
-  if (outage) return outage;
-  const isOnlyReleasing = !first && checks.some((c) => c.paused);
-  if (isPaused(report) || isOnlyReleasing) return releaseVerdict(report);
-  if (!first && overview && overview.tolerates !== null) return { text: "All is well", kind: "good", why: toleranceText(report) };
-  if (!first && role === "balancer" && !status.cluster) return { text: "This balancer is healthy", kind: "good", why: `The site's state is shown on the leader, ${status.leader}.` };
-  if (!first) return { text: "All is well", kind: "good", why: checks.find((c) => c.name === "owner")?.text };
-  const [, works, fails] = roles[report.role] ?? roles.router;
-  const more = others.length ? `; ${others.length} more below` : "";
-  const text = `${report.ready ? `${works}, but` : `${fails}:`} ${first.text}${more}`;
-  const since = report.not_ready_since ?? report.checks.map((c) => c.since).filter(Boolean).sort()[0];
-  return { text, kind: report.ready ? "warn" : "bad", since, why: first.why, check: first.name };
-}
-
 // inAndOut is a figure for two rates, in units of which there are so many a second.
 function inAndOut(label, [received, sent], unit) {
   if (received === null || received === undefined) return { label, value: "–", note: "measuring" };
@@ -178,7 +96,7 @@ function inAndOut(label, [received, sent], unit) {
 
 function routersFigure(routers) {
   const up = routers.filter((r) => r.up).length, all = up === routers.length;
-  const tunnels = routers.some((r) => r.tunnels) ? counted(routers.reduce((n, r) => n + (r.tunnels?.length ?? 0), 0), "tunnel") : "";
+  const tunnels = routers.some((r) => r.tunnels) ? counted(routers.reduce((n, r) => n + r.inbound, 0), "inbound tunnel") : "";
   return { label: "Routers up", value: `${up} of ${routers.length}`, note: all ? tunnels : `${routers.length - up} down`, kind: all ? "" : up ? "warn" : "bad" };
 }
 
@@ -236,7 +154,7 @@ export function figuresOf({ role, status, at, overview }, routers, traffic) {
     case "balancer": return status.cluster ? [routersFigure(routers), leaderFigure(status), leaseSetFigure(status.cluster)]
       : [machinesFigure(status), leaderFigure(status), expiryFigure(status)];
     case "frontend": return [
-      { ...routersFigure(routers), label: "Router", value: status.router_up ? "up" : "down", note: counted(routers[0].tunnels.length, "tunnel") },
+      { ...routersFigure(routers), label: "Router", value: status.router_up ? "up" : "down", note: counted(routers[0].inbound, "tunnel") },
       { label: "Backends", value: String(status.backends), note: status.balancer ? "balancer attached" : "no balancer" },
       inAndOut("Packets", routers[0].packets, short),
     ];

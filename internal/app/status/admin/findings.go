@@ -1,0 +1,335 @@
+package admin
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// One cause makes many checks fail. This file reduces them to findings: each step of judge takes the checks that its
+// finding explains, and the last step reports whatever is left. A failed check is therefore never ignored.
+
+// A findingKind ranks findings, the worst first.
+type findingKind int
+
+const (
+	noMajority findingKind = iota
+	outage
+	expiry // of the last known LeaseSet, without a leader
+	partialOutage
+	unready // the node cannot work, and knows of no others that do its work
+	lostMachine
+	pause
+	localFailure // this machine cannot serve a site
+	machineProblem
+	lostRouter
+	warning
+)
+
+// A finding is a fault of one site, machine or router, or of the node.
+type finding struct {
+	kind    findingKind
+	site    string // empty if it concerns all
+	subject string // a machine, a router or a check
+	clause  string
+	details []string
+	// vagueness is the position of its cause in causeChecks.
+	vagueness int
+	// since is zero until a Watcher sets it, unless the facts say when the fault began.
+	since time.Time
+}
+
+func (f finding) severity() Severity {
+	if f.kind <= unready {
+		return Bad
+	}
+	return Warn
+}
+
+// A failure is a failed check, with the parts of its name.
+type failure struct {
+	Check
+	kind, subject string
+}
+
+var (
+	// causeChecks can explain why a site or node is not ready. The earlier ones make the later ones fail.
+	causeChecks = []string{"running", "disk", "service", "drain", "router", "routers", "members", "frontends", "publishers", "reachable"}
+	// outageChecks warn whenever their site is down.
+	outageChecks = []string{"reachable", "leaseset", "publication", "netdb", "owner", "share", "chosen", "backends"}
+	// leaderChecks fail whenever there is no leader.
+	leaderChecks = []string{"majority", "leader", "reachable", "owner", "takeover", "share", "signing", "routers", "all-routers", "all-frontends"}
+	// machineChecks fail whenever a machine is down or has a problem.
+	machineChecks = []string{"machines", "balancers", "backends"}
+	// routerChecks fail whenever a router is down.
+	routerChecks = []string{"router", "frontends", "all-frontends", "all-routers"}
+)
+
+// routerUpMetrics are 0 for each router that is down. Their first label is its name. The first metric
+// covers only the routers of this process.
+var routerUpMetrics = []string{"onelease_frontend_router_up", "onelease_backend_frontend_up", "onelease_sam_router_up"}
+
+// A judgement holds the findings of one Snapshot.
+type judgement struct {
+	snapshot *Snapshot
+	cluster  Cluster // zero without a cluster
+	sites    []Site
+	routers  []Router
+	findings []finding // the worst first
+
+	unexplained []failure
+	paused      []failure // they fail only because of a release
+}
+
+func judge(s *Snapshot) *judgement {
+	j := &judgement{snapshot: s}
+	if s.Cluster != nil {
+		j.cluster = *s.Cluster
+	}
+	j.listFailures()
+	j.listSites()
+	j.listRouters()
+
+	j.findMajority()
+	for _, site := range j.sites {
+		j.findSite(site)
+	}
+	j.findUnready()
+	j.findMachines()
+	j.findRouters()
+	j.findWarnings()
+
+	slices.SortStableFunc(j.findings, func(a, b finding) int { return cmp.Compare(a.kind, b.kind) })
+	return j
+}
+
+func (j *judgement) listFailures() {
+	for _, c := range j.snapshot.Checks {
+		if c.OK || c.isRepeated {
+			continue
+		}
+
+		f := failure{Check: c}
+		f.kind, f.subject, _ = strings.Cut(c.Name, " ")
+		if site, kind, hasSite := strings.Cut(f.kind, "/"); hasSite {
+			f.site = site
+			f.kind = kind
+		}
+		if f.site == "" && len(j.snapshot.sites) == 0 && len(j.cluster.Sites) > 0 {
+			f.site = j.balancerSite(f)
+		}
+
+		if c.Paused {
+			j.paused = append(j.paused, f)
+		} else {
+			j.unexplained = append(j.unexplained, f)
+		}
+	}
+}
+
+// balancerSite returns the site of a leading balancer's check. Those without a subject are about its first site.
+func (j *judgement) balancerSite(f failure) string {
+	switch {
+	case f.kind == "destination":
+		return f.subject
+	case slices.Contains(outageChecks, f.kind):
+		return j.cluster.Sites[0].Name
+	}
+	return ""
+}
+
+// take removes the matching failures from the unexplained ones, and returns them.
+func (j *judgement) take(match func(failure) bool) (taken []failure) {
+	j.unexplained = slices.DeleteFunc(j.unexplained, func(f failure) bool {
+		if !match(f) {
+			return false
+		}
+		taken = append(taken, f)
+		return true
+	})
+	return taken
+}
+
+func ofKinds(kinds ...string) func(failure) bool {
+	return func(f failure) bool { return slices.Contains(kinds, f.kind) }
+}
+
+func (j *judgement) add(f finding) { j.findings = append(j.findings, f) }
+
+func (j *judgement) has(kind findingKind, site string) bool {
+	return slices.ContainsFunc(j.findings, func(f finding) bool { return f.kind == kind && f.site == site })
+}
+
+// clause says in a few words that the check fails.
+func (f failure) clause() string {
+	k, known := lookUpKind(f.kind)
+	switch {
+	case !known || k.clause == neverFails:
+		return "the check “" + f.Name + "” fails"
+	case f.subject != "" && k.subjectClause != "":
+		return strings.Replace(k.subjectClause, "NAME", f.subject, 1)
+	case f.subject != "" && IsRouterKind(f.kind):
+		return "router " + f.subject + " has a problem: " + k.clause
+	}
+	return k.clause
+}
+
+func (f failure) vagueness() int {
+	if i := slices.Index(causeChecks, f.kind); i >= 0 {
+		return i
+	}
+	return len(causeChecks)
+}
+
+// findingOf describes failures by the one that causes the others.
+func findingOf(kind findingKind, site string, failures []failure) finding {
+	cause := slices.MinFunc(failures, func(a, b failure) int { return cmp.Compare(a.vagueness(), b.vagueness()) })
+	f := finding{kind: kind, site: site, clause: cause.clause(), details: []string{cause.Text}, vagueness: cause.vagueness()}
+	if slices.Contains([]string{"reachable", "revision", "disk"}, cause.kind) { // these kinds have many different causes
+		f.clause = shorten(cause.Text)
+	}
+	return f
+}
+
+func (j *judgement) findMajority() {
+	i := slices.IndexFunc(j.unexplained, ofKinds("majority"))
+	if i < 0 {
+		return
+	}
+
+	f := finding{kind: noMajority, clause: "the cluster has no majority", details: j.cluster.Steps}
+	if len(f.details) == 0 {
+		f.details = []string{j.unexplained[i].Text}
+	}
+	if j.cluster.CutOff {
+		f.clause = "this machine is cut off from the others"
+	}
+	j.add(f)
+	j.take(ofKinds(leaderChecks...))
+}
+
+// findUnready reports the required checks that belong to no site.
+func (j *judgement) findUnready() {
+	failures := j.take(func(f failure) bool { return !f.Advisory })
+	if len(failures) == 0 {
+		isRequired := func(f failure) bool { return !f.Advisory && f.site == "" }
+		if i := slices.IndexFunc(j.paused, isRequired); i >= 0 {
+			j.add(finding{kind: pause, clause: pauseClause, details: []string{j.paused[i].Text}})
+		}
+		return
+	}
+
+	f := findingOf(unready, "", failures)
+	isMachine := j.snapshot.Role == RoleUp
+	switch {
+	case isMachine && len(j.sites) > 0 && j.isAnythingServed():
+		f.kind = localFailure
+	case isMachine && j.snapshot.Cluster == nil, slices.ContainsFunc(failures, ofKinds("reachable")):
+		f.kind = outage
+	default:
+		f.clause = either(j.servesVisitors(), "not ready: ", "not working: ") + f.clause
+	}
+	j.add(f)
+
+	if slices.ContainsFunc(failures, ofKinds("router")) {
+		j.take(ofKinds("tunnels"))
+	}
+}
+
+func (j *judgement) findMachines() {
+	before := len(j.findings)
+	isExplained := false
+	for _, m := range j.cluster.Machines {
+		for _, p := range m.Problems {
+			isExplained = true
+			j.findMachineProblem(m, p)
+		}
+	}
+	if isExplained || slices.ContainsFunc(j.cluster.Routers, func(r Router) bool { return r.Down }) {
+		j.take(ofKinds(machineChecks...))
+	}
+	if slices.ContainsFunc(j.findings[before:], func(f finding) bool { return f.kind == lostMachine }) {
+		j.take(func(f failure) bool { return f.subject == "" && slices.Contains(routerChecks, f.kind) })
+	}
+	if slices.ContainsFunc(j.unexplained, ofKinds("locked")) {
+		j.take(ofKinds("machines"))
+	}
+}
+
+func (j *judgement) findMachineProblem(m Machine, p Problem) {
+	f := finding{kind: machineProblem, subject: m.Name, clause: "machine " + m.Name + " has a problem", details: []string{p.Text}}
+	if m.Down {
+		j.add(finding{kind: lostMachine, subject: m.Name, details: f.details, since: m.LastContact})
+		return
+	}
+
+	if i := slices.IndexFunc(j.sites, func(s Site) bool { return s.Address == p.Address }); p.Address != "" && i >= 0 {
+		f.site = j.sites[i].Name
+	}
+	isReportedHere := m.Name == j.cluster.Self && j.has(localFailure, f.site)
+	if f.site != "" && j.has(outage, f.site) {
+		return
+	}
+	if !isReportedHere {
+		j.add(f)
+	}
+}
+
+// listRouters takes the routers from the cluster, or else from the metrics.
+func (j *judgement) listRouters() {
+	j.routers = j.cluster.Routers
+	if len(j.routers) > 0 || !slices.ContainsFunc(j.unexplained, ofKinds(routerChecks...)) {
+		return
+	}
+
+	metrics := routerUpMetrics
+	if j.snapshot.Cluster != nil { // without a leader, the links to other machines say nothing about their routers
+		metrics = metrics[:1]
+	}
+	for _, m := range j.snapshot.samples {
+		if len(m.labels) == 0 || !slices.Contains(metrics, m.metric) {
+			continue
+		}
+		i := slices.IndexFunc(j.routers, func(r Router) bool { return r.Name == m.labels[0] })
+		if i < 0 {
+			i = len(j.routers)
+			j.routers = append(j.routers, Router{Name: m.labels[0]})
+		}
+		j.routers[i].Down = j.routers[i].Down || m.value == 0
+	}
+}
+
+func (j *judgement) findRouters() {
+	for _, r := range j.routers {
+		if !r.Down {
+			continue
+		}
+		own := j.take(func(f failure) bool {
+			return f.subject == r.Name && (IsRouterKind(f.kind) || ofKinds("router", "serving", "drain")(f))
+		})
+		general := j.take(func(f failure) bool { return f.subject == "" && slices.Contains(routerChecks, f.kind) })
+		if slices.ContainsFunc(j.cluster.Machines, func(m Machine) bool { return m.Name == r.Machine && m.Down }) {
+			continue
+		}
+
+		reason := r.Reason
+		if failures := slices.Concat(own, general); len(failures) > 0 {
+			reason = cmp.Or(reason, failures[0].Text)
+		}
+		j.add(finding{kind: lostRouter, subject: r.Name, details: []string{reason}})
+	}
+}
+
+func (j *judgement) findWarnings() {
+	for _, f := range j.unexplained {
+		w := finding{kind: warning, site: f.site, subject: f.kind + " " + f.subject, clause: f.clause(), details: []string{f.Text}}
+		if f.subject != "" && IsRouterKind(f.kind) { // its first check causes the others
+			w.subject = "router " + f.subject
+		}
+		if !slices.ContainsFunc(j.findings, func(other finding) bool { return other.key() == w.key() }) {
+			j.add(w)
+		}
+	}
+	j.unexplained = nil
+}
