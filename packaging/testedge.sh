@@ -7,7 +7,7 @@
 #   north   has a public address and a metered line, and its unit is confined
 #
 # They are joined by the "world", a network namespace with the rest of a private I2P network.
-# Needs root, cgroup v2, nftables, python3 and "make routers".
+# Needs root, cgroup v2, nftables, python3, Chromium, Node, npm and "make routers".
 #
 # shellcheck disable=SC2154 # testboot.sh sets here, tmp and group
 set -euo pipefail
@@ -389,6 +389,40 @@ address_is_hidden() {
 	if ip neighbour show "$link" | grep lladdr; then fail "a neighbour sees the edge's address by ARP"; fi
 }
 
+# install_browser_scripts runs outside, where npm has a network.
+install_browser_scripts() {
+	command -v chromium >/dev/null || fail "no Chromium: run .ci/install release"
+	cp -r "$here/../test/page" "$tmp/page"
+	npm ci --prefix "$tmp/page" --ignore-scripts --no-audit --no-fund --prefer-offline --loglevel error
+}
+
+# page_agrees MACHINE opens the status page in a browser, and compares it with the status. The browser joins the
+# machine's network, which stands in for the SSH tunnel.
+page_agrees() {
+	local name
+	on "$1" cat /etc/onelease/admin.token |
+		nsenter --target "${init[$1]}" --net node "$tmp/page/setup.mjs" "$(command -v chromium)" http://127.0.0.1:7680/ >"$tmp/shown" || return
+	on "$1" onelease status >"$tmp/status" || return
+	cat "$tmp/shown" "$tmp/status"
+
+	name=$(awk '/\(this machine\)/ { print $1 }' "$tmp/status")
+	grep -qxF "title: Machine $name" "$tmp/shown" &&
+		grep -qx 'leader: Leader: ..*' "$tmp/shown" &&
+		grep -qxE 'verdict: (All is well|Serving, but .*)' "$tmp/shown" &&
+		grep -qxF "Verdict      $(sed -n 's/^verdict: //p' "$tmp/shown")" "$tmp/status"
+}
+
+# opens_page MACHINE tries again, since the verdict can change between the page and the status.
+opens_page() {
+	for _ in 1 2 3; do
+		if page_agrees "$1" >"$tmp/compared" 2>&1; then
+			echo "--- after $SECONDS s, the page of $1 shows:" && cat "$tmp/shown"
+			return
+		fi
+	done
+	fail "the status page of $1: $(cat "$tmp/compared")"
+}
+
 i2pd_files() { on "$1" files | grep -v '/etc/onelease'; }
 
 start_world() {
@@ -430,6 +464,7 @@ world() {
 	follow north 'setup --cluster 10.0.0.3'
 	tolerates_a_failure west
 	visit
+	opens_page west
 
 	on west onelease doctor --quick --visit >"$tmp/doctor" || fail "the doctor fails on a joined machine: $(cat "$tmp/doctor")"
 	grep 'answered in .* with status 200' "$tmp/doctor" || fail "no lease answered: $(cat "$tmp/doctor")"
@@ -475,6 +510,10 @@ world | month | changeover | board | restore | move) "$1" >>"$tmp/result/log" 2>
 	if [ "$first" = board ]; then build_board; fi
 	if [ "$first" = restore ]; then build_counter; fi
 	if [ "$first" = move ]; then build_notes; fi
+	if [ "$first" = world ]; then
+		# shellcheck disable=SC2317 # outside calls it
+		build_extras() { install_browser_scripts; }
+	fi
 	versions=(1.0)
 	if [ "$first" = changeover ]; then versions+=(release-0.6 release-0.7); fi
 	outside 1200 "${versions[@]}"
