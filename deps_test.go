@@ -20,7 +20,7 @@ func TestImports(t *testing.T) {
 		// HashiCorp's go-plugin is allowed: backend.Serve needs it.
 		{"a program that links onelease", append([]string{".", "./backend/...", "./plugins/...", "./monitor"}, examplesWithoutRaft(t)...),
 			[]string{"hashicorp/raft", "bbolt", "boltdb", "spf13/cobra", "prometheus", "filippo.io/age", "onelease/cmd", "net/http/pprof", "expvar"}},
-		{"the root package", []string{"."}, []string{"onelease/internal/app", "onelease/monitor"}},
+		{"the root package", []string{"."}, []string{"onelease/operator", "onelease/machine", "onelease/monitor"}},
 		// These packages register handlers that a program's http.DefaultServeMux would show to visitors.
 		{"package machine", []string{"./machine"}, []string{"net/http/pprof", "expvar", "spf13/cobra", "prometheus", "onelease/cmd"}},
 		{"package balancer/cluster", []string{"./balancer/cluster"},

@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestLinkedServiceHasAStateDirectory(t *testing.T) {

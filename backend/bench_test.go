@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // startHost runs a Host with one frontend, outside synctest. Sent packets are dropped.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // keepEchoing periodically sends a word in each direction for the given duration, and fails the

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/onelease/onelease/backend/fence"
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/ownrouter/fence"
 )
 
 // A Host that is not chosen receives nothing, not even from itself, and sends nothing but the resets of

@@ -21,11 +21,11 @@ import (
 	"golang.org/x/net/http2/h2c"
 	"golang.org/x/net/http2/hpack"
 
-	"github.com/onelease/onelease/internal/lib/fault"
-	"github.com/onelease/onelease/internal/protocol/conceal"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/backend/conceal"
+	"github.com/onelease/onelease/internal/fault"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 //lint:file-ignore SA1019 applications use package h2c

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	"github.com/onelease/onelease/internal/protocol/conceal"
+	"github.com/onelease/onelease/backend/conceal"
 )
 
 // requestPolicy is the framePolicy for a visitor's frames.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // dial opens a stream from remote to a port of r's Destination.

@@ -9,9 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/internal/syncs"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // TestHijackedConnectionsDrain checks that a WebSocket gets as much time as a request, whether or not
@@ -146,12 +146,12 @@ func TestDrainingFollowsDuty(t *testing.T) {
 		for range 2 {
 			draining := signal.update()
 			time.Sleep(time.Minute)
-			if syncutil.IsClosed(draining) {
+			if syncs.IsClosed(draining) {
 				t.Fatal("Draining is closed while the machine is in service")
 			}
 			r.host.SetDrained(true)
 			time.Sleep(2 * dutyPollInterval)
-			if !syncutil.IsClosed(draining) {
+			if !syncs.IsClosed(draining) {
 				t.Fatal("Draining is open after a drain")
 			}
 			r.host.SetDrained(false)

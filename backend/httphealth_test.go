@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 func TestHealthFollowsResponses(t *testing.T) {

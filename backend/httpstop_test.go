@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/graceful"
 )
 
 // TestHandlersAtAStop stops a service as a pause stops a plugin: its streams get 2 s.

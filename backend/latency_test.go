@@ -10,7 +10,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/testkit/tcptest"
+	"github.com/onelease/onelease/test/testkit/tcptest"
 )
 
 func TestRetransmissionsDoNotLoseAFrontend(t *testing.T) {

@@ -6,14 +6,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onelease/onelease/backend/dispatch"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/lib/lru"
-	"github.com/onelease/onelease/internal/ownrouter/dispatch"
-	"github.com/onelease/onelease/internal/protocol/download"
+	"github.com/onelease/onelease/i2p/streaming/download"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 // viaOwner is the transport of one of several backends on Onelease routers. The Destination's owner

@@ -12,14 +12,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend/dispatch"
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/ownrouter/dispatch"
-	"github.com/onelease/onelease/internal/testkit/sessiontest"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/test/testkit/sessiontest"
 )
 
 type testOwner struct {

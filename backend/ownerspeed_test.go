@@ -11,15 +11,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend/dispatch"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/ownrouter/dispatch"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/sessiontest"
-	"github.com/onelease/onelease/internal/testkit/tcptest"
+	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/sessiontest"
+	"github.com/onelease/onelease/test/testkit/tcptest"
 )
 
 // A slowRouter carries messages to one other Destination in 700 ms. Its nth outbound tunnel has a

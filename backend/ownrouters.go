@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
+	"github.com/onelease/onelease/backend/dispatch"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/ownrouter/dispatch"
 )
 
 // ownRouters is the transport for Onelease routers. The Endpoint in this process holds the

@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit/sessiontest"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/test/testkit/sessiontest"
 )
 
 // A fakeNetwork connects Endpoints as routers would. Each message takes 10 ms, and delays the next.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // lookupTimeout bounds the lookup in a WriteTo without a deadline.
@@ -75,7 +75,7 @@ func (c *packetConn) push(payload []byte, from *Addr) bool {
 }
 
 func (c *packetConn) signal() {
-	syncutil.Signal(c.readable)
+	syncs.Signal(c.readable)
 }
 
 // rawAddr returns the address of a Raw sender. Addresses are cached, since most senders use few
@@ -96,7 +96,7 @@ func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 		// As in package net, a past deadline or a closed connection fails the read even if a
 		// datagram is queued.
 		expired := c.readDeadline.wait()
-		if syncutil.IsClosed(c.readClosed) {
+		if syncs.IsClosed(c.readClosed) {
 			return 0, nil, c.opError("read", nil, net.ErrClosed)
 		}
 		if err := c.interruptErr(expired); err != nil {
@@ -117,9 +117,9 @@ func (c *packetConn) ReadFrom(p []byte) (int, net.Addr, error) {
 // interruptErr returns an error if c is closed or the deadline has passed.
 func (c *packetConn) interruptErr(expired <-chan struct{}) error {
 	switch {
-	case syncutil.IsClosed(c.closed):
+	case syncs.IsClosed(c.closed):
 		return net.ErrClosed
-	case syncutil.IsClosed(expired):
+	case syncs.IsClosed(expired):
 		return os.ErrDeadlineExceeded
 	}
 	return nil
@@ -230,7 +230,7 @@ func (c *packetConn) SetReadDeadline(t time.Time) error { return c.setDeadline(c
 func (c *packetConn) SetWriteDeadline(t time.Time) error { return c.setDeadline(c.writeDeadline, t) }
 
 func (c *packetConn) setDeadline(d *deadline, t time.Time) error {
-	if syncutil.IsClosed(c.closed) {
+	if syncs.IsClosed(c.closed) {
 		return c.opError("set", nil, net.ErrClosed)
 	}
 	d.set(t)
@@ -467,7 +467,7 @@ func (d *deadline) set(t time.Time) {
 	if fired {
 		<-d.expired // the timer's function closes it, and takes no lock
 	}
-	if syncutil.IsClosed(d.expired) {
+	if syncs.IsClosed(d.expired) {
 		d.expired = make(chan struct{})
 	}
 	if t.IsZero() {

@@ -16,8 +16,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/testkit"
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
+	"github.com/onelease/onelease/test/testkit"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
 
 func TestEveryKindRoundTrips(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/servicetest"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestPortsCloseAtTheLimit stops linked services that never look at their context, and that send a datagram while they save.

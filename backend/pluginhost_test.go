@@ -22,13 +22,13 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease/backend/pluginpb"
+	"github.com/onelease/onelease/backend/pluginwire"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // testService is the environment variable that selects the service when the test binary runs as a

@@ -20,11 +20,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/backend/pluginpb"
+	"github.com/onelease/onelease/backend/pluginwire"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // startProbe starts a probe and returns its host and its port.

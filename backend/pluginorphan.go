@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/internal/graceful"
 )
 
 // A plugin whose host has died is an orphan. It stops as usual, if the host has promised that its successor waits for that.

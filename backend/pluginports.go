@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/quantity"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/internal/quantity"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // A service that ends in http.Serve learns of a stop from Accept or ReadFrom. It then saves and returns, which ends its

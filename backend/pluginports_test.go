@@ -7,7 +7,7 @@ import (
 
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // sayGoodbye only waits in ReadFrom, and then sends a datagram while it would save.

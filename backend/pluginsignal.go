@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // A service manager may send SIGTERM to Onelease and its plugins together, and an operator to one plugin. Only the host

@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/nodename"
-	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/i2p/sam/affinity"
+	"github.com/onelease/onelease/internal/nodename"
 )
 
 // A Host with a Name shares its Destination with other backends behind the same frontends, which

@@ -14,9 +14,9 @@ import (
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
+	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/affinity"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A pair is two Hosts behind the same frontends, which route by backend.

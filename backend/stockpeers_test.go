@@ -7,7 +7,7 @@ import (
 
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestAnswersGoThroughThePeersFrontend(t *testing.T) {

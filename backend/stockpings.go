@@ -12,8 +12,8 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/lib/rate"
-	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/rate"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 // helloProtocol is the I2CP protocol of the session ping ("hello") to a peer whose frontend was

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // All timed work for peers is a task in one queue, run by one goroutine: next takes the task that
@@ -78,7 +78,7 @@ func (f *frontends) scheduleLocked(t *task, due time.Time) {
 		heap.Push(&f.queue, t)
 	}
 	if t.position == 1 { // runTasks may be waiting for a later task
-		syncutil.Signal(f.wake)
+		syncs.Signal(f.wake)
 	}
 }
 

@@ -1,8 +1,8 @@
 package backend
 
 import (
+	"github.com/onelease/onelease/backend/conceal"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/conceal"
 )
 
 // TagKeyOf returns the secret with which HTTP encrypts the ETags of the Service that runs on node. It is the same on all of

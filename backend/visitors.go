@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/admission"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // Visitors returns the usage of the n busiest visitors, ordered as by streaming.Busiest. It comes from

@@ -8,10 +8,10 @@ import (
 
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/solo"
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestFirstAudience has a site whose date is set before its first LeaseSet, as in a new cluster.

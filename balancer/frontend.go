@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/balancer/fleet"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/rtt"
-	"github.com/onelease/onelease/internal/ownrouter/fleet"
+	"github.com/onelease/onelease/internal/rtt"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

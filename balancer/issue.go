@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

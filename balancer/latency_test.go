@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 )
 
 func TestDistantFrontendHasTimeToReattach(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 )
 
 // withLookups runs do with a balancer that monitors the netDB, a publisher, and two serving routers

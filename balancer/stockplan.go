@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/raftstate/ledger"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/raftstate/ledger"
 )

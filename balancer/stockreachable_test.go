@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/raftstate/ledger"
 )

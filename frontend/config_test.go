@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/memconn"
 )
 
 // listenerAt is a listener that claims to be bound to an address.

@@ -17,10 +17,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/memconn"
 )
 
 // TestBalancerGoneAndBackWithRedirect checks that after the leader crashes, the frontend follows

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/testkit/tcptest"
+	"github.com/onelease/onelease/test/testkit/tcptest"
 )
 
 // TestRetransmissionsAreNoFailure checks that the connection to a distant router or leader survives

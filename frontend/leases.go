@@ -13,13 +13,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/disk"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/disk"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 const (
@@ -49,7 +49,7 @@ type leaseSets struct {
 	saves     disk.Queue             // of the token file
 	saveError atomic.Pointer[string] // why the last token was not saved; nil if it was
 
-	mu           syncutil.Mutex  // held while waiting for saves
+	mu           syncs.Mutex     // held while waiting for saves
 	dest         i2p.Destination // zero until a balancer has named it
 	up           bool            // the router has a session
 	requested    bool            // the router is waiting for a LeaseSet

@@ -1,6 +1,6 @@
 package frontend
 
-import "github.com/onelease/onelease/balancer/controlpb"
+import "github.com/onelease/onelease/cluster/controlpb"
 
 // minHops returns the result of Config.MinHops for the frontend's Destination, or 0.
 func (c *Config) minHops() int {

@@ -12,7 +12,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 // A sendError reports to a backend why a packet was not sent. All are preallocated.

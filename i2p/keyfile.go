@@ -9,9 +9,9 @@ import (
 	"os"
 	"strings"
 
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/sitepaths"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/sitepaths"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // ErrPermissions means that other users of the machine can access a key file.

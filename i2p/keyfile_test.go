@@ -12,7 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
 
 func TestReadKeyFileOfI2PD(t *testing.T) {

@@ -5,11 +5,11 @@ import (
 	"errors"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/lib/nodename"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/privacy"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/internal/nodename"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // AddClient authorises a client of a private site on all machines. If c.Key is empty, AddClient generates

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/machine"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestLinkedProgramNeedsItsState loses the state of a program without a cluster, and that of a first machine.

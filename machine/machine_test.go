@@ -17,15 +17,15 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/admission"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/internal/testkit/edgetest"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/i2p/admission"
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/machine"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+	"github.com/onelease/onelease/test/testkit/edgetest"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // A program is a linked program, which can be started again.

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/site"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/monitor/admin"
 )
 
 // Options describe a machine's place in its cluster. Only Address is required.
@@ -64,7 +64,7 @@ func translate(config onelease.Config, o Options) (upprocess.Linked, error) {
 		return upprocess.Linked{}, err
 	}
 
-	spec, err := site.MachineSpec(config)
+	spec, err := assembly.MachineSpec(config)
 	if err == nil && spec.OwnRouters() && shortensTunnels(&config) {
 		err = configError("Policy.Hops is %d: confirm fewer than %d hops with AllowShorterTunnels", config.Policy.Hops, defaultHops)
 	}

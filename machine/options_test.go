@@ -13,8 +13,8 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/machine"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // wantRefusal checks that Start returns an ErrConfig with the text, and without a flag of the command.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // This file checks that a machine and a Node keep the same promises at a graceful stop.

@@ -14,18 +14,18 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/i2p/netprofile"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/app/demo/simvisitor"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/lib/ramfile"
-	"github.com/onelease/onelease/internal/lib/sockets"
-	"github.com/onelease/onelease/internal/lib/unixsock"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/ramfile"
+	"github.com/onelease/onelease/internal/sockets"
+	"github.com/onelease/onelease/internal/unixsock"
 	"github.com/onelease/onelease/machine"
+	"github.com/onelease/onelease/operator/demo/simvisitor"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // A way starts a linked program, and returns the function that stops it.

@@ -26,9 +26,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/app/status/backendstatus"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/monitor/backendstatus"
 )
 
 // Options configure a Handler. With the zero value it answers only local clients.
@@ -80,7 +80,7 @@ func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
 		}
 	}
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
-	s.Need("running", !syncutil.IsClosed(node.Done()), "no part has failed", "a part has failed: see the program's log")
+	s.Need("running", !syncs.IsClosed(node.Done()), "no part has failed", "a part has failed: see the program's log")
 	s.SetChosen(node.Duty().Chosen)
 	health := node.Host().Health()
 	s.Need("service", health == nil, "healthy", fmt.Sprint(health))

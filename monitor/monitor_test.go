@@ -18,14 +18,14 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/release"
-	"github.com/onelease/onelease/internal/testkit"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/internal/release"
 	"github.com/onelease/onelease/monitor"
+	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/testkit"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 func newHandler(t *testing.T, node *onelease.Node, options monitor.Options) *monitor.Handler {

@@ -17,7 +17,7 @@ dirty() { [ -z "$(git status --porcelain --untracked-files=normal)" ] || printf 
 
 # described is the release's number, followed by the commit's date and name.
 described() {
-	printf '%s+git%s.%s%s' "$(sed -n 's/^const Number = "\(.*\)"$/\1/p' internal/lib/release/release.go)" \
+	printf '%s+git%s.%s%s' "$(sed -n 's/^const Number = "\(.*\)"$/\1/p' internal/release/release.go)" \
 		"$(git log -1 --date=format-local:%Y%m%d%H%M%S --format=%cd)" "$(git rev-parse --short=10 HEAD)" "$(dirty)"
 }
 

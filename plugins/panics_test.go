@@ -1,3 +1,3 @@
 package plugins
 
-import _ "github.com/onelease/onelease/internal/testkit/panictest" // a recovered panic fails its test
+import _ "github.com/onelease/onelease/test/testkit/panictest" // a recovered panic fails its test

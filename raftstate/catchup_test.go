@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestFollowerCatchesUpFromItsSnapshot fills the disk of a follower whose log begins after a snapshot.

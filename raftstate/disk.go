@@ -8,8 +8,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onelease/onelease/internal/lib/beat"
-	"github.com/onelease/onelease/internal/lib/disk"
+	"github.com/onelease/onelease/internal/beat"
+	"github.com/onelease/onelease/internal/disk"
 )
 
 // Raft sends and answers heartbeats without its disk, so a node whose disk is full or hangs looks healthy. The Store

@@ -14,9 +14,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/disk"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/disk"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func fillDisk(dir string) (free func()) {

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 var discardLogger = slog.New(slog.NewTextHandler(io.Discard, nil))

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -42,7 +42,7 @@ type Member struct {
 // yet. If none of them is Self, this node has been removed. A dead member has an old LastContact,
 // and stays until Remove. The error is ErrClosed.
 func (s *Store) Members() ([]Member, error) {
-	if syncutil.IsClosed(s.closing) {
+	if syncs.IsClosed(s.closing) {
 		return nil, ledger.ErrClosed
 	}
 	leader := s.Leader()

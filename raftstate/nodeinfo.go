@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 // A nodeInfo holds what a Transport knows of another node.

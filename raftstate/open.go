@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/onelease/onelease/internal/lib/hlog"
+	"github.com/onelease/onelease/internal/hlog"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

@@ -16,10 +16,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // transport returns a Transport that listens at id:1 and logs to w.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/onelease/onelease/internal/lib/disk"
+	"github.com/onelease/onelease/internal/disk"
 )
 
 // Raft sends the requests of an election only once, on a pooled connection that may have been idle

@@ -47,8 +47,8 @@ test-promises: ## Programs and stored data of the releases
 	$(LONG) $(PROGRAM) go test -vet=off -count=1 -parallel 8 -timeout 30m $(TESTFLAGS) ./test/released/...
 
 # The packages whose goroutines share state, and those that run them as whole machines.
-CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... internal/site internal/lib/... \
-	internal/ownrouter/... internal/app/process/backendprocess internal/app/process/clustermember internal/app/process/upprocess \
+CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... assembly internal/... \
+	internal/ownrouter/... machine/backendprocess machine/clustermember machine/upprocess \
 	i2p/endpoint i2p/i2cp i2p/ratchet i2p/router/... i2p/sam i2p/streaming)
 
 .PHONY: test-concurrent

@@ -12,6 +12,6 @@ grep -rl --include='*_test.go' '^func Fuzz' . | xargs -n1 dirname | sort -u | wh
 		go test "$package" -run '^$' -fuzz "^$target\$" -fuzztime "${1:-20s}" -fuzzminimizetime 10x
 	done
 done
-grep -rl --include='*_test.go' 'internal/testkit/seeded"' . | xargs -n1 dirname | sort -u | while read -r package; do
+grep -rl --include='*_test.go' 'test/testkit/seeded"' . | xargs -n1 dirname | sort -u | while read -r package; do
 	go test "$package" -count=1 -timeout 30m -rapid.seed=0 -rapid.checks=2000
 done

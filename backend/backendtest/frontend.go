@@ -24,7 +24,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/memconn"
 )
 
 // A Frontend serves one Destination in memory.

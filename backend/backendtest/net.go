@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/netprofile"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/netprofile"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
 )
 
 // A peer holds the state common to all remote Destinations on a Net: keys, and a session with one

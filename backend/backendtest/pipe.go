@@ -3,7 +3,7 @@ package backendtest
 import (
 	"sync"
 
-	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/memconn"
 )
 
 // A pipe is a connection that can be frozen, which blocks reads and writes.

@@ -14,10 +14,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A cluster is a set of in-memory fake balancers, keyed by address.

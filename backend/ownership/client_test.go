@@ -12,13 +12,13 @@ import (
 
 	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/syncs"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A member is a backend that only competes for ownership of the Destination.
@@ -107,7 +107,7 @@ func (m *member) hasPlanner() bool {
 	ctx, cancel := context.WithTimeout(m.t.Context(), 5*time.Second)
 	defer cancel()
 	ordered := make(chan struct{}, 1)
-	attached, send := m.Attach(ctx, func(*controlpb.ToOwner) { syncutil.Signal(ordered) })
+	attached, send := m.Attach(ctx, func(*controlpb.ToOwner) { syncs.Signal(ordered) })
 	if send == nil {
 		return false
 	}

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSessionsAcrossGenerations checks that sessions pass to an owner of a later generation only if

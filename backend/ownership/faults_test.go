@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit/tcptest"
+	"github.com/onelease/onelease/test/testkit/tcptest"
 )
 
 // TestDistantOwner checks that a distant owner keeps the Destination through retransmissions and a

@@ -5,8 +5,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/lib/ramfile"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/ramfile"
 )
 
 // Every backend also writes its copies to a file in memory, so that the sessions survive a restart of all

@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/lib/ramfile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/internal/ramfile"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestDeletedCopiesLeaveTheKeptFile(t *testing.T) {

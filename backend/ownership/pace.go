@@ -3,9 +3,9 @@ package ownership
 import (
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/protocol/streamrecord"
+	"github.com/onelease/onelease/i2p/streaming/streamrecord"
 )
 
 // A session's position changes with every message from its visitor, and copying each change would cost a tenth

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 )
 
 func TestPacer(t *testing.T) {

@@ -3,9 +3,9 @@ package ownership
 import (
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // If one backend serves at a time, that is the owner, and it serves only while it has a permit from
@@ -23,7 +23,7 @@ func (c *Client) updateDeadline(l *leaderConn, exclusive, owns bool) {
 		c.config.ServeUntil(time.Now())
 	}
 	l.needsPermit.Store(permitted)
-	syncutil.Signal(l.requestNow)
+	syncs.Signal(l.requestNow)
 }
 
 // requestPermit asks for a permit, if this backend is an exclusive owner.
@@ -43,7 +43,7 @@ func (l *leaderConn) sendPermit(m *clusterpb.Permit) error {
 func (c *Client) handlePermit(l *leaderConn, m *clusterpb.Permit) {
 	if m.GetRecall() != 0 {
 		c.config.ServeUntil(time.Now())
-		syncutil.Signal(c.handingOver)
+		syncs.Signal(c.handingOver)
 		go func() {
 			c.config.AwaitStop()
 			_ = l.sendPermit(m) // without the confirmation, the leader waits for the permit to expire

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 // The owner may lack sessions that another backend has: a deposed owner has served the visitors that still

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/atomicfile"
 )
 
 // An archive keeps the last two confirmed versions of a plugin, with their settings. It is a catalog. The zero

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // beginBackup returns during the copy. finish lets that continue.

@@ -12,10 +12,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/accept"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/admission"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/i2p/admission"
+	"github.com/onelease/onelease/internal/accept"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // A dataSocket accepts an instance's connections, one for each stream or datagram port.

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/dircopy"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // get returns the body of a page, or else the error.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/graceful"
 )
 
 // drainDeadlines are the deadlines of a draining instance. They are zero before the drain, and never move later.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/lib/beat"
+	"github.com/onelease/onelease/internal/beat"
 )
 
 const dutyPollInterval = 250 * time.Millisecond

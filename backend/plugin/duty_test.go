@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // dutiful reports its Duty as its health, where a test can read it. It works until it is a candidate.

@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
-	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/confine"
 	"github.com/onelease/onelease/test/embedded"
 )
 

@@ -3,7 +3,7 @@ package plugin
 import (
 	"errors"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/backend/plugindata"
 )
 
 // A plugin may keep its data in memory, and save it only when it stops. It therefore overlaps with its successor only

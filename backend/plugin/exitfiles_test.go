@@ -14,9 +14,9 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // saverApp returns a plugin that appends each query to its page, and saves that only when it stops. Only the version

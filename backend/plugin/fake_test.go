@@ -15,8 +15,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A fake is a plugin that implements the protocol directly.

@@ -18,9 +18,9 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // TestMain also lets the test binary run as a plugin. It is then invoked through a symlink named

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/lib/trial"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/trial"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // A program whose handlers have deadlocked still answers pings. It is restarted once it has owed a response for
@@ -71,7 +71,7 @@ func (i *instance) watchProgress(ctx context.Context) {
 		lastProgress, lastReceived, lastUsed := progress, received, used
 		progress, received, used = i.progress(), i.traffic.bytesIn.Load(), cpuTime(i.pid())
 		switch {
-		case q != nil && syncutil.IsClosed(q.answered):
+		case q != nil && syncs.IsClosed(q.answered):
 			clearedAt = time.Now()
 			fallthrough
 		case progress != lastProgress:

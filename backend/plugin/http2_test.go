@@ -13,7 +13,7 @@ import (
 	"golang.org/x/net/http2/h2c"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func http2App() backend.Service {

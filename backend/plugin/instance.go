@@ -14,10 +14,10 @@ import (
 	goplugin "github.com/hashicorp/go-plugin"
 	"google.golang.org/grpc"
 
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/tempdir"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/internal/tempdir"
 )
 
 // An instance is one process of the plugin.

@@ -18,10 +18,10 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/lib/plaintext"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/tempdir"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/plaintext"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/tempdir"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // launchOnData is like launch, but does not first restore the data.

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/syncs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A load opens streams continuously and records those that are refused or broken.
@@ -28,7 +28,7 @@ func (r *rig) load(workers int) *load {
 	l := &load{quit: make(chan struct{})}
 	for range workers {
 		l.all.Go(func() {
-			for !syncutil.IsClosed(l.quit) {
+			for !syncs.IsClosed(l.quit) {
 				err := oneStream(r.node)
 				l.mu.Lock()
 				l.streams++

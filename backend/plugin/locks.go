@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // Two processes of a plugin that keeps a file locked cannot overlap, even if that is not in its state directory. The

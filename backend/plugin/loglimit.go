@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/rate"
+	"github.com/onelease/onelease/internal/rate"
 )
 
 // Limits on a plugin's log.

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/fault"
+	"github.com/onelease/onelease/internal/fault"
 )
 
 const (

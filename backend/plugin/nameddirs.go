@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/internal/lib/confine"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/confine"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // A confined plugin cannot create a directory beside Onelease's, so it gets those that its settings name. Such a

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestWhichDirectoriesAreCreated(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // listenAsTarget returns the variable with which a clientApp connects to a new listener.

@@ -17,8 +17,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A memNode is a backend.Node whose streams are in-memory connections.

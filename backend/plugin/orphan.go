@@ -9,10 +9,10 @@ import (
 
 	"google.golang.org/grpc/metadata"
 
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // When Onelease dies, a plugin gets SIGTERM, and may save. The next Onelease waits for it. A process that cannot be

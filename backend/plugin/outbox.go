@@ -4,7 +4,7 @@ import (
 	"sync"
 
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // maxOutbox limits the messages queued for a plugin. A plugin that reads its control stream has far
@@ -29,7 +29,7 @@ func (o *outbox) put(m *pluginpb.ToPlugin) bool {
 	}
 	o.queue = append(o.queue, m)
 	o.mu.Unlock()
-	syncutil.Signal(o.wake)
+	syncs.Signal(o.wake)
 	return true
 }
 

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/onelease/onelease/backend/pluginwire"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // maxPending is the number of a port's datagrams that may wait for the lookup of their recipient.

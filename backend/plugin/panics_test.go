@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/fault"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/fault"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestLoggedPanicIsObserved checks that a panic from which a plugin has recovered fails its host's test, even

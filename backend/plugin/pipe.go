@@ -7,8 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/onelease/onelease/backend/pluginwire"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/pluginwire"
 )
 
 // acceptStream connects the plugin to a stream that was announced to it.

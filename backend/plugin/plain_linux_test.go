@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func startPlain(t *testing.T, kind string, c Config, change ...func(*Supervisor)) *rig {

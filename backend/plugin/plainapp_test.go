@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // plainApp returns a plugin that ends in http.Serve. It appends each query to its page, and saves that afterwards in

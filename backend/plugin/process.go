@@ -12,8 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // maxHandshake bounds the first line of a plugin, in bytes.
@@ -204,7 +204,7 @@ func (p *process) pid() int { return p.cmd.Process.Pid }
 
 // exitCode returns the exit code, or -1 if the process still runs, or was killed by a signal.
 func (p *process) exitCode() int {
-	if !syncutil.IsClosed(p.exited) {
+	if !syncs.IsClosed(p.exited) {
 		return -1
 	}
 	return p.cmd.ProcessState.ExitCode()

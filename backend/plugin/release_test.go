@@ -18,10 +18,10 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 const webPort = 8080

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // A planned restart keeps the version, so it needs no trial. The old process stops first, since it may save where the
@@ -63,7 +63,7 @@ func (s *Supervisor) startBeside(ctx context.Context, a attempt) *instance {
 		return nil
 	}
 
-	if !syncutil.IsClosed(a.old.done) {
+	if !syncs.IsClosed(a.old.done) {
 		a.old.keepFilesAtExit()
 	}
 	s.activate(next)

@@ -8,11 +8,11 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/onelease/onelease/internal/cluster/accesslist"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/lib/trial"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/backend/trial"
+	"github.com/onelease/onelease/cluster/accesslist"
+	"github.com/onelease/onelease/internal/tomlconf"
 )
 
 // A version that is configured need not be the one that runs: it may have been refused, or withdrawn by

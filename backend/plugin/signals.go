@@ -4,12 +4,12 @@ import (
 	"errors"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/syncs"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // A service manager may signal a plugin together with its host, in any order, and before the host has canceled Serve.
@@ -38,7 +38,7 @@ func (i *instance) handleTermination() {
 	}
 	switch i.getState() {
 	case Running:
-		syncutil.Signal(i.terminated)
+		syncs.Signal(i.terminated)
 	case Starting, Candidate: // it has had no visitors
 		i.kill(errTerminated)
 	}

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // withSkew sets how long the Supervisor waits for its own stop after a plugin's signal.

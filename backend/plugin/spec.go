@@ -16,8 +16,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/lib/tempdir"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/tempdir"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // maxSettings bounds the settings, in bytes.

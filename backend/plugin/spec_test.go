@@ -5,8 +5,8 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestReplacedProgramIsPreservedOnDisk(t *testing.T) {

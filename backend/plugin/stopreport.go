@@ -10,16 +10,16 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // reportStop records the stop that begins now for the status, unless it is already recorded. Its streams get limit.
 // Only a process with visitors counts: a refused candidate has lost nothing.
 // A process that has exited by itself is not stopped.
 func (i *instance) reportStop(limit time.Duration) {
-	hasVisitors := i.getState() == Running && !syncutil.IsClosed(i.closing)
+	hasVisitors := i.getState() == Running && !syncs.IsClosed(i.closing)
 	if !hasVisitors || i.isStopReported.Swap(true) {
 		return
 	}

@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestOnlyStopsThatMayLoseWritesWarn(t *testing.T) {

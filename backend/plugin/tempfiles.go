@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/onelease/onelease/internal/lib/confine"
-	"github.com/onelease/onelease/internal/lib/tempdir"
+	"github.com/onelease/onelease/internal/confine"
+	"github.com/onelease/onelease/internal/tempdir"
 )
 
 // Each instance has a new directory for its sockets, and some have another for their temporary files. If one vanishes,

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/cleanertest"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/cleanertest"
 )
 
 func TestCleanerLeavesPluginAlone(t *testing.T) {

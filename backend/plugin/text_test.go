@@ -22,9 +22,9 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/textcodec"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/prototest"
+	"github.com/onelease/onelease/internal/textcodec"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/prototest"
 )
 
 // badTexts are what a visitor may make a plugin send. A plugin's version selects one by its index.

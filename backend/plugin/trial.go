@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/lib/trial"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/backend/trial"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // An attempt is the replacement of one version by another.
@@ -196,7 +196,7 @@ func (a attempt) isMetBy(opened []portKey) bool {
 
 // Exited implements trial.Service.
 func (i *instance) Exited() error {
-	if !syncutil.IsClosed(i.closing) && i.ctx.Err() == nil {
+	if !syncs.IsClosed(i.closing) && i.ctx.Err() == nil {
 		return nil
 	}
 	<-i.done

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/pluginpb"
-	"github.com/onelease/onelease/internal/lib/trial"
+	"github.com/onelease/onelease/backend/trial"
 )
 
 // updateTimeout is how long a plugin may take to reply to an Update.

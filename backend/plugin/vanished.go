@@ -3,8 +3,8 @@ package plugin
 import (
 	"cmp"
 
-	"github.com/onelease/onelease/internal/lib/confine"
-	"github.com/onelease/onelease/internal/lib/plugindata"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/confine"
 )
 
 // A plugin does not start if its data has vanished while it was stopped. Only a process that has had visitors changes

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // dataPlaces give a Config a directory for the file "db", and return that directory.

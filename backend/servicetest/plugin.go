@@ -12,8 +12,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
-	"github.com/onelease/onelease/internal/lib/confine"
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/confine"
+	"github.com/onelease/onelease/internal/graceful"
 )
 
 // stepTimeout is a generous timeout for each step.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/raftstate"
 )
 

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // refusesLater reports whether the leader refuses a certificate that a machine issues tomorrow.

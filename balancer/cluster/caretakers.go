@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/raftstate"
 )
 
-// This file has what a leader must know of serve-without-majority. See package internal/site/caretaker.
+// This file has what a leader must know of serve-without-majority. See package assembly/caretaker.
 
 // loneOwnerTimeout is how long a leader awaits an owner that may have served alone. The links between the machines rarely
 // return at the same moment, and only that owner has the visitors' sessions.

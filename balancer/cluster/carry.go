@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/internal/election"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // This file runs the moves that a drain or a choice needs.

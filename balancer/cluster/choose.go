@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/cluster/internal/election"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

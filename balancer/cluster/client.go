@@ -15,16 +15,16 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/renew"
-	"github.com/onelease/onelease/internal/cluster/revoke"
-	"github.com/onelease/onelease/internal/cluster/roster"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/renew"
+	"github.com/onelease/onelease/cluster/revoke"
+	"github.com/onelease/onelease/cluster/roster"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // A Client sends requests to the balancers of a cluster, with the certificate in a node's

@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/roster"
 )
 
 // The owner checks the dates of new sessions and of visitors' leases against its own clock. A backend whose machine

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
 	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/balancer/sealedkeys"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/sealedkeys"
-	"github.com/onelease/onelease/internal/lib/quietlog"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/quietlog"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // Each balancer stores the keys of added Destinations as package sealedkeys describes, and fetches
@@ -24,7 +24,7 @@ import (
 const maxFetch = 128
 
 func (n *Node) wakeSync() {
-	syncutil.Signal(n.syncNow)
+	syncs.Signal(n.syncNow)
 }
 
 // followDestinations keeps the key files and the running Destinations in sync with the replicated

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/accept"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/accept"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // floodSize returns 1,000, or fewer connections if this process cannot open both ends of that many.

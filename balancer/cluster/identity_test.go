@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/cluster/pki"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/raftstate"
 )
 

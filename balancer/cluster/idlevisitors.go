@@ -4,11 +4,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/balancer/fleet"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/roster"
-	"github.com/onelease/onelease/internal/ownrouter/fleet"
 )
 
 // An idle visitor keeps a LeaseSet until it expires, and needs one of its leases to work. The cluster is

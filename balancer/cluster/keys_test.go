@@ -20,13 +20,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/onelease/onelease/backend/delegate"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/balancer/sealedkeys"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/sealedkeys"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // unlock unlocks n, using the first balancer's certificate.

@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/balancer/control"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -296,12 +296,12 @@ func (l *Local) Balancer() *balancer.Balancer {
 
 // Control returns the addresses and certificate with which the named frontend reaches the
 // balancers.
-func (l *Local) Control(ctx context.Context, name string) (control.Config, error) {
+func (l *Local) Control(ctx context.Context, name string) (dialer.Config, error) {
 	creds, err := l.Join(ctx, pki.Frontend, name)
 	if err != nil {
-		return control.Config{}, err
+		return dialer.Config{}, err
 	}
-	return control.Config{
+	return dialer.Config{
 		Balancers: l.Addresses(),
 		Dial:      l.Dial,
 		TLS:       pki.ClientTLS(creds, pki.Balancer, ""),

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // If only the link between the leader and the chosen machine has failed, that machine is not cut off from the

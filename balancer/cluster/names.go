@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

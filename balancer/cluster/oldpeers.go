@@ -7,11 +7,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/roster"
-	"github.com/onelease/onelease/internal/lib/release"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/roster"
+	"github.com/onelease/onelease/internal/release"
 )
 
 // This file refuses the peers that release.CheckPeer finds too old. The side that has the leader keeps serving:

@@ -4,8 +4,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/roster"
 )
 
 const (

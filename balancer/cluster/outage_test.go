@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/roster"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/roster"
 )
 
 func TestOutageLog(t *testing.T) {

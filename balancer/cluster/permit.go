@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 )
 
 // An exclusive owner serves only while it has a permit. Only the owner in the replicated state can

@@ -20,14 +20,14 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/balancer/controlpb"
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/reloadpb"
-	"github.com/onelease/onelease/internal/cluster/visitorpb"
-	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/reloadpb"
+	"github.com/onelease/onelease/cluster/visitorpb"
+	"github.com/onelease/onelease/internal/accept"
 )
 
 // The protocols on a balancer's port, by ALPN.

@@ -7,9 +7,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/privacy"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

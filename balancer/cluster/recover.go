@@ -9,12 +9,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/revoke"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/revoke"
+	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/raftstate"
 )
 

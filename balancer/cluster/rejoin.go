@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/revoke"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/revoke"
 )
 
 // isRejoin reports whether Dir belongs to the node that the token invites, and the cluster no longer

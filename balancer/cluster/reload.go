@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/reload"
-	"github.com/onelease/onelease/internal/cluster/reloadpb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/reload"
+	"github.com/onelease/onelease/cluster/reloadpb"
 )
 
 // reloads passes an operator's request to reload a plugin to a backend, and the result back. Nothing

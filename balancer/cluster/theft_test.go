@@ -19,13 +19,13 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/balancer/controlpb"
 	"github.com/onelease/onelease/balancer/keystore"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/sealedkeys"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/balancer/sealedkeys"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // copyDir copies a balancer's directory, as a thief would.

@@ -12,10 +12,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/onelease/onelease/cluster/visitorpb"
+	"github.com/onelease/onelease/cluster/visitors"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/visitorpb"
-	"github.com/onelease/onelease/internal/cluster/visitors"
-	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/i2p/admission"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

@@ -12,7 +12,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // createFile creates a key file and returns its path.

@@ -6,7 +6,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func newTestKeys(t testing.TB) *i2p.Keys {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 func newTestMemory(t *testing.T) (*Memory, *i2p.Keys) {
@@ -29,26 +29,26 @@ func TestMemory(t *testing.T) {
 	if got, ok := m.Keys(); !ok || !bytes.Equal(got.Bytes(), keys.Bytes()) {
 		t.Errorf("Keys after Set = %v, %v; want the keys", got, ok)
 	}
-	if !syncutil.IsClosed(changed) {
+	if !syncs.IsClosed(changed) {
 		t.Error("Set did not signal Changed")
 	}
 	changed = m.Changed()
-	if err := m.Set(keys); err != nil || syncutil.IsClosed(changed) {
-		t.Errorf("Set of the same keys = %v, changed = %v; want nil and false", err, syncutil.IsClosed(changed))
+	if err := m.Set(keys); err != nil || syncs.IsClosed(changed) {
+		t.Errorf("Set of the same keys = %v, changed = %v; want nil and false", err, syncs.IsClosed(changed))
 	}
 	m.Lock()
 	if got, ok := m.Keys(); ok || got != nil {
 		t.Errorf("Keys after Lock = %v, want nil", got)
 	}
-	if !syncutil.IsClosed(changed) {
+	if !syncs.IsClosed(changed) {
 		t.Error("Lock did not signal Changed")
 	}
 	changed = m.Changed()
-	if m.Lock(); syncutil.IsClosed(changed) {
+	if m.Lock(); syncs.IsClosed(changed) {
 		t.Error("second Lock signalled Changed")
 	}
-	if err := m.Set(keys); err != nil || !syncutil.IsClosed(changed) {
-		t.Errorf("Set after Lock = %v, changed = %v; want nil and true", err, syncutil.IsClosed(changed))
+	if err := m.Set(keys); err != nil || !syncs.IsClosed(changed) {
+		t.Errorf("Set after Lock = %v, changed = %v; want nil and true", err, syncs.IsClosed(changed))
 	}
 }
 
@@ -73,8 +73,8 @@ func TestMemoryRefuses(t *testing.T) {
 			t.Errorf("%s: Set = %v, want %v naming the Destination", name, err, c.want)
 		}
 	}
-	if got, ok := m.Keys(); !ok || !bytes.Equal(got.Bytes(), keys.Bytes()) || syncutil.IsClosed(changed) {
-		t.Errorf("after refused Sets: Keys = %v, %v, changed = %v; want the original keys and no change", got, ok, syncutil.IsClosed(changed))
+	if got, ok := m.Keys(); !ok || !bytes.Equal(got.Bytes(), keys.Bytes()) || syncs.IsClosed(changed) {
+		t.Errorf("after refused Sets: Keys = %v, %v, changed = %v; want the original keys and no change", got, ok, syncs.IsClosed(changed))
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	"filippo.io/age"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // opens reports whether s is the passphrase text.

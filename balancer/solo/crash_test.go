@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // crashDir is the environment variable that names the directory in which a child process commits

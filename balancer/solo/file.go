@@ -10,8 +10,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/statemark"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/statemark"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/dirlock"
-	"github.com/onelease/onelease/internal/lib/statemark"
+	"github.com/onelease/onelease/internal/dirlock"
+	"github.com/onelease/onelease/internal/statemark"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
 )

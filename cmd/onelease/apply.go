@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/deployment/deploy"
-	"github.com/onelease/onelease/internal/app/deployment/rollout"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/operator/deploy"
 )
 
 func applyCommand() *cobra.Command {

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/deployment/rollout"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/edgetest"
 )
 
 // TestSoakApplyAtScale measures deployments to three processes: make bench-apply.

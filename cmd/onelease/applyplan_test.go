@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A project is a directory with a definition, whose static site has that directory as its root.

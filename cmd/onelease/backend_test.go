@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestBackend checks that the site stays reachable while its plugin is upgraded, fails to reload

@@ -12,9 +12,9 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/linktest"
 )
 
 // TestBackendsAboveOwnRouters checks failover between two backends that share the same Onelease

@@ -14,18 +14,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/keystore"
-	"github.com/onelease/onelease/internal/app/deployment/backupfile"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/quantity"
-	"github.com/onelease/onelease/internal/lib/statedir"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/quantity"
+	"github.com/onelease/onelease/internal/statedir"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/clustermember"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/operator/backupfile"
 )
 
 // backupFlags holds the flags of the backup command.

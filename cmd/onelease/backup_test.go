@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // lose kills the machine and empties its disk.

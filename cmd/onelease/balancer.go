@@ -7,8 +7,8 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/keystore"
-	"github.com/onelease/onelease/internal/app/process/balancerprocess"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/machine/balancerprocess"
 )
 
 const balancerLong = `Balancer runs the balancer in a directory from "onelease cluster init" or "onelease

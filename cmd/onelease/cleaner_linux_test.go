@@ -5,9 +5,9 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/cleanertest"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/cleanertest"
 )
 
 // TestCommandsOutlastCleaners runs simnet, and a router whose --dir is in the temporary directory.

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestFrontendFindsNewBalancers checks that a frontend survives the loss of its initial balancer

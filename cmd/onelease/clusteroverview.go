@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
+	"github.com/onelease/onelease/monitor/rolestatus"
 )
 
 // overviewText writes the tables of a cluster's machines and Destinations, if o is not nil.

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/clustermember"
 	"github.com/onelease/onelease/raftstate"
 )
 

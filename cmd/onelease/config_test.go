@@ -9,10 +9,10 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/app/process/balancerprocess"
-	"github.com/onelease/onelease/internal/app/process/frontendprocess"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/machine/balancerprocess"
+	"github.com/onelease/onelease/machine/frontendprocess"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const (

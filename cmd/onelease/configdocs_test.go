@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 var updateConfigDocs = flag.Bool("update-config", false, "write the generated tables of docs/configuration.md")

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/setup/tunnelconf"
+	"github.com/onelease/onelease/operator/setup/tunnelconf"
 )
 
 func configImportCommand() *cobra.Command {

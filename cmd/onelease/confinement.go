@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/services/serviceset"
+	"github.com/onelease/onelease/machine/serviceset"
 )
 
 // confinementFlags are a service's keys allow-network and unconfined, for the plugins that --plugin names.

@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/lib/crashlog"
-	"github.com/onelease/onelease/internal/lib/dirlock"
-	"github.com/onelease/onelease/internal/lib/disk"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/tempdir"
+	"github.com/onelease/onelease/internal/dirlock"
+	"github.com/onelease/onelease/internal/disk"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/tempdir"
+	"github.com/onelease/onelease/monitor/crashlog"
 )
 
 // dirPollInterval is how often a role at its first start is checked for having made its directory.

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // These tests follow docs/plugin-data.md and the commands' advice, while a visitor keeps writing to a plugin that saves

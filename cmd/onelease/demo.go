@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/onelease/onelease/internal/app/demo"
-	"github.com/onelease/onelease/internal/app/demo/tour"
-	"github.com/onelease/onelease/internal/app/process/samprocess"
-	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/machine/samprocess"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/operator/demo"
+	"github.com/onelease/onelease/operator/demo/tour"
 )
 
 const demoLong = `Demo shows all of Onelease in under a minute. It starts a private I2P network and three machines,

@@ -19,11 +19,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/onelease/onelease/internal/app/demo"
-	"github.com/onelease/onelease/internal/app/diagnosis/samvisit"
-	"github.com/onelease/onelease/internal/lib/confine"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/confine"
+	"github.com/onelease/onelease/operator/demo"
+	"github.com/onelease/onelease/operator/samvisit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // demoProgram returns a command for the demo, and its $TMPDIR, which is short enough to be used.

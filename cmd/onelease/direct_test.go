@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestDirectRouterNeedsConsent(t *testing.T) {

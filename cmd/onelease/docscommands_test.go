@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/docs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // shellWord matches one token of a shell line: a quoted or bare part of a word, or a separator.

@@ -12,14 +12,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/cluster/dialer"
 	"github.com/onelease/onelease/i2p/router/transport"
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
-	"github.com/onelease/onelease/internal/app/diagnosis/doctorconfig"
-	"github.com/onelease/onelease/internal/app/process/routers"
-	"github.com/onelease/onelease/internal/app/process/samprocess"
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/lib/quantity"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/quantity"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/machine/routers"
+	"github.com/onelease/onelease/machine/samprocess"
+	"github.com/onelease/onelease/operator/doctor"
+	"github.com/onelease/onelease/operator/doctorconfig"
 )
 
 const doctorLong = `Doctor checks a setup, before or while it runs, and suggests a fix for each fault. It changes

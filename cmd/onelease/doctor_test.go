@@ -12,11 +12,11 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/samprocess"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/samprocess"
+	"github.com/onelease/onelease/operator/doctor"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestDoctor checks a correct setup over TCP, and then one with mistakes.

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestDoctorExaminesServices checks each way of naming a service to doctor: flags, a file, and the

@@ -15,15 +15,15 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/services/samport"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/machine/samport"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/operator/doctor"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/plugins/proxy"
 	siteplugin "github.com/onelease/onelease/plugins/site"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // documentedList has the names that the manual shows. Its header explains the format.

@@ -14,12 +14,12 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/status/backendstatus"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/monitor/backendstatus"
+	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestDrainedOver(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/process/samprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/protocol/edgedir"
+	"github.com/onelease/onelease/i2p/router/edgedir"
+	"github.com/onelease/onelease/machine/samprocess"
+	"github.com/onelease/onelease/machine/upprocess"
 )
 
 // i2pdExample returns the output of "onelease config example i2pd". Its port is random, because an edge

@@ -20,16 +20,16 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/machine/backendprocess"
 	proxyplugin "github.com/onelease/onelease/plugins/proxy"
 	siteplugin "github.com/onelease/onelease/plugins/site"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // A runResult is the output and exit code of a command.

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/process/frontendprocess"
+	"github.com/onelease/onelease/machine/frontendprocess"
 )
 
 // frontendFlags holds the flags of the frontend command.

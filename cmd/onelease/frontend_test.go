@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestFrontendServes checks that the leader signs a LeaseSet with the tunnels of a frontend on the

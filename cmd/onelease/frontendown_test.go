@@ -7,8 +7,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/switches"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestProposal140 checks that a cluster started from the command line sends every message of

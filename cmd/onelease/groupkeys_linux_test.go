@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // initWithKeys returns a command that refuses a key file unless it is private.

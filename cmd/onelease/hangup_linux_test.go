@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestEarlyHangup checks that a SIGHUP during startup causes a reload instead of terminating the

@@ -17,9 +17,9 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/retry"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/retry"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // journalVersion makes sitePlugin return the plugin of serveJournal.

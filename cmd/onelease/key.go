@@ -16,14 +16,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/sitestate"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/lib/quantity"
-	"github.com/onelease/onelease/internal/lib/statedir"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/protocol/vanity"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/i2p/vanity"
+	"github.com/onelease/onelease/internal/quantity"
+	"github.com/onelease/onelease/internal/statedir"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/sitestate"
 )
 
 func keyCommand() *cobra.Command {

@@ -11,15 +11,15 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/app/process/sitestate"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/clustermember"
+	"github.com/onelease/onelease/machine/sitestate"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 

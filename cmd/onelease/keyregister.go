@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/protocol/addressbook"
+	"github.com/onelease/onelease/i2p/addressbook"
 )
 
 func keyRegisterCommand() *cobra.Command {

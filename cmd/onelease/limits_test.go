@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // limitInManual returns the words with which a command refuses a kind of file, according to the manual.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestUnknownMachineIsNotListed begins with a list that has a machine which has yet to join.

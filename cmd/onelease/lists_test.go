@@ -6,11 +6,11 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/app/process/routerprocess"
-	"github.com/onelease/onelease/internal/lib/ramfile"
-	"github.com/onelease/onelease/internal/lib/statemark"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/ramfile"
+	"github.com/onelease/onelease/internal/statemark"
+	"github.com/onelease/onelease/machine/routerprocess"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // This file compares lists of names with the places that define those names.

@@ -16,14 +16,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/app/diagnosis/doctorconfig"
-	"github.com/onelease/onelease/internal/app/diagnosis/lookup"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/lib/quantity"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/internal/quantity"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/operator/doctorconfig"
+	"github.com/onelease/onelease/operator/lookup"
 )
 
 const lookupLong = `Lookup asks routers for a Destination, given as a b32 address, a host name from their address

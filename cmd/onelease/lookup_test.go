@@ -13,10 +13,10 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/diagnosis/lookup"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/operator/lookup"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // routerOn starts a network with zzz.i2p in its address book, and returns the loopback I2CP address
@@ -106,7 +106,7 @@ func console(t *testing.T, status int, page string) string {
 
 // TestLookupInConsole checks lookup against a page saved from a real floodfill.
 func TestLookupInConsole(t *testing.T) {
-	page, err := os.ReadFile("../../internal/app/webconsole/testdata/leasesets-2.45.1.html")
+	page, err := os.ReadFile("../../operator/webconsole/testdata/leasesets-2.45.1.html")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/lib/manpage"
-	"github.com/onelease/onelease/internal/lib/release"
+	"github.com/onelease/onelease/internal/manpage"
+	"github.com/onelease/onelease/internal/release"
 )
 
 // envEpoch is the environment variable that holds the build date, in seconds since 1970. See

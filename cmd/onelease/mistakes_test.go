@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/monitor/rolestatus"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestMistakes checks that the errors for common beginner mistakes suggest the next step.

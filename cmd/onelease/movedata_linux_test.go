@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/edgetest"
 )
 
 // A dataCluster has machines whose main site gets a plugin, with no further setting.

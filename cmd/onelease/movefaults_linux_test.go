@@ -13,10 +13,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/sample"
+	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/sample"
 )
 
 // A faultyMove is one attempt to move a site, or to back it up or restore it.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestNamedDatabaseIsAwaited deploys a database outside the state directory, mistypes its path, and loses its machine.

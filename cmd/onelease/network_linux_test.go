@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/deployment/revision"
-	"github.com/onelease/onelease/internal/app/deployment/rollout"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine/revision"
+	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // onlineServer returns the URL of a new server on this machine, whose page is "online".

@@ -15,11 +15,11 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/samtest"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/samtest"
 )
 
 // TestOperatorChecksACluster runs the commands with which an operator proves that a site works, and asks for

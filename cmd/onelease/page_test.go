@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // pageTimeout limits the browser checks of all pages together.

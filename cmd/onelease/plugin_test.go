@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // putProgram moves a copy of a program to path, as an operator does to release it. It returns path.

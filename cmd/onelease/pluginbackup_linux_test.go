@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 func (w *sitesWorld) backingUp(file string) []string {

@@ -12,12 +12,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/reload"
-	"github.com/onelease/onelease/internal/cluster/roster"
-	"github.com/onelease/onelease/internal/lib/quantity"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/reload"
+	"github.com/onelease/onelease/cluster/roster"
+	"github.com/onelease/onelease/internal/quantity"
+	"github.com/onelease/onelease/machine/upprocess"
 )
 
 // A rolloutView is the result of "plugin reload --cluster", with a step for each backend.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // scriptPlugin returns a plugin that runs shell commands in its state directory, and then serves that.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestAddedPluginKeepsItsData renames a site whose first plugin was added by a reload, and then removes it.

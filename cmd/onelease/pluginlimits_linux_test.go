@@ -13,14 +13,14 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/internal/app/deployment/deploy"
-	"github.com/onelease/onelease/internal/app/deployment/rollout"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/operator/deploy"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // recordingPlugin returns a version of the site plugin that appends a line to the file "starts" in its data. The line

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestMachineOutlivesItsServices restarts a machine whose directory and plugin are missing.

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/cluster/reload"
-	"github.com/onelease/onelease/internal/lib/quantity"
+	"github.com/onelease/onelease/cluster/reload"
+	"github.com/onelease/onelease/internal/quantity"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/serviceset"
 )
 
 // releaseTimeout lets a reload wait for a plugin that migrates its data.

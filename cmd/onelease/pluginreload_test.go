@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // failingPlugin returns a version of the site plugin that starts, and dies two seconds later once the

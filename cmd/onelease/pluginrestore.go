@@ -19,14 +19,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/deployment/backupfile"
-	"github.com/onelease/onelease/internal/app/deployment/rollout"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/statedir"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/statedir"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/operator/backupfile"
 )
 
 // pluginRestore is one run of "plugin restore".

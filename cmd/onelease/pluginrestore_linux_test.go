@@ -8,8 +8,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestPluginRestoreRefusesBadFiles(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/lib/plaintext"
+	"github.com/onelease/onelease/internal/plaintext"
 )
 
 // escapeOutput keeps all that a command prints from controlling a terminal, since it may quote a plugin or a visitor.

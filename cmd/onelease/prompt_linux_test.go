@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/docs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // openTerminal returns the user's and the program's end of a pseudoterminal.

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // An upReport is the part of /status.json from which the status page draws a release.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/supervision"
-	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/supervision"
+	"github.com/onelease/onelease/monitor/admin"
 )
 
 func reloadCommand() *cobra.Command {

@@ -7,9 +7,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestRefusedReloadIsVisible checks that each role reports a refused reload until a reload

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/lib/crashlog"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/monitor/crashlog"
 )
 
 func reportCommand() *cobra.Command {

@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestReportNamesCrashAndService crashes a site whose proxy has no target.

@@ -13,13 +13,13 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/deployment/backupfile"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/app/process/sitestate"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/lib/longhaul"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/longhaul"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/clustermember"
+	"github.com/onelease/onelease/machine/sitestate"
+	"github.com/onelease/onelease/operator/backupfile"
 	"github.com/onelease/onelease/raftstate"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestRestoredPluginWaitsForItsGaps follows the advice of a restore without a cluster.

@@ -15,15 +15,15 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/balancerprocess"
-	"github.com/onelease/onelease/internal/app/process/frontendprocess"
-	"github.com/onelease/onelease/internal/app/process/routerprocess"
-	"github.com/onelease/onelease/internal/app/process/samprocess"
-	"github.com/onelease/onelease/internal/app/process/supervision"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/balancerprocess"
+	"github.com/onelease/onelease/machine/frontendprocess"
+	"github.com/onelease/onelease/machine/routerprocess"
+	"github.com/onelease/onelease/machine/samprocess"
+	"github.com/onelease/onelease/machine/supervision"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/monitor/admin"
 )
 
 // A role is a long-running command with a configuration file.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestServiceManager checks that a node notifies the service manager when it starts, reloads and

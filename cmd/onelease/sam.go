@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/process/routers"
-	"github.com/onelease/onelease/internal/app/process/samprocess"
-	"github.com/onelease/onelease/internal/app/process/supervision"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/routers"
+	"github.com/onelease/onelease/machine/samprocess"
+	"github.com/onelease/onelease/machine/supervision"
 	"github.com/onelease/onelease/plugins/sambridge"
 )
 

@@ -13,12 +13,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/deployment/backupfile"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/app/setup"
-	"github.com/onelease/onelease/internal/lib/nodename"
-	"github.com/onelease/onelease/internal/protocol/linkaddr"
-	"github.com/onelease/onelease/internal/protocol/redact"
+	"github.com/onelease/onelease/i2p/router/linkaddr"
+	"github.com/onelease/onelease/i2p/router/redact"
+	"github.com/onelease/onelease/internal/nodename"
+	"github.com/onelease/onelease/machine/clustermember"
+	"github.com/onelease/onelease/operator/backupfile"
+	"github.com/onelease/onelease/operator/setup"
 )
 
 const setupLong = `Setup prepares a machine that has the Debian package and a running i2pd 2.54 or later. It makes

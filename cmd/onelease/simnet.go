@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/process/simnetprocess"
-	"github.com/onelease/onelease/internal/cluster/dialer"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/operator/demo/simnetprocess"
 )
 
 // maxLatency is twice the latency of a slow path on the public network.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSimnetFates checks that the simnet subcommands kill, freeze and restart one router without

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestSimnetCleansUpAfterHangup(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/netprofile"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSimnetLatency checks that a site is reachable through simnet's HTTP proxy, and that --latency

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSimnetReloadsAPlugin follows a developer through a broken build, a good one, and a second run.

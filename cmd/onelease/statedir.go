@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/onelease/onelease/internal/app/setup"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/lib/statedir"
+	"github.com/onelease/onelease/internal/statedir"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/operator/setup"
 )
 
 var (

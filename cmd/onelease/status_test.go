@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestAdminRefused checks the errors for admin addresses that are invalid, unreachable or exposed

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/machine/upprocess"
 )
 
 // briefLines is the height of a healthy machine's status on a terminal.

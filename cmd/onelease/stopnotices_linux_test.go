@@ -5,9 +5,9 @@ import (
 	"context"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/plaintext"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/plaintext"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestNoticeOnATerminal checks that only the notice's own text is escaped, and not the sequence that clears the line.

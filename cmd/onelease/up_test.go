@@ -15,10 +15,10 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // An upWorld is an embedded network with a visitor, and with routers that are reached over I2CP.

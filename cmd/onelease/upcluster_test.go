@@ -12,13 +12,13 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/testkit"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+	"github.com/onelease/onelease/test/testkit/edgetest"
 )
 
 // An upMachine is an "onelease up" process with its own directory and configuration file.

@@ -15,13 +15,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/sample"
+	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/sample"
 
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // buildRelease builds the program of a release. It needs the repository's history.

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // startPostgres runs a PostgreSQL with an empty database until the test ends, and returns its connection string.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // testOldClusterIsRefused upgrades one machine of 0.11 too early, and then follows both remedies.

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // buildCounter builds the example plugin from the source beside a release's program.

@@ -12,10 +12,10 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/testkit"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/internal/testkit/edgetest"
 	"github.com/onelease/onelease/machine"
+	"github.com/onelease/onelease/test/testkit"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+	"github.com/onelease/onelease/test/testkit/edgetest"
 )
 
 // TestLinkedMachine lets "onelease up" join the cluster of a linked program, and runs the commands on

@@ -13,12 +13,12 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/internal/testkit/edgetest"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+	"github.com/onelease/onelease/test/testkit/edgetest"
 )
 
 // keepVisiting fetches pages until the test ends. The returned function waits for three more.

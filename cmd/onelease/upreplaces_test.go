@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestUpReplaces checks that a second process takes over a site on other routers. Existing visitors

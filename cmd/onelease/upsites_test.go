@@ -17,13 +17,13 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/lib/unixsock"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/unixsock"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // A sitesWorld runs "onelease up" with a configuration file, on either kind of router.

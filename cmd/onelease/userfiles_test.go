@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSettingsExitCode checks that invalid or missing service settings and missing plugins exit

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/lib/release"
+	"github.com/onelease/onelease/internal/release"
 )
 
 // version and commit are set by package builds (-X main.version=...). They override release.Current.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/cluster/visitors"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/visitors"
-	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/i2p/admission"
 )
 
 // standIns returns the addresses by which a proxy's target may know a visitor.

@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/visitors"
-	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/visitors"
+	"github.com/onelease/onelease/i2p/admission"
+	"github.com/onelease/onelease/machine/backendprocess"
 )
 
 func visitorsCommand() *cobra.Command {

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // chatTable is a proxy on port 7 for a TCP server that echoes.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestResponseFinishesAtCtrlC(t *testing.T) {

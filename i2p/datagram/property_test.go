@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/i2p"
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
 
 func TestRoundTrips(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 // A private Destination cannot determine which client a session belongs to. When a client loses the right to read

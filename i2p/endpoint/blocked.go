@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/i2p/admission"
 )
 
 // Any message of a session can carry our LeaseSet, even one that refuses a stream. A private

@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/testkit/sessiontest"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit/sessiontest"
 )
 
 // A cost is what a site spends on new visitors. Allocations are a proxy for CPU time, which a test

@@ -3,7 +3,7 @@ package endpoint
 import (
 	"errors"
 
-	"github.com/onelease/onelease/internal/protocol/leaseplan"
+	"github.com/onelease/onelease/i2p/leaseplan"
 )
 
 // With these methods a Publisher stands in for a balancer, so that tests can run an Endpoint and a leaseplan.Plan without one.

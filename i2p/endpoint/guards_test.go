@@ -16,7 +16,7 @@ import (
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/testkit/sessiontest"
+	"github.com/onelease/onelease/test/testkit/sessiontest"
 )
 
 // A sink is a router that records what it is asked to send, and whose lookups all fail.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/mimic"
+	"github.com/onelease/onelease/i2p/mimic"
 )
 
 var idleSeeds = flag.Int("seeds", 4, "number of seeds for TestIdleVisitorsWaitLess")

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/capacity"
+	"github.com/onelease/onelease/i2p/capacity"
 	"github.com/onelease/onelease/test/switches"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/capacity"
 	"github.com/onelease/onelease/i2p/endpoint"
-	"github.com/onelease/onelease/internal/protocol/capacity"
 	"github.com/onelease/onelease/test/switches"
 )
 

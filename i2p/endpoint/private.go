@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/lru"
-	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 // A SignedFinder is a Router that can look up private sites.

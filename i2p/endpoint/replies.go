@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onelease/onelease/i2p/internal/javasyn"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/javasyn"
 )
 
 // I2P+ reads only one reply to a handshake, and then forgets the tags of the others (RatchetSKM.java, consumeTag).

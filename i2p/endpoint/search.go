@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/ratchet"
-	"github.com/onelease/onelease/internal/lib/rate"
+	"github.com/onelease/onelease/internal/rate"
 )
 
 const (

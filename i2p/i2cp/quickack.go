@@ -3,7 +3,7 @@ package i2cp
 import (
 	"net"
 
-	"github.com/onelease/onelease/internal/lib/rawio"
+	"github.com/onelease/onelease/internal/rawio"
 )
 
 // quickAck returns a connection that acknowledges received data immediately; see rawio.QuickAck.

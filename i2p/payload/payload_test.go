@@ -12,7 +12,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
 
 // i2pdHello is i2pd's encoding of "hello" as a raw datagram from port 1 to port 2. It has the

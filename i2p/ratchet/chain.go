@@ -3,7 +3,7 @@ package ratchet
 import (
 	"encoding/binary"
 
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // A CopyStore is a Store for sessions that move between machines. It is held in memory and reports
@@ -85,7 +85,7 @@ func (s *CopyStore) markDirtyLocked(key uint64) {
 }
 
 func (s *CopyStore) wake() {
-	syncutil.Signal(s.changed)
+	syncs.Signal(s.changed)
 }
 
 // Check implements Store.

@@ -8,8 +8,8 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
 	"github.com/onelease/onelease/test/switches"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
 
 // A replica is another machine's copy of a CopyStore.

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/rate"
+	"github.com/onelease/onelease/internal/rate"
 )
 
 // maxDebt bounds how long attempts that could not be refused delay later ones.

@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestRestoreInPlace checks that a backup that is restored in place is not resumed, since it lacks

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
 )
 
 // TestReleasedStore checks that the session store of release 0.2 decodes, and that each of its

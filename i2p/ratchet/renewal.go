@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 )
 
 // A peer that has received our New Session message abandons its old session, and sends only replies until

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/noise"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/noise"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // isOnDisk reports whether any record of a store's files, current or not, contains the bytes.

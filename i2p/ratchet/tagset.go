@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 )
 
 const (

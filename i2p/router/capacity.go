@@ -3,7 +3,7 @@ package router
 import (
 	"cmp"
 
-	"github.com/onelease/onelease/internal/protocol/edgedir"
+	"github.com/onelease/onelease/i2p/router/edgedir"
 )
 
 // Capacity returns the rate at which one Destination may currently send, and the rate at which all

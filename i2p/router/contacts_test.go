@@ -14,9 +14,9 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
+	"github.com/onelease/onelease/i2p/router/routerenv"
 	"github.com/onelease/onelease/i2p/router/transport"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/protocol/routerenv"
 )
 
 // A recorder is a simulated host whose transport only records the router's calls.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/lib/liveness"
+	"github.com/onelease/onelease/internal/liveness"
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/lib/ramfile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/ramfile"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A keptSite is a Destination whose first leases a visitor knows.

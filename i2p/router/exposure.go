@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/atomicfile"
 )
 
 // An SSU2Mode selects how a router uses the UDP transport.

@@ -18,10 +18,10 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit/udpsim"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit/udpsim"
 )
 
 // A udpHost is a machine with IPv4 on which all TCP connections fail.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestWrongAddress checks, over real NTCP2 sessions, that a router reports a problem if it

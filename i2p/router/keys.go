@@ -12,11 +12,11 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/noise"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/ssu2"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // keys are a router's secrets. Like the port they persist across restarts, since a router with new

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/i2p/router/reseed"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // networkFile describes a private network.

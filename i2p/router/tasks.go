@@ -8,8 +8,8 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/netdb"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // The intervals and their jitter match i2pd.
@@ -43,7 +43,7 @@ type trigger chan struct{}
 func newTrigger() trigger { return make(trigger, 1) }
 
 func (t trigger) signal() {
-	syncutil.Signal(t)
+	syncs.Signal(t)
 }
 
 // wait returns true on a signal, and false after d or when ctx is done.

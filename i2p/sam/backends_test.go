@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	datagrams "github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 var idKey = bytes.Repeat([]byte{7}, affinity.KeySize)

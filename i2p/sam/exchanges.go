@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/lru"
-	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/i2p/sam/affinity"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 // A peer's datagrams are assigned to a backend by their sender, but a reply belongs to the backend

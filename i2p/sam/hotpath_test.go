@@ -13,9 +13,9 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	datagrams "github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/lib/coalesce"
-	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/internal/coalesce"
 )
 
 // An endlessConn is a connection whose reads return the same frame repeatedly and whose writes are

@@ -11,7 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 const (

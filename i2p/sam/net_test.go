@@ -10,8 +10,8 @@ import (
 	"github.com/eyedeekay/sam3"
 	"github.com/eyedeekay/sam3/i2pkeys"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // listen serves s on a loopback port until the test ends.

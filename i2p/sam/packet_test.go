@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
 
 // formatCommand returns c as text, for use in test tables.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/affinity"
 )
 
 func TestHeardIsToldToOthers(t *testing.T) {

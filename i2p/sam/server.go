@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/accept"
-	"github.com/onelease/onelease/internal/lib/coalesce"
-	"github.com/onelease/onelease/internal/lib/lru"
-	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/i2p/sam/affinity"
+	"github.com/onelease/onelease/internal/accept"
+	"github.com/onelease/onelease/internal/coalesce"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 // A Host connects a Server with a router: it holds one I2CP session.

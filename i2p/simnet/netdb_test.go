@@ -8,7 +8,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A holder is a client whose LeaseSets the test installs without waiting for a request.

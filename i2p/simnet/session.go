@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/lib/coalesce"
+	"github.com/onelease/onelease/internal/coalesce"
 )
 
 const (

@@ -19,9 +19,9 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/protocol/download"
-	"github.com/onelease/onelease/internal/protocol/streamrecord"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/streaming/download"
+	"github.com/onelease/onelease/i2p/streaming/streamrecord"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A cluster is a site with several backends, of which one gets the visitors' packets. It stands for the owner too,

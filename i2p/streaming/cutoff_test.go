@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/streamrecord"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/streaming/streamrecord"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // withNextGeneration returns the records as an owner has them after two further takeovers.

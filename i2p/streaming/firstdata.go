@@ -1,6 +1,6 @@
 package streaming
 
-import "github.com/onelease/onelease/internal/protocol/firstdata"
+import "github.com/onelease/onelease/i2p/streaming/firstdata"
 
 // Where a Destination has several backends, two of them may get the packets that a peer sends before it knows our ID.
 // The peer then uses the ID of only one. Unless those packets request a page, the stream is therefore not validated

@@ -10,8 +10,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/protocol/firstdata"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/streaming/firstdata"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const (

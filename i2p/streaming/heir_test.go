@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/netprofile"
+	"github.com/onelease/onelease/i2p/netprofile"
 	"github.com/onelease/onelease/test/switches"
 )
 

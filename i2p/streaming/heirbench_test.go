@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/download"
-	"github.com/onelease/onelease/internal/protocol/streamrecord"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/streaming/download"
+	"github.com/onelease/onelease/i2p/streaming/streamrecord"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // BenchmarkTakeover measures in real time what an heir does with 100 downloads that are half done. Its service reads

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/protocol/download"
-	"github.com/onelease/onelease/internal/protocol/streamrecord"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/streaming/download"
+	"github.com/onelease/onelease/i2p/streaming/streamrecord"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestHeirJudgesTheFirstAck checks from which packets of its visitor a download is opened again.

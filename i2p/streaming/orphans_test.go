@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	"github.com/onelease/onelease/internal/protocol/streamrecord"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/streaming/streamrecord"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A site is a Destination whose process can be killed and restarted. Each process leaves its

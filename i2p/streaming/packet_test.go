@@ -14,8 +14,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
 	"github.com/onelease/onelease/test/switches"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
 
 var packetNow = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)

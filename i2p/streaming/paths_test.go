@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/javasyn"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/internal/javasyn"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A multipathEnd gives an end any number of paths over its wire, and counts the packets of each.

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/download"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/streaming/download"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // runResponse runs test once a backend's service has written the header of testFile, and the visitor has acked that.

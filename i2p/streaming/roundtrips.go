@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/roundtrips"
+	"github.com/onelease/onelease/i2p/streaming/roundtrips"
 )
 
 // Each visitor counts once, with the shortest round trip of its first minute. That leaves out queues, pauses

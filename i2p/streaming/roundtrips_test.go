@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/roundtrips"
+	"github.com/onelease/onelease/i2p/streaming/roundtrips"
 )
 
 // TestRoundTripsCountEachVisitorOnce has visitors at several distances. The nearest opens the most streams, and

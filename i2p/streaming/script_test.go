@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/download"
-	"github.com/onelease/onelease/internal/protocol/streamrecord"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/streaming/download"
+	"github.com/onelease/onelease/i2p/streaming/streamrecord"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A script plays both the visitor and the service of a backend, one packet and one write at a time.

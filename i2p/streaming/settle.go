@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // Settle waits until the closed streams have delivered all their data and sent their CLOSE, or ctx

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestLongQueueKeepsItsPackets sends a page that is never acked, after other peers have acked late or in time.

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 func TestRefusalsAreLogged(t *testing.T) {

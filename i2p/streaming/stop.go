@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 const (

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/graceful"
 )
 
 func TestStopCountsResetsAtTheLimit(t *testing.T) {

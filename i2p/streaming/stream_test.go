@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 func TestTransfers(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/download"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
+	"github.com/onelease/onelease/i2p/netprofile"
+	"github.com/onelease/onelease/i2p/streaming/download"
 )
 
 // A wire is a network between Stacks that delays, drops, duplicates and reorders packets. Its

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/graceful"
 )
 
 // idleTimeout is how long a stream may be idle.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // browserRequest lacks its last line.

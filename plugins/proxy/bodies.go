@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/i2p/admission"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // Many servers occupy one of a few workers with a request while its body arrives. The proxy therefore

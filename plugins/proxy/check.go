@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 // Health checks are infrequent, because some servers, such as SSH, log every connection that sends

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const acceptGzip = "Accept-Encoding: gzip, deflate, zstd"

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestTargetFails checks that visitors get an error page without the target's address, and that the

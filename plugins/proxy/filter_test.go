@@ -16,8 +16,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/admission"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/admission"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // filteredWorld serves h behind the middleware.

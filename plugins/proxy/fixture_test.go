@@ -10,10 +10,10 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/conceal"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/conceal"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // A world is a running Service and one visitor. The targets are real sockets, so the streams are

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A slowRequest is the beginning of a request, and what is added to it now and then.

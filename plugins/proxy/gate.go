@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/relay"
-	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/i2p/admission"
+	"github.com/onelease/onelease/internal/relay"
 )
 
 // streamRules are a Service's access lists and rate limits for new streams.

@@ -15,13 +15,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/conceal"
+	"github.com/onelease/onelease/backend/fence"
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/relay"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/ownrouter/fence"
-	"github.com/onelease/onelease/internal/protocol/admission"
-	"github.com/onelease/onelease/internal/protocol/conceal"
+	"github.com/onelease/onelease/i2p/admission"
+	"github.com/onelease/onelease/internal/relay"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // expectTimeout is how long a target may take to respond to a visitor's "Expect: 100-continue".

@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/onelease/onelease/internal/lib/healthcheck"
+	"github.com/onelease/onelease/backend/healthcheck"
 )
 
 // health logs when the target fails and when it recovers, rather than once for each visitor.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // reflected returns a response with a header that the target has set, to a request with the site's address as

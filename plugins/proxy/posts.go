@@ -9,7 +9,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 // The default periods of the limits on POST requests, as in Java I2P (I2PTunnelHTTPServer.java).

@@ -9,7 +9,7 @@ import (
 	"github.com/pires/go-proxyproto"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/i2p/admission"
 )
 
 var proxyProtocolVersions = map[string]byte{"v1": 1, "v2": 2}

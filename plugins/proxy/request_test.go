@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // send writes a request line and headers to a new stream, and returns the raw response. In both the

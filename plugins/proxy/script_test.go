@@ -17,8 +17,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A script is a generated exchange. The client first fetches the resource, to learn its tag.

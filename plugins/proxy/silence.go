@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/relay"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/internal/relay"
 )
 
 // The proxy does not know a TCP target's protocol, so it cannot send a request. But a working server

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSilenceCausesSuspicion checks which traffic of a TCP target triggers a probe.

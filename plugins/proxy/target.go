@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // dialTimeout bounds a connection to the target, including its TLS handshake.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestRequestTrailers(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/relay"
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/internal/relay"
 )
 
 // tunnel forwards the streams of ln to the target until ln is closed.

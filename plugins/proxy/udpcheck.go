@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // refusalTimeout is how long a probe waits for the ICMP message that reports a closed port.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/admission"
+	"github.com/onelease/onelease/i2p/admission"
 )
 
 // resolveTimeout limits the lookup of the target's name at startup. The names of loopback are in a local file.

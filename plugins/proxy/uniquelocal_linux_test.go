@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/protocol/admission"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/admission"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // showSource starts a target that responds with the visitor's source address, and returns its port.

@@ -15,7 +15,7 @@ import (
 	"github.com/pires/go-proxyproto"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // lineTarget is a TCP server that passes each connection to serve.

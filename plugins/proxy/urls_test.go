@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const testDate = "Mon, 02 Jan 2006 15:04:05 GMT"

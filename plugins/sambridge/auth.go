@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // authorize identifies the connection's user, and returns an error if the connection is not

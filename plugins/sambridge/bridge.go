@@ -14,7 +14,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/accept"
+	"github.com/onelease/onelease/internal/accept"
 )
 
 // ErrConfig is wrapped by the errors of New; the message names the field.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/graceful"
+	"github.com/onelease/onelease/internal/graceful"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // A program may exit right after its last write. That data is then still in its sockets, or not yet acknowledged, so a

@@ -15,9 +15,9 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // A world is a bridge on an embedded network.

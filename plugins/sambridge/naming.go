@@ -10,7 +10,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 // maxLookups limits a connection's concurrent lookups.

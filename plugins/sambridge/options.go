@@ -7,9 +7,9 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/admission"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/admission"
 )
 
 // An optionRow is an I2CP or streaming option that the bridge handles itself, with the function

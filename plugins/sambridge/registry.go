@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // A key identifies a session. Each user has a separate namespace of session IDs.
@@ -309,7 +309,7 @@ func (r *registry) closeKept() {
 // makeRoom is like closeKept, but waits only for the first. It reports whether any has closed, or has been kept.
 func (r *registry) makeRoom(ctx context.Context) bool {
 	closing := r.dropAll()
-	for !slices.ContainsFunc(closing, func(done chan struct{}) bool { return syncutil.IsClosed(done) }) {
+	for !slices.ContainsFunc(closing, func(done chan struct{}) bool { return syncs.IsClosed(done) }) {
 		if len(closing) == 0 || !retry.Sleep(ctx, deliveryPollInterval) {
 			return false
 		}
@@ -318,7 +318,7 @@ func (r *registry) makeRoom(ctx context.Context) bool {
 }
 
 // isStopped reports whether a Destination is no longer served.
-func isStopped(h destination) bool { return syncutil.IsClosed(h.Done()) }
+func isStopped(h destination) bool { return syncs.IsClosed(h.Done()) }
 
 // recordOption records an option that changes how a Destination is served. It skips nicknames, which
 // have no such effect and may contain the session ID.

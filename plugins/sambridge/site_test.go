@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A siteWorld is a world whose bridge has a Site, and a session "visitor" with other keys.

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // A SiteStatus describes the use of Config.Site.

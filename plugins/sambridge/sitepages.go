@@ -6,9 +6,9 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
 )
 
 // sitePages follows the responses of the Site's program, once that has answered a visitor in HTTP.

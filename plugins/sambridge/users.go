@@ -16,8 +16,8 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // Users are the users of a bridge, each with a password. The zero value is empty and held only in

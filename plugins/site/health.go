@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // The service's health depends only on its files. Requests play no part, so no visitor can make it fail, and

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/healthcheck"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A reporter is a node that records the service's health reports.

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/onelease/onelease/internal/lib/statemark"
-	"github.com/onelease/onelease/internal/protocol/secretfile"
+	"github.com/onelease/onelease/internal/statemark"
+	"github.com/onelease/onelease/plugins/site/secretfile"
 )
 
 // errSecret is the error for a secret file. It wraps fs.ErrNotExist, so that visitors cannot

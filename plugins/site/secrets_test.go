@@ -11,10 +11,10 @@ import (
 	"testing/synctest"
 
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // checkRefused checks that the response for path is the same as for a missing file.

@@ -27,9 +27,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/statemark"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/conceal"
+	"github.com/onelease/onelease/backend/conceal"
+	"github.com/onelease/onelease/internal/statemark"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // Service serves one directory. Root must be set. In Go, a zero MaxAge selects the default, and -1

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // overwrite changes a file in place, and gives it the time of a reproducible build, as "cp -p" would.

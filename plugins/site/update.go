@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/lib/statemark"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/statemark"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // running maps each running server to the Service that started it. A Service cannot hold that itself,
@@ -28,7 +28,7 @@ func (s *server) set(settings Service) {
 	h := newHandler(settings, s.log)
 	h.former = s.former
 	s.current.Store(h)
-	syncutil.Signal(s.changed)
+	syncs.Signal(s.changed)
 }
 
 func (s *server) settings() *Service { return &s.current.Load().Service }

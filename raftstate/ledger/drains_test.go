@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestDrainedBackends(t *testing.T) {

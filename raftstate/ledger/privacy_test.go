@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestPrivacyIsPermanent checks that nothing makes a private Destination public, and that its state always

@@ -10,10 +10,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/i2p"
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 	"github.com/onelease/onelease/raftstate/statepb"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
 
 // drawCommand draws a random command that is usually valid for s.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/dirlock"
+	"github.com/onelease/onelease/internal/dirlock"
 )
 
 // A State is the replicated state at one point of the log. It is immutable: a command produces a

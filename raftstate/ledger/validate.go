@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/nodename"
+	"github.com/onelease/onelease/internal/nodename"
 	"github.com/onelease/onelease/raftstate/statepb"
 )
 

@@ -15,14 +15,14 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/assembly"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/demo/tally"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/site"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/operator/demo/tally"
 	"github.com/onelease/onelease/plugins/echo"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A target is a node that serves two visitors on an embedded network while a test sends it bad
@@ -97,7 +97,7 @@ func (v *target) start() (stop func()) {
 	return func() {
 		server.Stop()
 		serving.Wait()
-		if err := site.IgnoreCuts(node.Close()); err != nil {
+		if err := assembly.IgnoreCuts(node.Close()); err != nil {
 			v.t.Errorf("Close: %v", err)
 		}
 	}

@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/internal/testkit/sample"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit/clustertest"
+	"github.com/onelease/onelease/test/testkit/sample"
 )
 
 var (

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // writeInterval is the delay between a writer's posts to one port.

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A deployment is one machine or a cluster, with the servers and SAM programs beside it.

@@ -21,8 +21,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/unixsock"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/unixsock"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // facts are what can be observed of a deployment, by subject. They contain no keys, paths or times, so those of two

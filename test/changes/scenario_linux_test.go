@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/ownrouter/fence"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/fence"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 type command string

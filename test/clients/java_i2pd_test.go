@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestJavaReadsAllBeforeClose checks that Java I2P delivers a whole response although its CLOSE often

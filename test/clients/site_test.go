@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }

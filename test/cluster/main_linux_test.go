@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // envInside marks the process that runs the tests inside the namespaces.

@@ -5,7 +5,7 @@ package cluster_test
 import (
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 func runTests(m *testing.M) int { return panictest.Run(m) }

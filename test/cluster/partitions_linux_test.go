@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit/tallytest"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit/tallytest"
 )
 
 // A scenario is one kind of balancer failure.

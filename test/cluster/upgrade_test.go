@@ -15,7 +15,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/switches"
 )

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/site"
 )
 
 // The number of balancers in a world, and the names of its other nodes.
@@ -101,7 +101,7 @@ func (w *world) serve() {
 	}
 	w.node = node
 	w.t.Cleanup(func() {
-		if err := site.IgnoreCuts(node.Close()); err != nil {
+		if err := assembly.IgnoreCuts(node.Close()); err != nil {
 			w.t.Errorf("Close: %v", err)
 		}
 	})

@@ -20,15 +20,15 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/samprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/machine/samprocess"
+	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/monitor/rolestatus"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // A deployment is a running site that uses the hops, tunnels and leases constants. A field is nil

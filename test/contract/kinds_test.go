@@ -11,8 +11,8 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/embedded"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // A testNetwork is an I2P network for one test. Its routers are either all stock routers or all

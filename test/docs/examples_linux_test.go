@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const (

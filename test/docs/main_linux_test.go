@@ -16,8 +16,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/onelease/onelease/internal/testkit/panictest"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // envPage is the environment variable that makes the test binary run one page inside that page's

@@ -12,7 +12,7 @@ import (
 // shownFiles matches the files other than Go's whose text an installation can show.
 var shownFiles = []string{
 	"docs/alerts.yml", "docs/grafana.json", "packaging/systemd/*.service", "packaging/debian/p*", "packaging/checkgo.sh",
-	"internal/app/status/admin/page/*.js", "internal/app/status/admin/page/*.html",
+	"monitor/admin/page/*.js", "monitor/admin/page/*.html",
 }
 
 // Messages returns the texts that an installation can show, of the repository at root: errors, log lines, help,

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestPrintedPlacesExist checks the pages and sections that messages, help, alerts and units name.

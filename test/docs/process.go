@@ -16,8 +16,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/lib/fault"
+	"github.com/onelease/onelease/internal/fault"
+	"github.com/onelease/onelease/monitor/admin"
 )
 
 // longRunning matches commands that run until they are stopped.

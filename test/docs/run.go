@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/fault"
+	"github.com/onelease/onelease/internal/fault"
 )
 
 // run runs a command to completion.

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/sample"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/sample"
 )
 
 // These tests run as an ordinary user, whose keys, configuration and programs share a directory: see test/asuser.sh.

@@ -1,3 +1,3 @@
 package embedded_test
 
-import _ "github.com/onelease/onelease/internal/testkit/panictest" // a recovered panic fails its test
+import _ "github.com/onelease/onelease/test/testkit/panictest" // a recovered panic fails its test

@@ -21,9 +21,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/fault"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/fault"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const (

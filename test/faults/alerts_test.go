@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/lib/unixsock"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/admintest"
-	"github.com/onelease/onelease/internal/testkit/clustertest"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/internal/unixsock"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/monitor/rolestatus"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/admintest"
+	"github.com/onelease/onelease/test/testkit/clustertest"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // A monitoredCluster is a cluster whose processes Prometheus scrapes.

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/netprofile"
+	"github.com/onelease/onelease/internal/retry"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // medianProfile has the median round trip and rate of the public network's visitors.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/netprofile"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // "make bench-capacity" measures the gain from machines with real routers.

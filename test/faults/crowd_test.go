@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	"github.com/onelease/onelease/internal/testkit/linetest"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/netprofile"
+	"github.com/onelease/onelease/test/testkit/linetest"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // Congestion is not a failure. "make bench-crowd" measures the same with real routers.

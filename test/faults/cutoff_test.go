@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/machine/upprocess"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // TestCutOffOwnerEndsNoDownload has a download from the owner, which its successor continues, and one from a healthy

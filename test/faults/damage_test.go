@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/machine/clustermember"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // privateSeed is a seed whose trial has a private site with one live copy.

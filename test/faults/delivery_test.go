@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/netprofile"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // TestDeliveryOnlyWarns has a live copy that may refuse nobody, on a line that is far too slow.

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // forGood is the duration of a stall that no test outlasts.

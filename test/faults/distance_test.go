@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/machine/upprocess"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // A webCluster has three machines that all serve one site. At first m1 is the leader and the owner.

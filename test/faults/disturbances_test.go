@@ -3,8 +3,8 @@ package faults
 import (
 	"time"
 
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // A disturbance is a fault of one machine that can be switched on and off.

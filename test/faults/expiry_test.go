@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/machine/upprocess"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // An absence takes a machine away while its tunnels grow old, and lets it return with them.

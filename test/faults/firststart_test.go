@@ -9,7 +9,7 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-import mt "github.com/onelease/onelease/internal/testkit/machinetest"
+import mt "github.com/onelease/onelease/test/testkit/machinetest"
 
 // TestFirstStartLogsNoWarning forms a cluster, and then kills its leader, which the others must report.
 func TestFirstStartLogsNoWarning(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/netprofile"
+	"github.com/onelease/onelease/internal/retry"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 const refusalLog = "refused new visits"

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/machine/clustermember"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // These tests have serve-without-majority. majorityguards_test.go has those in which it must not act.

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // In these tests serve-without-majority must not act. The referee also checks that no key and nonce are used twice.

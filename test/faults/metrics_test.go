@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 func TestMetricsShowLeaderAndOwner(t *testing.T) {

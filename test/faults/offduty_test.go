@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // TestDownloadWithoutAMachineOnDuty loses the only machine that is not drained. The others must not keep passing the

@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // TestRemovedMachineStaysRemoved boots a removed machine whose certificates have expired. It has the

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/roundtrips"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/streaming/roundtrips"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // TestReportHasRoundTrips checks that the machine which serves the visitors reports their round trips, once

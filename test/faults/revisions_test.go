@@ -13,15 +13,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/deployment/deploy"
-	"github.com/onelease/onelease/internal/app/deployment/rollout"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/sealedkeys"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/balancer/sealedkeys"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/operator/deploy"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // A deployer is an operator with three machines that follow revisions. Their own files proxy the site notes.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // deploymentSteps are the moments at which a fault strikes: within some time after the command has printed a text.

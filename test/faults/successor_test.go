@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/machine/upprocess"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // successors returns the standbys, ordered by how many of the sessions they have copied.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // TestSuspicionOfTheOnlyRouter checks that the status reports a suspicion only if it lasts. A healthy

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // One machine's trouble stays on that machine: a stream between a visitor and a healthy machine is never reset, and

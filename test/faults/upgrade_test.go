@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	"github.com/onelease/onelease/internal/testkit"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/netprofile"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/test/testkit"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // earliestRenewal bounds how long before its end the schedule replaces a lease.

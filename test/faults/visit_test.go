@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // TestVisitFindsDeadLeases kills two of three machines, so that nobody can unlist their leases.

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
 	"github.com/onelease/onelease/test/switches"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // recoveryLimit allows time for a minute's wait for the chosen machine, two hand-overs away from a

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // envInside marks the process that Main started inside the namespaces.

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // Main runs a package's tests. Real routers need Linux network namespaces, so the tests that need

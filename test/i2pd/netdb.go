@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/webconsole"
+	"github.com/onelease/onelease/operator/webconsole"
 )
 
 // ErrNotFound means that a router's netDB has no LeaseSet for a hash.

@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/onelease/onelease/internal/testkit/infofile"
+	"github.com/onelease/onelease/test/testkit/infofile"
 )
 
 // A Router is one i2pd router. Its addresses, keys and files stay the same across Kill and Restart.

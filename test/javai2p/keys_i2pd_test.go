@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestStockRoutersReadPrivateKeys gives a key file that says that its site is private to Java I2P's reader, and to a

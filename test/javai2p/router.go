@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/onelease/onelease/internal/testkit/infofile"
-	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit/infofile"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 const (

@@ -10,10 +10,10 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 func TestConnOfLinkedProgram(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // An event happens while all kinds of transfer are in progress.

@@ -20,9 +20,9 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A behavior is something that a handler can rely on under net/http. Both sides return what went wrong.

@@ -8,11 +8,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/internal/testkit/logtest"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/clustertest"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // TestStuckHandlerDoesNotProlongAnOutage stops a machine that has no successor. The stop must not last for the

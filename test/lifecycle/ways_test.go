@@ -13,16 +13,16 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/tomlconf"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/internal/tomlconf"
 	"github.com/onelease/onelease/machine"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/plugins/sambridge"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A feature is something that only some ways have.

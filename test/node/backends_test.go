@@ -12,12 +12,12 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/protocol/affinity"
+	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/test/switches"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/frontend/guest"
-	"github.com/onelease/onelease/frontend/guest/guesttest"
+	"github.com/onelease/onelease/frontend/stock/guest"
+	"github.com/onelease/onelease/frontend/stock/guest/guesttest"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
 	"github.com/onelease/onelease/i2p/simnet"

@@ -13,9 +13,9 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	echoservice "github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // startOnEmbedded starts a Node on simulated stock routers, and waits until it is ready.

@@ -13,8 +13,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/switches"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestDialHostNames checks that a Node with an embedded router dials names from a hosts file and

@@ -16,13 +16,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	sitepkg "github.com/onelease/onelease/internal/site"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // startProgram starts a Node without a Service. stop closes it and checks that nothing had
@@ -34,7 +34,7 @@ func startProgram(t *testing.T, config onelease.Config) (node *onelease.Node, st
 		t.Fatal(err)
 	}
 	return node, func() {
-		if err := sitepkg.IgnoreCuts(node.Close()); err != nil {
+		if err := assembly.IgnoreCuts(node.Close()); err != nil {
 			t.Error(err)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/app/demo/tally"
+	"github.com/onelease/onelease/operator/demo/tally"
 	"github.com/onelease/onelease/test/switches"
 )
 

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/demo/tally"
-	sitepkg "github.com/onelease/onelease/internal/site"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/operator/demo/tally"
 	"github.com/onelease/onelease/plugins/echo"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // The routers of most tests: two serving routers and a publisher.
@@ -108,7 +108,7 @@ func (w *testNetwork) start(cfg onelease.Config) (stop func()) {
 	}
 	w.node = node
 	return sync.OnceFunc(func() {
-		if err := sitepkg.IgnoreCuts(node.Close()); err != nil {
+		if err := assembly.IgnoreCuts(node.Close()); err != nil {
 			w.t.Errorf("Close: %v", err)
 		}
 	})

@@ -29,7 +29,7 @@ const targetScore = 0.60
 var verdict string
 
 // TestSoakInvisibility measures how well observers distinguish a site on several Onelease routers from a site on
-// one. internal/ownrouter/fleet/DESIGN.md has the results.
+// one. balancer/fleet/DESIGN.md has the results.
 func TestSoakInvisibility(t *testing.T) {
 	if *benchSites == 0 && *benchLoad == "" {
 		t.Skip("takes 20 minutes: run make bench-observer")

@@ -10,15 +10,15 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/protocol/leaseplan"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
-	"github.com/onelease/onelease/internal/testkit/logtest"
-	"github.com/onelease/onelease/internal/testkit/netsim"
 	"github.com/onelease/onelease/test/switches"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+	"github.com/onelease/onelease/test/testkit/logtest"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // The tests with a storeLog run whole sites in a small private network, where no build and no tunnel

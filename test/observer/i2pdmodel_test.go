@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // The constants of i2pd 2.58 (Tunnel.h, TunnelPool.h, Destination.h, Profiling.h). Untyped times are

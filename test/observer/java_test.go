@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // The constants of Java I2P 2.7 (TunnelPool, ExpireJob, RepublishLeaseSetJob).

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/webconsole"
+	"github.com/onelease/onelease/operator/webconsole"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 )

@@ -11,8 +11,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 var benchLosses = flag.Int("losses", 0, "lost machines in TestSoakLosses; make bench-observer sets 240")
@@ -35,7 +35,7 @@ const (
 
 // TestSoakLosses measures how well observers that see leases vanish distinguish the loss of one of three machines
 // from the failed tunnels of a single router. The target applies to a reader of the netDB.
-// internal/ownrouter/fleet/DESIGN.md has the results.
+// balancer/fleet/DESIGN.md has the results.
 func TestSoakLosses(t *testing.T) {
 	if *benchLosses == 0 {
 		t.Skip("takes 10 minutes: run make bench-observer")

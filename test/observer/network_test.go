@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 var epoch = time.Date(2027, 1, 1, 22, 0, 0, 0, time.UTC)

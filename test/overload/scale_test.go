@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/app/status/backendstatus"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/monitor/backendstatus"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A fileSite reads a size from each line, and responds with that many bytes.

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	mt "github.com/onelease/onelease/internal/testkit/machinetest"
+	"github.com/onelease/onelease/i2p/netprofile"
 	"github.com/onelease/onelease/test/switches"
+	mt "github.com/onelease/onelease/test/testkit/machinetest"
 )
 
 // A page is its HTML and further files, which a browser loads on six streams.

@@ -16,11 +16,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	sitepkg "github.com/onelease/onelease/internal/site"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
 )
@@ -103,7 +103,7 @@ func TestBackends(t *testing.T) {
 	owner := w.startBackend(ctx, balancers, dir, "web-3", &ownerConns, "127.0.0.1:0", mux)
 	successor := w.startBackend(ctx, balancers, dir, "web-4", &connSet{}, "127.0.0.1:0", mux)
 	w.startBackend(ctx, balancers, dir, "web-5", &connSet{}, "127.0.0.1:0", mux)
-	if err := errors.Join(owner.Host().SetWeight(0), successor.Host().SetWeight(0), sitepkg.IgnoreCuts(second.Close())); err != nil {
+	if err := errors.Join(owner.Host().SetWeight(0), successor.Host().SetWeight(0), assembly.IgnoreCuts(second.Close())); err != nil {
 		t.Fatal(err)
 	}
 	transferAcross(ctx, t, visitors, killed, func() {

@@ -22,7 +22,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 	"github.com/onelease/onelease/test/i2pd"
 )
 

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestFirstPeersBehindEdge checks that a router with the rules of the public network, which uses its

@@ -16,10 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/syncs"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // This file has the visitors of TestDownloadsContinue.
@@ -236,7 +236,7 @@ func (d *fileDownload) progress() int {
 	return d.received
 }
 
-func (d *fileDownload) hasEnded() bool { return syncutil.IsClosed(d.done) }
+func (d *fileDownload) hasEnded() bool { return syncs.IsClosed(d.done) }
 
 // takePause returns the longest pause since the previous call.
 func (d *fileDownload) takePause() time.Duration {

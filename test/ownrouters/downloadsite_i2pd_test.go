@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // This file has the machines of TestDownloadsContinue.

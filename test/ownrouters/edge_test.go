@@ -17,10 +17,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // oldestEdge is the oldest of Debian's i2pd versions that is suitable as an edge.

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/edgedir"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/router/edgedir"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A lonelyEdge is an i2pd without peers, on a machine behind a NAT.

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/embedmodule"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestFirstProgram builds the example hello in a separate module that fetches the library

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/addressbook"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/addressbook"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestClusterSignatureTypes serves a site for each type of key that routers use, from each of two machines in

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/mimic"
+	"github.com/onelease/onelease/i2p/mimic"
 	"github.com/onelease/onelease/test/i2pd"
 )
 

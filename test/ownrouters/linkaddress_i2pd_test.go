@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/router/linkaddr"
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/ssu2"
-	"github.com/onelease/onelease/internal/protocol/linkaddr"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // servicePort is the port of a local service, which the NAT hides.

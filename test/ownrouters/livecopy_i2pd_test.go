@@ -12,10 +12,10 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A notesMachine runs testdata/notes.py, with one worker and a database of its own.

@@ -20,14 +20,14 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/i2p/router/netdb"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/javai2p"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A privateSite is one site of TestPrivateSites, with its client's secret key.

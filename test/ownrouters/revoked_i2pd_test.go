@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/blind"
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
 	"github.com/onelease/onelease/test/programs"

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
-	"github.com/onelease/onelease/internal/app/diagnosis/samvisit"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/samtest"
+	"github.com/onelease/onelease/operator/doctor"
+	"github.com/onelease/onelease/operator/samvisit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/samtest"
 )
 
 // visitedSites has a site on any port, one that needs a port, and that one with the doctor's remedy.

@@ -16,13 +16,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
-	"github.com/onelease/onelease/internal/protocol/hoporder"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/router/hoporder"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const (

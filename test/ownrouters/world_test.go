@@ -24,8 +24,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 )

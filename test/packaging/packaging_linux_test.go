@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestEveryGoGetsAReminder checks that no version passes in silence, since any may have become outdated.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestConform runs the conformance tests for third-party plugins on the bundled ones.

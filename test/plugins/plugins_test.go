@@ -16,9 +16,9 @@ import (
 	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestEcho(t *testing.T) {

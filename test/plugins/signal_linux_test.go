@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend/plugin"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestPythonReportsSIGTERM(t *testing.T) {

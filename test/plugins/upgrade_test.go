@@ -16,9 +16,9 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestHotUpgrade replaces a plugin while a hundred visitors download. It checks that running

@@ -8,13 +8,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 const importsPanictest = `package main
 
-import _ "github.com/onelease/onelease/internal/testkit/panictest"
+import _ "github.com/onelease/onelease/test/testkit/panictest"
 `
 
 // watchPanics returns the overlay and the linker flag that make a recovered panic in the program fail t.

@@ -7,12 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/lib/statemark"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/statemark"
+	"github.com/onelease/onelease/machine/clustermember"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestDamageCostsNoProtection damages each file of a single machine, and follows the message. The configuration no longer

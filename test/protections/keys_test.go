@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const privateLine = `private = "psk"`

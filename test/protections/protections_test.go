@@ -1,5 +1,5 @@
 // Package protections tests the table in sitestate's DESIGN.md, on "onelease up" processes behind simulated
-// edges and in virtual time. The rows of "onelease setup" are in internal/app/setup.
+// edges and in virtual time. The rows of "onelease setup" are in operator/setup.
 package protections
 
 import (
@@ -11,14 +11,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 var abuser = i2p.Hash{2}

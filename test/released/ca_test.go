@@ -5,11 +5,11 @@ import (
 	"encoding/pem"
 	"testing"
 
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/sealedkeys"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/balancer/sealedkeys"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
 )
 
 // TestCAOfAHundredYears checks that such a CA keeps its lifetime, and still issues certificates.

@@ -3,11 +3,11 @@ package released_test
 import (
 	"testing"
 
+	"github.com/onelease/onelease/cluster/ctlwire"
+	"github.com/onelease/onelease/cluster/revoke"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/cluster/revoke"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
-	"github.com/onelease/onelease/internal/protocol/leaseplan"
 )
 
 // TestErrorCodes checks the errors whose text is their code in a protocol between processes. The

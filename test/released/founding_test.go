@@ -5,11 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
 )
 
 // TestProvisionalCluster opens a reinstalled machine that has died before it confirmed the cluster which it had founded.

@@ -6,10 +6,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
 )
 
 const lastStop = "/services/notes/last-stop"

@@ -12,11 +12,11 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/test/released/linkscript"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/linktest"
 )
 
 func transcript(t *testing.T, release string) linkscript.Transcript {

@@ -11,15 +11,15 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/balancer/solo"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/cluster/nodedir"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/machine/clustermember"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
 )
 
 // TestOpenedDirectoriesNeedTheirState opens each state of each release once, and then loses it.

@@ -8,16 +8,16 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/process/clustermember"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
-	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/machine/clustermember"
+	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
+	"github.com/onelease/onelease/test/testkit/linktest"
 )
 
 // machineAddress is where a released cluster knows its only machine. The tests listen

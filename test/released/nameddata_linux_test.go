@@ -8,17 +8,17 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/deployment/backupfile"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/operator/backupfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // recordedDB is the file that the recorded plugin's env names.

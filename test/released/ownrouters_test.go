@@ -21,14 +21,14 @@ import (
 	"github.com/onelease/onelease/i2p/router/peers"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/ssu2"
-	"github.com/onelease/onelease/internal/app/process/routerprocess"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
-	"github.com/onelease/onelease/internal/testkit/linktest"
-	"github.com/onelease/onelease/internal/testkit/udpsim"
+	"github.com/onelease/onelease/machine/routerprocess"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
+	"github.com/onelease/onelease/test/testkit/linktest"
+	"github.com/onelease/onelease/test/testkit/udpsim"
 )
 
 func readJSON[T any](t *testing.T, name string) (v T) {

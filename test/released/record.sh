@@ -17,13 +17,13 @@ replace() {
 
 build_programs() {
 	# The only change to the program: certificates last as long as their CA, and tokens 68 years, or the tests would expire.
-	replace internal/cluster/pki/issue.go 'earlier\(now.Add\(lifetime\), ca.cert.NotAfter\)' 'ca.cert.NotAfter'
+	replace cluster/pki/issue.go 'earlier\(now.Add\(lifetime\), ca.cert.NotAfter\)' 'ca.cert.NotAfter'
 	replace balancer/cluster/admission.go 'maxInviteLifetime = .*' 'maxInviteLifetime = 71 * 365 * 24 * time.Hour'
 	replace balancer/cluster/admission.go '\binviteLifetime += time.Hour' 'inviteLifetime = 600000 * time.Hour'
 
-	cp "$here/testdata/record-setup.go.txt" internal/app/setup/record_test.go
-	replace internal/app/setup/setup_linux_test.go 'root: t.TempDir\(\)' 'root: os.Getenv("ROOT")'
-	go test -vet=off -c -o bin/setup.test ./internal/app/setup
+	cp "$here/testdata/record-setup.go.txt" operator/setup/record_test.go
+	replace operator/setup/setup_linux_test.go 'root: t.TempDir\(\)' 'root: os.Getenv("ROOT")'
+	go test -vet=off -c -o bin/setup.test ./operator/setup
 	cp -r "$here"/{record,linkscript,streamscript} test/released # the release may lack the newest scenarios
 	go build -o bin/ ./cmd/onelease ./test/released/record
 	go build -o bin/echo.plugin ./plugins/echo/cmd/echo

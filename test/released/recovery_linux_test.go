@@ -9,18 +9,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/app/deployment/rollout"
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/cluster/sealedkeys"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/userfile"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/goldenfiles"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/balancer/sealedkeys"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/goldenfiles"
 )
 
 // TestInterruptedWork opens what failed releases, a full disk and crashes have left.

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // commonVariables declares the names that any sample may use without declaring them.
@@ -38,7 +38,7 @@ var sampleVariables = map[string]string{
 	"balancer":             `store *raftstate.Store; grpcServer *grpc.Server`,
 	"balancer/cluster":     `secret *keystore.Secret; token = cluster.JoinConfig{}.Token`,
 	"docs/go-api.md":       `node *onelease.Node; app http.Handler; t *testing.T; home http.HandlerFunc`,
-	"frontend/guest":       `template func() (frontend.Config, error); name func(*x509.Certificate) (string, error); dial func(context.Context) (net.Conn, error); serveBalancer func(context.Context, net.Conn) error`,
+	"frontend/stock/guest": `template func() (frontend.Config, error); name func(*x509.Certificate) (string, error); dial func(context.Context) (net.Conn, error); serveBalancer func(context.Context, net.Conn) error`,
 	"i2p/datagram":         `payload []byte`,
 	"i2p/endpoint":         `sessions *ratchet.Sessions; user endpoint.User; router endpoint.Router; remote i2p.Hash`,
 	"i2p/i2cp":             `sign func(context.Context) ([]byte, error); handler i2cp.Handler; keys []i2cp.PrivateKey; peer i2p.Destination`,

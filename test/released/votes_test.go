@@ -9,16 +9,16 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
-	"github.com/onelease/onelease/internal/app/services/serviceset"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/linktest"
+	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/linktest"
 )
 
 // A memoryNetwork lets machines listen at their recorded addresses.

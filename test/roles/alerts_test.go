@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/testkit/admintest"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/monitor"
+	"github.com/onelease/onelease/monitor/rolestatus"
+	"github.com/onelease/onelease/test/testkit/admintest"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestAlertsAreSilentForSeparateProcesses has linked programs as its backends.

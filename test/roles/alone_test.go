@@ -13,7 +13,7 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-import ct "github.com/onelease/onelease/internal/testkit/clustertest"
+import ct "github.com/onelease/onelease/test/testkit/clustertest"
 
 // A standaloneSite is a site without a cluster, whose routers, named a, b and so on, run on other
 // machines.

@@ -13,13 +13,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/protocol/affinity"
-	"github.com/onelease/onelease/internal/site"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 const echoPort = 7
@@ -46,7 +46,7 @@ func pageAndEcho(name string) backend.Service {
 // addSharingBackend starts a backend with a SAM address, so that it can serve a share of the
 // visitors.
 func (w *testCluster) addSharingBackend(name string, weight int, standby bool) {
-	w.AddBackend(name, func(spec *site.Spec) {
+	w.AddBackend(name, func(spec *assembly.Spec) {
 		c := spec.Cluster
 		c.SAM, c.Weight, c.Standby = name+":7670", weight, standby
 		c.Listen = func(string) (net.Listener, error) { return w.LAN.Listen(name), nil }
@@ -177,7 +177,7 @@ func TestStoppingOwnerFinishesStreams(t *testing.T) {
 func TestStoppingOwnerDoesNotLinger(t *testing.T) {
 	runCluster(t, 1, 1, 0, func(t *testing.T, w *testCluster) {
 		for _, name := range []string{"w1", "w2"} {
-			w.AddBackend(name, func(spec *site.Spec) { spec.Backends[0].Service, spec.Patience = pageAndEcho(name), 5*time.Minute })
+			w.AddBackend(name, func(spec *assembly.Spec) { spec.Backends[0].Service, spec.Patience = pageAndEcho(name), 5*time.Minute })
 			w.awaitReady(name)
 		}
 		conn := w.openEcho(w.newVisitor())

@@ -4,10 +4,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/cluster/visitorpb"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/cluster/privacy"
+	"github.com/onelease/onelease/cluster/visitorpb"
+	"github.com/onelease/onelease/i2p/blind"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestBlockedClientGetsNoLeaseSet blocks two clients that keep reconnecting. When the blocks expire, only

@@ -12,9 +12,9 @@ import (
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/test/embedded"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestExpiryWithoutMajority checks that the remaining balancer and the frontends report the time

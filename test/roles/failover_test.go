@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/internal/cluster/nodedir"
-	"github.com/onelease/onelease/internal/site"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/embedded"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // withFrontendsAndAccessFiles runs a test twice with two routers: once with the backends reaching
@@ -159,7 +159,7 @@ func TestStoppingBackend(t *testing.T) {
 func TestBackendFindsNewBalancers(t *testing.T) {
 	runCluster(t, 3, 1, 0, func(t *testing.T, w *testCluster) {
 		first := w.Leader().Name()
-		w.AddBackend("w1", func(spec *site.Spec) {
+		w.AddBackend("w1", func(spec *assembly.Spec) {
 			info := ct.Must(nodedir.Read(spec.Cluster.Dir))
 			info.Balancers, spec.Cluster.Balancers = []string{first + ":7660"}, nil
 			ct.Check(info.Write(spec.Cluster.Dir))

@@ -10,17 +10,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/assembly"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/renew"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/simnet"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/renew"
-	"github.com/onelease/onelease/internal/site"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/test/switches"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // checkOf returns a check of a balancer's status, or the zero Check if it has no such check.
@@ -48,8 +48,8 @@ func awaitCheck(t *testing.T, c *ct.Cluster, name, want string) {
 }
 
 // sharing makes a backend serve together with the others.
-func sharing(c *ct.Cluster, name string) func(*site.Spec) {
-	return func(spec *site.Spec) {
+func sharing(c *ct.Cluster, name string) func(*assembly.Spec) {
+	return func(spec *assembly.Spec) {
 		spec.Cluster.SAM, spec.Cluster.Listen = name+":7671", func(string) (net.Listener, error) { return c.LAN.Listen(name), nil }
 	}
 }
@@ -171,7 +171,7 @@ func TestBackendLearnsStockFrontends(t *testing.T) {
 		c.addFrontend("f1", false)
 		c.addFrontend("p", true)
 		<-c.Backends["early"].Done()
-		if err := c.Backends["early"].Err(); err != site.ErrRouterKind {
+		if err := c.Backends["early"].Err(); err != assembly.ErrRouterKind {
 			t.Errorf("error of a backend that started before the first frontend = %v, want ErrRouterKind", err)
 		}
 		c.Kill("early")

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/monitor/rolestatus"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestRoutersAtRunTime checks that a visitor keeps getting pages from one backend while routers are

@@ -8,11 +8,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/switches"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 var machineNames = []string{"b1", "b2", "b3"}

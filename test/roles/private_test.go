@@ -9,13 +9,13 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/cluster/nodepb"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/test/switches"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 func (w *testCluster) changePrivacy(change privacy.Change) (*nodepb.PrivacyReply, error) {

@@ -9,19 +9,19 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/reloadpb"
-	"github.com/onelease/onelease/internal/site"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/reloadpb"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestReloadThroughLeader checks that an operator's order reaches the named backend on Onelease
 // routers, also after the leader has hung, and that no other role can give one.
 func TestReloadThroughLeader(t *testing.T) {
 	runCluster(t, 3, 1, 1, func(t *testing.T, w *testCluster) {
-		w.AddBackend("w2", func(spec *site.Spec) {
+		w.AddBackend("w2", func(spec *assembly.Spec) {
 			spec.ReloadPlugin = func(_ context.Context, service string) *reloadpb.Result {
 				time.Sleep(40 * time.Second) // longer than any timeout of the order itself
 				return &reloadpb.Result{Version: service + "\x1b2"}

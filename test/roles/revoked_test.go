@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/cluster/privacy"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/cluster/privacy"
+	"github.com/onelease/onelease/i2p/blind"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 const (

@@ -11,14 +11,14 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/cluster/ctlwire"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/sealed"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
-	"github.com/onelease/onelease/internal/ownrouter/sealed"
 )
 
-import ct "github.com/onelease/onelease/internal/testkit/clustertest"
+import ct "github.com/onelease/onelease/test/testkit/clustertest"
 
 // A fakeOwner attaches to a frontend as the owner, and records the events that the frontend
 // reports.

@@ -14,12 +14,12 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer/cluster"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/raftstate"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // runBalancers runs test on a cluster that has only balancers, 20 ms apart.

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/protocol/leaseplan"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
 	"github.com/onelease/onelease/test/switches"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 func distinctLengths(tunnels []link.Tunnel) (all []int) {

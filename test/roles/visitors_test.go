@@ -8,10 +8,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/internal/cluster/dialer"
-	"github.com/onelease/onelease/internal/cluster/pki"
-	"github.com/onelease/onelease/internal/cluster/visitorpb"
-	ct "github.com/onelease/onelease/internal/testkit/clustertest"
+	"github.com/onelease/onelease/cluster/dialer"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/visitorpb"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
 // TestBlockHoldsInTheCluster checks that a block waits for the last balancer's upgrade, and then

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // The only user of the bridge in TestAbuse. Authentication is optional on the loopback interface.

@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/i2p/router/privatenet"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/linktest"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/linktest"
 )
 
 // A session on Onelease routers shares its connections, so it needs far less memory than one on

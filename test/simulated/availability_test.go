@@ -1,5 +1,5 @@
 // Package simulated tests real routers in package netsim's model of the public network, on virtual
-// time. ONELEASE_SOAK=1 selects the long forms. internal/testkit/netsim/DESIGN.md has the results.
+// time. ONELEASE_SOAK=1 selects the long forms. test/testkit/netsim/DESIGN.md has the results.
 package simulated
 
 import (
@@ -14,12 +14,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/frontend/driver"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/ownrouter/driver"
-	"github.com/onelease/onelease/internal/protocol/leaseplan"
-	"github.com/onelease/onelease/internal/testkit/netsim"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 const day = 24 * time.Hour

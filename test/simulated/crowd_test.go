@@ -6,11 +6,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 var crowdedNetwork = netsim.Config{Seed: 4, Routers: 2000, Floodfills: 2000, Crowd: 2000}

@@ -3,8 +3,8 @@ package simulated
 import (
 	"time"
 
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/ownrouter/ctlwire"
 )
 
 // An outcome is what a disturbance of all of a site's routers leaves of its tunnels.

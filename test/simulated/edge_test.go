@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // TestAvailabilityBehindEdge is like TestAvailability, but for a router behind an edge. The edge

@@ -14,7 +14,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // smallNetwork configures a network that is cheap to create. Most tunnel builds succeed in it, so

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // TestPrivateSiteAtMidnight checks that visitors find a private site while its blinded key changes. On

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // TestRepliesLeaveADeadTunnel stops a hop of an outbound tunnel. Requests still arrive, so only their

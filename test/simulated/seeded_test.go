@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 var seeds = flag.Int("seeds", 0, "number of seeds for TestDisturbances; by default a few, or 500 in a soak run")

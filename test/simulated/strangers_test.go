@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit/netsim"
+	"github.com/onelease/onelease/test/testkit/netsim"
 )
 
 // TestStrangersAreNotUsed checks that routers known only from their own introduction are never used

@@ -10,10 +10,10 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const (

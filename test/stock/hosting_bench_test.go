@@ -14,8 +14,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/frontend/guest"
-	"github.com/onelease/onelease/frontend/guest/guesttest"
+	"github.com/onelease/onelease/frontend/stock/guest"
+	"github.com/onelease/onelease/frontend/stock/guest/guesttest"
 	"github.com/onelease/onelease/test/embedded"
 )
 

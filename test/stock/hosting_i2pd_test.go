@@ -12,12 +12,12 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/frontend"
-	"github.com/onelease/onelease/frontend/guest"
-	"github.com/onelease/onelease/frontend/guest/guesttest"
+	"github.com/onelease/onelease/frontend/stock/guest"
+	"github.com/onelease/onelease/frontend/stock/guest/guesttest"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/i2cp"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestHosting opens and closes Destinations on stock routers: one that only dials and is not in the

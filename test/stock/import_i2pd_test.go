@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/webconsole"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/operator/webconsole"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestImport serves a tunnels.conf with i2pd, and then with the configuration that "onelease config

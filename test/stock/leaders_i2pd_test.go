@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/internal/testkit/tallytest"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/streamservice"
+	"github.com/onelease/onelease/test/testkit/tallytest"
 )
 
 // TestSoakLeaders kills the leader three times in ten minutes, while visitors send requests and run

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSoakLoneRouters runs the four commands of docs/cluster.md with one i2pd for each machine,

@@ -15,18 +15,18 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/demo/tally"
-	sitepkg "github.com/onelease/onelease/internal/site"
-	"github.com/onelease/onelease/internal/testkit/tallytest"
+	"github.com/onelease/onelease/operator/demo/tally"
 	"github.com/onelease/onelease/plugins/echo"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
+	"github.com/onelease/onelease/test/testkit/tallytest"
 )
 
 // The routers of the main job, by their index in the network: first the floodfills, then the
@@ -135,7 +135,7 @@ func startJob(t *testing.T, policy balancer.Policy) *siteFixture {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := sitepkg.IgnoreCuts(j.node.Close()); err != nil {
+		if err := assembly.IgnoreCuts(j.node.Close()); err != nil {
 			t.Error(err)
 		}
 	})

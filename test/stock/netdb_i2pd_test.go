@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 )
 
 // awaitNetDB waits until the leader's netDB status satisfies ok, and returns how long that took.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestOperator tests the operator's tools on stock routers. It checks that doctor reports, with a

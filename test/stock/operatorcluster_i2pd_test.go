@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd/samclient"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // startCluster starts a balancer, and a frontend for each serving router, but no publisher.

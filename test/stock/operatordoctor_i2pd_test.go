@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
+	"github.com/onelease/onelease/operator/doctor"
 )
 
 // A diagnosis is doctor's report, together with the outcome of the process.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // proxyPort is the port of the HTTP proxy on the visitor's router.

@@ -11,13 +11,13 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/controlpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestStockRouters checks two assumptions about stock routers: that a frontend can detect how its

@@ -20,11 +20,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/operator/doctor"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/javai2p"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestRouters makes a browser behind Java I2P visit two "onelease up" sites: one on the oldest and

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/javai2p"
 	"github.com/onelease/onelease/test/streamservice"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSoakRouters tries all combinations of router kinds as a site's serving routers, its publisher

@@ -13,9 +13,9 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/streamservice"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // checkTail makes a server close right after its last byte, as HTTP servers do. i2pd 2.58 then

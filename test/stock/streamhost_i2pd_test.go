@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
-	sitepkg "github.com/onelease/onelease/internal/site"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // A streamHost is a Destination that runs the stream service, either on Onelease or, for
@@ -72,7 +72,7 @@ func startService(tb testing.TB, name string, routers []onelease.Router, service
 		tb.Fatal(err)
 	}
 	tb.Cleanup(func() {
-		if err := sitepkg.IgnoreCuts(node.Close()); err != nil {
+		if err := assembly.IgnoreCuts(node.Close()); err != nil {
 			tb.Error(err)
 		}
 	})

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
+	"github.com/onelease/onelease/operator/doctor"
 	"github.com/onelease/onelease/test/docs"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"

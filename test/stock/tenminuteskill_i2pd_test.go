@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
-	"github.com/onelease/onelease/internal/app/process/upprocess"
+	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/operator/doctor"
 )
 
 // tenNames are the names that the document gives to tenMembers.

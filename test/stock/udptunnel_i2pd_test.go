@@ -12,8 +12,8 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestUDPTunnel checks that a program can reach a UDP service through the UDP tunnel of the oldest

@@ -11,9 +11,9 @@ import (
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
-	"github.com/onelease/onelease/internal/app/webconsole"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/operator/webconsole"
 	"github.com/onelease/onelease/test/i2pd"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // The routers of checkUpstream, by their index in the network. The first two host the same

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 var b32Address = regexp.MustCompile(`[a-z2-7]{52}\.b32\.i2p`)

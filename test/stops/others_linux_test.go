@@ -9,9 +9,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/onelease/onelease/internal/protocol/graceful"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestOtherStops has the cases that fit no cell of the table.

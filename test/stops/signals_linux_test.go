@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // wholeUnit returns a stop in which the plugin gets SIGTERM too, after a delay that may be negative.

@@ -18,12 +18,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/process/backendprocess"
-	"github.com/onelease/onelease/internal/app/status/admin"
-	"github.com/onelease/onelease/internal/lib/plugindata"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 const pollInterval = time.Second

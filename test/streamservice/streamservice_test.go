@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/memconn"
 )
 
 // serve runs a server for one connection.

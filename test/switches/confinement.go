@@ -3,7 +3,7 @@ package switches
 import (
 	"testing"
 
-	"github.com/onelease/onelease/internal/lib/confine"
+	"github.com/onelease/onelease/internal/confine"
 )
 
 // SkipUnlessConfines marks a test that starts a plugin with the default settings. It skips the test on a machine where

@@ -15,9 +15,9 @@ import (
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/ssu2"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/wan/netem"
 )
 

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // fetch returns the status and the ETag of a response.

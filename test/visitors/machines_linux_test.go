@@ -13,9 +13,9 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/plugins/site"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestNoResponseDependsOnTheMachine serves the same content from two machines, through the site and

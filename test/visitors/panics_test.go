@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit/panictest"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 func TestMain(m *testing.M) { os.Exit(panictest.Run(m)) }

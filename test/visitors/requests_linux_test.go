@@ -23,8 +23,8 @@ import (
 
 	"github.com/onelease/onelease/backend/servicetest"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // b32 is a placeholder for the site's address in requests and responses, since each machine has its

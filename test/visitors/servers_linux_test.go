@@ -11,10 +11,10 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend/servicetest"
-	"github.com/onelease/onelease/internal/app/diagnosis/doctor"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/operator/doctor"
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestNginx(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // interruptedRun returns the results of two power cuts and a reboot, read from a file that ends within a fourth event.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/status/rolestatus"
-	"github.com/onelease/onelease/internal/app/webconsole"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/monitor/rolestatus"
+	"github.com/onelease/onelease/operator/webconsole"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // This file keeps what the routers' and machines' own logs lack to trace a visitor. DESIGN.md says how.

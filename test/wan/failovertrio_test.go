@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/ramfile"
+	"github.com/onelease/onelease/internal/ramfile"
 )
 
 // edgeStopTimeout is the limit in Debian's i2pd.service.

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/app/status/admin"
+	"github.com/onelease/onelease/monitor/admin"
 )
 
 const (

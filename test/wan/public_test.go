@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/netprofile"
+	"github.com/onelease/onelease/i2p/netprofile"
 	"github.com/onelease/onelease/test/wan/netem"
 )
 

@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/app/webconsole"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/netprofile"
+	"github.com/onelease/onelease/operator/webconsole"
 	"github.com/onelease/onelease/test/javai2p"
+	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/wan/netem"
 )
 

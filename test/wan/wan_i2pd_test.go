@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/longhaul"
+	"github.com/onelease/onelease/internal/longhaul"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/programs"
 )

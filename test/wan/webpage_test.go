@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // The parts of the generated page, with their sizes in kB before compression. They are those of a

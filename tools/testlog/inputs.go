@@ -130,7 +130,7 @@ func testsInLog(log string) (map[string][]string, error) {
 type mentionGraph map[string][]string
 
 var (
-	helperFile  = regexp.MustCompile(`^(test|internal/testkit)/.*\.go$|test/[^/]*\.go$`)
+	helperFile  = regexp.MustCompile(`^test/.*\.go$|test/[^/]*\.go$`)
 	scriptFile  = regexp.MustCompile(`\.(sh|py|m?js)$`)
 	commentLine = regexp.MustCompile(`(?m)^\s*(#|//).*`)
 	// wordPattern keeps wildcards and variables in their paths.

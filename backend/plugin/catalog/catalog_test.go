@@ -11,8 +11,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func newCatalog(t *testing.T) *Catalog {

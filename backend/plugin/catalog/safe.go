@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // CheckProgram returns an error unless path is a regular, executable file that other users cannot

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 )
 
 // A Delivery is the kind of recipient that a clove goes to.

@@ -19,11 +19,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/longhaul"
-	"github.com/onelease/onelease/internal/lib/rawio"
-	"github.com/onelease/onelease/internal/lib/unixsock"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/longhaul"
+	"github.com/onelease/onelease/internal/rawio"
+	"github.com/onelease/onelease/internal/unixsock"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // An Access lets a program use a router in another process. It holds the router's address and a

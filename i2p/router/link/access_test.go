@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // sendHello sends "hello" from the client to the server, and returns the text that the server

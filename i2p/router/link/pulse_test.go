@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/liveness"
+	"github.com/onelease/onelease/internal/liveness"
 	"github.com/onelease/onelease/test/switches"
 )
 

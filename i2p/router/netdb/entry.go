@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/protocol/blind"
 )
 
 // A checkedLeaseSet is a verified LeaseSet of either type, as far as the netDB can read it.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/blind"
-	"github.com/onelease/onelease/internal/testkit"
+	"github.com/onelease/onelease/i2p/blind"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestPrivateLeaseSetIsStoredOnlyEncrypted checks the router's own guard against a client's mistake.

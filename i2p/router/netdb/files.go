@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // fileHeader starts the file that Save writes. RouterInfos follow, each prefixed with its size in

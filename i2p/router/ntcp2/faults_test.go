@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/memconn"
+	"github.com/onelease/onelease/internal/memconn"
 )
 
 // TestFaults checks that, after connections are broken in many ways and orders, every pair of

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 )
 
 // After the handshake both sides send frames: a length of 2 bytes, masked, and encrypted blocks of

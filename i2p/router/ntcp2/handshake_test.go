@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/noise"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 // TestSipHash checks sipHash against the SipHash authors' test vector for 8 bytes.

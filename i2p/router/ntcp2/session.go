@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/noise"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/lib/syncutil"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // A reason is a termination block's reason for closing a session.
@@ -96,7 +96,7 @@ type session struct {
 func (s *session) touch() { s.lastActivity.Store(int64(time.Since(s.createdAt))) }
 
 func (s *session) notify() {
-	syncutil.Signal(s.wake)
+	syncs.Signal(s.wake)
 }
 
 // run serves the session until it closes.

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/noise"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/lib/memconn"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/internal/memconn"
 )
 
 // inBubble runs a test on virtual time, with two nodes that are connected in memory.

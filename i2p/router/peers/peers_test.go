@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/hoporder"
+	"github.com/onelease/onelease/i2p/router/hoporder"
 )
 
 // A world is a Table of fake routers, each in its own network, with a manual clock.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/atomicfile"
+	"github.com/onelease/onelease/internal/atomicfile"
 )
 
 // These durations control how long failures count against a peer. They match i2pd where it has an

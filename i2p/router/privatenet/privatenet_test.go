@@ -15,8 +15,8 @@ import (
 	"github.com/onelease/onelease/i2p/router/ntcp2"
 	"github.com/onelease/onelease/i2p/router/privatenet"
 	"github.com/onelease/onelease/i2p/router/tunnel"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/logtest"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
 // TestStart checks that no router dials another before that one listens. A refused router does not

@@ -26,7 +26,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/userfile"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // publicServers are the reseed servers that both stock routers use. Debian's i2pd knows their

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/noise"
 	"github.com/onelease/onelease/i2p/router/internal/traits"
 	"github.com/onelease/onelease/i2p/router/transport"
-	"github.com/onelease/onelease/internal/lib/lru"
-	"github.com/onelease/onelease/internal/lib/rate"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/rate"
 )
 
 const (

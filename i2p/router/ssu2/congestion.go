@@ -3,7 +3,7 @@ package ssu2
 import (
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/rtt"
+	"github.com/onelease/onelease/internal/rtt"
 )
 
 const (

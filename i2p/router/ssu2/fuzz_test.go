@@ -8,9 +8,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
-	_ "github.com/onelease/onelease/internal/testkit/seeded"
-	"github.com/onelease/onelease/internal/testkit/udpsim"
+	"github.com/onelease/onelease/test/testkit"
+	_ "github.com/onelease/onelease/test/testkit/seeded"
+	"github.com/onelease/onelease/test/testkit/udpsim"
 )
 
 // TestAckProperty checks that an ACK block never covers a missing packet, and omits no received

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit"
-	"github.com/onelease/onelease/internal/testkit/udpsim"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/udpsim"
 )
 
 // firstPacketTo returns a Session Request from n, or a Token Request if token is 0.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/lib/lru"
-	"github.com/onelease/onelease/internal/lib/rate"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/rate"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // This file contains the code shared by introductions and peer tests.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // These values match i2pd. An introducer is replaced after introducerTerm, but keeps serving peers

@@ -9,8 +9,8 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // A signal wakes a goroutine.
@@ -19,7 +19,7 @@ type signal chan struct{}
 func newSignal() signal { return make(signal, 1) }
 
 func (s signal) notify() {
-	syncutil.Signal(s)
+	syncs.Signal(s)
 }
 
 // A delivery is a message for Config.Receive. Its body may point into a read buffer.

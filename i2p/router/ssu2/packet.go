@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/crypto/chacha20"
 
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 )
 
 var be = binary.BigEndian

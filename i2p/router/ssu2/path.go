@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 )
 
 const challengeInterval = 500 * time.Millisecond

@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/onelease/onelease/i2p/noise"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 const (

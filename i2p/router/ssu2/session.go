@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/lru"
-	"github.com/onelease/onelease/internal/lib/rate"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
+	"github.com/onelease/onelease/internal/lru"
+	"github.com/onelease/onelease/internal/rate"
 )
 
 const (

@@ -27,7 +27,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/transport"
-	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 // A Config configures a Transport. Router, Keys, Info and Conns are required. Its functions must not

@@ -10,7 +10,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/internal/traits"
-	"github.com/onelease/onelease/internal/lib/lru"
+	"github.com/onelease/onelease/internal/lru"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/testkit/udpsim"
+	"github.com/onelease/onelease/test/testkit/udpsim"
 )
 
 // startIntroducers starts n routers that can act as introducers or as Bob in a peer test. Each

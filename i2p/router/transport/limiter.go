@@ -3,7 +3,7 @@ package transport
 import (
 	"time"
 
-	"github.com/onelease/onelease/internal/lib/rate"
+	"github.com/onelease/onelease/internal/rate"
 )
 
 // A Limiter bounds the bandwidth of many sessions in one direction. A nil Limiter has no limit.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/lib/retry"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 // A fake is a transport with one peer, which it dials with a given delay and result.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/mimic"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/protocol/mimic"
 	"github.com/onelease/onelease/test/switches"
 )
 

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/crypto/chacha20"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/noise"
 	"github.com/onelease/onelease/i2p/router/i2np"
-	"github.com/onelease/onelease/internal/protocol/noise"
 )
 
 // Sizes of the short build records, in bytes ("Tunnel Creation ECIES").

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/protocol/noise"
+	"github.com/onelease/onelease/i2p/noise"
 )
 
 // TestKeyVectors compares a hop's keys and their use with an independent implementation: Python's

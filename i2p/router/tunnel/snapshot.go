@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/internal/lib/syncutil"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 // A snapshot is snapshotVersion, followed by a savedHeader and the savedHops of each tunnel. Tunnel
@@ -165,7 +165,7 @@ func (t *Tunnels) saveAll() (all []savedTunnel) {
 func (t *Tunnels) SnapshotDue() <-chan struct{} { return t.snapshotDue }
 
 func (t *Tunnels) requestSnapshot() {
-	syncutil.Signal(t.snapshotDue)
+	syncs.Signal(t.snapshotDue)
 }
 
 // Restore keeps the unexpired tunnels of a Snapshot for their pools, as if these had been closed. It must

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/internal/protocol/netprofile"
+	"github.com/onelease/onelease/i2p/netprofile"
 )
 
 // A distance stands for the tunnels between one visitor and the site.

@@ -25,14 +25,14 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/endpoint"
+	"github.com/onelease/onelease/i2p/netprofile"
 	"github.com/onelease/onelease/i2p/payload"
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/i2np"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/i2p/streaming"
-	"github.com/onelease/onelease/internal/lib/retry"
-	"github.com/onelease/onelease/internal/protocol/netprofile"
+	"github.com/onelease/onelease/internal/retry"
 )
 
 const (

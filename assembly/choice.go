@@ -1,0 +1,165 @@
+package assembly
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease/backend/fence"
+	"github.com/onelease/onelease/internal/nodename"
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/raftstate/ledger"
+)
+
+const (
+	// minFailoverDelay leaves a successor the time to check its own application.
+	minFailoverDelay = 20 * time.Second
+	maxFailoverDelay = 365 * 24 * time.Hour
+	// announceTimeout is how long a chosen backend that stops waits for the leader to record that. It allows
+	// for an election.
+	announceTimeout = 5 * time.Second
+)
+
+// CheckOneAtATime validates the setting one-at-a-time. Its errors continue a sentence that begins
+// with the setting's name.
+func CheckOneAtATime(names []string, ownRouters, hasShare bool) error {
+	switch {
+	case len(names) == 0:
+		return nil
+	case !ownRouters:
+		return errors.New("is not supported over I2CP, where no single process assigns the visitors: run behind edges (see docs/edges.md)")
+	case len(names) > ledger.MaxNodes:
+		return fmt.Errorf("lists %d machines: want up to %d", len(names), ledger.MaxNodes)
+	case hasShare:
+		return errors.New("cannot be combined with a weight or a standby: its order says which machine comes next")
+	}
+	for i, name := range names {
+		if !nodename.Valid(name) || slices.Contains(names[:i], name) {
+			return fmt.Errorf("lists %.80q: want the names of machines, each once, the preferred one first", name)
+		}
+	}
+	return nil
+}
+
+// CheckFailoverDelay is like CheckOneAtATime, for the setting failover-delay.
+func CheckFailoverDelay(delay time.Duration, names []string) error {
+	switch {
+	case delay == 0:
+		return nil
+	case len(names) == 0:
+		return errors.New("applies only to a site that one machine serves at a time")
+	case delay < minFailoverDelay || delay > maxFailoverDelay:
+		return fmt.Errorf("is %v: want from %v, in which a successor checks its application, to a year", delay, minFailoverDelay)
+	}
+	return nil
+}
+
+// SetOneAtATime replaces those settings of Spec.Cluster in the reports to the leader, whose decision binds every
+// backend. The list must not be empty.
+func (s *Site) SetOneAtATime(list []string, failoverDelay time.Duration) {
+	s.list.Store(&Cluster{OneAtATime: list, FailoverDelay: failoverDelay})
+}
+
+// A tenure is a backend's time as the chosen one.
+type tenure struct {
+	*fence.Fence
+
+	mu      sync.Mutex
+	endedAt time.Time // when the backend last gave up a permit
+	final   bool      // the backend is stopping, and takes no more permits
+	paused  bool      // it takes none while its data moves
+}
+
+// exclusive reports whether only the owner serves, by a setting of this backend or of another.
+func (c *candidate) exclusive() bool { return c.client.Status().Exclusive }
+
+// serveUntil applies a permit.
+func (c *candidate) serveUntil(t time.Time) {
+	c.tenure.mu.Lock()
+	defer c.tenure.mu.Unlock()
+	defer c.tenure.MarkKnown()
+	if c.tenure.final || c.tenure.paused {
+		t = time.Now()
+	}
+
+	host := c.site.Host()
+	wasChosen := host.Duty().Chosen
+	host.SetServeDeadline(t)
+	chosen := host.Duty().Chosen
+	if wasChosen && !chosen {
+		c.tenure.endedAt = time.Now()
+	}
+	if chosen != wasChosen && !t.IsZero() {
+		c.site.log.Info("choice of this backend changed", "chosen", chosen)
+	}
+}
+
+// setPaused gives up the permit, or lets the next one apply.
+func (c *candidate) setPaused(paused bool) {
+	c.tenure.mu.Lock()
+	c.tenure.paused = paused
+	c.tenure.mu.Unlock()
+	if paused {
+		c.serveUntil(time.Now())
+	}
+}
+
+// awaitStop waits until the services have stopped working, after the backend has given up its permit.
+func (c *candidate) awaitStop() {
+	c.tenure.mu.Lock()
+	endedAt := c.tenure.endedAt
+	c.tenure.mu.Unlock()
+	if endedAt.IsZero() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(c.running.ctx, fence.StopTimeout)
+	defer cancel()
+
+	retry.Sleep(ctx, fence.NoticeDelay-time.Since(endedAt))
+	if c.site.closing.Load() {
+		select {
+		case <-c.site.served:
+		case <-ctx.Done():
+		}
+	}
+	if !c.tenure.Work.Wait(ctx) {
+		c.site.log.Warn("service is still working; another machine may be chosen anyway", "limit", fence.StopTimeout)
+	}
+}
+
+// stopAlone ends the service of a chosen backend that is stopping. The live copy stays here if the leader
+// learns that the stop is deliberate. Nobody serves until the backend returns, so its streams cannot be
+// given the drain limit.
+func (c *candidate) stopAlone() {
+	isSettled := func() bool {
+		status := c.client.Status()
+		choice := status.Site.GetChoice() // nil if the site no longer has one live copy
+		return !status.Owns || choice == nil || choice.GetAwaited()
+	}
+	for deadline := time.Now().Add(announceTimeout); !isSettled() && time.Now().Before(deadline); {
+		time.Sleep(idlePollInterval)
+	}
+
+	c.tenure.mu.Lock()
+	c.tenure.final = true
+	c.tenure.mu.Unlock()
+	c.serveUntil(time.Now())
+}
+
+// permitErr returns why an exclusive owner does not serve, or nil.
+func (c *candidate) permitErr() error {
+	status := c.client.Status()
+	switch {
+	case c.site.Host().Duty().Chosen:
+		return nil
+	case status.Err != nil:
+		return errors.New("one machine serves at a time, and no leader confirms that it is still this one")
+	case status.Site != nil && !status.Site.GetExclusive():
+		return errors.New("one machine serves at a time, but the leader does not apply that setting: upgrade all machines")
+	}
+	return errors.New(cmp.Or(status.Site.GetUnreachable(), "one machine serves at a time, and this one has no permit from the leader"))
+}

@@ -1,0 +1,155 @@
+package plugindata
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/dircopy"
+	"github.com/onelease/onelease/internal/userfile"
+)
+
+// An unmounted volume looks like a new directory. This file therefore records where a service has had files. The record
+// follows the files only while the service runs, so whatever vanishes at any other time is missed at the next start.
+
+// ErrVanished matches the refusal to start a service without its data.
+var ErrVanished = errors.New("the data has vanished")
+
+const (
+	// expectedName is the record. It lists dataName and absolute named paths, separated by NUL bytes.
+	expectedName = "has-data"
+	// watchInterval is the interval at which the record follows a linked service's files.
+	watchInterval = 2 * time.Second
+)
+
+// readList returns the entries of a file that separates them by NUL bytes. A missing file has none.
+func readList(path string) []string {
+	list, _ := os.ReadFile(path)
+	return strings.FieldsFunc(string(list), func(r rune) bool { return r == 0 })
+}
+
+func writeList(path string, entries []string) error {
+	return atomicfile.Replace(path, []byte(strings.Join(entries, "\x00")), 0o600)
+}
+
+// expected returns the entries of the record.
+func (d Dir) expected() []string {
+	if d == "" {
+		return nil
+	}
+	return readList(d.path(expectedName))
+}
+
+func (d Dir) setExpected(entries []string) error {
+	slices.Sort(entries)
+	entries = slices.Compact(entries)
+	switch {
+	case d == "", slices.Equal(entries, d.expected()):
+		return nil
+	case len(entries) == 0:
+		return atomicfile.RemoveIfExists(d.path(expectedName))
+	}
+
+	if err := os.MkdirAll(string(d), 0o700); err != nil {
+		return err
+	}
+	return writeList(d.path(expectedName), entries)
+}
+
+// placeOf returns the path for an entry of the record.
+func (d Dir) placeOf(entry string) string {
+	if entry == dataName {
+		return d.Data()
+	}
+	return entry
+}
+
+// ExpectData records that the service has had files in its state directory. It then does not start until files are
+// there, or the operator removes the record.
+func (d Dir) ExpectData() error { return d.setExpected(append(d.expected(), dataName)) }
+
+// ExpectNamedData is like ExpectData, for absolute paths that a plugin's settings name.
+func (d Dir) ExpectNamedData(named []string) error {
+	return d.setExpected(append(d.expected(), named...))
+}
+
+// ForgetData removes the record, so that the service starts with whatever files it has.
+func (d Dir) ForgetData() error { return d.setExpected(nil) }
+
+// CheckData returns an ErrVanished if the state directory has lost all of its files since the service last ran.
+func (d Dir) CheckData() error { return d.checkExpected(dataName) }
+
+// CheckNamedData is like CheckData, for the paths that the settings name.
+func (d Dir) CheckNamedData(named []string) error { return d.checkExpected(named...) }
+
+func (d Dir) checkExpected(entries ...string) error {
+	if d.has(undoName) { // Restore comes first
+		return nil
+	}
+	for _, entry := range d.expected() {
+		place := d.placeOf(entry)
+		if !slices.Contains(entries, entry) || ContainsFile(place) {
+			continue
+		}
+
+		remedy := "remove " + d.path(expectedName)
+		if dir := filepath.Dir(place); !userfile.Exists(dir) {
+			remedy += ", and create " + dir + " for Onelease's user"
+		}
+		return fmt.Errorf("%w from %s: mount its volume, or put the data back; to start without it, %s", ErrVanished, place, remedy)
+	}
+	return nil
+}
+
+// A Watch makes the record follow the files of a running service. It is not safe for concurrent use.
+type Watch struct {
+	dir Dir
+	// seen describes each entry's place as it was when it last had files.
+	seen map[string]fs.FileInfo
+}
+
+// Watch returns a Watch for d.
+func (d Dir) Watch() *Watch { return &Watch{dir: d, seen: map[string]fs.FileInfo{}} }
+
+// Update records whether the state directory and the named paths have files. It must be called only while the service
+// runs, and at its exit: a deletion then counts as the service's own.
+func (w *Watch) Update(named []string) error {
+	var entries []string
+	for _, entry := range append([]string{dataName}, named...) {
+		place := w.dir.placeOf(entry)
+		if info, err := os.Stat(place); err == nil && ContainsFile(place) {
+			w.seen[entry] = info
+			entries = append(entries, entry)
+		}
+	}
+	for _, entry := range w.dir.expected() {
+		if w.hasLostDisk(entry) {
+			entries = append(entries, entry)
+		}
+	}
+	return w.dir.setExpected(entries)
+}
+
+// hasLostDisk reports whether an entry's place is now on another file system than its files were, as after an unmount.
+func (w *Watch) hasLostDisk(entry string) bool {
+	before := w.seen[entry]
+	if before == nil {
+		return false
+	}
+
+	for path := w.dir.placeOf(entry); ; path = filepath.Dir(path) {
+		now, err := os.Stat(path)
+		if err == nil {
+			return !dircopy.SameDisk(before, now)
+		}
+		if !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path) {
+			return true
+		}
+	}
+}

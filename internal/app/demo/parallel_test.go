@@ -1,5 +1,0 @@
-package demo
-
-import "github.com/onelease/onelease/internal/testkit"
-
-func init() { testkit.OverlapWaits() }

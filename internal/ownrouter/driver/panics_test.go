@@ -1,3 +1,0 @@
-package driver
-
-import _ "github.com/onelease/onelease/internal/testkit/panictest" // a recovered panic fails its test

@@ -1,0 +1,3 @@
+package routerprocess
+
+import _ "github.com/onelease/onelease/test/testkit/panictest" // a recovered panic fails its test

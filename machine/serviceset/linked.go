@@ -1,0 +1,49 @@
+package serviceset
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/plugindata"
+)
+
+// errLinked is returned when "onelease plugin reload" names a linked program's service.
+var errLinked = errors.New("the service is linked into its program: drain the machine, and restart the program")
+
+// NewLinked returns a Set with the one service of a program that links Onelease. That service
+// shares its Node with no other, so it reports its health there, and health returns the result.
+func NewLinked(service backend.Service, siteDir string, patience time.Duration, health func() error, log *slog.Logger) *Set {
+	set := &Set{log: log, config: Config{Dir: siteDir}, linked: true, patience: patience, serving: make(chan struct{})}
+	set.units = []*unit{{set: set, Service: Service{Name: plugindata.LinkedName}, impl: service, linkedHealth: health}}
+	return set
+}
+
+// LinkedDataLosses describes the data that a linked program has left in a site's directory, if the next services would
+// give the site its first plugin, and that would start without data.
+func LinkedDataLosses(siteDir string, next []Service) (losses []string) {
+	startsEmpty := false
+	for _, s := range next {
+		switch dir := plugindata.Of(siteDir, s.Called()); {
+		case s.Builtin != "":
+		case dir.HasRun(): // the operator has been asked
+			return nil
+		case !s.UnmanagedData && !dir.HasData():
+			startsEmpty = true
+		}
+	}
+	if !startsEmpty {
+		return nil
+	}
+
+	for _, dir := range plugindata.AllIn(siteDir) {
+		name := filepath.Base(string(dir))
+		if !dir.HasRun() && !hasPlugin(next, name) && plugindata.ContainsFile(dir.Data()) {
+			losses = append(losses, fmt.Sprintf("the data of the linked program would stay unused in %s; a plugin with name = %q keeps it", dir.Data(), name))
+		}
+	}
+	return losses
+}

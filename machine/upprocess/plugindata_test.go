@@ -1,0 +1,38 @@
+package upprocess
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/test/testkit"
+)
+
+// TestRemovedSiteNamesItsData also checks that nobody is advised to move data that a plugin still uses.
+func TestRemovedSiteNamesItsData(t *testing.T) {
+	p, blog := &Process{cfg: Config{Dir: t.TempDir()}}, []*Site{{name: "blog"}}
+	data := plugindata.Of(SiteDir(p.cfg.Dir, "blog"), "notes").Data()
+	testkit.WriteFile(t, filepath.Join(data, "notes"), "saved", 0o600)
+
+	for _, test := range []struct {
+		state                  string
+		running, draining      []*Site
+		wantsName, wantsAdvice bool
+	}{
+		{"running", blog, nil, false, false},
+		{"draining", nil, blog, true, false},
+		{"stopped", nil, nil, true, true},
+	} {
+		var snap admin.Snapshot
+		p.checkUnusedData(&snap, test.running, test.draining)
+		var text string
+		for _, c := range snap.Checks {
+			text += c.Text
+		}
+		if strings.Contains(text, data) != test.wantsName || strings.Contains(text, "move the data away") != test.wantsAdvice {
+			t.Errorf("check of a %s site = %q; want its data named: %v, and the advice to move it: %v", test.state, text, test.wantsName, test.wantsAdvice)
+		}
+	}
+}

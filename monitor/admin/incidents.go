@@ -1,0 +1,326 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/internal/quantity"
+)
+
+// An Incident is an entry of the status page's events: a fault with its start and end, or a change.
+type Incident struct {
+	At       time.Time `json:"at"`
+	Site     string    `json:"site,omitempty"` // empty if it concerns all sites
+	Severity Severity  `json:"severity,omitempty"`
+	Text     string    `json:"text"`
+	// A fault is Ongoing, or has Ended. A change has neither.
+	Ongoing bool       `json:"ongoing,omitempty"`
+	Ended   *time.Time `json:"ended,omitempty"`
+}
+
+const (
+	maxIncidents     = 200
+	incidentLifetime = 24 * time.Hour
+	// startTimeout is how long a new node or site may have a fault without leaving an Incident.
+	startTimeout = time.Minute
+	// settleTimeout is how long a warning may last without leaving an Incident. Each election causes several.
+	settleTimeout = 5 * time.Second
+	// sumInterval is the period over which the increases of a counter make one Incident.
+	sumInterval = time.Minute
+)
+
+// A findingKey identifies a fault while its text changes.
+type findingKey struct {
+	kind          findingKind
+	site, subject string
+}
+
+func (f finding) key() findingKey {
+	if f.kind == expiry { // the outage lasts until a leader reports the site as served
+		return findingKey{outage, f.site, f.subject}
+	}
+	return findingKey{f.kind, f.site, f.subject}
+}
+
+// An episode is an ongoing fault.
+type episode struct {
+	incident  *Incident
+	vagueness int
+	// isOfStart means that the fault began before its site or node first worked.
+	isOfStart bool
+}
+
+// A siteRecord is what an incidentLog remembers of a site.
+type siteRecord struct {
+	owner     string
+	wasServed bool
+	isOwn     bool // see judgement.isOwn
+}
+
+// An incidentLog derives Incidents from successive Snapshots. It runs in the node, since a page that is opened
+// after a fault has not seen it.
+type incidentLog struct {
+	incidents []*Incident // in the order of their discovery
+	episodes  map[findingKey]*episode
+
+	hasWorked bool
+	leader    string
+	sites     map[string]siteRecord // nil before the first Snapshot
+	notes     []Incident            // of the last Snapshot
+	counters  map[counterKey]*counterRecord
+}
+
+func newIncidentLog(now time.Time) *incidentLog {
+	l := &incidentLog{episodes: map[findingKey]*episode{}}
+	l.add(Incident{At: now.UTC().Truncate(time.Millisecond), Text: "Onelease started"})
+	return l
+}
+
+func (l *incidentLog) add(i Incident) *Incident {
+	l.incidents = append(l.incidents, &i)
+	return &i
+}
+
+// record notes what has changed, and sets the start of each finding.
+func (l *incidentLog) record(j *judgement) {
+	l.recordSites(j)
+	l.recordFaults(j)
+	l.recordLeader(j)
+	l.recordNotes(j.snapshot)
+	l.recordCounters(j.snapshot)
+	l.trim(j.snapshot.at)
+}
+
+func (l *incidentLog) recordSites(j *judgement) {
+	now := j.snapshot.at
+	before := l.sites
+	l.sites = map[string]siteRecord{}
+	for _, site := range j.sites {
+		record := before[site.Name]
+		record.isOwn = j.isOwn(site.Name)
+		if record.isOwn && !before[site.Name].isOwn && before != nil {
+			l.add(Incident{At: now, Site: site.Name, Text: "The site was added"})
+		}
+		if record.isOwn && site.State == SiteServing && !record.wasServed {
+			record.wasServed = true
+			l.add(Incident{At: now, Site: site.Name, Severity: Good, Text: "The site is served"})
+		}
+		if site.Owner != "" && site.Owner != record.owner {
+			if record.owner != "" {
+				l.add(Incident{At: now, Site: site.Name, Text: site.Owner + " became the owner"})
+			}
+			record.owner = site.Owner
+		}
+		l.sites[site.Name] = record
+	}
+
+	for name, record := range before {
+		if record.isOwn && !l.sites[name].isOwn {
+			l.add(Incident{At: now, Site: name, Text: "The site was removed"})
+		}
+
+		// The last machine to remove a site stops serving it first, which is no outage.
+		key := findingKey{kind: outage, site: name}
+		if _, remains := l.sites[name]; !remains && !record.isOwn && l.episodes[key] != nil {
+			l.forget(key)
+		}
+	}
+}
+
+// isOwn reports whether a site is in the configuration of this machine. A balancer has none, and counts all.
+func (j *judgement) isOwn(site string) bool {
+	return j.snapshot.Role != RoleUp || slices.ContainsFunc(j.snapshot.sites, func(s localSite) bool { return s.name == site })
+}
+
+// forget drops an episode with its Incident.
+func (l *incidentLog) forget(key findingKey) {
+	l.incidents = slices.DeleteFunc(l.incidents, func(i *Incident) bool { return i == l.episodes[key].incident })
+	delete(l.episodes, key)
+}
+
+func (l *incidentLog) recordFaults(j *judgement) {
+	now := j.snapshot.at
+	current := map[findingKey]bool{}
+	for i, f := range j.findings {
+		e := l.episodes[f.key()]
+		if e == nil {
+			e = l.begin(f, now)
+		}
+		if f.vagueness < e.vagueness { // a cause can show later than its effect
+			e.incident.Text = f.incidentText()
+			e.vagueness = f.vagueness
+		}
+		current[f.key()] = true
+		j.findings[i].since = e.incident.At
+	}
+
+	for key, e := range l.episodes {
+		if !current[key] && !j.isUnknown(key) {
+			l.end(key, e, now)
+		}
+	}
+	l.hasWorked = l.hasWorked || j.snapshot.Ready()
+}
+
+func (l *incidentLog) begin(f finding, now time.Time) *episode {
+	at := now
+	if !f.since.IsZero() && f.since.Before(now) {
+		at = f.since.UTC()
+	}
+	isOfStart := !l.hasWorked
+	if site, known := l.sites[f.site]; known {
+		isOfStart = !site.wasServed
+	}
+
+	incident := l.add(Incident{At: at, Site: f.site, Severity: f.severity(), Text: f.incidentText(), Ongoing: true})
+	e := &episode{incident: incident, vagueness: f.vagueness, isOfStart: isOfStart && f.kind != lostMachine}
+	l.episodes[f.key()] = e
+	return e
+}
+
+func (l *incidentLog) end(key findingKey, e *episode, now time.Time) {
+	lasted := now.Sub(e.incident.At)
+	wasStarting := e.isOfStart && lasted < startTimeout
+	wasSettling := key.kind >= localFailure && lasted < settleTimeout
+	if wasStarting || wasSettling {
+		l.forget(key)
+		return
+	}
+
+	delete(l.episodes, key)
+	e.incident.Ongoing = false
+	e.incident.Ended = &now
+}
+
+func (f finding) incidentText() string {
+	switch f.kind {
+	case lostMachine:
+		return "Machine " + f.subject + " is down"
+	case lostRouter:
+		return "Router " + f.subject + " is down"
+	}
+	return capitalize(f.describe(nil))
+}
+
+// isUnknown reports whether the node cannot tell if a fault has ended: it has no leader, or the outage of the site
+// hides the fault.
+func (j *judgement) isUnknown(key findingKey) bool {
+	isMachineUnknown := slices.ContainsFunc(j.cluster.Machines, func(m Machine) bool { return m.Name == key.subject && m.Unknown })
+	switch key.kind {
+	case outage:
+		return slices.ContainsFunc(j.sites, func(s Site) bool { return s.Name == key.site && s.State == SiteUnknown })
+	case lostMachine:
+		return isMachineUnknown
+	case localFailure, machineProblem:
+		return isMachineUnknown || j.has(outage, key.site)
+	case lostRouter:
+		return j.snapshot.Cluster != nil && len(j.cluster.Routers) == 0 && j.cluster.Leader == ""
+	}
+	return false
+}
+
+func (l *incidentLog) recordLeader(j *judgement) {
+	leader := j.cluster.Leader
+	if leader == "" || leader == l.leader {
+		return
+	}
+	if l.leader != "" {
+		l.add(Incident{At: j.snapshot.at, Text: leader + " became the leader"})
+	}
+	l.leader = leader
+}
+
+func (l *incidentLog) recordNotes(s *Snapshot) {
+	for _, note := range s.notes {
+		if !slices.Contains(l.notes, note) {
+			l.add(note)
+		}
+	}
+	l.notes = s.notes
+}
+
+// countedIncidents describes an increase of each counter that makes an Incident.
+var countedIncidents = map[string]func(label string, n int) (Severity, string){
+	"onelease_service_reloads_total": func(plugin string, n int) (Severity, string) {
+		return Good, "Plugin " + plugin + " was released" + either(n > 1, fmt.Sprintf(" %d times", n), "")
+	},
+	"onelease_backend_stalls_resumed_total": func(_ string, n int) (Severity, string) {
+		return Good, quantity.Of(n, "visitor") + " moved to another router"
+	},
+	"onelease_backend_stalls_broken_total": func(_ string, n int) (Severity, string) {
+		return Warn, quantity.Of(n, "visitor") + " lost a stream"
+	},
+}
+
+type counterKey struct{ metric, site, label string }
+
+// A counterRecord holds a counter's last value, and the Incident that sums its latest increases.
+type counterRecord struct {
+	value, sum float64
+	incident   *Incident
+}
+
+func (l *incidentLog) recordCounters(s *Snapshot) {
+	before := l.counters
+	l.counters = map[counterKey]*counterRecord{}
+	for _, m := range s.samples {
+		describe := countedIncidents[m.metric]
+		if describe == nil {
+			continue
+		}
+		key := counterKey{m.metric, m.site, strings.Join(m.labels, " ")}
+		r := before[key]
+		if r == nil {
+			r = &counterRecord{value: m.value}
+		}
+		l.counters[key] = r
+
+		increase := m.value - r.value
+		r.value = m.value
+		if increase <= 0 {
+			continue
+		}
+		if r.incident == nil || s.at.Sub(r.incident.At) > sumInterval {
+			r.incident = l.add(Incident{At: s.at, Site: s.siteLabelled(m.site)})
+			r.sum = 0
+		}
+		r.sum += increase
+		r.incident.Severity, r.incident.Text = describe(key.label, int(r.sum))
+	}
+}
+
+// trim drops old Incidents. Ongoing faults stay, and outages stay longer than the rest, so that a flapping warning
+// cannot displace them.
+func (l *incidentLog) trim(now time.Time) {
+	l.incidents = slices.DeleteFunc(l.incidents, func(i *Incident) bool {
+		last := i.At
+		if i.Ended != nil {
+			last = *i.Ended
+		}
+		return !i.Ongoing && now.Sub(last) > incidentLifetime
+	})
+
+	for len(l.incidents) > maxIncidents {
+		older := l.incidents[:len(l.incidents)/2]
+		oldest := slices.IndexFunc(older, func(i *Incident) bool { return !i.Ongoing && i.Severity != Bad })
+		if oldest < 0 {
+			oldest = slices.IndexFunc(l.incidents, func(i *Incident) bool { return !i.Ongoing })
+		}
+		if oldest < 0 {
+			return
+		}
+		l.incidents = slices.Delete(l.incidents, oldest, oldest+1)
+	}
+}
+
+// list returns a copy of the Incidents, the newest first.
+func (l *incidentLog) list() []Incident {
+	all := make([]Incident, 0, len(l.incidents))
+	for _, i := range slices.Backward(l.incidents) {
+		all = append(all, *i)
+	}
+	slices.SortStableFunc(all, func(a, b Incident) int { return b.At.Compare(a.At) })
+	return all
+}

@@ -1,0 +1,17 @@
+package rolestatus
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/onelease/onelease/cluster/controlpb"
+)
+
+// TestLostBackendsAdviceRemovesItsMachine guards against advice that leaves a lost machine's vote in the cluster.
+func TestLostBackendsAdviceRemovesItsMachine(t *testing.T) {
+	status := &controlpb.Status{Backends: []*controlpb.BackendStatus{{Name: "east"}}}
+	const want = "onelease cluster remove east,"
+	if got := backendsOf(status)[0].Error; !strings.Contains(got, want) {
+		t.Errorf("advice for a lost backend = %q, want %q", got, want)
+	}
+}

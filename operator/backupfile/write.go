@@ -1,0 +1,143 @@
+package backupfile
+
+import (
+	"archive/tar"
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/onelease/onelease/balancer/keystore"
+	"github.com/onelease/onelease/machine/backendprocess"
+)
+
+// A Fetch has a process copy a plugin's data, and passes the archive to read.
+type Fetch func(from backendprocess.DataSource, read func(*backendprocess.DataArchive) error) error
+
+// Write writes the backup in version 4, and fetches the plugins' data meanwhile. Data that cannot be fetched is no
+// error, but adds to the Gaps.
+func (d *Draft) Write(ctx context.Context, w io.Writer, secret *keystore.Secret, fetch Fetch) error {
+	buffered := bufio.NewWriterSize(w, bufferSize)
+	encrypted, err := secret.Encrypt(buffered)
+	if err != nil {
+		return err
+	}
+	if err := d.writeArchive(ctx, encrypted, fetch); err != nil {
+		return err
+	}
+	if err := encrypted.Close(); err != nil {
+		return err
+	}
+	return buffered.Flush()
+}
+
+func (d *Draft) writeArchive(ctx context.Context, w io.Writer, fetch Fetch) error {
+	out := &archiveWriter{tar: tar.NewWriter(w), created: d.Backup.Created}
+	out.add(formatEntry, fmt.Appendln(nil, formatPrefix+fmt.Sprint(version)))
+	out.add(stateEntry, d.State)
+	if d.first != nil {
+		out.add(keysEntry, d.first.Bytes())
+	}
+	if err := d.writeRevision(out); err != nil {
+		return err
+	}
+
+	for _, p := range d.plugins {
+		d.writeData(out, p, fetch)
+		if err := errors.Join(out.err, ctx.Err()); err != nil {
+			return err
+		}
+	}
+	if err := d.checkUnchanged(ctx); err != nil {
+		return err
+	}
+
+	content, err := json.MarshalIndent(d.Content, "", "\t")
+	if err != nil {
+		return err
+	}
+	out.add(contentEntry, content)
+	if out.err != nil {
+		return out.err
+	}
+	return out.tar.Close()
+}
+
+// writeRevision produces the stream twice, because an entry begins with its size.
+func (d *Draft) writeRevision(out *archiveWriter) error {
+	if d.Manifest == nil {
+		return nil
+	}
+	var size byteCounter
+	if err := d.objects(&size); err != nil {
+		return err
+	}
+	out.begin(revisionEntry, int64(size))
+	return d.objects(out)
+}
+
+func (d *Draft) writeData(out *archiveWriter, p plugin, fetch Fetch) {
+	err := fetch(p.source, func(archive *backendprocess.DataArchive) error {
+		out.begin(dataEntry(p.site, p.service), archive.Bytes)
+		copied, err := io.CopyN(out, archive.Content, archive.Bytes)
+		if err != nil {
+			_, _ = io.CopyN(out, zeros{}, archive.Bytes-copied) // so that further entries can follow; out keeps the error
+			return fmt.Errorf("the transfer of its data was cut, so see the log of its machine: %w", err)
+		}
+
+		data := d.dataOf(p.site)
+		data.Saved = append(data.Saved, p.service)
+		for _, text := range archive.Gaps {
+			d.addGap(p.site, p.service, text)
+		}
+		for _, text := range archive.Warnings {
+			d.Warnings = append(d.Warnings, describe(p.site, p.service, text))
+		}
+		return nil
+	})
+	if err != nil {
+		d.addGap(p.site, p.service, err.Error())
+	}
+}
+
+// An archiveWriter keeps its first error, which distinguishes a failure of the file from one of a source.
+type archiveWriter struct {
+	tar     *tar.Writer
+	created time.Time
+	err     error
+}
+
+func (w *archiveWriter) begin(name string, size int64) {
+	if w.err == nil {
+		w.err = w.tar.WriteHeader(&tar.Header{Name: name, Size: size, Mode: 0o600, ModTime: w.created})
+	}
+}
+
+func (w *archiveWriter) Write(p []byte) (n int, _ error) {
+	if w.err == nil {
+		n, w.err = w.tar.Write(p)
+	}
+	return n, w.err
+}
+
+func (w *archiveWriter) add(name string, content []byte) {
+	w.begin(name, int64(len(content)))
+	_, _ = w.Write(content) // w keeps the error
+}
+
+type byteCounter int64
+
+func (c *byteCounter) Write(p []byte) (int, error) {
+	*c += byteCounter(len(p))
+	return len(p), nil
+}
+
+type zeros struct{}
+
+func (zeros) Read(p []byte) (int, error) {
+	clear(p)
+	return len(p), nil
+}

@@ -1,0 +1,105 @@
+// Package embedded is an in-process I2P network for tests and experiments. It provides routers to
+// host a Destination on and remotes that reach it. It needs nothing installed and opens no socket.
+//
+//	network := embedded.Start(embedded.Config{})
+//	defer network.Close()
+//	go onelease.Run(ctx, onelease.Config{Keys: keys, Routers: network.Routers(), Service: service})
+//	client := http.Client{Transport: &http.Transport{DialContext: network.Remote().DialContext}}
+//	response, err := client.Get("http://" + keys.Destination.Base32() + "/")
+//
+// It wraps package simnet, and lives under test/ because i2p/... does not depend on the rest of
+// Onelease. All parts of Onelease run as they do on real routers: I2CP sessions, LeaseSets in a
+// netDB, and SAM between frontends and backend.
+//
+// # Fidelity
+//
+// Routers lose, refuse, forget and delay as simnet models it, with 50 ms between any two points.
+// The one exception is that a Destination's first tunnels on each router take 0.8 s instead of 15
+// s, so that the first request is answered in a second or two. Later tunnels, including those after
+// the loss of a router or session, take the full time. See Config.Slow.
+//
+// The network uses package time, so under testing/synctest it runs on virtual time.
+package embedded
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/frontend"
+	"github.com/onelease/onelease/i2p/simnet"
+)
+
+// Config configures a Network. The zero value has two members and no loss.
+type Config struct {
+	// Members is the number of serving routers, 2 if 0; one publisher is added. Network.Router
+	// knows them as "member-1" and so on, and "publisher".
+	Members int
+	// Profile is the behaviour of all routers; simnet.I2PD258 if its Name is empty.
+	Profile simnet.Profile
+	// Link is the latency and loss between any two Destinations.
+	Link simnet.Link
+	// PublicProfile makes each Remote as distant and slow as a visitor on the public network; see
+	// simnet.RemoteConfig.
+	PublicProfile bool
+	// Seed seeds all random choices.
+	Seed uint64
+	// Slow makes first tunnels take as long as later ones.
+	Slow bool
+	// Names are host names, such as "zzz.i2p", in the address books of all routers. Each names a
+	// remote with a small site.
+	Names []string
+	// Logger receives the network's log; nil discards it.
+	Logger *slog.Logger
+}
+
+// firstTunnelDelay is the time that a Destination's first tunnels take to build.
+const firstTunnelDelay = 800 * time.Millisecond
+
+// A Network is a running network. Its simnet.Network supports inspection and fault injection:
+// network.Router("member-1").Kill() simulates a power cut.
+type Network struct {
+	*simnet.Network
+	profile       simnet.Profile
+	publicProfile bool
+	routers       []onelease.Router
+	sites         sync.WaitGroup
+	log           *slog.Logger
+}
+
+// Start starts a Network. Close it after the Destinations on it have stopped.
+func Start(cfg Config) *Network {
+	if cfg.Profile.Name == "" {
+		cfg.Profile = simnet.I2PD258
+	}
+	sim := simnet.Config{Seed: cfg.Seed, Link: cfg.Link, Logger: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))}
+	if !cfg.Slow {
+		sim.Tunnels.Opening = firstTunnelDelay
+	}
+	n := &Network{Network: simnet.New(sim), profile: cfg.Profile, publicProfile: cfg.PublicProfile, log: sim.Logger}
+	for i := range cmp.Or(cfg.Members, 2) {
+		n.add(onelease.Router{Name: fmt.Sprintf("member-%d", i+1), Member: true})
+	}
+	n.add(onelease.Router{Name: "publisher", Publisher: true})
+	for _, host := range cfg.Names {
+		n.addSite(host)
+	}
+	return n
+}
+
+// add adds a router with the name and roles of r.
+func (n *Network) add(r onelease.Router) {
+	// Destinations on the same router communicate through tunnels, like those on different routers.
+	r.Dial = n.NewRouter(simnet.RouterConfig{Name: r.Name, Profile: n.profile, NoLoopback: true}).DialI2CP
+	r.Addr, r.Embedded, r.DontPublish = r.Name, true, frontend.Normal // the address is for logs
+	if n.profile.I2CP.DontPublishInverted {
+		r.DontPublish = frontend.Inverted
+	}
+	n.routers = append(n.routers, r)
+}
+
+// Routers returns routers for onelease.Config.Routers. Several Destinations may share them.
+func (n *Network) Routers() []onelease.Router { return append([]onelease.Router(nil), n.routers...) }

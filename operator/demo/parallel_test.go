@@ -1,0 +1,5 @@
+package demo
+
+import "github.com/onelease/onelease/test/testkit"
+
+func init() { testkit.OverlapWaits() }
