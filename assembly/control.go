@@ -146,7 +146,7 @@ func (l *localLeader) listener() (*memconn.Listener, error) {
 	if l.control == nil {
 		l.control = memconn.Listen("balancer")
 		l.server = grpc.NewServer(dialer.ServerOptions()...)
-		controlpb.RegisterControlServer(l.server, l.balancer.Control())
+		l.balancer.Register(l.server)
 		l.Go(func() { l.onExit("control service", l.server.Serve(l.control)) })
 	}
 	return l.control, nil

@@ -17,7 +17,7 @@
 // from package solo:
 //
 //	b, err := balancer.New(balancer.Config{Keys: keys, Store: store})
-//	controlpb.RegisterControlServer(grpcServer, b.Control())
+//	b.Register(grpcServer)
 //	err = b.Run(ctx)
 //
 // examples/assembly connects three such balancers to frontends and a backend by hand.

@@ -48,7 +48,7 @@ test-promises: ## Programs and stored data of the releases
 
 # The packages whose goroutines share state, and those that run them as whole machines.
 CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... assembly internal/... \
-	internal/ownrouter/... machine/backendprocess machine/clustermember machine/upprocess \
+	cluster/sealed monitor/crashlog machine/backendprocess machine/clustermember machine/upprocess \
 	i2p/endpoint i2p/i2cp i2p/ratchet i2p/router/... i2p/sam i2p/streaming)
 
 .PHONY: test-concurrent

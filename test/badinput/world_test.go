@@ -16,7 +16,6 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/memconn"
@@ -91,7 +90,7 @@ func (v *target) start() (stop func()) {
 	}
 	v.node = node
 	server := grpc.NewServer()
-	controlpb.RegisterControlServer(server, node.Balancer().Control())
+	node.Balancer().Register(server)
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Serve(v.control) })
 	return func() {

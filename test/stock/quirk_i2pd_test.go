@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/memconn"
@@ -112,7 +111,7 @@ func startBalancer(t *testing.T, keys *i2p.Keys) (*balancer.Balancer, frontend.C
 		t.Fatal(err)
 	}
 	listener, server := memconn.Listen("balancer"), grpc.NewServer()
-	controlpb.RegisterControlServer(server, b.Control())
+	b.Register(server)
 	ctx, cancel := context.WithCancel(context.Background())
 	var parts sync.WaitGroup
 	parts.Go(func() { _ = server.Serve(listener) })
