@@ -12,8 +12,8 @@
 // is older than the newest it has accepted. With Config.AllDestinations it serves all Destinations of
 // its cluster.
 //
-// A reader of the recommended setup can skip the files named stock*.go, which serve only stock routers.
-// Of leases.go that reader needs only the fencing token. own.go has the code for Onelease routers.
+// This package has what both kinds of router need: the stream to the leader, the listeners and the fencing
+// tokens. Package driver runs an Onelease router, and package stock a stock router.
 //
 // # Running one
 //
@@ -39,13 +39,7 @@
 //		err = f.Run(ctx)
 //	}
 //
-// The router decrypts messages, and the frontend passes each packet to a backend. When it detects a
-// new visitor's first packet, it installs the LeaseSet again, so that the router bundles it with the
-// reply.
-//
-// While no balancer responds, the frontend answers the router's requests with the last LeaseSet for as
-// long as that LeaseSet is valid. It reopens a lost session with the last signed configuration, whose
-// date i2pd does not check.
+// The router then decrypts messages, and the frontend passes each packet to a backend.
 //
 // # Another mode: upstream SAM
 //

@@ -19,7 +19,6 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/internal/memconn"
-	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
@@ -145,48 +144,11 @@ func (w *world) attach(id string, received func(sam.Packet), status func(uint32,
 	return client
 }
 
-// A logBuffer is a log that tests can read and wait on while it is being written.
-type logBuffer struct {
-	logtest.Buffer
-	mu    sync.Mutex
-	wrote chan struct{} // closed by the next Write; nil if there is no waiter
-}
-
-func (l *logBuffer) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.wrote != nil {
-		close(l.wrote)
-		l.wrote = nil
-	}
-	return l.Buffer.Write(b)
-}
+// A logBuffer is a log that tests can read while it is being written.
+type logBuffer struct{ logtest.Buffer }
 
 // count returns the number of occurrences of text in the log.
 func (l *logBuffer) count(text string) int { return strings.Count(l.String(), text) }
-
-// await waits until the log contains text n times. It is meant for tests that run in real time.
-func (l *logBuffer) await(t *testing.T, text string, n int) {
-	t.Helper()
-	limit := time.After(testkit.HangLimit)
-	for {
-		l.mu.Lock()
-		if strings.Count(l.String(), text) >= n {
-			l.mu.Unlock()
-			return
-		}
-		if l.wrote == nil {
-			l.wrote = make(chan struct{})
-		}
-		wrote := l.wrote
-		l.mu.Unlock()
-		select {
-		case <-wrote:
-		case <-limit:
-			t.Fatalf("timed out waiting for %q to be logged %d times:\n%s", text, n, l)
-		}
-	}
-}
 
 // A memoryListener is an in-memory SAM port.
 type memoryListener interface {

@@ -1,7 +1,6 @@
 package driver
 
 import (
-	"context"
 	"sync"
 
 	"github.com/onelease/onelease/i2p"
@@ -13,15 +12,10 @@ type Set struct {
 	drivers map[*Driver]struct{}
 }
 
-type setKey struct{}
-
-// WithSet returns a context for Run. The Driver is in s while it runs.
-func WithSet(ctx context.Context, s *Set) context.Context { return context.WithValue(ctx, setKey{}, s) }
-
-// joinSet adds d to the Set that WithSet has put into ctx, until leave is called.
-func (d *Driver) joinSet(ctx context.Context) (leave func()) {
-	s, ok := ctx.Value(setKey{}).(*Set)
-	if !ok {
+// joinSet adds d to Config.Set, until leave is called.
+func (d *Driver) joinSet() (leave func()) {
+	s := d.config.Set
+	if s == nil {
 		return func() {}
 	}
 

@@ -1,12 +1,10 @@
-package frontend
+package stock
 
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"strconv"
 	"strings"
@@ -16,52 +14,50 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
-// runUpstream runs a frontend on a fake bridge. Because sam3 needs real sockets, these tests do not
+// runUpstream runs a Router on a fake bridge. Because sam3 needs real sockets, these tests do not
 // use a synctest bubble and wait for events instead.
-func runUpstream(t *testing.T) (*fakeBridge, *Frontend, *logBuffer) {
-	keys, err := i2p.GenerateKeys()
-	if err != nil {
-		t.Fatal(err)
-	}
-	bridge, out := startBridge(t, keys), &logBuffer{}
-	f, err := New(Config{
-		Name: "fallback",
-		Router: RouterConfig{SAM: &UpstreamConfig{
-			Addr:    bridge.tcp.Addr().String(),
-			UDPPort: bridge.udp.LocalAddr().(*net.UDPAddr).Port,
-			Keys:    keys,
-			Options: []string{"inbound.quantity=2"},
-		}},
-		Logger: slog.New(slog.NewTextHandler(out, nil)),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan error, 1)
-	go func() { done <- f.Run(ctx) }()
+func runUpstream(t *testing.T) (*fakeBridge, *Router, *logtest.Buffer) {
+	keys := testkit.Keys(t)
+	bridge, out := startBridge(t, keys), &logtest.Buffer{}
 	t.Cleanup(func() {
-		cancel()
-		if err := <-done; err != nil {
-			t.Errorf("Run: %v", err)
-		}
-		if out.count(keys.Base64()[600:640]) > 0 {
+		if strings.Contains(out.String(), keys.Base64()[600:640]) {
 			t.Error("the log contains the private keys")
 		}
 	})
-	return bridge, f, out
+
+	upstream := &UpstreamConfig{
+		Addr:    bridge.tcp.Addr().String(),
+		UDPPort: bridge.udp.LocalAddr().(*net.UDPAddr).Port,
+		Keys:    keys,
+		Options: []string{"inbound.quantity=2"},
+	}
+	if err := upstream.Check(); err != nil {
+		t.Fatal(err)
+	}
+
+	r := newRouter(Config{Upstream: upstream}, out)
+	run(t, r)
+	return bridge, r, out
 }
 
-// sessionOpenedLog is the log line that the frontend writes for each session with the bridge.
+// awaitLog waits until the log contains text n times.
+func awaitLog(t *testing.T, out *logtest.Buffer, text string, n int) {
+	t.Helper()
+	testkit.Until(t, fmt.Sprintf("%q is logged %d times", text, n), func() bool { return strings.Count(out.String(), text) >= n })
+}
+
+// sessionOpenedLog is the log line that the Router writes for each session with the bridge.
 const sessionOpenedLog = "level=INFO msg=\"SAM bridge session opened\""
 
 // attachBackend waits until the nth bridge session is open and then attaches a backend.
-func attachBackend(t *testing.T, f *Frontend, out *logBuffer, n int, cfg sam.ClientConfig) *sam.PacketClient {
+func attachBackend(t *testing.T, r *Router, out *logtest.Buffer, n int, cfg sam.ClientConfig) *sam.PacketClient {
 	t.Helper()
-	out.await(t, sessionOpenedLog, n)
-	cfg.Dial = f.DialSAM
+	awaitLog(t, out, sessionOpenedLog, n)
+	cfg.Dial = dialSAM(r)
 	client, err := sam.Dial(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -70,18 +66,18 @@ func attachBackend(t *testing.T, f *Frontend, out *logBuffer, n int, cfg sam.Cli
 }
 
 func TestUpstreamCarriesRawDatagrams(t *testing.T) {
-	bridge, f, out := runUpstream(t)
+	bridge, r, out := runUpstream(t)
 	received, status := make(chan string, 10), make(chan error, 10)
-	client := attachBackend(t, f, out, 1, sam.ClientConfig{
+	client := attachBackend(t, r, out, 1, sam.ClientConfig{
 		SendStatus: true,
 		OnPacket:   func(p sam.Packet) { received <- string(p.Data) },
 		OnStatus:   func(_ uint32, err error) { status <- err },
 	})
 	defer client.Close()
-	if s := f.Status(); s.Mode != ModeUpstreamSAM || !s.RouterUp || s.Destination != bridge.keys.Destination.Base32() {
-		t.Errorf("Status() = %+v, want upstream SAM mode, router up and the bridge's Destination", s)
+	if s := r.Status(); !s.RouterUp {
+		t.Errorf("Status() = %+v, want the router up", s)
 	}
-	if out.count("upstream SAM is a fallback") != 1 {
+	if strings.Count(out.String(), "upstream SAM is a fallback") != 1 {
 		t.Error("the log does not contain exactly one notice that upstream SAM is a fallback")
 	}
 	if q, _ := bridge.option("inbound.quantity"); q != "2" {
@@ -107,7 +103,7 @@ func TestUpstreamCarriesRawDatagrams(t *testing.T) {
 		t.Errorf("send status = %v, want nil", err)
 	}
 	checkRefused(t, client, p, status)
-	if s := f.Status(); s.PacketsIn != 1 || s.PacketsOut != 1 || s.Dropped != 3 {
+	if s := r.Status(); s.PacketsIn != 1 || s.PacketsOut != 1 || s.Dropped != 3 {
 		t.Errorf("Status() = %+v, want 1 packet in, 1 out and 3 dropped", s)
 	}
 }
@@ -131,26 +127,26 @@ func checkRefused(t *testing.T, client *sam.PacketClient, p sam.Packet, status <
 }
 
 func TestUpstreamLookup(t *testing.T) {
-	bridge, f, out := runUpstream(t)
-	client := attachBackend(t, f, out, 1, sam.ClientConfig{})
+	bridge, r, out := runUpstream(t)
+	client := attachBackend(t, r, out, 1, sam.ClientConfig{})
 	defer client.Close()
-	if got, err := f.upstream.Lookup(t.Context(), "ME"); err != nil || got != bridge.keys.Destination {
+	if got, err := r.upstream.Lookup(t.Context(), "ME"); err != nil || got != bridge.keys.Destination {
 		t.Errorf("Lookup(ME) = %v, %v; want the bridge's Destination", got, err)
 	}
-	if _, err := f.upstream.Lookup(t.Context(), "unknown.i2p"); !errors.Is(err, sam.ResultKeyNotFound) {
+	if _, err := r.upstream.Lookup(t.Context(), "unknown.i2p"); !errors.Is(err, sam.ResultKeyNotFound) {
 		t.Errorf("Lookup(unknown.i2p) = %v, want KEY_NOT_FOUND", err)
 	}
 }
 
 func TestUpstreamReconnects(t *testing.T) {
 	switches.SkipUnlessSlow(t)
-	bridge, f, out := runUpstream(t)
-	client := attachBackend(t, f, out, 1, sam.ClientConfig{})
+	bridge, r, out := runUpstream(t)
+	client := attachBackend(t, r, out, 1, sam.ClientConfig{})
 	bridge.drop()
 	<-client.Done()
 	client.Close()
 	received := make(chan string, 1)
-	again := attachBackend(t, f, out, 2, sam.ClientConfig{OnPacket: func(p sam.Packet) { received <- string(p.Data) }})
+	again := attachBackend(t, r, out, 2, sam.ClientConfig{OnPacket: func(p sam.Packet) { received <- string(p.Data) }})
 	defer again.Close()
 	bridge.deliver("after")
 	if got := <-received; got != "after" {
@@ -160,22 +156,22 @@ func TestUpstreamReconnects(t *testing.T) {
 
 func TestUpstreamRefused(t *testing.T) {
 	switches.SkipUnlessSlow(t)
-	bridge, f, out := runUpstream(t)
-	client := attachBackend(t, f, out, 1, sam.ClientConfig{})
+	bridge, r, out := runUpstream(t)
+	client := attachBackend(t, r, out, 1, sam.ClientConfig{})
 	bridge.mu.Lock()
 	bridge.refuse = "SESSION STATUS RESULT=DUPLICATED_DEST"
 	bridge.mu.Unlock()
 	bridge.drop()
 	<-client.Done()
 	client.Close()
-	out.await(t, "Duplicate destination", 1)
-	if f.Status().RouterError == "" {
+	awaitLog(t, out, "Duplicate destination", 1)
+	if r.Status().RouterError == "" {
 		t.Error("RouterError is empty, want the reason for the refusal")
 	}
 	bridge.mu.Lock()
 	bridge.refuse = ""
 	bridge.mu.Unlock()
-	attachBackend(t, f, out, 2, sam.ClientConfig{}).Close()
+	attachBackend(t, r, out, 2, sam.ClientConfig{}).Close()
 }
 
 func TestUpstreamErrorsHoldNoKeys(t *testing.T) {
