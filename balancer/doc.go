@@ -25,12 +25,6 @@
 // The runnable example of [github.com/onelease/onelease/balancer/cluster] starts three balancers, and
 // kills the leader. The script examples/ha-cluster/run.sh does that with whole machines.
 //
-// # Order
-//
-// Each LeaseSet is built, committed to the replicated state as {seq, published, digest}, signed
-// exactly as committed, and then sent. The published date increases across all LeaseSets of the
-// Destination, so that floodfills and visitors accept each as newer.
-//
 // # Leadership
 //
 // A Balancer works only while its Store is the leader and has caught up. It starts with the

@@ -9,7 +9,7 @@ import (
 // noteFound records a LeaseSet from the netDB that another program has signed with the Destination's
 // key. Every leader commits a date before it signs, so no LeaseSet of ours is newer than the state.
 func (b *Balancer) noteFound(ls *i2p.LeaseSet2) {
-	issued := b.issued()
+	issued := b.issuer.Issued()
 	if issued.LastSeq == 0 || ls.Published.Unix() <= int64(issued.LastPublished) || b.Retired() {
 		return
 	}

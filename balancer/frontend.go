@@ -96,15 +96,15 @@ func (f *frontend) installLocked(s *signedLeaseSet, now time.Time) {
 		return
 	}
 	f.requestedAt = time.Time{}
-	f.sentSeq = s.install.Seq
-	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Install{Install: s.install}})
+	f.sentSeq = s.Install.Seq
+	f.sendLocked(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Install{Install: s.Install}})
 }
 
 func (f *frontend) setPerRouterLocked(s *signedLeaseSet, now time.Time) {
 	f.perRouter = s
 	f.perRouterAt = now
 	f.needsRenewal = false
-	if s.fallback != nil {
+	if s.Fallback != nil {
 		f.fallbackAt = now
 	}
 }
@@ -206,7 +206,7 @@ func (b *Balancer) expireDetached(ctx context.Context, now time.Time) {
 	}
 	b.mu.Unlock()
 	for _, name := range lost {
-		if _, err := b.apply(ctx, ledger.ReportPool(name, ledger.Pool{})); err != nil {
+		if _, err := b.issuer.Apply(ctx, ledger.ReportPool(name, ledger.Pool{})); err != nil {
 			b.log.Warn("cannot record router loss", "frontend", name, "err", err)
 		}
 	}
@@ -286,7 +286,7 @@ func (b *Balancer) Drain(name string, on bool) error {
 	if b.drained(name) == on {
 		return nil
 	}
-	if _, err := b.apply(ctx, ledger.PutFrontend(name, b.hash, roles)); err != nil {
+	if _, err := b.issuer.Apply(ctx, ledger.PutFrontend(name, b.hash, roles)); err != nil {
 		return fmt.Errorf("drain %.80q: %w", name, err)
 	}
 	b.log.Info("drain state changed", "frontend", name, "draining", on)
@@ -381,7 +381,7 @@ func (b *Balancer) resumeDrainLocked(f *frontend, firstAttach, drained bool, unt
 	case !drained:
 		f.drainUntil = time.Time{}
 	case untilMs != 0 && firstAttach:
-		f.drainUntil = earlier(b.localLocked(time.UnixMilli(untilMs), b.cfg.Now()), limit)
+		f.drainUntil = earlier(b.issuer.Local(time.UnixMilli(untilMs), b.cfg.Now()), limit)
 	case !f.isDraining():
 		f.drainUntil = limit
 	}
@@ -401,7 +401,7 @@ func (b *Balancer) drainUntilMsLocked(f *frontend) int64 {
 	if !f.isDraining() {
 		return 0
 	}
-	return b.dateLocked(f.drainUntil).UnixMilli()
+	return b.issuer.Date(f.drainUntil).UnixMilli()
 }
 
 // listFilterLocked returns a filter for the routers whose leases are to be published. The filter

@@ -40,7 +40,7 @@ func (b *Balancer) listedLocked(now time.Time) []*frontend {
 	if len(pinning) > 0 || len(bothRoles) == 0 {
 		return pinning
 	}
-	records := b.issued().Own
+	records := b.issuer.Issued().Own
 	lastActive := slices.MaxFunc(bothRoles, func(x, y *frontend) int { return cmp.Compare(records[x.name].Seq, records[y.name].Seq) })
 	return []*frontend{lastActive}
 }

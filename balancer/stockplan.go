@@ -24,7 +24,7 @@ const minLeaseLifetime = 60 * time.Second
 func (b *Balancer) plan(now time.Time) ([]pendingLeaseSet, time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	issued := b.issued()
+	issued := b.issuer.Issued()
 	next := b.startPublishersLocked(now)
 	for _, due := range b.dueTimesLocked(now) {
 		next = earlier(next, due)
@@ -88,7 +88,7 @@ func (b *Balancer) dueTimesLocked(now time.Time) []time.Time {
 // minLeaseEndLocked returns the earliest expiry with which a lease can be listed: it must outlast
 // the last published date of this step.
 func (b *Balancer) minLeaseEndLocked(now time.Time, issued ledger.Destination) time.Time {
-	_, published := issued.Next(b.earliestDateLocked(now))
+	_, published := issued.Next(b.issuer.Earliest(now))
 	return time.Unix(int64(published), 0).Add(time.Duration(2*len(b.frontends)+2) * time.Second)
 }
 
@@ -102,12 +102,12 @@ func (b *Balancer) minLeaseEndLocked(now time.Time, issued ledger.Destination) t
 func (b *Balancer) planPerRouterLocked(now time.Time, next *time.Time, issued ledger.Destination, first bool) []pendingLeaseSet {
 	members := b.countLocked((*frontend).hasVisitors)
 	lifetime := b.effectivePolicyLocked().perRouterLifetime(members)
-	notBefore := b.localLocked(time.Unix(int64(issued.LastPublished), 0).Add(-MaxAhead), now)
+	notBefore := b.issuer.Local(time.Unix(int64(issued.LastPublished), 0).Add(-MaxAhead), now)
 	minEnd := b.minLeaseEndLocked(now, issued)
 	var pending []pendingLeaseSet
 	for _, name := range b.drainingFirstLocked() {
 		f := b.frontends[name]
-		if f.publisher && b.successorDate.IsZero() {
+		if f.publisher && !b.issuer.Retired() {
 			f.perRouter = nil // the published LeaseSet has replaced any perRouterCopy
 			continue
 		}
@@ -126,7 +126,7 @@ func (b *Balancer) planPerRouterLocked(now time.Time, next *time.Time, issued le
 		}
 		if leases := longestLived(f.leases, minEnd); len(leases) > 0 {
 			leases = leases[:min(len(leases), i2p.MaxLeases)]
-			needsFallback := (f.perRouter == nil || f.perRouter.fallback == nil) && now.Sub(f.fallbackAt) > time.Duration(members)*overdueInterval
+			needsFallback := (f.perRouter == nil || f.perRouter.Fallback == nil) && now.Sub(f.fallbackAt) > time.Duration(members)*overdueInterval
 			pending = append(pending, pendingLeaseSet{
 				frontend:      name,
 				leases:        leases,
@@ -155,7 +155,7 @@ func (b *Balancer) planMergedLocked(now time.Time, next *time.Time, issued ledge
 
 	leases := chooseLeases(pools, b.minLeaseEndLocked(now, issued), minLeaseLifetime, turn)
 	leases = leases[:min(len(leases), b.maxLeasesLocked())]
-	if publishers == 0 || len(leases) == 0 || !b.successorDate.IsZero() {
+	if publishers == 0 || len(leases) == 0 || b.issuer.Retired() {
 		return pendingLeaseSet{}, false
 	}
 

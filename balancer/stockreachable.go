@@ -17,7 +17,7 @@ import (
 // unreachableLocked returns the reason why new visitors cannot be served, as far as I2CP reveals
 // it, or "" if they can be served.
 func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) string {
-	date := b.dateLocked(now)
+	date := b.issuer.Date(now)
 	hasLiveTunnel := func(f *frontend) bool {
 		return f.isMember() && f.attached && f.up && slices.ContainsFunc(f.leases, func(l i2p.Lease) bool { return l.End.After(date) })
 	}
@@ -33,7 +33,7 @@ func (b *Balancer) unreachableLocked(issued ledger.Destination, now time.Time) s
 		return "no member's router responds"
 	case b.countLocked(hasWorkingBackend) == 0:
 		return "no working backend is attached to a member"
-	case !b.successorDate.IsZero(): // another process publishes
+	case b.issuer.Retired(): // another process publishes
 	case int64(issued.Merged.Expires) <= date.Unix():
 		return "no valid LeaseSet is published"
 	case b.netDB.misses >= MissesUntilGone:

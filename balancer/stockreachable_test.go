@@ -5,9 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/balancer/issuer"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestUnreachable(t *testing.T) {
@@ -20,7 +22,7 @@ func TestUnreachable(t *testing.T) {
 		"the last 9 lookups":              func(b *Balancer, _ *frontend, _ *ledger.Destination) { b.netDB.misses = 9 },
 	} {
 		f := &frontend{member: true, attached: true, up: true, leases: []i2p.Lease{{End: now.Add(time.Minute)}}}
-		b, issued := &Balancer{clock: clock{base: now}, frontends: map[string]*frontend{"a": f}}, ledger.Destination{}
+		b, issued := &Balancer{issuer: issuer.New(issuer.Config{Keys: testkit.Keys(t)}, now), frontends: map[string]*frontend{"a": f}}, ledger.Destination{}
 		issued.Merged.Expires = uint32(now.Unix() + 60)
 		edit(b, f, &issued)
 		if got := b.unreachableLocked(issued, now); !strings.HasPrefix(got, want) || (got == "") != (want == "") {

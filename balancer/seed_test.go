@@ -1,0 +1,3 @@
+package balancer
+
+import _ "github.com/onelease/onelease/test/testkit/seeded"
