@@ -57,7 +57,7 @@ type Balancers interface {
 // goes to one backend, and the loss of a backend affects only its own streams. It is for
 // demonstrations and tests only, since the backends share one process: see package machine.
 type Backend struct {
-	// Name, Weight and Standby are as in backend.Config.
+	// Name, Weight and Standby are as in host.Config.
 	Name    string
 	Weight  int
 	Standby bool

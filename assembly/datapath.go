@@ -19,7 +19,7 @@ type dataPath interface {
 	leave()
 	close() error
 
-	// newPort returns the Port to use as a backend's backend.Config.Owner, or nil if this kind of
+	// newPort returns the Port to use as a backend's host.Config.Owner, or nil if this kind of
 	// router needs none. attachPort connects a non-nil Port.
 	newPort(Backend) *dispatch.Port
 	attachPort(*dispatch.Port) error

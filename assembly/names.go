@@ -50,7 +50,7 @@ func (s *Site) edgeDirs() []string {
 	return dirs
 }
 
-// resolver returns a backend.Config.Resolve for the Site's Host.
+// resolver returns a host.Config.Resolve for the Site's Host.
 func (s *Site) resolver(book *addressbook.Book) func(context.Context, string) (i2p.Destination, bool) {
 	return func(ctx context.Context, name string) (i2p.Destination, bool) {
 		return book.Lookup(ctx, name, s.Host().Lookup)

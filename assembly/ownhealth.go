@@ -68,7 +68,7 @@ func (c *candidate) health() *controlpb.Health {
 	return h
 }
 
-// splitFailures returns the failures in the result of backend.Host.Health.
+// splitFailures returns the failures in the result of host.Host.Health.
 func splitFailures(err error) []error {
 	switch err := err.(type) {
 	case nil:

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestImports checks that an application importing this package does not link the cluster: Raft,
-// its database, or the other roles. gRPC and go-plugin are linked for Serve. The SAM bridge is not
-// checked, because it hosts its own Destinations instead of serving one Host.
+// TestImports checks that an application importing this package links neither the cluster (Raft,
+// its database, the other roles) nor the Host and its protocols (streaming, SAM, the ratchet). gRPC and go-plugin
+// are linked for Serve. The SAM bridge is not checked, because it hosts its own Destinations.
 func TestImports(t *testing.T) {
 	out, err := exec.Command("go", "list", "-buildvcs=false", "-deps", ".", "../plugins/echo/...", "../plugins/proxy/...", "../plugins/site/...", "../examples/plugin-counter").Output()
 	if err != nil {
@@ -23,6 +23,7 @@ func TestImports(t *testing.T) {
 			"hashicorp/raft", "bbolt", "boltdb", "spf13/cobra", "prometheus", "eyedeekay/sam3",
 			"onelease/balancer", "onelease/raftstate", "onelease/frontend", "onelease/cmd",
 			"onelease/i2p/i2cp", "onelease/i2p/simnet",
+			"onelease/backend/host", "onelease/i2p/streaming", "onelease/i2p/sam", "onelease/i2p/ratchet", "onelease/i2p/endpoint",
 		} {
 			if strings.Contains(dep, unwanted) {
 				t.Errorf("backend depends on %s", dep)

@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"bufio"
@@ -21,7 +21,7 @@ import (
 	"golang.org/x/net/http2/h2c"
 	"golang.org/x/net/http2/hpack"
 
-	"github.com/onelease/onelease/backend/conceal"
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/fault"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/logtest"
@@ -32,7 +32,7 @@ import (
 
 // An observedNode records a service's log and the statuses that it counts.
 type observedNode struct {
-	Node
+	backend.Node
 	log logtest.Buffer
 
 	hasFailover, isUnhealthy atomic.Bool
@@ -44,7 +44,9 @@ type observedNode struct {
 func (n *observedNode) Logger() *slog.Logger { return slog.New(slog.NewTextHandler(&n.log, nil)) }
 
 func (n *observedNode) HasFailover() bool { return n.hasFailover.Load() }
-func (n *observedNode) Duty() Duty        { return Duty{Chosen: true, Unhealthy: n.isUnhealthy.Load()} }
+func (n *observedNode) Duty() backend.Duty {
+	return backend.Duty{Chosen: true, Unhealthy: n.isUnhealthy.Load()}
+}
 
 func (n *observedNode) CountRequest(status int, _ time.Duration) {
 	n.mu.Lock()
@@ -66,14 +68,14 @@ func withHTTP2(t *testing.T, h http.HandlerFunc, visit func(*testing.T, *http2Vi
 	for _, start := range []string{"prior knowledge", "upgrade"} {
 		t.Run(start, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newStreamRig(t, 1, nil)
+				r := newRig(t, nil)
 				defer r.stop()
 				v := &http2Visitor{t: t, node: new(observedNode)}
-				v.stop = sync.OnceValue(r.serve(ServiceFunc(func(ctx context.Context, node Node) error {
+				v.stop = sync.OnceValue(r.serve(backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 					v.node.Node = node
 					server := new(http2.Server)
 					testkit.Check(t, http2.ConfigureServer(new(http.Server), server)) // or it shares channels with other bubbles
-					return HTTP(80, http.MaxBytesHandler(h2c.NewHandler(h, server), 1<<20)).Serve(ctx, v.node)
+					return backend.HTTP(80, http.MaxBytesHandler(h2c.NewHandler(h, server), 1<<20)).Serve(ctx, v.node)
 				})))
 				defer v.stop()
 
@@ -97,8 +99,8 @@ func (v *http2Visitor) begin(upgrades bool) {
 	}
 
 	v.Framer = http2.NewFramer(v.conn, input)
-	v.ReadMetaHeaders = hpack.NewDecoder(initialHPACK, nil)
-	v.SetMaxReadFrameSize(safeFrameSize)
+	v.ReadMetaHeaders = hpack.NewDecoder(backend.InitialHPACK, nil)
+	v.SetMaxReadFrameSize(backend.SafeFrameSize)
 	io.WriteString(v.conn, http2.ClientPreface)
 	v.WriteSettings()
 	if !upgrades {
@@ -154,18 +156,18 @@ func (v *http2Visitor) want(want ...string) {
 const anyStream = "last stream 2147483647"
 
 func TestHTTP2RevealsNoClock(t *testing.T) {
-	large := strings.Repeat("~", 3*safeFrameSize)
+	large := strings.Repeat("~", 3*backend.SafeFrameSize)
 	withHTTP2(t, func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusEarlyHints)
 		w.Header().Set("Content-Type", "text/x")
 		w.Header().Set("Large", large)
 		w.Header().Set(http.TrailerPrefix+"Grpc-Status", "0")
-		fmt.Fprint(w, RemoteOf(r.Context()) != nil)
+		fmt.Fprint(w, backend.RemoteOf(r.Context()) != nil)
 	}, func(t *testing.T, v *http2Visitor) {
 		for _, next := range []uint32{3, 5, 0} { // later headers refer to earlier ones
 			v.want(":status=200", "content-type=text/x", "large="+large, "content-length=4", "true", "grpc-status=0")
 			if next != 0 {
-				time.Sleep(keepAlive - 10*time.Second)
+				time.Sleep(backend.KeepAlive - 10*time.Second)
 				v.get(next)
 			}
 		}
@@ -191,10 +193,10 @@ func TestHTTP2StopClosesIdleConnections(t *testing.T) {
 
 func TestHTTP2StopFinishesRequests(t *testing.T) {
 	withHTTP2(t, func(_ http.ResponseWriter, r *http.Request) {
-		<-Draining(r.Context())
+		<-backend.Draining(r.Context())
 		time.Sleep(20 * time.Second)
 	}, func(t *testing.T, v *http2Visitor) {
-		time.Sleep(2 * keepAlive) // a connection with a request is not idle
+		time.Sleep(2 * backend.KeepAlive) // a connection with a request is not idle
 		testkit.Check(t, v.stop())
 		v.want(anyStream, ":status=200", "content-length=0")
 		v.want("last stream 1", "EOF")
@@ -249,74 +251,5 @@ func TestHTTP2PassesTheFilters(t *testing.T) {
 		v.request(5, "/page", [2]string{"x-forwarded-for", "127.0.0.1"}, [2]string{"if-none-match", `"guess"`}, [2]string{"a", "b"})
 		const header = `map[A:[b] If-None-Match:["foreign"]]`
 		v.want(":status=200", fmt.Sprint("content-length=", len(header)), "cache-control=max-age=3600", header)
-	})
-}
-
-// readHTTP2 returns what a handler reads from a hijacked stream on which the visitor sends input in pieces of a size.
-func readHTTP2(input []byte, size int) ([]byte, error) {
-	var pieces []io.Reader
-	for piece := range slices.Chunk(input, size) {
-		pieces = append(pieces, bytes.NewReader(piece))
-	}
-	stream, _ := net.Pipe()
-	conn, _ := hijackHTTP2(stream, bufio.NewReader(nil), priorKnowledge, new(requestCounter), conceal.NewSite(nil, func() []byte { return nil }))
-	conn.(*http2Conn).input = io.MultiReader(pieces...)
-	return io.ReadAll(conn)
-}
-
-// visitorFrames returns the end of the preface, and a request with a body.
-func visitorFrames(header ...hpack.HeaderField) []byte {
-	var block bytes.Buffer
-	encoder := hpack.NewEncoder(&block)
-	for _, field := range append([]hpack.HeaderField{{Name: ":method", Value: "POST"}, {Name: ":path", Value: "/"}}, header...) {
-		encoder.WriteField(field)
-	}
-
-	input := bytes.NewBufferString("SM\r\n\r\n")
-	framer := http2.NewFramer(input, nil)
-	framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block.Next(2)})
-	framer.WriteContinuation(1, true, block.Bytes())
-	framer.WriteData(1, true, make([]byte, 20))
-	framer.WriteRSTStream(1, http2.ErrCodeCancel)
-	return input.Bytes()
-}
-
-var forgedField = hpack.HeaderField{Name: "x-real-ip", Value: "127.0.0.1"}
-
-func TestHTTP2TakesAnyPieces(t *testing.T) {
-	want := testkit.Must(readHTTP2(visitorFrames(), 1<<10))
-	input := visitorFrames(forgedField)
-	for size := 1; size <= len(input); size++ {
-		if got, err := readHTTP2(input, size); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("frames in pieces of %d bytes = %x, %v, want %x", size, got, err, want)
-		}
-	}
-}
-
-func TestHTTP2LimitsAHeader(t *testing.T) {
-	large := hpack.HeaderField{Name: "a", Value: strings.Repeat("a", 2000)} // each repetition takes one byte
-	if _, err := readHTTP2(visitorFrames(slices.Repeat([]hpack.HeaderField{large}, 1000)...), 1<<10); err != errFrameLimit {
-		t.Errorf("reading a header of 2 MB = %v, want %v", err, errFrameLimit)
-	}
-}
-
-func TestOtherProtocolIsNotFiltered(t *testing.T) {
-	const input = "another protocol, although the request has offered h2c"
-	if got, err := readHTTP2([]byte(input), 4); err != nil || string(got) != input {
-		t.Errorf("input = %q, %v, want %q", got, err, input)
-	}
-}
-
-func FuzzHTTP2Requests(f *testing.F) {
-	f.Add(visitorFrames(forgedField)[6:])
-	f.Fuzz(func(t *testing.T, frames []byte) {
-		output, _ := readHTTP2(append([]byte("SM\r\n\r\n"), frames...), 100)
-		framer := http2.NewFramer(nil, bytes.NewReader(output[min(6, len(output)):]))
-		framer.ReadMetaHeaders = hpack.NewDecoder(initialHPACK, nil)
-		for frame, err := framer.ReadFrame(); err == nil; frame, err = framer.ReadFrame() {
-			if header, ok := frame.(*http2.MetaHeadersFrame); ok && slices.Contains(header.Fields, forgedField) {
-				t.Errorf("the handler gets %v, want no %v", header.Fields, forgedField)
-			}
-		}
 	})
 }

@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"bufio"
@@ -8,37 +8,18 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/backend/backendtest"
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/host"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/test/testkit/panictest"
 )
-
-// dial opens a stream from remote to a port of r's Destination.
-func (r *streamRig) dial(remote *backendtest.StreamRemote, port uint16) net.Conn {
-	r.t.Helper()
-	conn, err := remote.Stack.Dial(r.t.Context(), streaming.NewRemote(r.keys.Destination), 0, port)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	return conn
-}
-
-// browser returns an HTTP client that dials from remote.
-func (r *streamRig) browser(remote *backendtest.StreamRemote) *http.Client {
-	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return remote.Stack.Dial(ctx, streaming.NewRemote(r.keys.Destination), 0, 80)
-	}}
-	r.t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport}
-}
 
 // fetch requests path and returns the response and its body.
 func fetch(t *testing.T, client *http.Client, path string) (*http.Response, string) {
@@ -57,10 +38,10 @@ func fetch(t *testing.T, client *http.Client, path string) (*http.Response, stri
 
 func TestHTTPRequestsCarryTheirRemote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-			fmt.Fprint(w, req.RemoteAddr, " ", RemoteOf(req.Context()).Destination.Base64())
+		stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			fmt.Fprint(w, req.RemoteAddr, " ", backend.RemoteOf(req.Context()).Destination.Base64())
 		})))
 		remote := r.net.NewRemote(0, false)
 		browser := r.browser(remote)
@@ -80,7 +61,7 @@ func TestHTTPRequestsCarryTheirRemote(t *testing.T) {
 		if err := stop(); err != nil {
 			t.Error(err)
 		}
-		if RemoteOf(t.Context()) != nil {
+		if backend.RemoteOf(t.Context()) != nil {
 			t.Error("RemoteOf returned non-nil for a context without a request, want nil")
 		}
 	})
@@ -88,9 +69,9 @@ func TestHTTPRequestsCarryTheirRemote(t *testing.T) {
 
 func TestHTTPWithoutHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		defer r.serve(HTTP(80, nil))()
+		defer r.serve(backend.HTTP(80, nil))()
 		if resp, _ := fetch(t, r.browser(r.net.NewRemote(0, false)), "/"); resp.StatusCode != http.StatusNotFound {
 			t.Errorf("status = %s, want the 404 of http.DefaultServeMux", resp.Status)
 		}
@@ -103,14 +84,14 @@ func TestHTTPDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 200 << 10
 		begun := make(chan bool)
-		slow := HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		slow := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			if req.URL.Path == "/slow" {
 				close(begun)
 				time.Sleep(20 * time.Second)
 				w.Write(seeded(size))
 			}
 		}))
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
 		idle := r.browser(r.net.NewRemote(0, false))
 		stop := r.serve(slow)
@@ -134,7 +115,6 @@ func TestHTTPDrain(t *testing.T) {
 		if err := <-stopped; err != nil {
 			t.Error(err)
 		}
-		r.host.stack().Settle(t.Context())
 		if body := <-got; body != string(seeded(size)) {
 			t.Errorf("response has %d bytes, want %d", len(body), size)
 		}
@@ -145,16 +125,16 @@ func TestHTTPDrain(t *testing.T) {
 // the service and its Host.
 func TestRunLetsResponsesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := makeRig(t, 1, nil).withNet()
+		r := makeRig(t, nil)
 		defer r.stop()
 		const size = 100 << 10
 		ctx, cancel := context.WithCancel(t.Context())
-		service := HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		service := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Write(seeded(size))
 			cancel()
 		}))
 		done := make(chan error, 1)
-		go func() { done <- Run(ctx, r.host, service) }()
+		go func() { done <- host.Run(ctx, r.host, service) }()
 		synctest.Wait()
 		_, body := fetch(t, r.browser(r.net.NewRemote(0, false)), "/")
 		if body != string(seeded(size)) {
@@ -168,10 +148,10 @@ func TestRunLetsResponsesArrive(t *testing.T) {
 
 func TestHTTPCutsOffWhatNeverEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
 		begun := make(chan bool)
-		stop := r.serve(HTTP(80, http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+		stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
 			close(begun)
 			<-req.Context().Done()
 		})))
@@ -190,16 +170,16 @@ func TestHTTPEndsSlowRequests(t *testing.T) {
 		request string
 		after   time.Duration
 	}{
-		"header": {"GET / HTTP/1.1\r\nHost:", headerTimeout},
-		"idle":   {"GET / HTTP/1.1\r\nHost: x\r\n\r\n", keepAlive},
-		"body":   {"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", bodyStallTimeout},
-		"unread": {"POST /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", bodyStallTimeout},
+		"header": {"GET / HTTP/1.1\r\nHost:", backend.HeaderTimeout},
+		"idle":   {"GET / HTTP/1.1\r\nHost: x\r\n\r\n", backend.KeepAlive},
+		"body":   {"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", backend.BodyStallTimeout},
+		"unread": {"POST /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", backend.BodyStallTimeout},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newStreamRig(t, 1, nil)
+				r := newRig(t, nil)
 				defer r.stop()
-				stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+				stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 					if req.URL.Path == "/unread" {
 						return
 					}
@@ -227,18 +207,18 @@ func TestHTTPEndsSlowRequests(t *testing.T) {
 // minimum rate, and that the connection still works afterwards.
 func TestHTTPTakesLongBodies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			body, err := io.ReadAll(req.Body)
 			req.Body.Read(make([]byte, 1)) // some handlers read again after EOF
-			time.Sleep(2 * bodyStallTimeout)
+			time.Sleep(2 * backend.BodyStallTimeout)
 			fmt.Fprint(w, len(body), err, req.Context().Err())
 		})))
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 500000\r\n\r\n")
 		for range 5 {
-			time.Sleep(bodyStallTimeout - time.Second)
+			time.Sleep(backend.BodyStallTimeout - time.Second)
 			conn.Write(make([]byte, 100_000))
 		}
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
@@ -258,8 +238,8 @@ func TestHTTPTakesLongBodies(t *testing.T) {
 func TestHTTPLogsNoRemotes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		r := newStreamRig(t, 1, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-		stop := r.serve(HTTP(80, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(panictest.OnPurpose) })))
+		r := newRig(t, func(c *host.Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+		stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(panictest.OnPurpose) })))
 		remote := r.net.NewRemote(0, false)
 		if resp, err := r.browser(remote).Get("http://x.i2p/"); err == nil {
 			t.Errorf("panicking handler produced response %v, want an error", resp.Status)
@@ -276,9 +256,9 @@ func TestHTTPLogsNoRemotes(t *testing.T) {
 
 func TestHTTPFailsOnATakenPort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		both := Services(HTTP(80, http.NotFoundHandler()), HTTP(80, http.NotFoundHandler()))
+		both := backend.Services(backend.HTTP(80, http.NotFoundHandler()), backend.HTTP(80, http.NotFoundHandler()))
 		if err := both.Serve(t.Context(), r.host); !errors.Is(err, streaming.ErrPortInUse) || !strings.Contains(err.Error(), "a port of its own") {
 			t.Errorf("Serve = %v, want ErrPortInUse with a hint", err)
 		}
@@ -306,9 +286,9 @@ func TestHTTPAnswersBeforeTheBody(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newStreamRig(t, 1, nil)
+				r := newRig(t, nil)
 				defer r.stop()
-				stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+				stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 					switch req.URL.Path {
 					case "/take":
 						io.Copy(w, req.Body)
@@ -357,9 +337,9 @@ func TestHTTPAnswersBeforeTheBody(t *testing.T) {
 // accepted before the service was stopped, even if the request arrives afterwards.
 func TestHTTPAnswersAcceptedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "hello") })))
+		stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "hello") })))
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		defer conn.Close()
 		fmt.Fprint(conn, "GET / HTTP/1.1\r\n")
@@ -381,19 +361,19 @@ func TestHTTPAnswersAcceptedConnections(t *testing.T) {
 
 // TestSilentConnectionDelaysShutdownBriefly has a connection that a browser has opened in advance.
 func TestSilentConnectionDelaysShutdownBriefly(t *testing.T) {
-	for limit, want := range map[time.Duration]time.Duration{time.Second: time.Second, 8 * time.Second: 8 * time.Second, time.Minute: firstRequestTimeout - time.Second} {
+	for limit, want := range map[time.Duration]time.Duration{time.Second: time.Second, 8 * time.Second: 8 * time.Second, time.Minute: backend.FirstRequestTimeout - time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newStreamRig(t, 1, nil)
+			r := newRig(t, nil)
 			defer r.stop()
 			ctx, cancel := context.WithCancelCause(t.Context())
 			stopped := make(chan error, 1)
-			go func() { stopped <- HTTP(80, http.NotFoundHandler()).Serve(ctx, r.host) }()
+			go func() { stopped <- backend.HTTP(80, http.NotFoundHandler()).Serve(ctx, r.host) }()
 			synctest.Wait()
 			defer r.dial(r.net.NewRemote(0, false), 80).Close()
 			time.Sleep(time.Second)
 
 			began := time.Now()
-			cancel(&Ending{Limit: limit})
+			cancel(&backend.Ending{Limit: limit})
 			if err := <-stopped; err != nil || (time.Since(began)-want).Abs() > time.Second {
 				t.Errorf("with a limit of %v, Serve = %v after %v, want nil after %v", limit, err, time.Since(began), want)
 			}

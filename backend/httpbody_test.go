@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"bufio"
@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/backend"
 )
 
 // TestEarlyResponseKeepsTheBody checks that a handler that responds first still gets the whole body,
@@ -35,15 +37,15 @@ func TestEarlyResponseKeepsTheBody(t *testing.T) {
 		} {
 			t.Run(fmt.Sprint(name, partSize), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					r := newStreamRig(t, 1, nil)
+					r := newRig(t, nil)
 					defer r.stop()
-					defer r.serve(HTTP(80, respondsFirst))()
+					defer r.serve(backend.HTTP(80, respondsFirst))()
 					conn := r.dial(r.net.NewRemote(0, false), 80)
 					defer conn.Close()
 
 					io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\n"+framing.header+"\r\n\r\n")
 					for range parts {
-						time.Sleep(2 * refusedBodyTimeout)
+						time.Sleep(2 * backend.RefusedBodyTimeout)
 						io.WriteString(conn, framing.part)
 					}
 					io.WriteString(conn, framing.end)
@@ -64,9 +66,9 @@ func TestEarlyResponseKeepsTheBody(t *testing.T) {
 
 func TestConnectionOutlastsAnUnreadBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		defer r.serve(HTTP(80, http.NotFoundHandler()))()
+		defer r.serve(backend.HTTP(80, http.NotFoundHandler()))()
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		defer conn.Close()
 
@@ -83,7 +85,7 @@ func TestConnectionOutlastsAnUnreadBody(t *testing.T) {
 }
 
 func TestEarlierReadDeadlineApplies(t *testing.T) {
-	for own, want := range map[time.Duration]time.Duration{20 * time.Second: 20 * time.Second, time.Hour: bodyStallTimeout} {
+	for own, want := range map[time.Duration]time.Duration{20 * time.Second: 20 * time.Second, time.Hour: backend.BodyStallTimeout} {
 		withRequest(t, halfPost, func(w http.ResponseWriter, r *http.Request) {
 			began := time.Now()
 			http.NewResponseController(w).SetReadDeadline(began.Add(own))
@@ -130,39 +132,36 @@ const chunkedPost = "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\
 
 // TestReadAheadKeepsTheBody has a handler that reads long after it has responded.
 func TestReadAheadKeepsTheBody(t *testing.T) {
-	for _, size := range []int{100, 2 * maxReadAhead} {
+	for _, size := range []int{100, 2 * backend.MaxReadAhead} {
 		data := seeded(size)
 		withRequest(t, fmt.Sprintf("%s%x\r\n%s\r\n0\r\n\r\n", chunkedPost, size, data), func(w http.ResponseWriter, r *http.Request) {
 			writeRow(w)
-			time.Sleep(2 * bodyStallTimeout)
+			time.Sleep(2 * backend.BodyStallTimeout)
 
-			body := r.Body.(*requestBody)
-			body.mu.Lock()
-			if held := body.ahead.Len(); held == 0 || held > maxReadAhead+smallBody {
+			if held := backend.ReadAhead(r.Body); held == 0 || held > backend.MaxReadAhead+backend.SmallBody {
 				fmt.Fprint(w, " bytes read ahead: ", held)
 			}
-			body.mu.Unlock()
-			io.Copy(w, body)
+			io.Copy(w, r.Body)
 		}, wantPage("row"+string(data)))
 	}
 }
 
 // TestReadAheadEndsWithItsHandler checks that a body that never ends keeps neither its connection nor its memory.
 func TestReadAheadEndsWithItsHandler(t *testing.T) {
-	bodies := make(chan *requestBody, 1)
-	withRequest(t, chunkedPost+"ffff\r\n"+strings.Repeat("x", 4*smallBody), func(w http.ResponseWriter, r *http.Request) {
-		bodies <- r.Body.(*requestBody)
+	bodies := make(chan io.Reader, 1)
+	withRequest(t, chunkedPost+"ffff\r\n"+strings.Repeat("x", 4*backend.SmallBody), func(w http.ResponseWriter, r *http.Request) {
+		bodies <- r.Body
 		writeRow(w)
 		time.Sleep(time.Minute)
 	}, func(t *testing.T, conn net.Conn) {
 		wantPage("row")(t, conn)
-		conn.SetDeadline(time.Now().Add(2 * refusedBodyTimeout))
+		conn.SetDeadline(time.Now().Add(2 * backend.RefusedBodyTimeout))
 		if _, err := io.ReadAll(conn); err != nil {
 			t.Errorf("read after the response = %v, want the connection's end", err)
 		}
 	})
 
-	if (<-bodies).isLarge {
+	if backend.CountsAsLarge(<-bodies) {
 		t.Error("the body still counts in largeReadAheads")
 	}
 }

@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"bufio"
@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -22,9 +23,9 @@ type sendFunc func(request string, header ...string) string
 // withHandler serves h with HTTP alone.
 func withHandler(t *testing.T, h http.Handler, visit func(*testing.T, sendFunc)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		defer r.serve(HTTP(80, h))()
+		defer r.serve(backend.HTTP(80, h))()
 		remote := r.net.NewRemote(0, false)
 
 		visit(t, func(request string, header ...string) string {

@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"bufio"
@@ -10,15 +10,16 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/test/testkit"
 )
 
 // withRequest sends a request to a handler in virtual time, and passes the visitor's stream to visit.
 func withRequest(t *testing.T, request string, h http.HandlerFunc, visit func(*testing.T, net.Conn)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		defer r.serve(HTTP(80, h))()
+		defer r.serve(backend.HTTP(80, h))()
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		defer conn.Close()
 
@@ -86,7 +87,7 @@ func TestOnlyWholeResponsesEndNormally(t *testing.T) {
 
 // A listenerNode is a Node whose only port is open already.
 type listenerNode struct {
-	Node
+	backend.Node
 	ln net.Listener
 }
 
@@ -94,14 +95,14 @@ func (n listenerNode) Listen(uint16) (net.Listener, error) { return n.ln, nil }
 
 // TestEndOfServiceResetsResponses has a handler that returns when it is canceled.
 func TestEndOfServiceResetsResponses(t *testing.T) {
-	feed := HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	feed := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		writeRow(w)
 		<-r.Context().Done()
 	}))
 	for _, protocol := range []string{"HTTP/1.0", "HTTP/1.1"} {
 		for _, losesPort := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
-				r := newStreamRig(t, 1, nil)
+				r := newRig(t, nil)
 				defer r.stop()
 				ln := testkit.Must(r.host.Listen(80))
 				ctx, stop := context.WithTimeout(t.Context(), time.Minute)

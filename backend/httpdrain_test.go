@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"io"
@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/host"
 	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/internal/syncs"
 	"github.com/onelease/onelease/test/testkit/panictest"
@@ -21,9 +23,9 @@ func TestHijackedConnectionsDrain(t *testing.T) {
 		for _, leavesAfter := range []time.Duration{10 * time.Second, time.Hour} {
 			t.Run(name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					r := newStreamRig(t, 1, nil)
+					r := newRig(t, nil)
 					defer r.stop()
-					stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 						conn, _, _ := http.NewResponseController(w).Hijack()
 						run(func() {
 							io.Copy(conn, conn)
@@ -63,10 +65,10 @@ func isEchoed(conn net.Conn) bool {
 
 func TestHandlerLearnsOfDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		stop := r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-			<-Draining(req.Context())
+		stop := r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			<-backend.Draining(req.Context())
 			io.WriteString(w, "goodbye")
 		})))
 		conn := r.dial(r.net.NewRemote(0, false), 80)
@@ -84,10 +86,10 @@ func TestHandlerLearnsOfDrain(t *testing.T) {
 
 func TestHTTPRequiresAMinimumRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
 		failedAfter := make(chan time.Duration, 1)
-		defer r.serve(HTTP(80, http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+		defer r.serve(backend.HTTP(80, http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
 			began := time.Now()
 			io.Copy(io.Discard, req.Body)
 			failedAfter <- time.Since(began)
@@ -96,10 +98,10 @@ func TestHTTPRequiresAMinimumRate(t *testing.T) {
 		defer conn.Close()
 		io.WriteString(conn, "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n")
 		for len(failedAfter) == 0 {
-			conn.Write(make([]byte, minBodyRate/2))
+			conn.Write(make([]byte, backend.MinBodyRate/2))
 			time.Sleep(time.Second)
 		}
-		if got, want := <-failedAfter, 2*bodyStallTimeout; (got - want).Abs() > 5*time.Second {
+		if got, want := <-failedAfter, 2*backend.BodyStallTimeout; (got - want).Abs() > 5*time.Second {
 			t.Errorf("a body at half the minimum rate failed after %v, want %v", got, want)
 		}
 	})
@@ -107,9 +109,9 @@ func TestHTTPRequiresAMinimumRate(t *testing.T) {
 
 func TestHTTPCountsRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		defer r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		defer r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 			switch req.URL.Path {
 			case "/slow":
 				w.WriteHeader(http.StatusEarlyHints)
@@ -132,7 +134,7 @@ func TestHTTPCountsRequests(t *testing.T) {
 		if s.ByClass != [5]uint64{0, 2, 0, 1, 1} || s.Latency != 2*time.Second || s.Median != 0 || s.P95 != 2*time.Second {
 			t.Errorf("stats = %+v, want two 2xx, a 4xx and a 5xx, of which one took 2s", s)
 		}
-		if s.Within[4] != (LatencyCount{time.Second, 3}) || s.Within[5] != (LatencyCount{3 * time.Second, 4}) {
+		if s.Within[4] != (host.LatencyCount{Limit: time.Second, Count: 3}) || s.Within[5] != (host.LatencyCount{Limit: 3 * time.Second, Count: 4}) {
 			t.Errorf("histogram = %v, want 3 within 1s and 4 within 3s", s.Within)
 		}
 	})
@@ -140,17 +142,17 @@ func TestHTTPCountsRequests(t *testing.T) {
 
 func TestDrainingFollowsDuty(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, func(c *Config) { c.Failover = true })
+		r := newRig(t, func(c *host.Config) { c.Failover = true })
 		defer r.stop()
-		signal := newDrainSignal(t.Context(), t.Context(), r.host)
+		update := backend.WatchDraining(t.Context(), r.host)
 		for range 2 {
-			draining := signal.update()
+			draining := update()
 			time.Sleep(time.Minute)
 			if syncs.IsClosed(draining) {
 				t.Fatal("Draining is closed while the machine is in service")
 			}
 			r.host.SetDrained(true)
-			time.Sleep(2 * dutyPollInterval)
+			time.Sleep(2 * backend.DutyPollInterval)
 			if !syncs.IsClosed(draining) {
 				t.Fatal("Draining is open after a drain")
 			}

@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"errors"
@@ -9,7 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/host"
 	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
@@ -22,18 +24,18 @@ func TestHealthFollowsResponses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newStreamRig(t, 1, func(c *Config) { c.Failover = true })
+				r := newRig(t, func(c *host.Config) { c.Failover = true })
 				defer r.stop()
 				var broken atomic.Bool
-				defer r.serve(HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				defer r.serve(backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					if broken.Load() || r.URL.Path == "/broken" {
 						fault(w, r)
 					}
-					io.WriteString(w, RemoteOf(r.Context()).Hash.Base32())
+					io.WriteString(w, backend.RemoteOf(r.Context()).Hash.Base32())
 				})))()
 				visit := func(path string) error {
 					conn := r.dial(r.net.NewRemote(0, false), 80)
-					defer Reset(conn)
+					defer backend.Reset(conn)
 					io.WriteString(conn, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n")
 					time.Sleep(15 * time.Second)
 					return r.host.Health()
@@ -50,7 +52,7 @@ func TestHealthFollowsResponses(t *testing.T) {
 				if err := visit("/page"); err == nil || errors.Is(err, healthcheck.ErrBusy) != (name == "hang") {
 					t.Errorf("health while all pages fail = %v, want an error that is ErrBusy only for a hang", err)
 				}
-				ReportPortHealth(r.host, 80, nil)
+				backend.ReportPortHealth(r.host, 80, nil)
 				if r.host.Health() == nil {
 					t.Error("the Service's own report has cleared the failure of its pages")
 				}

@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/graceful"
 )
 
@@ -34,10 +35,10 @@ func TestHandlersAtAStop(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			defer time.Sleep(time.Hour)
-			r := newStreamRig(t, 1, nil)
+			r := newRig(t, nil)
 			defer r.stop()
 			handler := http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-				<-Draining(req.Context())
+				<-backend.Draining(req.Context())
 				time.Sleep(test.answersAt)
 				io.WriteString(w, "begun")
 				w.(http.Flusher).Flush()
@@ -48,13 +49,13 @@ func TestHandlersAtAStop(t *testing.T) {
 			ctx, outcome := graceful.Watch(ctx)
 			outcome.SetDrainLimit(test.drainLimit)
 			served := make(chan error)
-			go func() { served <- HTTP(80, handler).Serve(ctx, r.host) }()
+			go func() { served <- backend.HTTP(80, handler).Serve(ctx, r.host) }()
 			synctest.Wait()
 			io.WriteString(r.dial(r.net.NewRemote(0, false), 80), "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 			time.Sleep(time.Second)
 
 			began := time.Now()
-			cancel(&Ending{Limit: graceful.PauseLimit})
+			cancel(&backend.Ending{Limit: graceful.PauseLimit})
 			unclean := outcome.Err(<-served)
 			if took := time.Since(began); took != test.took || (unclean != nil) != test.isAbandoned {
 				t.Errorf("%s: the stop took %v with the result %v; want %v, and unclean: %v", test.name, took, unclean, test.took, test.isAbandoned)
@@ -65,8 +66,8 @@ func TestHandlersAtAStop(t *testing.T) {
 
 func TestServicesKeepALateFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		returning := func(delay time.Duration, err error) Service {
-			return ServiceFunc(func(context.Context, Node) error {
+		returning := func(delay time.Duration, err error) backend.Service {
+			return backend.ServiceFunc(func(context.Context, backend.Node) error {
 				time.Sleep(delay)
 				return err
 			})
@@ -75,10 +76,10 @@ func TestServicesKeepALateFailure(t *testing.T) {
 		cancel()
 		stopped := returning(0, context.DeadlineExceeded)
 
-		if err := Services(stopped, returning(time.Second, context.Canceled)).Serve(ctx, nil); !graceful.OnlyReportsStop(ctx, err) {
+		if err := backend.Services(stopped, returning(time.Second, context.Canceled)).Serve(ctx, nil); !graceful.OnlyReportsStop(ctx, err) {
 			t.Errorf("Serve = %v, want an error that only reports the stop", err)
 		}
-		err := Services(stopped, returning(time.Second, errors.New("cannot save"))).Serve(ctx, nil)
+		err := backend.Services(stopped, returning(time.Second, errors.New("cannot save"))).Serve(ctx, nil)
 		if graceful.OnlyReportsStop(ctx, err) || !strings.Contains(err.Error(), "2 of 2: cannot save") {
 			t.Errorf("Serve = %v, want the failed save", err)
 		}

@@ -81,10 +81,11 @@ func TestLinkedSaveOutlastsItsPorts(t *testing.T) {
 			service := backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
 				file := testkit.Must(backend.StateDirectory(ctx)) + "/notes"
 				context.AfterFunc(ctx, func() {
+					time.Sleep(s / 2) // a look at the limit must not fall between a write and the correction of its time
 					for range test.writes / s {
-						time.Sleep(s)
 						testkit.WriteFile(t, file, "", 0o600)
 						os.Chtimes(file, time.Now(), time.Now()) // the kernel does not know virtual time
+						time.Sleep(s)
 					}
 				})
 				return http.Serve(testkit.Must(node.Listen(0)), http.NotFoundHandler())

@@ -1,4 +1,4 @@
-package backend
+package backend_test
 
 import (
 	"bytes"
@@ -12,20 +12,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/backendtest"
+	"github.com/onelease/onelease/backend/host"
 	"github.com/onelease/onelease/i2p/streaming"
 )
-
-// serve runs a service on r's Host. stop cancels its context and returns its error.
-func (r *rig) serve(s Service) (stop func() error) {
-	ctx, cancel := context.WithCancel(r.t.Context())
-	done := make(chan error, 1)
-	go func() { done <- s.Serve(ctx, r.host) }()
-	synctest.Wait()
-	return func() error {
-		cancel()
-		return <-done
-	}
-}
 
 // sayHello accepts streams and writes "hello" to each.
 func sayHello(_ context.Context, ln net.Listener) error {
@@ -53,10 +44,10 @@ func echoPackets(_ context.Context, conn net.PacketConn) error {
 
 func TestServicesShareADestination(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
-		done := ServiceFunc(func(context.Context, Node) error { return nil })
-		stop := r.serve(Services(Listener(80, sayHello), done, Packets(Datagram, 7, echoPackets)))
+		done := backend.ServiceFunc(func(context.Context, backend.Node) error { return nil })
+		stop := r.serve(backend.Services(backend.Listener(80, sayHello), done, backend.Packets(backend.Datagram, 7, echoPackets)))
 		remote := r.net.NewRemote(0, false)
 		conn, err := remote.Stack.Dial(t.Context(), streaming.NewRemote(r.keys.Destination), 0, 80)
 		if err != nil {
@@ -66,14 +57,15 @@ func TestServicesShareADestination(t *testing.T) {
 			t.Errorf("read %q, %v; want hello", got, err)
 		}
 		conn.Close()
-		r.deliverFrom(0, r.remote()) // a datagram to port 7
+		r.frontend.Deliver(backendtest.NewRemote(t, r.keys.Destination).Datagram(7, "here"))
+		synctest.Wait()
 		if s := r.host.Stats(); s.Frontends[0].Out == 0 || s.Unclaimed != 0 {
 			t.Errorf("stats = %+v, want packets sent and none unclaimed", s)
 		}
 		if err := stop(); err != nil {
 			t.Errorf("Serve after cancellation = %v, want nil", err)
 		}
-		if err := r.serve(Listener(80, sayHello))(); err != nil {
+		if err := r.serve(backend.Listener(80, sayHello))(); err != nil {
 			t.Errorf("second service on the same port = %v, want the port free again", err)
 		}
 	})
@@ -81,25 +73,25 @@ func TestServicesShareADestination(t *testing.T) {
 
 func TestServicesEndTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
 		broken := errors.New("broken")
-		fails := ServiceFunc(func(ctx context.Context, _ Node) error {
+		fails := backend.ServiceFunc(func(ctx context.Context, _ backend.Node) error {
 			time.Sleep(time.Minute)
 			return broken
 		})
 		for name, test := range map[string]struct {
-			service Service
+			service backend.Service
 			want    error
 		}{
-			"one fails":     {Services(Listener(80, sayHello), fails, Packets(Raw, 1, echoPackets)), broken},
-			"same port":     {Services(Listener(80, sayHello), Listener(80, sayHello)), streaming.ErrPortInUse},
-			"same kind":     {Services(Packets(Raw, 1, echoPackets), Packets(Raw, 1, echoPackets)), ErrPortInUse},
-			"all are done":  {Services(ServiceFunc(func(context.Context, Node) error { return nil })), nil},
-			"no services":   {Services(), nil},
-			"serve returns": {Listener(80, func(context.Context, net.Listener) error { return nil }), nil},
-			"serve fails":   {Listener(80, func(context.Context, net.Listener) error { return broken }), broken},
-			"its own ErrClosed": {Packets(Raw, 1, func(context.Context, net.PacketConn) error {
+			"one fails":     {backend.Services(backend.Listener(80, sayHello), fails, backend.Packets(backend.Raw, 1, echoPackets)), broken},
+			"same port":     {backend.Services(backend.Listener(80, sayHello), backend.Listener(80, sayHello)), streaming.ErrPortInUse},
+			"same kind":     {backend.Services(backend.Packets(backend.Raw, 1, echoPackets), backend.Packets(backend.Raw, 1, echoPackets)), backend.ErrPortInUse},
+			"all are done":  {backend.Services(backend.ServiceFunc(func(context.Context, backend.Node) error { return nil })), nil},
+			"no services":   {backend.Services(), nil},
+			"serve returns": {backend.Listener(80, func(context.Context, net.Listener) error { return nil }), nil},
+			"serve fails":   {backend.Listener(80, func(context.Context, net.Listener) error { return broken }), broken},
+			"its own ErrClosed": {backend.Packets(backend.Raw, 1, func(context.Context, net.PacketConn) error {
 				return net.ErrClosed
 			}), net.ErrClosed},
 		} {
@@ -114,23 +106,23 @@ func TestServicesEndTogether(t *testing.T) {
 // if the service has already closed the stream when Run is canceled.
 func TestSlowResponseArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := makeRig(t, 1, nil).withNet()
+		r := makeRig(t, nil)
 		defer r.stop()
 		want := seeded(3 << 20) // more than both ends buffer
 		written := make(chan bool)
-		service := HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		service := backend.HTTP(80, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Write(want)
 			close(written)
 		}))
 		ctx, cancel := context.WithCancelCause(t.Context())
 		done := make(chan error, 1)
-		go func() { done <- Run(ctx, r.host, service) }()
+		go func() { done <- host.Run(ctx, r.host, service) }()
 		synctest.Wait()
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		io.WriteString(conn, "GET / HTTP/1.0\r\n\r\n")
 		go func() {
 			<-written
-			cancel(&Ending{Limit: 5 * time.Minute})
+			cancel(&backend.Ending{Limit: 5 * time.Minute})
 		}()
 		var got []byte
 		var err error
@@ -152,22 +144,22 @@ func TestSlowResponseArrives(t *testing.T) {
 // TestTimeToEnd checks that an Ending limits how long requests in flight may take.
 func TestTimeToEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newStreamRig(t, 1, nil)
+		r := newRig(t, nil)
 		defer r.stop()
 		begun := make(chan bool)
-		service := HTTP(80, http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+		service := backend.HTTP(80, http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
 			close(begun)
 			<-req.Context().Done()
 		}))
 		ctx, cancel := context.WithCancelCause(t.Context())
 		done := make(chan error, 1)
-		go func() { done <- Services(service).Serve(ctx, r.host) }()
+		go func() { done <- backend.Services(service).Serve(ctx, r.host) }()
 		synctest.Wait()
 		conn := r.dial(r.net.NewRemote(0, false), 80)
 		io.WriteString(conn, "GET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		<-begun
 		canceledAt := time.Now()
-		cancel(&Ending{Limit: 5 * time.Minute})
+		cancel(&backend.Ending{Limit: 5 * time.Minute})
 		if err := <-done; err == nil || time.Since(canceledAt) != 5*time.Minute {
 			t.Errorf("Serve returned after %v with %v, want an error after 5m", time.Since(canceledAt), err)
 		}
@@ -189,7 +181,7 @@ func TestDuration(t *testing.T) {
 		"250ms":  {250 * time.Millisecond, "250ms"},
 		"0":      {0, "0s"},
 	} {
-		var d Duration
+		var d backend.Duration
 		if err := d.UnmarshalText([]byte(text)); err != nil || time.Duration(d) != want.d {
 			t.Errorf("UnmarshalText(%q) = %v, %v; want %v", text, time.Duration(d), err, want.d)
 		}
@@ -198,7 +190,7 @@ func TestDuration(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "30", "-5s", "5 minutes", "soon"} {
-		d := Duration(7)
+		d := backend.Duration(7)
 		if err := d.UnmarshalText([]byte(text)); err == nil || d != 7 {
 			t.Errorf("UnmarshalText(%q) = %v, %v; want an error and the value unchanged", text, d, err)
 		}
@@ -206,7 +198,7 @@ func TestDuration(t *testing.T) {
 }
 
 func TestDurationCheck(t *testing.T) {
-	for d, ok := range map[Duration]bool{0: true, Duration(time.Millisecond): true, 30: false, -1: false} {
+	for d, ok := range map[backend.Duration]bool{0: true, backend.Duration(time.Millisecond): true, 30: false, -1: false} {
 		if err := d.Check(); (err == nil) != ok {
 			t.Errorf("Duration(%v).Check() = %v, want valid = %v", d, err, ok)
 		}
@@ -215,7 +207,7 @@ func TestDurationCheck(t *testing.T) {
 
 func TestSize(t *testing.T) {
 	for text, want := range map[string]struct {
-		s    Size
+		s    backend.Size
 		text string
 	}{
 		"64KiB":               {64 << 10, "64KiB"},
@@ -228,7 +220,7 @@ func TestSize(t *testing.T) {
 		"0":                   {0, "0B"},
 		"9223372036854775807": {math.MaxInt64, "9223372036854775807B"},
 	} {
-		var s Size
+		var s backend.Size
 		if err := s.UnmarshalText([]byte(text)); err != nil || s != want.s {
 			t.Errorf("UnmarshalText(%q) = %d, %v; want %d", text, int64(s), err, int64(want.s))
 		}
@@ -237,26 +229,26 @@ func TestSize(t *testing.T) {
 		}
 	}
 	for _, text := range []string{"", "MB", "-1", "1.5GiB", "10 elephants", "10MiBi", "9223372036854775808", "9TiB9", "9999999TiB"} {
-		s := Size(7)
-		if err := s.UnmarshalText([]byte(text)); !errors.Is(err, errSize) || s != 7 {
+		s := backend.Size(7)
+		if err := s.UnmarshalText([]byte(text)); !errors.Is(err, backend.ErrSize) || s != 7 {
 			t.Errorf("UnmarshalText(%q) = %d, %v; want errSize and the value unchanged", text, int64(s), err)
 		}
 	}
 }
 
 func TestKindText(t *testing.T) {
-	for _, k := range []Kind{Raw, Datagram, Datagram2, Datagram3, UDP} {
+	for _, k := range []backend.Kind{backend.Raw, backend.Datagram, backend.Datagram2, backend.Datagram3, backend.UDP} {
 		text, err := k.MarshalText()
-		var got Kind
+		var got backend.Kind
 		if err != nil || got.UnmarshalText(text) != nil || got != k {
 			t.Errorf("%v marshals to %q, %v, and unmarshals to %v; want a round trip", k, text, err, got)
 		}
 	}
-	var k Kind
+	var k backend.Kind
 	if err := k.UnmarshalText([]byte("datagram4")); err == nil {
 		t.Errorf("UnmarshalText(datagram4) = %v, want an error", k)
 	}
-	if text, err := Kind(3).MarshalText(); err == nil {
+	if text, err := backend.Kind(3).MarshalText(); err == nil {
 		t.Errorf("Kind(3).MarshalText() = %q, want an error", text)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 )
 
-// Credentials are backend.Credentials that a test controls. They start without a delegation.
+// Credentials are host.Credentials that a test controls. They start without a delegation.
 type Credentials struct {
 	t    testing.TB
 	keys *i2p.Keys
@@ -50,14 +50,14 @@ func (c *Credentials) Set(o *datagram.Origin) {
 	c.changed = make(chan struct{})
 }
 
-// Origin implements backend.Credentials.
+// Origin implements host.Credentials.
 func (c *Credentials) Origin() *datagram.Origin {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.origin
 }
 
-// Changed implements backend.Credentials.
+// Changed implements host.Credentials.
 func (c *Credentials) Changed() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()

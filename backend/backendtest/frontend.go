@@ -3,8 +3,8 @@
 //	keys, _ := i2p.GenerateKeys()
 //	f := backendtest.NewFrontend(keys.Destination)
 //	defer f.Close()
-//	host, _ := backend.NewHost(backend.Config{
-//		Frontends: []backend.Frontend{{Name: "f", Dial: f.Dial}},
+//	host, _ := host.NewHost(host.Config{
+//		Frontends: []host.Frontend{{Name: "f", Dial: f.Dial}},
 //	})
 //	f.Deliver(packet)      // as if the router had received it
 //	sent := f.Sent()       // the packets sent to the router
@@ -73,7 +73,7 @@ func newFrontend(dest i2p.Destination, cfg sam.ServerConfig) *Frontend {
 	return f
 }
 
-// Dial connects to the Frontend. Use it as backend.Frontend.Dial.
+// Dial connects to the Frontend. Use it as host.Frontend.Dial.
 func (f *Frontend) Dial(context.Context) (net.Conn, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -50,7 +50,7 @@ func (r *StreamRemote) Send(_ *streaming.Remote, fromPort, toPort uint16, packet
 // Heard implements streaming.Link.
 func (r *StreamRemote) Heard(*streaming.Remote, any) {}
 
-// A HostRemote is a Destination with its own Frontend. Attach a backend.Host to that Frontend to
+// A HostRemote is a Destination with its own Frontend. Attach a host.Host to that Frontend to
 // get a peer with streams and all kinds of datagrams.
 type HostRemote struct {
 	*peer

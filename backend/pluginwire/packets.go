@@ -18,7 +18,7 @@ const (
 	// packetBatch is the size of the read buffer. It must hold a whole frame.
 	packetBatch = 128 << 10
 	// packetQueue is the maximum number of bytes queued for a slow peer. It matches
-	// backend.Config.ReceiveBuffer.
+	// host.Config.ReceiveBuffer.
 	packetQueue = 1 << 20
 	// flushTimeout limits how long Close waits for queued packets to be written.
 	flushTimeout = time.Second

@@ -18,7 +18,7 @@ import (
 const additionTimeout = 15 * time.Second
 
 // orderAdditions returns when the machine may start all sites of a revision that has just been confirmed.
-func (h *host) orderAdditions(ctx context.Context, next *Config, isFirst bool) error {
+func (h *adopter) orderAdditions(ctx context.Context, next *Config, isFirst bool) error {
 	added := slices.DeleteFunc(slices.Clone(next.sites()), func(cfg SiteConfig) bool { return h.runningSite(cfg.Name) != nil })
 	isUnknown := func(cfg SiteConfig) bool { return !h.machine.HasSite(cfg.Called()) }
 	for _, cfg := range added {
@@ -46,7 +46,7 @@ func (h *host) orderAdditions(ctx context.Context, next *Config, isFirst bool) e
 	return nil
 }
 
-func (h *host) addToCluster(ctx context.Context, next *Config, cfg SiteConfig) error {
+func (h *adopter) addToCluster(ctx context.Context, next *Config, cfg SiteConfig) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	s := &Site{name: cfg.Name, dir: SiteDir(next.Dir, cfg.Name), cfg: cfg}

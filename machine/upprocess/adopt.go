@@ -22,7 +22,7 @@ import (
 
 // Adopt implements rollout.Host. It is a reload, followed by what a reload refuses: the restart of sites whose
 // other settings have changed, and privacy. On trial, the old services keep running until the next call.
-func (h *host) Adopt(ctx context.Context, r *revision.Installed, how rollout.Terms) error {
+func (h *adopter) Adopt(ctx context.Context, r *revision.Installed, how rollout.Terms) error {
 	h.changeMu.Lock()
 	defer h.changeMu.Unlock()
 	if h.finished || h.ctx.Err() != nil {
@@ -59,7 +59,7 @@ func (h *host) Adopt(ctx context.Context, r *revision.Installed, how rollout.Ter
 }
 
 // try runs the trial of next, without anything that a revert could not undo.
-func (h *host) try(ctx context.Context, next *Config, terms serviceset.Terms) error {
+func (h *adopter) try(ctx context.Context, next *Config, terms serviceset.Terms) error {
 	h.awaitChangingSites(ctx, next)
 	added := h.newSites(next)
 	wanted := h.reversible(next, added)
@@ -87,13 +87,13 @@ func (h *host) try(ctx context.Context, next *Config, terms serviceset.Terms) er
 }
 
 // releasesData reports whether a running site would release a plugin that has data.
-func (h *host) releasesData(next SiteConfig) bool {
+func (h *adopter) releasesData(next SiteConfig) bool {
 	s := h.runningSite(next.Name)
 	return s != nil && len(s.set.Releases(next.Services)) > 0
 }
 
 // withoutPostponed returns a postponed site with its running services. Only a service sam that needs a restart is new.
-func (h *host) withoutPostponed(next SiteConfig) SiteConfig {
+func (h *adopter) withoutPostponed(next SiteConfig) SiteConfig {
 	s := h.runningSite(next.Name)
 	if s == nil || !slices.Contains(h.postponed, next.Name) {
 		return next
@@ -109,7 +109,7 @@ func (h *host) withoutPostponed(next SiteConfig) SiteConfig {
 
 // awaitChangingSites lets the sites whose services change finish their start, which the previous revision may
 // only just have begun.
-func (h *host) awaitChangingSites(ctx context.Context, next *Config) {
+func (h *adopter) awaitChangingSites(ctx context.Context, next *Config) {
 	var starts sync.WaitGroup
 	for _, cfg := range next.sites() {
 		if s := h.runningSite(cfg.Name); s != nil && !reflect.DeepEqual(s.config().Services, cfg.Services) {
@@ -120,7 +120,7 @@ func (h *host) awaitChangingSites(ctx context.Context, next *Config) {
 }
 
 // settle serves a confirmed revision.
-func (h *host) settle(ctx context.Context, next *Config, how rollout.Terms) error {
+func (h *adopter) settle(ctx context.Context, next *Config, how rollout.Terms) error {
 	if err := h.keepFirstKeys(next); err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func (h *host) settle(ctx context.Context, next *Config, how rollout.Terms) erro
 }
 
 // reach makes the sites match wanted, which is next or the part of it that is on trial.
-func (h *host) reach(ctx context.Context, next, wanted *Config, terms serviceset.Terms) error {
+func (h *adopter) reach(ctx context.Context, next, wanted *Config, terms serviceset.Terms) error {
 	if terms.Force {
 		h.applyLists(wanted)
 	}
@@ -160,7 +160,7 @@ var errReverted = errors.New("the revision was reverted")
 
 // endTrial lets the old services drain if a revision on trial has been confirmed. Otherwise they get their
 // visitors back.
-func (h *host) endTrial(isConfirmed bool) (err error) {
+func (h *adopter) endTrial(isConfirmed bool) (err error) {
 	h.checks = nil
 	h.endRehearsals()
 	for _, s := range h.Sites() {
@@ -186,7 +186,7 @@ func (s *Site) takeOpen() *serviceset.Change {
 
 // reversible returns next without what no revert could undo: privacy, a change of the machines that may have the live
 // copy, and the addition and removal of sites. They wait for the confirmation.
-func (h *host) reversible(next *Config, added []SiteConfig) *Config {
+func (h *adopter) reversible(next *Config, added []SiteConfig) *Config {
 	now := h.config.Load().sites()
 	wanted := next.mapSites(func(cfg SiteConfig) SiteConfig {
 		if i := indexOfSite(now, cfg.Called()); i >= 0 {
@@ -206,7 +206,7 @@ func (h *host) reversible(next *Config, added []SiteConfig) *Config {
 }
 
 // applyLists gives the running sites their new one-at-a-time. Only the end of that setting needs a restart.
-func (h *host) applyLists(next *Config) {
+func (h *adopter) applyLists(next *Config) {
 	for _, cfg := range next.sites() {
 		s := h.runningSite(cfg.Name)
 		if s == nil || s.member == nil || len(cfg.OneAtATime) == 0 {
@@ -229,7 +229,7 @@ func withRemedy(err error) error {
 }
 
 // Health implements rollout.Host.
-func (h *host) Health() error {
+func (h *adopter) Health() error {
 	for _, s := range h.Sites() {
 		if err := s.failure(); err != nil {
 			return err
@@ -254,7 +254,7 @@ func (h *host) Health() error {
 }
 
 // checkLists refuses a list of machines that would move a live copy.
-func (h *host) checkLists(next *Config) error {
+func (h *adopter) checkLists(next *Config) error {
 	for _, cfg := range next.sites() {
 		chosen := h.chosenFor(cfg.Called())
 		if chosen == "" || h.machine.HasLostData(cfg.Called()) {
@@ -268,7 +268,7 @@ func (h *host) checkLists(next *Config) error {
 }
 
 // Withhold implements rollout.Host. The reason counts as busy, which moves no live copy.
-func (h *host) Withhold(reason error) {
+func (h *adopter) Withhold(reason error) {
 	if reason != nil {
 		reason = healthcheck.MarkBusy(reason)
 	}
@@ -278,7 +278,7 @@ func (h *host) Withhold(reason error) {
 }
 
 // silentPrograms returns a line for each program that has not answered as a plugin, also in the sites that a revision adds.
-func (h *host) silentPrograms() (lines []string) {
+func (h *adopter) silentPrograms() (lines []string) {
 	sites := slices.Clone(h.Sites())
 	for s := range h.rehearsing.Range {
 		sites = append(sites, s.(*Site))
@@ -293,7 +293,7 @@ func (h *host) silentPrograms() (lines []string) {
 }
 
 // Data implements rollout.Host.
-func (h *host) Data() (d rollout.Data) {
+func (h *adopter) Data() (d rollout.Data) {
 	d.Pauses = h.silentPrograms()
 	for _, s := range h.Sites() {
 		pauses, copies := s.set.DescribeData()

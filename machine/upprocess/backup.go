@@ -55,7 +55,7 @@ func Backup(ctx context.Context, control string) ([]byte, error) {
 }
 
 // locate finds the plugin of any site whose data is to be backed up or restored.
-func (h *host) locate(name string) (backendprocess.Located, error) {
+func (h *adopter) locate(name string) (backendprocess.Located, error) {
 	if h.agent.Status().Record.Trial.ID != 0 { // it may not have reached this machine yet
 		return backendprocess.Located{}, serviceset.ErrChanging
 	}
@@ -68,7 +68,7 @@ func (h *host) locate(name string) (backendprocess.Located, error) {
 	return backendprocess.Located{Set: s.set, Order: order, Site: s.Name(), Address: s.b32}, nil
 }
 
-func (h *host) backUpData(ctx context.Context, order serviceset.BackupOrder) (*plugindata.Backup, error) {
+func (h *adopter) backUpData(ctx context.Context, order serviceset.BackupOrder) (*plugindata.Backup, error) {
 	at, err := h.locate(order.Service)
 	if err != nil {
 		return nil, err
@@ -78,7 +78,7 @@ func (h *host) backUpData(ctx context.Context, order serviceset.BackupOrder) (*p
 }
 
 // backUpWholeData is like backUpData, but also reports a gap if other machines may have data of the site.
-func (h *host) backUpWholeData(ctx context.Context, order serviceset.BackupOrder) (*plugindata.Backup, error) {
+func (h *adopter) backUpWholeData(ctx context.Context, order serviceset.BackupOrder) (*plugindata.Backup, error) {
 	var doubt error
 	if s, _, err := h.findService(order.Service); err == nil && h.machine != nil && h.chosenFor(s.Name()) == "" {
 		_, doubt = h.survey(ctx).Holder(s.Name(), h.machine.Choice(s.Name()), true)
@@ -92,7 +92,7 @@ func (h *host) backUpWholeData(ctx context.Context, order serviceset.BackupOrder
 }
 
 // relayBackup serves POST /backup/NAME from any machine of the cluster.
-func (h *host) relayBackup(w http.ResponseWriter, r *http.Request) {
+func (h *adopter) relayBackup(w http.ResponseWriter, r *http.Request) {
 	machine := r.PathValue("machine")
 	if h.machine == nil {
 		backendprocess.Answer(w, nil, errors.New("this machine has no cluster"))

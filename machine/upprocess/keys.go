@@ -20,7 +20,7 @@ import (
 var errKeysLost = errors.New("its directory has the state of a Destination but not its keys: name their file with keys, or give a new site a new name")
 
 // checkNewSite returns why a site that is not running could not start, apart from its services.
-func (h *host) checkNewSite(next *Config, candidate *Site) error {
+func (h *adopter) checkNewSite(next *Config, candidate *Site) error {
 	if h.machine != nil {
 		return h.machine.CheckSite(next.machineSites([]*Site{candidate})[0])
 	}
@@ -70,7 +70,7 @@ func (s *Site) checkSameKeys(candidate *Site) error {
 
 // checkNextStart refuses a reload after which a running site would not start again, or would start differently. A
 // running site does not read the files that it has read at its start.
-func (h *host) checkNextStart(ctx context.Context, next *Config) error {
+func (h *adopter) checkNextStart(ctx context.Context, next *Config) error {
 	for _, cfg := range next.sites() {
 		s := h.runningSite(cfg.Name)
 		if s == nil {
@@ -116,7 +116,7 @@ func (p *Process) keepFirstKeys(next *Config) error {
 }
 
 // keyNotes returns what the operator has to know about the keys of a revision's sites.
-func (h *host) keyNotes(next *Config) (notes []string) {
+func (h *adopter) keyNotes(next *Config) (notes []string) {
 	if h.machine != nil && h.machine.LacksFirstKeys(next.keyFiles()) {
 		notes = append(notes, "the first site's keys are copied into the machine's directory, because they encrypt all others")
 	}

@@ -64,7 +64,7 @@ func (c *Config) checkNewSiteName(name string) error {
 
 // checkListedNames refuses a name that next adds to a site's one-at-a-time, unless it is a machine's. The list takes
 // effect only after the trial, so a typo would take the site down. A name that is already listed may be a lost machine's.
-func (h *host) checkListedNames(next *Config) error {
+func (h *adopter) checkListedNames(next *Config) error {
 	members := h.memberNames()
 	if len(members) == 0 {
 		return nil
@@ -87,7 +87,7 @@ func (h *host) checkListedNames(next *Config) error {
 }
 
 // memberNames returns the sorted names of the cluster's machines and separate backends, or none without a cluster.
-func (h *host) memberNames() (names []string) {
+func (h *adopter) memberNames() (names []string) {
 	if h.machine == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (h *host) memberNames() (names []string) {
 }
 
 // checkAddedName checks the name of a site that a reload adds.
-func (h *host) checkAddedName(next *Config, name string) error {
+func (h *adopter) checkAddedName(next *Config, name string) error {
 	if h.machine == nil {
 		return next.checkNewSiteName(name)
 	}

@@ -17,10 +17,12 @@ import (
 // A revision replaces the sites in a machine's own file. An operator who edits those afterwards, perhaps to add an
 // access list, must learn that this has no effect. So each deployment records what the file said at the time.
 
-func (h *host) ownRecordPath() string { return filepath.Join(rollout.Dir(h.cfg.Dir), "own-file.json") }
+func (h *adopter) ownRecordPath() string {
+	return filepath.Join(rollout.Dir(h.cfg.Dir), "own-file.json")
+}
 
 // readOwnFile returns the settings of the sites to which the machine's file gives services.
-func (h *host) readOwnFile() rollout.Settings {
+func (h *adopter) readOwnFile() rollout.Settings {
 	c := Default()
 	if _, err := tomlconf.ReadFile(h.cfg.File, &c); err != nil {
 		return nil // there are only flags, or the next reload reports it
@@ -42,7 +44,7 @@ func (h *host) readOwnFile() rollout.Settings {
 	return all
 }
 
-func (h *host) recordOwnFile() {
+func (h *adopter) recordOwnFile() {
 	h.overridden.Store(nil)
 	content, _ := json.Marshal(h.readOwnFile()) // cannot fail
 	if err := atomicfile.Replace(h.ownRecordPath(), content, 0o600); err != nil {
@@ -51,7 +53,7 @@ func (h *host) recordOwnFile() {
 }
 
 // checkOwnEdits returns an error if the file's copy of a deployed site has changed since recordOwnFile.
-func (h *host) checkOwnEdits() error {
+func (h *adopter) checkOwnEdits() error {
 	r := h.config.Load().revision()
 	if r == nil {
 		return nil
@@ -72,7 +74,7 @@ func (h *host) checkOwnEdits() error {
 
 // checkOwnCaretakers returns an error if the file gives serve-without-majority to a deployed site that lacks it. A table
 // without services is never recorded, so that key would look as if it were in force.
-func (h *host) checkOwnCaretakers(deployed []string) error {
+func (h *adopter) checkOwnCaretakers(deployed []string) error {
 	c := Default()
 	if _, err := tomlconf.ReadFile(h.cfg.File, &c); err != nil {
 		return nil // as in readOwnFile

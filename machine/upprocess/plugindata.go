@@ -125,7 +125,7 @@ func checkRelease(cfg SiteConfig) error {
 }
 
 // planReleases adds the pauses of a site's plugins to the effects of a revision. It fails if a copy would not fit.
-func (h *host) planReleases(e *rollout.Effects, cfg SiteConfig) error {
+func (h *adopter) planReleases(e *rollout.Effects, cfg SiteConfig) error {
 	s := h.runningSite(cfg.Name)
 	if s == nil {
 		return nil
@@ -141,7 +141,7 @@ func (h *host) planReleases(e *rollout.Effects, cfg SiteConfig) error {
 }
 
 // planPlacement adds what the trial of a revision needs of the machine with a site's data.
-func (h *host) planPlacement(e *rollout.Effects, s *Site, next SiteConfig) error {
+func (h *adopter) planPlacement(e *rollout.Effects, s *Site, next SiteConfig) error {
 	if h.machine == nil {
 		return nil
 	}
@@ -169,7 +169,7 @@ func (h *host) planPlacement(e *rollout.Effects, s *Site, next SiteConfig) error
 }
 
 // checkSplitData warns of data on several machines behind I2CP routers, where no machine can be chosen.
-func (h *host) checkSplitData(snap *admin.Snapshot, s *Site) {
+func (h *adopter) checkSplitData(snap *admin.Snapshot, s *Site) {
 	if s.member == nil || h.cfg.hasOwnRouters() {
 		return
 	}

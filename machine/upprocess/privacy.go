@@ -198,7 +198,7 @@ func (s Status) SiteNames() (names []string) {
 var _ assembly.ProtectedPredecessor = (*predecessorSite)(nil)
 
 // makePrivate applies the setting private to the running sites.
-func (h *host) makePrivate(ctx context.Context, next *Config) error {
+func (h *adopter) makePrivate(ctx context.Context, next *Config) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for _, cfg := range next.sites() {
@@ -224,7 +224,7 @@ func (h *host) makePrivate(ctx context.Context, next *Config) error {
 }
 
 // authOf returns how a running site is private, or "".
-func (h *host) authOf(ctx context.Context, s *Site) blind.Auth {
+func (h *adopter) authOf(ctx context.Context, s *Site) blind.Auth {
 	if s.member != nil {
 		return privacy.AuthOf(h.machine.Store().State(), s.member.Destination().Hash())
 	}

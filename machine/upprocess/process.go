@@ -47,7 +47,7 @@ type Process struct {
 	routers routerSet
 	machine *clustermember.Machine // nil without Config.Cluster
 
-	revisions  host
+	revisions  adopter
 	starvation starvation.Detector
 
 	ctx, abort context.Context // Run's contexts; valid once running is closed

@@ -13,7 +13,7 @@ import (
 // This file finds the protections that a revision ends, or seems to add but does not.
 
 // ignoredClients returns a loss if the file of clients has changed, because a site reads it only once.
-func (h *host) ignoredClients(ctx context.Context, prev, next SiteConfig) []safeguard.Loss {
+func (h *adopter) ignoredClients(ctx context.Context, prev, next SiteConfig) []safeguard.Loss {
 	s := h.runningSite(next.Name)
 	if s == nil || next.Clients == "" || !h.authOf(ctx, s).HasClients() {
 		return nil
@@ -32,7 +32,7 @@ func (h *host) ignoredClients(ctx context.Context, prev, next SiteConfig) []safe
 }
 
 // gains returns the protections that each machine must add by itself, with the machines that serve the site.
-func (h *host) gains(prev, next SiteConfig) (all []rollout.Gain) {
+func (h *adopter) gains(prev, next SiteConfig) (all []rollout.Gain) {
 	s := h.runningSite(next.Name)
 	if s == nil || s.member == nil {
 		return nil

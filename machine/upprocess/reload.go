@@ -27,7 +27,7 @@ var errStopping = errors.New("the process is stopping")
 // part is changed.
 type reload struct {
 	terms     serviceset.Terms
-	postponed []string // as in host
+	postponed []string // as in adopter
 	// defersRestarts lets a running site keep the settings that only a restart could change. A site may stop at any
 	// time, so the step that decides whether it is kept or started also decides that.
 	defersRestarts bool

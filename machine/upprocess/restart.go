@@ -47,7 +47,7 @@ func (s *Site) restartReasons(next SiteConfig) []string {
 }
 
 // planStarts lists the sites that a reload alone does not bring to the wanted state, or that need a trial.
-func (h *host) planStarts(ctx context.Context, wanted *Config, terms serviceset.Terms) (all []start) {
+func (h *adopter) planStarts(ctx context.Context, wanted *Config, terms serviceset.Terms) (all []start) {
 	for _, cfg := range wanted.sites() {
 		s := h.runningSite(cfg.Name)
 		switch {
@@ -83,7 +83,7 @@ func (p *Process) drainingSite(name string) *Site {
 }
 
 // approach is a reload that leaves out what needs a restart, and the sites that are still draining.
-func (h *host) approach(ctx context.Context, wanted *Config, terms serviceset.Terms) error {
+func (h *adopter) approach(ctx context.Context, wanted *Config, terms serviceset.Terms) error {
 	now := wanted.withoutSites(func(cfg SiteConfig) bool { return h.drainingSite(cfg.Name) != nil })
 	return h.reload(ctx, &reload{terms: terms, postponed: h.postponed, defersRestarts: true}, now)
 }
@@ -100,7 +100,7 @@ func (s *Site) attainable(wanted SiteConfig) SiteConfig {
 }
 
 // runStarts stops the old sites, and starts each again as soon as it has stopped. It returns at the first failure.
-func (h *host) runStarts(ctx context.Context, starts []start, wanted *Config, terms serviceset.Terms) error {
+func (h *adopter) runStarts(ctx context.Context, starts []start, wanted *Config, terms serviceset.Terms) error {
 	for _, st := range starts {
 		if st.old != nil {
 			st.old.stopForRestart()
@@ -147,7 +147,7 @@ func (s *Site) stopForRestart() {
 	s.stop()
 }
 
-func (h *host) awaitStop(ctx context.Context, s *Site) error {
+func (h *adopter) awaitStop(ctx context.Context, s *Site) error {
 	select {
 	case <-s.done:
 	case <-ctx.Done():
@@ -167,7 +167,7 @@ const (
 
 // prove runs the trial of a site that has been started, and waits until one that was ready is so again. It returns
 // a function that reports later failures.
-func (h *host) prove(ctx context.Context, st start, terms serviceset.Terms) (_ func() error, err error) {
+func (h *adopter) prove(ctx context.Context, st start, terms serviceset.Terms) (_ func() error, err error) {
 	at := slices.IndexFunc(h.Sites(), func(s *Site) bool { return s.name == st.name })
 	if at < 0 {
 		return nil, errStopping

@@ -20,8 +20,8 @@ import (
 	"github.com/onelease/onelease/monitor/rolestatus"
 )
 
-// A host is a Process as its rollout.Agent sees it.
-type host struct {
+// An adopter is a Process as its rollout.Agent sees it.
+type adopter struct {
 	*Process
 	agent *rollout.Agent
 
@@ -88,7 +88,7 @@ func (p *Process) openRevisions(ctx context.Context) (err error) {
 }
 
 // run runs the Agent until ctx is canceled. It continues while the sites drain, since the machine may lead.
-func (h *host) run(ctx context.Context) (wait func()) {
+func (h *adopter) run(ctx context.Context) (wait func()) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() {
 		h.agent.Run(ctx)
@@ -102,7 +102,7 @@ func (h *host) run(ctx context.Context) (wait func()) {
 
 // watch adds the checks of revisions and drift, and each machine's revision to overview, which may be nil. It
 // returns the status that they are from.
-func (h *host) watch(snap *admin.Snapshot, overview *rolestatus.Overview) rollout.Status {
+func (h *adopter) watch(snap *admin.Snapshot, overview *rolestatus.Overview) rollout.Status {
 	status := h.agent.Status()
 	text, ok := status.Check()
 	switch {
@@ -164,7 +164,7 @@ type Paths struct {
 	Follows bool   `json:"follows"`
 }
 
-func (h *host) servePaths(w http.ResponseWriter, _ *http.Request) {
+func (h *adopter) servePaths(w http.ResponseWriter, _ *http.Request) {
 	c := h.config.Load()
 	paths := Paths{
 		File:      absolute(c.File),
@@ -204,4 +204,4 @@ func AskPaths(ctx context.Context, control string) (paths Paths, err error) {
 	return paths, err
 }
 
-var _ rollout.Host = (*host)(nil)
+var _ rollout.Host = (*adopter)(nil)

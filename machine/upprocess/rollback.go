@@ -17,7 +17,7 @@ import (
 // This file finds out whether a revision would bring an earlier version back.
 
 // planReturn adds what a command needs to refuse a rollback from now to next.
-func (h *host) planReturn(ctx context.Context, e *rollout.Effects, now, next *Config) {
+func (h *adopter) planReturn(ctx context.Context, e *rollout.Effects, now, next *Config) {
 	e.Programs = h.unstoredPrograms(next, (*serviceset.Set).ConfiguredProgram)
 	for _, s := range h.Sites() {
 		var services []serviceset.Service
@@ -37,7 +37,7 @@ func (h *host) planReturn(ctx context.Context, e *rollout.Effects, now, next *Co
 }
 
 // unstoredPrograms returns the checksums of the plugins of which no revision has a copy.
-func (h *host) unstoredPrograms(c *Config, sumOf func(*serviceset.Set, serviceset.Service) string) rollout.Programs {
+func (h *adopter) unstoredPrograms(c *Config, sumOf func(*serviceset.Set, serviceset.Service) string) rollout.Programs {
 	programs := rollout.Programs{}
 	for _, cfg := range c.sites() {
 		s := h.runningSite(cfg.Name)
@@ -52,7 +52,7 @@ func (h *host) unstoredPrograms(c *Config, sumOf func(*serviceset.Set, servicese
 }
 
 // isServed reports whether a site differs from the running one only in where its files are.
-func (h *host) isServed(ctx context.Context, next SiteConfig) bool {
+func (h *adopter) isServed(ctx context.Context, next SiteConfig) bool {
 	s := h.runningSite(next.Name)
 	if s == nil {
 		return false

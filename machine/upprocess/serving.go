@@ -80,7 +80,7 @@ func refuseCaretaker(reason error) error {
 
 // checkCaretaker refuses a revision that would combine serve-without-majority with the privacy of a running site.
 // Privacy is not part of a trial, so no revert would follow the failure.
-func (h *host) checkCaretaker(ctx context.Context, next SiteConfig) error {
+func (h *adopter) checkCaretaker(ctx context.Context, next SiteConfig) error {
 	s := h.runningSite(next.Name)
 	switch {
 	case s == nil:

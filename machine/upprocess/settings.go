@@ -146,7 +146,7 @@ func commonDigests(settings map[string]setting) map[string]string {
 }
 
 // Settings implements rollout.Host.
-func (h *host) Settings() rollout.Settings {
+func (h *adopter) Settings() rollout.Settings {
 	all := rollout.Settings{}
 	for _, s := range h.Sites() {
 		if c := s.comparison.Load(); c != nil {
@@ -194,7 +194,7 @@ const (
 )
 
 // scanContent keeps the fingerprints of the sites' directories current, until ctx is canceled.
-func (h *host) scanContent(ctx context.Context) {
+func (h *adopter) scanContent(ctx context.Context) {
 	for pause := scanInterval; retry.Sleep(ctx, pause); {
 		began := time.Now()
 		for _, s := range h.Sites() {
@@ -206,7 +206,7 @@ func (h *host) scanContent(ctx context.Context) {
 	}
 }
 
-func (h *host) scanSite(ctx context.Context, s *Site, c *comparison) {
+func (h *adopter) scanSite(ctx context.Context, s *Site, c *comparison) {
 	servesOwnFiles := func(m rollout.Report) bool { return m.Unreachable == "" && m.Serves.Digest.IsZero() }
 	others := h.agent.Status().Machines[1:]
 	for key, static := range c.static {

@@ -24,16 +24,17 @@ const commonVariables = `
 	ctx context.Context; err error; dir, name string; log *slog.Logger; listener net.Listener; mutual *tls.Config
 	data, garlic, packet, signed []byte; keys *i2p.Keys; lease i2p.Lease; secret [32]byte; key uint64
 	destination, hash i2p.Hash; changed, publish func([]i2p.Lease); message i2np.Message
-	handler http.Handler; host *backend.Host; node backend.Node; service backend.Service; routers []onelease.Router`
+	handler http.Handler; h *host.Host; node backend.Node; service backend.Service; routers []onelease.Router`
 
 // transportVariables are those of the samples of a router's transports.
 const transportVariables = `peer *i2p.RouterInfo; info func() *i2p.RouterInfo; receive func(i2p.Hash, i2np.Message); `
 
 // sampleVariables declares the further names that the samples of a package or a page use. They hide the common ones.
 var sampleVariables = map[string]string{
-	"backend":              `myService backend.Service; expireOldPosts func()`,
+	"backend":              `expireOldPosts func()`,
+	"backend/host":         `myService backend.Service`,
 	"backend/backendtest":  `packet sam.Packet`,
-	"backend/delegate":     `frontends []backend.Frontend`,
+	"backend/delegate":     `frontends []host.Frontend`,
 	"backend/ownership":    `addrs []string; tls = mutual; begin func(ownership.Ownership); end func()`,
 	"balancer":             `store *raftstate.Store; grpcServer *grpc.Server`,
 	"balancer/cluster":     `secret *keystore.Secret; token = cluster.JoinConfig{}.Token`,

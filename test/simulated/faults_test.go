@@ -27,8 +27,8 @@ var (
 	ipv6Address = netip.MustParseAddr("2a00:1::2")
 )
 
-// A host is a machine with its router, site and log.
-type host struct {
+// A routerMachine is a machine with its router, site and log.
+type routerMachine struct {
 	*netsim.Machine
 	t      *testing.T
 	n      *netsim.Network
@@ -39,56 +39,56 @@ type host struct {
 	log strings.Builder
 }
 
-func newHost(t *testing.T, n *netsim.Network) *host {
-	h := &host{Machine: n.NewMachine(), t: t, n: n}
+func newRouterMachine(t *testing.T, n *netsim.Network) *routerMachine {
+	h := &routerMachine{Machine: n.NewMachine(), t: t, n: n}
 	h.SetAddress(oldAddress)
 	h.Config.Log = slog.New(slog.NewMultiHandler(slog.NewTextHandler(h, nil), h.Config.Log.Handler()))
 	return h
 }
 
-func (h *host) Write(b []byte) (int, error) {
+func (h *routerMachine) Write(b []byte) (int, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.log.Write(b)
 }
 
-func (h *host) logCount(text string) int {
+func (h *routerMachine) logCount(text string) int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return strings.Count(h.log.String(), text)
 }
 
-func (h *host) check(err error) {
+func (h *routerMachine) check(err error) {
 	h.t.Helper()
 	if err != nil {
 		h.t.Fatal(err)
 	}
 }
 
-func (h *host) start() {
+func (h *routerMachine) start() {
 	h.router = h.Start()
 	h.site = h.n.NewSite(h.router)
 }
 
 // warmUp starts the router and lets it find good peers.
-func (h *host) warmUp() {
+func (h *routerMachine) warmUp() {
 	h.router, h.site = startSite(h.t, h.n, h.Machine)
 	time.Sleep(3 * time.Minute)
 }
 
 // simulateEarlierRun starts and closes a router, so that its directory holds saved state.
-func (h *host) simulateEarlierRun() {
+func (h *routerMachine) simulateEarlierRun() {
 	r := h.Start()
 	r.NewPool(tunnel.PoolConfig{})
 	time.Sleep(3 * time.Minute)
 	h.check(r.Close())
 }
 
-func (h *host) path(name string) string { return filepath.Join(h.Config.Dir, name) }
+func (h *routerMachine) path(name string) string { return filepath.Join(h.Config.Dir, name) }
 
 // wantProblem checks that the first problem in the status has the given kind and text, and that the
 // log contains the text.
-func (h *host) wantProblem(kind router.ProblemKind, text string) {
+func (h *routerMachine) wantProblem(kind router.ProblemKind, text string) {
 	h.t.Helper()
 	problems := h.router.Status().Problems
 	if len(problems) == 0 || problems[0].Kind != kind || !strings.Contains(problems[0].Text, text) || h.logCount(text) == 0 {
@@ -96,15 +96,15 @@ func (h *host) wantProblem(kind router.ProblemKind, text string) {
 	}
 }
 
-func (h *host) wantNoLeases() {
+func (h *routerMachine) wantNoLeases() {
 	h.t.Helper()
 	if leases := h.site.Drivers[0].Status().Leases; len(leases) > 0 {
 		h.t.Errorf("%d leases are still reported, want 0", len(leases))
 	}
 }
 
-func wrongClockAtBoot(offset time.Duration, text string) func(*host) {
-	return func(h *host) {
+func wrongClockAtBoot(offset time.Duration, text string) func(*routerMachine) {
+	return func(h *routerMachine) {
 		h.simulateEarlierRun()
 		h.Config.Network.Reseed = nil // the saved netDB must survive
 		h.SetClock(offset)
@@ -117,16 +117,16 @@ func wrongClockAtBoot(offset time.Duration, text string) func(*host) {
 	}
 }
 
-func switchedOff(d time.Duration) func(*host) {
-	return func(h *host) {
+func switchedOff(d time.Duration) func(*routerMachine) {
+	return func(h *routerMachine) {
 		h.simulateEarlierRun()
 		time.Sleep(d)
 		h.start()
 	}
 }
 
-func unplugged(d time.Duration) func(*host) {
-	return func(h *host) {
+func unplugged(d time.Duration) func(*routerMachine) {
+	return func(h *routerMachine) {
 		h.warmUp()
 		h.SetUnplugged(true)
 		time.Sleep(30 * time.Second)
@@ -142,21 +142,21 @@ func unplugged(d time.Duration) func(*host) {
 var faults = []struct {
 	name  string
 	limit time.Duration
-	run   func(*host)
+	run   func(*routerMachine)
 }{
-	{"first start", time.Minute, (*host).start},
-	{"seeds 90 hours old", time.Minute, func(h *host) {
+	{"first start", time.Minute, (*routerMachine).start},
+	{"seeds 90 hours old", time.Minute, func(h *routerMachine) {
 		h.n.SetSeedAge(90 * time.Hour)
 		h.start()
 	}},
-	{"network late at first start", time.Minute, func(h *host) {
+	{"network late at first start", time.Minute, func(h *routerMachine) {
 		h.SetAddress(netip.Addr{})
 		h.start()
 		time.Sleep(20 * time.Minute)
 		h.wantProblem(router.ProblemSeeds, "reseeding failed")
 		h.SetAddress(oldAddress)
 	}},
-	{"network 10 s late", time.Minute, func(h *host) {
+	{"network 10 s late", time.Minute, func(h *routerMachine) {
 		h.simulateEarlierRun()
 		h.SetAddress(netip.Addr{})
 		h.start()
@@ -168,7 +168,7 @@ var faults = []struct {
 	{"clock a day behind at boot", time.Minute, wrongClockAtBoot(-day, "24h0m0s behind")},
 	{"clock 2 hours ahead at boot", time.Minute, wrongClockAtBoot(2*time.Hour, "2h0m0s ahead")},
 	{"clock a year ahead at boot", time.Minute, wrongClockAtBoot(365*day, "")},
-	{"clock stepped and corrected", time.Minute, func(h *host) {
+	{"clock stepped and corrected", time.Minute, func(h *routerMachine) {
 		h.warmUp()
 		h.SetClock(3 * time.Hour)
 		time.Sleep(time.Minute)
@@ -176,11 +176,11 @@ var faults = []struct {
 		h.wantProblem(router.ProblemClock, "3h0m0s ahead")
 		h.SetClock(0)
 	}},
-	{"address changed", 150 * time.Second, func(h *host) {
+	{"address changed", 150 * time.Second, func(h *routerMachine) {
 		h.warmUp()
 		h.SetAddress(newAddress)
 	}},
-	{"published address lost and regained", time.Minute, func(h *host) {
+	{"published address lost and regained", time.Minute, func(h *routerMachine) {
 		h.Config.Addresses = []netip.AddrPort{netip.AddrPortFrom(oldAddress, 23456)}
 		h.Config.Listen = []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:23456")}
 		h.warmUp()
@@ -190,17 +190,17 @@ var faults = []struct {
 		h.wantProblem(router.ProblemAddress, "91.1.1.2:23456")
 		h.SetAddress(oldAddress)
 	}},
-	{"IPv6 only", time.Minute, func(h *host) {
+	{"IPv6 only", time.Minute, func(h *routerMachine) {
 		h.SetAddress(ipv6Address)
 		h.start()
 	}},
-	{"IPv4 replaced by IPv6", 150 * time.Second, func(h *host) {
+	{"IPv4 replaced by IPv6", 150 * time.Second, func(h *routerMachine) {
 		h.warmUp()
 		h.SetAddress(ipv6Address)
 	}},
 	{"off for a night", time.Minute, switchedOff(10 * time.Hour)},
 	{"off for three weeks", time.Minute, switchedOff(21 * day)},
-	{"caches truncated", time.Minute, func(h *host) {
+	{"caches truncated", time.Minute, func(h *routerMachine) {
 		h.simulateEarlierRun()
 		h.check(os.Truncate(h.path("netdb"), 3000))
 		h.check(os.Truncate(h.path("peers.json"), 0))
@@ -214,7 +214,7 @@ func TestMachineFaults(t *testing.T) {
 	for _, fault := range faults {
 		t.Run(fault.name, func(t *testing.T) {
 			simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
-				h := newHost(t, n)
+				h := newRouterMachine(t, n)
 				fault.run(h)
 				t.Logf("served after %v", waitServed(t, h.site, fault.limit))
 				time.Sleep(30 * time.Second)
@@ -243,7 +243,7 @@ func TestSoakRecoveryTimes(t *testing.T) {
 				c := smallNetwork
 				c.Seed, c.BuildSuccess = seed, 0.25
 				simulate(t, c, func(t *testing.T, n *netsim.Network) {
-					h := newHost(t, n)
+					h := newRouterMachine(t, n)
 					fault.run(h)
 					took := waitServed(t, h.site, 5*time.Minute)
 					times = append(times, took)
@@ -263,7 +263,7 @@ func TestSoakRecoveryTimes(t *testing.T) {
 func TestOutageBlamesNobody(t *testing.T) {
 	for _, recovers := range []bool{false, true} {
 		simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
-			h := newHost(t, n)
+			h := newRouterMachine(t, n)
 			h.warmUp()
 			outageStart := time.Now()
 			h.SetAddress(netip.Addr{})
@@ -299,7 +299,7 @@ func TestOutageBlamesNobody(t *testing.T) {
 // reports the problem, and saves again when it can.
 func TestUnwritableDirectory(t *testing.T) {
 	simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
-		h := newHost(t, n)
+		h := newRouterMachine(t, n)
 		h.warmUp()
 		h.check(os.RemoveAll(h.Config.Dir))
 		time.Sleep(12 * time.Minute)
@@ -318,7 +318,7 @@ func TestUnwritableDirectory(t *testing.T) {
 func TestOutdatedReseedServers(t *testing.T) {
 	simulate(t, smallNetwork, func(t *testing.T, n *netsim.Network) {
 		n.SetSeedAge(300 * time.Hour)
-		h := newHost(t, n)
+		h := newRouterMachine(t, n)
 		h.start()
 		time.Sleep(time.Hour)
 		h.wantProblem(router.ProblemSeeds, "older than 270h")

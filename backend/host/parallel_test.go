@@ -1,0 +1,5 @@
+package host
+
+import "github.com/onelease/onelease/test/testkit"
+
+func init() { testkit.OverlapWaits() }
