@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/confine"
+	"github.com/onelease/onelease/internal/namedpath"
 	"github.com/onelease/onelease/internal/tomlconf"
 	"github.com/onelease/onelease/internal/userfile"
 )
@@ -19,7 +20,7 @@ import (
 // namedPaths returns the paths in the settings and variables.
 func (s *spec) namedPaths() []string {
 	settings, _ := tomlconf.ParseTable(s.settings) // the plugin reports invalid ones
-	return confine.PathsIn(settings, s.envValues())
+	return namedpath.In(settings, s.envValues())
 }
 
 func (s *spec) envValues() (values []any) {

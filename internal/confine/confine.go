@@ -1,7 +1,7 @@
 // Package confine starts a program that cannot use some files, with Linux's Landlock, nor the network, with seccomp.
 // It needs no privilege.
 //
-//	view := confine.NewOfflineView(hidden, shown, confine.PathsIn(settings))
+//	view := confine.NewOfflineView(hidden, shown, namedpath.In(settings))
 //	err := view.Start(cmd)
 //
 // Landlock only lists what is allowed, by inode. A View therefore lists the neighbours of each hidden path and of
@@ -14,8 +14,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
+
+	"github.com/onelease/onelease/internal/namedpath"
 )
 
 var (
@@ -55,7 +56,7 @@ func NewView(hidden, shown, named []string) *View {
 	for _, path := range shown {
 		v.Show(path)
 		if dir, err := filepath.Abs(path); err == nil && path != "" {
-			named = slices.DeleteFunc(named, func(name string) bool { return name == dir || isBelow(name, dir) })
+			named = slices.DeleteFunc(named, func(name string) bool { return name == dir || namedpath.IsBelow(name, dir) })
 		}
 	}
 	v.showNamed(named)
@@ -64,23 +65,15 @@ func NewView(hidden, shown, named []string) *View {
 
 // Show makes another exception within the hidden directories. It must be called before Start.
 func (v *View) Show(path string) {
-	if path, err := resolve(path); err == nil {
+	if path, err := namedpath.Resolve(path); err == nil {
 		v.show(path)
 	}
-}
-
-func resolve(path string) (string, error) {
-	path, err := filepath.Abs(path)
-	if err != nil {
-		return "", err
-	}
-	return filepath.EvalSymlinks(path)
 }
 
 // secretsAmong resolves paths, and omits devices and those that this user cannot use anyway.
 func secretsAmong(paths []string) (secrets []string) {
 	for _, path := range paths {
-		resolved, err := resolve(path)
+		resolved, err := namedpath.Resolve(path)
 		if path == "" || err != nil {
 			continue
 		}
@@ -92,12 +85,8 @@ func secretsAmong(paths []string) (secrets []string) {
 	return secrets
 }
 
-func isBelow(path, dir string) bool {
-	return path != dir && strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
-}
-
 func (v *View) leadsToHidden(dir string) bool {
-	return slices.ContainsFunc(v.hidden, func(hidden string) bool { return isBelow(hidden, dir) })
+	return slices.ContainsFunc(v.hidden, func(hidden string) bool { return namedpath.IsBelow(hidden, dir) })
 }
 
 // isFrozen reports whether a resolved path is hidden, or leads to one that is.
@@ -176,7 +165,7 @@ func (v *View) Covers(next *View) bool {
 
 // Splits reports whether the program cannot create files in a directory.
 func (v *View) Splits(dir string) bool {
-	dir, err := resolve(dir)
+	dir, err := namedpath.Resolve(dir)
 	return err == nil && !v.allows(dir)
 }
 

@@ -10,6 +10,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/onelease/onelease/internal/namedpath"
 )
 
 // The library go-landlock confines only the calling process. Here the parent builds the rules and a child enters
@@ -67,12 +69,10 @@ func isAccessible(path string, info fs.FileInfo) bool {
 	return unix.Access(path, unix.R_OK) == nil || unix.Access(path, unix.W_OK) == nil
 }
 
-func isWritable(path string) bool { return unix.Access(path, unix.W_OK) == nil }
-
 // mayBecomeWritable also counts this user's own files, since Landlock does not restrict chmod.
 func mayBecomeWritable(path string) bool {
 	var stat unix.Stat_t
-	return unix.Stat(path, &stat) != nil || int(stat.Uid) == os.Geteuid() || isWritable(path)
+	return unix.Stat(path, &stat) != nil || int(stat.Uid) == os.Geteuid() || namedpath.IsWritable(path)
 }
 
 // IsOwn reports whether this user owns a path or, if that does not exist, its nearest ancestor that does.

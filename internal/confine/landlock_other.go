@@ -28,8 +28,6 @@ func IsOwn(string) bool { return true }
 
 func isAccessible(string, fs.FileInfo) bool { return true }
 
-func isWritable(string) bool { return false }
-
 func mayBecomeWritable(string) bool { return true }
 
 func linkCount(fs.FileInfo) int { return 1 }

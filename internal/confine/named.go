@@ -3,53 +3,16 @@ package confine
 import (
 	"errors"
 	"io/fs"
-	"maps"
-	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/onelease/onelease/internal/namedpath"
 	"github.com/onelease/onelease/internal/statemark"
 )
 
 // A program may save the files that its settings name. To create, replace or journal a file, it needs the directory.
-
-// fileURI matches a file: URI, or SQLite's address in the common database libraries, and captures the path.
-var fileURI = regexp.MustCompile(`^(?:file:(?://localhost)?|[a-z:]*sqlite[a-z0-9+]*:)(/[^?#]*)`)
-
-// PathsIn returns the absolute paths among the strings in decoded TOML values, sorted.
-func PathsIn(values ...any) (paths []string) {
-	for _, value := range values {
-		switch v := value.(type) {
-		case string:
-			if path := pathOf(v); path != "" {
-				paths = append(paths, filepath.Clean(path))
-			}
-		case []any:
-			paths = append(paths, PathsIn(v...)...)
-		case map[string]any:
-			paths = append(paths, PathsIn(slices.Collect(maps.Values(v))...)...)
-		}
-	}
-	slices.Sort(paths)
-	return slices.Compact(paths)
-}
-
-// pathOf returns the absolute path that a setting names, or "".
-func pathOf(setting string) string {
-	if match := fileURI.FindStringSubmatch(setting); match != nil {
-		path, _ := url.PathUnescape(match[1])
-		return path
-	}
-	isSearchPath := strings.Contains(setting, ":/")
-	if !filepath.IsAbs(setting) || isSearchPath {
-		return ""
-	}
-	path, _, _ := strings.Cut(setting, "?") // database drivers take options there
-	return path
-}
 
 // showNamed allows the named paths, and the directories in which they are saved if those hold no secret.
 func (v *View) showNamed(named []string) {
@@ -64,7 +27,7 @@ func (v *View) showNamed(named []string) {
 			v.granted = append(v.granted, path)
 		}
 
-		dir := savingDir(path)
+		dir := namedpath.SavingDir(path)
 		if dir == "" {
 			continue
 		}
@@ -87,25 +50,11 @@ func (v *View) noteFrozen(name, dir string) {
 	switch {
 	case missing != "" && !belongsToNode(dir):
 		v.missingDirs = append(v.missingDirs, MissingDir{Path: missing, Named: name})
-	case isLikelyURL(name, dir):
+	case namedpath.IsLikelyURL(name, dir):
 		v.likelyURLs = append(v.likelyURLs, name)
 	default:
 		v.unsavable = append(v.unsavable, name)
 	}
-}
-
-var (
-	// systemDirs are the directories in which only an administrator adds entries.
-	systemDirs = []string{"/etc", "/home", "/media", "/run", "/usr", "/var"}
-	// pageExtensions end the path of a page, rather than that of a file that a program saves.
-	pageExtensions = []string{"", ".atom", ".css", ".htm", ".html", ".ico", ".jpg", ".js", ".php", ".png", ".rss", ".svg"}
-)
-
-// isLikelyURL reports whether a path, such as /home/news, begins with the directory dir only by chance.
-func isLikelyURL(name, dir string) bool {
-	_, err := os.Lstat(name)
-	isInUse := err == nil && name != dir
-	return !isInUse && slices.Contains(systemDirs, dir) && slices.Contains(pageExtensions, filepath.Ext(name))
 }
 
 // firstMissingDir returns the outermost directory of a path that does not exist, or "".
@@ -132,21 +81,6 @@ func (v *View) MakeDirs() (made bool, err error) {
 		}
 	}
 	return len(v.missingDirs) > 0, nil
-}
-
-// savingDir returns the directory that a program needs to save at an existing path. It returns "" if an unconfined
-// program could not save there either.
-func savingDir(path string) string {
-	info, err := os.Stat(path)
-	switch {
-	case err != nil, info.Mode().Perm()&0o222 == 0, !isWritable(path): // the mode also counts for root
-		return ""
-	case info.IsDir():
-		return path
-	case info.Mode().IsRegular():
-		return savingDir(filepath.Dir(path))
-	}
-	return ""
 }
 
 // belongsToNode reports whether dir is the directory of any Onelease process, or lies within one. Its secrets are

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/confine"
+	"github.com/onelease/onelease/internal/namedpath"
 	"github.com/onelease/onelease/internal/tomlconf"
 	"github.com/onelease/onelease/internal/userfile"
 )
@@ -67,7 +68,7 @@ func (c *Config) CheckConfinement(secrets []string, forOtherUser bool) error {
 		named := s.NamedPaths() // first, since it protects the settings file
 		hidden := slices.AppendSeq(c.hiddenWith(secrets), maps.Keys(userfile.ProtectedPaths()))
 		view := newView(hidden, []string{plugindata.Of(c.Dir, s.Name).Data()}, named)
-		unsavable := view.Unsavable(confine.PathsIn(s.Env))
+		unsavable := view.Unsavable(namedpath.In(s.Env))
 		if forOtherUser {
 			unsavable = slices.DeleteFunc(unsavable, confine.IsOwn)
 		}
