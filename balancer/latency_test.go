@@ -11,7 +11,7 @@ func TestDistantFrontendHasTimeToReattach(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		far := w.attachWith(&controlpb.Hello{Version: controlVersion, Name: "far", Member: true, RoundTripMs: 300})
 		far.report(1, 3, true)
-		w.b.detach(far.f, far.l)
+		far.session.Detach()
 		for i, want := range []bool{true, false} {
 			time.Sleep(1500 * time.Millisecond)
 			if up := w.store.State().Frontends["far"].Pool.Up; up != want {

@@ -7,23 +7,20 @@ import "time"
 // which the successor must use. The successor calls it before each LeaseSet. Only a restart makes
 // the Balancer publish again.
 func (b *Balancer) Retire(published time.Time) time.Time {
-	if own := b.fleet.Load(); own != nil {
-		defer own.Retire()
-	}
+	var afterTurn []func()
+	defer func() {
+		for _, finish := range afterTurn {
+			finish()
+		}
+	}()
 
 	b.issuer.TakeTurn()
 	defer b.issuer.EndTurn()
 
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
 	granted, renew := b.issuer.Retire(published)
-	if renew {
-		b.renewAllLocked()
+	for _, p := range b.planners() {
+		afterTurn = append(afterTurn, p.Retire(renew))
 	}
-	b.merged = nil
-	b.netDB = netDB{}
-	b.wake()
 	return granted
 }
 

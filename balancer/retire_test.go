@@ -2,6 +2,7 @@ package balancer
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 )
@@ -20,7 +21,7 @@ func TestRetire(t *testing.T) {
 			}
 			for _, m := range []*testFrontend{m1, m2} {
 				if own := m.installed(); own == nil || !own.Published.After(published) || len(own.Leases) != 3 {
-					t.Errorf("round %d: successor published %v and %s has %+v, want a newer LeaseSet with 3 leases", round, published, m.f.name, own)
+					t.Errorf("round %d: successor published %v and %s has %+v, want a newer LeaseSet with 3 leases", round, published, m.name, own)
 				}
 			}
 			time.Sleep(45 * time.Second)
@@ -76,7 +77,7 @@ func TestPredecessor(t *testing.T) {
 		cfg := w.b.cfg
 		cfg.Predecessor = func(_ context.Context, published time.Time) (time.Time, error) {
 			calls++
-			return later(published, grantedDate), nil
+			return slices.MaxFunc([]time.Time{published, grantedDate}, time.Time.Compare), nil
 		}
 		w.start(cfg)
 		member := w.attach("m", true, false)

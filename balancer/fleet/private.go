@@ -49,8 +49,8 @@ func (f *Fleet) publish(ctx context.Context, r *router, ls *leaseplan.Signed) er
 	return stores.Wait()
 }
 
-// findOwn looks up the Fleet's Destination. A private one is looked up by its blinded key only.
-func (f *Fleet) findOwn(ctx context.Context, destination i2p.Hash, now time.Time, lookup blind.LookupFunc) (*i2p.LeaseSet2, error) {
+// findDestination looks up the Fleet's Destination. A private one is looked up by its blinded key only.
+func (f *Fleet) findDestination(ctx context.Context, destination i2p.Hash, now time.Time, lookup blind.LookupFunc) (*i2p.LeaseSet2, error) {
 	site, err := f.privateSite()
 	switch {
 	case err != nil:

@@ -86,7 +86,7 @@ func (f *Fleet) find(ctx context.Context, destination i2p.Hash, given any, avoid
 	}
 
 	r := routers[rand.IntN(len(routers))]
-	ls, err := f.findOwn(ctx, destination, f.config.Now(), func(ctx context.Context, hash i2p.Hash) ([]byte, error) {
+	ls, err := f.findDestination(ctx, destination, f.config.Now(), func(ctx context.Context, hash i2p.Hash) ([]byte, error) {
 		reply, err := f.request(ctx, r, &controlpb.RouterRequest{Method: controlpb.RouterRequest_METHOD_FIND_LEASE_SET, DestinationHash: hash[:]})
 		return reply.GetLeaseSet(), err
 	})

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/stock"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/monitor/admin"
@@ -278,7 +278,7 @@ func checkNetDB(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 	}
 	lookup := fmt.Sprintf("%s, %v ago", n.GetBy(), ago(n.GetAtMs(), now))
 	switch {
-	case n.GetError() != "" && n.GetMisses() < balancer.MissesUntilGone:
+	case n.GetError() != "" && n.GetMisses() < stock.MissesUntilGone:
 		foundRecently := n.GetFoundMs() != 0 && ago(n.GetFoundMs(), now) < maxLookupAge
 		text := fmt.Sprintf("unknown; last found: %s; the lookup by %s failed: %s", last, lookup, n.GetError())
 		snap.Advise("netdb", foundRecently, text, text)
@@ -286,7 +286,7 @@ func checkNetDB(snap *admin.Snapshot, s *controlpb.Status, now time.Time) {
 		snap.Advise("netdb", true, "found by "+lookup, "")
 	default:
 		text := fmt.Sprintf("not found, last by %s; lookups: %d; last found: %s", lookup, n.GetMisses(), last)
-		snap.Advise("netdb", n.GetMisses() < balancer.MissesUntilGone, text, text+": new visitors cannot connect; check that a publisher's router is up, and run onelease doctor")
+		snap.Advise("netdb", n.GetMisses() < stock.MissesUntilGone, text, text+": new visitors cannot connect; check that a publisher's router is up, and run onelease doctor")
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer"
+	"github.com/onelease/onelease/balancer/stock"
 	"github.com/onelease/onelease/cluster/controlpb"
 )
 
@@ -40,6 +41,6 @@ func TestSoakNetDBIsLookedAt(t *testing.T) {
 	j.checkLeaseSet(members)
 	j.checkLookedUp()
 	j.node.KillFrontend(routerName(publisher))
-	took := j.awaitNetDB(7*time.Minute, "missed", func(n *controlpb.NetDB) bool { return n.GetMisses() >= balancer.MissesUntilGone })
+	took := j.awaitNetDB(7*time.Minute, "missed", func(n *controlpb.NetDB) bool { return n.GetMisses() >= stock.MissesUntilGone })
 	t.Logf("lookups failed %.0f s after the publisher was killed", took.Seconds())
 }

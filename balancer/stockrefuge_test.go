@@ -2,125 +2,20 @@ package balancer
 
 import (
 	"bytes"
-	"context"
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/raftstate/ledger"
-	"github.com/onelease/onelease/raftstate/statepb"
-	"github.com/onelease/onelease/test/testkit"
 )
 
-var epochStart = time.Unix(1_800_000_000, 0)
-
-// leaseOf returns a lease for tunnel n of a router. The lease expires lifetime after epochStart.
-func leaseOf(router, n int, lifetime time.Duration) i2p.Lease {
-	return i2p.Lease{Gateway: i2p.Hash{byte(router), byte(n)}, Tunnel: uint32(router*100 + n), End: epochStart.Add(lifetime)}
-}
-
-func poolOf(router, leases int, lifetime time.Duration) pool {
-	p := pool{}
-	for n := range leases {
-		p.leases = append(p.leases, leaseOf(router, n, lifetime))
-	}
-	return p
-}
-
-func TestChooseFourRoutersThreeTunnels(t *testing.T) {
-	var pools []pool
-	for router := range 4 {
-		pools = append(pools, poolOf(router, 3, 5*time.Minute))
-	}
-	if got := chooseLeases(pools, epochStart, time.Minute, 0); len(got) != 12 {
-		t.Errorf("chose %d leases, want all 12 of 4 routers with 3 tunnels", len(got))
-	}
-}
-
-func TestChooseListsShortLeasesOnlyWhenNothingElseIsLeft(t *testing.T) {
-	short, long := poolOf(0, 2, 30*time.Second), poolOf(1, 2, 5*time.Minute)
-	got := chooseLeases([]pool{short, long}, epochStart, time.Minute, 0)
-	if len(got) != 2 || got[0].Gateway[0] != 1 {
-		t.Errorf("chose %v, want the two long leases", got)
-	}
-	if got := chooseLeases([]pool{short}, epochStart, time.Minute, 0); len(got) != 2 {
-		t.Errorf("chose %v, want the short leases since there are no others", got)
-	}
-}
-
-func TestChooseListsEveryRouterInTurn(t *testing.T) {
-	var pools []pool
-	for router := range 100 {
-		pools = append(pools, poolOf(router, 16, 5*time.Minute))
-	}
-	seen := map[byte]bool{}
-	for turn := range 100 {
-		for _, l := range chooseLeases(pools, epochStart, time.Minute, turn) {
-			seen[l.Gateway[0]] = true
-		}
-	}
-	if len(seen) != 100 {
-		t.Errorf("%d routers were listed in 100 turns, want all 100", len(seen))
-	}
-}
-
-func TestChooseIsFair(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		pools := drawPools(t)
-		chosen := chooseLeases(pools, epochStart, time.Minute, rapid.IntRange(0, 1000).Draw(t, "turn"))
-		if len(chosen) > i2p.MaxLeases {
-			t.Fatalf("chose %d leases, want at most %d", len(chosen), i2p.MaxLeases)
-		}
-		checkFair(t, pools, chosen)
-	})
-}
-
-func drawPools(t *rapid.T) []pool {
-	var pools []pool
-	for router := range rapid.IntRange(0, 40).Draw(t, "routers") {
-		var p pool
-		for n := range rapid.IntRange(0, 18).Draw(t, "tunnels") {
-			lifetime := time.Duration(rapid.IntRange(-60, 600).Draw(t, "seconds left")) * time.Second
-			p.leases = append(p.leases, leaseOf(router, n, lifetime))
-		}
-		pools = append(pools, p)
-	}
-	return pools
-}
-
-// checkFair fails if a chosen lease is expired or duplicated, or if a router has at least two more
-// leases listed than another router that still has unlisted leases.
-func checkFair(t *rapid.T, pools []pool, chosen []i2p.Lease) {
-	count, seen := map[byte]int{}, map[tunnelKey]bool{}
-	minEnd := epochStart
-	for _, l := range chosen {
-		if !l.End.After(epochStart) || seen[keyOf(l)] {
-			t.Fatalf("chosen lease %v is expired or a duplicate", l)
-		}
-		seen[keyOf(l)] = true
-		count[l.Gateway[0]]++
-		if l.End.After(epochStart.Add(time.Minute)) {
-			minEnd = epochStart.Add(time.Minute)
-		}
-	}
-	for router, p := range pools {
-		available := len(longestLived(p.leases, minEnd))
-		for other, n := range count {
-			if got := count[byte(router)]; got < available && n > got+1 {
-				t.Fatalf("router %d has %d of %d leases listed while router %d has %d, want a difference of at most 1", router, got, available, other, n)
-			}
-		}
-	}
-}
-
-// refugeRouter is the standby router's number for leaseOf.
+// refugeRouter is the standby router's number for report.
 const refugeRouter = 7
 
 func (w *fixture) attachRefuge() *testFrontend {
@@ -224,7 +119,7 @@ func TestRefugeIsNoMember(t *testing.T) {
 // per-router LeaseSets that are newer than the published LeaseSet.
 func TestLossOpensTheRefuge(t *testing.T) {
 	const refugeTime = 133 * time.Second // does not coincide with the renewal of another LeaseSet
-	inBubble(t, Policy{RefugeTime: refugeTime}, func(w *fixture) {
+	inBubble(t, Policy{Timing: Timing{RefugeTime: refugeTime}}, func(w *fixture) {
 		publisher, m1, m2, refuge := w.withRefuge()
 		m2.routerDown()
 		publisher.checkListed(1, refugeRouter)
@@ -236,7 +131,7 @@ func TestLossOpensTheRefuge(t *testing.T) {
 			own := c.installed()
 			w.checkKey(own, epoch)
 			if !own.Published.After(merged) {
-				t.Errorf("per-router LeaseSet of %s is not newer than the published one", c.f.name)
+				t.Errorf("per-router LeaseSet of %s is not newer than the published one", c.name)
 			}
 		}
 		end := time.Now().Add(refugeTime)
@@ -253,9 +148,7 @@ func TestLossOpensTheRefuge(t *testing.T) {
 
 // publishedAt returns the date of the published LeaseSet.
 func (w *fixture) publishedAt() time.Time {
-	w.b.mu.Lock()
-	defer w.b.mu.Unlock()
-	return w.b.merged.LeaseSet.Published
+	return time.Unix(w.b.Status().GetMerged().GetPublished(), 0)
 }
 
 // TestRefugeSwitchesKeepTheGap checks that switching to the standby router waits only for
@@ -385,11 +278,11 @@ func TestNoRefugeBesideAMemberThatPublishes(t *testing.T) {
 	})
 }
 
-// ownRemaining returns the remaining lifetime of c's per-router LeaseSet.
-func (c *testFrontend) ownRemaining() time.Duration {
-	c.b.mu.Lock()
-	defer c.b.mu.Unlock()
-	return time.Until(c.f.perRouter.LeaseSet.Expires)
+// perRouterRemaining returns the remaining lifetime of c's per-router LeaseSet.
+func (c *testFrontend) perRouterRemaining() time.Duration {
+	all := c.b.Status().GetFrontends()
+	i := slices.IndexFunc(all, func(f *controlpb.FrontendStatus) bool { return f.GetName() == c.name })
+	return time.Until(time.Unix(all[i].GetOwn().GetExpires(), 0))
 }
 
 // TestOwnLifeWithRefuge checks that with a standby router, per-router LeaseSets expire soon enough
@@ -401,12 +294,12 @@ func TestOwnLifeWithRefuge(t *testing.T) {
 		for second := range 120 {
 			for _, c := range []*testFrontend{m1, refuge} {
 				if ls := c.installed(); ls != nil && time.Until(ls.Leases[0].End) > 76*time.Second {
-					t.Fatalf("leases of %s have %v left, want at most 76s", c.f.name, time.Until(ls.Leases[0].End))
+					t.Fatalf("leases of %s have %v left, want at most 76s", c.name, time.Until(ls.Leases[0].End))
 				}
 			}
 			for _, c := range []*testFrontend{m1, m2, refuge} {
-				if remaining := c.ownRemaining(); remaining < 56*time.Second {
-					t.Fatalf("after %d s the LeaseSet of %s has %v left, want at least 56s to avoid the fallback", second, c.f.name, remaining)
+				if remaining := c.perRouterRemaining(); remaining < 56*time.Second {
+					t.Fatalf("after %d s the LeaseSet of %s has %v left, want at least 56s to avoid the fallback", second, c.name, remaining)
 				}
 			}
 			time.Sleep(time.Second)
@@ -419,7 +312,7 @@ func TestOwnLifeWithRefuge(t *testing.T) {
 func TestNextLeaderKnowsTheRefuge(t *testing.T) {
 	inBubble(t, Policy{}, func(w *fixture) {
 		publisher, m1, _, _ := w.withRefuge()
-		publisherLeases, m1Leases := ctlwire.LeaseMessages(publisher.f.leases), ctlwire.LeaseMessages(m1.f.leases)
+		publisherLeases, m1Leases := ctlwire.LeaseMessages(publisher.leases), ctlwire.LeaseMessages(m1.leases)
 		w.replaceLeader()
 		if f := w.b.Status().GetFrontends()[3]; !f.GetRefuge() {
 			t.Errorf("new leader's frontend status = %v, want a standby router", f)
@@ -441,8 +334,8 @@ func TestNextLeaderKnowsTheRefuge(t *testing.T) {
 // TestRefugeNeedsTheOldKey checks that a standby router is refused if key rotation is enabled,
 // because rotation would give its key to the other routers.
 func TestRefugeNeedsTheOldKey(t *testing.T) {
-	inBubble(t, Policy{Rotation: RotateAfterHello}, func(w *fixture) {
-		_, _, err := w.b.attach(w.ctx, &controlpb.Hello{Version: controlVersion, Name: "refuge", Refuge: true})
+	inBubble(t, Policy{Timing: Timing{Rotation: RotateAfterHello}}, func(w *fixture) {
+		_, err := w.tryAttach(&controlpb.Hello{Version: controlVersion, Name: "refuge", Refuge: true})
 		if status.Code(err) != codes.FailedPrecondition {
 			t.Errorf("attach with key rotation = %v, want FailedPrecondition", err)
 		}
@@ -460,37 +353,4 @@ func TestRefugeHasNoOtherRole(t *testing.T) {
 			}
 		}
 	})
-}
-
-// An idleStore is an empty state that ignores commands.
-type idleStore struct {
-	Store
-	state ledger.State
-}
-
-func (s *idleStore) State() *ledger.State { return &s.state }
-
-func (*idleStore) Apply(context.Context, *statepb.Command) (ledger.Result, error) {
-	return ledger.Result{Term: 1}, nil
-}
-
-// BenchmarkMergeAndSign measures creating a published LeaseSet, without the commit. It chooses 16
-// leases from 100 routers with 16 tunnels each, builds the LeaseSet and signs it.
-func BenchmarkMergeAndSign(b *testing.B) {
-	leader := testkit.Must(New(Config{Keys: testkit.Keys(b), Store: &idleStore{}}))
-	var pools []pool
-	for router := range 100 {
-		pools = append(pools, poolOf(router, i2p.MaxLeases, 5*time.Minute))
-	}
-
-	for turn := 0; b.Loop(); turn++ {
-		d := pendingLeaseSet{
-			leases:   chooseLeases(pools, epochStart, minLeaseLifetime, turn),
-			lifetime: leader.policy.MergedLife,
-			types:    leader.typesOf(false),
-		}
-		if _, err := leader.issue(b.Context(), []pendingLeaseSet{d}, epochStart); err != nil {
-			b.Fatal(err)
-		}
-	}
 }

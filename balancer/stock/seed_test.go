@@ -1,3 +1,3 @@
-package balancer
+package stock
 
 import _ "github.com/onelease/onelease/test/testkit/seeded"

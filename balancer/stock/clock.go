@@ -1,4 +1,4 @@
-package balancer
+package stock
 
 import (
 	"context"
@@ -10,22 +10,22 @@ import (
 
 // noteClockLocked records a frontend's clock reading. The reading lags behind the frontend's real
 // clock by the message's transit time.
-func (b *Balancer) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
+func (p *Planner) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 	if clockMs == 0 {
 		return
 	}
 
 	f.clockKnown = true
-	f.clockOffset = time.UnixMilli(clockMs).Sub(b.issuer.Steady(now))
-	b.reportRoutersLocked()
-	b.issuer.CorrectClock()
+	f.clockOffset = time.UnixMilli(clockMs).Sub(p.issuer.Steady(now))
+	p.reportRoutersLocked()
+	p.issuer.CorrectClock()
 }
 
 // reportRoutersLocked updates what the issuer knows of the routers. It must follow each change of the set of
 // frontends, and of a frontend's roles, attachment or clock.
-func (b *Balancer) reportRoutersLocked() {
+func (p *Planner) reportRoutersLocked() {
 	var routers issuer.Routers
-	for _, f := range b.frontends {
+	for _, f := range p.frontends {
 		if f.attached && f.clockKnown {
 			routers.Clocks = append(routers.Clocks, f.clockOffset)
 		}
@@ -33,7 +33,7 @@ func (b *Balancer) reportRoutersLocked() {
 			routers.KeepPublishing = true
 		}
 	}
-	b.issuer.SetRouters("stock", routers)
+	p.issuer.SetRouters("stock", routers)
 }
 
 // unconfirmedTolerance is how far the clock may differ from the date of an earlier leader's last
@@ -42,31 +42,31 @@ func (b *Balancer) reportRoutersLocked() {
 const unconfirmedTolerance = 30 * time.Second
 
 // canDateLocked reports whether the clock can be trusted to date LeaseSets.
-func (b *Balancer) canDateLocked(now time.Time, issued ledger.Destination) bool {
-	if b.countLocked(func(f *frontend) bool { return f.attached }) > 0 {
+func (p *Planner) canDateLocked(now time.Time, issued ledger.Destination) bool {
+	if p.countLocked(func(f *frontend) bool { return f.attached }) > 0 {
 		return true
 	}
-	return b.issuer.Date(now).Sub(time.Unix(int64(issued.LastPublished), 0)).Abs() < unconfirmedTolerance
+	return p.issuer.Date(now).Sub(time.Unix(int64(issued.LastPublished), 0)).Abs() < unconfirmedTolerance
 }
 
 // rewind resets the last committed LeaseSet date if it lies far in the future. It does so only
 // after a frontend has confirmed the clock.
-func (b *Balancer) rewind(ctx context.Context, now time.Time) error {
-	b.mu.Lock()
-	confirmed := b.countLocked(func(f *frontend) bool { return f.attached && f.clockKnown }) > 0
-	burst := time.Duration(2*len(b.frontends)) * time.Second // the first LeaseSets ignore MaxAhead
-	b.mu.Unlock()
+func (p *Planner) rewind(ctx context.Context, now time.Time) error {
+	p.mu.Lock()
+	confirmed := p.countLocked(func(f *frontend) bool { return f.attached && f.clockKnown }) > 0
+	burst := time.Duration(2*len(p.frontends)) * time.Second // the first LeaseSets ignore ledger.MaxAhead
+	p.mu.Unlock()
 	if !confirmed {
 		return nil
 	}
 
-	rewound, err := b.issuer.Rewind(ctx, now, burst)
+	rewound, err := p.issuer.Rewind(ctx, now, burst)
 	if !rewound {
 		return err
 	}
 
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.renewAllLocked()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.renewAllLocked()
 	return nil
 }

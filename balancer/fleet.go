@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -14,7 +15,6 @@ import (
 	"github.com/onelease/onelease/balancer/issuer"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
-	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/i2p/leaseplan"
@@ -22,10 +22,7 @@ import (
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
-// A Balancer has two planners: stockplan.go for stock routers, and a fleet.Fleet for Onelease routers.
-// Both use the same issuer and clock. In a cluster, the first frontend or backend to attach
-// determines which planner runs. The Fleet calls back into the Balancer, so it is never called with
-// mu held.
+// This file connects a Balancer with package fleet, the planner for Onelease routers.
 
 // ErrMixedRouters means that the Destination is on the other kind of router.
 var ErrMixedRouters = errors.New("a LeaseSet lists one kind of router only")
@@ -39,8 +36,8 @@ const commitTimeout = 30 * time.Second
 func (b *Balancer) Fleet() (*fleet.Fleet, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if own := b.fleet.Load(); own != nil {
-		return own, nil
+	if routerFleet := b.fleet.Load(); routerFleet != nil {
+		return routerFleet, nil
 	}
 	if !b.leading {
 		return nil, ledger.ErrNotLeader
@@ -52,20 +49,10 @@ func (b *Balancer) Fleet() (*fleet.Fleet, error) {
 	return b.fleet.Load(), nil
 }
 
-// stockFrontend returns the name of a stock router's frontend in the replicated state, or "".
-func (b *Balancer) stockFrontend() string {
-	for name, f := range b.cfg.Store.State().Frontends {
-		if f.Destination == b.hash && f.Roles != (ledger.Roles{}) { // a frontend without roles records a drain
-			return name
-		}
-	}
-	return ""
-}
-
 func (b *Balancer) startFleetLocked() {
 	configured := b.cfg.Policy // the default number of tunnels differs from that of stock routers
 	if b.storedPolicy != nil {
-		configured = configured.with(*b.storedPolicy)
+		configured = configured.With(*b.storedPolicy)
 	}
 
 	c := fleet.Config{
@@ -117,28 +104,16 @@ func (b *Balancer) setRouterClocks(offsets []time.Duration) {
 }
 
 func (b *Balancer) closeFleetLocked() {
-	if own := b.fleet.Swap(nil); own != nil {
-		own.Close()
+	if routerFleet := b.fleet.Swap(nil); routerFleet != nil {
+		routerFleet.Close()
 	}
 	b.issuer.SetRouters(fleetName, issuer.Routers{})
 }
 
-// claimForStock closes the Fleet if none of its frontends is attached, so that a stock router's
-// frontend can attach.
-func (b *Balancer) claimForStock() error {
-	if b.issuer.Issued().Private() {
-		return status.Error(codes.FailedPrecondition, privacy.ErrStockRouters.Error())
-	}
-	if own := b.fleet.Load(); b.cfg.OwnRouters || (own != nil && slices.ContainsFunc(own.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached)) {
-		return status.Errorf(codes.FailedPrecondition, "the Destination is on Onelease routers, and %v: stop their frontends and backends first", ErrMixedRouters)
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.policy.SelectHops {
-		return status.Error(codes.FailedPrecondition, ErrSelectHops.Error())
-	}
-	b.closeFleetLocked()
-	return nil
+// fleetHasFrontends reports whether the frontend of an Onelease router is attached.
+func (b *Balancer) fleetHasFrontends() bool {
+	routerFleet := b.fleet.Load()
+	return routerFleet != nil && slices.ContainsFunc(routerFleet.Status().GetFrontends(), (*controlpb.FrontendStatus).GetAttached)
 }
 
 // hasEdges reports whether the node list has a frontend behind an edge.
@@ -154,49 +129,6 @@ func (b *Balancer) hasEdges() bool {
 func (b *Balancer) isRemoved(frontend string) bool {
 	return slices.ContainsFunc(b.revocations().GetNodes(), func(r *controlpb.Revocation) bool {
 		return r.GetRole() == RoleFrontend && r.GetName() == frontend
-	})
-}
-
-// serveOwn serves the frontend of an Onelease router. None of its state is replicated.
-func (b *Balancer) serveOwn(stream attachStream, hello *controlpb.Hello) error {
-	own, err := b.Fleet()
-	if err != nil {
-		return status.Error(codes.FailedPrecondition, err.Error())
-	}
-
-	s := newControlStream()
-	roundTrip := time.Duration(hello.GetRoundTripMs()) * time.Millisecond
-
-	b.mu.Lock()
-	grace := rtt.Reconnect(b.policy.ReattachTime, roundTrip)
-	s.send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Welcome{Welcome: &controlpb.Welcome{
-		Term:        b.issuer.Issued().LastTerm,
-		Destination: b.cfg.Keys.Destination.Bytes(),
-		Generation:  b.issuer.Generation(),
-	}}})
-	b.mu.Unlock()
-
-	router, err := own.AttachRouter(hello.GetName(), grace, func(m *controlpb.ToRouter) {
-		select {
-		case s.out <- &controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Router{Router: m}}:
-		case <-stream.Context().Done():
-		}
-	})
-	if err != nil {
-		return status.Error(codes.FailedPrecondition, err.Error())
-	}
-	defer router.Detach()
-	go func() {
-		<-router.Done()
-		s.close()
-	}()
-	b.log.Info("frontend attached", "frontend", hello.GetName())
-	defer b.log.Info("frontend detached", "frontend", hello.GetName())
-	return b.serve(stream, hello, s, func(m *controlpb.FrontendMessage) error {
-		if m.GetRouter() == nil {
-			return nil
-		}
-		return router.Handle(m.GetRouter())
 	})
 }
 
@@ -262,8 +194,85 @@ func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*lease
 	return ls, nil
 }
 
-// commitOwnDrain records a drain as a frontend without roles. In a cluster that needs state version 3.
-func (b *Balancer) commitOwnDrain(ctx context.Context, name string, on bool) error {
+// A fleetPlanner adapts a fleet.Fleet to the interface planner.
+type fleetPlanner struct {
+	b     *Balancer
+	fleet *fleet.Fleet // the one that ran when this value was made; not nil in the active planner
+}
+
+func (b *Balancer) fleetPlanner() fleetPlanner { return fleetPlanner{b: b, fleet: b.fleet.Load()} }
+
+// TakeOver implements planner. A Fleet starts when it is first needed, and learns of its routers from their reports.
+func (p fleetPlanner) TakeOver(*ledger.State, time.Time) (frontends int) { return 0 }
+
+// StepDown implements planner. The Fleet of an only balancer outlasts its leaderships.
+func (p fleetPlanner) StepDown() {
+	if !p.b.cfg.OwnRouters {
+		p.b.closeFleetLocked()
+	}
+}
+
+// Forget implements planner. A Fleet learns of removals through fleet.Config.Removed.
+func (p fleetPlanner) Forget(string) {}
+
+// Retire implements planner. A Fleet may be waiting for the issuer's turn, so it retires after the turn.
+func (p fleetPlanner) Retire(bool) (finish func()) {
+	if p.fleet == nil {
+		return func() {}
+	}
+	return p.fleet.Retire
+}
+
+// Attach implements planner. None of the frontend's state is replicated.
+func (p fleetPlanner) Attach(ctx context.Context, hello *controlpb.Hello, s *controlStream) (session, error) {
+	b := p.b
+	routerFleet, err := b.Fleet()
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+
+	roundTrip := time.Duration(hello.GetRoundTripMs()) * time.Millisecond
+
+	b.mu.Lock()
+	grace := rtt.Reconnect(b.policy.ReattachTime, roundTrip)
+	s.Send(&controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Welcome{Welcome: &controlpb.Welcome{
+		Term:        b.issuer.Issued().LastTerm,
+		Destination: b.cfg.Keys.Destination.Bytes(),
+		Generation:  b.issuer.Generation(),
+	}}})
+	b.mu.Unlock()
+
+	conn, err := routerFleet.AttachRouter(hello.GetName(), grace, func(m *controlpb.ToRouter) {
+		select {
+		case s.out <- &controlpb.BalancerMessage{Kind: &controlpb.BalancerMessage_Router{Router: m}}:
+		case <-ctx.Done():
+		}
+	})
+	if err != nil {
+		return nil, status.Error(codes.FailedPrecondition, err.Error())
+	}
+	go func() {
+		<-conn.Done()
+		s.Close()
+	}()
+
+	b.log.Info("frontend attached", "frontend", hello.GetName())
+	return &fleetSession{conn: conn, name: hello.GetName(), log: b.log}, nil
+}
+
+// Step implements planner.
+func (p fleetPlanner) Step(context.Context, time.Time) (time.Time, error) {
+	delay := p.fleet.Step()
+	return p.b.cfg.Now().Add(delay), nil
+}
+
+// Drain implements planner.
+func (p fleetPlanner) Drain(ctx context.Context, name string, on bool) error {
+	return p.fleet.Drain(name, on, func() error { return p.b.commitFleetDrain(ctx, name, on) })
+}
+
+// commitFleetDrain records a drain as a frontend without roles. In a cluster that needs state version 3.
+func (b *Balancer) commitFleetDrain(ctx context.Context, name string, on bool) error {
 	if b.drained(name) == on {
 		return nil
 	}
@@ -279,3 +288,43 @@ func (b *Balancer) commitOwnDrain(ctx context.Context, name string, on bool) err
 	}
 	return err
 }
+
+// Status implements planner.
+func (p fleetPlanner) Status() *controlpb.Status {
+	s := p.fleet.Status()
+
+	p.b.mu.Lock()
+	defer p.b.mu.Unlock()
+
+	p.b.completeStatusLocked(s)
+	return s
+}
+
+// A fleetSession is the session of an Onelease router's frontend.
+type fleetSession struct {
+	conn *fleet.Router
+	name string
+	log  *slog.Logger
+}
+
+// Handle implements session.
+func (s *fleetSession) Handle(_ context.Context, m *controlpb.FrontendMessage) error {
+	if m.GetRouter() == nil {
+		return nil
+	}
+	return s.conn.Handle(m.GetRouter())
+}
+
+// Irreplaceable implements session. The frontend of an Onelease router does not use that field.
+func (s *fleetSession) Irreplaceable() bool { return false }
+
+// Detach implements session.
+func (s *fleetSession) Detach() {
+	s.log.Info("frontend detached", "frontend", s.name)
+	s.conn.Detach()
+}
+
+var (
+	_ planner = fleetPlanner{}
+	_ session = (*fleetSession)(nil)
+)

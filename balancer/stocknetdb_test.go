@@ -7,6 +7,13 @@ import (
 	"github.com/onelease/onelease/cluster/controlpb"
 )
 
+// The schedule of lookups that these tests expect.
+const (
+	lookupDelay      = 15 * time.Second
+	lookupRetryDelay = 10 * time.Second
+	lookupTimeout    = time.Minute
+)
+
 // withLookups runs do with a balancer that monitors the netDB, a publisher, and two serving routers
 // with tunnels. The first LeaseSet has just been published.
 func withLookups(t *testing.T, do func(w *fixture, publisher, m1, m2 *testFrontend)) {
@@ -39,13 +46,13 @@ func (c *testFrontend) awaitLookup(timeout time.Duration) uint64 {
 			return id
 		}
 	}
-	c.t.Fatalf("%s received no lookup request within %v", c.f.name, timeout)
+	c.t.Fatalf("%s received no lookup request within %v", c.name, timeout)
 	return 0
 }
 
 func (c *testFrontend) replyToLookup(reply *controlpb.LookReply) *controlpb.NetDB {
 	c.t.Helper()
-	c.b.handleLookup(c.f, reply)
+	c.send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_LookReply{LookReply: reply}})
 	return c.b.Status().GetNetDb()
 }
 
@@ -108,7 +115,7 @@ func TestSilentFrontendIsSkipped(t *testing.T) {
 		if got := w.b.Status().GetNetDb(); got.GetBy() != "m1" || got.GetError() == "" {
 			t.Errorf("netDB status = %v, want a timeout error for m1", got)
 		}
-		w.b.detach(m2.f, m2.l)
+		m2.session.Detach()
 		if got := m2.replyToLookup(&controlpb.LookReply{Id: id, Found: true}); got.GetFound() {
 			t.Errorf("netDB status after a detached frontend's reply = %v, want it ignored", got)
 		}
@@ -146,14 +153,14 @@ func TestStatusOfPublishing(t *testing.T) {
 		if len(p.GetPublishers()) != 1 || len(p.GetTakenBy()) != 0 || p.GetTakenMs() != 0 || time.Since(time.UnixMilli(p.GetAtMs())) > time.Second {
 			t.Errorf("publication before installation = %v, want one publisher that has not installed it", p)
 		}
-		w.b.handleInstalled(publisher.f, &controlpb.Installed{Seq: s.GetMerged().GetSeq()})
+		publisher.send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Installed{Installed: &controlpb.Installed{Seq: s.GetMerged().GetSeq()}}})
 		if p := w.b.Status().GetPublication(); len(p.GetTakenBy()) != 1 || p.GetTakenBy()[0] != "p" || p.GetTakenMs() == 0 {
 			t.Errorf("publication after installation = %v, want it installed by p", p)
 		}
 		if s.GetLeaderName() != "balancer-1" {
 			t.Errorf("leader name = %q, want balancer-1", s.GetLeaderName())
 		}
-		w.b.handle(t.Context(), m1.f, m1.l, &controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{
+		m1.send(&controlpb.FrontendMessage{Kind: &controlpb.FrontendMessage_Heartbeat{
 			Heartbeat: &controlpb.Heartbeat{ClockMs: time.Now().Add(2 * time.Second).UnixMilli()},
 		}})
 		for _, f := range w.b.Status().GetFrontends() {

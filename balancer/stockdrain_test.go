@@ -135,6 +135,7 @@ func TestDrainedRouterGetsItsLeaseSetLater(t *testing.T) {
 		if other, drained := m1.installed(), m2.installed(); other == nil || drained != nil {
 			t.Errorf("immediately after Drain: other router got %v, drained router %v; want only the other's", other, drained)
 		}
+		const drainDelay = 5 * time.Second
 		time.Sleep(drainDelay)
 		synctest.Wait()
 		if m2.installed() == nil {
@@ -220,7 +221,7 @@ func TestDrainOutlivesTheLeader(t *testing.T) {
 		if d := m2.drained(); !d.GetDraining() || d.GetUntilMs() != deadline {
 			t.Errorf("new leader did not keep deadline %d: Drain message = %v", deadline, d)
 		}
-		w.b.detach(m2.f, m2.l)
+		m2.session.Detach()
 		m1 := w.attach("m1", true, false)
 		m1.report(1, 3, true)
 		w.drain("m2", false)
