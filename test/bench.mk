@@ -3,7 +3,7 @@
 .PHONY: bench
 bench: ## Merge and sign, packets per second against a bare loop, raft commits, plugins; flags of go test in ARGS
 	$(LONG) $(PROGRAM) go test -vet=off -run '^$$' -bench . -benchmem $(ARGS) \
-		./balancer ./raftstate ./backend/plugin ./frontend/stock/guest ./i2p/... ./backend/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
+		./balancer/stock ./raftstate ./backend/plugin ./frontend/stock/guest ./i2p/... ./backend/pluginwire ./plugins/sambridge ./test/stock ./test/plugins
 
 .PHONY: bench-apply
 bench-apply: ## Time and memory of onelease apply on three machines, up to 100,000 files and 1 GB
