@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/cluster/dialer"
@@ -64,7 +63,7 @@ func translate(config onelease.Config, o Options) (upprocess.Linked, error) {
 		return upprocess.Linked{}, err
 	}
 
-	spec, err := assembly.MachineSpec(config)
+	spec, err := onelease.SpecOf(config)
 	if err == nil && spec.OwnRouters() && shortensTunnels(&config) {
 		err = configError("Policy.Hops is %d: confirm fewer than %d hops with AllowShorterTunnels", config.Policy.Hops, defaultHops)
 	}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
@@ -217,7 +216,7 @@ func TestEveryKeyOfALinkedProgram(t *testing.T) {
 	var s SiteConfig
 	testkit.Check(t, tomlconf.Decode([]byte(writeKeys(keys)), &s))
 	client := testkit.Must(s.read(false)).Initial[0]
-	spec, err := assembly.MachineSpec(onelease.Config{
+	spec, err := onelease.SpecOf(onelease.Config{
 		Dir: testkit.SocketDir(t), Keys: testkit.Must(i2p.ReadKeyFile(s.Keys)), Service: clustertest.Page(""), Logger: slog.New(slog.DiscardHandler),
 		Routers: []onelease.Router{{Name: "a", Own: &onelease.OwnRouter{Running: testkit.Must(network.Join(t.Context(), "a", router.Config{}))}}},
 		Policy:  s.policy(), AllowShorterTunnels: true, Visitors: s.Visitors, Names: s.Names,

@@ -28,7 +28,7 @@ import (
 // Linked describes a machine whose only site is served by the program that links Onelease. Errors
 // name its settings by the flags of "onelease up".
 type Linked struct {
-	// Spec is the program's whole onelease.Config, from site.MachineSpec.
+	// Spec is the program's whole onelease.Config, from onelease.SpecOf.
 	Spec assembly.Spec
 	// Site is the site's name in the cluster. Token is the content that ClusterSettings.Join would have.
 	Site, Token string
