@@ -85,9 +85,9 @@ type OwnRouter struct {
 // expandRouters replaces the short forms OwnRouter, Network, AllowDirect and Router.Edge by Router.Own.
 func (c *Config) expandRouters() (err error) {
 	if c.OwnRouter && len(c.Routers) == 0 {
-		own := &OwnRouter{AllowDirect: c.AllowDirect}
+		settings := &OwnRouter{AllowDirect: c.AllowDirect}
 		if c.Network != "" {
-			own.Config.Network, err = router.ReadNetwork(c.Network)
+			settings.Config.Network, err = router.ReadNetwork(c.Network)
 			if err != nil {
 				return fmt.Errorf("%w: %w", ErrConfig, err)
 			}
@@ -95,7 +95,7 @@ func (c *Config) expandRouters() (err error) {
 		c.OwnRouter = false
 		c.Network = ""
 		c.AllowDirect = false
-		c.Routers = []Router{{Name: "own", Own: own}}
+		c.Routers = []Router{{Name: "own", Own: settings}}
 	}
 	c.Routers, err = withEdges(c.Routers)
 	return err
@@ -108,12 +108,12 @@ func withEdges(routers []Router) ([]Router, error) {
 		if r.Edge == "" {
 			continue
 		}
-		own := *cmp.Or(r.Own, new(OwnRouter))
-		if r.Addr != "" || r.Dial != nil || own.Dial != nil || own.Running != nil || own.Config.Edge != "" {
+		settings := *cmp.Or(r.Own, new(OwnRouter))
+		if r.Addr != "" || r.Dial != nil || settings.Dial != nil || settings.Running != nil || settings.Config.Edge != "" {
 			return nil, fmt.Errorf("%w: Router %q combines Edge with Addr, Dial, Running or Own.Config.Edge: choose one", ErrConfig, r.Name)
 		}
-		own.Config.Edge = r.Edge
-		routers[i].Own = &own
+		settings.Config.Edge = r.Edge
+		routers[i].Own = &settings
 		routers[i].Edge = ""
 	}
 	return routers, nil

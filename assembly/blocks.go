@@ -198,7 +198,7 @@ func (s *Site) applyBlocksLocked(blocks admission.Blocks) {
 
 // blockSessions passes the blocks to the encrypted sessions, unless stock routers hold those.
 func (s *Site) blockSessions(blocks admission.Blocks) {
-	if own, ok := s.path.(*ownPath); ok {
+	if own, ok := s.path.(*oneleasePath); ok {
 		own.endpoint.SetBlocked(blocks)
 	}
 }

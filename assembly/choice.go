@@ -26,11 +26,11 @@ const (
 
 // CheckOneAtATime validates the setting one-at-a-time. Its errors continue a sentence that begins
 // with the setting's name.
-func CheckOneAtATime(names []string, ownRouters, hasShare bool) error {
+func CheckOneAtATime(names []string, oneleaseRouters, hasShare bool) error {
 	switch {
 	case len(names) == 0:
 		return nil
-	case !ownRouters:
+	case !oneleaseRouters:
 		return errors.New("is not supported over I2CP, where no single process assigns the visitors: run behind edges (see docs/edges.md)")
 	case len(names) > ledger.MaxNodes:
 		return fmt.Errorf("lists %d machines: want up to %d", len(names), ledger.MaxNodes)

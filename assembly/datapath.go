@@ -7,7 +7,7 @@ import (
 	"github.com/onelease/onelease/cluster/controlpb"
 )
 
-// A dataPath connects a Site's backends to one kind of router. It is a *stockPath or an *ownPath.
+// A dataPath connects a Site's backends to one kind of router. It is a *stockPath or an *oneleasePath.
 //
 // To start, a Site calls open, starts its backends, and calls start. To stop, it calls leave, stops
 // the backends, and calls close. It also calls leave and close after a failed start.

@@ -45,7 +45,7 @@ func (c *candidate) resignForDownloads(ctx context.Context) bool {
 
 // releaseDownloads leaves a drained backend's downloads to their heir. The owner has none, so it resigns first.
 func (s *Site) releaseDownloads(ctx context.Context) {
-	o, ok := s.path.(*ownPath)
+	o, ok := s.path.(*oneleasePath)
 	if !ok || o.cluster == nil || o.cluster.sharing == nil {
 		return
 	}

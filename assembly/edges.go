@@ -14,13 +14,13 @@ import (
 
 // hasEdge reports whether r is known to be behind an edge.
 func (r Router) hasEdge() bool {
-	switch own := r.Own; {
-	case own == nil:
+	switch settings := r.Own; {
+	case settings == nil:
 		return false
-	case own.Running != nil:
-		return own.Running.HasEdge()
-	case own.Dial != nil:
-		return own.HasEdge
+	case settings.Running != nil:
+		return settings.Running.HasEdge()
+	case settings.Dial != nil:
+		return settings.HasEdge
 	}
 	return r.Own.Config.Edge != ""
 }

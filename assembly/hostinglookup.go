@@ -64,7 +64,7 @@ func (h *Hosting) lookup(ctx context.Context, q lookupRequest) lookupResult {
 		q.name = dest.Base32()
 	}
 	if h.visitor != nil {
-		return h.lookupOwn(ctx, q)
+		return h.lookupInNetDB(ctx, q)
 	}
 	defer context.AfterFunc(h.ctx, cancel)()
 	results := make(chan lookupResult, len(h.routers))
@@ -139,9 +139,9 @@ func (h *Hosting) openVisitor() (err error) {
 	return h.visitor.start(o)
 }
 
-// lookupOwn queries the netDB through the tunnels of h.visitor, the Hosting's own lookup
+// lookupInNetDB queries the netDB through the tunnels of h.visitor, the Hosting's own lookup
 // Destination.
-func (h *Hosting) lookupOwn(ctx context.Context, q lookupRequest) (a lookupResult) {
+func (h *Hosting) lookupInNetDB(ctx context.Context, q lookupRequest) (a lookupResult) {
 	a.err = h.visitor.awaitReady(ctx)
 	if a.err != nil {
 		return a

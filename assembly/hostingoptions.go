@@ -131,14 +131,14 @@ func CheckOptionsFor(address string, options i2p.Mapping) error {
 const largestLeaseSet = 1179
 
 // checkPrivacy returns an error if the options for private sites cannot take effect.
-func (s sessionOptions) checkPrivacy(keys *i2p.Keys, ownRouters bool) error {
-	if len(s.clientKeys) > 0 && !ownRouters {
+func (s sessionOptions) checkPrivacy(keys *i2p.Keys, oneleaseRouters bool) error {
+	if len(s.clientKeys) > 0 && !oneleaseRouters {
 		return fmt.Errorf("%w %s: visiting with a client key needs Onelease routers", ErrOption, privacy.OptionKey)
 	}
 	if s.privacy.Auth == "" {
 		return nil
 	}
-	if !ownRouters {
+	if !oneleaseRouters {
 		return fmt.Errorf("%w %s: %w", ErrOption, privacy.OptionType, privacy.ErrStockRouters)
 	}
 	if err := blind.CheckKeys(keys); err != nil {

@@ -22,11 +22,11 @@ type RouterStatus struct {
 
 // Routers implements onelease.Hosting.Routers.
 func (h *Hosting) Routers() []RouterStatus {
-	own := cmp.Or(h.OwnRouters(), &OwnStatus{})
+	routers := cmp.Or(h.OwnRouters(), &OwnStatus{})
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var all []RouterStatus
-	for _, r := range own.Routers {
+	for _, r := range routers.Routers {
 		all = append(all, RouterStatus{Name: r.Name, Up: r.Up, Destinations: len(h.hosted)})
 	}
 	for _, s := range h.routers {

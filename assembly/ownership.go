@@ -17,7 +17,7 @@ import (
 // A candidate is a cluster backend on Onelease routers. It is the Destination's owner while the
 // leader has appointed it, and is on standby otherwise.
 type candidate struct {
-	*ownPath
+	*oneleasePath
 	client  *ownership.Client
 	sharing *sharingState // nil without Cluster.SAM
 	tenure  tenure
@@ -31,8 +31,8 @@ type candidate struct {
 	data  atomic.Pointer[fence.DataReport] // see followLiveCopy
 }
 
-func newCandidate(o *ownPath) (_ *candidate, err error) {
-	c := &candidate{ownPath: o, leaving: make(chan struct{})}
+func newCandidate(o *oneleasePath) (_ *candidate, err error) {
+	c := &candidate{oneleasePath: o, leaving: make(chan struct{})}
 	m := o.site.member
 	c.running.init()
 	c.tenure.Fence = fence.New()
@@ -114,7 +114,7 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 	store := ratchet.NewCopyStore(c.withSingleSessions(o))
 	owning.init()
 	c.owning = owning
-	var own *owner.Owner
+	var current *owner.Owner
 	err := c.loadSessions(ratchet.Config{
 		Key:            o.Key,
 		Store:          store,
@@ -126,7 +126,7 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 		err = c.beginSharing(o)
 	}
 	if err == nil {
-		own, err = c.startOwner(owner.Config{Dial: c.site.member.dialSealed, Fence: o.Fence()})
+		current, err = c.startOwner(owner.Config{Dial: c.site.member.dialSealed, Fence: o.Fence()})
 	}
 	if err != nil {
 		c.site.recordExit("take over the Destination", err)
@@ -136,7 +136,7 @@ func (c *candidate) takeOver(o ownership.Ownership) {
 		defer store.Close()
 		c.site.recordExit("session replication", c.client.Copy(owning.ctx, o, store))
 	})
-	owning.Go(func() { c.followLeaders(owning, o, own) })
+	owning.Go(func() { c.followLeaders(owning, o, current) })
 }
 
 // merge adds the sessions and the streams that another backend has returned.
@@ -160,16 +160,16 @@ func (c *candidate) releaseOwnership() {
 const reattachDelay = 50 * time.Millisecond
 
 // followLeaders attaches the owner to each leader's planner.
-func (c *candidate) followLeaders(owning *part, o ownership.Ownership, own *owner.Owner) {
+func (c *candidate) followLeaders(owning *part, o ownership.Ownership, current *owner.Owner) {
 	ctx := owning.ctx
 	for ; ctx.Err() == nil; retry.Sleep(ctx, reattachDelay) {
-		c.serveWithoutLeader(owning, o, own)
-		attached, send := c.client.Attach(ctx, own.Handle)
+		c.serveWithoutLeader(owning, o, current)
+		attached, send := c.client.Attach(ctx, current.Handle)
 		if send != nil {
-			own.SetLeader(send, c.status().Unreachable == nil)
+			current.SetLeader(send, c.status().Unreachable == nil)
 			<-attached.Done()
 		}
-		own.SetLeader(nil, false)
+		current.SetLeader(nil, false)
 	}
 }
 

@@ -17,11 +17,11 @@ type Visitors struct {
 
 // Validate returns an error for the first setting that is invalid, or that has no effect on the
 // given kind of router.
-func (v Visitors) Validate(ownRouters bool) error {
+func (v Visitors) Validate(oneleaseRouters bool) error {
 	for _, s := range []struct {
-		key     string
-		value   int
-		ownOnly bool
+		key                  string
+		value                int
+		needsOneleaseRouters bool
 	}{
 		{"max-streams", v.MaxStreams, false},
 		{"max-sessions", v.MaxSessions, v.MaxSessions != 0},
@@ -31,7 +31,7 @@ func (v Visitors) Validate(ownRouters bool) error {
 		if s.value < 0 {
 			return tomlconf.At(fmt.Errorf("%s is %d: want a positive number", s.key, s.value), s.key)
 		}
-		if s.ownOnly && !ownRouters {
+		if s.needsOneleaseRouters && !oneleaseRouters {
 			return tomlconf.At(fmt.Errorf("%s needs Onelease routers: stock routers manage sessions and paths themselves", s.key), s.key)
 		}
 	}

@@ -125,9 +125,9 @@ func (s *scene) newConfig(service backend.Service) onelease.Config {
 	dir := s.TempDir()
 	s.Cleanup(unixsock.Mount(dir, s))
 	s.Cleanup(ramfile.Mount(dir, s.TempDir()))
-	own := &onelease.OwnRouter{Config: s.network.NewMachineBehindEdge(false).Config}
+	settings := &onelease.OwnRouter{Config: s.network.NewMachineBehindEdge(false).Config}
 	return onelease.Config{
-		Dir: dir, Routers: []onelease.Router{{Name: "a", Own: own}}, Service: service,
+		Dir: dir, Routers: []onelease.Router{{Name: "a", Own: settings}}, Service: service,
 		Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
 	}
 }

@@ -24,7 +24,7 @@ bench-move: ## The pause of a move with a database of 1 GB and with 100,000 file
 .PHONY: bench-i2pd
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers; flags of go test in ARGS
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -run '^$$' -bench . -timeout 30m $(ARGS) \
-		./test/ownrouters ./test/sambridge ./test/stock ./i2p/router/ntcp2
+		./test/oneleaserouters ./test/sambridge ./test/stock ./i2p/router/ntcp2
 
 .PHONY: bench-ssu2
 bench-ssu2: routers ## Throughput and CPU time of SSU2 beside i2pd's: about three minutes; needs nftables

@@ -67,7 +67,7 @@ func NewShared(dest i2p.Destination, name string, idKey []byte) *Frontend {
 
 func newFrontend(dest i2p.Destination, cfg sam.ServerConfig) *Frontend {
 	f := &Frontend{dest: dest, names: make(map[string]i2p.Destination)}
-	cfg.Host = host{f}
+	cfg.Router = samRouter{f}
 	cfg.Logger = slog.New(slog.DiscardHandler)
 	f.server = sam.NewServer(cfg)
 	return f
@@ -191,7 +191,7 @@ func (f *Frontend) Up() {
 	for _, p := range f.pipes {
 		p.thaw()
 	}
-	f.server.HostUp()
+	f.server.RouterUp()
 }
 
 // Freeze stops all connections without closing them, as a stopped process does, and accepts no more
@@ -212,16 +212,16 @@ func (f *Frontend) Close() {
 	f.conns.Wait()
 }
 
-// host is the sam.Host of a Frontend.
-type host struct{ f *Frontend }
+// samRouter is the sam.Router of a Frontend.
+type samRouter struct{ f *Frontend }
 
-func (h host) Destination() (i2p.Destination, bool) {
+func (h samRouter) Destination() (i2p.Destination, bool) {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
 	return h.f.dest, !h.f.down
 }
 
-func (h host) Send(p sam.Packet) error {
+func (h samRouter) Send(p sam.Packet) error {
 	h.f.mu.Lock()
 	onSend := h.f.onSend
 	delay := h.f.statusDelay
@@ -247,7 +247,7 @@ func (h host) Send(p sam.Packet) error {
 	return nil
 }
 
-func (h host) Lookup(_ context.Context, name string) (i2p.Destination, error) {
+func (h samRouter) Lookup(_ context.Context, name string) (i2p.Destination, error) {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
 	if h.f.onLookup != nil {
@@ -259,4 +259,4 @@ func (h host) Lookup(_ context.Context, name string) (i2p.Destination, error) {
 	return i2p.Destination{}, sam.ResultKeyNotFound
 }
 
-var _ sam.Host = host{}
+var _ sam.Router = samRouter{}

@@ -67,8 +67,8 @@ func NewEdgeNet(t testing.TB, owner *Frontend, routers []*Frontend) *Net {
 			return
 		}
 		if router := routers[r.route()]; !router.downFor(0) {
-			p.ID = 0                 // the owner reports the status
-			_ = host{router}.Send(p) // never fails
+			p.ID = 0                      // the owner reports the status
+			_ = samRouter{router}.Send(p) // never fails
 		}
 	})
 	return n

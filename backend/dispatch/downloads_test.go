@@ -153,7 +153,7 @@ func TestWithdrawalIsStoredImmediately(t *testing.T) {
 
 // A recordingHub keeps the sizes of the records that it gets, and answers nothing.
 type recordingHub struct {
-	sam.Host
+	sam.Router
 	mu    sync.Mutex
 	sizes []int
 }
@@ -179,7 +179,7 @@ func (h *recordingHub) take() (sizes []int) {
 func TestOnlyAnHeirGetsRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hub, log := new(recordingHub), slog.New(slog.DiscardHandler)
-		server := sam.NewServer(sam.ServerConfig{Host: hub, Logger: log})
+		server := sam.NewServer(sam.ServerConfig{Router: hub, Logger: log})
 		defer server.Close()
 		testkit.Check(t, server.SetIDKey(make([]byte, 32)))
 		port := NewPort(new(Drops))

@@ -104,7 +104,7 @@ func NewHub(c Config) (*Hub, error) {
 		localPorts: map[string]*Port{},
 		pacer:      pacer{dropped: &c.Drops.backlog, queues: map[endpoint.Path]*queue{}},
 	}
-	h.server = sam.NewServer(sam.ServerConfig{Host: h, BackendName: c.BackendName, Logger: c.Log})
+	h.server = sam.NewServer(sam.ServerConfig{Router: h, BackendName: c.BackendName, Logger: c.Log})
 	var err error
 	h.ids, err = affinity.NewIDs(c.IDKey)
 	if err == nil {
@@ -255,7 +255,7 @@ func (h *Hub) Moved(peer i2p.Hash, lost time.Time) {
 	h.server.Notify(sam.PeerEvent{Type: sam.PeerMoved, Peer: peer, Age: time.Since(lost)})
 }
 
-// PeerEvent implements sam.PeerHost.
+// PeerEvent implements sam.PeerRouter.
 func (h *Hub) PeerEvent(session, backend string, e sam.PeerEvent) {
 	path := h.config.Endpoint.Path(e.Peer, int(e.Path))
 	reply := func(t sam.PeerEventType) { h.server.Notify(sam.PeerEvent{Type: t, Peer: e.Peer, Path: e.Path}) }
@@ -308,10 +308,10 @@ func (h *Hub) claimant(session, backend string, id uint32) claimant {
 	return c
 }
 
-// Destination implements sam.Host.
+// Destination implements sam.Router.
 func (h *Hub) Destination() (i2p.Destination, bool) { return h.config.Destination, true }
 
-// Send implements sam.Host.
+// Send implements sam.Router.
 func (h *Hub) Send(p sam.Packet) (err error) {
 	switch {
 	case p.Protocol == sam.ProtocolStreaming && h.streams.isTaken(p.Data):
@@ -332,13 +332,13 @@ func payloadOf(p *sam.Packet) payload.Payload {
 	return payload.Payload{FromPort: p.FromPort, ToPort: p.ToPort, Protocol: p.Protocol, Data: p.Data}
 }
 
-// Lookup implements sam.Host.
+// Lookup implements sam.Router.
 func (h *Hub) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
 	dest, _, err := h.LookupOptions(ctx, name)
 	return dest, err
 }
 
-// LookupOptions implements sam.OptionsHost.
+// LookupOptions implements sam.OptionsRouter.
 func (h *Hub) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	return Lookup(ctx, h.config.Endpoint, name)
 }
@@ -382,8 +382,8 @@ func withResult(err error) error {
 }
 
 var (
-	_ endpoint.User   = (*Hub)(nil)
-	_ sam.Host        = (*Hub)(nil)
-	_ sam.OptionsHost = (*Hub)(nil)
-	_ sam.PeerHost    = (*Hub)(nil)
+	_ endpoint.User     = (*Hub)(nil)
+	_ sam.Router        = (*Hub)(nil)
+	_ sam.OptionsRouter = (*Hub)(nil)
+	_ sam.PeerRouter    = (*Hub)(nil)
 )

@@ -162,8 +162,8 @@ func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 
 // drainProgress is the state of a drain.
 type drainProgress struct {
-	draining    bool
-	isOwnRouter bool // the router is an Onelease router
+	draining         bool
+	isOneleaseRouter bool // the router is an Onelease router
 	// until is when a stock router's session will be closed, or when the last listed lease of an
 	// Onelease router expires. It is nil once that lease has expired.
 	until         *time.Time
@@ -175,7 +175,7 @@ type drainProgress struct {
 // done reports whether the router can be stopped, and why.
 func (d drainProgress) done() (ok bool, reason string) {
 	switch {
-	case d.isOwnRouter && d.until != nil:
+	case d.isOneleaseRouter && d.until != nil:
 	case d.sessionClosed:
 		return true, "its session is closed"
 	case d.unlisted:
@@ -187,9 +187,9 @@ func (d drainProgress) done() (ok bool, reason string) {
 }
 
 func (d drainProgress) String() string {
-	if d.isOwnRouter && d.until != nil {
+	if d.isOneleaseRouter && d.until != nil {
 		return "idle visitors may use its leases for another " + span(max(0, time.Until(*d.until)))
-	} else if d.isOwnRouter {
+	} else if d.isOneleaseRouter {
 		return "waiting for a LeaseSet without it to be published"
 	}
 	text := "its session is still open"
@@ -271,7 +271,7 @@ func upDrain(status upprocess.Status, name string) drainProgress {
 	for _, s := range sites {
 		summaries = append(summaries, s.Balancer.All()...)
 	}
-	if d := slowestDrain(summaries, name); d.isOwnRouter {
+	if d := slowestDrain(summaries, name); d.isOneleaseRouter {
 		return d
 	}
 	d := drainProgress{visitors: -1}

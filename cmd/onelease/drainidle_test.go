@@ -38,11 +38,11 @@ func TestDrainWaitsForIdleVisitors(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 
 				var needed time.Time // when the last published lease of router a expires
-				own := node.Status().Own.Routers[0].Leases
+				leases := node.Status().Own.Routers[0].Leases
 				published, _, err := i2p.ParseLeaseSet2(node.Status().Leader.GetMerged().GetLeaseSet())
 				ct.Check(err)
 				for _, l := range published.Leases {
-					if slices.ContainsFunc(own, l.SameTunnel) && l.End.After(needed) {
+					if slices.ContainsFunc(leases, l.SameTunnel) && l.End.After(needed) {
 						needed = l.End
 					}
 				}

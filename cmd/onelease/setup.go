@@ -209,14 +209,14 @@ func (f *setupFlags) readBackup(cmd *cobra.Command) error {
 	return err
 }
 
-func (f *setupFlags) plan(ctx context.Context, host *setup.Host) (*setup.Plan, error) {
+func (f *setupFlags) plan(ctx context.Context, host *setup.Machine) (*setup.Plan, error) {
 	if f.undo {
 		return host.PlanUndo(ctx, f.Drop...)
 	}
 	return host.Plan(ctx, f.Options)
 }
 
-func (f *setupFlags) printInvitation(cmd *cobra.Command, host *setup.Host) error {
+func (f *setupFlags) printInvitation(cmd *cobra.Command, host *setup.Machine) error {
 	content, err := host.Invite(cmd.Context(), f.invite, cmd.ErrOrStderr())
 	if err != nil {
 		return err

@@ -163,9 +163,9 @@ func (r *rollingUpgrade) visit() (stop func()) {
 }
 
 // startRouters starts the network, and returns the flags by which a backend uses the routers.
-func (r *rollingUpgrade) startRouters(own bool) (flags []string) {
+func (r *rollingUpgrade) startRouters(oneleaseRouters bool) (flags []string) {
 	simnet := []string{"simnet", "--http-proxy", r.proxy}
-	if own {
+	if oneleaseRouters {
 		start(r.t, append(simnet, "--network", r.path("network.toml"))...)
 		ct.Await(r.t, "simnet to write the network file", func() bool { return userfile.Exists(r.path("network.toml")) })
 		for _, name := range []string{"r1", "r2"} {

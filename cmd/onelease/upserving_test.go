@@ -108,13 +108,13 @@ service = [{ builtin = "site", settings = { root = %q } }]
 func TestServingSettingsRefused(t *testing.T) {
 	t.Parallel()
 	up := "up --echo --dir " + filepath.Join(t.TempDir(), "site")
-	stock, own := up+" --router a=127.0.0.1:1", up+" --router own --network "+testkit.TempFile(t, "network.toml", "", 0o644)
+	stock, oneleaseRouter := up+" --router a=127.0.0.1:1", up+" --router own --network "+testkit.TempFile(t, "network.toml", "", 0o644)
 	for command, want := range map[string]string{
 		stock + " --cluster 127.0.0.1:1 --one-at-a-time a": "not supported over I2CP",
-		stock + " --standby":                                       "--standby requires --cluster",
-		stock + " --cluster 127.0.0.1:1 --weight 70000":            "want 1 to 65535",
-		own + " --cluster 127.0.0.1:1 --one-at-a-time a --standby": "cannot be combined",
-		own + " --cluster 127.0.0.1:1 --one-at-a-time A!":          "names of machines",
+		stock + " --standby":                                                  "--standby requires --cluster",
+		stock + " --cluster 127.0.0.1:1 --weight 70000":                       "want 1 to 65535",
+		oneleaseRouter + " --cluster 127.0.0.1:1 --one-at-a-time a --standby": "cannot be combined",
+		oneleaseRouter + " --cluster 127.0.0.1:1 --one-at-a-time A!":          "names of machines",
 	} {
 		fails(t, exitUsage, []string{want}, "", strings.Fields(command)...)
 	}

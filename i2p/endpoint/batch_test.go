@@ -79,7 +79,7 @@ func (l *line) deliver(ctx context.Context, far *endpoint.Link) {
 // A visit is a site and a new visitor, with a round trip of a second.
 type visit struct {
 	t             *testing.T
-	site, visitor *host
+	site, visitor *streamingParty
 	listener      net.Listener
 	toVisitor     *line
 }
@@ -96,11 +96,11 @@ func newVisit(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool
 
 // newVisitThrough is like newVisit, with a filter for the visitor. It also returns the line to the site.
 func newVisitThrough(t *testing.T, encryption i2p.CryptoType, loses func(size int) bool, visitorsFilter linkFilter) (*visit, *line) {
-	start := func(filter linkFilter) (*host, *line) {
+	start := func(filter linkFilter) (*streamingParty, *line) {
 		d := sessiontest.New(t, ratchet.Config{Types: []i2p.CryptoType{encryption}}, nil)
-		h := &host{keys: d.Keys, endpoint: d.Endpoint()}
+		h := &streamingParty{keys: d.Keys, endpoint: d.Endpoint()}
 		origin := datagram.Origin{Destination: d.Keys.Destination, Signer: d.Keys}
-		h.stack = testkit.Must(streaming.New(streaming.Config{Origin: origin, Link: filter(link{host: h}, &origin)}))
+		h.stack = testkit.Must(streaming.New(streaming.Config{Origin: origin, Link: filter(link{streamingParty: h}, &origin)}))
 		h.endpoint.Attach(h)
 		ls, _, err := i2p.ParseLeaseSet2(d.Signed)
 		testkit.Check(t, err)

@@ -31,7 +31,7 @@ const defaultBandwidth = 256 << 10
 // A crowdSite is a site with its sessions on disk, and with routers that have no network behind
 // them.
 type crowdSite struct {
-	host
+	streamingParty
 	*sessiontest.Destination
 
 	routers []*limitedRouter // in the order of links
@@ -66,11 +66,11 @@ func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
 	s.endpoint = s.Endpoint()
 	var id uint32
 	s.stack = testkit.Must(streaming.New(streaming.Config{
-		Origin: datagram.Origin{Destination: s.Keys.Destination, Signer: s.Keys}, Link: link{host: &s.host},
+		Origin: datagram.Origin{Destination: s.Keys.Destination, Signer: s.Keys}, Link: link{streamingParty: &s.streamingParty},
 		NewID: func() uint32 { id++; return id }, Limits: streaming.Limits{Backlog: -1},
 	}))
 	testkit.Must(s.stack.Listen(0))
-	s.endpoint.Attach(&s.host)
+	s.endpoint.Attach(&s.streamingParty)
 	for range routers {
 		r := &limitedRouter{site: s, recipients: map[i2p.Hash]bool{}}
 		s.routers = append(s.routers, r)
@@ -232,7 +232,7 @@ func TestFullRouterPushesBack(t *testing.T) {
 
 // A replyingUser is an endpoint.User that replies to each message, and then calls done.Done.
 type replyingUser struct {
-	*host
+	*streamingParty
 	done *sync.WaitGroup
 }
 
@@ -246,7 +246,7 @@ func (a replyingUser) Receive(p endpoint.Packet) {
 func BenchmarkHandshake(b *testing.B) {
 	s := newCrowdSite(b, ratchet.Config{MaxNewPerSecond: 1 << 30}, 0)
 	var done sync.WaitGroup
-	s.endpoint.Attach(replyingUser{&s.host, &done})
+	s.endpoint.Attach(replyingUser{&s.streamingParty, &done})
 	l, messages := s.endpoint.Connect("", &sink{}), make([][]byte, b.N)
 	for i := range messages {
 		messages[i] = sessiontest.New(b, ratchet.Config{}, nil).Message(s.Destination, payload.Payload{})

@@ -60,7 +60,7 @@ func withNetwork(t *testing.T, test func(ctx context.Context, t *testing.T, netw
 }
 
 // join connects a Destination to a new router.
-func (n *fakeNetwork) join(ctx context.Context, h *host) *fakeRouter {
+func (n *fakeNetwork) join(ctx context.Context, h *streamingParty) *fakeRouter {
 	r := &fakeRouter{net: n, messages: make(chan message, 10_000)}
 	r.link = h.endpoint.Connect("", r)
 	h.links = append(h.links, r.link)
@@ -87,7 +87,7 @@ func (n *fakeNetwork) join(ctx context.Context, h *host) *fakeRouter {
 }
 
 // replaceTunnel reports a new tunnel that replaces the router's previous one.
-func (r *fakeRouter) replaceTunnel(h *host) {
+func (r *fakeRouter) replaceTunnel(h *streamingParty) {
 	r.net.mu.Lock()
 	lease := i2p.Lease{Tunnel: uint32(len(r.net.byTunnel) + 1), End: time.Now().Add(9 * time.Minute)}
 	r.lease, r.net.byTunnel[lease.Tunnel] = lease, r
@@ -156,7 +156,7 @@ func TestDoubt(t *testing.T) {
 		site, visitor := newHost(ctx, t, false), newHost(ctx, t, true)
 		routers := []*fakeRouter{network.join(ctx, site), network.join(ctx, site), network.join(ctx, site)}
 		network.join(ctx, visitor)
-		for _, h := range []*host{site, visitor} {
+		for _, h := range []*streamingParty{site, visitor} {
 			if err := h.endpoint.Ready(ctx); err != nil {
 				t.Fatal(err)
 			}

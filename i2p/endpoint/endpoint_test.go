@@ -25,8 +25,8 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-// A host is a Destination with a streaming stack on some routers.
-type host struct {
+// A streamingParty is a Destination with a streaming stack on some routers.
+type streamingParty struct {
 	keys      *i2p.Keys
 	endpoint  *endpoint.Endpoint
 	publisher *endpoint.Publisher
@@ -34,7 +34,7 @@ type host struct {
 	links     []*endpoint.Link
 }
 
-func newHost(ctx context.Context, t testing.TB, unpublished bool, routers ...*router.Router) *host {
+func newHost(ctx context.Context, t testing.TB, unpublished bool, routers ...*router.Router) *streamingParty {
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		t.Fatal(err)
@@ -43,11 +43,11 @@ func newHost(ctx context.Context, t testing.TB, unpublished bool, routers ...*ro
 }
 
 // startHost starts a Destination that may have run before, without its sessions.
-func startHost(ctx context.Context, t testing.TB, keys *i2p.Keys, unpublished bool, routers ...*router.Router) *host {
+func startHost(ctx context.Context, t testing.TB, keys *i2p.Keys, unpublished bool, routers ...*router.Router) *streamingParty {
 	return startHostWith(ctx, t, endpoint.Config{}, keys, unpublished, routers...)
 }
 
-func startHostWith(ctx context.Context, t testing.TB, config endpoint.Config, keys *i2p.Keys, unpublished bool, routers ...*router.Router) *host {
+func startHostWith(ctx context.Context, t testing.TB, config endpoint.Config, keys *i2p.Keys, unpublished bool, routers ...*router.Router) *streamingParty {
 	key, err := keys.EpochKey(endpoint.KeyEpoch)
 	if err != nil {
 		t.Fatal(err)
@@ -56,10 +56,10 @@ func startHostWith(ctx context.Context, t testing.TB, config endpoint.Config, ke
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &host{keys: keys}
+	h := &streamingParty{keys: keys}
 	h.endpoint = endpoint.New(config)
 	h.publisher = endpoint.NewPublisher(endpoint.PublisherConfig{Keys: keys, Endpoint: h.endpoint, Unpublished: unpublished})
-	h.stack, err = streaming.New(streaming.Config{Origin: datagram.Origin{Destination: keys.Destination, Signer: keys}, Link: link{host: h}})
+	h.stack, err = streaming.New(streaming.Config{Origin: datagram.Origin{Destination: keys.Destination, Signer: keys}, Link: link{streamingParty: h}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func startHostWith(ctx context.Context, t testing.TB, config endpoint.Config, ke
 }
 
 // connect gives the Destination tunnels on a router.
-func (h *host) connect(r *router.Router) *endpoint.Link {
+func (h *streamingParty) connect(r *router.Router) *endpoint.Link {
 	transport := &poolTransport{}
 	l := h.endpoint.Connect("", transport)
 	transport.Pool = r.NewPool(tunnel.PoolConfig{
@@ -92,22 +92,22 @@ func (h *host) connect(r *router.Router) *endpoint.Link {
 
 type poolTransport struct{ *router.Pool } // Pool is set after the link that its callbacks need
 
-func (h *host) Active(remote i2p.Hash) bool           { return h.stack.Streams(remote) > 0 }
-func (h *host) Moved(remote i2p.Hash, lost time.Time) { h.stack.Nudge(remote, lost) }
+func (h *streamingParty) Active(remote i2p.Hash) bool           { return h.stack.Streams(remote) > 0 }
+func (h *streamingParty) Moved(remote i2p.Hash, lost time.Time) { h.stack.Nudge(remote, lost) }
 
-func (h *host) Receive(p endpoint.Packet) {
+func (h *streamingParty) Receive(p endpoint.Packet) {
 	if p.Protocol == 6 {
 		h.stack.Receive(streaming.Inbound{Data: p.Data, FromPort: p.FromPort, ToPort: p.ToPort, Via: p.Peer})
 	}
 }
 
-// A link adapts a host's endpoint to streaming.Link.
+// A link adapts a streamingParty's endpoint to streaming.Link.
 type link struct {
-	*host
+	*streamingParty
 	path int
 }
 
-func (l link) Path(n int) streaming.NumberedLink { return link{l.host, n} }
+func (l link) Path(n int) streaming.NumberedLink { return link{l.streamingParty, n} }
 
 func (l link) to(r *streaming.Remote) endpoint.Path { return l.endpoint.Path(r.Hash, l.path) }
 
@@ -132,7 +132,7 @@ func (l link) Send(to *streaming.Remote, fromPort, toPort uint16, packet []byte)
 	return l.to(to).Deliver(payload.Payload{FromPort: fromPort, ToPort: toPort, Protocol: 6, Data: packet})
 }
 
-func (h *host) dial(ctx context.Context, t testing.TB, remote i2p.Destination) net.Conn {
+func (h *streamingParty) dial(ctx context.Context, t testing.TB, remote i2p.Destination) net.Conn {
 	for {
 		err := h.endpoint.Find(ctx, remote.Hash())
 		if err == nil {
@@ -171,7 +171,7 @@ func TestRouterLost(t *testing.T) {
 		routers = append(routers, r)
 	}
 	site, visitor := newHost(ctx, t, false, routers[:3]...), newHost(ctx, t, true, routers[3])
-	for _, h := range []*host{site, visitor} {
+	for _, h := range []*streamingParty{site, visitor} {
 		if err := h.endpoint.Ready(ctx); err != nil {
 			t.Fatal(err)
 		}

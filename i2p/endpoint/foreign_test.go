@@ -16,7 +16,7 @@ func TestForeignKey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withNetwork(t, func(ctx context.Context, t *testing.T, network *fakeNetwork) {
 				site, visitor, attacker := newHost(ctx, t, false), newHost(ctx, t, true), newHost(ctx, t, true)
-				for _, h := range []*host{site, visitor, attacker} {
+				for _, h := range []*streamingParty{site, visitor, attacker} {
 					network.join(ctx, h)
 					if err := h.endpoint.Ready(ctx); err != nil {
 						t.Fatal(err)

@@ -23,7 +23,7 @@ type wan struct {
 	*fakeNetwork
 	ctx     context.Context
 	t       *testing.T
-	site    *host
+	site    *streamingParty
 	routers []*fakeRouter
 }
 
@@ -40,7 +40,7 @@ func onWAN(t *testing.T, routers int, serve func(net.Conn), test func(*testing.T
 	})
 }
 
-func (w *wan) start(site *host, routers int, serve func(net.Conn)) {
+func (w *wan) start(site *streamingParty, routers int, serve func(net.Conn)) {
 	w.site, w.routers = site, nil
 	for range routers {
 		w.routers = append(w.routers, w.join(w.ctx, site))
@@ -61,14 +61,16 @@ func (w *wan) start(site *host, routers int, serve func(net.Conn)) {
 }
 
 // visitor returns a Destination that publishes no LeaseSet, and its router.
-func (w *wan) visitor() (*host, *fakeRouter) {
+func (w *wan) visitor() (*streamingParty, *fakeRouter) {
 	h := newHost(w.ctx, w.t, true)
 	r := w.join(w.ctx, h)
 	time.Sleep(time.Second)
 	return h, r
 }
 
-func (w *wan) dial(from *host) net.Conn { return from.dial(w.ctx, w.t, w.site.keys.Destination) }
+func (w *wan) dial(from *streamingParty) net.Conn {
+	return from.dial(w.ctx, w.t, w.site.keys.Destination)
+}
 
 // servingRouter returns the router of the site's only visitor.
 func (w *wan) servingRouter() *fakeRouter {
@@ -90,7 +92,7 @@ func (w *wan) failTunnel(r *fakeRouter) {
 }
 
 // hasLease reports whether the visitor's copy of the site's LeaseSet lists r's tunnel.
-func (w *wan) hasLease(visitor *host, r *fakeRouter) bool {
+func (w *wan) hasLease(visitor *streamingParty, r *fakeRouter) bool {
 	return slices.ContainsFunc(visitor.endpoint.LeaseSet(w.site.keys.Destination.Hash()).Leases, r.lease.SameTunnel)
 }
 

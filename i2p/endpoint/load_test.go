@@ -39,7 +39,7 @@ func (w *wan) limitRouters(routers, bandwidth int) {
 }
 
 // startVisitors makes each of n new visitors use a stream until stop is called.
-func (w *wan) startVisitors(n int, use func(net.Conn)) (visitors []*host, stop func()) {
+func (w *wan) startVisitors(n int, use func(net.Conn)) (visitors []*streamingParty, stop func()) {
 	time.Sleep(time.Minute) // wait until the netDB has all leases
 	var running sync.WaitGroup
 	for range n {

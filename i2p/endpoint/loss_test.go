@@ -29,7 +29,7 @@ func TestLostWithLeader(t *testing.T) {
 		lost := network.join(ctx, site)
 		network.join(ctx, site)
 		network.join(ctx, visitor)
-		for _, h := range []*host{site, visitor} {
+		for _, h := range []*streamingParty{site, visitor} {
 			if err := h.endpoint.Ready(ctx); err != nil {
 				t.Fatal(err)
 			}

@@ -21,7 +21,7 @@ import (
 
 // A recorder is a simulated host whose transport only records the router's calls.
 type recorder struct {
-	routerenv.Host
+	routerenv.System
 	*ntcp2.Transport
 
 	mu     sync.Mutex

@@ -18,7 +18,7 @@ import (
 var idKey = bytes.Repeat([]byte{7}, affinity.KeySize)
 
 // newNamedServer returns a server with a stream ID key, which enables named backends.
-func newNamedServer(t testing.TB, h Host) *Server {
+func newNamedServer(t testing.TB, h Router) *Server {
 	s := newTestServer(t, h)
 	s.cfg.Name = "f1"
 	if err := s.SetIDKey(idKey); err != nil {
@@ -103,7 +103,7 @@ func attachBackend(t testing.TB, s *Server, name, options string) *lineClient {
 
 func TestPacketsGoToTheirOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newNamedServer(t, newFakeHost(t))
+		s := newNamedServer(t, newFakeRouter(t))
 		a := attachBackend(t, s, "a", "")
 		attachBackend(t, s, "b", "")
 		ids := s.ids.Load()
@@ -139,7 +139,7 @@ func TestPacketsGoToTheirOwner(t *testing.T) {
 // any frontend.
 func TestRemoteKeepsToABackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		one, two := newNamedServer(t, newFakeHost(t)), newNamedServer(t, newFakeHost(t))
+		one, two := newNamedServer(t, newFakeRouter(t)), newNamedServer(t, newFakeRouter(t))
 		for _, name := range []string{"a", "b", "c"} {
 			attachBackend(t, one, name, "")
 		}
@@ -204,7 +204,7 @@ func TestBackendDialogues(t *testing.T) {
 	for name, script := range backendDialogues {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				h := newFakeHost(t)
+				h := newFakeRouter(t)
 				s := newNamedServer(t, h)
 				script = strings.NewReplacer("{PUB}", h.dest.Base64(), "{B32}", h.dest.Base32(), "{KEY}", hexKey(idKey), "{TWIN}", other).Replace(script)
 				script = strings.Replace(script, "NAMED>", "HELLO> SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT BACKEND=web-1\n< SESSION STATUS RESULT=OK*\n>", 1)
@@ -231,7 +231,7 @@ func TestBackendDialogues(t *testing.T) {
 // they do from an older frontend.
 func TestNamesWithoutAKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newTestServer(t, h)
 		attachBackend(t, s, "a", "")
 		attachBackend(t, s, "b", "")
@@ -246,7 +246,7 @@ func TestNamesWithoutAKey(t *testing.T) {
 
 func TestWeights(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newNamedServer(t, newFakeHost(t))
+		s := newNamedServer(t, newFakeRouter(t))
 		attachBackend(t, s, "a", "WEIGHT=3")
 		b := attachBackend(t, s, "b", "")
 		attachBackend(t, s, "idle", "WEIGHT=0")
@@ -276,7 +276,7 @@ func TestWeights(t *testing.T) {
 // backend accepts streams, a SYN is dropped and counted, and the peer retransmits it.
 func TestStandby(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newNamedServer(t, newFakeHost(t))
+		s := newNamedServer(t, newFakeRouter(t))
 		a := attachBackend(t, s, "a", "")
 		standby := attachBackend(t, s, "standby", "STANDBY=true")
 		c := newCaller(t)
@@ -306,7 +306,7 @@ func TestStandby(t *testing.T) {
 // its name.
 func TestSilentBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newNamedServer(t, newFakeHost(t))
+		s := newNamedServer(t, newFakeRouter(t))
 		silent, active := attachBackend(t, s, "silent", "WEIGHT=65535"), attachBackend(t, s, "active", "")
 		c := newCaller(t)
 		keepActive := func(d time.Duration) {
@@ -349,7 +349,7 @@ func TestSilentBackend(t *testing.T) {
 // still goes to its first backend, even at other frontends.
 func TestSynAgainAfterAChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		one, two := newNamedServer(t, newFakeHost(t)), newNamedServer(t, newFakeHost(t))
+		one, two := newNamedServer(t, newFakeRouter(t)), newNamedServer(t, newFakeRouter(t))
 		attachBackend(t, one, "a", "")
 		a := attachBackend(t, two, "a", "")
 		callers := map[uint32]caller{}

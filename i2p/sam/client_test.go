@@ -28,7 +28,7 @@ func connect(t testing.TB, s *Server, cfg ClientConfig) *PacketClient {
 
 func TestClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newTestServer(t, h)
 		packets, states := make(chan Packet, 1), make(chan string, 1)
 		c := connect(t, s, ClientConfig{
@@ -76,7 +76,7 @@ func TestClient(t *testing.T) {
 // callers get the result.
 func TestClientLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		h.gate = make(chan struct{})
 		c := connect(t, newTestServer(t, h), ClientConfig{})
 		type result struct {
@@ -119,7 +119,7 @@ func TestClientLookup(t *testing.T) {
 
 func TestClientRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newTestServer(t, h)
 		cfg := ClientConfig{ID: "a", Dial: func(context.Context) (net.Conn, error) { return dial(s), nil }}
 		connect(t, s, cfg)
@@ -150,7 +150,7 @@ func TestClientRefused(t *testing.T) {
 // TestClientToldOfEnd checks that the client immediately reports why the server closed the session.
 func TestClientToldOfEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		c := connect(t, s, ClientConfig{})
 		if c.Err() != nil {
 			t.Error(c.Err())
@@ -171,7 +171,7 @@ func TestClientToldOfEnd(t *testing.T) {
 // TestIdle checks that replies to PING keep an idle session alive.
 func TestIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := connect(t, newTestServer(t, newFakeHost(t)), ClientConfig{})
+		c := connect(t, newTestServer(t, newFakeRouter(t)), ClientConfig{})
 		time.Sleep(time.Hour) // virtual time
 		if c.Err() != nil {
 			t.Error(c.Err())
@@ -208,7 +208,7 @@ func TestHangDetected(t *testing.T) {
 
 func TestClientFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		h.sent = make(chan Packet) // blocks, so that the server stops reading
 		s := newTestServer(t, h)
 		c := connect(t, s, ClientConfig{QueueLimit: 10000})
@@ -231,20 +231,20 @@ func TestClientFull(t *testing.T) {
 	})
 }
 
-// A slowHost simulates a busy machine.
-type slowHost struct{ *fakeHost }
+// A slowRouter simulates a busy machine.
+type slowRouter struct{ *fakeRouter }
 
-func (h slowHost) Send(p Packet) error {
+func (h slowRouter) Send(p Packet) error {
 	time.Sleep(time.Millisecond)
-	return h.fakeHost.Send(p)
+	return h.fakeRouter.Send(p)
 }
 
 // TestClientCloseFlushes checks that the server has passed on all packets by the time Close
 // returns.
 func TestClientCloseFlushes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
-		c := connect(t, newTestServer(t, slowHost{h}), ClientConfig{})
+		h := newFakeRouter(t)
+		c := connect(t, newTestServer(t, slowRouter{h}), ClientConfig{})
 		for range 50 {
 			c.Send(Packet{Peer: h.peer, Data: []byte("x")})
 		}

@@ -4,7 +4,7 @@
 // A frontend runs a Server. Backends attach to the one Destination that the frontend hosts, with
 // SESSION CREATE STYLE=RAW, and exchange packets of any I2CP protocol by RAW SEND and RAW RECEIVED:
 //
-//	server := sam.NewServer(sam.ServerConfig{Host: host})
+//	server := sam.NewServer(sam.ServerConfig{Router: router})
 //	go server.Serve(ctx, listener)
 //	server.Deliver(packet) // for each packet from the router
 //

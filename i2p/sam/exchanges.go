@@ -91,7 +91,7 @@ func (s *Server) noteExchange(ss *session, p *Packet, peer i2p.Hash) {
 	reply := Packet{Protocol: p.Protocol, FromPort: p.ToPort, ToPort: p.FromPort}
 	s.expect(ss, &reply, affinity.SenderKey(peer))
 
-	if _, namesSenders := s.cfg.Host.(PeerHost); !namesSenders { // a raw reply will have only its ports
+	if _, namesSenders := s.cfg.Router.(PeerRouter); !namesSenders { // a raw reply will have only its ports
 		raw := affinity.Of(ProtocolRaw, reply.FromPort, reply.ToPort, nil)
 		s.expect(ss, &reply, raw.Key())
 	}

@@ -21,7 +21,7 @@ type exchangeTest struct {
 func inExchangeTest(t *testing.T, name string, test func(*exchangeTest)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			x := &exchangeTest{T: t, server: newNamedServer(t, newFakeHost(t)), backends: map[string]*Local{}, peer: newCaller(t)}
+			x := &exchangeTest{T: t, server: newNamedServer(t, newFakeRouter(t)), backends: map[string]*Local{}, peer: newCaller(t)}
 			for _, name := range []string{"a", "b", "c"} {
 				local, err := x.server.AttachLocal(name, false, func(Packet) {})
 				if err != nil {

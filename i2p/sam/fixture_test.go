@@ -18,8 +18,8 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-// A fakeHost records sent packets, and resolves one name.
-type fakeHost struct {
+// A fakeRouter records sent packets, and resolves one name.
+type fakeRouter struct {
 	dest i2p.Destination
 	keys string          // private keys of dest, in base64
 	peer i2p.Destination // the result for peer.i2p and its b32 address
@@ -29,14 +29,14 @@ type fakeHost struct {
 	gate chan struct{} // if set, Lookup waits for it
 }
 
-func newFakeHost(t testing.TB) *fakeHost {
+func newFakeRouter(t testing.TB) *fakeRouter {
 	t.Helper()
 	keys, err := i2p.GenerateKeys()
 	if err != nil {
 		t.Fatal(err)
 	}
 	private := append(append(keys.Destination.Bytes(), keys.Encryption...), keys.Signing...)
-	return &fakeHost{
+	return &fakeRouter{
 		dest: keys.Destination, keys: i2p.Base64.EncodeToString(private),
 		peer: newDestination(t), sent: make(chan Packet, 100),
 	}
@@ -51,9 +51,9 @@ func newDestination(t testing.TB) i2p.Destination {
 	return keys.Destination
 }
 
-func (h *fakeHost) Destination() (i2p.Destination, bool) { return h.dest, !h.down.Load() }
+func (h *fakeRouter) Destination() (i2p.Destination, bool) { return h.dest, !h.down.Load() }
 
-func (h *fakeHost) Send(p Packet) error {
+func (h *fakeRouter) Send(p Packet) error {
 	if h.err != nil {
 		return h.err
 	}
@@ -62,7 +62,7 @@ func (h *fakeHost) Send(p Packet) error {
 	return nil
 }
 
-func (h *fakeHost) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
+func (h *fakeRouter) Lookup(ctx context.Context, name string) (i2p.Destination, error) {
 	if h.gate != nil {
 		select {
 		case <-h.gate:
@@ -79,8 +79,8 @@ func (h *fakeHost) Lookup(ctx context.Context, name string) (i2p.Destination, er
 	return i2p.Destination{}, fmt.Errorf("not a name: %w", i2p.ErrInvalid)
 }
 
-func newTestServer(t testing.TB, h Host) *Server {
-	s := NewServer(ServerConfig{Host: h, Logger: slog.New(slog.DiscardHandler)})
+func newTestServer(t testing.TB, h Router) *Server {
+	s := NewServer(ServerConfig{Router: h, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(func() { s.Close() })
 	return s
 }

@@ -37,13 +37,13 @@ func (e *endlessConn) Close() error                     { return nil }
 func (e *endlessConn) SetReadDeadline(time.Time) error  { return nil }
 func (e *endlessConn) SetWriteDeadline(time.Time) error { return nil }
 
-// A discardHost is a Host that discards every packet and reports it as sent.
-type discardHost struct {
-	*fakeHost
+// A discardRouter is a Router that discards every packet and reports it as sent.
+type discardRouter struct {
+	*fakeRouter
 	s *Server
 }
 
-func (h *discardHost) Send(p Packet) error {
+func (h *discardRouter) Send(p Packet) error {
 	h.s.Status(p.ID, nil)
 	return nil
 }
@@ -71,7 +71,7 @@ func (c *conn) step() error {
 }
 
 func hotServer(t testing.TB) (*Server, *conn) {
-	h := &discardHost{fakeHost: newFakeHost(t)}
+	h := &discardRouter{fakeRouter: newFakeRouter(t)}
 	s := newTestServer(t, h)
 	h.s = s
 	p := Packet{Peer: h.peer, FromPort: 1, ToPort: 2, Protocol: 6, ID: 7, Data: make([]byte, 1400)}
@@ -156,15 +156,15 @@ func BenchmarkClientReceive(b *testing.B) {
 	}
 }
 
-// An echoHost delivers every packet that it is asked to send straight back to the server.
-type echoHost struct {
+// An echoRouter delivers every packet that it is asked to send straight back to the server.
+type echoRouter struct {
 	dest i2p.Destination
 	s    *Server
 }
 
-func (h *echoHost) Destination() (i2p.Destination, bool) { return h.dest, true }
-func (h *echoHost) Send(p Packet) error                  { h.s.Deliver(p); return nil }
-func (h *echoHost) Lookup(context.Context, string) (i2p.Destination, error) {
+func (h *echoRouter) Destination() (i2p.Destination, bool) { return h.dest, true }
+func (h *echoRouter) Send(p Packet) error                  { h.s.Deliver(p); return nil }
+func (h *echoRouter) Lookup(context.Context, string) (i2p.Destination, error) {
 	return h.dest, nil
 }
 
@@ -194,7 +194,7 @@ func BenchmarkEcho(b *testing.B) {
 const window = 64
 
 func benchmarkSAM(b *testing.B, link func(*testing.B) (net.Conn, net.Conn)) {
-	h := &echoHost{dest: newDestination(b)}
+	h := &echoRouter{dest: newDestination(b)}
 	h.s = newTestServer(b, h)
 	credits := make(chan struct{}, window)
 	clientConn, serverConn := link(b)
@@ -268,7 +268,7 @@ func TestNamedDeliverAllocatesNothing(t *testing.T) {
 // backends is 0, and a sample packet of each kind. The server's connections discard all packets.
 func hotNamed(t testing.TB, backends int) (*Server, map[string]Packet) {
 	t.Helper()
-	s := newNamedServer(t, newFakeHost(t))
+	s := newNamedServer(t, newFakeRouter(t))
 	names := []string{"ID=plain LISTEN_PROTOCOL=0"}
 	if backends > 0 {
 		names = nil
@@ -324,7 +324,7 @@ func FuzzBackendLines(f *testing.F) {
 		if strings.ContainsAny(line, "\r\n") || !strings.HasPrefix(line, "SESSION ") || strings.HasPrefix(line, "SESSION CREATE") {
 			t.Skip()
 		}
-		s := newNamedServer(t, newFakeHost(t))
+		s := newNamedServer(t, newFakeRouter(t))
 		for _, name := range []string{"a", "b"} {
 			c := newConn(s, &endlessConn{frame: []byte("PONG\n")})
 			c.ctx, c.cancel = t.Context(), func() {}
@@ -347,7 +347,7 @@ func FuzzBackendLines(f *testing.F) {
 // replies. One of them is not the backend to which the peer is assigned.
 func hotExchange(t testing.TB) func() {
 	s, _ := hotNamed(t, 2)
-	s.cfg.Host = discardingHost{s.cfg.Host}
+	s.cfg.Router = discardingRouter{s.cfg.Router}
 	peer := newCaller(t)
 	reply := peer.datagram(t)
 	return func() {
@@ -359,9 +359,9 @@ func hotExchange(t testing.TB) func() {
 	}
 }
 
-type discardingHost struct{ Host }
+type discardingRouter struct{ Router }
 
-func (discardingHost) Send(Packet) error { return nil }
+func (discardingRouter) Send(Packet) error { return nil }
 
 func TestExchangeAllocatesNothing(t *testing.T) {
 	run := hotExchange(t)

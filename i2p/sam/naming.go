@@ -21,12 +21,12 @@ const (
 	lookupTimeout = time.Minute
 )
 
-// onNamingLookup replies immediately if no router is needed, and otherwise when the Host has
+// onNamingLookup replies immediately if no router is needed, and otherwise when the Router has
 // returned a result. The connection keeps serving commands in the meantime, so replies may be out
 // of order.
 func (c *conn) onNamingLookup() error {
 	name := c.Command.Value("NAME")
-	host, ok := c.s.cfg.Host.(OptionsHost)
+	host, ok := c.s.cfg.Router.(OptionsRouter)
 	if c.Command.Flag("OPTIONS", false) && ok && name != "" {
 		c.lookupOptions(host, name)
 		return nil
@@ -44,16 +44,16 @@ func (c *conn) onNamingLookup() error {
 
 var errManyLookups = Refusef(ResultI2PError, "%d lookups are in progress; wait for one to finish", maxLookups)
 
-// An OptionsHost is a Host that also looks up the options of a LeaseSet. They are nil if the router
+// An OptionsRouter is a Router that also looks up the options of a LeaseSet. They are nil if the router
 // does not report them. An error may also be ResultLeaseSetNotFound, with the Destination if that
 // is known.
-type OptionsHost interface {
+type OptionsRouter interface {
 	LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error)
 }
 
 // lookupOptions replies to a NAMING LOOKUP with OPTIONS=true (proposal 167). The reply repeats that
 // option, so that a client can distinguish it from the reply to a plain lookup.
-func (c *conn) lookupOptions(host OptionsHost, name string) {
+func (c *conn) lookupOptions(host OptionsRouter, name string) {
 	query := name
 	if d, err, known := c.lookupLocal(name); known {
 		if err != nil {
@@ -78,9 +78,9 @@ func (c *conn) lookupLocal(name string) (d i2p.Destination, err error, known boo
 	case name == "":
 		return d, Refusef(ResultInvalidKey, "NAME is missing"), true
 	case name == "ME":
-		d, up := c.s.cfg.Host.Destination()
+		d, up := c.s.cfg.Router.Destination()
 		if !up {
-			err = errHostDown
+			err = errRouterDown
 		}
 		return d, err, true
 	case isBase64([]byte(name)):
@@ -91,11 +91,11 @@ func (c *conn) lookupLocal(name string) (d i2p.Destination, err error, known boo
 	return d, nil, known
 }
 
-// startLookup queries the Host in a new goroutine and calls done with the result. It returns false
+// startLookup queries the Router in a new goroutine and calls done with the result. It returns false
 // if too many lookups are in progress.
 func (c *conn) startLookup(name string, done func(i2p.Destination, error)) bool {
 	return c.goLookup(func(ctx context.Context) {
-		d, err := c.s.cfg.Host.Lookup(ctx, name)
+		d, err := c.s.cfg.Router.Lookup(ctx, name)
 		if _, e := i2p.ParseBase32(name); err == nil && e == nil {
 			c.dests.put(name, d)
 		}
@@ -119,7 +119,7 @@ func (c *conn) goLookup(lookup func(ctx context.Context)) bool {
 	return true
 }
 
-// lookupError maps an error from the Host to a Result.
+// lookupError maps an error from the Router to a Result.
 func lookupError(err error) error {
 	switch {
 	case errors.Is(err, ResultKeyNotFound):
@@ -213,7 +213,7 @@ func (c *conn) decode(name []byte) (i2p.Destination, error) {
 	return d, nil
 }
 
-// A destCache caches Destinations by their names in commands: base64 or b32. Host names are not
+// A destCache caches Destinations by their names in commands: base64 or b32. Router names are not
 // cached, since their Destinations may change.
 type destCache struct {
 	mu    sync.Mutex

@@ -12,13 +12,13 @@ import (
 	"github.com/onelease/onelease/i2p"
 )
 
-// An optionsHost is a fakeHost that also returns the options of its peer's LeaseSet.
-type optionsHost struct {
-	*fakeHost
+// An optionsRouter is a fakeRouter that also returns the options of its peer's LeaseSet.
+type optionsRouter struct {
+	*fakeRouter
 	options i2p.Mapping
 }
 
-func (h optionsHost) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
+func (h optionsRouter) LookupOptions(ctx context.Context, name string) (i2p.Destination, i2p.Mapping, error) {
 	if name == "lost.i2p" {
 		return h.peer, nil, fmt.Errorf("lost: %w", ResultLeaseSetNotFound)
 	}
@@ -32,7 +32,7 @@ var service = i2p.Mapping{"_smtp._tcp": "1 86400 0 0 25 bbbb.b32.i2p", "a": "b"}
 // that would change its meaning.
 func TestNamingReplyWithOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := optionsHost{newFakeHost(t), i2p.Mapping{"k=v": "x", "n": "a\nb", "": "x", "s p": "x", "q": `say "x"`, "\xff": "x", "long": strings.Repeat("x", 250)}}
+		h := optionsRouter{newFakeRouter(t), i2p.Mapping{"k=v": "x", "n": "a\nb", "": "x", "s p": "x", "q": `say "x"`, "\xff": "x", "long": strings.Repeat("x", 250)}}
 		for i := range 60 {
 			h.options[fmt.Sprintf("z%02d", i)] = strings.Repeat("z", 250)
 		}
@@ -58,7 +58,7 @@ func TestNamingReplyWithOptions(t *testing.T) {
 
 func TestClientLookupOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := optionsHost{newFakeHost(t), service}
+		h := optionsRouter{newFakeRouter(t), service}
 		c := connect(t, newTestServer(t, h), ClientConfig{})
 		for range 2 { // a concurrent plain lookup must not cause the options to be lost
 			plain := make(chan error, 1)
@@ -84,7 +84,7 @@ func TestClientLookupOptions(t *testing.T) {
 // answers it like a lookup without options.
 func TestClientLookupOptionsOfOldServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		c := connect(t, newTestServer(t, h), ClientConfig{})
 		if d, options, err := c.LookupOptions(t.Context(), "peer.i2p"); err != nil || d != h.peer || options != nil {
 			t.Errorf("LookupOptions = %v, %v; want the peer with nil options", options, err)
@@ -94,7 +94,7 @@ func TestClientLookupOptionsOfOldServer(t *testing.T) {
 
 func TestBadNamesFailOnlyTheirLookup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		c := connect(t, newTestServer(t, h), ClientConfig{})
 		for _, size := range []int{maxName, maxName + 1, MaxLine - 30, MaxLine, 5 << 20} {
 			for _, filler := range []string{"a", "\xff", "\n"} {

@@ -45,7 +45,7 @@ func tcpDial(t testing.TB, addr string) net.Conn {
 // TestRefusalArrives checks that the client receives the error message even if the server closes
 // the TCP connection with unread input.
 func TestRefusalArrives(t *testing.T) {
-	addr := listen(t, newTestServer(t, newFakeHost(t)))
+	addr := listen(t, newTestServer(t, newFakeRouter(t)))
 	k := newLineClient(t, tcpDial(t, addr))
 	k.send("STREAM CONNECT\n" + strings.Repeat("more to come\n", 100000))
 	k.expect("HELLO REPLY RESULT=I2P_ERROR MESSAGE=*")
@@ -55,7 +55,7 @@ func TestRefusalArrives(t *testing.T) {
 // TestSam3 checks that sam3, the common Go library, can look up names and generate keys. Its raw sessions need UDP,
 // so they are refused. It appends PORT to the last option without a space, so that option is empty.
 func TestSam3(t *testing.T) {
-	h := newFakeHost(t)
+	h := newFakeRouter(t)
 	s := newTestServer(t, h)
 	addr := listen(t, s)
 	library, err := sam3.NewSAM(addr)
@@ -82,8 +82,8 @@ func TestSam3(t *testing.T) {
 // TestToldWhileSending checks that a backend that never stops sending still receives the reason why
 // its session ended.
 func TestToldWhileSending(t *testing.T) {
-	h := newFakeHost(t)
-	s := newTestServer(t, &discardHost{fakeHost: h, s: NewServer(ServerConfig{Host: h})})
+	h := newFakeRouter(t)
+	s := newTestServer(t, &discardRouter{fakeRouter: h, s: NewServer(ServerConfig{Router: h})})
 	addr := listen(t, s)
 	// On a busy machine, a ping can wait for seconds behind the packets.
 	c, err := Dial(t.Context(), ClientConfig{Addr: addr, PingTimeout: testkit.HangLimit})
@@ -119,7 +119,7 @@ func (f *failingListener) Accept() (net.Conn, error) {
 
 func TestServeRidesOutErrors(t *testing.T) {
 	switches.SkipUnlessSlow(t)
-	s := newTestServer(t, newFakeHost(t))
+	s := newTestServer(t, newFakeRouter(t))
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -135,7 +135,7 @@ func TestServeRidesOutErrors(t *testing.T) {
 		t.Errorf("Serve after Close = %v, want nil", err)
 	}
 	ln, _ = net.Listen("tcp", "127.0.0.1:0")
-	if err := newTestServer(t, newFakeHost(t)).Serve(t.Context(), &failingListener{ln, 100}); err == nil {
+	if err := newTestServer(t, newFakeRouter(t)).Serve(t.Context(), &failingListener{ln, 100}); err == nil {
 		t.Error("Serve on a permanently failing listener returned nil, want an error")
 	}
 }

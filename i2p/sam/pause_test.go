@@ -25,7 +25,7 @@ func TestOwnPauseIsNoSilence(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	s := NewServer(ServerConfig{Host: newFakeHost(t), Name: "f1", Logger: slog.New(slog.NewTextHandler(log, nil))})
+	s := NewServer(ServerConfig{Router: newFakeRouter(t), Name: "f1", Logger: slog.New(slog.NewTextHandler(log, nil))})
 	defer s.Close()
 	if err := s.SetIDKey(idKey); err != nil {
 		t.Fatal(err)

@@ -8,7 +8,7 @@ import (
 // TestHealthOfPorts checks which of a backend and a standby gets a stream to each port.
 func TestHealthOfPorts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newNamedServer(t, newFakeHost(t))
+		s := newNamedServer(t, newFakeRouter(t))
 		a := attachBackend(t, s, "a", "")
 		attachBackend(t, s, "standby", "STANDBY=true")
 		c, id := newCaller(t), uint32(0)

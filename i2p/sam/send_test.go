@@ -13,7 +13,7 @@ import (
 
 func TestHeardIsToldToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newNamedServer(t, h)
 		heard := make(chan i2p.Hash, 1)
 		a := connect(t, s, ClientConfig{Backend: "a", OnHeard: func(i2p.Hash) { t.Error("OnHeard called on the backend that sent the report") }})
@@ -39,7 +39,7 @@ func TestHeardIsToldToOthers(t *testing.T) {
 // ping is not sent and waits for the status of the first.
 func TestPingsAreShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newNamedServer(t, h)
 		statuses := make(chan string, 3)
 		status := func(name string) func(uint32, error) {
@@ -83,7 +83,7 @@ func TestPingsAreShared(t *testing.T) {
 // TestPingsWaitNotForEver checks that a ping without a status delays other pings by at most 15 s.
 func TestPingsWaitNotForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newNamedServer(t, h)
 		attachBackend(t, s, "b", "")
 		a := attachBackend(t, s, "a", "SEND_STATUS=true")

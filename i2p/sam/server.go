@@ -16,13 +16,13 @@ import (
 	"github.com/onelease/onelease/internal/lru"
 )
 
-// A Host connects a Server with a router: it holds one I2CP session.
-type Host interface {
+// A Router is what a Server needs of the network: one I2CP session, or the encrypted sessions of an owner.
+type Router interface {
 	// Destination returns the hosted Destination; false means that the router is down, so that no
-	// session may begin. The Host then calls Server.HostUp when the router is back.
+	// session may begin. The Router then calls Server.RouterUp when the router is back.
 	Destination() (i2p.Destination, bool)
 	// Send hands a packet to the router. It must not block, or retain p.Data. An error means that
-	// the packet was refused; it may wrap a Result. If p.ID is not 0 and Send succeeds, the Host
+	// the packet was refused; it may wrap a Result. If p.ID is not 0 and Send succeeds, the Router
 	// reports the packet's status to Server.Status.
 	Send(p Packet) error
 	// Lookup resolves a b32 address or a host name. An error may wrap a Result: ResultKeyNotFound
@@ -31,9 +31,9 @@ type Host interface {
 	Lookup(ctx context.Context, name string) (i2p.Destination, error)
 }
 
-// A ServerConfig configures a Server. Only Host must be set.
+// A ServerConfig configures a Server. Only Router must be set.
 type ServerConfig struct {
-	Host Host
+	Router Router
 	// Logger gets warnings and errors. It defaults to slog.Default().
 	Logger *slog.Logger
 	// QueueLimit is how many bytes may wait for one backend; further packets are dropped and
@@ -82,7 +82,7 @@ func defaultTo[T int | time.Duration](v, fallback T) T {
 	return v
 }
 
-// A Server lets backends attach to the Destination of its Host. It is safe for concurrent use.
+// A Server lets backends attach to the Destination of its Router. It is safe for concurrent use.
 type Server struct {
 	cfg    ServerConfig
 	log    *slog.Logger
@@ -205,7 +205,7 @@ type conn struct {
 	dests      destCache
 	gotCommand bool // a command has been received after HELLO
 	session    *session
-	// pendingCreate is the SESSION CREATE that waits for the Host, or nil.
+	// pendingCreate is the SESSION CREATE that waits for the Router, or nil.
 	pendingCreate *Command
 }
 

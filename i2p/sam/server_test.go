@@ -12,7 +12,7 @@ import (
 
 func TestRawSend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		k := attachLineClient(t, dial(newTestServer(t, h)), "a", "PROTOCOL=6 FROM_PORT=1 TO_PORT=2")
 		for _, test := range []struct {
 			line string
@@ -38,7 +38,7 @@ func samePacket(a, b Packet) bool {
 
 func TestSendStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newTestServer(t, h)
 		k := attachLineClient(t, dial(s), "a", "SEND_STATUS=true")
 		for id := range uint32(3) {
@@ -72,7 +72,7 @@ func TestSendStatus(t *testing.T) {
 // reused.
 func TestStatusOverrun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newTestServer(t, h)
 		k := attachLineClient(t, dial(s), "a", "SEND_STATUS=true")
 		k.send(rawSend(Packet{Peer: h.peer, ID: 5, Data: []byte("x")}))
@@ -88,7 +88,7 @@ func TestStatusOverrun(t *testing.T) {
 
 func TestDeliver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		all := attachLineClient(t, dial(s), "all", "LISTEN_PROTOCOL=0")
 		streams := attachLineClient(t, dial(s), "streams", "PROTOCOL=6 LISTEN_PORT=80")
 		legacy := newLineClient(t, dial(s))
@@ -135,7 +135,7 @@ func TestDeliver(t *testing.T) {
 // disconnected after the write timeout.
 func TestSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		slow := attachLineClient(t, dial(s), "slow", "")
 		quick := attachLineClient(t, dial(s), "quick", "")
 		data := strings.Repeat("x", MaxPayload)
@@ -226,7 +226,7 @@ func TestDialogues(t *testing.T) {
 }
 
 func runDialogue(t *testing.T, script string) {
-	h := newFakeHost(t)
+	h := newFakeRouter(t)
 	other, _ := i2p.GenerateKeys()
 	script = strings.NewReplacer("{NOKEYS}", keylessBase64(h.dest), "{PUB}", h.dest.Base64(), "{B32}", h.dest.Base32(),
 		"{OTHER}", keylessBase64(other.Destination), "{KEYS}", h.keys, "{PEER}", h.peer.Base64()).Replace(script)

@@ -16,19 +16,19 @@ import (
 // is shorter than ClientConfig.HandshakeTimeout.
 const createTimeout = 8 * time.Second
 
-// errHostDown is the reply to a SESSION CREATE that has waited for createTimeout.
-var errHostDown = Refusef(ResultI2PError, "the router is down; use another frontend or try again")
+// errRouterDown is the reply to a SESSION CREATE that has waited for createTimeout.
+var errRouterDown = Refusef(ResultI2PError, "the router is down; use another frontend or try again")
 
-// pendingCreates are the connections whose SESSION CREATE waits for the Host. No Host method is
+// pendingCreates are the connections whose SESSION CREATE waits for the Router. No Router method is
 // called while mu is held.
 type pendingCreates struct {
 	mu    sync.Mutex
 	conns map[*conn]struct{}
 }
 
-// HostUp reports that Host.Destination may now succeed, so that waiting sessions can start. It does
-// not block, and a Host may call it with its own locks held.
-func (s *Server) HostUp() {
+// RouterUp reports that Router.Destination may now succeed, so that waiting sessions can start. It does
+// not block, and a Router may call it with its own locks held.
+func (s *Server) RouterUp() {
 	s.creates.mu.Lock()
 	defer s.creates.mu.Unlock()
 	for c := range s.creates.conns {
@@ -36,7 +36,7 @@ func (s *Server) HostUp() {
 	}
 }
 
-// add registers c. It must be called before Host.Destination, so that no HostUp call is missed.
+// add registers c. It must be called before Router.Destination, so that no RouterUp call is missed.
 func (w *pendingCreates) add(c *conn) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -58,14 +58,14 @@ func (c *conn) onSessionCreate() error {
 	}
 	c.s.creates.add(c)
 	err := c.create(&c.Command)
-	if err == errHostDown {
+	if err == errRouterDown {
 		c.pendingCreate = c.Command.clone()
 		return nil
 	}
 	return c.finishCreate(err)
 }
 
-// retryCreate retries the pending SESSION CREATE, when the Host is up or has been down for too
+// retryCreate retries the pending SESSION CREATE, when the Router is up or has been down for too
 // long.
 func (c *conn) retryCreate() error {
 	cmd := c.pendingCreate
@@ -90,7 +90,7 @@ func (c *conn) create(cmd *Command) error {
 	return nil
 }
 
-// finishCreate stops waiting for the Host. The connection stays open, with or without a session.
+// finishCreate stops waiting for the Router. The connection stays open, with or without a session.
 func (c *conn) finishCreate(err error) error {
 	c.s.creates.remove(c)
 	if err != nil {
@@ -121,7 +121,7 @@ type session struct {
 	wantsDrain, drainSent bool
 	// wantsLeaseSets asks for SESSION LEASESET; see SetPublished.
 	wantsLeaseSets bool
-	// wantsPeers is SEND_PEERS; see PeerHost.
+	// wantsPeers is SEND_PEERS; see PeerRouter.
 	wantsPeers bool
 	// backend is set if the backend has a name.
 	backend *backend
@@ -184,8 +184,8 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, isPeerHost := c.s.cfg.Host.(PeerHost)
-	if ss.wantsPeers && !isPeerHost {
+	_, isPeerRouter := c.s.cfg.Router.(PeerRouter)
+	if ss.wantsPeers && !isPeerRouter {
 		return nil, Refusef(ResultI2PError, "SEND_PEERS: a stock router does not name senders")
 	}
 	ss.backend, err = c.newBackend(cmd)
@@ -193,7 +193,7 @@ func newSession(c *conn, cmd *Command) (*session, error) {
 		return nil, err
 	}
 	if ss.backend != nil {
-		ss.backend.dedicated = isPeerHost && ss.listenPort != 0
+		ss.backend.dedicated = isPeerRouter && ss.listenPort != 0
 	}
 	return ss, refuseForwarding(cmd)
 }
@@ -261,14 +261,14 @@ func keylessBase64(d i2p.Destination) string {
 	return i2p.Base64.EncodeToString(b)
 }
 
-// add makes ss live and replies to its client. It calls Host.Destination under the lock, so
+// add makes ss live and replies to its client. It calls Router.Destination under the lock, so
 // that no session begins after CloseSessions has run.
 func (s *Server) add(ss *session, destination string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	hosted, up := s.cfg.Host.Destination()
+	hosted, up := s.cfg.Router.Destination()
 	if !up {
-		return errHostDown
+		return errRouterDown
 	}
 	replyDestination, err := checkDestination(destination, hosted)
 	if err != nil {
@@ -332,7 +332,7 @@ func (s *Server) refreshLiveLocked() {
 }
 
 // CloseSessions closes every session with a reason, so that backends move to another frontend
-// immediately. A frontend calls it when its router is lost, once Host.Destination reports false. It
+// immediately. A frontend calls it when its router is lost, once Router.Destination reports false. It
 // does not wait.
 func (s *Server) CloseSessions(reason string) {
 	for _, ss := range s.live.Load().all() {
@@ -377,7 +377,7 @@ type SessionInfo struct {
 	ListenProtocol uint8
 	ListenPort     uint16
 	// Delivered and Dropped count packets to the backend that were queued, and that were dropped
-	// because the queue was full. Sent and Refused count packets from the backend that the Host
+	// because the queue was full. Sent and Refused count packets from the backend that the Router
 	// accepted and refused.
 	Delivered, Dropped, Sent, Refused uint64
 	// Backend is set if the backend has a name.
@@ -463,7 +463,7 @@ func appendDrain(b []byte, draining bool) []byte {
 
 // SetPublished sends the sessions with SEND_LEASESETS the date of the LeaseSet that the router has
 // been given, in seconds since 1970. Later sessions get it when they start. It does not block and
-// takes no lock of the Server: a Host may call it with its own locks held.
+// takes no lock of the Server: a Router may call it with its own locks held.
 func (s *Server) SetPublished(published uint32) {
 	if s.published.Swap(published) == published {
 		return

@@ -12,7 +12,7 @@ import (
 
 func TestCloseSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		s := newTestServer(t, h)
 		a, b := attachLineClient(t, dial(s), "a", ""), attachLineClient(t, dial(s), "b", "")
 		h.down.Store(true)
@@ -36,7 +36,7 @@ func TestCloseSessions(t *testing.T) {
 
 func TestTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		silent := newLineClient(t, dial(s))
 		helloOnly := newLineClient(t, dial(s))
 		helloOnly.send("HELLO VERSION\n")
@@ -55,7 +55,7 @@ func TestTimeouts(t *testing.T) {
 
 func TestTooManyConns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewServer(ServerConfig{Host: newFakeHost(t), MaxConns: 1})
+		s := NewServer(ServerConfig{Router: newFakeRouter(t), MaxConns: 1})
 		defer s.Close()
 		first := attachLineClient(t, dial(s), "a", "")
 		second := newLineClient(t, dial(s))
@@ -68,7 +68,7 @@ func TestTooManyConns(t *testing.T) {
 
 func TestShutdown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		k := attachLineClient(t, dial(s), "a", "")
 		go s.Close()
 		k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"the server is shutting down*")
@@ -82,7 +82,7 @@ func TestShutdown(t *testing.T) {
 // end when the connection closes.
 func TestLookupsUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newFakeHost(t)
+		h := newFakeRouter(t)
 		h.gate = make(chan struct{})
 		s := newTestServer(t, h)
 		k := attachLineClient(t, dial(s), "a", "SEND_STATUS=true")
@@ -103,7 +103,7 @@ func TestLookupsUnderWay(t *testing.T) {
 
 // TestLongLine checks that a 10 MB line is refused with a message and is not buffered.
 func TestLongLine(t *testing.T) {
-	s := newTestServer(t, newFakeHost(t))
+	s := newTestServer(t, newFakeRouter(t))
 	k := newLineClient(t, dial(s))
 	k.send("HELLO VERSION\n")
 	k.expect("HELLO REPLY RESULT=OK*")
@@ -133,7 +133,7 @@ func TestLongLine(t *testing.T) {
 // FuzzServer checks that after any client input the server replies or closes the connection, and
 // keeps running.
 func FuzzServer(f *testing.F) {
-	h := newFakeHost(f)
+	h := newFakeRouter(f)
 	hello := "HELLO VERSION\nSESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT SEND_STATUS\n"
 	f.Add([]byte(hello + rawSend(Packet{Peer: h.peer, ID: 1, Data: []byte("data")})))
 	f.Add([]byte(hello + "NAMING LOOKUP NAME=peer.i2p\nRAW SEND SIZE=2 DESTINATION=peer.i2p\nxxDEST GENERATE\nPING\nQUIT\n"))
@@ -161,7 +161,7 @@ func FuzzServer(f *testing.F) {
 // the session is created during the drain.
 func TestDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		subscribed := attachLineClient(t, dial(s), "asked", "SEND_DRAIN=true")
 		unsubscribed := attachLineClient(t, dial(s), "deaf", "")
 		s.SetDraining(true)
@@ -185,7 +185,7 @@ func TestDrain(t *testing.T) {
 // it after its next PING.
 func TestDrainOfSlowBackend(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := NewServer(ServerConfig{Host: newFakeHost(t), QueueLimit: 4096})
+		s := NewServer(ServerConfig{Router: newFakeRouter(t), QueueLimit: 4096})
 		defer s.Close()
 		k := attachLineClient(t, dial(s), "a", "SEND_DRAIN=true LISTEN_PROTOCOL=0")
 		queue := s.sessions["a"].conn.w
@@ -211,7 +211,7 @@ func TestDrainOfSlowBackend(t *testing.T) {
 func TestRefuge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, refuge := range []bool{false, true} {
-			s := newTestServer(t, newFakeHost(t))
+			s := newTestServer(t, newFakeRouter(t))
 			s.cfg.Refuge = refuge
 			if c := connect(t, s, ClientConfig{OnDrain: func(bool) {}}); c.Refuge() != refuge {
 				t.Errorf("Refuge() = %v, want %v", c.Refuge(), refuge)
@@ -225,7 +225,7 @@ func TestRefuge(t *testing.T) {
 
 func TestClientDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		s.SetDraining(true)
 		drains := make(chan bool, 2)
 		c := connect(t, s, ClientConfig{OnDrain: func(draining bool) { drains <- draining }})
@@ -247,7 +247,7 @@ func TestClientDrain(t *testing.T) {
 // LeaseSet, and that of the current one when it is created.
 func TestPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		subscribed := attachLineClient(t, dial(s), "asked", "SEND_LEASESETS=true")
 		unsubscribed := attachLineClient(t, dial(s), "deaf", "")
 		s.SetPublished(7)
@@ -268,7 +268,7 @@ func TestPublished(t *testing.T) {
 
 func TestClientPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newTestServer(t, newFakeHost(t))
+		s := newTestServer(t, newFakeRouter(t))
 		s.SetPublished(7)
 		dates := make(chan uint32, 2)
 		c := connect(t, s, ClientConfig{OnLeaseSet: func(published uint32) { dates <- published }})
@@ -285,9 +285,9 @@ func TestClientPublished(t *testing.T) {
 
 const createA = "SESSION CREATE STYLE=RAW ID=a DESTINATION=TRANSIENT\n"
 
-// serverWithoutRouter returns a server whose Host is down.
-func serverWithoutRouter(t *testing.T) (*fakeHost, *Server) {
-	h := newFakeHost(t)
+// serverWithoutRouter returns a server whose Router is down.
+func serverWithoutRouter(t *testing.T) (*fakeRouter, *Server) {
+	h := newFakeRouter(t)
 	h.down.Store(true)
 	return h, newTestServer(t, h)
 }
@@ -314,7 +314,7 @@ func TestCreateWaitsForTheHost(t *testing.T) {
 		k.expect("SESSION STATUS RESULT=I2P_ERROR MESSAGE=\"this connection has a session*")
 		up := time.Now()
 		h.down.Store(false)
-		s.HostUp()
+		s.RouterUp()
 		k.expect("SESSION STATUS RESULT=OK*")
 		if waited := time.Since(up); waited != 0 {
 			t.Errorf("session was created %v after the router came up, want immediately", waited)
@@ -344,7 +344,7 @@ func TestCreateWaitsInVain(t *testing.T) {
 			t.Fatal(err)
 		}
 		h.down.Store(false)
-		s.HostUp()
+		s.RouterUp()
 		if answer := k.expect("SESSION STATUS RESULT=OK*"); !strings.Contains(answer, " ID_KEY=") {
 			t.Errorf("reply = %q, want an ID_KEY for the named backend", answer)
 		}
@@ -371,7 +371,7 @@ func TestLeavesWhileItWaits(t *testing.T) {
 			t.Errorf("shutdown was reported after %v, want immediately", waited)
 		}
 		h.down.Store(false)
-		s.HostUp()
+		s.RouterUp()
 		synctest.Wait()
 		if n := len(s.Sessions()); n != 0 {
 			t.Errorf("%d sessions exist after their clients disconnected, want 0", n)

@@ -52,9 +52,9 @@ func tunnelsOf(p *ledger.Policy) Tunnels {
 }
 
 // withDefaults replaces the unset values by those that the leader uses.
-func (t Tunnels) withDefaults(ownRouters bool) Tunnels {
+func (t Tunnels) withDefaults(oneleaseRouters bool) Tunnels {
 	tunnels := balancer.Policy{}.TunnelSpec().Outbound.Quantity
-	if ownRouters {
+	if oneleaseRouters {
 		tunnels = mimic.Tunnels
 	}
 	t.Tunnels = cmp.Or(t.Tunnels, uint32(tunnels))
@@ -159,9 +159,9 @@ func (b *Backend) Tunnels() (Tunnels, bool) {
 // CheckTunnels returns an error if the cluster's policy differs from the site's settings on this
 // machine.
 func (b *Backend) CheckTunnels() error {
-	ownRouters := b.machine.cfg.OwnRouters
-	policy := b.policyTunnels().withDefaults(ownRouters)
-	configured := b.config.Tunnels.withDefaults(ownRouters)
+	oneleaseRouters := b.machine.cfg.OwnRouters
+	policy := b.policyTunnels().withDefaults(oneleaseRouters)
+	configured := b.config.Tunnels.withDefaults(oneleaseRouters)
 	switch inForce, known := b.Tunnels(); {
 	case !known:
 		return errors.New("unknown until this machine has received the cluster's state")

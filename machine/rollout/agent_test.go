@@ -14,29 +14,29 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-// A countingHost accepts every revision.
-type countingHost struct{ checks, adoptions atomic.Int32 }
+// A countingMachine accepts every revision.
+type countingMachine struct{ checks, adoptions atomic.Int32 }
 
-func (h *countingHost) Check(context.Context, *revision.Installed, bool) (Effects, error) {
+func (h *countingMachine) Check(context.Context, *revision.Installed, bool) (Effects, error) {
 	h.checks.Add(1)
 	return Effects{}, nil
 }
 
-func (h *countingHost) Adopt(context.Context, *revision.Installed, Terms) error {
+func (h *countingMachine) Adopt(context.Context, *revision.Installed, Terms) error {
 	h.adoptions.Add(1)
 	return nil
 }
 
-func (*countingHost) KeepAssets([]Replaced) {}
-func (*countingHost) Health() error         { return nil }
-func (*countingHost) Data() Data            { return Data{} }
-func (*countingHost) Withhold(error)        {}
-func (*countingHost) Settings() Settings    { return nil }
+func (*countingMachine) KeepAssets([]Replaced) {}
+func (*countingMachine) Health() error         { return nil }
+func (*countingMachine) Data() Data            { return Data{} }
+func (*countingMachine) Withhold(error)        {}
+func (*countingMachine) Settings() Settings    { return nil }
 
 // newAgent returns an Agent that has the files of a revision, but has never served it.
-func newAgent(t *testing.T, follows bool) (*Agent, *countingHost, Revision) {
-	host, bundle := new(countingHost), revision.NewBundle(`service = [{ builtin = "echo" }]`)
-	a := testkit.Must(New(Config{Dir: t.TempDir(), Follows: follows, Host: host, Log: slog.New(slog.DiscardHandler)}))
+func newAgent(t *testing.T, follows bool) (*Agent, *countingMachine, Revision) {
+	host, bundle := new(countingMachine), revision.NewBundle(`service = [{ builtin = "echo" }]`)
+	a := testkit.Must(New(Config{Dir: t.TempDir(), Follows: follows, Machine: host, Log: slog.New(slog.DiscardHandler)}))
 	digest := testkit.Must(bundle.Seal())
 	testkit.Check(t, a.store.Fetch(t.Context(), digest, bundle.Send))
 	return a, host, Revision{1, digest}

@@ -33,7 +33,7 @@ func (a *Agent) goalLocked(r Record) goal {
 	}}
 }
 
-// follow makes the Host serve the machine's goal, until ctx is canceled.
+// follow makes the Machine serve its goal, until ctx is canceled.
 func (a *Agent) follow(ctx context.Context) {
 	r := a.record()
 	var former []replaced
@@ -50,7 +50,7 @@ func (a *Agent) follow(ctx context.Context) {
 		a.mu.Unlock()
 
 		if !reached && missed {
-			a.Host.Withhold(fmt.Errorf("this machine is catching up with %v", r.Confirmed))
+			a.Machine.Withhold(fmt.Errorf("this machine is catching up with %v", r.Confirmed))
 		}
 
 		var err error
@@ -58,7 +58,7 @@ func (a *Agent) follow(ctx context.Context) {
 			err = a.adopt(ctx, g)
 		}
 		if err == nil && g.trial != 0 {
-			err = a.Host.Health()
+			err = a.Machine.Health()
 		}
 		if ctx.Err() != nil {
 			return
@@ -94,7 +94,7 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 		return err
 	}
 	if g.trial != 0 { // a machine that could not store the confirmation fails here too
-		running := a.Host.Data().Programs
+		running := a.Machine.Data().Programs
 		err := a.save(func(s *state) {
 			s.Tried = g.trial
 			s.Programs = s.programsAfter(running)
@@ -118,7 +118,7 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 		_ = a.save(func(*state) {}) // the last step reports a failure
 	}
 	a.keepAssets(former)
-	if err := a.Host.Adopt(ctx, installed, terms); err != nil {
+	if err := a.Machine.Adopt(ctx, installed, terms); err != nil {
 		return err
 	}
 	a.update(func() {

@@ -65,7 +65,7 @@ func (s state) replacedBy(g goal, r Record, tried bool) []replaced {
 	return appendWithin(s.Replaced, replaced{s.Start.Digest, time.Now()}, keptRevisions)
 }
 
-// keepAssets passes the revisions to the Host, the newest first. It skips those whose files are gone.
+// keepAssets passes the revisions to the Machine, the newest first. It skips those whose files are gone.
 func (a *Agent) keepAssets(revisions []replaced) {
 	var all []Replaced
 	for _, r := range slices.Backward(revisions) {
@@ -73,5 +73,5 @@ func (a *Agent) keepAssets(revisions []replaced) {
 			all = append(all, Replaced{installed, r.At})
 		}
 	}
-	a.Host.KeepAssets(all)
+	a.Machine.KeepAssets(all)
 }

@@ -52,7 +52,7 @@ const (
 func (a *Agent) serveMachines(ctx context.Context) {
 	mux := http.NewServeMux()
 	handle(mux, reportPath, func(context.Context, struct{}) (Report, error) { return a.report(), nil })
-	handle(mux, settingsPath, func(context.Context, struct{}) (Settings, error) { return a.Host.Settings(), nil })
+	handle(mux, settingsPath, func(context.Context, struct{}) (Settings, error) { return a.Machine.Settings(), nil })
 	handle(mux, summaryPath, func(context.Context, struct{}) (s summary, _ error) {
 		a.update(func() { s = a.summary })
 		return s, nil
@@ -60,7 +60,7 @@ func (a *Agent) serveMachines(ctx context.Context) {
 	handle(mux, checkPath, a.check)
 	handle(mux, beginPath, a.begin)
 	handle(mux, endPath, a.end)
-	handle(mux, dataPath, func(context.Context, struct{}) (Data, error) { return a.Host.Data(), nil })
+	handle(mux, dataPath, func(context.Context, struct{}) (Data, error) { return a.Machine.Data(), nil })
 	handle(mux, objectsPath, func(_ context.Context, objects []revision.Digest) (stream, error) { return a.streamOf(objects), nil })
 	if a.Other != nil {
 		mux.Handle("/", a.Other)

@@ -38,7 +38,7 @@ type Report struct {
 	Failed Outcome `json:"failed,omitzero"`
 	// Problem is why it cannot serve the confirmed revision.
 	Problem string `json:"problem,omitempty"`
-	// Settings is the digest of Host.Settings.
+	// Settings is the digest of Machine.Settings.
 	Settings revision.Digest `json:"settings,omitzero"`
 	// Summary is the digest of a leader's summary.
 	Summary revision.Digest `json:"summary,omitzero"`
@@ -55,7 +55,7 @@ func (a *Agent) report() Report {
 		Follows:  a.Follows,
 		Leads:    a.leads(),
 		Record:   a.record(),
-		Settings: a.Host.Settings().digest(),
+		Settings: a.Machine.Settings().digest(),
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

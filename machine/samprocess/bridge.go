@@ -62,12 +62,12 @@ func (b *Bridge) prepare() error {
 	if err != nil {
 		return err
 	}
-	ownRouters, err := b.edges.open(&b.cfg)
+	oneleaseRouters, err := b.edges.open(&b.cfg)
 	if err != nil {
 		return err
 	}
 	b.hosting, err = onelease.NewHosting(onelease.HostingConfig{
-		Routers:             append(hosts, ownRouters...),
+		Routers:             append(hosts, oneleaseRouters...),
 		Frontends:           frontends,
 		Near:                !b.cfg.Apart,
 		AllowShorterTunnels: b.cfg.AllowShorterTunnels,
@@ -175,8 +175,8 @@ func (b *Bridge) Watch() *admin.Snapshot {
 	hosts := b.hosting.Routers()
 	s := &admin.Snapshot{Role: admin.RoleSAM, Status: b.statusOf(bridge, hosts)}
 	s.Brief = fmt.Sprintf("%d Destinations, %d connections, %d streams", b.hosting.Destinations(), bridge.Conns, bridge.Streams)
-	if own := b.hosting.OwnRouters(); own != nil {
-		watchOwn(s, own)
+	if routers := b.hosting.OwnRouters(); routers != nil {
+		watchOneleaseRouters(s, routers)
 	}
 	b.checkRouters(s, hosts)
 	samport.CheckDuplicates(s, b.hosting)
@@ -192,14 +192,14 @@ func (b *Bridge) Watch() *admin.Snapshot {
 	return b.LastReload.AddTo(s)
 }
 
-// watchOwn adds the checks and metrics that a bridge has only on Onelease routers.
-func watchOwn(s *admin.Snapshot, own *onelease.OwnStatus) {
-	backendstatus.CheckReachable(s, own)
-	for _, r := range own.Routers {
+// watchOneleaseRouters adds the checks and metrics that a bridge has only on Onelease routers.
+func watchOneleaseRouters(s *admin.Snapshot, routers *onelease.OwnStatus) {
+	backendstatus.CheckReachable(s, routers)
+	for _, r := range routers.Routers {
 		admin.Measure(s, "onelease_sam_router_suspicions_total", r.Suspicions, r.Name)
 		admin.Measure(s, "onelease_sam_router_losses_total", r.Losses, r.Name)
 	}
-	admin.MeasureBy(s, "onelease_sam_messages_dropped_total", own.Drops)
+	admin.MeasureBy(s, "onelease_sam_messages_dropped_total", routers.Drops)
 }
 
 // checkRouters adds the checks of the routers: the bridge is ready while a new session could be
@@ -208,9 +208,9 @@ func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) 
 	upByRole := map[string]int{}
 	downHint := "unreachable: check that it is running with I2CP enabled"
 	reasons := map[string]string{}
-	if own := b.hosting.OwnRouters(); own != nil {
+	if status := b.hosting.OwnRouters(); status != nil {
 		downHint = "unreachable: check that it is running and its access file is current"
-		for _, r := range own.Routers {
+		for _, r := range status.Routers {
 			if errors.Is(r.Err, ctlwire.ErrDirect) || (r.Err != nil && r.Embedded != nil) {
 				reasons[r.Name] = r.Err.Error()
 			}

@@ -160,6 +160,6 @@ func TestWatchMetrics(t *testing.T) {
 	s := newBridge(t).Watch()
 	measured := &admin.Snapshot{Role: admin.RoleSAM}
 	samport.Measure(measured, sambridge.Status{Sessions: map[string]int{"STREAM": 2}})
-	watchOwn(measured, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
+	watchOneleaseRouters(measured, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
 	admintest.Complete(t, s, measured)
 }

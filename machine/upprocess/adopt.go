@@ -20,7 +20,7 @@ import (
 	"github.com/onelease/onelease/monitor/admin"
 )
 
-// Adopt implements rollout.Host. It is a reload, followed by what a reload refuses: the restart of sites whose
+// Adopt implements rollout.Machine. It is a reload, followed by what a reload refuses: the restart of sites whose
 // other settings have changed, and privacy. On trial, the old services keep running until the next call.
 func (h *adopter) Adopt(ctx context.Context, r *revision.Installed, how rollout.Terms) error {
 	h.changeMu.Lock()
@@ -228,7 +228,7 @@ func withRemedy(err error) error {
 	return err
 }
 
-// Health implements rollout.Host.
+// Health implements rollout.Machine.
 func (h *adopter) Health() error {
 	for _, s := range h.Sites() {
 		if err := s.failure(); err != nil {
@@ -267,7 +267,7 @@ func (h *adopter) checkLists(next *Config) error {
 	return nil
 }
 
-// Withhold implements rollout.Host. The reason counts as busy, which moves no live copy.
+// Withhold implements rollout.Machine. The reason counts as busy, which moves no live copy.
 func (h *adopter) Withhold(reason error) {
 	if reason != nil {
 		reason = healthcheck.MarkBusy(reason)
@@ -292,7 +292,7 @@ func (h *adopter) silentPrograms() (lines []string) {
 	return lines
 }
 
-// Data implements rollout.Host.
+// Data implements rollout.Machine.
 func (h *adopter) Data() (d rollout.Data) {
 	d.Pauses = h.silentPrograms()
 	for _, s := range h.Sites() {

@@ -70,7 +70,7 @@ func (c *Config) checkCluster() error {
 		}
 	}
 	for _, s := range c.sites() {
-		if _, err := s.clusterTunnels(c.hasOwnRouters()); err != nil {
+		if _, err := s.clusterTunnels(c.hasOneleaseRouters()); err != nil {
 			return tomlconf.At(fmt.Errorf("site %s: %w", cmp.Or(s.Name, MainSite), err), "cluster")
 		}
 	}
@@ -83,8 +83,8 @@ func (c *Config) mayLackKeys() bool {
 	return c.Cluster != "" && (c.Join != "" || userfile.Exists(filepath.Join(c.Dir, nodedir.FileName)))
 }
 
-// hasOwnRouters reports whether the routers are Onelease routers.
-func (c *Config) hasOwnRouters() bool {
+// hasOneleaseRouters reports whether the routers are Onelease routers.
+func (c *Config) hasOneleaseRouters() bool {
 	if len(c.Embedded) > 0 {
 		return c.Embedded[0].Own != nil
 	}
@@ -106,7 +106,7 @@ func (c *Config) routerNames() (names []string) {
 
 // clusterTunnels expresses t as a cluster's policy, which has one length for both directions and
 // no variance.
-func (t *TunnelSettings) clusterTunnels(ownRouters bool) (clustermember.Tunnels, error) {
+func (t *TunnelSettings) clusterTunnels(oneleaseRouters bool) (clustermember.Tunnels, error) {
 	hops := cmp.Or(t.InboundLength, t.Hops)
 	tunnels := cmp.Or(t.OutboundQuantity, t.Tunnels)
 	leases := t.Leases
@@ -115,7 +115,7 @@ func (t *TunnelSettings) clusterTunnels(ownRouters bool) (clustermember.Tunnels,
 		return clustermember.Tunnels{}, errors.New("a cluster's tunnels have no variance: remove inbound-variance and outbound-variance")
 	case hops != cmp.Or(t.OutboundLength, t.Hops):
 		return clustermember.Tunnels{}, errors.New("a cluster's tunnels have one length: replace inbound-length and outbound-length with hops")
-	case ownRouters:
+	case oneleaseRouters:
 		leases = cmp.Or(t.InboundQuantity, leases, mimic.Tunnels)
 	case tunnels != cmp.Or(t.InboundQuantity, t.Tunnels):
 		return clustermember.Tunnels{}, errors.New("in a cluster, stock routers build as many tunnels in each direction: replace inbound-quantity and outbound-quantity with tunnels")
@@ -178,7 +178,7 @@ func (p *Process) startMachine(ctx context.Context) (err error) {
 		Logger:     p.log,
 		Sites:      c.machineSites(p.sites),
 		Routers:    c.routerNames(),
-		OwnRouters: c.hasOwnRouters(),
+		OwnRouters: c.hasOneleaseRouters(),
 		Network:    c.Environment.TCP,
 		Now:        c.Environment.Now,
 		WallClock:  c.Environment.WallClock,
@@ -206,7 +206,7 @@ func (p *Process) startMachine(ctx context.Context) (err error) {
 // machineSites describes sites for package clustermember.
 func (c *Config) machineSites(sites []*Site) (all []clustermember.Site) {
 	for _, s := range sites {
-		tunnels, _ := s.cfg.clusterTunnels(c.hasOwnRouters()) // checkCluster has accepted them
+		tunnels, _ := s.cfg.clusterTunnels(c.hasOneleaseRouters()) // checkCluster has accepted them
 		all = append(all, clustermember.Site{
 			Name:        s.Name(),
 			Dir:         s.dir,
@@ -226,7 +226,7 @@ func (c *Config) machineSites(sites []*Site) (all []clustermember.Site) {
 // startFrontends starts a machine's first frontends, and confirms a cluster that it has just founded. Onelease
 // routers build their tunnels meanwhile, since they publish nothing without a backend.
 func (p *Process) startFrontends(ctx context.Context, change *routerChange) error {
-	if !p.cfg.hasOwnRouters() {
+	if !p.cfg.hasOneleaseRouters() {
 		if err := p.machine.ConfirmFounding(ctx); err != nil {
 			return err
 		}

@@ -61,11 +61,11 @@ func TestDiskFailure(t *testing.T) {
 func TestUnreachableIsNotServed(t *testing.T) {
 	log := new(logtest.Buffer)
 	p := progress{site: &Site{log: slog.New(slog.NewTextHandler(log, nil))}, routers: map[string]routerProgress{}}
-	own := &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}
-	for _, own.Unreachable = range []error{os.ErrPermission, nil} {
-		l := &state{Status: onelease.Status{Own: own, Leader: &controlpb.Status{Merged: &controlpb.LeaseSetStatus{Routers: 1}}}}
-		if p.log(l); strings.Contains(log.String(), "the site is served") != (own.Unreachable == nil) {
-			t.Errorf("Unreachable = %v; want the site logged as served only if that is nil:\n%s", own.Unreachable, log)
+	routers := &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}
+	for _, routers.Unreachable = range []error{os.ErrPermission, nil} {
+		l := &state{Status: onelease.Status{Own: routers, Leader: &controlpb.Status{Merged: &controlpb.LeaseSetStatus{Routers: 1}}}}
+		if p.log(l); strings.Contains(log.String(), "the site is served") != (routers.Unreachable == nil) {
+			t.Errorf("Unreachable = %v; want the site logged as served only if that is nil:\n%s", routers.Unreachable, log)
 		}
 	}
 }

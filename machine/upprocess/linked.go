@@ -41,8 +41,8 @@ type Linked struct {
 func StartLinked(ctx context.Context, l Linked) (*Process, error) {
 	c := l.config()
 	c.Environment.TCP = sockets.FromContext(ctx)
-	servingErr := l.ServingSettings.check(c.hasOwnRouters(), l.Spec.Privacy.Auth != "")
-	if err := cmp.Or(l.checkSite(), c.TunnelSettings.check(c.hasOwnRouters()), c.checkCluster(), servingErr, c.Address.Check()); err != nil {
+	servingErr := l.ServingSettings.check(c.hasOneleaseRouters(), l.Spec.Privacy.Auth != "")
+	if err := cmp.Or(l.checkSite(), c.TunnelSettings.check(c.hasOneleaseRouters()), c.checkCluster(), servingErr, c.Address.Check()); err != nil {
 		return nil, userfile.Mark(err, ErrConfig)
 	}
 	return open(ctx, c)
@@ -122,11 +122,11 @@ func (s *Site) link(l *Linked) error {
 // linkedRouters is like configuredRouters, for the Onelease routers of a linked program.
 func (c *Config) linkedRouters() (all []sharedRouter, err error) {
 	for _, r := range c.Embedded {
-		own := *r.Own // the program keeps the original
-		own.Config.Dir = cmp.Or(own.Config.Dir, filepath.Join(c.Dir, "router-"+r.Name))
-		own.Config.Log = cmp.Or(own.Config.Log, c.Logger.With("router", r.Name))
-		r.Own = &own
-		all = append(all, sharedRouter{Router: r, borrowed: own.Running != nil})
+		settings := *r.Own // the program keeps the original
+		settings.Config.Dir = cmp.Or(settings.Config.Dir, filepath.Join(c.Dir, "router-"+r.Name))
+		settings.Config.Log = cmp.Or(settings.Config.Log, c.Logger.With("router", r.Name))
+		r.Own = &settings
+		all = append(all, sharedRouter{Router: r, borrowed: settings.Running != nil})
 	}
 	if err := routers.JoinEdges(routersOf(all)); err != nil {
 		return nil, userfile.Mark(err, ErrConfig)

@@ -129,8 +129,8 @@ func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, 
 	d.Dir = c.Dir
 	d.Cluster = c.Cluster
 	d.OwnRouters = c.OwnRouters
-	ownRouters := len(c.OwnRouters) > 0
-	err = cmp.Or(d.check(), d.TunnelSettings.check(ownRouters), d.Visitors.Validate(ownRouters), d.Names.Validate(),
+	oneleaseRouters := len(c.OwnRouters) > 0
+	err = cmp.Or(d.check(), d.TunnelSettings.check(oneleaseRouters), d.Visitors.Validate(oneleaseRouters), d.Names.Validate(),
 		d.checkSites(), d.checkCluster(), d.checkServing(), d.checkServingAlone(), d.checkPrivacy())
 	if err != nil {
 		return nil, nil, err

@@ -170,7 +170,7 @@ func (h *adopter) planPlacement(e *rollout.Effects, s *Site, next SiteConfig) er
 
 // checkSplitData warns of data on several machines behind I2CP routers, where no machine can be chosen.
 func (h *adopter) checkSplitData(snap *admin.Snapshot, s *Site) {
-	if s.member == nil || h.cfg.hasOwnRouters() {
+	if s.member == nil || h.cfg.hasOneleaseRouters() {
 		return
 	}
 	services := s.set.ServicesWithData()

@@ -29,12 +29,12 @@ type PrivacySettings struct {
 	Clients string `toml:"clients" value:"file" example:"/etc/onelease/clients" comment:"with private: file of the first clients, a name and a key on each line, mode 0600; onelease client makes later changes"`
 }
 
-func (s *PrivacySettings) check(ownRouters bool) error {
+func (s *PrivacySettings) check(oneleaseRouters bool) error {
 	auth := blind.Auth(s.Private)
 	switch err := auth.Check(); {
 	case err != nil:
 		return tomlconf.At(fmt.Errorf("--private: %w", err), "private")
-	case auth != "" && !ownRouters:
+	case auth != "" && !oneleaseRouters:
 		return tomlconf.At(privacy.ErrStockRouters, "private")
 	case s.Clients != "" && !auth.HasClients():
 		return tomlconf.At(errors.New("--clients requires --private x25519 or --private psk"), "clients")
@@ -44,16 +44,16 @@ func (s *PrivacySettings) check(ownRouters bool) error {
 
 // checkPrivacy validates the PrivacySettings of all sites.
 func (c *Config) checkPrivacy() error {
-	ownRouters := len(c.OwnRouters) > 0
+	oneleaseRouters := len(c.OwnRouters) > 0
 	for i, s := range c.Sites {
-		if err := s.PrivacySettings.check(ownRouters); err != nil {
+		if err := s.PrivacySettings.check(oneleaseRouters); err != nil {
 			return inSite(err, i, s.Name)
 		}
 	}
 	if c.Private != "" && len(c.Services) == 0 {
 		return tomlconf.At(errors.New("--private without a service: sites do not inherit it; move it into a [[site]]"), "private")
 	}
-	return c.PrivacySettings.check(ownRouters)
+	return c.PrivacySettings.check(oneleaseRouters)
 }
 
 // maxClientsFile is the size limit of PrivacySettings.Clients, in bytes.

@@ -53,7 +53,7 @@ func (p *Process) openRevisions(ctx context.Context) (err error) {
 	c := &p.cfg
 	h.Process = p
 	h.config.Store(c)
-	config := rollout.Config{Dir: c.Dir, Follows: c.FollowRevisions, Host: h, Log: p.log}
+	config := rollout.Config{Dir: c.Dir, Follows: c.FollowRevisions, Machine: h, Log: p.log}
 	if p.machine != nil {
 		config.Cluster = p.machine
 		config.Other = h.peerHandler()
@@ -204,4 +204,4 @@ func AskPaths(ctx context.Context, control string) (paths Paths, err error) {
 	return paths, err
 }
 
-var _ rollout.Host = (*adopter)(nil)
+var _ rollout.Machine = (*adopter)(nil)

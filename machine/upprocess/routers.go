@@ -39,7 +39,7 @@ func (r sharedRouter) hasSameEdge(other sharedRouter) bool {
 
 // configuredRouters reads the files that the routers' settings name. It starts nothing.
 func (c *Config) configuredRouters() (all []sharedRouter, err error) {
-	if c.Linked != nil && c.hasOwnRouters() {
+	if c.Linked != nil && c.hasOneleaseRouters() {
 		return c.linkedRouters()
 	}
 	for _, r := range c.Embedded {
@@ -186,10 +186,10 @@ func (t *TunnelSettings) adapt(routers []onelease.Router) []onelease.Router {
 	routers = slices.Clone(routers)
 	for i, r := range routers {
 		if r.Own != nil {
-			own := *r.Own
-			own.Length = t.Hops
-			own.Tunnels = t.Tunnels
-			routers[i].Own = &own
+			settings := *r.Own
+			settings.Length = t.Hops
+			settings.Tunnels = t.Tunnels
+			routers[i].Own = &settings
 		}
 	}
 	return routers

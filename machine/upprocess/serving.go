@@ -45,11 +45,11 @@ func (s *ServingSettings) firstKey() string {
 
 func (s *ServingSettings) hasWeight() bool { return cmp.Or(s.Weight, 1) != 1 }
 
-func (s *ServingSettings) check(ownRouters, isPrivate bool) error {
+func (s *ServingSettings) check(oneleaseRouters, isPrivate bool) error {
 	if s.Weight < 0 || s.Weight > affinity.MaxWeight {
 		return tomlconf.At(fmt.Errorf("--weight %d: want 1 to %d; see --standby", s.Weight, affinity.MaxWeight), "weight")
 	}
-	if err := assembly.CheckOneAtATime(s.OneAtATime, ownRouters, s.hasWeight() || s.Standby); err != nil {
+	if err := assembly.CheckOneAtATime(s.OneAtATime, oneleaseRouters, s.hasWeight() || s.Standby); err != nil {
 		return tomlconf.At(fmt.Errorf("--one-at-a-time %w", err), "one-at-a-time")
 	}
 	if err := assembly.CheckFailoverDelay(time.Duration(s.FailoverDelay), s.OneAtATime); err != nil {
@@ -57,7 +57,7 @@ func (s *ServingSettings) check(ownRouters, isPrivate bool) error {
 	}
 	switch {
 	case !s.ServeWithoutMajority:
-	case !ownRouters:
+	case !oneleaseRouters:
 		return refuseCaretaker(caretaker.ErrStockRouters)
 	case len(s.OneAtATime) > 0:
 		return refuseCaretaker(caretaker.ErrOneAtATime)
@@ -103,18 +103,18 @@ func (p *Process) warnOfRestart(err error) error {
 
 // checkServing validates the ServingSettings of all sites.
 func (c *Config) checkServing() error {
-	ownRouters := len(c.OwnRouters) > 0
+	oneleaseRouters := len(c.OwnRouters) > 0
 	key := c.firstKey()
 	awaitsMainSite := c.FollowRevisions && slices.Contains(machineSiteKeys, key) // a revision decides the other keys
 	if key != "" && len(c.Services) == 0 && !awaitsMainSite {
 		return tomlconf.At(fmt.Errorf("--%s without a service: sites do not inherit it; move it into a [[site]]", key), key)
 	}
 	for i, s := range c.Sites {
-		if err := s.ServingSettings.check(ownRouters, s.Private != ""); err != nil {
+		if err := s.ServingSettings.check(oneleaseRouters, s.Private != ""); err != nil {
 			return inSite(err, i, s.Name)
 		}
 	}
-	return c.ServingSettings.check(ownRouters, c.Private != "")
+	return c.ServingSettings.check(oneleaseRouters, c.Private != "")
 }
 
 // checkServingAlone refuses ServingSettings without a cluster. It is not part of Config.Check,

@@ -145,7 +145,7 @@ func commonDigests(settings map[string]setting) map[string]string {
 	return digests
 }
 
-// Settings implements rollout.Host.
+// Settings implements rollout.Machine.
 func (h *adopter) Settings() rollout.Settings {
 	all := rollout.Settings{}
 	for _, s := range h.Sites() {

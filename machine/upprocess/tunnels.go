@@ -81,7 +81,7 @@ func (t *TunnelSettings) spec() *i2p.TunnelSpec {
 
 // check returns an error for the first invalid setting. The path of the TOML table with the
 // settings is given by at.
-func (t *TunnelSettings) check(ownRouters bool, at ...any) error {
+func (t *TunnelSettings) check(oneleaseRouters bool, at ...any) error {
 	invalid := func(key string, value int, want string) error {
 		if len(at) > 0 {
 			return tomlconf.At(fmt.Errorf("%s = %d: %s", key, value, want), append(at, key)...)
@@ -94,15 +94,15 @@ func (t *TunnelSettings) check(ownRouters bool, at ...any) error {
 		return invalid("tunnels", t.Tunnels, "want 1 to 16")
 	case t.Hops < -1 || t.Hops > i2p.MaxTunnelLength || t.Hops == 0:
 		return invalid("hops", t.Hops, wantLength)
-	case t.Hops < 0 && ownRouters:
+	case t.Hops < 0 && oneleaseRouters:
 		return invalid("hops", t.Hops, noZeroHops)
 	case t.Leases < 0 || t.Leases > i2p.MaxLeases:
 		return invalid("leases", t.Leases, "want 1 to 16")
-	case t.SelectHops && !ownRouters:
+	case t.SelectHops && !oneleaseRouters:
 		return tomlconf.At(errors.New("--select-hops needs Onelease routers: stock routers choose their own hops"), append(at, "select-hops")...)
 	case t.Gateways < 0 || (t.Gateways > 0 && !t.SelectHops):
 		return invalid("gateways", t.Gateways, "want a positive number, together with --select-hops")
-	case ownRouters && t.Leases != 0 && t.InboundQuantity != 0 && t.Leases != t.InboundQuantity:
+	case oneleaseRouters && t.Leases != 0 && t.InboundQuantity != 0 && t.Leases != t.InboundQuantity:
 		return invalid("inbound-quantity", t.InboundQuantity, "on Onelease routers this is the same as leases: set one of them")
 	}
 	for _, d := range []struct {
@@ -115,11 +115,11 @@ func (t *TunnelSettings) check(ownRouters bool, at ...any) error {
 		switch {
 		case d.length < -1 || d.length > i2p.MaxTunnelLength:
 			return invalid(d.name+"-length", d.length, wantLength)
-		case d.length < 0 && ownRouters:
+		case d.length < 0 && oneleaseRouters:
 			return invalid(d.name+"-length", d.length, noZeroHops)
 		case d.variance < -i2p.MaxTunnelLength || d.variance > i2p.MaxTunnelLength:
 			return invalid(d.name+"-variance", d.variance, "want -7 to 7")
-		case ownRouters && cmp.Or(d.length, t.Hops)+d.variance < 1:
+		case oneleaseRouters && cmp.Or(d.length, t.Hops)+d.variance < 1:
 			return invalid(d.name+"-variance", d.variance, noZeroHops)
 		case d.quantity < 0 || d.quantity > i2p.MaxLeases:
 			return invalid(d.name+"-quantity", d.quantity, "want 1 to 16")

@@ -148,7 +148,7 @@ func (c Config) withDefaults() Config {
 		c.BBR = longhaul.Check
 	}
 	if c.EdgeSources == nil {
-		c.EdgeSources = routerenv.Host{}.Addresses
+		c.EdgeSources = routerenv.System{}.Addresses
 	}
 	if c.greetEdge == nil {
 		c.greetEdge = (*edgeProbe).greet
@@ -186,7 +186,7 @@ func Run(ctx context.Context, cfg Config) Report {
 	r.node()
 	r.roles()
 	r.routers()
-	r.ownRouters()
+	r.oneleaseRouters()
 	r.cluster(r.visits())
 	r.ports()
 	r.services()

@@ -73,8 +73,8 @@ var planted = map[string]func(s *setup){
 	"session-none":         func(s *setup) { s.dials[addrA] = stub{silent: true}.dial },
 	"no-tunnels":           func(s *setup) { s.cfg.Quick = false; s.stub(stub{}, addrA) },
 	"option-inverted":      func(s *setup) { s.cfg.Quick = false; s.router("a2", addrA, unknownProfile()) },
-	"own-router-down":      ownRouter(admin.Check{Name: "peers"}),
-	"own-router-degraded":  ownRouter(admin.Check{Name: "reachability", Advisory: true}),
+	"own-router-down":      oneleaseRouter(admin.Check{Name: "peers"}),
+	"own-router-degraded":  oneleaseRouter(admin.Check{Name: "reachability", Advisory: true}),
 	"router-loopback":      func(s *setup) { s.router("c2", addrC, simnet.JavaI2P) },
 	"netdb-nothing":        func(s *setup) { s.cfg.Life = Running },
 	"duplicate":            func(s *setup) { s.cfg.Life = Stopped; s.hostedElsewhere() },
@@ -192,7 +192,7 @@ func TestNothingIsWrong(t *testing.T) {
 		s.cfg.Quick, s.cfg.Life, s.cfg.Secrets = false, Running, []string{s.write("users", "")}
 		s.hostedElsewhere() // indistinguishable from the running site itself
 		s.setAddresses("192.0.2.1")
-		ownRouter(admin.Check{Name: "peers", OK: true})(s)
+		oneleaseRouter(admin.Check{Name: "peers", OK: true})(s)
 		s.withLeader(nil)
 		visited(visit.Result{Answers: []visit.Answer{{Answered: true, Status: 200}}})(s)
 		s.leases(1, 2, 9) // the unknown tunnel may just have expired
@@ -335,7 +335,7 @@ func console(s *setup) dialFunc {
 	return listener.Dial
 }
 
-func ownRouter(check admin.Check) func(*setup) {
+func oneleaseRouter(check admin.Check) func(*setup) {
 	return func(s *setup) {
 		s.cfg.RouterDir = "router"
 		s.cfg.Status = func(context.Context) ([]admin.Check, error) {

@@ -28,8 +28,8 @@ func evaluateRoles(routers []Router, hasOtherRouters bool) []Result {
 		}
 	}
 	if !hasOtherRouters {
-		ownRouters := len(routers) > 0 && routers[0].Own
-		results = append(results, missingRoles(members, publishers, ownRouters)...)
+		oneleaseRouters := len(routers) > 0 && routers[0].Own
+		results = append(results, missingRoles(members, publishers, oneleaseRouters)...)
 	}
 	if len(results) == 0 {
 		return passed(checkRoles, "", fmt.Sprintf("members: %d, publishers: %d", members, publishers))
@@ -38,11 +38,11 @@ func evaluateRoles(routers []Router, hasOtherRouters bool) []Result {
 }
 
 // missingRoles accepts a single Onelease router, which is the recommended setup of a machine.
-func missingRoles(members, publishers int, ownRouters bool) (results []Result) {
+func missingRoles(members, publishers int, oneleaseRouters bool) (results []Result) {
 	switch {
 	case members == 0:
 		results = faultResult("no-member", "", "no router is a member")
-	case members == 1 && !ownRouters:
+	case members == 1 && !oneleaseRouters:
 		results = faultResult("single-member", "", "only one router is a member")
 	}
 	if publishers == 0 {

@@ -10,10 +10,10 @@ import (
 // TestOwnRoutersHaveNoRoles checks that doctor gives no advice about the roles of Onelease routers,
 // which all serve and publish.
 func TestOwnRoutersHaveNoRoles(t *testing.T) {
-	own := func(name string) rolestatus.ClusterFrontend {
+	oneleaseRouter := func(name string) rolestatus.ClusterFrontend {
 		return rolestatus.ClusterFrontend{Name: name, Member: true, Publisher: true, Attached: true, RouterUp: true, OwnRouter: true}
 	}
-	for _, r := range evaluateCluster("site-1", []rolestatus.ClusterFrontend{own("a"), own("b")}) {
+	for _, r := range evaluateCluster("site-1", []rolestatus.ClusterFrontend{oneleaseRouter("a"), oneleaseRouter("b")}) {
 		if r.State != OK {
 			t.Errorf("check %s on %s: %s; want ok", r.Check, r.On, r.Found)
 		}

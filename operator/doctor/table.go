@@ -25,32 +25,32 @@ type Fault struct {
 
 // Names of the checks.
 const (
-	checkNode        = "node"
-	checkState       = "state"
-	checkCertificate = "certificate"
-	checkKeys        = "keys"
-	checkFiles       = "files"
-	checkDisk        = "disk"
-	checkBalancers   = "balancers"
-	checkAccess      = "access"
-	checkTCP         = "tcp"
-	checkEdge        = "edge"
-	checkRoles       = "roles"
-	checkRouter      = "router"
-	checkClock       = "clock"
-	checkSession     = "session"
-	checkTunnels     = "tunnels"
-	checkOption      = "publish-option"
-	checkLoopback    = "loopback"
-	checkVisit       = "visit"
-	checkNetDB       = "netdb"
-	checkDuplicate   = "duplicate"
-	checkCluster     = "cluster"
-	checkLeases      = "leases"
-	checkOwnRouter   = "own-router"
-	checkPorts       = "ports"
-	checkService     = "service"
-	checkTarget      = "target"
+	checkNode           = "node"
+	checkState          = "state"
+	checkCertificate    = "certificate"
+	checkKeys           = "keys"
+	checkFiles          = "files"
+	checkDisk           = "disk"
+	checkBalancers      = "balancers"
+	checkAccess         = "access"
+	checkTCP            = "tcp"
+	checkEdge           = "edge"
+	checkRoles          = "roles"
+	checkRouter         = "router"
+	checkClock          = "clock"
+	checkSession        = "session"
+	checkTunnels        = "tunnels"
+	checkOption         = "publish-option"
+	checkLoopback       = "loopback"
+	checkVisit          = "visit"
+	checkNetDB          = "netdb"
+	checkDuplicate      = "duplicate"
+	checkCluster        = "cluster"
+	checkLeases         = "leases"
+	checkOneleaseRouter = "own-router"
+	checkPorts          = "ports"
+	checkService        = "service"
+	checkTarget         = "target"
 )
 
 const (
@@ -231,7 +231,7 @@ var Table = []Check{
 		{"leases-own", Fail, "A member publishes its per-router LeaseSet",
 			"Run onelease doctor --router there, and set --dont-publish as publish-option reports"},
 	}},
-	{checkOwnRouter, "An Onelease router has peers and spare bandwidth, is reachable as configured, and builds tunnels", 10 * time.Second, []Fault{
+	{checkOneleaseRouter, "An Onelease router has peers and spare bandwidth, is reachable as configured, and builds tunnels", 10 * time.Second, []Fault{
 		{"own-router-down", Fail, "The Onelease router is down or cannot serve",
 			"Start it, or fix the first problem it reports. A new router needs about a minute"},
 		{"own-router-degraded", Warn, "The Onelease router reports a problem",

@@ -88,7 +88,7 @@ func queryRouter(ctx context.Context, addr, name string, clientKeys []blind.Key)
 	start := time.Now()
 	var err error
 	if strings.HasPrefix(addr, admin.Unix) || IsAccessFile(addr) {
-		dest, err = r.lookupOwn(ctx, addr, name, clientKeys)
+		dest, err = r.lookupInNetDB(ctx, addr, name, clientKeys)
 	} else {
 		err = i2cp.Visit(ctx, i2cp.Config{Addr: addr}, func(ctx context.Context, c *i2cp.Client) error {
 			return retryLookup(ctx, func() (err error) {
@@ -212,8 +212,8 @@ func (v *Result) MatchTunnels(ours *ClusterTunnels) {
 
 // IsAccessFile reports whether a router is given by its access file.
 func IsAccessFile(text string) bool {
-	r, own := routers.ParseOwn("router=" + text)
-	return own && r.Access != ""
+	r, isOneleaseRouter := routers.ParseOwn("router=" + text)
+	return isOneleaseRouter && r.Access != ""
 }
 
 // A Tunnel identifies an inbound tunnel by its gateway, in base64, and its ID there.

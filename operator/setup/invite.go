@@ -37,7 +37,7 @@ type invitation struct {
 }
 
 // Invite returns an invitation for the given number of machines. Messages for the operator go to log.
-func (h *Host) Invite(ctx context.Context, machines int, log io.Writer) ([]byte, error) {
+func (h *Machine) Invite(ctx context.Context, machines int, log io.Writer) ([]byte, error) {
 	text, err := readText(h.path(configFile))
 	if err != nil {
 		return nil, fmt.Errorf("%w: run onelease setup --cluster HOST:PORT first", err)

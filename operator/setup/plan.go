@@ -46,7 +46,7 @@ type Options struct {
 
 // A Plan lists the changes that lead to a goal.
 type Plan struct {
-	host    *Host
+	host    *Machine
 	edge    *edgedir.Edge
 	changes []change
 	notes   []string
@@ -94,7 +94,7 @@ func (p *Plan) notef(format string, args ...any) {
 }
 
 // newPlan returns an empty plan, and the state of i2pd's unit.
-func (h *Host) newPlan(ctx context.Context, undo bool) (p *Plan, i2pd unitState, err error) {
+func (h *Machine) newPlan(ctx context.Context, undo bool) (p *Plan, i2pd unitState, err error) {
 	p = &Plan{host: h, undo: undo}
 	p.edge, i2pd, err = h.findEdge(ctx, undo)
 	if err != nil {
@@ -113,7 +113,7 @@ func (h *Host) newPlan(ctx context.Context, undo bool) (p *Plan, i2pd unitState,
 }
 
 // Plan returns the changes that make the machine serve its sites behind its i2pd.
-func (h *Host) Plan(ctx context.Context, o Options) (*Plan, error) {
+func (h *Machine) Plan(ctx context.Context, o Options) (*Plan, error) {
 	p, i2pd, err := h.newPlan(ctx, false)
 	if err != nil {
 		return nil, err

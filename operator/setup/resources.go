@@ -46,14 +46,14 @@ func (p *Plan) planResources(i2pd unitState) {
 	}
 }
 
-func (h *Host) tracksFewConnections() bool {
+func (h *Machine) tracksFewConnections() bool {
 	text, _ := readText(h.path("/proc/sys/net/netfilter/nf_conntrack_max")) // missing without a firewall
 	size, err := strconv.Atoi(strings.TrimSpace(text))
 	return err == nil && size < trackedConnections
 }
 
 // memoryOf returns the number of bytes that a unit may use, or 0 if that is unknown.
-func (h *Host) memoryOf(unit unitState) int64 {
+func (h *Machine) memoryOf(unit unitState) int64 {
 	var kilobytes int64
 	text, _ := readText(h.path("/proc/meminfo"))
 	if _, total, found := strings.Cut(text, "MemTotal:"); found {

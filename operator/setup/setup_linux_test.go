@@ -40,7 +40,7 @@ const (
 
 // A machine is a directory tree with Debian's layout, and a model of systemd. It is behind a NAT.
 type machine struct {
-	*Host
+	*Machine
 	t     *testing.T
 	keys  *i2p.Keys
 	units map[string]*unitState
@@ -62,7 +62,7 @@ func onMachine(t *testing.T, test func(m *machine)) {
 func newMachine(t *testing.T) *machine {
 	self := owner{os.Getuid(), os.Getgid()}
 	m := &machine{t: t, keys: testkit.Keys(t), units: map[string]*unitState{i2pdUnit: {active: true, pid: 1}, siteUnit: {}, addressUnit: {}}}
-	m.Host = &Host{
+	m.Machine = &Machine{
 		root: t.TempDir(), admin: self, service: self, systemctl: m.runSystemctl,
 		siteLog:             func(context.Context, time.Time) string { return "" },
 		listen:              func(string) error { return nil },

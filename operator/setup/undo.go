@@ -14,7 +14,7 @@ import (
 // PlanUndo returns the changes that return the sites to i2pd. They revert the marked lines, and so keep
 // the operator's later edits. Onelease's keys, state and configuration stay. drop names the losses that the
 // operator accepts.
-func (h *Host) PlanUndo(ctx context.Context, drop ...string) (*Plan, error) {
+func (h *Machine) PlanUndo(ctx context.Context, drop ...string) (*Plan, error) {
 	p, _, err := h.newPlan(ctx, true)
 	if err != nil {
 		return nil, err

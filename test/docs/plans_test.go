@@ -73,7 +73,7 @@ func concat(scripts ...[]string) (all []string) {
 	return all
 }
 
-const joinsPublic = "it would join the public network; test/ownrouters runs such commands on a private one"
+const joinsPublic = "it would join the public network; test/oneleaserouters runs such commands on a private one"
 
 // drainWaits is the reason for skipping "onelease drain --wait" on Onelease routers.
 const drainWaits = "waits ten minutes, covered by TestDrainWaitsForIdleVisitors"

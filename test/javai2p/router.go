@@ -36,7 +36,7 @@ const firstTunnelTimeout = 50 * time.Second
 type Config struct {
 	Routers      int           // default 1
 	Addrs        []netip.Addr  // addresses of the first routers; the others get one from i2pd.NewAddr
-	Hosts        []Host        // where the first routers and their Visitors run; the others run in the test's namespace
+	Hosts        []Namespace   // where the first routers and their Visitors run; the others run in the test's namespace
 	Floodfill    bool          // whether the routers are floodfills
 	Throttles    bool          // limits builds per neighbour and checks addresses, as in the public network
 	Settings     string        // extra lines for router.config, which override the defaults
@@ -50,19 +50,19 @@ type Network interface {
 	RouterInfos() ([][]byte, error)
 }
 
-// A Host is a network namespace.
-type Host interface {
+// A Namespace is a network namespace.
+type Namespace interface {
 	// Do calls f in the namespace, so that the sockets and processes that f creates belong to it.
 	Do(f func() error) error
 }
 
-// ownHost is the test's own namespace.
-type ownHost struct{}
+// ownNamespace is the test's own namespace.
+type ownNamespace struct{}
 
-func (ownHost) Do(f func() error) error { return f() }
+func (ownNamespace) Do(f func() error) error { return f() }
 
 // dial connects from a host to a numeric TCP address.
-func dial(ctx context.Context, from Host, addr string) (conn net.Conn, err error) {
+func dial(ctx context.Context, from Namespace, addr string) (conn net.Conn, err error) {
 	err = from.Do(func() error {
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", addr)
 		return err
@@ -74,7 +74,7 @@ func dial(ctx context.Context, from Host, addr string) (conn net.Conn, err error
 // Restart.
 type Router struct {
 	*i2pd.Process
-	host Host
+	host Namespace
 	dir  string
 	java javaInstallation
 	addr netip.AddrPort
@@ -144,7 +144,7 @@ func newRouter(java javaInstallation, index int, addr netip.Addr, dir string) *R
 	local[0] = 127
 	return &Router{
 		Process: i2pd.NewProcess("Java router "+strconv.Itoa(index), filepath.Join(dir, "java.out")),
-		host:    ownHost{},
+		host:    ownNamespace{},
 		dir:     dir,
 		java:    java,
 		addr:    netip.AddrPortFrom(addr, transportPort+uint16(local[3])),

@@ -52,7 +52,7 @@ var sampleVariables = map[string]string{
 	"i2p/router/ssu2":      transportVariables + `keys ssu2.Keys; at netip.AddrPort; identity *i2p.RouterKeys`,
 	"i2p/router/transport": transportVariables + `closed func(i2p.Hash, error); tcp, udp transport.Transport`,
 	"i2p/router/tunnel":    `r tunnel.Router; keys *i2p.RouterKeys; receive func(*tunnel.Inbound, i2np.Message); from i2p.Hash; garlic i2np.Message`,
-	"i2p/sam":              `host sam.Host; packet sam.Packet; peer i2p.Destination`,
+	"i2p/sam":              `router sam.Router; packet sam.Packet; peer i2p.Destination`,
 	"i2p/simnet":           `dest i2p.Destination`,
 	"i2p/streaming":        `origin datagram.Origin; link streaming.Link; destination i2p.Destination`,
 	"monitor":              `config onelease.Config`,

@@ -59,7 +59,7 @@ func BenchmarkSSU2(b *testing.B) {
 		compareSpeed(b, program, testkit.Must(network.AddSelf(fast)).Addr, func() [2]machine {
 			x, y := testkit.Must(network.Add(fast)), testkit.Must(network.Add(fast))
 			network.Connect(x, y, netem.Link{Delay: 50 * time.Millisecond, Loss: 0.01, Rate: fast.Rate})
-			for _, host := range []*netem.Host{x, y} {
+			for _, host := range []*netem.Namespace{x, y} {
 				testkit.Check(b, host.Do(i2pd.Namespace(0).Command("sh", "-c", refuseNTCP2).Run))
 			}
 			return [2]machine{{x.Addr, x.Do}, {y.Addr, y.Do}}

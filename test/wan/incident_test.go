@@ -30,8 +30,8 @@ const stopTimeout = 6 * time.Minute
 // A member is a machine with an edge and the Onelease process behind it.
 type member struct {
 	*node
-	peers    []*netem.Host // the site's other machines that it talks to
-	clock    *machineClock // nil if the machine has the true time
+	peers    []*netem.Namespace // the site's other machines that it talks to
+	clock    *machineClock      // nil if the machine has the true time
 	edgeArgs []string
 }
 

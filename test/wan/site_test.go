@@ -133,7 +133,7 @@ func (w *testNetwork) newSiteOfKind(name string, kind siteKind, program string) 
 			router = w.newRouterBehindEdge(name+"-"+label, program)
 			address = w.accessFile(router)
 		default:
-			router = w.newOwnRouter(name+"-"+label, program)
+			router = w.newOneleaseRouter(name+"-"+label, program)
 			address = w.accessFile(router)
 		}
 		link := netem.Link{Rate: edgeLink.Rate}
@@ -149,7 +149,7 @@ func (w *testNetwork) newSiteOfKind(name string, kind siteKind, program string) 
 }
 
 // newOnelease prepares a onelease command. The test fails if the command exits unexpectedly.
-func (w *testNetwork) newOnelease(name string, host *netem.Host, program string, args ...string) *node {
+func (w *testNetwork) newOnelease(name string, host *netem.Namespace, program string, args ...string) *node {
 	p := i2pd.NewProcess(name, w.path(name+"/log"))
 	w.tb.Cleanup(func() {
 		if err := p.Crash(); err != nil {
@@ -164,7 +164,7 @@ func (w *testNetwork) newOnelease(name string, host *netem.Host, program string,
 	return &node{Process: p, host: host, launch: func() error { return p.Launch(exec.Command(program, args...)) }}
 }
 
-func (w *testNetwork) newOwnRouter(name, program string) *node {
+func (w *testNetwork) newOneleaseRouter(name, program string) *node {
 	host := w.newHost(edgeLink)
 	return w.newOnelease(name, host, program, "router", "--dir", w.path(name+"/state"), "--network", w.path("network.toml"),
 		"--address", host.Addr.String()+":20000", "--clients", host.Addr.String()+":7670", "--admin", adminAddr,
@@ -182,7 +182,7 @@ func (w *testNetwork) newRouterBehindEdge(name, program string) *node {
 }
 
 // newEdge prepares an i2pd that carries transit, and returns it with its data directory.
-func (w *testNetwork) newEdge(name string, host *netem.Host) (_ *node, dir string) {
+func (w *testNetwork) newEdge(name string, host *netem.Namespace) (_ *node, dir string) {
 	edge, r := w.newI2pd(name+"-i2pd", host, i2pd.RouterConfig{Args: []string{"--reservedrange"}})
 	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
 	defer cancel()
@@ -207,7 +207,7 @@ func (w *testNetwork) awaitAccessFile(ctx context.Context, router *node) error {
 
 // newStockRouter prepares an i2pd, and forwards an address on the client's loopback to its I2CP port,
 // as an operator's SSH tunnel would.
-func (w *testNetwork) newStockRouter(name string, client *netem.Host) (_ *node, i2cpAddr string) {
+func (w *testNetwork) newStockRouter(name string, client *netem.Namespace) (_ *node, i2cpAddr string) {
 	host := w.newHost(edgeLink)
 	n, r := w.newI2pd(name, host, i2pd.RouterConfig{NoTransit: true, Args: []string{"--i2cp.address=" + host.Addr.String()}})
 	target := netip.AddrPortFrom(host.Addr, netip.MustParseAddrPort(r.I2CPAddr()).Port())
@@ -224,7 +224,7 @@ func (w *testNetwork) newStockRouter(name string, client *netem.Host) (_ *node, 
 	return n, r.I2CPAddr()
 }
 
-func forward(ctx context.Context, local net.Conn, from *netem.Host, target string) {
+func forward(ctx context.Context, local net.Conn, from *netem.Namespace, target string) {
 	defer local.Close()
 	remote, err := from.Dial(ctx, target)
 	if err != nil {
@@ -237,7 +237,7 @@ func forward(ctx context.Context, local net.Conn, from *netem.Host, target strin
 	_, _ = io.Copy(local, remote)
 }
 
-func (w *testNetwork) listen(host *netem.Host, addr string) net.Listener {
+func (w *testNetwork) listen(host *netem.Namespace, addr string) net.Listener {
 	ln, err := host.Listen(addr)
 	w.check(err)
 	w.tb.Cleanup(func() { ln.Close() })

@@ -29,7 +29,7 @@ const visitorsPhase = "visitors"
 type station struct {
 	*visitor
 	router string // i2pdRouter or javaRouter
-	host   *netem.Host
+	host   *netem.Namespace
 	logs   []string // paths
 }
 
@@ -55,7 +55,7 @@ func (w *testNetwork) newStations(n, destinations int) (stations []*station) {
 		newHost, args = w.net.AddDistant, append(args, "--ssu2.enabled=false")
 		java.Settings = "i2np.udp.enable=false\ni2np.ntcp.nodelay=true\n"
 	}
-	var javaHosts []*netem.Host
+	var javaHosts []*netem.Namespace
 	for i := range n {
 		host, err := newHost(edgeLink)
 		w.check(err)

@@ -35,7 +35,7 @@ func (w *testNetwork) newProxyRouter(name string, n int) (router *node, visitors
 	return w.newProxyRouterOn(w.newHost(edgeLink), name, n)
 }
 
-func (w *testNetwork) newProxyRouterOn(host *netem.Host, name string, n int, args ...string) (router *node, visitors []*visitor) {
+func (w *testNetwork) newProxyRouterOn(host *netem.Namespace, name string, n int, args ...string) (router *node, visitors []*visitor) {
 	var conf strings.Builder
 	for i := range n {
 		port := 4400 + i
@@ -77,7 +77,7 @@ func (w *testNetwork) newOneleaseVisitor() *visitor {
 	const samAddr = "127.0.0.1:7656"
 	ctx, cancel := context.WithTimeout(w.tb.Context(), startTimeout)
 	defer cancel()
-	router := w.newOwnRouter("sam-router", w.program)
+	router := w.newOneleaseRouter("sam-router", w.program)
 	w.check(router.start())
 	w.check(w.awaitAccessFile(ctx, router))
 	bridge := w.newOnelease("sam", router.host, w.program, "sam", "--listen", samAddr, "--udp", "none", "--router", "a="+w.accessFile(router))

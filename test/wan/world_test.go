@@ -95,7 +95,7 @@ type testNetwork struct {
 // A node is a process on a host.
 type node struct {
 	*i2pd.Process
-	host   *netem.Host
+	host   *netem.Namespace
 	launch func() error
 	edge   *node        // the i2pd in front of an Onelease router, or nil
 	router *i2pd.Router // nil unless the process is an i2pd
@@ -201,14 +201,14 @@ func (w *testNetwork) describeHop(i, rank int) (netem.Link, i2pd.RouterConfig) {
 	return link, cfg
 }
 
-func (w *testNetwork) newHost(link netem.Link) *netem.Host {
+func (w *testNetwork) newHost(link netem.Link) *netem.Namespace {
 	host, err := w.net.Add(link)
 	w.check(err)
 	return host
 }
 
 // newI2pd prepares an i2pd that knows the hops and has i2pd's default exploratory tunnels.
-func (w *testNetwork) newI2pd(name string, host *netem.Host, cfg i2pd.RouterConfig) (*node, *i2pd.Router) {
+func (w *testNetwork) newI2pd(name string, host *netem.Namespace, cfg i2pd.RouterConfig) (*node, *i2pd.Router) {
 	cfg.Version, cfg.Dir, cfg.Addr = i2pd.Newest, w.path(name), host.Addr
 	cfg.Args = append(cfg.Args, "--exploratory.inbound.length=2", "--exploratory.outbound.length=2",
 		"--exploratory.inbound.quantity=3", "--exploratory.outbound.quantity=3")
@@ -219,7 +219,7 @@ func (w *testNetwork) newI2pd(name string, host *netem.Host, cfg i2pd.RouterConf
 }
 
 // newTunnels prepares an i2pd that runs the given tunnels.conf and carries no transit.
-func (w *testNetwork) newTunnels(name string, host *netem.Host, conf string, args ...string) *node {
+func (w *testNetwork) newTunnels(name string, host *netem.Namespace, conf string, args ...string) *node {
 	args = append(args, "--tunconf="+w.write(name+"/tunnels.conf", []byte(conf)))
 	n, _ := w.newI2pd(name, host, i2pd.RouterConfig{NoTransit: true, Args: args})
 	return n

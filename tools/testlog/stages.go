@@ -24,19 +24,19 @@ import (
 
 // folderStages has the folders whose tests share a stage. A new test that takes long belongs in one of them.
 var folderStages = map[string]string{
-	"test/changes":     "changes",
-	"test/clients":     "i2pd-clients",
-	"test/faults":      "simulations",
-	"test/observer":    "simulations",
-	"test/overload":    "simulations",
-	"test/ownrouters":  "i2pd-own",
-	"test/protections": "simulations",
-	"test/released":    "promises",
-	"test/roles":       "roles",
-	"test/samclients":  "samclients",
-	"test/simulated":   "simulations",
-	"test/stock":       "i2pd-stock",
-	"tools":            quick,
+	"test/changes":         "changes",
+	"test/clients":         "i2pd-clients",
+	"test/faults":          "simulations",
+	"test/observer":        "simulations",
+	"test/overload":        "simulations",
+	"test/oneleaserouters": "i2pd-own",
+	"test/protections":     "simulations",
+	"test/released":        "promises",
+	"test/roles":           "roles",
+	"test/samclients":      "samclients",
+	"test/simulated":       "simulations",
+	"test/stock":           "i2pd-stock",
+	"tools":                quick,
 }
 
 // exceptions has the tests whose folder cannot decide their stage. The first pattern that matches "FILE TEST" applies.
@@ -50,7 +50,7 @@ var exceptions = []struct {
 
 	{"longrun", regexp.MustCompile(`^test/wan/.* TestLongRun$`)},
 	{"edges", regexp.MustCompile(` TestLiveCopyKeepsItsNotes$`)},
-	{"i2pd-machines", regexp.MustCompile(`^test/ownrouters/(applications|board|machines|samservice)_i2pd_test.go`)},
+	{"i2pd-machines", regexp.MustCompile(`^test/oneleaserouters/(applications|board|machines|samservice)_i2pd_test.go`)},
 	// Over I2CP, a router that is starved for two seconds counts as lost. TestMainJob allows no loss.
 	{"i2pd-mainjob", regexp.MustCompile(`^test/stock/.* TestMainJob$`)},
 	{"i2pd-restarts", regexp.MustCompile(` TestRestartTargets$`)}, // it measures time, so it runs alone

@@ -22,11 +22,11 @@ type Machine interface {
 	Addresses() ([]netip.Addr, error)
 }
 
-// Host is the real machine.
-type Host struct{}
+// System is the real machine.
+type System struct{}
 
 // NewTransport calls ntcp2.New.
-func (Host) NewTransport(c ntcp2.Config) (transport.Transport, error) {
+func (System) NewTransport(c ntcp2.Config) (transport.Transport, error) {
 	t, err := ntcp2.New(c)
 	if err != nil {
 		return nil, err
@@ -35,10 +35,10 @@ func (Host) NewTransport(c ntcp2.Config) (transport.Transport, error) {
 }
 
 // Now implements Machine.
-func (Host) Now() time.Time { return time.Now().Round(0) }
+func (System) Now() time.Time { return time.Now().Round(0) }
 
 // Addresses implements Machine. The link address, which no interface has, comes first.
-func (Host) Addresses() (all []netip.Addr, err error) {
+func (System) Addresses() (all []netip.Addr, err error) {
 	link, linkErr := linkaddr.Routed()
 	if link.IsValid() {
 		all = append(all, link)
@@ -52,4 +52,4 @@ func (Host) Addresses() (all []netip.Addr, err error) {
 	return all, cmp.Or(err, linkErr)
 }
 
-var _ Machine = Host{}
+var _ Machine = System{}

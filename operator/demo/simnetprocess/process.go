@@ -46,7 +46,7 @@ func (f *Config) Run(ctx context.Context, out io.Writer) error {
 	case f.Plugin != nil:
 		return f.runPlugin(ctx, out)
 	case len(f.I2CP) == 0:
-		return f.runOwn(ctx, out)
+		return f.runOneleaseRouters(ctx, out)
 	}
 	return f.runStock(ctx, out)
 }

@@ -1,6 +1,6 @@
 // Package edgetest models an i2pd that serves as an edge, for tests that cannot run a real i2pd.
 // The model is an Onelease router that accepts transit tunnels, with a data directory like i2pd's.
-// The tests in test/ownrouters check the same behaviour against i2pd.
+// The tests in test/oneleaserouters check the same behaviour against i2pd.
 //
 //	edge := edgetest.Start(t, network, "edge")
 //	r, err := router.Start(ctx, router.Config{Dir: dir, Edge: edge.Dir})

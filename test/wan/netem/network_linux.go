@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// Host i has the address 30.(i+1).0.1. That looks public to I2P routers, and gives each host
+	// Namespace i has the address 30.(i+1).0.1. That looks public to I2P routers, and gives each host
 	// its own /16, which no two hops of a tunnel may share.
 	firstOctet = 30
 	// distantOctet replaces it for distant hosts, so that one route covers them.
@@ -28,7 +28,7 @@ type Network struct {
 	forwarder sync.WaitGroup
 
 	mu        sync.Mutex
-	hosts     []*Host
+	hosts     []*Namespace
 	scheduler scheduler
 	closed    bool
 }
@@ -58,20 +58,22 @@ func (n *Network) Close() {
 }
 
 // Add adds a host in a new network namespace. It must not run concurrently with itself or AddSelf.
-func (n *Network) Add(link Link) (*Host, error) { return n.addNamespace(firstOctet, link) }
+func (n *Network) Add(link Link) (*Namespace, error) { return n.addNamespace(firstOctet, link) }
 
 // AddDistant is like Add, for a host that can have a detour. Its link must lose nothing, since its TCP
 // connections have a timeout of 30 s.
-func (n *Network) AddDistant(link Link) (*Host, error) { return n.addNamespace(distantOctet, link) }
+func (n *Network) AddDistant(link Link) (*Namespace, error) {
+	return n.addNamespace(distantOctet, link)
+}
 
 // SetDetour replaces the detour of a distant host. The forwarder calls it for one packet at a time.
-func (n *Network) SetDetour(h *Host, detour Detour) {
+func (n *Network) SetDetour(h *Namespace, detour Detour) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h.detour = detour
 }
 
-func (n *Network) addNamespace(octet byte, link Link) (h *Host, err error) {
+func (n *Network) addNamespace(octet byte, link Link) (h *Namespace, err error) {
 	err = onThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("netem: create a namespace: %w", err)
@@ -83,14 +85,14 @@ func (n *Network) addNamespace(octet byte, link Link) (h *Host, err error) {
 }
 
 // AddSelf adds the caller's own network namespace as a host.
-func (n *Network) AddSelf(link Link) (*Host, error) { return n.add(firstOctet, link) }
+func (n *Network) AddSelf(link Link) (*Namespace, error) { return n.add(firstOctet, link) }
 
-func (n *Network) add(octet byte, link Link) (*Host, error) {
+func (n *Network) add(octet byte, link Link) (*Namespace, error) {
 	index := len(n.hosts)
 	if index >= maxHosts {
 		return nil, errors.New("netem: too many hosts")
 	}
-	h, err := newHost(netip.AddrFrom4([4]byte{octet, byte(index + 1), 0, 1}), link)
+	h, err := newNamespace(netip.AddrFrom4([4]byte{octet, byte(index + 1), 0, 1}), link)
 	if err != nil {
 		return nil, fmt.Errorf("netem: %w", err)
 	}
@@ -101,7 +103,7 @@ func (n *Network) add(octet byte, link Link) (*Host, error) {
 }
 
 // Connect adds a direct link between two hosts, which carries all packets between them.
-func (n *Network) Connect(a, b *Host, link Link) {
+func (n *Network) Connect(a, b *Namespace, link Link) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	a.pathTo(&b.port).direct = &link
@@ -109,7 +111,7 @@ func (n *Network) Connect(a, b *Host, link Link) {
 }
 
 // SetOneWayCut sets whether packets from one host to another are dropped.
-func (n *Network) SetOneWayCut(from, to *Host, on bool) {
+func (n *Network) SetOneWayCut(from, to *Namespace, on bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	from.pathTo(&to.port).cut = on
@@ -151,7 +153,7 @@ func (n *Network) step(ready []unix.EpollEvent, now time.Duration) (open bool) {
 }
 
 // readLocked schedules all packets that a host has sent.
-func (n *Network) readLocked(from *Host, now time.Duration) {
+func (n *Network) readLocked(from *Namespace, now time.Duration) {
 	for more := true; more; {
 		p := n.scheduler.newPacket()
 		p.size = rawIO(unix.SYS_READ, from.tun, p.data[:])
@@ -165,7 +167,7 @@ func (n *Network) readLocked(from *Host, now time.Duration) {
 }
 
 // destinationLocked returns the host whose /16 an IPv4 packet is addressed to, or nil.
-func (n *Network) destinationLocked(ip []byte) *Host {
+func (n *Network) destinationLocked(ip []byte) *Namespace {
 	if len(ip) < 20 || ip[0]>>4 != 4 {
 		return nil
 	}
