@@ -65,7 +65,7 @@ func TestSAM3Version(t *testing.T) {
 	}
 }
 
-// TestFacade checks that the root package only translates settings for package site.
+// TestFacade checks that the root package only translates settings for package assembly.
 func TestFacade(t *testing.T) {
 	root, err := build.ImportDir(".", 0)
 	if err != nil {

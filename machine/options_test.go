@@ -88,7 +88,7 @@ func TestEverySettingIsKnown(t *testing.T) {
 	refused := []string{"Balancers", "Cluster", "Frontends", "Replaces", "Tunnels", "Backends", "Credentials"}
 	for field := range reflect.TypeFor[onelease.Config]().Fields() {
 		if !slices.Contains(applied, field.Name) && !slices.Contains(refused, field.Name) {
-			t.Errorf("Config.%s is new: it reaches the backend's site.Spec; make sure that this applies it to the cluster, or refuse it in check, and list it here", field.Name)
+			t.Errorf("Config.%s is new: it reaches the backend's assembly.Spec; make sure that this applies it to the cluster, or refuse it in check, and list it here", field.Name)
 		}
 	}
 }

@@ -8,6 +8,8 @@
 //	c.Run(ctx, tenure) // whenever the owner has lost its leader; cancel ctx when it has one again
 //
 // DESIGN.md has the rules and their reasons.
+//
+// This package is unsupported: any release may change, move or delete it.
 package caretaker
 
 import (

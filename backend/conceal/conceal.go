@@ -9,6 +9,8 @@
 //	e.FilterResponse(w.Header())
 //
 // It reads no body, and does not adapt a web application to I2P. Package proxy does the latter.
+//
+// This package is unsupported: any release may change, move or delete it.
 package conceal
 
 import (

@@ -16,4 +16,6 @@
 //
 // This package is separate from package backend, which does not connect to balancers. It neither
 // signs nor sends anything for the Destination.
+//
+// This package is unsupported: any release may change, move or delete it.
 package delegate

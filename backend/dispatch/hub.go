@@ -6,6 +6,8 @@
 //	hub, err := dispatch.NewHub(config) // at the owner, with hub.ServeConn for each connection
 //	err = hub.Attach(port)              // in the same process: direct calls
 //	err = port.Connect(ctx, dial)       // elsewhere: SAM
+//
+// This package is unsupported: any release may change, move or delete it.
 package dispatch
 
 import (

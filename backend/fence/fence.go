@@ -1,7 +1,9 @@
 // Package fence holds what a cluster's backend and its Host share about one-at-a-time, apart from the
-// permit's deadline. Package site writes it, and package backend acts on it.
+// permit's deadline. Package assembly writes it, and package host acts on it.
 //
 //	config.Fence = fence.New()
+//
+// This package is unsupported: any release may change, move or delete it.
 package fence
 
 import (

@@ -7,6 +7,8 @@
 //	work.End()
 //
 //	err := m.Check(ctx, healthcheck.Check{Request: get})   // every few seconds
+//
+// This package is unsupported: any release may change, move or delete it.
 package healthcheck
 
 import (

@@ -7,6 +7,8 @@
 //	  `-----Restore-----'   which moves what the release has left to data.displaced-TIME
 //
 // Only data.undo is ever restored: no visitor has reached the release, so no visitor's write is undone.
+//
+// This package is unsupported: any release may change, move or delete it.
 package plugindata
 
 import (

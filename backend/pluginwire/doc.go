@@ -13,4 +13,6 @@
 //	conn := pluginwire.NewConn(raw)
 //	address, timeout, err := conn.ReadDial()
 //	err = conn.Begin(local, remote) // or conn.Refuse(err)
+//
+// This package is unsupported: any release may change, move or delete it.
 package pluginwire

@@ -6,6 +6,8 @@
 //	t.Measure(ctx, leaving)
 //	t.After, t.Candidates = start()
 //	err := t.Run(ctx)
+//
+// This package is unsupported: any release may change, move or delete it.
 package trial
 
 import (

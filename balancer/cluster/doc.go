@@ -12,6 +12,8 @@
 //	err := cluster.Join(ctx, cluster.JoinConfig{Dir: dir, Address: "10.0.0.2:7660", Token: token})
 //	node, err := cluster.Start(cluster.Config{Dir: dir, Secret: secret})
 //
+// This package is unsupported: any release may change, move or delete it.
+//
 // # One port
 //
 // A balancer listens on one port, with TLS 1.3 and the cluster's own certificates: for raft

@@ -9,6 +9,8 @@
 //
 // A Fleet exists for one leadership term. The next leader's Fleet rebuilds its state from reports,
 // except for drains and the policy, which are replicated.
+//
+// This package is unsupported: any release may change, move or delete it.
 package fleet
 
 import (

@@ -6,6 +6,8 @@
 //	err = keystore.Create("destination.age", keys, secret) // at cluster init
 //	keys, err := keystore.Open("destination.age", secret)  // at each start
 //
+// This package is unsupported: any release may change, move or delete it.
+//
 // # The file
 //
 // destination.age is an age file (age-encryption.org/v1) of i2p.Keys.Bytes, so that `age --decrypt`

@@ -5,6 +5,8 @@
 // The keys of an added Destination are never in Raft. Each balancer stores them in
 // destinations/B32.sealed. A file is a format byte, a random nonce, and the private key file
 // encrypted with AES-256-GCM. The Destination's hash is the associated data.
+//
+// This package is unsupported: any release may change, move or delete it.
 package sealedkeys
 
 import (

@@ -17,6 +17,8 @@
 // Memory returns a Store that writes nothing, for a Destination that lasts only as long as the
 // process. To open the same Destination again, the caller must know the date of its last LeaseSet.
 //
+// This package is unsupported: any release may change, move or delete it.
+//
 // # The file
 //
 // ledger.bin consists of a 16-byte magic, the file's version (1 byte), the term (8 bytes, big

@@ -1,5 +1,5 @@
 // Package stock is the leading balancer's planner for stock routers: i2pd or Java I2P over I2CP. The recommended
-// setup uses package fleet instead. This package is unsupported: programs use it through package balancer.
+// setup uses package fleet instead.
 //
 //	p := stock.New(config)
 //	p.TakeOver(state, policy, now)       // for each leadership, until p.StepDown
@@ -8,6 +8,8 @@
 //	next, err := p.Step(ctx, now)        // again at next, or when woken
 //
 // A [Planner] decides which LeaseSets are due, and package issuer signs them. DESIGN.md has the rationale.
+//
+// This package is unsupported: any release may change, move or delete it.
 //
 // # Two kinds of LeaseSet
 //

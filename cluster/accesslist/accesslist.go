@@ -6,6 +6,8 @@
 //
 // The lists themselves are settings of services, and stay in the configuration. Editing those of a site
 // that keeps its name and place needs no confirmation.
+//
+// This package is unsupported: any release may change, move or delete it.
 package accesslist
 
 import (

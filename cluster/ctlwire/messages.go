@@ -1,5 +1,7 @@
 // Package ctlwire holds the definitions that the balancer, frontends and backends share on Onelease
 // routers: conversions for their control messages, derived secrets, and the owner's fencing token.
+//
+// This package is unsupported: any release may change, move or delete it.
 package ctlwire
 
 import (

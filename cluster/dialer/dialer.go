@@ -1,6 +1,8 @@
 // Package dialer connects the parts of a service to each other: frontends and backends to
 // balancers, and backends to frontends. Connections are in memory, over TLS, or unencrypted within
 // a machine.
+//
+// This package is unsupported: any release may change, move or delete it.
 package dialer
 
 import (

@@ -2,6 +2,8 @@
 // to. "onelease cluster init" and "onelease cluster join" write it next to the node's certificate
 // (package pki). The package does not depend on the balancer, so that a program can take part in a
 // cluster without linking Raft.
+//
+// This package is unsupported: any release may change, move or delete it.
 package nodedir
 
 import (

@@ -17,6 +17,8 @@
 //	files, err := pki.NewReloader(dir)
 //	server := grpc.NewServer(grpc.Creds(credentials.NewTLS(pki.ServerTLS(files))))
 //
+// This package is unsupported: any release may change, move or delete it.
+//
 // # Identities
 //
 // A peer is identified by the {cluster, role, name} URI in its certificate, not by its address:

@@ -6,6 +6,8 @@
 //	settings, err = privacy.Read(keys, store.State())
 //
 // Package blind encrypts the LeaseSets.
+//
+// This package is unsupported: any release may change, move or delete it.
 package privacy
 
 import (

@@ -2,6 +2,8 @@
 // leader for orders, so it needs no open port. An order names a service and a Verb, and nothing else.
 //
 //	reload.Serve(ctx, search, reloadService)
+//
+// This package is unsupported: any release may change, move or delete it.
 package reload
 
 import (

@@ -1,4 +1,6 @@
 // Package reloadpb is generated from reload.proto: the service through which an operator reloads a
 // plugin on a cluster's backends. Package reload is the backends' side, and balancer/cluster the
 // leader's.
+//
+// This package is unsupported: any release may change, move or delete it.
 package reloadpb

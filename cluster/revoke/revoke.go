@@ -1,5 +1,7 @@
 // Package revoke makes a TLS listener refuse and disconnect the nodes that an operator has removed
 // from a cluster.
+//
+// This package is unsupported: any release may change, move or delete it.
 package revoke
 
 import (

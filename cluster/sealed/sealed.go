@@ -4,6 +4,8 @@
 //
 // The frontend calls Serve for each connection, and the owner calls Run. Within one process the
 // two sides use Router and Sink directly.
+//
+// This package is unsupported: any release may change, move or delete it.
 package sealed
 
 import (

@@ -2,6 +2,8 @@
 // package reload, it asks the leader for orders, so the backend needs no open port.
 //
 //	visitors.Serve(ctx, search, backend)
+//
+// This package is unsupported: any release may change, move or delete it.
 package visitors
 
 import (

@@ -1,6 +1,5 @@
 // Package stock is the part of a frontend that only stock routers need: i2pd or Java I2P, without an Onelease
-// router. The recommended setup uses package driver instead. This package is unsupported: programs use it
-// through package frontend.
+// router. The recommended setup uses package driver instead.
 //
 // A [Router] holds the Destination's I2CP session, reports the router's tunnels to the leading balancer, and
 // installs the LeaseSets that the leader signs. The frontend passes it the leader's messages, and it calls
@@ -19,6 +18,8 @@
 // date i2pd does not check.
 //
 // [FindQuirk], [TestNetDB] and [ReadsHybrid] test a router with temporary Destinations, and need no Router.
+//
+// This package is unsupported: any release may change, move or delete it.
 //
 // # Upstream SAM
 //

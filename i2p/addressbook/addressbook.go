@@ -4,6 +4,8 @@
 //	book, err := addressbook.Open(addressbook.Names{Hosts: []string{"hosts.txt"}}, edges, connect, log)
 //	defer book.Close()
 //	dest, ok := book.Lookup(ctx, "example.i2p", host.Lookup)
+//
+// This package is unsupported: any release may change, move or delete it.
 package addressbook
 
 import (

@@ -1,6 +1,8 @@
 // Package admission decides which visitors are served: by access list, by the rate at which they
 // open streams and, when a resource is full, by their standing. Streams, SAM sessions, plugins and the
 // proxy service share it.
+//
+// This package is unsupported: any release may change, move or delete it.
 package admission
 
 import (

@@ -9,6 +9,8 @@
 //	leaseSet, err := address.Find(ctx, time.Now(), clientKeys, lookup)
 //
 // DESIGN.md explains the decisions.
+//
+// This package is unsupported: any release may change, move or delete it.
 package blind
 
 import (

@@ -4,6 +4,8 @@
 //
 //	divider.Add(destination, capacity.Cost(len(garlic))) // for each message
 //	allowed := divider.Share(limit - transit)            // bytes per second
+//
+// This package is unsupported: any release may change, move or delete it.
 package capacity
 
 import (

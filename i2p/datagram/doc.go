@@ -19,4 +19,6 @@
 // (libi2pd/Datagram.cpp, SendDatagram and HandleDatagram2). Such a Datagram2 verifies with the
 // sender's hash as target, and can then be replayed to any peer; Java I2P follows the
 // specification.
+//
+// This package is unsupported: any release may change, move or delete it.
 package datagram

@@ -5,6 +5,8 @@
 //	plan := leaseplan.New(leaseplan.Config{Sign: sign, Install: install, Find: find, Wake: wake})
 //	plan.Report(router, leases, publish)
 //	delay := plan.Step(ctx) // again after delay, or when woken
+//
+// This package is unsupported: any release may change, move or delete it.
 package leaseplan
 
 import (

@@ -3,6 +3,8 @@
 // are replaced, and when the LeaseSet is published. A balancer follows a Schedule; a router without
 // orders follows only a Rhythm. The timings are those of i2pd 2.58 (Tunnel.h,
 // TunnelPool.h, Destination.h). Package test/observer measures the resemblance.
+//
+// This package is unsupported: any release may change, move or delete it.
 package mimic
 
 import (

@@ -7,6 +7,8 @@
 //	profile := netprofile.Public().ScaleSpread(2)
 //	path := profile.NewPath(seed, time.Now())
 //	arrival, delivered := path.ToVisitor(time.Now(), len(packet))
+//
+// This package is unsupported: any release may change, move or delete it.
 package netprofile
 
 import (

@@ -8,6 +8,8 @@
 //	s.MixHash(ephemeral.PublicKey().Bytes()) // e
 //	err := s.MixDH(ephemeral, remoteStatic)  // es
 //	sealed := s.Seal(nil, payload)
+//
+// This package is unsupported: any release may change, move or delete it.
 package noise
 
 import (

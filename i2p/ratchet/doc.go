@@ -39,4 +39,6 @@
 // The new process locks the old one out. If the old process is still running, or resumes, its calls
 // return ErrTakenOver. Peers do not know the tunnels of the new process, so once it has a LeaseSet,
 // send each of Sessions.All a message until Session.Told reports true.
+//
+// This package is unsupported: any release may change, move or delete it.
 package ratchet

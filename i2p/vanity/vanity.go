@@ -9,6 +9,8 @@
 // end of the padding changes or, if the signing key leaves no padding, the end of the unused
 // encryption key ("KeysAndCert"). i2pd and Java I2P read neither. The padding otherwise repeats one
 // block (proposal 161), so the Destination is eight bytes longer when compressed.
+//
+// This package is unsupported: any release may change, move or delete it.
 package vanity
 
 import (

@@ -3,7 +3,7 @@
 // A Go conversion works only if all fields have identical types. Copy also converts fields whose
 // types are themselves mirrors of each other. Use a Go conversion wherever it compiles.
 //
-//	routers := mirror.Copy[[]site.Router](config.Routers)
+//	routers := mirror.Copy[[]assembly.Router](config.Routers)
 package mirror
 
 import (

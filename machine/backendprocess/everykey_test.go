@@ -11,7 +11,7 @@ import (
 	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
-// TestEveryKeyReachesTheSite fails for a new key until it is found in the site.Spec, or listed as none of the site's.
+// TestEveryKeyReachesTheSite fails for a new key until it is found in the assembly.Spec, or listed as none of the site's.
 func TestEveryKeyReachesTheSite(t *testing.T) {
 	type row struct{ value, path, want string }
 	rows := map[string]row{

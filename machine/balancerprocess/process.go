@@ -2,6 +2,8 @@
 //
 //	p, err := balancerprocess.Start(config, secret, log)
 //	err = p.Run(ctx, p.Reload)
+//
+// This package is unsupported: any release may change, move or delete it.
 package balancerprocess
 
 import (

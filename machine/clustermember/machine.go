@@ -9,6 +9,8 @@
 //	defer m.Close()
 //
 // DESIGN.md explains the decisions.
+//
+// This package is unsupported: any release may change, move or delete it.
 package clustermember
 
 import (

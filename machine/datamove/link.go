@@ -3,6 +3,8 @@
 //
 //	err := datamove.Send(ctx, conn, source)     // on the machine that has the data
 //	err := datamove.Receive(ctx, conn, target)  // on the other
+//
+// This package is unsupported: any release may change, move or delete it.
 package datamove
 
 import (

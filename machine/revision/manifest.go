@@ -11,6 +11,8 @@
 //	digest, err := bundle.Seal()
 //	err = store.Fetch(ctx, digest, bundle.Send)
 //	installed, err := store.Install(ctx, digest)
+//
+// This package is unsupported: any release may change, move or delete it.
 package revision
 
 import (

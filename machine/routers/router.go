@@ -1,6 +1,8 @@
 // Package routers parses the settings of a router from a --router flag or a role's file: its I2CP
 // address, its roles, and how it reads i2cp.dontPublishLeaseSet. The commands that connect to
 // routers share it.
+//
+// This package is unsupported: any release may change, move or delete it.
 package routers
 
 import (

@@ -4,6 +4,8 @@
 //	for _, loss := range service.Losses(now, next) {
 //		fmt.Println(loss.Text, "unless you add --drop", loss.Name)
 //	}
+//
+// This package is unsupported: any release may change, move or delete it.
 package safeguard
 
 import (

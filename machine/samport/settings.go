@@ -7,6 +7,8 @@
 //	config := port.Config(log)
 //	config.Hosting = hosting
 //	bridge, err := sambridge.New(config)
+//
+// This package is unsupported: any release may change, move or delete it.
 package samport
 
 import (

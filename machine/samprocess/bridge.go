@@ -1,5 +1,7 @@
 // Package samprocess implements "onelease sam": a SAM bridge on the operator's routers, configured by a
 // file or flags. The bridge itself, which programs can link, is package plugins/sambridge.
+//
+// This package is unsupported: any release may change, move or delete it.
 package samprocess
 
 import (

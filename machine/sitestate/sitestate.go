@@ -5,6 +5,8 @@
 //	err = stored.AddTo(ctx, leader, keys)
 //
 // DESIGN.md lists the paths that a site can take, and gives the reasons.
+//
+// This package is unsupported: any release may change, move or delete it.
 package sitestate
 
 import (

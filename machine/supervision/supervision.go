@@ -2,6 +2,8 @@
 // notifications of systemd, and the status on the control socket.
 //
 //	defer supervision.Serve(ctx, process.Watch, &process.LastReload, "settings", reload, log, drainLimit)()
+//
+// This package is unsupported: any release may change, move or delete it.
 package supervision
 
 import (

@@ -93,7 +93,7 @@ func siteKeys(t *testing.T) map[string][]siteKey {
 	}
 }
 
-// inSpec reads a field of the site.Spec that a site runs with.
+// inSpec reads a field of the assembly.Spec that a site runs with.
 func inSpec(path string) probe {
 	return func(_ *Process, s *Site) string {
 		if s.member != nil {

@@ -9,6 +9,8 @@
 //	cfg.Services = []serviceset.Service{{Builtin: "echo"}}
 //	p, err := upprocess.Start(cfg)
 //	err = p.Run(ctx, abort)
+//
+// This package is unsupported: any release may change, move or delete it.
 package upprocess
 
 import (

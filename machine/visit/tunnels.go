@@ -6,6 +6,8 @@
 //	defer tunnels.Close()
 //	leaseSet, err := tunnels.Find(ctx, address, nil)
 //	answers := tunnels.Fetch(ctx, leaseSet, address, 80)
+//
+// This package is unsupported: any release may change, move or delete it.
 package visit
 
 import (

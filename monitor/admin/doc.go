@@ -8,4 +8,6 @@
 //
 // Applications link it through package monitor, so it must register nothing on
 // http.DefaultServeMux: see Diagnostics.
+//
+// This package is unsupported: any release may change, move or delete it.
 package admin

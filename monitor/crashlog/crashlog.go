@@ -4,6 +4,8 @@
 //	stop, err := crashlog.Start(dir)
 //	run()
 //	stop() // not deferred, since a panic must not reach it
+//
+// This package is unsupported: any release may change, move or delete it.
 package crashlog
 
 import (

@@ -1,5 +1,7 @@
 // Package rolestatus produces the checks, metrics and JSON status of frontends and balancers. Package
 // backendstatus does the same for backends, and package samprocess for SAM bridges.
+//
+// This package is unsupported: any release may change, move or delete it.
 package rolestatus
 
 import (

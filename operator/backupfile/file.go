@@ -4,6 +4,8 @@
 //	f, err := backupfile.Read(path)
 //	defer f.Close()
 //	err = f.Restore(ctx, &clustermember.Restoration{Dir: dir, Secret: passphrase})
+//
+// This package is unsupported: any release may change, move or delete it.
 package backupfile
 
 import (

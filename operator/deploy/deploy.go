@@ -4,6 +4,8 @@
 //	machine, err := deploy.Ask(ctx, client)
 //	plan, err := machine.Plan(ctx, "sites.toml")
 //	err = client.Deploy(ctx, plan)
+//
+// This package is unsupported: any release may change, move or delete it.
 package deploy
 
 import (

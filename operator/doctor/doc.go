@@ -13,4 +13,6 @@
 // operator's keys. They therefore cannot learn what a stock router does not report to a client: the
 // leases in the netDB, or which machine published them. Such a result is Unknown, with the reason.
 // The package is not meant for monitoring; use a running node's status for that.
+//
+// This package is unsupported: any release may change, move or delete it.
 package doctor

@@ -4,6 +4,8 @@
 //	cfg := doctor.Config{Dir: dir}
 //	err := new(doctorconfig.Request).Complete(ctx, &cfg)
 //	report := doctor.Run(ctx, cfg)
+//
+// This package is unsupported: any release may change, move or delete it.
 package doctorconfig
 
 import (

@@ -4,6 +4,8 @@
 //	result := lookup.Result{Name: name}
 //	err := result.Parse()
 //	result.QueryRouters(ctx, []string{"127.0.0.1:7654"})
+//
+// This package is unsupported: any release may change, move or delete it.
 package lookup
 
 import (

@@ -4,6 +4,8 @@
 //	result := samvisit.Fetch(ctx, "127.0.0.1:7656", address, 0)
 //
 // Nothing is stored or logged. The doctor's DESIGN.md lists the limits of sam3.
+//
+// This package is unsupported: any release may change, move or delete it.
 package samvisit
 
 import (

@@ -7,6 +7,8 @@
 //
 // Planning changes nothing. A plan is the difference between the machine and the goal, so there is no
 // record of earlier runs. DESIGN.md gives the reasons.
+//
+// This package is unsupported: any release may change, move or delete it.
 package setup
 
 import (

@@ -8,6 +8,8 @@
 //
 // The package supports only i2pd's English console. Hashes are plain arrays rather than i2p.Hash,
 // because tests use this package as an independent reference for the project's own results.
+//
+// This package is unsupported: any release may change, move or delete it.
 package webconsole
 
 import (

@@ -15,6 +15,8 @@
 // This package imports neither, so that a program with one balancer does not link raft.
 //
 // The formats are in statepb/state.proto.
+//
+// This package is unsupported: any release may change, move or delete it.
 package ledger
 
 // Names of the files that identify which package keeps its state in a directory. The other package

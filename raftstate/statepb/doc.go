@@ -4,4 +4,6 @@
 //	go -C tools run ./protogen -root .. raftstate/statepb/state.proto
 //
 // This package does no validation. Use package raftstate/ledger to build and validate the messages.
+//
+// This package is unsupported: any release may change, move or delete it.
 package statepb

@@ -48,33 +48,47 @@ func TestRootTypesAreDeclared(t *testing.T) {
 	}
 }
 
+// unsupported is the sentence in the comment of each importable package that has no documented name.
+const unsupported = "This package is unsupported: any release may change, move or delete it."
+
 // TestPackagesAreSorted checks that go-api.md lists the packages that have documented names,
-// and ARCHITECTURE.md all other importable ones.
+// and that exactly the other importable ones call themselves unsupported.
 func TestPackagesAreSorted(t *testing.T) {
 	t.Parallel()
 	list := string(testkit.Must(os.ReadFile("documented.txt")))
 
-	var supported, others []string
+	var supported []string
 	for _, importPath := range importablePackages(t) {
+		dir := "." + strings.TrimPrefix(importPath, module)
 		name := strings.TrimPrefix(importPath, module+"/")
 		if importPath == module {
 			name = "onelease"
 		}
 
-		if strings.Contains(list, "\ngo "+name+".") {
+		isSupported := strings.Contains(list, "\ngo "+name+".")
+		if isSupported {
 			supported = append(supported, name)
-		} else {
-			others = append(others, name)
+		}
+		if got := strings.Contains(packageComment(dir), unsupported); got == isSupported {
+			t.Errorf("the comment of %s has the sentence %q: %v, want %v", name, unsupported, got, !got)
 		}
 	}
-	slices.Sort(supported)
-	slices.Sort(others)
 
-	for page, want := range map[string][]string{"docs/go-api.md": supported, "ARCHITECTURE.md": others} {
-		if got := packagesListedIn(page); !slices.Equal(got, want) {
-			t.Errorf("%s lists the packages\n%v, want\n%v", page, got, want)
+	slices.Sort(supported)
+	if got := packagesListedIn("docs/go-api.md"); !slices.Equal(got, supported) {
+		t.Errorf("go-api.md lists the packages\n%v, want\n%v", got, supported)
+	}
+}
+
+// packageComment returns the comment of the package in a folder of the module.
+func packageComment(dir string) (text string) {
+	for _, file := range testkit.Must(filepath.Glob(filepath.Join("../..", dir, "*.go"))) {
+		if !strings.HasSuffix(file, "_test.go") {
+			syntax := testkit.Must(parser.ParseFile(token.NewFileSet(), file, nil, parser.PackageClauseOnly|parser.ParseComments))
+			text += syntax.Doc.Text()
 		}
 	}
+	return text
 }
 
 // packagesListedIn returns the names in the tables of a page's section "Packages", sorted.

@@ -17,6 +17,8 @@
 //	go g.Run(ctx)                   // keeps the guest open until ctx is canceled
 //	conn, err := g.DialSAM(ctx)     // as frontend.Frontend.DialSAM does
 //
+// This package is unsupported: any release may change, move or delete it.
+//
 // # The connection
 //
 // One mutual TLS connection carries all of a backend's guests on a frontend, as yamux streams. The

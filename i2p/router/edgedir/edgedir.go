@@ -5,6 +5,8 @@
 //	edge, err := edgedir.Read("/var/lib/i2pd")
 //	err = edgedir.Refusal(edge.Findings(time.Now()))
 //	target, err := edge.Target(netip.AddrPort{}, localAddresses)
+//
+// This package is unsupported: any release may change, move or delete it.
 package edgedir
 
 import (

@@ -2,6 +2,8 @@
 // divides all peers into quarters, so that few peers ever become the hop adjacent to this router,
 // and no peer appears at both ends of a tunnel. Routers enforce the rule, and a balancer that
 // selects hops follows it.
+//
+// This package is unsupported: any release may change, move or delete it.
 package hoporder
 
 import (

@@ -4,6 +4,8 @@
 //	m := i2np.New(i2np.TypeDeliveryStatus, i2np.DeliveryStatus{ID: token, At: now}.Body())
 //	frame = m.AppendShort(frame) // between neighbours
 //	data = m.AppendTo(data)      // in a tunnel
+//
+// This package is unsupported: any release may change, move or delete it.
 package i2np
 
 import (

@@ -7,6 +7,8 @@
 // i2pd also dials any such address at a stranger's request. The link address is therefore random, is stored
 // nowhere, and accepts no connection. It is a local route, since other programs publish or remove the addresses
 // of interfaces. DESIGN.md gives the reasons.
+//
+// This package is unsupported: any release may change, move or delete it.
 package linkaddr
 
 import (

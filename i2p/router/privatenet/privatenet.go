@@ -5,6 +5,8 @@
 //	network, err := privatenet.Start(ctx, privatenet.Config{Dir: dir})
 //	defer network.Close()
 //	r, err := network.Join(ctx, "mine", router.Config{}) // one more router
+//
+// This package is unsupported: any release may change, move or delete it.
 package privatenet
 
 import (

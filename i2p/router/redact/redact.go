@@ -6,6 +6,8 @@
 // It filters whole outputs, because any error of the network can carry an address. It hides the addresses
 // of other machines too, since those of a cluster are as telling, and a machine behind a NAT does not know
 // its own. It does not recognize host names.
+//
+// This package is unsupported: any release may change, move or delete it.
 package redact
 
 import (

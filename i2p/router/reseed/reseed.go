@@ -5,6 +5,8 @@
 //	infos, err = reseed.ReadFile("i2pseeds.su3", reseed.Config{}) // without a server
 //
 // A stock router's netDb folder needs no signature: package netdb loads it.
+//
+// This package is unsupported: any release may change, move or delete it.
 package reseed
 
 import (

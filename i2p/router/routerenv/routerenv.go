@@ -1,5 +1,7 @@
 // Package routerenv abstracts the machine that a router runs on: its sockets, wall clock and
 // network interfaces. Package netsim has the only other implementation.
+//
+// This package is unsupported: any release may change, move or delete it.
 package routerenv
 
 import (

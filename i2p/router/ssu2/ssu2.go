@@ -10,6 +10,8 @@
 //
 // As in the specification, Alice asks for an introduction or a peer test, Bob relays her request,
 // and Charlie answers it. DESIGN.md explains the choices.
+//
+// This package is unsupported: any release may change, move or delete it.
 package ssu2
 
 import (

@@ -4,6 +4,8 @@
 //	mux := transport.NewMux(closed, tcp, udp)
 //	mux.Serve()
 //	err := mux.Send(peer, message) // connects first if necessary
+//
+// This package is unsupported: any release may change, move or delete it.
 package transport
 
 import (

@@ -13,4 +13,6 @@
 //
 //	a := affinity.Of(protocol, fromPort, toPort, data)
 //	score := affinity.Score(a.Key(), tag, weight) // the backend with the highest score gets it
+//
+// This package is unsupported: any release may change, move or delete it.
 package affinity

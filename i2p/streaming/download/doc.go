@@ -4,4 +4,6 @@
 // A [Watcher] recognizes a download in the bytes of a stream, and its [Body] hashes it. A [Checkpoint] is what the
 // heir gets. A [Backend] connects a stack of streams to the owner, and runs the heir's [Replay]s. Package streaming
 // has the part that concerns packets, and package dispatch decides who has a stream. DESIGN.md has the reasons.
+//
+// This package is unsupported: any release may change, move or delete it.
 package download

@@ -4,6 +4,8 @@
 // an order must not be carried out twice. A backend therefore holds such data back until the visitor has used the
 // stream's ID, or until the owner opens its [Gate]. Package streaming holds the data, and package dispatch is the
 // owner's part. DESIGN.md has the reasons.
+//
+// This package is unsupported: any release may change, move or delete it.
 package firstdata
 
 import (

@@ -4,6 +4,8 @@
 //	var h roundtrips.Histogram
 //	h[roundtrips.BucketOf(rtt)]++
 //	summary := h.Summary() // nil until there are enough visitors
+//
+// This package is unsupported: any release may change, move or delete it.
 package roundtrips
 
 import (

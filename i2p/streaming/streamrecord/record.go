@@ -1,6 +1,8 @@
 // Package streamrecord encodes the record of an open stream, which outlives the stream's process. Package
 // streaming writes it, and the Destination's owner passes it to the backend that resets or continues the stream.
 // docs/sam-extension.md has the format.
+//
+// This package is unsupported: any release may change, move or delete it.
 package streamrecord
 
 import (

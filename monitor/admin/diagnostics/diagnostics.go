@@ -3,6 +3,8 @@
 // http.DefaultServeMux.
 //
 //	import _ "github.com/onelease/onelease/monitor/admin/diagnostics"
+//
+// This package is unsupported: any release may change, move or delete it.
 package diagnostics
 
 import (

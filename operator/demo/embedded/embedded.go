@@ -1,24 +1,7 @@
-// Package embedded is an in-process I2P network for tests and experiments. It provides routers to
-// host a Destination on and remotes that reach it. It needs nothing installed and opens no socket.
+// Package embedded is the network of simulated stock routers that "onelease demo" and "onelease simnet" run in their
+// process. It wraps package simnet. Programs use it through test/embedded, whose comment describes it.
 //
-//	network := embedded.Start(embedded.Config{})
-//	defer network.Close()
-//	go onelease.Run(ctx, onelease.Config{Keys: keys, Routers: network.Routers(), Service: service})
-//	client := http.Client{Transport: &http.Transport{DialContext: network.Remote().DialContext}}
-//	response, err := client.Get("http://" + keys.Destination.Base32() + "/")
-//
-// It wraps package simnet, and lives under test/ because i2p/... does not depend on the rest of
-// Onelease. All parts of Onelease run as they do on real routers: I2CP sessions, LeaseSets in a
-// netDB, and SAM between frontends and backend.
-//
-// # Fidelity
-//
-// Routers lose, refuse, forget and delay as simnet models it, with 50 ms between any two points.
-// The one exception is that a Destination's first tunnels on each router take 0.8 s instead of 15
-// s, so that the first request is answered in a second or two. Later tunnels, including those after
-// the loss of a router or session, take the full time. See Config.Slow.
-//
-// The network uses package time, so under testing/synctest it runs on virtual time.
+// This package is unsupported: any release may change, move or delete it.
 package embedded
 
 import (

@@ -2,6 +2,8 @@
 //
 //	config := simnetprocess.Config{Edges: []string{"edge-a"}, Proxy: []string{"127.0.0.1:4444"}}
 //	err := config.Run(ctx, os.Stdout)
+//
+// This package is unsupported: any release may change, move or delete it.
 package simnetprocess
 
 import (

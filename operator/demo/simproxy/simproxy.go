@@ -3,6 +3,8 @@
 // other protocols.
 //
 //	server := &http.Server{Handler: simproxy.New(network.Remote().DialContext)}
+//
+// This package is unsupported: any release may change, move or delete it.
 package simproxy
 
 import (

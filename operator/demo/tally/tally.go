@@ -1,6 +1,8 @@
 // Package tally counts visitors' requests and responses while parts are killed, and reports
 // afterwards which losses a kill explains and which are unexplained. The demo and the tests against
 // real routers use it.
+//
+// This package is unsupported: any release may change, move or delete it.
 package tally
 
 import (

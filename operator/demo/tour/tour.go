@@ -4,6 +4,8 @@
 //
 //	tour.ServeIfPlugin() // first in main
 //	err := tour.Run(ctx, tour.Config{Out: os.Stdout, Progress: os.Stderr})
+//
+// This package is unsupported: any release may change, move or delete it.
 package tour
 
 import (

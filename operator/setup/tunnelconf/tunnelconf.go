@@ -6,6 +6,8 @@
 // Every section and option is either converted, mentioned in a note, or reported as an error. An
 // option that cannot be converted is an error if the site would be less protected without it. No
 // message contains the value of an option that may be a secret.
+//
+// This package is unsupported: any release may change, move or delete it.
 package tunnelconf
 
 import (

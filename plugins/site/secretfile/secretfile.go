@@ -6,6 +6,8 @@
 //	if kind := secretfile.Kind(f, info); kind != "" {
 //		return fmt.Errorf("%s is a %s", name, kind)
 //	}
+//
+// This package is unsupported: any release may change, move or delete it.
 package secretfile
 
 import (

@@ -1,4 +1,6 @@
 // Package ledgertest provides commands and values for testing packages that store a ledger.
+//
+// This package is unsupported: any release may change, move or delete it.
 package ledgertest
 
 import (

@@ -1,5 +1,7 @@
 // Package guesttest simulates frontend processes for tests and benchmarks. A Process is an
 // in-memory guest.Server for one router, which a test can disconnect, kill and restart.
+//
+// This package is unsupported: any release may change, move or delete it.
 package guesttest
 
 import (
