@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/balancerprocess"
 	"github.com/onelease/onelease/machine/frontendprocess"
 	"github.com/onelease/onelease/test/testkit"
@@ -225,7 +226,7 @@ func TestKeysAreDescribed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, k := range tomlconf.Keys(r.empty()) {
+		for _, k := range tomlkeys.Keys(r.empty()) {
 			checkDescribed(t, r.name, k)
 			flag := cmd.Flags().Lookup(k.Flag)
 			if k.Flag != "-" && (flag == nil || (k.Table == nil && !strings.Contains(flag.Usage, strings.Trim(strings.Fields(k.Comment)[0], ",")))) {
@@ -238,7 +239,7 @@ func TestKeysAreDescribed(t *testing.T) {
 	}
 }
 
-func checkDescribed(t *testing.T, prefix string, k tomlconf.Key) {
+func checkDescribed(t *testing.T, prefix string, k tomlkeys.Key) {
 	t.Helper()
 	if k.Comment == "" || (k.Table == nil && k.Default == "" && k.Example == "") {
 		t.Errorf("%s: the key %s has no comment, or neither a default nor an example", prefix, k.Name)
@@ -252,9 +253,9 @@ func checkDescribed(t *testing.T, prefix string, k tomlconf.Key) {
 func TestDefaultsOfFiles(t *testing.T) {
 	for _, newFile := range []func() any{func() any { return frontendprocess.Default() }, func() any { return balancerprocess.Default() }} {
 		defaults := newFile()
-		for _, k := range tomlconf.Keys(defaults) {
+		for _, k := range tomlkeys.Keys(defaults) {
 			if k.Default == "" {
-				if !tomlconf.Field(reflect.ValueOf(defaults).Elem(), k.Name).IsZero() {
+				if !tomlkeys.Field(reflect.ValueOf(defaults).Elem(), k.Name).IsZero() {
 					t.Errorf("%T: %s has a default value but no default tag", defaults, k.Name)
 				}
 				continue
@@ -305,7 +306,7 @@ func TestChangedKeys(t *testing.T) {
 		{file{1, 2, "a", []table{{"q", "y"}}}, "table.name"},
 		{file{1, 2, "a", nil}, "table"},
 	} {
-		c := configFile{keyFlags: keyFlags{keys: tomlconf.Keys(old)}, path: "f"}
+		c := configFile{keyFlags: keyFlags{keys: tomlkeys.Keys(old)}, path: "f"}
 		got := fmt.Sprint(c.changed(&old, &test.updated))
 		if (test.want == "" && got != "<nil>") || !strings.Contains(got, test.want) || (test.want != "" && !strings.Contains(got, "restart")) {
 			t.Errorf("changed(%+v) = %s, want %q", test.updated, got, test.want)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -59,7 +59,7 @@ func docsTables(t *testing.T) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rows[name] = docsRows("", tomlconf.Keys(r.empty()), nil, cmd.Flags())
+		rows[name] = docsRows("", tomlkeys.Keys(r.empty()), nil, cmd.Flags())
 		for _, row := range rows[name] {
 			uses[row]++
 		}
@@ -90,15 +90,15 @@ func docsOrder() []string {
 
 // docsRows returns a row for each key, including those of nested tables. A nested key that repeats
 // a top-level key gets no row, and is only named in its table's row.
-func docsRows(prefix string, keys, top []tomlconf.Key, flags *pflag.FlagSet) (rows []string) {
+func docsRows(prefix string, keys, top []tomlkeys.Key, flags *pflag.FlagSet) (rows []string) {
 	if prefix == "" {
 		top = keys
 	}
 	for _, k := range keys {
-		var inner []tomlconf.Key
+		var inner []tomlkeys.Key
 		var repeated []string
 		for _, in := range k.Table {
-			if slices.ContainsFunc(top, func(t tomlconf.Key) bool {
+			if slices.ContainsFunc(top, func(t tomlkeys.Key) bool {
 				return t.Name == in.Name && t.Comment == in.Comment && t.Default == in.Default
 			}) {
 				repeated = append(repeated, "`"+in.Name+"`")
@@ -133,7 +133,7 @@ func docsRows(prefix string, keys, top []tomlconf.Key, flags *pflag.FlagSet) (ro
 	return rows
 }
 
-func docsType(k *tomlconf.Key) string {
+func docsType(k *tomlkeys.Key) string {
 	switch kind := k.Kind(); {
 	case kind == "true or false":
 		return "boolean"

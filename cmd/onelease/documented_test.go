@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/samport"
 	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/monitor/admin"
@@ -125,11 +125,11 @@ func (inv inventory) addAllKeys() {
 	}
 
 	for name, config := range configs {
-		inv.addKeys("key "+name+" ", tomlconf.Keys(config))
+		inv.addKeys("key "+name+" ", tomlkeys.Keys(config))
 	}
 }
 
-func (inv inventory) addKeys(prefix string, keys []tomlconf.Key) {
+func (inv inventory) addKeys(prefix string, keys []tomlkeys.Key) {
 	for _, k := range keys {
 		inv[prefix+k.Name] = k.Kind()
 		inv.addKeys(prefix+k.Name+".", k.Table)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/balancerprocess"
 	"github.com/onelease/onelease/machine/frontendprocess"
@@ -217,7 +218,7 @@ func (c *configFile) locate(cmd *cobra.Command, err error) error {
 // changed returns an error if prev and next differ in keys that need a restart. The error lists
 // those keys. Both arguments point to the role's configuration struct.
 func (c *configFile) changed(prev, next any) error {
-	keys := tomlconf.Changed(c.keys, reflect.ValueOf(prev).Elem(), reflect.ValueOf(next).Elem())
+	keys := tomlkeys.Changed(c.keys, reflect.ValueOf(prev).Elem(), reflect.ValueOf(next).Elem())
 	if len(keys) == 0 {
 		return nil
 	}
@@ -227,23 +228,23 @@ func (c *configFile) changed(prev, next any) error {
 // keyFlags defines a flag for each non-table key in a role's configuration file. The flag has the
 // key's name, description and default.
 type keyFlags struct {
-	keys   []tomlconf.Key
+	keys   []tomlkeys.Key
 	values reflect.Value // the struct that receives the flags' values
 }
 
 // add adds the flags. The values argument points to the role's configuration struct, whose fields
 // hold the defaults that --help shows.
 func (k *keyFlags) add(cmd *cobra.Command, values any) {
-	k.keys = tomlconf.Keys(values)
+	k.keys = tomlkeys.Keys(values)
 	k.values = reflect.ValueOf(values).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil {
-			addKeyFlag(cmd, &key, tomlconf.Field(k.values, key.Name))
+			addKeyFlag(cmd, &key, tomlkeys.Field(k.values, key.Name))
 		}
 	}
 }
 
-func addKeyFlag(cmd *cobra.Command, key *tomlconf.Key, field reflect.Value) {
+func addKeyFlag(cmd *cobra.Command, key *tomlkeys.Key, field reflect.Value) {
 	usage := strings.Replace(key.Comment, key.Value, "`"+key.Value+"`", 1)
 	if key.Value == "" {
 		usage = key.Comment
@@ -271,7 +272,7 @@ func addKeyFlag(cmd *cobra.Command, key *tomlconf.Key, field reflect.Value) {
 }
 
 // addListFlag adds a repeatable flag. Lists of names may also be separated by commas.
-func addListFlag(cmd *cobra.Command, key *tomlconf.Key, into *[]string, usage string) {
+func addListFlag(cmd *cobra.Command, key *tomlkeys.Key, into *[]string, usage string) {
 	if key.Value == "names" {
 		cmd.Flags().StringSliceVar(into, key.Flag, nil, usage+", separated by commas; repeatable")
 		return
@@ -284,7 +285,7 @@ func (k *keyFlags) applyTo(cmd *cobra.Command, config any) {
 	v := reflect.ValueOf(config).Elem()
 	for _, key := range k.keys {
 		if key.Flag != "-" && key.Table == nil && cmd.Flags().Changed(key.Flag) {
-			tomlconf.Field(v, key.Name).Set(tomlconf.Field(k.values, key.Name))
+			tomlkeys.Field(v, key.Name).Set(tomlkeys.Field(k.values, key.Name))
 		}
 	}
 }

@@ -218,7 +218,7 @@ func (d *Document) checkAmbiguous(t reflect.Type) (found Problems) {
 		if typ == nil {
 			continue
 		}
-		if p.kind == unstable.Table && isTables(typ) {
+		if p.kind == unstable.Table && IsTables(typ) {
 			name := dotted(p.path)
 			found = append(found, &Problem{p.line, name, fmt.Errorf("[%s] is a list of tables: write [[%s]]", name, name)})
 		}
@@ -233,8 +233,8 @@ func (d *Document) checkAmbiguous(t reflect.Type) (found Problems) {
 	return found
 }
 
-// isTables reports whether t is a list of tables.
-func isTables(t reflect.Type) bool {
+// IsTables reports whether t is a list of tables.
+func IsTables(t reflect.Type) bool {
 	return t.Kind() == reflect.Slice && element(t).Kind() == reflect.Struct
 }
 
@@ -260,7 +260,7 @@ func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
 		tag := sf.Tag
 		at := append(path[:len(path):len(path)], nameOf(sf))
 		switch {
-		case isTables(field.Type()):
+		case IsTables(field.Type()):
 			for n := range field.Len() {
 				if err := d.resolvePaths(field.Index(n), dir, append(at, n)); err != nil {
 					return err
@@ -329,7 +329,7 @@ func checkAddresses(v reflect.Value, path []any) error {
 		}
 		field := v.FieldByIndex(sf.Index)
 		at := append(path[:len(path):len(path)], nameOf(sf))
-		if isTables(field.Type()) {
+		if IsTables(field.Type()) {
 			for n := range field.Len() {
 				if err := checkAddresses(field.Index(n), append(at, n)); err != nil {
 					return err

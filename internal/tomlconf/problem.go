@@ -181,7 +181,7 @@ func syntaxOf(key string, t reflect.Type) string {
 		return "a whole number without quotes, 0 or more"
 	case kind >= reflect.Int && kind <= reflect.Int64:
 		return "a whole number without quotes"
-	case isTables(t):
+	case IsTables(t):
 		return fmt.Sprintf("tables that begin with [[%s]]", key)
 	case kind == reflect.Slice:
 		return `a list of strings: ["a", "b"]`
@@ -247,7 +247,7 @@ func typeAt(t reflect.Type, path []string) reflect.Type {
 	if len(path) == 0 {
 		return t
 	}
-	if isTables(t) {
+	if IsTables(t) {
 		if _, err := strconv.Atoi(path[0]); err == nil {
 			path = path[1:]
 		}

@@ -36,7 +36,7 @@ func (d *Document) placeRetired(v reflect.Value, path []string) {
 		name := nameOf(sf)
 		switch {
 		case name == "":
-		case isTables(sf.Type):
+		case IsTables(sf.Type):
 			tables := v.FieldByIndex(sf.Index)
 			for n := range tables.Len() {
 				d.placeRetired(tables.Index(n), slices.Concat(path, []string{name, strconv.Itoa(n)}))

@@ -120,7 +120,7 @@ func enclosingTableOf(t reflect.Type, key []string) (table []string, found bool)
 	name := strings.ToLower(key[len(key)-1])
 	for depth := len(key) - 2; depth >= 0; depth-- {
 		table := key[:depth]
-		if slices.Contains(keysOf(t, table), name) && !isTables(typeAt(t, append(slices.Clone(table), name))) {
+		if slices.Contains(keysOf(t, table), name) && !IsTables(typeAt(t, append(slices.Clone(table), name))) {
 			return table, true
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -210,48 +209,6 @@ func TestReadFile(t *testing.T) {
 	write(strings.Repeat("#", MaxFile+1))
 	if _, err := ReadFile(path, &role{}); err == nil || !strings.Contains(err.Error(), "too large: the configuration may have at most 1 MiB") {
 		t.Errorf("ReadFile of an oversized file: error = %v, want a size error", err)
-	}
-}
-
-func TestExample(t *testing.T) {
-	want := `
-# a file
-key = "k"
-
-# how long
-#limit = "5m"
-
-# who; not set by default
-#names = ["a", "b"]
-
-# whether; read again on SIGHUP
-#on = false
-
-# a file; not set by default
-#other = "o"
-
-# tables
-#[[inner]]
-# where; not set by default
-#path = "p"
-# a secret; not set by default
-#password-file = "pw"
-# settings
-#settings = {}
-`
-	if got := Example(Keys(&role{})); got != want {
-		t.Errorf("Example =\n%s\nwant\n%s", got, want)
-	}
-	k := Keys(role{})
-	if len(k) != 6 || k[1].Flag != "limit" || k[3].Flag != "-" || !k[3].Reload || len(k[4].Table) != 3 {
-		t.Errorf("Keys = %+v, want 6 keys with the flags, reload marker and table of their tags", k)
-	}
-	kinds := []string{}
-	for _, key := range k {
-		kinds = append(kinds, key.Kind())
-	}
-	if !reflect.DeepEqual(kinds, []string{"text", "text", "list", "true or false", "tables", "text"}) {
-		t.Errorf("kinds = %q, want those of role's fields", kinds)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/serviceset"
 	"github.com/onelease/onelease/test/testkit"
 	ct "github.com/onelease/onelease/test/testkit/clustertest"
@@ -64,7 +65,7 @@ settings-file = "site.toml"
 // TestDefaultsAreTagged checks that the default tags match the defaults in the code. Package
 // backend treats a weight of 0 as 1.
 func TestDefaultsAreTagged(t *testing.T) {
-	for _, k := range tomlconf.Keys(Config{}) {
+	for _, k := range tomlkeys.Keys(Config{}) {
 		if want := map[string]string{"drain-limit": `"5m"`, "weight": "1", "standby": "false", "no-path-selection": "false", "no-load-shedding": "false", "allow-shorter-tunnels": "false", "allow-direct": "false"}[k.Name]; k.Default != want {
 			t.Errorf("default of %s = %s, want %s", k.Name, k.Default, want)
 		}

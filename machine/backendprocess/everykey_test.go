@@ -7,6 +7,7 @@ import (
 
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/test/testkit"
 	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
@@ -33,13 +34,13 @@ func TestEveryKeyReachesTheSite(t *testing.T) {
 	}
 	// These select the identity, the routers and the services, or concern only the process.
 	others := []string{"dir", "destination", "keys", "name", "frontend", "own-router", "allow-direct", "service", "plugins", "control"}
-	for _, key := range tomlconf.Keys(Config{}.Address) {
+	for _, key := range tomlkeys.Keys(Config{}.Address) {
 		others = append(others, key.Name)
 	}
 
 	synctest.Test(t, func(t *testing.T) {
 		dir := ct.New(t, 1, nil).Dir(pki.Backend, "east")
-		for _, key := range tomlconf.Keys(Config{}) {
+		for _, key := range tomlkeys.Keys(Config{}) {
 			row, isListed := rows[key.Name]
 			if !isListed {
 				if !slices.Contains(others, key.Name) {

@@ -14,7 +14,7 @@ import (
 )
 
 // An Own is an Onelease router that runs in a separate "onelease router" process. The struct tags
-// describe the configuration keys; see tomlconf.Key.
+// describe the configuration keys; see tomlkeys.Key.
 type Own struct {
 	Name   string `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Access string `toml:"access" value:"file" example:"/var/lib/onelease/router/router.access" shown:"yes" comment:"access file that onelease router has written"`

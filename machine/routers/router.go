@@ -27,7 +27,7 @@ const (
 )
 
 // A Router holds the settings of one of the operator's routers. The tags describe the keys: see
-// tomlconf.Key.
+// tomlkeys.Key.
 type Router struct {
 	Name    string `toml:"name" example:"a" shown:"yes" comment:"name of the router"`
 	Address string `toml:"address" value:"host:port" example:"127.0.0.1:7654" shown:"yes" comment:"host:port of its I2CP listener, on this machine"`

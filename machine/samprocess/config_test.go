@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/routers"
 	"github.com/onelease/onelease/machine/samport"
 	"github.com/onelease/onelease/test/testkit"
@@ -130,7 +131,7 @@ func TestDefaultsAreTagged(t *testing.T) {
 		t.Fatal(err)
 	}
 	var text strings.Builder
-	for _, k := range tomlconf.Keys(Config{}) {
+	for _, k := range tomlkeys.Keys(Config{}) {
 		if k.Default != "" && k.Table == nil {
 			text.WriteString(k.Name + " = " + k.Default + "\n")
 		}

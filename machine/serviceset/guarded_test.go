@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/safeguard"
 	"github.com/onelease/onelease/test/testkit"
 )
@@ -38,7 +39,7 @@ var settingClasses = map[string]struct{ guarded, unguarded string }{
 }
 
 // isGuarded reports whether package safeguard objects to the removal of a setting.
-func isGuarded(key tomlconf.Key) bool {
+func isGuarded(key tomlkeys.Key) bool {
 	var value any
 	switch key.Type.Kind() {
 	case reflect.Bool:
@@ -70,7 +71,7 @@ func TestEverySettingIsClassified(t *testing.T) {
 		guarded := strings.Fields(settingClasses[name].guarded)
 		remaining := slices.Concat(guarded, strings.Fields(settingClasses[name].unguarded))
 
-		for _, key := range tomlconf.Keys(table) {
+		for _, key := range tomlkeys.Keys(table) {
 			i := slices.Index(remaining, key.Name)
 			if i < 0 {
 				t.Errorf("%s: setting %s is not in settingClasses: decide whether its loss needs --drop", name, key.Name)

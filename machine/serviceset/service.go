@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/samport"
 	"github.com/onelease/onelease/plugins/echo"
@@ -216,12 +217,12 @@ var builtins = map[string]func() backend.Settings{
 func Builtins() []string { return slices.Sorted(maps.Keys(builtins)) }
 
 // BuiltinKeys returns the settings of a built-in service, or nil if there is none of that name.
-func BuiltinKeys(name string) []tomlconf.Key {
+func BuiltinKeys(name string) []tomlkeys.Key {
 	create := builtins[name]
 	if create == nil {
 		return nil
 	}
-	return tomlconf.Keys(create())
+	return tomlkeys.Keys(create())
 }
 
 // newBuiltin creates a built-in service and checks its settings.

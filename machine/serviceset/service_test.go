@@ -6,13 +6,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/plugins/proxy"
 )
 
 func commentOf(config any, name string) string {
-	keys := tomlconf.Keys(config)
-	return keys[slices.IndexFunc(keys, func(key tomlconf.Key) bool { return key.Name == name })].Comment
+	keys := tomlkeys.Keys(config)
+	return keys[slices.IndexFunc(keys, func(key tomlkeys.Key) bool { return key.Name == name })].Comment
 }
 
 func TestHelpNamesEveryBuiltin(t *testing.T) {

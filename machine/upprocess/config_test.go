@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/serviceset"
 )
 
@@ -19,7 +20,7 @@ func minimalConfig() Config {
 // TestDefaultsAreTagged checks that the default tags match Default.
 func TestDefaultsAreTagged(t *testing.T) {
 	var text strings.Builder
-	for _, k := range tomlconf.Keys(Config{}) {
+	for _, k := range tomlkeys.Keys(Config{}) {
 		if k.Default != "" && k.Table == nil {
 			text.WriteString(k.Name + " = " + k.Default + "\n")
 		}
@@ -70,7 +71,7 @@ func TestRouters(t *testing.T) {
 	if r, err := c.configuredRouters(); err != nil || r[0].DontPublish != "inverted" || !r[0].Member || !r[0].Publisher {
 		t.Errorf("configuredRouters = %+v, %v; want inverted and both roles", r, err)
 	}
-	for _, k := range tomlconf.Keys(Config{}) {
+	for _, k := range tomlkeys.Keys(Config{}) {
 		for _, inner := range k.Table {
 			if inner.Name == "dont-publish" && inner.Default != `"auto"` {
 				t.Errorf("default tag of dont-publish = %s, want auto", inner.Default)

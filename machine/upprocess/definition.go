@@ -10,6 +10,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/revision"
 	"github.com/onelease/onelease/machine/serviceset"
 )
@@ -97,7 +98,7 @@ func removeMachineKeys(file tomlconf.Table) (removed []string) {
 	isOwnSiteKey := func(key string) bool { return slices.Contains(machineSiteKeys, key) }
 
 	shared := []string{"site", "local", "share"}
-	for _, key := range tomlconf.Keys(SiteConfig{}) {
+	for _, key := range tomlkeys.Keys(SiteConfig{}) {
 		shared = append(shared, key.Name)
 	}
 	remove(file, func(key string) bool { return key == "name" || isOwnSiteKey(key) || !slices.Contains(shared, key) })

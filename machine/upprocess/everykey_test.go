@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -160,7 +161,7 @@ func TestEveryKeyIsListed(t *testing.T) {
 			listed[key.name] = key.alone != nil || key.inCluster != nil
 		}
 	}
-	for _, key := range tomlconf.Keys(SiteConfig{}) {
+	for _, key := range tomlkeys.Keys(SiteConfig{}) {
 		if !listed[key.Name] {
 			t.Errorf("key %s is new: add it to siteKeys, with the place where it takes effect", key.Name)
 		}
@@ -250,8 +251,8 @@ func (k siteKey) probe(inCluster bool) probe {
 
 // isNotInherited reports whether a key at the top level applies only to the main site.
 func isNotInherited(key siteKey) bool {
-	inherited := slices.Concat(tomlconf.Keys(TunnelSettings{}), tomlconf.Keys(onelease.Visitors{}))
-	return !slices.ContainsFunc(inherited, func(k tomlconf.Key) bool { return k.Name == key.name })
+	inherited := slices.Concat(tomlkeys.Keys(TunnelSettings{}), tomlkeys.Keys(onelease.Visitors{}))
+	return !slices.ContainsFunc(inherited, func(k tomlkeys.Key) bool { return k.Name == key.name })
 }
 
 func writeKeys(keys []siteKey) string {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/serviceset"
 )
 
@@ -53,11 +54,11 @@ func (s *SiteConfig) checkMisplaced(advice string) error {
 // isSiteKey reports whether a site has a key with exactly that spelling, which variables in upper case lack. A site
 // that has lost its name or its services is refused anyway.
 func isSiteKey(name string) bool {
-	return name != "name" && name != "service" && hasKey(tomlconf.Keys(SiteConfig{}), name)
+	return name != "name" && name != "service" && hasKey(tomlkeys.Keys(SiteConfig{}), name)
 }
 
-func hasKey(keys []tomlconf.Key, name string) bool {
-	return slices.ContainsFunc(keys, func(k tomlconf.Key) bool { return k.Name == name })
+func hasKey(keys []tomlkeys.Key, name string) bool {
+	return slices.ContainsFunc(keys, func(k tomlkeys.Key) bool { return k.Name == name })
 }
 
 // makesPrivate reports whether a line would make a site private.

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/onelease/onelease/internal/tomlconf"
-	"github.com/onelease/onelease/machine/revision"
 	"github.com/pelletier/go-toml/v2"
+
+	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
+	"github.com/onelease/onelease/machine/revision"
 )
 
 // This file lets setup prepare a machine for a revision whose files it does not have yet.
@@ -80,7 +82,7 @@ func WithoutSites(ownFile string, m *revision.Manifest, share func(site string) 
 		return "", err
 	}
 
-	for _, key := range tomlconf.Keys(SiteConfig{}) {
+	for _, key := range tomlkeys.Keys(SiteConfig{}) {
 		if key.Name != "hops" && key.Name != "tunnels" {
 			delete(table, key.Name)
 		}

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/serviceset"
 )
 
@@ -176,7 +176,7 @@ func (r *reload) keep(s *Site, cfg SiteConfig) error {
 
 // fixedKeys returns the keys that differ, but cannot change while a site runs.
 func fixedKeys(prev, next SiteConfig) []string {
-	return tomlconf.Changed(tomlconf.Keys(prev), reflect.ValueOf(prev), reflect.ValueOf(next))
+	return tomlkeys.Changed(tomlkeys.Keys(prev), reflect.ValueOf(prev), reflect.ValueOf(next))
 }
 
 func (p *Process) prepare(ctx context.Context, r *reload) error {

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/tomlconf"
+	"github.com/onelease/onelease/internal/tomlkeys"
 	"github.com/onelease/onelease/machine/revision"
 	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/machine/serviceset"
@@ -45,14 +46,14 @@ func flattenAsWritten(s SiteConfig) map[string]setting {
 
 func flattenWith(s SiteConfig, settingsOf func(*serviceset.Service) (tomlconf.Table, error)) map[string]setting {
 	all := map[string]setting{}
-	for _, key := range tomlconf.Keys(s) {
-		field := tomlconf.Field(reflect.ValueOf(s), key.Name)
+	for _, key := range tomlkeys.Keys(s) {
+		field := tomlkeys.Field(reflect.ValueOf(s), key.Name)
 		isOmitted := key.Name == "name" || key.Table != nil || slices.Contains(machineSiteKeys, key.Name)
 		if !isOmitted && !field.IsZero() {
 			all[key.Name] = setting{value: fmt.Sprint(field)}
 		}
 	}
-	for _, key := range tomlconf.Keys(s.Visitors) {
+	for _, key := range tomlkeys.Keys(s.Visitors) {
 		if limit, ok := all[key.Name]; ok {
 			all[key.Name] = setting{value: limit.value, common: limit.value}
 		}

@@ -1,4 +1,8 @@
-package tomlconf
+// Package tomlkeys describes the keys of a configuration from the tags of its struct, for flags, examples and
+// reloads. Package tomlconf reads the files.
+//
+//	fmt.Print(tomlkeys.Example(tomlkeys.Keys(config)))
+package tomlkeys
 
 import (
 	"cmp"
@@ -6,7 +10,8 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
-	"sync"
+
+	"github.com/onelease/onelease/internal/tomlconf"
 )
 
 // A Key describes a key of a role's file, as defined by the tags of a struct field:
@@ -40,9 +45,8 @@ type Key struct {
 func Keys(config any) []Key { return keys(reflect.TypeOf(config)) }
 
 func keys(t reflect.Type) (all []Key) {
-	for _, field := range visibleFields(element(t)) {
-		name := nameOf(field)
-		if name == "" || field.Type == retiredType {
+	for name, field := range tomlconf.Fields(t) {
+		if field.Type == reflect.TypeFor[tomlconf.Retired]() {
 			continue
 		}
 		tag := field.Tag
@@ -61,7 +65,7 @@ func keys(t reflect.Type) (all []Key) {
 		key.Default = tomlValue(field.Type, tag.Get("default"))
 		key.Example = tomlValue(field.Type, tag.Get("example"))
 		key.Flag = cmp.Or(key.Flag, name)
-		if isTables(field.Type) {
+		if tomlconf.IsTables(field.Type) {
 			key.Table = keys(field.Type)
 		}
 		all = append(all, key)
@@ -69,23 +73,10 @@ func keys(t reflect.Type) (all []Key) {
 	return all
 }
 
-// fieldsByType holds a []reflect.StructField for each reflect.Type.
-var fieldsByType sync.Map
-
-// visibleFields is a cached reflect.VisibleFields, which each key of each command would otherwise call. The result
-// must not be changed.
-func visibleFields(t reflect.Type) []reflect.StructField {
-	fields, ok := fieldsByType.Load(t)
-	if !ok {
-		fields, _ = fieldsByType.LoadOrStore(t, reflect.VisibleFields(t))
-	}
-	return fields.([]reflect.StructField)
-}
-
 // Field returns the field of a struct that has the key.
 func Field(v reflect.Value, key string) reflect.Value {
-	for _, field := range visibleFields(v.Type()) {
-		if nameOf(field) == key {
+	for name, field := range tomlconf.Fields(v.Type()) {
+		if name == key {
 			return v.FieldByIndex(field.Index)
 		}
 	}
