@@ -45,6 +45,15 @@ func TestManyUnknownKeys(t *testing.T) {
 	}
 }
 
+func TestLongDottedKey(t *testing.T) {
+	text := strings.Repeat("a.", 100_000) + "a = 1\n"
+	start := cpuTime(t)
+	err := Decode([]byte(text), new(savedFile))
+	if took := cpuTime(t) - start; err == nil || took > 10*time.Second {
+		t.Errorf("a key of 100,000 parts took %v of processor time, and was refused: %v; want at most 10s, and true", took, err != nil)
+	}
+}
+
 // TestManyKnownKeys has the kinds of key that the decoder accepts, although no tag has their name.
 func TestManyKnownKeys(t *testing.T) {
 	type Embedded struct{ Inner int }

@@ -12,15 +12,18 @@ import (
 // The decoder must not see such a document, since it takes quadratic time and memory to describe them all.
 func (d *Document) manyUnknownKeys(t reflect.Type) (found Problems) {
 	total := 0
-	unknownTables := map[string]bool{}
+	skipped := "" // the prefix of the last unknown key's content, which the decoder skips
 	for _, joined := range d.order {
+		if skipped != "" && strings.HasPrefix(joined, skipped) {
+			continue
+		}
 		p := d.positions[joined]
 		key := unknownKeyOf(t, p.path)
-		if key == nil || isWithin(p.path, unknownTables) {
+		if key == nil {
 			continue
 		}
 
-		unknownTables[joined] = true
+		skipped = join([]string{joined, ""})
 		total++
 		if total <= userfile.MaxProblems {
 			found = append(found, unknownKey(p.line, key, t))
@@ -31,16 +34,6 @@ func (d *Document) manyUnknownKeys(t reflect.Type) (found Problems) {
 		return nil
 	}
 	return found.shorten(total)
-}
-
-// isWithin reports whether one of the tables encloses path. The decoder skips the content of an unknown table.
-func isWithin(path []string, tables map[string]bool) bool {
-	for n := 1; n < len(path); n++ {
-		if tables[join(path[:n])] {
-			return true
-		}
-	}
-	return false
 }
 
 // unknownKeyOf returns path without the indexes of lists, if it leads to a struct that has no such field.
