@@ -24,6 +24,8 @@ const (
 	// maxMisses is the number of consecutive checks that may fail. A deployment by two renames removes the
 	// directory for a moment.
 	maxMisses = 1
+	// lostAndFound belongs to the file system of a mounted root. Only root can read it, and it is no content.
+	lostAndFound = "lost+found"
 )
 
 var (
@@ -134,8 +136,8 @@ func (c *rootChecker) readAnyFile(s *Service, root *os.Root) error {
 	}
 
 	var failure error
-	fail := func(err error) {
-		if !errors.Is(err, fs.ErrNotExist) {
+	fail := func(name string, err error) {
+		if !errors.Is(err, fs.ErrNotExist) && name != lostAndFound {
 			failure = cmp.Or(failure, err)
 		}
 	}
@@ -144,7 +146,7 @@ func (c *rootChecker) readAnyFile(s *Service, root *os.Root) error {
 			return nil
 		}
 		if err := readStart(root, name); err != nil {
-			fail(err)
+			fail(name, err)
 			return nil
 		}
 		c.readable = name

@@ -95,6 +95,16 @@ func TestVisitorCannotFailTheSite(t *testing.T) {
 	}
 }
 
+func TestListingOfAnEmptyVolumeIsHealthy(t *testing.T) {
+	s := siteWithModes(t, map[string]os.FileMode{"lost+found/#12": 0o600, "lost+found/": 0})
+	s.List = true
+	obeyModes(t)
+
+	if err := new(rootChecker).check(s, true); err != nil {
+		t.Errorf("health = %v, want nil", err)
+	}
+}
+
 func TestSiteWithoutIndexFailsAndRecovers(t *testing.T) {
 	s := siteWithModes(t, map[string]os.FileMode{"a.html": 0o644})
 	obeyModes(t)

@@ -28,8 +28,8 @@ type walker struct {
 	*Service
 	root  *os.Root
 	visit func(string, fs.FileInfo, func() (*os.File, error)) error
-	// unlistable, if set, gets the error of a directory that cannot be listed, and the walk continues.
-	unlistable func(error)
+	// unlistable, if set, gets each directory that cannot be listed, and the walk continues.
+	unlistable func(dir string, err error)
 }
 
 func (w walker) walkRoot() error {
@@ -44,7 +44,7 @@ func (w walker) walkRoot() error {
 func (w walker) walk(dir string, ancestors []fs.FileInfo) error {
 	names, err := w.names(dir)
 	if err != nil && w.unlistable != nil {
-		w.unlistable(err)
+		w.unlistable(dir, err)
 		return nil
 	}
 	if err != nil {
