@@ -64,7 +64,7 @@ func ReadKeys(r io.Reader) (*Keys, KeyFormat, error) {
 		return nil, 0, fmt.Errorf("read keys: %w", err)
 	}
 	if len(b) > maxKeyFile {
-		return nil, 0, fmt.Errorf("key file is larger than %d bytes: %w", maxKeyFile, ErrInvalid)
+		return nil, 0, userfile.Mark(userfile.TooLarge("the content", maxKeyFile, "key file"), ErrInvalid)
 	}
 	var k *Keys
 	format := KeyBinary

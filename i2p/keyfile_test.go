@@ -143,7 +143,7 @@ func TestReadKeyFileErrors(t *testing.T) {
 		wantText string
 	}{
 		"empty":         {nil, ErrTruncated, "want a private key file"},
-		"large":         {make([]byte, maxKeyFile+1), ErrInvalid, "key file is larger than"},
+		"large":         {make([]byte, maxKeyFile+1), ErrInvalid, "the key file may have at most 16 KiB"},
 		"text":          {[]byte("PRIV=secretsecretsecret!"), ErrInvalid, "the file is text"},
 		"long text":     {[]byte(strings.Repeat("secret words ", 100)), ErrInvalid, "the file is text"},
 		"PEM":           {[]byte("-----BEGIN PRIVATE KEY-----\nsecret"), ErrInvalid, "hold TLS or SSH keys"},

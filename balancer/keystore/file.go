@@ -227,7 +227,7 @@ func IdentityFile(path string) (*Secret, error) {
 		return nil, fmt.Errorf("identity: %w; create one with age-keygen", err)
 	}
 	defer f.Close()
-	b, err := readSecret(f, path, maxIdentity)
+	b, err := readSecret(f, path, maxIdentity, "identity file")
 	if err != nil {
 		return nil, fmt.Errorf("identity: %w", err)
 	}

@@ -84,7 +84,7 @@ func Passphrase(text []byte) (*Secret, error) {
 }
 
 func readPassphrase(f *os.File, source string) (*Secret, error) {
-	b, err := readSecret(f, source, maxPassphrase+len("\r\n"))
+	b, err := readSecret(f, source, maxPassphrase, "passphrase")
 	if err != nil {
 		return nil, fmt.Errorf("passphrase: %w", err)
 	}
@@ -139,7 +139,8 @@ func scryptIdentity(passphrase string) (age.Identity, error) {
 	return i, nil
 }
 
-func readSecret(f *os.File, source string, limit int) ([]byte, error) {
+// readSecret reads a private file of up to limit bytes and a newline.
+func readSecret(f *os.File, source string, limit int, kind string) ([]byte, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
@@ -147,13 +148,15 @@ func readSecret(f *os.File, source string, limit int) ([]byte, error) {
 	if !userfile.IsPrivate(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), info) {
 		return nil, fmt.Errorf("%s has mode %04o: %w; run: chmod 600 %s", source, info.Mode().Perm(), ErrPermissions, userfile.Quote(source))
 	}
-	b, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
+
+	maxSize := limit + len("\r\n")
+	b, err := io.ReadAll(io.LimitReader(f, int64(maxSize)+1))
 	if err != nil {
 		return nil, err
 	}
-	if len(b) > limit {
+	if len(b) > maxSize {
 		clear(b)
-		return nil, fmt.Errorf("%s has over %d bytes: %w", source, limit, ErrInvalid)
+		return nil, userfile.Mark(userfile.TooLarge(source, limit, kind), ErrInvalid)
 	}
 	return b, nil
 }

@@ -261,7 +261,7 @@ func TestKeyBadInput(t *testing.T) {
 		{"import - NEW", "", exitFailed, []string{"on stdin"}},
 		{"import - NEW", string(raw), exitFailed, []string{"does not match"}},
 		{"import - NEW", string(raw) + "x", exitFailed, []string{"trailing bytes"}},
-		{"import - NEW", strings.Repeat("A", 20000), exitFailed, []string{"key file is larger than"}},
+		{"import - NEW", strings.Repeat("A", 20000), exitFailed, []string{"the key file may have at most 16 KiB"}},
 		{"export OWN", "", exitUsage, []string{"--output is not set", "new file, or -"}},
 		{"export OWN --output OTHER", "", exitFailed, []string{"exists"}},
 		{"export OPEN --output NEW", "", exitFailed, []string{"chmod 600"}},

@@ -37,12 +37,15 @@ func TestLargeFilesAreRefusedAsStated(t *testing.T) {
 	testkit.Check(t, os.Truncate(huge, 65<<20))
 	const up = "up --dir DIR --router a=127.0.0.1:1 "
 	for command, kind := range map[string]string{
-		"config check HUGE":                        "configuration",
-		"up --config HUGE":                         "configuration",
-		"config import HUGE":                       "tunnel configuration file",
-		"cluster join --dir DIR --token-file HUGE": "token",
-		up + "--builtin site --settings site=HUGE": "settings file",
-		up + "--echo --hosts HUGE":                 "hosts file",
+		"config check HUGE":                                        "configuration",
+		"up --config HUGE":                                         "configuration",
+		"config import HUGE":                                       "tunnel configuration file",
+		"cluster join --dir DIR --token-file HUGE":                 "token",
+		up + "--builtin site --settings site=HUGE":                 "settings file",
+		"key import HUGE DIR/new.dat":                              "key file",
+		up + "--echo --keys HUGE":                                  "key file",
+		up + "--echo --cluster 127.0.0.1:1 --passphrase-file HUGE": "passphrase",
+		up + "--echo --hosts HUGE":                                 "hosts file",
 	} {
 		args := strings.Fields(command)
 		for i := range args {

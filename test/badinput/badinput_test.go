@@ -136,7 +136,7 @@ func TestBadKeyFiles(t *testing.T) {
 		"longer":    {append(bytes.Clone(valid), 0), []string{"1 trailing bytes"}},
 		"text":      {[]byte("my keys are in the other file\n"), []string{"want a private key file"}},
 		"half PRIV": {[]byte(i2p.Base64.EncodeToString(valid)[:700]), []string{"want a private key file"}},
-		"huge":      {make([]byte, 1<<20), []string{"key file is larger than"}},
+		"huge":      {make([]byte, 1<<20), []string{"the key file may have at most 16 KiB"}},
 	} {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, test.content, 0o600); err != nil {
