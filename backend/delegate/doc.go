@@ -8,7 +8,7 @@
 //		TLS:       mutual,
 //	})
 //	go client.Run(ctx)
-//	host, err := host.NewHost(host.Config{Credentials: client, Frontends: frontends})
+//	h, err := host.NewHost(host.Config{Credentials: client, Frontends: frontends})
 //
 // A transient key is generated locally, and its private half never leaves the process. While no
 // balancer is reachable, the backend uses its current delegation until it expires. A stolen key

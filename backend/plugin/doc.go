@@ -5,7 +5,7 @@
 // A Supervisor is a backend.Service, so it runs where any service does:
 //
 //	s, err := plugin.New(plugin.Config{Name: "site", Path: "./site", Settings: `root = "/srv/www"`})
-//	err = host.Run(ctx, host, s)
+//	err = host.Run(ctx, h, s)
 //
 // The plugin is confined, or does not start: it cannot use the node's directory or the site's key file, and has no
 // network. Config.Hidden hides more, while Config.AllowNetwork and Config.Unconfined allow more.

@@ -1,7 +1,7 @@
 // Package setup makes a machine with a packaged i2pd serve its sites through Onelease, and reverts that.
 //
-//	host, err := setup.Local()
-//	plan, err := host.Plan(ctx, setup.Options{Cluster: "10.0.0.1:7660"})
+//	machine, err := setup.Local()
+//	plan, err := machine.Plan(ctx, setup.Options{Cluster: "10.0.0.1:7660"})
 //	plan.Describe(os.Stdout)
 //	err = plan.Apply(ctx, os.Stdout)
 //

@@ -1,7 +1,7 @@
 // Package echo is a service that returns every datagram to its sender and echoes every stream. It
 // is the smallest service, useful for testing a deployment.
 //
-//	err := host.Run(ctx, host, echo.Service{Port: 7})
+//	err := host.Run(ctx, h, echo.Service{Port: 7})
 //
 // Programs can link the package; plugins/echo/cmd/echo runs it as a plugin.
 //

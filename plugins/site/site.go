@@ -1,6 +1,6 @@
 // Package site implements a service that serves the files of a directory over HTTP.
 //
-//	err := host.Run(ctx, host, &site.Service{Root: "public"})
+//	err := host.Run(ctx, h, &site.Service{Root: "public"})
 //
 // Paths and symbolic links cannot escape Root (see os.Root). Files whose names begin with a dot are
 // not served, except under /.well-known. Root is reopened for each request, so a rename can deploy

@@ -31,33 +31,42 @@ const transportVariables = `peer *i2p.RouterInfo; info func() *i2p.RouterInfo; r
 
 // sampleVariables declares the further names that the samples of a package or a page use. They hide the common ones.
 var sampleVariables = map[string]string{
-	"backend":              `expireOldPosts func()`,
-	"backend/host":         `myService backend.Service`,
-	"backend/backendtest":  `packet sam.Packet`,
-	"backend/delegate":     `frontends []host.Frontend`,
-	"backend/ownership":    `addrs []string; tls = mutual; begin func(ownership.Ownership); end func()`,
-	"balancer":             `store *raftstate.Store; grpcServer *grpc.Server`,
-	"balancer/cluster":     `secret *keystore.Secret; token = cluster.JoinConfig{}.Token`,
-	"docs/go-api.md":       `node *onelease.Node; app http.Handler; t *testing.T; home http.HandlerFunc`,
-	"frontend/stock/guest": `template func() (frontend.Config, error); name func(*x509.Certificate) (string, error); dial func(context.Context) (net.Conn, error); serveBalancer func(context.Context, net.Conn) error`,
-	"i2p/datagram":         `payload []byte`,
-	"i2p/endpoint":         `sessions *ratchet.Sessions; user endpoint.User; router endpoint.Router; remote i2p.Hash`,
-	"i2p/i2cp":             `sign func(context.Context) ([]byte, error); handler i2cp.Handler; keys []i2cp.PrivateKey; peer i2p.Destination`,
-	"i2p/ratchet":          `sessions *ratchet.Sessions; copied map[uint64][]byte; key [32]byte; private *ecdh.PrivateKey; number uint64; peerLeaseSet *i2p.LeaseSet2; cloves []ratchet.Clove`,
-	"i2p/router":           `receive func(*tunnel.Inbound, i2np.Message); garlic i2np.Message`,
-	"i2p/router/i2np":      `token uint32; now time.Time; frame []byte`,
-	"i2p/router/link":      `router *router.Router; dialled net.Conn; spec i2p.TunnelSpec; receive func([]byte)`,
-	"i2p/router/netdb":     `keys *i2p.RouterKeys; pool *tunnel.Pool; route func() (netdb.Route, error)`,
-	"i2p/router/ntcp2":     transportVariables + `keys *i2p.RouterKeys; transportKeys ntcp2.Keys; ports []netip.AddrPort; body []byte`,
-	"i2p/router/ssu2":      transportVariables + `keys ssu2.Keys; at netip.AddrPort; identity *i2p.RouterKeys`,
-	"i2p/router/transport": transportVariables + `closed func(i2p.Hash, error); tcp, udp transport.Transport`,
-	"i2p/router/tunnel":    `r tunnel.Router; keys *i2p.RouterKeys; receive func(*tunnel.Inbound, i2np.Message); from i2p.Hash; garlic i2np.Message`,
-	"i2p/sam":              `router sam.Router; packet sam.Packet; peer i2p.Destination`,
-	"i2p/simnet":           `dest i2p.Destination`,
-	"i2p/streaming":        `origin datagram.Origin; link streaming.Link; destination i2p.Destination`,
-	"monitor":              `config onelease.Config`,
-	"raftstate":            `leader *raftstate.Store`,
-	"raftstate/ledger":     `store *raftstate.Store`,
+	"backend":                        `expireOldPosts func()`,
+	"backend/backendtest":            `packet sam.Packet`,
+	"backend/delegate":               `frontends []host.Frontend`,
+	"backend/host":                   `myService backend.Service`,
+	"backend/ownership":              `addrs []string; tls = mutual; begin func(ownership.Ownership); end func()`,
+	"balancer":                       `store *raftstate.Store; grpcServer *grpc.Server`,
+	"balancer/cluster":               `secret *keystore.Secret; token = cluster.JoinConfig{}.Token`,
+	"balancer/keystore":              ``,
+	"balancer/solo":                  ``,
+	"docs/go-api.md":                 `node *onelease.Node; app http.Handler; t *testing.T; home http.HandlerFunc`,
+	"frontend/stock/guest":           `template func() (frontend.Config, error); name func(*x509.Certificate) (string, error); dial func(context.Context) (net.Conn, error); serveBalancer func(context.Context, net.Conn) error`,
+	"frontend/stock/guest/guesttest": ``,
+	"i2p/datagram":                   `payload []byte`,
+	"i2p/endpoint":                   `sessions *ratchet.Sessions; user endpoint.User; router endpoint.Router; remote i2p.Hash`,
+	"i2p/i2cp":                       `sign func(context.Context) ([]byte, error); handler i2cp.Handler; keys []i2cp.PrivateKey; peer i2p.Destination`,
+	"i2p/payload":                    ``,
+	"i2p/ratchet":                    `sessions *ratchet.Sessions; copied map[uint64][]byte; key [32]byte; private *ecdh.PrivateKey; number uint64; peerLeaseSet *i2p.LeaseSet2; cloves []ratchet.Clove`,
+	"i2p/router":                     `receive func(*tunnel.Inbound, i2np.Message); garlic i2np.Message`,
+	"i2p/router/i2np":                `token uint32; now time.Time; frame []byte`,
+	"i2p/router/link":                `router *router.Router; dialled net.Conn; spec i2p.TunnelSpec; receive func([]byte)`,
+	"i2p/router/netdb":               `keys *i2p.RouterKeys; pool *tunnel.Pool; route func() (netdb.Route, error)`,
+	"i2p/router/ntcp2":               transportVariables + `keys *i2p.RouterKeys; transportKeys ntcp2.Keys; ports []netip.AddrPort; body []byte`,
+	"i2p/router/peers":               ``,
+	"i2p/router/privatenet":          ``,
+	"i2p/router/reseed":              ``,
+	"i2p/router/ssu2":                transportVariables + `keys ssu2.Keys; at netip.AddrPort; identity *i2p.RouterKeys`,
+	"i2p/router/transport":           transportVariables + `closed func(i2p.Hash, error); tcp, udp transport.Transport`,
+	"i2p/router/tunnel":              `r tunnel.Router; keys *i2p.RouterKeys; receive func(*tunnel.Inbound, i2np.Message); from i2p.Hash; garlic i2np.Message`,
+	"i2p/sam":                        `router sam.Router; packet sam.Packet; peer i2p.Destination`,
+	"i2p/simnet":                     `dest i2p.Destination`,
+	"i2p/streaming":                  `origin datagram.Origin; link streaming.Link; destination i2p.Destination`,
+	"monitor":                        `config onelease.Config`,
+	"raftstate":                      `leader *raftstate.Store`,
+	"raftstate/ledger":               `store *raftstate.Store`,
+	"raftstate/ledger/ledgertest":    ``,
+	"raftstate/statepb":              ``,
 }
 
 // otherImports has the packages of other modules that samples use.
@@ -86,13 +95,18 @@ type sample struct {
 	code  string
 }
 
-// TestSamplesCompile type-checks the code in the comments of all importable packages, and in the page on the Go API.
+// TestSamplesCompile type-checks the code in the page on the Go API, and in the comments of the supported packages
+// and of those in sampleVariables. The samples of other packages are sketches.
 func TestSamplesCompile(t *testing.T) {
 	t.Parallel()
 	paths := slices.Clone(otherImports)
 	samples := pageSamples("docs/go-api.md")
 	for _, importPath := range importablePackages(t) {
 		dir := strings.TrimPrefix(strings.TrimPrefix(importPath, module), "/")
+		_, isListed := sampleVariables[dir]
+		if !isListed && strings.Contains(packageComment(dir), unsupported) {
+			continue
+		}
 		paths = append(paths, importPath)
 		samples = append(samples, commentSamples(dir)...)
 	}
