@@ -72,6 +72,19 @@ func MarkKeyFile(path string, destination Hash, kind string) error {
 	return nil
 }
 
+// HasPlainKeys reports whether a file has keys in an encoding that MarkKeyFile can change.
+func HasPlainKeys(path string, keys *Keys) bool {
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+
+	content, _ := io.ReadAll(io.LimitReader(f, maxKeyFile)) // a part does not contain the keys
+	defer clear(content)
+	return bytes.Contains(content, keys.Bytes()) || bytes.Contains(content, []byte(keys.Base64()))
+}
+
 // overwriteKeys replaces the encoding of old in f by that of next, which has the same size.
 func overwriteKeys(f *os.File, old, next *Keys) error {
 	content, err := io.ReadAll(io.LimitReader(f, maxKeyFile))

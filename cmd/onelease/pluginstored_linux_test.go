@@ -106,7 +106,8 @@ func TestReplacementFitsItsPlace(t *testing.T) {
 		before := []map[string]string{filesIn(t, dir), filesIn(t, plugins)}
 
 		checked, started := try(t, "", "config", "check", file), try(t, "", "up", "--config", file)
-		if checked.code != exitUsage || started.code != exitUsage || !strings.Contains(started.stderr, strings.TrimSpace(strings.TrimPrefix(checked.stdout, file+":"))) {
+		refusal, _, _ := strings.Cut(strings.TrimPrefix(checked.stdout, file+":"), "\nTo upgrade from")
+		if checked.code != exitUsage || started.code != exitUsage || !strings.Contains(started.stderr, strings.TrimSpace(refusal)) {
 			t.Fatalf("config check = %+v\nup = %+v\nwant the same refusal", checked, started)
 		}
 		if !strings.Contains(checked.stdout, "The checksum needs no key") || strings.Contains(checked.stdout, "hunter2") {

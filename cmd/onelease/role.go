@@ -69,7 +69,7 @@ var roles = []role{
 		func(c any) error {
 			cfg := *c.(*upprocess.Config)
 			cfg.Plugins = cmp.Or(cfg.Plugins, defaultPlugins())
-			return cmp.Or(cfg.Check(), cfg.CheckConfinement())
+			return cmp.Or(cfg.Check(), cfg.CheckConfinement(), cfg.CheckKeyMarks())
 		},
 	},
 	{

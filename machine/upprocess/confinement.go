@@ -33,7 +33,7 @@ func (c Config) CheckConfinement() error {
 func (c *Config) checkConfinement(forOtherUser bool) error {
 	for _, site := range c.sites() {
 		services := serviceset.Config{Services: site.Services, Dir: SiteDir(c.Dir, site.Name), Plugins: c.Plugins}
-		if err := services.CheckConfinement(c.secrets(), forOtherUser); err != nil {
+		if err := services.CheckConfinement(c.Secrets(), forOtherUser); err != nil {
 			return fmt.Errorf("site %s: %w", site.Called(), err)
 		}
 	}

@@ -31,12 +31,13 @@ func (p *Process) secrets() []string {
 		c = &p.cfg
 	}
 	if next != nil {
-		return append(c.secrets(), next.secrets()...)
+		return append(c.Secrets(), next.Secrets()...)
 	}
-	return c.secrets()
+	return c.Secrets()
 }
 
-func (c *Config) secrets() []string {
+// Secrets returns the files and directories that plugins must not use.
+func (c *Config) Secrets() []string {
 	paths := []string{c.Dir, c.Replaces, c.File, c.Control, unixsock.CookiePath(c.Control), c.Join, c.PassphraseFile, c.AdminTLSKey, c.AdminTokenFile, serviceset.SocketOf(c.Admin)}
 	for _, s := range c.sites() {
 		paths = append(paths, s.Keys, s.Clients)
