@@ -22,6 +22,7 @@ type health struct {
 	// unhealthy is the result of the last health check. congested means that its connection timed out.
 	unhealthy, congested atomic.Bool
 	silence              silence
+	refusal              lastRefusal // only for a UDP target
 }
 
 // recordResponse records the status of an HTTP target's response to a visitor.

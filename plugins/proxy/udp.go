@@ -68,6 +68,7 @@ func (p *proxy) relay(ctx context.Context, conn net.PacketConn) error {
 		_ = socket.SetReadDeadline(time.Now().Add(udpIdleTimeout))
 		if _, err := socket.Write(buffer[:n]); err != nil && !errors.Is(err, net.ErrClosed) {
 			p.health.recordFailure(err)
+			p.health.refusal.note(err)
 		}
 	}
 }
@@ -133,9 +134,11 @@ func (r *udpRelay) forwardReplies(socket net.Conn, visitor *i2p.Addr) {
 			return
 		case err != nil: // the target's port is closed
 			r.health.recordFailure(err)
+			r.health.refusal.note(err)
 			return
 		}
 		r.health.recordSuccess()
+		r.health.refusal.note(nil)
 		if _, err := r.conn.WriteTo(buffer[:n], visitor); err != nil {
 			r.health.log.Debug("reply dropped", "err", err)
 		}

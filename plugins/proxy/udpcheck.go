@@ -2,66 +2,73 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"net/netip"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/internal/retry"
 )
 
-// refusalTimeout is how long a probe waits for the ICMP message that reports a closed port.
-const refusalTimeout = time.Second
+// A UDP target gets no probe, since no datagram is harmless to every server. Its health follows from what
+// the kernel does with the visitors' datagrams.
 
-// runUDPChecks reports a UDP target's health to node, until ctx is canceled. A visitor's failure only triggers
-// a probe, and only the probe decides. A working target gets none.
+const (
+	udpCheckInterval = time.Second
+	// refusalLifetime is how long a refusal counts. Visitors then try the target again.
+	refusalLifetime = 10 * time.Second
+)
+
+// A lastRefusal is the latest sign that a UDP target's port is closed.
+type lastRefusal struct {
+	mu  sync.Mutex
+	err error
+	at  time.Time
+}
+
+// note records the result of an exchange with the target: nil for a reply. Other errors than a refusal
+// say nothing about the target, and a visitor can cause some of them.
+func (r *lastRefusal) note(err error) {
+	if err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
+		return
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.err = err
+	if err != nil {
+		r.at = time.Now()
+	}
+}
+
+// current returns the refusal that still counts, or nil.
+func (r *lastRefusal) current() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.at) >= refusalLifetime {
+		return nil
+	}
+	return r.err
+}
+
+// runUDPChecks reports a UDP target's health to node, until ctx is canceled.
 func (p *proxy) runUDPChecks(ctx context.Context, node backend.Node) {
 	if !p.reportHealth(node, nil) {
 		return // the node does not accept health reports
 	}
 
-	for failed := false; failed || p.awaitFailure(ctx); {
-		err := p.probeUDP(ctx)
-		if ctx.Err() != nil {
-			return
+	for wasRefused := false; retry.Sleep(ctx, udpCheckInterval); {
+		err := p.health.refusal.current()
+		if isRefused := err != nil; isRefused == wasRefused {
+			continue
 		}
 
-		failed = err != nil
-		if failed {
+		wasRefused = err != nil
+		if wasRefused {
 			err = fmt.Errorf("the target %s accepts no datagrams: %s: %w", p.Target, explainFailure(err), err)
-		} else {
-			p.health.recordSuccess()
 		}
 		p.reportHealth(node, err)
-		retry.Sleep(ctx, healthcheck.RequestInterval)
 	}
-}
-
-// awaitFailure waits until a visitor's datagram has failed. It returns false if ctx is canceled first.
-func (p *proxy) awaitFailure(ctx context.Context) bool {
-	select {
-	case <-p.health.Wakeups():
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
-// probeUDP sends an empty datagram, and fails if that is refused. The target need not reply.
-func (p *proxy) probeUDP(ctx context.Context) error {
-	conn, err := p.dial(ctx, netip.Addr{})
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-
-	_ = conn.SetDeadline(time.Now().Add(refusalTimeout))
-	if _, err := conn.Write(nil); err != nil {
-		return err
-	}
-	if _, err := conn.Read(make([]byte, 1)); !isTimeout(err) {
-		return err
-	}
-	return nil
 }

@@ -4,7 +4,9 @@ import (
 	"log/slog"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
@@ -51,29 +53,46 @@ func TestClosedUDPTargetIsUnhealthy(t *testing.T) {
 	t.Parallel()
 	// A connected socket holds the port, but the kernel refuses all other senders.
 	holder := testkit.Must(net.Dial("udp", "127.0.0.1:9"))
-	address := holder.LocalAddr().String()
-	p, nextReport := watchUDP(t, address)
+	defer holder.Close()
+	p, nextReport := watchUDP(t, holder.LocalAddr().String())
 
 	go p.relay(t.Context(), &oneDatagram{closed: t.Context().Done()})
 	if err := nextReport(); err == nil || !strings.Contains(err.Error(), "start it") {
 		t.Fatalf("health with a closed port = %v, want an error with a fix", err)
 	}
+}
 
-	holder.Close()
-	silent := testkit.Must(net.ListenPacket("udp", address))
-	defer silent.Close()
-	testkit.Until(t, "the target recovers without a visitor", func() bool { return nextReport() == nil })
+func TestUDPTargetRecovers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, nextReport := watchUDP(t, "127.0.0.1:9")
+		for name, test := range map[string]struct {
+			replies bool
+			want    time.Duration
+		}{
+			"after a reply":    {true, udpCheckInterval},
+			"without visitors": {false, refusalLifetime - udpCheckInterval},
+		} {
+			p.health.refusal.note(&net.OpError{Op: "read", Err: syscall.ECONNREFUSED})
+			if nextReport() == nil {
+				t.Fatalf("%s: health after a refusal is nil, want an error", name)
+			}
+
+			start := time.Now()
+			if test.replies {
+				p.health.refusal.note(nil)
+			}
+			if err := nextReport(); err != nil || time.Since(start) != test.want {
+				t.Errorf("%s: health = %v after %v, want nil after %v", name, err, time.Since(start), test.want)
+			}
+		}
+	})
 }
 
 // TestVisitorCannotFailUDPTarget has a visitor whose datagram cannot be passed on to a working target.
 func TestVisitorCannotFailUDPTarget(t *testing.T) {
-	t.Parallel()
-	silent := testkit.Must(net.ListenPacket("udp", "127.0.0.1:0"))
-	defer silent.Close()
-	p, nextReport := watchUDP(t, silent.LocalAddr().String())
-
-	p.health.recordFailure(&net.OpError{Op: "write", Err: net.ErrWriteToConnected})
-	if err := nextReport(); err != nil {
+	var refusal lastRefusal
+	refusal.note(&net.OpError{Op: "write", Err: syscall.EMSGSIZE})
+	if err := refusal.current(); err != nil {
 		t.Errorf("health after a visitor's failure = %v, want nil", err)
 	}
 }
