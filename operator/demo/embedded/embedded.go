@@ -16,27 +16,16 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 )
 
-// Config configures a Network. The zero value has two members and no loss.
+// Config has the fields of test/embedded's Config, which describes them.
 type Config struct {
-	// Members is the number of serving routers, 2 if 0; one publisher is added. Network.Router
-	// knows them as "member-1" and so on, and "publisher".
-	Members int
-	// Profile is the behaviour of all routers; simnet.I2PD258 if its Name is empty.
-	Profile simnet.Profile
-	// Link is the latency and loss between any two Destinations.
-	Link simnet.Link
-	// PublicProfile makes each Remote as distant and slow as a visitor on the public network; see
-	// simnet.RemoteConfig.
+	Members       int
+	Profile       simnet.Profile
+	Link          simnet.Link
 	PublicProfile bool
-	// Seed seeds all random choices.
-	Seed uint64
-	// Slow makes first tunnels take as long as later ones.
-	Slow bool
-	// Names are host names, such as "zzz.i2p", in the address books of all routers. Each names a
-	// remote with a small site.
-	Names []string
-	// Logger receives the network's log; nil discards it.
-	Logger *slog.Logger
+	Seed          uint64
+	Slow          bool
+	Names         []string
+	Logger        *slog.Logger
 }
 
 // firstTunnelDelay is the time that a Destination's first tunnels take to build.

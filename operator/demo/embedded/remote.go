@@ -31,11 +31,7 @@ func (n *Network) Remote() *Remote {
 	return &Remote{n.NewRemote(simnet.RemoteConfig{Profile: n.profile, Published: true, Streams: true, PublicProfile: n.publicProfile}), n}
 }
 
-// DialContext opens a stream to "host:port", where the host is a b32 address or one of
-// Config.Names. It can be used as http.Transport.DialContext. Unlike a real router, it waits until
-// the Destination is in the netDB, so that a program can start one and dial it immediately; it
-// waits for a minute if ctx has no deadline. It returns the errors of Stack.Dial,
-// simnet.ErrRouterDown, ErrClosed, or the context's error.
+// DialContext opens a stream to "host:port", once that Destination is in the netDB.
 func (r *Remote) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	conn, err := r.dial(ctx, address)
 	if err != nil {
