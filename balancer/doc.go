@@ -8,7 +8,7 @@
 // code for each of the proposal's messages, and DESIGN.md has the rationale.
 //
 // This package has the leadership, the streams to frontends and the delegations. Package fleet plans for
-// Onelease routers, and package stock for stock routers. Package issuer dates, commits and signs for both.
+// Onelease routers, and package stock for stock routers. Package leasesigning dates, commits and signs for both.
 //
 // # Running one
 //

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/balancer/fleet"
-	"github.com/onelease/onelease/balancer/issuer"
+	"github.com/onelease/onelease/balancer/leasesigning"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
@@ -98,7 +98,7 @@ func (b *Balancer) setRouterClocks(offsets []time.Duration) {
 	defer b.mu.Unlock()
 
 	if b.fleet.Load() != nil {
-		b.issuer.SetRouters(fleetName, issuer.Routers{Clocks: offsets})
+		b.issuer.SetRouters(fleetName, leasesigning.Routers{Clocks: offsets})
 		b.issuer.CorrectClock()
 	}
 }
@@ -107,7 +107,7 @@ func (b *Balancer) closeFleetLocked() {
 	if routerFleet := b.fleet.Swap(nil); routerFleet != nil {
 		routerFleet.Close()
 	}
-	b.issuer.SetRouters(fleetName, issuer.Routers{})
+	b.issuer.SetRouters(fleetName, leasesigning.Routers{})
 }
 
 // fleetHasFrontends reports whether the frontend of an Onelease router is attached.
@@ -151,7 +151,7 @@ func (b *Balancer) issueDraft(ctx context.Context, draft *i2p.LeaseSet2) (*lease
 
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	signed, err := b.issuer.Issue(ctx, []issuer.Draft{{
+	signed, err := b.issuer.Issue(ctx, []leasesigning.Draft{{
 		Leases:     draft.Leases,
 		Keys:       draft.Keys,
 		Flags:      draft.Flags,

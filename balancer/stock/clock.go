@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/balancer/issuer"
+	"github.com/onelease/onelease/balancer/leasesigning"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
 
@@ -24,7 +24,7 @@ func (p *Planner) noteClockLocked(f *frontend, clockMs int64, now time.Time) {
 // reportRoutersLocked updates what the issuer knows of the routers. It must follow each change of the set of
 // frontends, and of a frontend's roles, attachment or clock.
 func (p *Planner) reportRoutersLocked() {
-	var routers issuer.Routers
+	var routers leasesigning.Routers
 	for _, f := range p.frontends {
 		if f.attached && f.clockKnown {
 			routers.Clocks = append(routers.Clocks, f.clockOffset)

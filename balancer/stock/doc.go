@@ -7,7 +7,7 @@
 //	session := p.Attach(admission, stream) // then session.Handle for each message
 //	next, err := p.Step(ctx, now)        // again at next, or when woken
 //
-// A [Planner] decides which LeaseSets are due, and package issuer signs them. DESIGN.md has the rationale.
+// A [Planner] decides which LeaseSets are due, and package leasesigning signs them. DESIGN.md has the rationale.
 //
 // This package is unsupported: any release may change, move or delete it.
 //

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/issuer"
+	"github.com/onelease/onelease/balancer/leasesigning"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/statepb"
@@ -27,7 +27,7 @@ func (*idleStore) Apply(context.Context, *statepb.Command) (ledger.Result, error
 // leases from 100 routers with 16 tunnels each, builds the LeaseSet and signs it.
 func BenchmarkMergeAndSign(b *testing.B) {
 	keys := testkit.Keys(b)
-	signer := issuer.New(issuer.Config{Keys: keys, Store: &idleStore{}}, epochStart)
+	signer := leasesigning.New(leasesigning.Config{Keys: keys, Store: &idleStore{}}, epochStart)
 	leader := New(Config{Keys: keys, Issuer: signer}, Policy{Timing: defaultTiming})
 
 	var pools []pool

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/issuer"
+	"github.com/onelease/onelease/balancer/leasesigning"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -22,7 +22,7 @@ func TestUnreachable(t *testing.T) {
 		"the last 9 lookups":              func(p *Planner, _ *frontend, _ *ledger.Destination) { p.netDB.misses = 9 },
 	} {
 		f := &frontend{member: true, attached: true, up: true, leases: []i2p.Lease{{End: now.Add(time.Minute)}}}
-		p, issued := &Planner{issuer: issuer.New(issuer.Config{Keys: testkit.Keys(t)}, now), frontends: map[string]*frontend{"a": f}}, ledger.Destination{}
+		p, issued := &Planner{issuer: leasesigning.New(leasesigning.Config{Keys: testkit.Keys(t)}, now), frontends: map[string]*frontend{"a": f}}, ledger.Destination{}
 		issued.Merged.Expires = uint32(now.Unix() + 60)
 		edit(p, f, &issued)
 		if got := p.unreachableLocked(issued, now); !strings.HasPrefix(got, want) || (got == "") != (want == "") {

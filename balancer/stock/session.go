@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/issuer"
+	"github.com/onelease/onelease/balancer/leasesigning"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -41,7 +41,7 @@ func (p *Planner) Admit(ctx context.Context, hello *controlpb.Hello) (Admission,
 
 	result, err := p.issuer.Apply(ctx, ledger.PutFrontend(hello.GetName(), p.hash, roles))
 	if err != nil {
-		return Admission{}, status.Errorf(issuer.ErrorCode(err), "frontend %.80q not accepted: %.200v", hello.GetName(), err)
+		return Admission{}, status.Errorf(leasesigning.ErrorCode(err), "frontend %.80q not accepted: %.200v", hello.GetName(), err)
 	}
 	return Admission{hello: hello, drained: drained, term: result.Term}, nil
 }
@@ -172,7 +172,7 @@ func (p *Planner) handlePool(ctx context.Context, f *frontend, s Stream, report 
 		return status.Errorf(codes.InvalidArgument, "frontend %s: %v", f.name, err)
 	}
 	if _, err := p.issuer.Apply(ctx, ledger.ReportPool(f.name, ledger.Pool{Up: report.GetUp(), Leases: leases})); err != nil {
-		return status.Errorf(issuer.ErrorCode(err), "cannot record the pool of %s: %v", f.name, err)
+		return status.Errorf(leasesigning.ErrorCode(err), "cannot record the pool of %s: %v", f.name, err)
 	}
 
 	p.mu.Lock()

@@ -1,5 +1,5 @@
 // Package leaseplan decides which leases a Destination on Onelease routers lists, and when its
-// LeaseSet is signed and published. It holds no keys or connections: a balancer or an
+// LeaseSet is signed and published. It holds no keys or connections: balancer/leasesigning or an
 // endpoint.Publisher does the signing and communicates with the routers.
 //
 //	plan := leaseplan.New(leaseplan.Config{Sign: sign, Install: install, Find: find, Wake: wake})

@@ -1,7 +1,7 @@
-// Package issuer dates, commits and signs the LeaseSets of one Destination for its leading balancer. It does not
+// Package leasesigning dates, commits and signs the LeaseSets of one Destination for its leading balancer. It does not
 // decide which LeaseSets exist or what they list: the planners in packages fleet and stock do that.
 //
-//	i := issuer.New(config, now)
+//	i := leasesigning.New(config, now)
 //	i.Restart(generation, now) // for each leadership
 //
 //	i.TakeTurn()
@@ -13,7 +13,7 @@
 // floodfills and visitors accept each as newer.
 //
 // This package is unsupported: any release may change, move or delete it.
-package issuer
+package leasesigning
 
 import (
 	"context"
