@@ -23,7 +23,7 @@ func overviewText(o *rolestatus.Overview, w io.Writer) {
 	for _, d := range o.Destinations {
 		backends := fmt.Sprintf("%d of %d", d.BackendsUp, d.Backends)
 		expires := expiresIn(d, o.Leader != "")
-		rows = append(rows, []string{cmp.Or(d.Site, d.Name), either(d.Paused, "paused", d.State), either(o.Tolerates == nil, "-", backends), expires, d.Address})
+		rows = append(rows, []string{cmp.Or(d.Site, d.Name), either(d.Paused, "paused", cmp.Or(d.Condition, d.State)), either(o.Tolerates == nil, "-", backends), expires, d.Address})
 	}
 	fmt.Fprintln(w)
 	table(w, rows)

@@ -53,6 +53,9 @@ func (s *Site) memberSnapshot(st *state) *admin.Snapshot {
 		s.checkWithoutMajority(snap, st.Leader, leaderKnown)
 	}
 	addParts(snap, st, s.set, status.Backend.Services)
+	if leaderKnown {
+		snap.SetReach(backendstatus.ReachOf(st.Leader, st.Backend.Name, s.member.Host().Health(), snap.Checks, st.at))
+	}
 	return snap
 }
 

@@ -1,6 +1,11 @@
 package admin
 
-import "time"
+import (
+	"strings"
+	"time"
+
+	"github.com/onelease/onelease/i2p/leaseplan"
+)
 
 // A node's checks say whether the node is ready. These facts add what visitors experience, which in a cluster
 // depends on the other machines. The Verdict and the events are derived from both.
@@ -14,6 +19,8 @@ const (
 	// SitePartial means that some services serve their visitors, and others do not.
 	SitePartial SiteState = "partly serving"
 	SiteDown    SiteState = "not serving"
+	// SiteStarting means that the netDB has not confirmed the site yet, so visitors may or may not find it.
+	SiteStarting SiteState = "starting"
 	// SitePaused means that visitors wait for a release or a backup.
 	SitePaused SiteState = "paused"
 	// SiteUnknown means that the node reaches no leader, so other machines may or may not serve the site.
@@ -28,11 +35,32 @@ type Site struct {
 	Address string `json:"-"` // b32
 	Reason  string `json:"-"` // why it is down or paused
 	Owner   string `json:"-"`
+	// LeaderReason is the leader's own text, which Reason may correct.
+	LeaderReason string `json:"-"`
 	// HasNoBackend means that the site has a problem on every machine.
 	HasNoBackend bool `json:"-"`
 	// Expired is when the last LeaseSet that the node knows has expired. It is set only in the state SiteUnknown.
 	Expired time.Time `json:"-"`
+
+	hasRecovered bool // see Reach
 }
+
+// A Reach says how much of a site its services serve, on all machines together. The leader counts a site as unreachable
+// unless one machine is entirely healthy, which says less.
+type Reach struct {
+	// State is SiteServing, SitePartial or SiteDown. It is empty if the services do not decide it.
+	State SiteState
+	// Explains is the leader's reason that State replaces. It is empty if the leader has none.
+	Explains string
+	// HasRecovered means that all services work, but one does not count as healthy yet.
+	HasRecovered bool
+}
+
+// SetReach adds a Reach to the part of a node that serves one site.
+func (s *Snapshot) SetReach(r Reach) { s.reach = r }
+
+// IsUnconfirmed reports whether a site counts as unreachable only because the netDB has not confirmed it yet.
+func IsUnconfirmed(reason string) bool { return strings.Contains(reason, leaseplan.ErrPending.Error()) }
 
 // A Cluster is what a node knows about its cluster.
 type Cluster struct {
@@ -53,9 +81,10 @@ type Machine struct {
 	Name    string
 	Down    bool
 	Unknown bool
+	Drained bool
 	// LastContact is zero unless the machine is down, and the time is known.
 	LastContact time.Time
-	// Problems are those of a machine that is up, except for its routers'. One that is down has its fix here.
+	// Problems are those of a machine that is up, except for its routers' and its drain. One that is down has its fix here.
 	Problems []Problem
 }
 
@@ -77,6 +106,7 @@ type Router struct {
 type localSite struct {
 	name, address string
 	label         string // as in JoinSite
+	reach         Reach
 }
 
 // SetSite marks s as the part of a node that serves one site. JoinSite then attributes its checks to that site.

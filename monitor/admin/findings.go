@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/onelease/onelease/internal/quantity"
 )
 
 // One cause makes many checks fail. This file reduces them to findings: each step of judge takes the checks that its
@@ -21,8 +23,11 @@ const (
 	unready // the node cannot work, and knows of no others that do its work
 	lostMachine
 	pause
+	starting     // the netDB has not confirmed a site yet
 	localFailure // this machine cannot serve a site
 	machineProblem
+	recovery // a service serves again, but does not count as healthy yet
+	drainedMachine
 	lostRouter
 	warning
 )
@@ -34,6 +39,8 @@ type finding struct {
 	subject string // a machine, a router or a check
 	clause  string
 	details []string
+	// cause identifies the reason, if a fault can have several. Each has an event of its own.
+	cause string
 	// vagueness is the position of its cause in causeChecks.
 	vagueness int
 	// since is zero until a Watcher sets it, unless the facts say when the fault began.
@@ -52,6 +59,8 @@ type failure struct {
 	Check
 	kind, subject string
 }
+
+func (f failure) isUnconfirmed() bool { return f.kind == "reachable" && IsUnconfirmed(f.Text) }
 
 var (
 	// causeChecks can explain why a site or node is not ready. The earlier ones make the later ones fail.
@@ -77,6 +86,7 @@ type judgement struct {
 	sites    []Site
 	routers  []Router
 	findings []finding // the worst first
+	hidden   []finding // they hold, but the fault of their site says more
 
 	unexplained []failure
 	paused      []failure // they fail only because of a release
@@ -189,7 +199,32 @@ func findingOf(kind findingKind, site string, failures []failure) finding {
 	if slices.Contains([]string{"reachable", "revision", "disk"}, cause.kind) { // these kinds have many different causes
 		f.clause = shorten(cause.Text)
 	}
+	f.cause = gist(f.clause)
+
+	if cause.kind == "service" {
+		f.nameServices(failures)
+	}
 	return f
+}
+
+// nameServices makes all failed services the cause of f.
+func (f *finding) nameServices(failures []failure) {
+	var names []string
+	f.details = nil
+	for _, service := range failures {
+		if service.kind == "service" {
+			names = append(names, service.subject)
+			f.details = append(f.details, service.Text)
+		}
+	}
+
+	f.cause = "services " + strings.Join(names, ", ")
+	switch {
+	case len(names) > maxNames:
+		f.clause = quantity.Of(len(names), "service") + " have a problem"
+	case len(names) > 1:
+		f.clause = f.cause + " have a problem"
+	}
 }
 
 func (j *judgement) findMajority() {
@@ -225,6 +260,9 @@ func (j *judgement) findUnready() {
 	switch {
 	case isMachine && len(j.sites) > 0 && j.isAnythingServed():
 		f.kind = localFailure
+		f.clause = notReadyClause + ": " + f.clause
+	case len(failures) == 1 && failures[0].isUnconfirmed():
+		f.kind = starting
 	case isMachine && j.snapshot.Cluster == nil, slices.ContainsFunc(failures, ofKinds("reachable")):
 		f.kind = outage
 	default:
@@ -241,6 +279,10 @@ func (j *judgement) findMachines() {
 	before := len(j.findings)
 	isExplained := false
 	for _, m := range j.cluster.Machines {
+		if m.Drained && !m.Down && !m.Unknown {
+			isExplained = true
+			j.findDrain(m)
+		}
 		for _, p := range m.Problems {
 			isExplained = true
 			j.findMachineProblem(m, p)
@@ -257,6 +299,16 @@ func (j *judgement) findMachines() {
 	}
 }
 
+func (j *judgement) findDrain(m Machine) {
+	j.add(finding{kind: drainedMachine, subject: m.Name, details: []string{`To return it to service, run "onelease undrain ` + m.Name + `".`}})
+
+	j.take(func(f failure) bool {
+		isItsRouter := slices.ContainsFunc(j.cluster.Routers, func(r Router) bool { return r.Name == f.subject && r.Machine == m.Name })
+		isOwnRouter := m.Name == j.cluster.Self && f.subject != ""
+		return f.kind == "drain" && (isItsRouter || isOwnRouter)
+	})
+}
+
 func (j *judgement) findMachineProblem(m Machine, p Problem) {
 	f := finding{kind: machineProblem, subject: m.Name, clause: "machine " + m.Name + " has a problem", details: []string{p.Text}}
 	if m.Down {
@@ -268,7 +320,8 @@ func (j *judgement) findMachineProblem(m Machine, p Problem) {
 		f.site = j.sites[i].Name
 	}
 	isReportedHere := m.Name == j.cluster.Self && j.has(localFailure, f.site)
-	if f.site != "" && j.has(outage, f.site) {
+	if f.site != "" && (j.has(outage, f.site) || j.has(partialOutage, f.site) || j.has(recovery, f.site)) {
+		j.hidden = append(j.hidden, f)
 		return
 	}
 	if !isReportedHere {
@@ -323,7 +376,7 @@ func (j *judgement) findRouters() {
 
 func (j *judgement) findWarnings() {
 	for _, f := range j.unexplained {
-		w := finding{kind: warning, site: f.site, subject: f.kind + " " + f.subject, clause: f.clause(), details: []string{f.Text}}
+		w := finding{kind: warning, site: f.site, subject: f.kind + " " + f.subject, clause: j.nameSubject(f), cause: f.kind, details: []string{f.Text}}
 		if f.subject != "" && IsRouterKind(f.kind) { // its first check causes the others
 			w.subject = "router " + f.subject
 		}
@@ -332,4 +385,20 @@ func (j *judgement) findWarnings() {
 		}
 	}
 	j.unexplained = nil
+}
+
+// nameSubject returns the clause of f without a leading pronoun, since a warning stands alone.
+func (j *judgement) nameSubject(f failure) string {
+	subject := either(j.snapshot.Role == RoleUp, "this machine", "this node")
+	if f.kind == "running" {
+		subject = "the site"
+	}
+
+	switch first, rest, _ := strings.Cut(f.clause(), " "); first {
+	case "it":
+		return subject + " " + rest
+	case "its":
+		return subject + "'s " + rest
+	}
+	return f.clause()
 }

@@ -47,7 +47,11 @@ func (f finding) key() findingKey {
 // An episode is an ongoing fault.
 type episode struct {
 	incident  *Incident
+	cause     string
 	vagueness int
+	// nextCause is another cause that the fault has had since nextAt. If it lasts, it gets an episode of its own.
+	nextCause string
+	nextAt    time.Time
 	// isOfStart means that the fault began before its site or node first worked.
 	isOfStart bool
 }
@@ -56,7 +60,10 @@ type episode struct {
 type siteRecord struct {
 	owner     string
 	wasServed bool
-	isOwn     bool // see judgement.isOwn
+	// startedAt is when visitors could first have been served, if only by a part of the site.
+	startedAt  time.Time
+	isStarting bool // its state is SiteStarting
+	isOwn      bool // see judgement.isOwn
 }
 
 // An incidentLog derives Incidents from successive Snapshots. It runs in the node, since a page that is opened
@@ -107,6 +114,10 @@ func (l *incidentLog) recordSites(j *judgement) {
 			record.wasServed = true
 			l.add(Incident{At: now, Site: site.Name, Severity: Good, Text: "The site is served"})
 		}
+		if record.startedAt.IsZero() && slices.Contains([]SiteState{SiteServing, SitePartial, SiteStarting}, site.State) {
+			record.startedAt = now
+		}
+		record.isStarting = site.State == SiteStarting
 		if site.Owner != "" && site.Owner != record.owner {
 			if record.owner != "" {
 				l.add(Incident{At: now, Site: site.Name, Text: site.Owner + " became the owner"})
@@ -144,24 +155,46 @@ func (l *incidentLog) recordFaults(j *judgement) {
 	now := j.snapshot.at
 	current := map[findingKey]bool{}
 	for i, f := range j.findings {
-		e := l.episodes[f.key()]
-		if e == nil {
-			e = l.begin(f, now)
-		}
-		if f.vagueness < e.vagueness { // a cause can show later than its effect
-			e.incident.Text = f.incidentText()
-			e.vagueness = f.vagueness
-		}
+		j.findings[i].since = l.follow(f, now)
 		current[f.key()] = true
-		j.findings[i].since = e.incident.At
 	}
 
 	for key, e := range l.episodes {
-		if !current[key] && !j.isUnknown(key) {
+		isHidden := slices.ContainsFunc(j.hidden, func(f finding) bool { return f.key() == key && f.cause == e.cause })
+		if !current[key] && !isHidden && !j.isUnknown(key) {
 			l.end(key, e, now)
 		}
 	}
 	l.hasWorked = l.hasWorked || j.snapshot.Ready()
+}
+
+// follow begins or continues the episode of f, and returns since when f has had its cause.
+func (l *incidentLog) follow(f finding, now time.Time) time.Time {
+	e := l.episodes[f.key()]
+	if e == nil {
+		return l.begin(f, now).incident.At
+	}
+
+	if f.vagueness < e.vagueness && now.Sub(e.incident.At) < settleTimeout { // a cause can show later than its effect
+		e.incident.Text = f.incidentText()
+		e.cause = f.cause
+		e.vagueness = f.vagueness
+	}
+	if f.cause == e.cause || f.cause == "" || e.cause == "" {
+		e.nextCause = ""
+		return e.incident.At
+	}
+
+	if f.cause != e.nextCause {
+		e.nextCause = f.cause
+		e.nextAt = now
+	}
+	if now.Sub(e.nextAt) >= settleTimeout {
+		l.end(f.key(), e, e.nextAt)
+		f.since = e.nextAt
+		l.begin(f, now)
+	}
+	return e.nextAt
 }
 
 func (l *incidentLog) begin(f finding, now time.Time) *episode {
@@ -171,19 +204,25 @@ func (l *incidentLog) begin(f finding, now time.Time) *episode {
 	}
 	isOfStart := !l.hasWorked
 	if site, known := l.sites[f.site]; known {
-		isOfStart = !site.wasServed
+		isOfStart = site.isOfStart(f, now)
 	}
 
 	incident := l.add(Incident{At: at, Site: f.site, Severity: f.severity(), Text: f.incidentText(), Ongoing: true})
-	e := &episode{incident: incident, vagueness: f.vagueness, isOfStart: isOfStart && f.kind != lostMachine}
+	e := &episode{incident: incident, cause: f.cause, vagueness: f.vagueness, isOfStart: isOfStart && f.kind != lostMachine}
 	l.episodes[f.key()] = e
 	return e
+}
+
+// isOfStart reports whether a fault that appears now belongs to the start of the site.
+func (r siteRecord) isOfStart(f finding, now time.Time) bool {
+	hadStarted := !r.startedAt.IsZero() && r.startedAt.Before(now)
+	return !r.wasServed && (!hadStarted || (r.isStarting && f.severity() == Warn))
 }
 
 func (l *incidentLog) end(key findingKey, e *episode, now time.Time) {
 	lasted := now.Sub(e.incident.At)
 	wasStarting := e.isOfStart && lasted < startTimeout
-	wasSettling := key.kind >= localFailure && lasted < settleTimeout
+	wasSettling := key.kind >= starting && lasted < settleTimeout
 	if wasStarting || wasSettling {
 		l.forget(key)
 		return
@@ -200,21 +239,20 @@ func (f finding) incidentText() string {
 		return "Machine " + f.subject + " is down"
 	case lostRouter:
 		return "Router " + f.subject + " is down"
+	case drainedMachine:
+		return "Machine " + f.subject + " is drained"
 	}
 	return capitalize(f.describe(nil))
 }
 
-// isUnknown reports whether the node cannot tell if a fault has ended: it has no leader, or the outage of the site
-// hides the fault.
+// isUnknown reports whether the node cannot tell if a fault has ended: it has no leader.
 func (j *judgement) isUnknown(key findingKey) bool {
 	isMachineUnknown := slices.ContainsFunc(j.cluster.Machines, func(m Machine) bool { return m.Name == key.subject && m.Unknown })
 	switch key.kind {
-	case outage:
+	case outage, partialOutage:
 		return slices.ContainsFunc(j.sites, func(s Site) bool { return s.Name == key.site && s.State == SiteUnknown })
-	case lostMachine:
+	case lostMachine, machineProblem, drainedMachine:
 		return isMachineUnknown
-	case localFailure, machineProblem:
-		return isMachineUnknown || j.has(outage, key.site)
 	case lostRouter:
 		return j.snapshot.Cluster != nil && len(j.cluster.Routers) == 0 && j.cluster.Leader == ""
 	}

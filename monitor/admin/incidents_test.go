@@ -121,6 +121,78 @@ func TestEventsWithoutAMajority(t *testing.T) {
 	)
 }
 
+// shopIn returns the Snapshot of a machine whose site shop has that state in the cluster.
+func shopIn(state SiteState, plant func(*Snapshot)) *Snapshot {
+	s := singleMachine(only("shop", plant), "shop")
+	s.Cluster = &Cluster{Leader: "east", Sites: []Site{{Address: "shop.b32.i2p", State: state, HasNoBackend: true}}}
+	return s
+}
+
+func failing(services ...string) func(*Snapshot) {
+	return func(s *Snapshot) {
+		for _, name := range services {
+			failService(s, name)
+		}
+	}
+}
+
+func (l *timeline) during(from, to int, s *Snapshot) (v Verdict) {
+	for second := from; second < to; second++ {
+		v = l.at(second, s)
+	}
+	return v
+}
+
+// The site has never been served entirely, which must not make its outage a part of its start.
+func TestOutageOfAPartlyServedSite(t *testing.T) {
+	l := newTimeline(t)
+	l.during(1, 3, shopIn(SiteUnknown, func(s *Snapshot) { s.Need("owner", false, "", "") }))
+	l.during(3, 30, shopIn(SiteDown, awaitNetDB))
+	l.during(30, 40, shopIn(SitePartial, failing("api")))
+	l.during(40, 49, shopIn(SiteDown, failing("web", "api")))
+	l.during(49, 60, shopIn(SitePartial, failing("api")))
+	l.want(
+		"0 : Onelease started",
+		"30-40 shop: Serving only a part of the site: service api has a problem",
+		"40-49 shop: Not serving: services web, api have a problem",
+		"49- shop: Serving only a part of the site: service api has a problem",
+	)
+}
+
+func TestNewCauseHasItsOwnStart(t *testing.T) {
+	l := newTimeline(t)
+	unreachable := func(reason string) *Snapshot { return shopIn(SiteDown, func(s *Snapshot) { s.NeedReachable(reason) }) }
+	l.at(1, shopIn(SiteServing, failing()))
+	l.during(10, 20, shopIn(SiteServing, func(s *Snapshot) { s.Need("takeover", false, "", "") }))
+	l.during(20, 30, unreachable("no tunnels for 1s"))
+	l.during(30, 40, unreachable("no tunnels for 11s"))
+	for _, second := range []int{40, 41, 45, 46} {
+		if since := l.at(second, shopIn(SiteDown, failing("web"))).Faults[0].Since; !since.Equal(l.second(40)) {
+			t.Errorf("the fault's start at second %d = %v, want second 40", second, since)
+		}
+	}
+	l.at(50, unreachable("a passing reason"))
+	l.at(51, shopIn(SiteDown, failing("web")))
+	l.during(60, 70, shopIn(SiteServing, failing("web")))
+	l.want(
+		"0 : Onelease started",
+		"1 shop: The site is served",
+		"10-20 shop: This machine is not ready",
+		"20-40 shop: Not serving: no tunnels for 1s",
+		"40-60 shop: Not serving: service web has a problem",
+		"51- shop: Service web fails on this machine",
+	)
+}
+
+func TestOutageDoesNotEndALocalFailure(t *testing.T) {
+	l := newTimeline(t)
+	l.at(1, shopIn(SiteServing, failing()))
+	l.at(10, shopIn(SiteServing, failing("web")))
+	l.at(20, shopIn(SiteDown, failing("web")))
+	l.at(30, shopIn(SiteServing, failing()))
+	l.want("0 : Onelease started", "1 shop: The site is served", "10-30 shop: Service web fails on this machine", "20-30 shop: Not serving: service web has a problem")
+}
+
 func TestRemovalFromAClusterIsNoOutage(t *testing.T) {
 	l := newTimeline(t)
 	member := func(shop SiteState, own ...string) *Snapshot {

@@ -22,6 +22,7 @@ func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 	if len(part.sites) > 0 {
 		site = part.sites[0]
 		site.label = name
+		site.reach = part.reach
 		s.sites = append(s.sites, site)
 	}
 	for _, note := range part.notes {

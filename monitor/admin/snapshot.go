@@ -27,6 +27,7 @@ type Snapshot struct {
 	Cluster *Cluster
 
 	sites   []localSite
+	reach   Reach // see SetReach
 	notes   []Incident
 	samples []sample
 	chosen  map[string]bool // by site; see SetChosen

@@ -25,7 +25,7 @@ var siteKinds = []checkKind{
 		"No machine serves, or the machines' lists of `one-at-a-time` differ.",
 		"The check also names the chosen machine, and the last move."),
 	kind("policy", "the cluster uses other tunnel settings than this machine"),
-	kind("drain", "it is drained", "It may also be stopping.").withSubject("NAME is being drained"),
+	kind("drain", "it is drained", "It may also be stopping.").withSubject("router NAME is being drained"),
 	kind("without-majority", "serve-without-majority may have no effect",
 		"Another machine lacks the setting, has made the site private, or has given it `one-at-a-time`."),
 	kind("removed", "a removed site still has open streams"),

@@ -64,7 +64,7 @@ func (s *Snapshot) Verdict() Verdict {
 
 	v.Severity = v.Faults[0].Severity
 	v.Headline = v.Faults[0].Text
-	if worst := groups[0][0]; worst.severity() == Warn && worst.kind != pause && j.isAnythingServed() {
+	if worst := groups[0][0]; worst.severity() == Warn && worst.kind != pause && worst.kind != starting && j.isAnythingServed() {
 		v.Headline = either(j.servesVisitors(), "Serving", "Working") + ", but " + j.describe(groups[0])
 	}
 	if others := len(groups) - 1; others > 0 {
@@ -124,6 +124,8 @@ func (j *judgement) describe(group []finding) string {
 		return describeDown(subjects, len(j.cluster.Machines), "machine")
 	case lostRouter:
 		return describeDown(subjects, len(j.routers), "router")
+	case drainedMachine:
+		return describeDrained(subjects)
 	}
 	if len(j.sites) == 1 && slices.Equal(sites, []string{j.sites[0].Name}) {
 		sites = nil
@@ -143,6 +145,8 @@ func (f finding) describe(sites []string) string {
 		return strings.TrimSpace("not serving "+names) + ": " + f.clause
 	case f.kind == partialOutage:
 		return "serving only a part of " + cmp.Or(names, "the site") + ": " + f.clause
+	case f.kind == starting:
+		return strings.TrimSpace("starting "+names) + ": " + f.clause
 	case len(sites) == 1:
 		return f.clause + " (site " + names + ")"
 	case len(sites) > 1:
@@ -158,6 +162,16 @@ func describeDown(names []string, total int, noun string) string {
 		return text
 	}
 	return text + ": " + strings.Join(names, ", ")
+}
+
+func describeDrained(machines []string) string {
+	switch {
+	case len(machines) == 1:
+		return "machine " + machines[0] + " is drained"
+	case len(machines) > maxNames:
+		return quantity.Of(len(machines), "machine") + " are drained"
+	}
+	return "machines " + strings.Join(machines, ", ") + " are drained"
 }
 
 // servesVisitors reports whether visitors pass through a node of this role.

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/i2p/leaseplan"
 )
 
 // singleMachine returns the Snapshot of a machine without a cluster. plant adds the faults of each site.
@@ -21,6 +23,8 @@ func singleMachine(plant func(site string, part *Snapshot), sites ...string) *Sn
 func failService(s *Snapshot, name string) {
 	s.NeedService(name, "proxy", false, "", "the target does not answer")
 }
+
+func awaitNetDB(s *Snapshot) { s.NeedReachable(leaseplan.ErrPending.Error()) }
 
 func only(want string, plant func(*Snapshot)) func(string, *Snapshot) {
 	return func(site string, part *Snapshot) {
@@ -55,6 +59,12 @@ func TestVerdictOfASingleMachine(t *testing.T) {
 			failService(s, "ssh")
 			s.NeedService("web", "site", true, "", "")
 		}, Bad, "Serving only a part of shop: service ssh has a problem"},
+		{"all", awaitNetDB, Warn, "Starting main, shop: the netDB has not confirmed the current LeaseSet yet"},
+		{"shop", func(s *Snapshot) {
+			awaitNetDB(s)
+			failService(s, "web")
+			failService(s, "api")
+		}, Bad, "Not serving shop: services web, api have a problem"},
 		{"all", loseRouter, Warn, "Serving, but 1 of 2 routers is down: a"},
 		{"shop", func(s *Snapshot) {
 			s.Advise("version notes", false, "", "rolled back")
@@ -119,6 +129,23 @@ func TestVerdictOfRoles(t *testing.T) {
 		}
 		if got := s.Verdict().Headline; got != test.want {
 			t.Errorf("headline of a %s = %q, want %q", test.role, got, test.want)
+		}
+	}
+}
+
+// A fault can stand alone, so it begins with neither a name nor a pronoun.
+func TestFaultsBeginWithTheirSubject(t *testing.T) {
+	for _, kind := range CheckKinds() {
+		for _, name := range []string{kind, kind + " north.a"} {
+			for _, advisory := range []bool{false, true} {
+				s := healthy("main")
+				s.check(name, false, advisory, "", "north has a reason")
+
+				text := s.Verdict().Faults[0].Text
+				if first, _, _ := strings.Cut(text, " "); first == "It" || first == "Its" || strings.HasPrefix(first, "North") {
+					t.Errorf("fault of the check %s (advisory: %v) = %q, want it to begin with its subject", name, advisory, text)
+				}
+			}
 		}
 	}
 }

@@ -40,6 +40,7 @@ func BalancerNode(node *cluster.Node, now time.Time) *admin.Snapshot {
 	status.Overview = add(snap, node.Nodes(), now)
 	status.Overview.MarkSelf(node.Name())
 	excuseWitness(snap, newNodeList(node.Nodes()), node.Name())
+	status.Overview.Qualify(snap)
 	snap.Status = status
 	return snap
 }

@@ -3,12 +3,14 @@ package rolestatus
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/monitor/backendstatus"
 )
 
 // facts returns what the verdict needs to know about the cluster, given the list's overview.
@@ -45,6 +47,7 @@ func (l nodeList) siteFacts(d *nodepb.Destination, row DestinationOverview, now 
 		Reason:  row.Unreachable,
 		Owner:   row.Owner,
 
+		LeaderReason: d.GetUnreachable(),
 		HasNoBackend: row.BackendsUp == 0,
 	}
 	hasExpired := row.Expires != nil && !now.Before(*row.Expires)
@@ -64,6 +67,7 @@ func (l nodeList) siteFacts(d *nodepb.Destination, row DestinationOverview, now 
 
 func (l nodeList) machineFacts(m Machine) admin.Machine {
 	facts := admin.Machine{Name: m.Name, Down: m.State == StateDown, Unknown: m.State == StateUnknown}
+	facts.Drained = slices.Contains(l.GetDrained(), m.Name)
 	if m.LastContact != nil {
 		facts.LastContact = *m.LastContact
 	}
@@ -77,12 +81,19 @@ func (l nodeList) machineFacts(m Machine) admin.Machine {
 	return facts
 }
 
-// causeOf returns a node's problem for the verdict. It returns none for a router, a locked balancer or a release, which
-// the verdict learns of otherwise.
+// causeOf returns a node's problem for the verdict. It returns none for a router, a locked balancer, a release or a drain,
+// which the verdict learns of otherwise.
 func (l nodeList) causeOf(n *nodepb.Node, text string) []admin.Problem {
 	isOnlyLocked := isUp(n) && l.isLockedOut(n)
 	if n.GetRole() == string(pki.Frontend) || isOnlyLocked || l.isPaused(n) {
 		return nil
+	}
+
+	if other, isDrained := strings.CutPrefix(n.GetProblem(), roster.DrainedProblem(l.machineOf(n), "")); isDrained {
+		if other == "" {
+			return nil
+		}
+		text = l.called(n) + ": " + strings.TrimPrefix(other, "; ")
 	}
 
 	problem := admin.Problem{Text: text}
@@ -92,6 +103,36 @@ func (l nodeList) causeOf(n *nodepb.Node, text string) []admin.Problem {
 		}
 	}
 	return []admin.Problem{problem}
+}
+
+// whyDown returns the leader's reason why a Destination is unreachable. That blames the owner for all backends, so for a
+// drained owner it names one that should serve instead.
+func (l nodeList) whyDown(d *nodepb.Destination) string {
+	if !slices.Contains(l.GetDrained(), d.GetOwner()) || !backendstatus.BlamesBackends(d.GetUnreachable(), d.GetOwner()) {
+		return d.GetUnreachable()
+	}
+
+	for _, n := range l.GetNodes() {
+		shouldServe := n.GetDestination() == d.GetName() && isUp(n) && !slices.Contains(l.GetDrained(), n.GetName())
+		if shouldServe && n.GetProblem() != "" {
+			return "backend " + n.GetName() + ": " + n.GetProblem()
+		}
+	}
+	return "no machine that is in service accepts new visitors"
+}
+
+// Qualify sets the Condition of the Destinations, given the complete Snapshot that has o. It does nothing if o is nil.
+func (o *Overview) Qualify(snap *admin.Snapshot) {
+	if o == nil || !slices.ContainsFunc(o.Destinations, func(d DestinationOverview) bool { return d.State == StateDown }) {
+		return
+	}
+
+	for _, site := range snap.Verdict().Sites {
+		i := slices.IndexFunc(o.Destinations, func(d DestinationOverview) bool { return d.b32 == site.Address && d.State == StateDown })
+		if i >= 0 && slices.Contains([]admin.SiteState{admin.SiteServing, admin.SitePartial, admin.SiteStarting}, site.State) {
+			o.Destinations[i].Condition = string(site.State)
+		}
+	}
 }
 
 // Judge sets the Verdict, as the leader's page gives it. Call it after AskNodes, once v has all its checks.
@@ -116,4 +157,5 @@ func (v *ClusterStatus) Judge() {
 		})
 	}
 	v.Verdict = new(snap.Verdict())
+	v.Overview.Qualify(&snap)
 }

@@ -1,11 +1,14 @@
 package rolestatus
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/roster"
+	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/monitor/admin"
 )
 
@@ -35,6 +38,27 @@ func (c plantedCluster) failService(machines ...string) {
 	}
 }
 
+func (c plantedCluster) drain(machines ...string) {
+	c.list.Drained = machines
+	for _, m := range machines {
+		c.nodes["backend "+m].Problem = roster.DrainedProblem(m, c.nodes["backend "+m].Problem)
+		if m == "a" {
+			c.local.Advise("drain a.r", false, "", "taken out of service")
+		}
+	}
+}
+
+func (c plantedCluster) setUnreachable(reason string) {
+	c.list.Destinations[0].Unreachable = reason
+	c.local.NeedReachable(reason)
+}
+
+func (c plantedCluster) setReach(r admin.Reach) {
+	r.Explains = c.list.Destinations[0].Unreachable
+	c.local.NeedReachable(r.Explains)
+	c.local.SetReach(r)
+}
+
 func (c plantedCluster) loseLeader() {
 	c.list.Leader = ""
 	for _, n := range c.nodes {
@@ -45,7 +69,7 @@ func (c plantedCluster) loseLeader() {
 	c.local.Need("takeover", false, "", "no leader")
 }
 
-func verdictWith(plant func(plantedCluster)) admin.Verdict {
+func judgeWith(plant func(plantedCluster)) (admin.Verdict, *Overview) {
 	c := plantedCluster{local: new(admin.Snapshot)}
 	c.list, c.nodes = machines("a", "b", "c")
 	c.list.Destinations[0].Address = "main.b32.i2p"
@@ -54,11 +78,13 @@ func verdictWith(plant func(plantedCluster)) admin.Verdict {
 	plant(c)
 
 	var shared admin.Snapshot
-	AddCluster(&shared, c.list, now).MarkSelf("a")
+	overview := AddCluster(&shared, c.list, now)
+	overview.MarkSelf("a")
 	snap := &admin.Snapshot{Role: admin.RoleUp}
 	snap.JoinSite("", c.local)
 	snap.JoinSite("", &shared)
-	return snap.Verdict()
+	overview.Qualify(snap)
+	return snap.Verdict(), overview
 }
 
 func TestVerdictOfACluster(t *testing.T) {
@@ -82,8 +108,55 @@ func TestVerdictOfACluster(t *testing.T) {
 			"Serving, but 1 of 3 routers is down: b.r", admin.SiteServing, nil,
 		},
 		{
-			func(c plantedCluster) { c.list.Drained = []string{"b"}; c.nodes["backend b"].Problem = "drained" },
-			"Serving, but machine b has a problem", admin.SiteServing, []string{"onelease undrain b"},
+			func(c plantedCluster) { c.drain("b") },
+			"Serving, but machine b is drained", admin.SiteServing, []string{"onelease undrain b"},
+		},
+		{func(c plantedCluster) { c.drain("a") }, "Serving, but machine a is drained", admin.SiteServing, nil},
+		{
+			func(c plantedCluster) { c.failService("b"); c.drain("b") },
+			"Serving, but machine b has a problem; 1 more fault", admin.SiteServing, []string{"service web: refused", "Machine b is drained"},
+		},
+		{
+			func(c plantedCluster) {
+				c.drain("a", "c")
+				c.failService("b")
+				c.list.Destinations[0].Owner = "c"
+				c.setUnreachable("backend c: neither the owner nor an attached backend accepts new visitors")
+			},
+			"Not serving: backend b: service web: refused; 1 more fault", admin.SiteDown, []string{"Machines a, c are drained"},
+		},
+		{
+			func(c plantedCluster) { c.setUnreachable(leaseplan.ErrPending.Error()) },
+			"Starting: the netDB has not confirmed the current LeaseSet yet", admin.SiteStarting, nil,
+		},
+		{
+			func(c plantedCluster) {
+				c.failService("a", "b", "c")
+				c.setReach(admin.Reach{State: admin.SitePartial})
+			},
+			"Serving only a part of the site: service web has a problem", admin.SitePartial, nil,
+		},
+		{
+			func(c plantedCluster) {
+				c.failService("a", "b", "c")
+				c.setReach(admin.Reach{State: admin.SiteServing})
+			},
+			"Serving, but service web fails on this machine; 2 more faults", admin.SiteServing, nil,
+		},
+		{
+			func(c plantedCluster) {
+				c.failService("a", "b", "c")
+				c.local.Checks = c.local.Checks[:1]
+				c.setReach(admin.Reach{State: admin.SiteServing, HasRecovered: true})
+			},
+			"Serving, but a service has only just recovered", admin.SiteServing, nil,
+		},
+		{
+			func(c plantedCluster) { // the owner has a reason of its own
+				c.local.SetReach(admin.Reach{State: admin.SiteServing})
+				c.local.NeedReachable("no router responds")
+			},
+			"Not serving: no router responds", admin.SiteDown, nil,
 		},
 		{
 			func(c plantedCluster) { c.lose("c") },
@@ -121,7 +194,10 @@ func TestVerdictOfACluster(t *testing.T) {
 			"The cluster has no majority", admin.SiteServing, []string{"[this machine (a) serves the site alone"},
 		},
 	} {
-		v := verdictWith(test.plant)
+		v, overview := judgeWith(test.plant)
+		if row := overview.Destinations[0]; row.State == StateDown && cmp.Or(row.Condition, string(admin.SiteDown)) != string(test.state) {
+			t.Errorf("row of the site = %+v, want the condition %s", row, test.state)
+		}
 		if v.Headline != test.headline || v.Sites[0].State != test.state {
 			t.Errorf("verdict = %+v, want %q, and the site %s", v, test.headline, test.state)
 		}

@@ -99,6 +99,10 @@ type DestinationOverview struct {
 	Expires *time.Time `json:"expires"`
 	// DependsOn are the machines that can serve it, if there is only one, or Overview.Tolerates would allow all to fail.
 	DependsOn []string `json:"depends_on,omitempty"`
+	// Condition is its state in the verdict, if it counts as down although visitors may be served.
+	Condition string `json:"condition,omitempty"`
+
+	b32 string // Address differs for a private site
 }
 
 // A nodeList answers questions about a cluster's nodes.
@@ -253,11 +257,14 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 		m.Nodes = append(m.Nodes, node)
 	}
 	if l.whole[name] {
-		reduced := l.wholeMachineProblems(name, nodes, slices.Clone(m.Problems))
-		if !slices.Equal(reduced, m.Problems) {
-			m.causes = []admin.Problem{{Text: strings.Join(reduced, "; ")}}
+		if cause := l.wholeMachineProblem(name, nodes); cause != "" {
+			m.Problems = []string{cause}
+			m.causes = []admin.Problem{{Text: cause}}
+		} else if slices.Contains(l.GetDrained(), name) {
+			drained := roster.DrainedProblem(name, "")
+			others := slices.DeleteFunc(m.Problems, func(p string) bool { return strings.HasSuffix(p, drained) })
+			m.Problems = append([]string{name + " is " + drained}, others...)
 		}
-		m.Problems = reduced
 	}
 
 	switch {
@@ -276,24 +283,20 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 	return m
 }
 
-// wholeMachineProblems reduces the problems of a machine of "onelease up" to their cause, if that is
-// its membership, its connection, its disk or a drain.
-func (l nodeList) wholeMachineProblems(name string, nodes []*nodepb.Node, problems []string) []string {
+// wholeMachineProblem returns the cause of all problems of a machine of "onelease up", if that is
+// its membership, its connection or its disk.
+func (l nodeList) wholeMachineProblem(name string, nodes []*nodepb.Node) string {
 	at := slices.IndexFunc(nodes, func(n *nodepb.Node) bool { return n.GetRole() == string(pki.Balancer) })
 	switch {
 	case at < 0 && l.hasStates():
-		return []string{name + " is running, but is not a member yet: see its own status"}
+		return name + " is running, but is not a member yet: see its own status"
 	case at < 0:
 	case isDown(nodes[at]):
-		return []string{fmt.Sprintf("%s is running, but %s cannot reach it at %s: check that address, and that the port is open", name, l.GetSource(), nodes[at].GetAddress())}
+		return fmt.Sprintf("%s is running, but %s cannot reach it at %s: check that address, and that the port is open", name, l.GetSource(), nodes[at].GetAddress())
 	case nodes[at].GetProblem() != "":
-		return []string{name + ": " + nodes[at].GetProblem()}
-	case slices.Contains(l.GetDrained(), name):
-		drained := roster.DrainedProblem(name, "")
-		others := slices.DeleteFunc(problems, func(p string) bool { return strings.HasSuffix(p, drained) })
-		return append([]string{name + " is " + drained}, others...)
+		return name + ": " + nodes[at].GetProblem()
 	}
-	return problems
+	return ""
 }
 
 // siteName returns the name by which the operator knows a Destination.
@@ -354,10 +357,11 @@ func (l nodeList) destination(d *nodepb.Destination) DestinationOverview {
 		Site:        d.GetSite(),
 		Address:     cmp.Or(d.GetPrivateAddress(), d.GetAddress()),
 		State:       StateUp,
-		Unreachable: d.GetUnreachable(),
+		Unreachable: l.whyDown(d),
 		Owner:       d.GetOwner(),
 		Leases:      d.GetLeases(),
 		Expires:     timeOfMS(1000 * d.GetExpires()),
+		b32:         d.GetAddress(),
 	}
 	for _, n := range l.GetNodes() {
 		if n.GetDestination() == d.GetName() {

@@ -3,6 +3,7 @@ package released_test
 import (
 	"testing"
 
+	"github.com/onelease/onelease/backend/host"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/cluster/revoke"
 	"github.com/onelease/onelease/i2p"
@@ -15,6 +16,7 @@ import (
 func TestErrorCodes(t *testing.T) {
 	for err, want := range map[error]string{
 		i2p.ErrUnsupported:   "unsupported",
+		host.ErrRecovered:    "a service has recovered from repeated failures",
 		link.ErrNotNeeded:    "no tunnel was needed",
 		link.ErrTakenOver:    "another client has taken over the Destination's tunnels",
 		leaseplan.ErrPending: "the netDB has not confirmed the current LeaseSet yet",

@@ -95,7 +95,7 @@ function drawRouters(report, routers) {
 }
 
 const stateKinds = {
-  up: "good", serving: "good", degraded: "warn", paused: "warn",
+  up: "good", serving: "good", degraded: "warn", paused: "warn", starting: "warn",
   unhealthy: "bad", down: "bad", "not serving": "bad", "partly serving": "bad",
 };
 
@@ -121,7 +121,7 @@ const machineColumns = (leader) => [
 // Without a leader only the time that a Destination has left is known.
 const destinationColumns = (known) => [
   ["Destination", (d) => make("div", {}, make("b", {}, siteName(d)), make("a", { class: "soft", href: `http://${d.address}/`, rel: "noreferrer" }, `${d.address.slice(0, 8)}….b32.i2p`))],
-  ["State", (d) => stateCell(d.paused ? "paused" : d.state, "", d.unreachable ? [d.unreachable] : [])],
+  ["State", (d) => stateCell(d.paused ? "paused" : d.condition ?? d.state, "", d.unreachable ? [d.unreachable] : [])],
   ["Backends up", (d) => `${d.backends_up} of ${d.backends}`, () => known],
   ["Owner", (d) => d.owner || "–", (d) => d.owner],
   ["LeaseSet", (d) => !d.expires ? "–" : left(d.expires) > 0 ? `${span(left(d.expires))} left` : known ? "expired" : "unknown"],
