@@ -193,6 +193,7 @@ func TestSAMOnFrontends(t *testing.T) {
 	for _, frontend := range processes {
 		frontend.awaitLog("guest backend connected")
 	}
+	p.awaitLog("frontend connected") // a frontend logs the connection before the guest has its reply
 	control := dialSAM(t, view.SAM[0])
 	control.wantReply("HELLO VERSION", "HELLO REPLY RESULT=OK")
 	control.wantReply("NAMING LOOKUP NAME=zzz.i2p", "NAMING REPLY RESULT=OK NAME=zzz.i2p VALUE=")
