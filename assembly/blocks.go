@@ -1,6 +1,7 @@
 package assembly
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -30,7 +31,8 @@ var errClusterBlocks = fmt.Errorf("%w: only a cluster's operator can change its 
 
 // blockList holds the blocked visitors of a Site. Its lock is acquired before Site.mu.
 type blockList struct {
-	path string // empty if the Site has no directory
+	path      string        // empty if the Site has no directory
+	confirmed chan struct{} // closed when a Cluster's backend has a leader's blocks
 
 	mu     sync.Mutex
 	blocks admission.Blocks
@@ -210,13 +212,29 @@ func (s *Site) serveVisitors() error {
 	}
 	search := s.orderSearch()
 	s.upkeep.Go(func() {
+		if own, ok := s.path.(*oneleasePath); ok {
+			search.First = own.cluster.awaitLeader(s.upkeep.ctx) // awaitBlocks must not wait for a second search
+		}
 		visitors.Serve(s.upkeep.ctx, search, visitors.Backend{
 			Blocks:    s.storedBlocks,
 			SetBlocks: s.receiveBlocks,
+			Confirmed: s.blocked.confirmed,
 			Busiest:   s.host.Visitors,
 		})
 	})
 	return nil
+}
+
+// blocksTimeout is how long a backend waits for the blocks of a leader that it has heard. Its stored blocks apply after that.
+const blocksTimeout = 3 * time.Second
+
+// awaitBlocks delays a backend's first visitors until it has the blocks that were added while it was down.
+func (s *Site) awaitBlocks(ctx context.Context) {
+	select {
+	case <-s.blocked.confirmed:
+	case <-time.After(blocksTimeout):
+	case <-ctx.Done():
+	}
 }
 
 func (s *Site) receiveBlocks(blocks admission.Blocks) {

@@ -109,7 +109,18 @@ func (c *candidate) start() {
 	})
 }
 
+// awaitLeader returns the address of the first leader that the backend reaches, or "" if ctx is canceled first.
+func (c *candidate) awaitLeader(ctx context.Context) (leader string) {
+	c.client.Await(ctx, func(s ownership.Status) bool {
+		leader = s.Leader
+		return leader != ""
+	})
+	return leader
+}
+
 func (c *candidate) takeOver(o ownership.Ownership) {
+	c.site.awaitBlocks(c.running.ctx)
+
 	owning := &part{}
 	store := ratchet.NewCopyStore(c.withSingleSessions(o))
 	owning.init()

@@ -222,6 +222,8 @@ func ownerToAttachTo(s ownership.Status) string {
 
 // stayAttached attaches to an owner, and again whenever the connection fails, until ctx is canceled.
 func (c *candidate) stayAttached(ctx context.Context, owner string) {
+	c.site.awaitBlocks(ctx)
+
 	address := ""
 	delay := minRedialDelay
 	for ctx.Err() == nil {

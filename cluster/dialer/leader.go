@@ -37,6 +37,7 @@ const (
 type LeaderSearch struct {
 	Dialer    Dialer
 	Balancers []string // must not be empty
+	First     string   // if set, the balancer to try first
 	// Discover, if set, returns more balancers to try. It is called before each attempt, so that a
 	// search finds the balancers that joined the cluster after it began.
 	Discover func() []string
@@ -102,7 +103,7 @@ type cursor struct {
 }
 
 func newCursor(s LeaderSearch) *cursor {
-	return &cursor{LeaderSearch: s, known: s.Balancers, index: rand.IntN(len(s.Balancers)), delay: s.MinDelay}
+	return &cursor{LeaderSearch: s, known: s.Balancers, redirect: s.First, index: rand.IntN(len(s.Balancers)), delay: s.MinDelay}
 }
 
 // next returns the address of the balancer to try next.

@@ -72,6 +72,13 @@ func TestSearchPauses(t *testing.T) {
 	})
 }
 
+func TestSearchBeginsWithFirst(t *testing.T) {
+	s := newCursor(LeaderSearch{Balancers: []string{"a"}, First: "b"})
+	if tried := []string{s.next(), s.next()}; !slices.Equal(tried, []string{"b", "a"}) {
+		t.Errorf("tried %v, want b and then a", tried)
+	}
+}
+
 func TestSearchFollows(t *testing.T) {
 	s := newCursor(LeaderSearch{Balancers: []string{"127.0.0.1:1"}, MinDelay: minPause})
 	if err := s.follow("10.0.0.1:1"); !errors.Is(err, ErrNoLeader) || s.next() != "127.0.0.1:1" {

@@ -36,8 +36,34 @@ const (
 type Backend struct {
 	Blocks    func() admission.Blocks
 	SetBlocks func(admission.Blocks)
+	// Confirmed is closed by Serve once the backend has a leader's blocks.
+	Confirmed chan struct{}
 	Busiest   func(n int) []streaming.Usage
 }
+
+// noDigest is the digest of no list of blocks, so a leader responds to it immediately, with its own list.
+var noDigest = []byte{0}
+
+func (b Backend) isConfirmed() bool {
+	select {
+	case <-b.Confirmed:
+		return true
+	default:
+		return false
+	}
+}
+
+// applyBlocks applies a leader's blocks.
+func (b Backend) applyBlocks(blocks []*visitorpb.Block) {
+	if !bytes.Equal(Digest(blocks), b.digest()) {
+		b.SetBlocks(DecodeBlocks(blocks))
+	}
+	if !b.isConfirmed() {
+		close(b.Confirmed)
+	}
+}
+
+func (b Backend) digest() []byte { return Digest(EncodeBlocks(b.Blocks())) }
 
 // Serve carries out the leader's orders until ctx is canceled.
 func Serve(ctx context.Context, search dialer.LeaderSearch, b Backend) {
@@ -56,7 +82,10 @@ func (b Backend) poll(ctx context.Context, d dialer.Dialer, balancer string) (le
 	client := visitorpb.NewVisitorsClient(conn)
 	report := new(visitorpb.Report)
 	for ; ; led = true {
-		report.BlocksDigest = Digest(EncodeBlocks(b.Blocks()))
+		report.BlocksDigest = noDigest
+		if b.isConfirmed() {
+			report.BlocksDigest = b.digest()
+		}
 		request, cancel := context.WithTimeout(ctx, PollInterval+requestTimeout)
 		order, err := client.Next(request, report)
 		cancel()
@@ -64,7 +93,7 @@ func (b Backend) poll(ctx context.Context, d dialer.Dialer, balancer string) (le
 			return order.GetLeaderAddress(), led
 		}
 		if order.GetReplacesBlocks() {
-			b.SetBlocks(DecodeBlocks(order.GetBlocks()))
+			b.applyBlocks(order.GetBlocks())
 		}
 		report = &visitorpb.Report{Query: order.GetQuery()}
 		if order.GetQuery() == 0 {

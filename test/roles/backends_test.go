@@ -47,12 +47,17 @@ func pageAndEcho(name string) backend.Service {
 // visitors.
 func (w *testCluster) addSharingBackend(name string, weight int, standby bool) {
 	w.AddBackend(name, func(spec *assembly.Spec) {
-		c := spec.Cluster
-		c.SAM, c.Weight, c.Standby = name+":7670", weight, standby
-		c.Listen = func(string) (net.Listener, error) { return w.LAN.Listen(name), nil }
-		spec.Backends[0].Service = pageAndEcho(name)
+		w.share(spec, name)
+		spec.Cluster.Weight, spec.Cluster.Standby = weight, standby
 	})
 	w.awaitReady(name)
+}
+
+// share lets the named backend serve visitors beside the owner.
+func (w *testCluster) share(spec *assembly.Spec, name string) {
+	spec.Cluster.SAM = name + ":7670"
+	spec.Cluster.Listen = func(string) (net.Listener, error) { return w.LAN.Listen(name), nil }
+	spec.Backends[0].Service = pageAndEcho(name)
 }
 
 // visitorPreferring returns a visitor that prefers the backends in the given order when their

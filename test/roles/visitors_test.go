@@ -1,16 +1,23 @@
 package roles
 
 import (
+	"context"
+	"net"
+	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/cluster/dialer"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/cluster/visitorpb"
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/internal/retry"
 	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
@@ -79,4 +86,59 @@ func TestBlockHoldsInTheCluster(t *testing.T) {
 		time.Sleep(time.Until(blockedAt.Add(5 * time.Minute)))
 		w.expectPage(abuser, "w2", time.Minute)
 	})
+}
+
+// TestReturningBackendWaitsForBlocks checks that a backend that has missed a block takes no visitor before it has
+// that block, and that it serves with its stored blocks if the leader's do not arrive.
+func TestReturningBackendWaitsForBlocks(t *testing.T) {
+	for name, tt := range map[string]struct {
+		isAlone    bool
+		delay      time.Duration // of the connection that brings the blocks
+		wantsBlock bool
+	}{
+		"beside the owner":   {false, 2400 * time.Millisecond, true},
+		"as the owner":       {true, 2400 * time.Millisecond, true},
+		"without the blocks": {true, time.Hour, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, 3, 1, 0, func(t *testing.T, w *testCluster) {
+				var returned atomic.Pointer[assembly.Site]
+				w.addSharingBackend("w1", 1, false)
+				w.AddBackend("w2", func(spec *assembly.Spec) {
+					w.share(spec, "w2")
+					w.delayLaterDials(spec.Cluster, &returned, tt.delay)
+				})
+				w.awaitReady("w2")
+
+				w.Kill("w2")
+				abuser := i2p.Hash{1}
+				conn := ct.Must(w.Operate(t.Context()))
+				ct.Must(conn.Visitors().Survey(t.Context(), &visitorpb.SurveyRequest{Change: &visitorpb.Change{Visitor: abuser[:]}}))
+				conn.Close()
+				if tt.isAlone {
+					w.Kill("w1")
+					time.Sleep(time.Minute) // the leader no longer waits for that owner
+				}
+
+				w.Revive("w2")
+				returned.Store(w.Backends["w2"])
+				ct.Await(t, "w2 to take visitors", func() bool { return w.Backends["w2"].OwnRouters().Detached == nil })
+				if _, hasBlock := w.Backends["w2"].Blocked()[abuser]; hasBlock != tt.wantsBlock {
+					t.Errorf("w2 takes visitors, and has the block: %v, want %v", hasBlock, tt.wantsBlock)
+				}
+			})
+		})
+	}
+}
+
+// delayLaterDials delays the new connections to balancers once the backend has heard a leader.
+func (w *testCluster) delayLaterDials(c *assembly.Cluster, backend *atomic.Pointer[assembly.Site], delay time.Duration) {
+	dial := c.Dial
+	c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
+		site := backend.Load()
+		if site != nil && site.OwnRouters().Owner != "" && slices.Contains(c.Balancers, address) {
+			retry.Sleep(ctx, delay)
+		}
+		return dial(ctx, address)
+	}
 }
