@@ -8,10 +8,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestImports checks that programs link only the parts that they need.
 func TestImports(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, test := range []struct {
 		name     string
 		packages []string
@@ -78,6 +81,7 @@ func TestFacade(t *testing.T) {
 
 // TestOneIssuer checks that the program calls ledger.Issue in exactly one place.
 func TestOneIssuer(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const files = `{{if and .Module .Module.Main}}{{range .GoFiles}}{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
 	out, err := exec.Command("go", "list", "-buildvcs=false", "-deps", "-f", files, "./cmd/onelease").Output()
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -34,6 +35,7 @@ func TestLinkedServiceHasAStateDirectory(t *testing.T) {
 }
 
 func TestLinkedServiceGetsNoVanishedDirectory(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	network := embedded.Start(embedded.Config{Members: 1})
 	defer network.Close()
 	dir := t.TempDir()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/pluginpb"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // startDoomedProbe runs a probe with a command that the kernel kills when this process exits, as a host does.
@@ -27,6 +28,7 @@ func startDoomedProbe(t *testing.T, cmd *exec.Cmd) (*fakeHost, *pluginpb.Open) {
 
 // TestPluginAwaitsItsKill checks that a service does not begin to save while a kill may be on its way.
 func TestPluginAwaitsItsKill(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	h, port := startDoomedProbe(t, exec.Command("/bin/sh", "-c", `exec "$0"`, os.Args[0]))
 	idle := h.stream(port)

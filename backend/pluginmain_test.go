@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -265,6 +266,7 @@ func TestPluginDrains(t *testing.T) {
 }
 
 func TestPluginIsCutOffAtDrainsLimit(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for settings, code := range map[string]codes.Code{"": codes.OK, "greeting = 'stubborn'": codes.DeadlineExceeded} {
 		testkit.GrowLimit(t, 500*time.Millisecond, func(limit time.Duration) error {
@@ -285,6 +287,7 @@ func TestPluginIsCutOffAtDrainsLimit(t *testing.T) {
 }
 
 func TestPluginEnds(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for command, want := range map[string]struct {
 		code int

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/internal/memconn"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -319,6 +320,7 @@ func tcpCluster(t testing.TB, n int, preset Preset) []*Store {
 // failover time, because elections are slow on a busy machine. It uses the WAN preset, because with
 // LAN a busy machine sometimes holds an election without losing the leader.
 func TestLeaderLostOverTCP(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	stores := tcpCluster(t, 3, WAN())
 	apply(t, stores[0], ledgertest.Record(1, ""))
 	ctx, cancel := context.WithTimeout(t.Context(), testkit.HangLimit)

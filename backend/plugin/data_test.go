@@ -127,6 +127,7 @@ func TestRefusedReleaseLeavesTheData(t *testing.T) {
 
 // TestFailedCopyAdvisesNoOlderData uses a path that is too long, since root could copy an unreadable folder.
 func TestFailedCopyAdvisesNoOlderData(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	n := startNotebook(t, "bbolt")
 	testkit.Check(t, n.beginRelease("v2")())
@@ -206,6 +207,7 @@ func TestStopDuringRelease(t *testing.T) {
 
 // TestCommittedReleaseStays checks that neither crashes nor a restart bring the old version back, or remove the copy.
 func TestCommittedReleaseStays(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	n := startNotebook(t, "bbolt")
 	testkit.Check(t, n.beginRelease("v2")())

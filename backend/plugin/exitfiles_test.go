@@ -95,6 +95,7 @@ func TestFirstReleaseKeepsWhatIsSavedAtTheStop(t *testing.T) {
 }
 
 func TestSuccessorAwaitsWhatIsSavedAtTheStop(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	c := Config{Path: install(t, "saver-silent").path, Dir: t.TempDir()}
 	removed := startWeb(t, c)

@@ -143,6 +143,7 @@ func (p *installed) putConverting(kind string) {
 }
 
 func TestRefusedReleaseLeavesNamedFiles(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	p, db := install(t, "web-1"), testkit.TempFile(t, "db", "precious", 0o600)
 	c := Config{Path: p.path, Dir: t.TempDir(), Env: []string{"DATABASE=" + db}}
@@ -167,6 +168,7 @@ func TestRefusedReleaseLeavesNamedFiles(t *testing.T) {
 
 // TestRefusalLeavesAFileToItsOtherUser has a second plugin that keeps the named file open, and later stops.
 func TestRefusalLeavesAFileToItsOtherUser(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	p, db := install(t, "web-1"), testkit.TempFile(t, "db", "", 0o600)
 	env := []string{"DATABASE=" + db}
@@ -189,6 +191,7 @@ func TestRefusalLeavesAFileToItsOtherUser(t *testing.T) {
 }
 
 func TestVersionsNeverShareANamedFile(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for name, unmanaged := range map[string]bool{"not yet written": false, "next version unmanaged": true} {
 		t.Run(name, func(t *testing.T) {

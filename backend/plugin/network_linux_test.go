@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/logtest"
 )
@@ -59,6 +60,7 @@ func TestNetworkNeedsConsent(t *testing.T) {
 }
 
 func TestFailureNamesAllowNetwork(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	c := Config{Name: "site", Path: smallProgram(t, "client-lazy"), Env: listenAsTarget(t, "tcp"), StartLimit: testkit.HangLimit}
 	r := start(t, c, fast)

@@ -120,6 +120,7 @@ func (r *rig) reloadUnderTraffic() error {
 }
 
 func TestBadReleaseGetsNoVisitor(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for _, kind := range []string{"web", "foreign", "locksfirst"} {
 		t.Run(kind, func(t *testing.T) {
@@ -138,6 +139,7 @@ func TestBadReleaseGetsNoVisitor(t *testing.T) {
 }
 
 func TestPluginHealthFollowsResponses(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for _, kind := range []string{"web", "foreign"} {
 		t.Run(kind, func(t *testing.T) {
@@ -207,6 +209,7 @@ func TestReleaseMovesToPort0(t *testing.T) {
 }
 
 func TestConfirmedVersionSurvivesRestarts(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	p := install(t, "web-1")
 	c := Config{Path: p.path, Dir: t.TempDir(), MustStart: true}
@@ -226,6 +229,7 @@ func TestConfirmedVersionSurvivesRestarts(t *testing.T) {
 }
 
 func TestStartKeepsAVersionThatIsNoWorse(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	p := install(t, "web-1")
 	c := Config{Path: p.path, Dir: t.TempDir()}
@@ -253,6 +257,7 @@ func TestStoredSettingsReadmitNobody(t *testing.T) {
 }
 
 func TestRollback(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	p := install(t, "web-1")
 	c := Config{Name: "site", Path: p.path, Dir: t.TempDir(), Probation: 100 * time.Millisecond}

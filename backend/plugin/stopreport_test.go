@@ -72,6 +72,7 @@ func TestAbandonedHandlersOfOlderPlugins(t *testing.T) {
 }
 
 func TestSaveWithTheCanceledContextWarns(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for _, hasData := range []bool{false, true} {
 		dir := plugindata.Dir(t.TempDir())

@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/internal/textcodec"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/prototest"
 )
@@ -89,6 +90,7 @@ func (c *careless) Serve(ctx context.Context, node backend.Node) error {
 }
 
 func TestBadTextsOfAService(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	forEachBadText(t, "careless", func(t *testing.T, text string, c Config) {
 		checkDescription(t, text, c)
 
@@ -164,6 +166,7 @@ func (p uncheckedPlugin) GRPCServer(_ *goplugin.GRPCBroker, s *grpc.Server) erro
 }
 
 func TestBadTextsOfAnUncheckedPlugin(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	forEachBadText(t, "unchecked", func(t *testing.T, text string, c Config) {
 		checkDescription(t, text, c)
 

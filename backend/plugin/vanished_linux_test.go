@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -48,6 +49,7 @@ func startWithoutData(t *testing.T, c Config) (r *rig, reason string) {
 }
 
 func TestVanishedDataStartsNoPlugin(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for name, place := range dataPlaces {
 		t.Run(name, func(t *testing.T) {
@@ -79,6 +81,7 @@ func TestVanishedDataStartsNoPlugin(t *testing.T) {
 }
 
 func TestPluginMayDeleteItsFiles(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for name, place := range dataPlaces {
 		t.Run(name, func(t *testing.T) {
@@ -121,6 +124,7 @@ func TestRecordFollowsARunningPlugin(t *testing.T) {
 }
 
 func TestStartsThatNeedNoVanishedData(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for name, change := range map[string]func(*Config){
 		"unmanaged-data": func(c *Config) { c.UnmanagedData = true },

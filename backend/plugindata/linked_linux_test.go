@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/onelease/onelease/internal/dircopy"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	_ "github.com/onelease/onelease/test/testkit/seeded"
 )
@@ -86,6 +87,7 @@ func distinctValues(view map[string]string) []string {
 }
 
 func TestArchiveHasEachLinkedFolderOnce(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	rapid.Check(t, func(r *rapid.T) {
 		tree := drawLinkTree(t, r)
 		want := tree.view(tree.Data())
@@ -108,6 +110,7 @@ func TestArchiveHasEachLinkedFolderOnce(t *testing.T) {
 }
 
 func TestRefusedReleaseRestoresEachLinkedFolder(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	rapid.Check(t, func(r *rapid.T) {
 		tree := drawLinkTree(t, r)
 		want := tree.view(tree.Data())

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/dircopy"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -168,6 +169,7 @@ func TestRestoreInAnyLayout(t *testing.T) {
 
 // TestRestoreWithoutRoomForDisplacedFiles has the data on a larger disk than its copy.
 func TestRestoreWithoutRoomForDisplacedFiles(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	d := Dir(t.TempDir())
 	mount(t, string(d), 70)
 	mount(t, d.Data(), 200)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/internal/syncs"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -47,6 +48,7 @@ func TestReturnToAnArchive(t *testing.T) {
 }
 
 func TestBadArchiveChangesNothing(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	d, archive := withArchive(t)
 	for i := 0; i < len(archive); i += 7 {
 		flipped := bytes.Clone(archive)

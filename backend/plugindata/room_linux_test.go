@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/logtest"
 )
@@ -86,6 +87,7 @@ func TestCopiesGiveWayForInodes(t *testing.T) {
 }
 
 func TestOnlyCopiesThatFillTheDiskGiveWay(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	// Each resource is taken in units of the smallest copy that can help.
 	resources := map[string]struct {
 		take   func(t *testing.T, d Dir, name string, units int)

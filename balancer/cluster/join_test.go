@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // sendJoin redeems a token at the leader, with a request modified by change.
@@ -63,6 +64,7 @@ func (r *rig) otherRequest() []byte {
 // TestTokenIsForOne checks that a token works only once, under any leader, and that an invalid
 // request does not consume it.
 func TestTokenIsForOne(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
@@ -190,6 +192,7 @@ func TestTokenOfAnotherCluster(t *testing.T) {
 
 // TestJoinInAnElection checks that a node that joins during an election waits for the new leader.
 func TestJoinInAnElection(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)

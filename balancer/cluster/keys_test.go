@@ -115,6 +115,7 @@ func TestLocked(t *testing.T) {
 
 // TestLockedLeaderStays checks that two locked nodes do not transfer leadership back and forth.
 func TestLockedLeaderStays(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := newRig(t)
 	r.secret = nil
@@ -213,6 +214,7 @@ func encodingsOf(secret []byte) []string {
 // TestSecretsStaySecret checks that no key or token appears in logs, errors, or the replies of
 // Members and GetStatus, while a cluster is formed, unlocked, and changes its leader.
 func TestSecretsStaySecret(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	var log bufferLog
 	r := newRig(t)
@@ -305,6 +307,7 @@ func (r *rig) awaitDelegation(c *delegate.Client) string {
 // TestDelegateOverLeaders checks that a backend gets a delegation, and another from the next
 // leader, even if it asks during the election.
 func TestDelegateOverLeaders(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)

@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -117,6 +118,7 @@ func TestOnlyAnOldLeaderFailsItsFollower(t *testing.T) {
 
 // TestAbsentMemberHoldsNoVersionBack restarts two of three balancers, which then do not know what the third reads.
 func TestAbsentMemberHoldsNoVersionBack(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)

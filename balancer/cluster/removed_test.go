@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // remove removes a node from the cluster.
@@ -74,6 +75,7 @@ func TestRemovedBalancer(t *testing.T) {
 
 // TestRemovedLeader checks that a leader that removes itself is refused by the others.
 func TestRemovedLeader(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)
@@ -99,6 +101,7 @@ func TestRemovedLeader(t *testing.T) {
 // TestRemovedFrontend checks that a removed frontend is disconnected and refused, even by later
 // leaders, until it joins again.
 func TestRemovedFrontend(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	r := newRig(t)
 	r.form(3)

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/tunnel"
+	"github.com/onelease/onelease/test/switches"
 )
 
 const (
@@ -72,6 +73,7 @@ func withdrawnBy(t *testing.T, seed byte, routers int, event func(*world)) (n in
 // TestFailedTunnelsCoverLosses fails the tunnel of lane 0. The machine with that lane has two leases in a cluster of three, and
 // three in a cluster of two.
 func TestFailedTunnelsCoverLosses(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const seeds = 40
 	fail := func(w *world) { w.failTunnels(0) }
 

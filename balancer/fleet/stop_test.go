@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func (w *world) beginStop(routers ...int) {
@@ -35,6 +36,7 @@ func (w *world) setExited(i int, exited bool) {
 // TestQuickRestartsDoNotShow restarts a router every few minutes, for an hour. The LeaseSets must be those of an
 // undisturbed site, except that a restart just before a slot may cost that slot.
 func TestQuickRestartsDoNotShow(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const duration = time.Hour
 	for seed := range byte(3) {
 		want := runWorld(t, seed, 3, func(*world) { time.Sleep(duration) })

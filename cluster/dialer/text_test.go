@@ -20,6 +20,7 @@ import (
 	_ "github.com/onelease/onelease/cluster/reloadpb"
 	_ "github.com/onelease/onelease/cluster/visitorpb"
 	"github.com/onelease/onelease/internal/memconn"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/prototest"
 )
@@ -42,6 +43,7 @@ func rpcMessages() (all []protoreflect.MessageDescriptor) {
 
 // TestNoStringClosesAStream sends each string of each message in both directions, over one stream.
 func TestNoStringClosesAStream(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	replies := make(chan proto.Message, 1)
 	server := grpc.NewServer(append(dialer.ServerOptions(), grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		for {

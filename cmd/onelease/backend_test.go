@@ -150,6 +150,7 @@ settings = { port = 7 }
 
 // TestBackendBadInput checks that errors name the mistake and suggest a fix.
 func TestBackendBadInput(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	s := newSite(t)
 	s.join("backend", "worker")

@@ -6,12 +6,14 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/cleanertest"
 )
 
 // TestCommandsOutlastCleaners runs simnet, and a router whose --dir is in the temporary directory.
 func TestCommandsOutlastCleaners(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	tmp := testkit.SocketDir(t)
 	network := filepath.Join(t.TempDir(), "network.toml")

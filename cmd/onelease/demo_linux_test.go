@@ -103,6 +103,7 @@ func TestDemo(t *testing.T) {
 }
 
 func TestDemoCleansUpAfterASignal(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for _, signal := range []os.Signal{os.Interrupt, syscall.SIGTERM} {
 		cmd, temp := demoProgram(t)

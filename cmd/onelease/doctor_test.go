@@ -16,11 +16,13 @@ import (
 	"github.com/onelease/onelease/machine/samprocess"
 	"github.com/onelease/onelease/operator/doctor"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestDoctor checks a correct setup over TCP, and then one with mistakes.
 func TestDoctor(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()
@@ -196,6 +198,7 @@ func wantDoctor(t *testing.T, network *embedded.Network, hash i2p.Hash, checks [
 
 // TestDoctorMissesBalancer checks that doctor reports a dead balancer.
 func TestDoctorMissesBalancer(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	s := newSite(t)
 	s.addrs["b2"] = testkit.ReserveAddr(t)

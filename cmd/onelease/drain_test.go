@@ -64,6 +64,7 @@ func TestDrainedOfSites(t *testing.T) {
 // TestDrainWaitsForNoHungProcess checks that drain --wait times out if the process stops
 // responding.
 func TestDrainWaitsForNoHungProcess(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	socket := filepath.Join(testkit.SocketDir(t), "c")
 	ln, err := net.Listen("unix", socket)

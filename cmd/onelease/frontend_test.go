@@ -93,6 +93,7 @@ func attach(t *testing.T, addr string) {
 
 // TestFrontendWithoutRouter checks a frontend whose router is down.
 func TestFrontendWithoutRouter(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	s := newSite(t)
 	s.join("frontend", "router-1")

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -59,6 +60,7 @@ func TestLargeFilesAreRefusedAsStated(t *testing.T) {
 }
 
 func TestImportPrintsOnlyWhatUpAccepts(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	dir := t.TempDir()
 	testkit.WriteFile(t, filepath.Join(dir, "site.dat"), testkit.Must(i2p.GenerateKeys()).Bytes(), 0o600)

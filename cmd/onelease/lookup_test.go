@@ -49,6 +49,7 @@ func lookUp(t *testing.T, args ...string) (v lookupView) {
 // TestLookup queries an i2pd router, which does not report options, a Java router, which does, and
 // an unreachable router. It checks that the Destination is found by each form of its name.
 func TestLookup(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	i2pd, network := routerOn(t, simnet.I2PD258)
 	java, _ := routerOn(t, simnet.JavaI2P)

@@ -67,6 +67,7 @@ func addToCatalog(t *testing.T, plugins string, e catalog.Entry, program string)
 }
 
 func TestReplacementFitsItsPlace(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	switches.SkipUnlessConfines(t)
 	t.Parallel()
 	plugins := goldenfiles.Unpack(t, goldenCatalog)

@@ -72,6 +72,7 @@ func startSAM(t *testing.T, args ...string) (*process, samView) {
 // TestDemoSAM checks that the demo's bridge has a datagram port, connects to a site by name, and
 // exits silently on SIGINT.
 func TestDemoSAM(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	p, view := startSAM(t, "demo", "--sam", "127.0.0.1:0", "--json", "--routers", "2")
 	if len(view.SAM) != 1 || !strings.HasPrefix(view.UDP, "127.0.0.1:") || !strings.HasSuffix(view.Names["zzz.i2p"], ".b32.i2p") {

@@ -7,12 +7,14 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p/i2cp"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestSimnetFates checks that the simnet subcommands kill, freeze and restart one router without
 // affecting the other.
 func TestSimnetFates(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	a, b := testkit.ReserveAddr(t), testkit.ReserveAddr(t)
 	start(t, "simnet", "--i2cp", a, "--i2cp", b)

@@ -17,6 +17,7 @@ import (
 // TestSettingsExitCode checks that invalid or missing service settings and missing plugins exit
 // with the usage code, which keeps a service manager from restarting the process.
 func TestSettingsExitCode(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	network := embedded.Start(embedded.Config{Members: 1, Profile: simnet.I2PD245})
 	defer network.Close()

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/i2p/datagram"
 	"github.com/onelease/onelease/i2p/streaming/download"
 	"github.com/onelease/onelease/i2p/streaming/streamrecord"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -386,6 +387,7 @@ func TestOutdatedCheckpointIsRefused(t *testing.T) {
 
 // TestSlowServicesDelayOnlyTheirDownloads loses a backend with 24 downloads from a slow service, and one of a file.
 func TestSlowServicesDelayOnlyTheirDownloads(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	small := testFile[:1_200_000]
 	for name, test := range map[string]struct {
 		delay  time.Duration

@@ -17,6 +17,7 @@ import (
 
 	"github.com/onelease/onelease/internal/confine"
 	"github.com/onelease/onelease/internal/unixsock"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -55,6 +56,7 @@ func client(kind, socket, path string) *exec.Cmd {
 }
 
 func TestConfinedProgramLacksTheCookie(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Run("this kernel", checkCookie)
 	confine.WithoutPeerPidfd(t)
 	t.Run("before Linux 6.5", checkCookie)

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/cluster/dialer"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/raftstate"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -42,6 +43,7 @@ func refuseCertificate(protocols ...string) func(net.Conn) {
 }
 
 func TestPortScanDoesNotStopAFounder(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	m := startMachine(t, founderConfig(t))
 	if !m.isProvisional() {
 		t.Fatal("the new cluster is not provisional")
@@ -76,6 +78,7 @@ func TestOnlyANewDirectoryWithKeysIsChecked(t *testing.T) {
 }
 
 func TestInterruptedFoundingIsCheckedAgain(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	cfg := founderConfig(t)
 	testkit.Check(t, startMachine(t, cfg).Close())
 

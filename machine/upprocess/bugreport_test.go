@@ -12,11 +12,13 @@ import (
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/embedded"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
 // TestReportHasRoundTrips checks a machine without a cluster. test/faults has a cluster.
 func TestReportHasRoundTrips(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	profile := simnet.I2PD258
 	profile.Ratchet.NewInterval = 0 // or the routers would drop most of the simultaneous visitors
 	network := embedded.Start(embedded.Config{Profile: profile})

@@ -25,6 +25,7 @@ import (
 	"github.com/onelease/onelease/machine/revision"
 	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/goldenfiles"
 )
@@ -291,6 +292,7 @@ func peakHeap(f func()) (peak uint64) {
 }
 
 func TestMemoryDoesNotGrowWithTheData(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const size = 128 << 20
 	d, secret, dir := newTestDraft(t, "notes"), testSecret(t), t.TempDir()
 	file := testkit.Must(os.Create(dir + "/backup"))

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/plugins/proxy"
 	"github.com/onelease/onelease/plugins/site"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -149,6 +150,7 @@ func TestNamesInHeaders(t *testing.T) {
 }
 
 func TestExposedCertificate(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	report := withService(t, func(t *testing.T, cfg *Config) {
 		server := httptest.NewUnstartedServer(nil)

@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/raftstate"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/released/releases"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/goldenfiles"
 )
@@ -116,6 +117,7 @@ func runHandovers(t *testing.T, cases []handoverCase, test func(*machine, handov
 }
 
 func TestUndoKeepsProtections(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	onlyAlice := storing(privacy.Change{Auth: blind.PSK, Initial: []privacy.Client{alice}}, nil)
 	runHandovers(t, []handoverCase{
 		{"the same protections", aliceOptions + "accesslist = " + friend + "\n", onlyAlice, ""},

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -45,6 +46,7 @@ func (w *world) openToPeer(options string) (control, out, in *client) {
 }
 
 func TestExitAfterWriting(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	own := "STYLE=STREAM ID=site DESTINATION=" + testkit.Keys(t).Base64()
 	for _, test := range []struct {
 		name        string

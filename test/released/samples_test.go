@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/test/programs"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -98,6 +99,7 @@ type sample struct {
 // TestSamplesCompile type-checks the code in the page on the Go API, and in the comments of the supported packages
 // and of those in sampleVariables. The samples of other packages are sketches.
 func TestSamplesCompile(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	paths := slices.Clone(otherImports)
 	samples := pageSamples("docs/go-api.md")
