@@ -11,7 +11,7 @@ import (
 // A planner decides which LeaseSets exist and what they list, and has the issuer sign them. fleet.go has the
 // one for Onelease routers, and stock.go the one for stock routers.
 //
-// Both exist at once, since in a cluster the first frontend or backend to attach selects one. Both learn of
+// Both always exist, since in a cluster the first frontend or backend to attach selects one. Both learn of
 // the Balancer's events, and only the active one does work.
 type planner interface {
 	// TakeOver begins a leadership, and returns the number of frontends that it restores from state. StepDown ends

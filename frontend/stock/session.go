@@ -179,7 +179,7 @@ func (r *Router) installLeaseSet(l *leaseSet, listsRouter bool) error {
 // through a router whose LeaseSet is newer than the visitor's.
 const neverNewer = 1
 
-// An avoidance tells backends to begin no sessions through the router while it is draining or a
+// An avoidance keeps backends from beginning sessions through the router while it is draining or a
 // spare. A spare is a member that publishes the leases of other routers only, so replies to its
 // sessions would reach a router that cannot decrypt them.
 type avoidance struct {

@@ -4,7 +4,7 @@ import "time"
 
 // This file ends a stream whose peer has closed its side and has acked all data, but does not ack our CLOSE.
 // That is i2pd's usual way: it deletes a stream once its own CLOSE is acked. Other peers may still wait for the
-// EOF, and nothing in a short stream tells them apart.
+// EOF, and nothing in a short stream distinguishes them.
 
 const (
 	// maxCloseRepeats is how often that CLOSE is retransmitted.

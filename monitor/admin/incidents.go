@@ -245,7 +245,7 @@ func (f finding) incidentText() string {
 	return capitalize(f.describe(nil))
 }
 
-// isUnknown reports whether the node cannot tell if a fault has ended: it has no leader.
+// isUnknown reports whether the node has no leader, and so cannot determine whether a fault persists.
 func (j *judgement) isUnknown(key findingKey) bool {
 	isMachineUnknown := slices.ContainsFunc(j.cluster.Machines, func(m Machine) bool { return m.Name == key.subject && m.Unknown })
 	switch key.kind {
