@@ -91,12 +91,9 @@ func (s service) hasSavedPaths() bool {
 	return len(s.set.SavedPaths(s.process.secrets, s.process.isForOtherUser())) > 0
 }
 
+// getsManagedData includes a cluster's plugins without files, since asking for the state directory also ties a site to its machine.
 func (s service) getsManagedData() bool {
-	if !s.isManaged() {
-		return false
-	}
-	tiesSite := s.process.inCluster && s.data().HasFiles()
-	return tiesSite || s.hasSavedPaths()
+	return s.isManaged() && (s.process.inCluster || s.hasSavedPaths())
 }
 
 func (s service) pausesWithoutFiles() bool {
