@@ -46,6 +46,6 @@ func CheckUnsavable(paths []string) error {
 	if len(paths) == 0 {
 		return nil
 	}
-	return fmt.Errorf("a confined plugin cannot save %s beside Onelease's secrets: move that to a directory of its own; "+
+	return fmt.Errorf("a confined plugin cannot save %s beside Onelease's secrets: stop the plugin, and move that to a directory of its own; "+
 		"or, if the plugin only reads it, run chmod a-w on it; or, to let the plugin read the site's keys, %s", strings.Join(paths, ", "), unconfine)
 }
