@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/onelease/onelease/internal/atomicfile"
@@ -58,6 +59,8 @@ type Stop struct {
 	// interruption is the record for the case that this process does not get to call End.
 	interruption string
 	hasData      func() bool
+	// isKilled means that InterruptStops has recorded the cause of any failure that follows.
+	isKilled atomic.Bool
 
 	// state.mu guards these.
 	isSlow        bool
@@ -145,6 +148,7 @@ func (d Dir) InterruptStops() {
 
 	for _, s := range pending {
 		s.markSlow()
+		s.isKilled.Store(true)
 	}
 	d.killProcesses()
 }
@@ -158,10 +162,11 @@ func (s *Stop) End(result error) (err error) {
 	s.state.writeMu.Lock()
 	defer s.state.writeMu.Unlock()
 
-	if result != nil {
-		err = s.recordFailure(result)
-	} else {
+	switch {
+	case result == nil:
 		err = s.withdrawProvisional()
+	case !s.isKilled.Load():
+		err = s.recordFailure(result)
 	}
 
 	s.state.mu.Lock()

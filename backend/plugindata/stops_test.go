@@ -90,12 +90,18 @@ func TestRemovalEndsTheWarningDuringAStop(t *testing.T) {
 	})
 }
 
-func TestInterruptedStopWithoutData(t *testing.T) {
-	d := Dir(t.TempDir())
-	d.ReserveStopRecord()
-	defer d.BeginPluginStop(time.Hour, "", func() bool { return false }).End(nil)
-	d.InterruptStops()
-	wantUncleanStop(t, afterRestart(t, d), "after a kill", "")
+// TestInterruptedStop also covers a process that notices the death of the killed plugin before it exits.
+func TestInterruptedStop(t *testing.T) {
+	for hasData, want := range map[bool]string{false: "", true: "Onelease exited before the service had stopped"} {
+		d := Dir(t.TempDir())
+		d.ReserveStopRecord()
+		stop := d.BeginPluginStop(time.Hour, "", func() bool { return hasData })
+		d.InterruptStops()
+		wantUncleanStop(t, afterRestart(t, d), "after the interruption", want)
+
+		testkit.Check(t, stop.End(errors.New("signal: killed")))
+		wantUncleanStop(t, afterRestart(t, d), "after the plugin's death", want)
+	}
 }
 
 func TestRecordWithoutATimeExpiresWithItsFile(t *testing.T) {
