@@ -134,7 +134,7 @@ func (s gracefulStop) watchSilence(timeout, notBefore time.Duration) {
 		silence := silenceOf(streams, s.now())
 		for _, st := range streams {
 			if silence >= vanishedTimeout {
-				st.abort(ErrTimeout) // the peer has lost this response, whatever the stop does
+				st.abortAsOrphan(ErrTimeout) // the peer has lost this response, whatever the stop does
 			} else if silence >= timeout && s.now() >= notBefore {
 				st.cut(ErrTimeout)
 			}
@@ -184,7 +184,13 @@ func (st *Stream) cut(err error) {
 	st.abortAsOrphanLocked(err)
 }
 
-// abortAsOrphanLocked resets the stream, and keeps its record until its peer has been probed.
+// abortAsOrphan resets the stream, and keeps its record until its peer has been probed.
+func (st *Stream) abortAsOrphan(err error) {
+	st.mu.Lock()
+	defer st.unlock(nil)
+	st.abortAsOrphanLocked(err)
+}
+
 func (st *Stream) abortAsOrphanLocked(err error) {
 	wasEstablished := st.state == open && st.gotReply
 	st.abortLocked(err)

@@ -1,6 +1,7 @@
 package streaming
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -61,6 +62,27 @@ func TestStopOutlastsPause(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestReturningPeerLearnsOfTheStop has a visitor that only reads, and has missed the reset.
+func TestReturningPeerLearnsOfTheStop(t *testing.T) {
+	bubble(t, Config{}, func(t *testing.T, w *wire, a, b *end) {
+		visitor, served := connect(t, a, b)
+		time.Sleep(time.Second)
+		w.set(func() { w.cut = true })
+		served.Write([]byte("page"))
+		b.GracefulStop().SetLimit(5 * time.Minute)
+		time.Sleep(vanishedTimeout + 2*time.Second)
+		w.set(func() { w.cut = false })
+
+		visitor.SetReadDeadline(time.Now().Add(10 * time.Second))
+		if _, _, err := sink(visitor); !errors.Is(err, ErrReset) {
+			t.Errorf("read after the outage = %v, want ErrReset", err)
+		}
+		if cuts := b.GracefulStop().Cuts(); cuts.Total() != 0 {
+			t.Errorf("cuts = %+v, want none for a vanished peer", cuts)
+		}
+	})
 }
 
 func TestStopWaitsForPausedReader(t *testing.T) {
