@@ -20,6 +20,7 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/admission"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/internal/syncs"
 )
 
 const (
@@ -44,21 +45,12 @@ type Backend struct {
 // noDigest is the digest of no list of blocks, so a leader responds to it immediately, with its own list.
 var noDigest = []byte{0}
 
-func (b Backend) isConfirmed() bool {
-	select {
-	case <-b.Confirmed:
-		return true
-	default:
-		return false
-	}
-}
-
 // applyBlocks applies a leader's blocks.
 func (b Backend) applyBlocks(blocks []*visitorpb.Block) {
 	if !bytes.Equal(Digest(blocks), b.digest()) {
 		b.SetBlocks(DecodeBlocks(blocks))
 	}
-	if !b.isConfirmed() {
+	if !syncs.IsClosed(b.Confirmed) {
 		close(b.Confirmed)
 	}
 }
@@ -83,7 +75,7 @@ func (b Backend) poll(ctx context.Context, d dialer.Dialer, balancer string) (le
 	report := new(visitorpb.Report)
 	for ; ; led = true {
 		report.BlocksDigest = noDigest
-		if b.isConfirmed() {
+		if syncs.IsClosed(b.Confirmed) {
 			report.BlocksDigest = b.digest()
 		}
 		request, cancel := context.WithTimeout(ctx, PollInterval+requestTimeout)
