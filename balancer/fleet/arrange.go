@@ -72,9 +72,13 @@ func (f *Fleet) offerLocked(r *router, now time.Time) {
 // Drain checks that a router can be drained or returned to service, calls commit, and applies the
 // result. A drained router gets no new leases, but keeps those that it has until they expire. commit
 // must change what Config.Drained returns. Calls must not overlap.
+//
+// A drained router can be returned to service even if it has not attached to this Fleet.
 func (f *Fleet) Drain(name string, on bool, commit func() error) error {
-	if err := CheckDrain(f.Status(), name, on); err != nil {
-		return err
+	if on || !f.config.Drained(name) {
+		if err := CheckDrain(f.Status(), name, on); err != nil {
+			return err
+		}
 	}
 	if err := commit(); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/onelease/onelease/balancer/cluster"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/test/testkit"
 	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
 
@@ -37,6 +38,66 @@ func TestDrainWaitsForANewOwner(t *testing.T) {
 			t.Errorf("the refusal of the last router took %v, want at most 2s", took)
 		}
 	})
+}
+
+// TestDrainWaitsAfterAnElection checks that the drain of a machine includes its router, although that has not yet
+// reached the new leader. A name that the cluster does not know is still refused without a wait.
+func TestDrainWaitsAfterAnElection(t *testing.T) {
+	runCluster(t, 3, 1, 3, func(t *testing.T, w *testCluster) {
+		w.addFrontend("w2.router")
+		time.Sleep(time.Minute)
+
+		w.LAN.Hang("w2.router")
+		w.Kill("w1") // the owner would report the router
+		w.replaceLeader()
+		time.Sleep(3 * time.Second) // the other nodes reach it
+
+		start := time.Now()
+		w.expectRefusal(ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "typo"}), "unknown frontend")
+		if took := time.Since(start); took > 2*time.Second {
+			t.Errorf("the refusal of an unknown router took %v, want at most 2s", took)
+		}
+
+		time.AfterFunc(2*time.Second, w.LAN.Heal)
+		testkit.Check(t, w.drainMachine("w2", true))
+		time.Sleep(time.Minute)
+		if !w.Router("w2.router").GetDraining() {
+			t.Error("the machine is drained, but its router is not")
+		}
+	})
+}
+
+// TestUndrainOfAnAbsentRouter checks that a machine that is returned to service during its reboot comes back with its router.
+func TestUndrainOfAnAbsentRouter(t *testing.T) {
+	runCluster(t, 3, 1, 2, func(t *testing.T, w *testCluster) {
+		w.addFrontend("w2.router")
+		time.Sleep(time.Minute)
+		testkit.Check(t, w.drainMachine("w2", true))
+
+		for _, name := range []string{"w2.router", "w2", "w1"} {
+			w.Kill(name)
+		}
+		w.replaceLeader()
+		w.Revive("w1")
+		time.Sleep(time.Minute)
+		testkit.Check(t, w.drainMachine("w2", false))
+
+		w.Revive("w2")
+		w.Revive("w2.router")
+		time.Sleep(time.Minute)
+		if router := w.Router("w2.router"); router.GetDraining() || !router.GetServing() {
+			t.Errorf("the router's status is %v, want it in service", router)
+		}
+	})
+}
+
+// replaceLeader kills the leader, and returns as soon as another balancer leads.
+func (w *testCluster) replaceLeader() {
+	old := w.Leader()
+	w.Kill(old.Name())
+	for w.Leader() == nil || w.Leader() == old {
+		time.Sleep(10 * time.Millisecond)
+	}
 }
 
 func delayDialsToFrontends(c *assembly.Cluster, delay time.Duration) {
