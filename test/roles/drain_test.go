@@ -24,6 +24,7 @@ func TestDrainWaitsForANewOwner(t *testing.T) {
 		}
 		w.AddBackend("w2", func(spec *assembly.Spec) { delayDialsToFrontends(spec.Cluster, 1500*time.Millisecond) })
 		w.awaitReady("w2")
+		time.Sleep(time.Minute) // the leader is no longer new
 
 		w.Kill("w1")
 		w.awaitOwner("w2", time.Minute)
@@ -31,7 +32,6 @@ func TestDrainWaitsForANewOwner(t *testing.T) {
 			t.Fatalf("drain after the takeover = %v, want nil", err)
 		}
 
-		time.Sleep(time.Minute)
 		start := time.Now()
 		w.expectRefusal(drain("f2"), "no other member")
 		if took := time.Since(start); took > 2*time.Second {
