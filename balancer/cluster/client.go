@@ -226,6 +226,10 @@ func (c *Client) AwaitLeader(ctx context.Context) (*Conn, error) {
 	results := make(chan result)
 	attempt := func() {
 		conn, err := c.confirmedLeader(waitCtx)
+		if deadline, _ := waitCtx.Deadline(); time.Until(deadline) <= 0 {
+			<-waitCtx.Done() // gRPC can notice the deadline before the context does
+		}
+
 		select {
 		case results <- result{conn, err}:
 		case <-returned:
