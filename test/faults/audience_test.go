@@ -198,11 +198,12 @@ func (a *audience) awaitFirstPage() {
 const downloadTime = 10 * time.Minute
 
 func (a *audience) download(v *mt.Visitor) {
+	began := time.Now() // the application can fail while the response's start is on its way
 	machine, body, err := v.Download(a.ctx, a.site, downloadTime)
 	if err != nil {
 		return
 	}
-	d := &download{machine: machine, began: time.Now(), lastProgress: time.Now()}
+	d := &download{machine: machine, began: began, lastProgress: time.Now()}
 	a.update(func() { a.downloads = append(a.downloads, d) })
 
 	for err == nil {
