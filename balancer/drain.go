@@ -61,3 +61,9 @@ func (b *Balancer) drained(name string) bool {
 	f, known := b.cfg.Store.State().Frontends[name]
 	return known && f.Destination == b.hash && f.Roles == ledger.Roles{}
 }
+
+// isEnrolled reports whether the frontend is in the cluster's list of nodes.
+func (b *Balancer) isEnrolled(name string) bool {
+	_, isListed := b.cfg.Store.State().Nodes[ledger.NodeID{Role: ledger.RoleFrontend, Name: name}]
+	return isListed
+}

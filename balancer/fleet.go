@@ -63,6 +63,7 @@ func (b *Balancer) startFleetLocked() {
 		Wake:         b.wake,
 		Drained:      b.drained,
 		Removed:      b.isRemoved,
+		Enrolled:     b.isEnrolled,
 		Edges:        b.hasEdges,
 		Key:          b.poolKey,
 		Private:      b.privateSite,

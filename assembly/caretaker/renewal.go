@@ -83,6 +83,7 @@ func (r *renewal) newPlanner(wake func()) *fleet.Fleet {
 		Key:          func(router string) [32]byte { return ctlwire.PoolKey(r.config.Keys, router, true) },
 		Drained:      r.isDrained,
 		Removed:      func(string) bool { return false },
+		Enrolled:     func(string) bool { return false },
 		Leases:       int(policy.Leases),
 		SelectHops:   policy.SelectHops,
 		Gateways:     int(policy.Gateways),

@@ -72,18 +72,31 @@ func (f *Fleet) offerLocked(r *router, now time.Time) {
 // Drain checks that a router can be drained or returned to service, calls commit, and applies the
 // result. A drained router gets no new leases, but keeps those that it has until they expire. commit
 // must change what Config.Drained returns. Calls must not overlap.
-//
-// A drained router can be returned to service even if it has not attached to this Fleet.
 func (f *Fleet) Drain(name string, on bool, commit func() error) error {
-	if on || !f.config.Drained(name) {
-		if err := CheckDrain(f.Status(), name, on); err != nil {
-			return err
-		}
+	if err := f.checkDrain(name, on); err != nil {
+		return err
 	}
 	if err := commit(); err != nil {
 		return err
 	}
 	f.update(func() {})
+	return nil
+}
+
+// checkDrain is like CheckDrain, but also accepts a router that this Fleet has not met, such as that of the previous
+// leader's machine. Such a router has no visitors, so its replacement need not serve yet.
+func (f *Fleet) checkDrain(name string, on bool) error {
+	status := f.Status()
+	err := CheckDrain(status, name, on)
+	isAbsent := errors.Is(err, ledger.ErrUnknownFrontend) && (f.config.Enrolled(name) || f.config.Drained(name))
+	if !isAbsent {
+		return err
+	}
+
+	isUndrained := func(r *controlpb.FrontendStatus) bool { return !r.GetDraining() }
+	if on && !slices.ContainsFunc(status.GetFrontends(), isUndrained) {
+		return ErrLastRouter
+	}
 	return nil
 }
 

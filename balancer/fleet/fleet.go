@@ -54,6 +54,8 @@ type Config struct {
 	Program uint64
 	// Drained and Removed report whether an operator has drained or removed a router.
 	Drained, Removed func(router string) bool
+	// Enrolled reports whether a router is in the cluster's list of nodes.
+	Enrolled func(router string) bool
 	// Edges, which may be nil, reports whether the node list has a frontend behind an edge. That
 	// frontend need not have attached yet.
 	Edges func() bool

@@ -117,7 +117,7 @@ func (w *world) elect() {
 	}
 	wake := make(chan struct{}, 1)
 	f := New(Config{
-		Sign: w.sign, Now: time.Now, Removed: func(string) bool { return false },
+		Sign: w.sign, Now: time.Now, Removed: func(string) bool { return false }, Enrolled: func(string) bool { return false },
 		Key: func(name string) [32]byte { return sha256.Sum256(append([]byte(name), w.seed)) },
 		Drained: func(name string) bool {
 			w.mu.Lock()

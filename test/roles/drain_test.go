@@ -67,6 +67,53 @@ func TestDrainWaitsAfterAnElection(t *testing.T) {
 	})
 }
 
+// TestDrainOfAnAbsentRouter checks that a lost machine is drained with its router, and without a wait, although neither
+// the new leader nor the new owner has met that router.
+func TestDrainOfAnAbsentRouter(t *testing.T) {
+	runCluster(t, 3, 1, 2, func(t *testing.T, w *testCluster) {
+		w.addFrontend("w2.router")
+		time.Sleep(time.Minute)
+
+		for _, name := range []string{"w2.router", "w2", "w1"} {
+			w.Kill(name)
+		}
+		w.replaceLeader()
+		w.Revive("w1")
+		time.Sleep(3 * time.Second) // the other nodes reach it
+
+		start := time.Now()
+		testkit.Check(t, w.drainMachine("w2", true))
+		if took := time.Since(start); took > 2*time.Second {
+			t.Errorf("the drain took %v, want at most 2s", took)
+		}
+
+		w.Revive("w2")
+		w.Revive("w2.router")
+		time.Sleep(time.Minute)
+		if !w.Router("w2.router").GetDraining() {
+			t.Error("the machine is drained, but its router is not")
+		}
+	})
+}
+
+// TestAbsentRouterIsNotDrainedLast checks that a drain leaves one router undrained, also if that one is down.
+func TestAbsentRouterIsNotDrainedLast(t *testing.T) {
+	runCluster(t, 3, 2, 1, func(t *testing.T, w *testCluster) {
+		drain := func(router string) error {
+			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router})
+		}
+		time.Sleep(time.Minute)
+		testkit.Check(t, drain("f1"))
+
+		w.Kill("f2")
+		w.Kill("w1")
+		w.replaceLeader()
+		w.Revive("w1")
+		time.Sleep(time.Minute)
+		w.expectRefusal(drain("f2"), "no other member")
+	})
+}
+
 // TestUndrainOfAnAbsentRouter checks that a machine that is returned to service during its reboot comes back with its router.
 func TestUndrainOfAnAbsentRouter(t *testing.T) {
 	runCluster(t, 3, 1, 2, func(t *testing.T, w *testCluster) {
