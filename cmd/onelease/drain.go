@@ -162,6 +162,7 @@ func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
 
 // drainProgress is the state of a drain.
 type drainProgress struct {
+	absent           bool // no Destination reports the router
 	draining         bool
 	isOneleaseRouter bool // the router is an Onelease router
 	// until is when a stock router's session will be closed, or when the last listed lease of an
@@ -202,7 +203,10 @@ func (d drainProgress) String() string {
 	return text
 }
 
-var errUndrained = errors.New("the drain was canceled while waiting")
+var (
+	errUndrained = errors.New("the drain was canceled while waiting")
+	errAbsent    = errors.New("the leader has no contact with it: it stays drained, but the drain's progress is unknown")
+)
 
 const (
 	// drainPollInterval is the time between progress requests, and drainReportInterval the time
@@ -218,12 +222,20 @@ func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (d
 	var lastReport time.Time
 	drainSeen := false
 	start := time.Now()
+	routerSeenAt := start
 	for {
 		d, err := poll(cmd.Context())
 		drainSeen = drainSeen || d.draining
+		if !d.absent {
+			routerSeenAt = time.Now()
+		}
+
 		switch ok, reason := d.done(); {
 		case err != nil:
 			return err
+		case d.absent && time.Since(routerSeenAt) < propagationTimeout: // it may be looking for a new leader
+		case d.absent:
+			return fmt.Errorf("router %s: %w", name, errAbsent)
 		case !drainSeen && time.Since(start) < propagationTimeout:
 		case !d.draining:
 			return fmt.Errorf("router %s: %w", name, errUndrained)
@@ -244,12 +256,11 @@ func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (d
 
 // slowestDrain returns the drain progress of the Destination that is furthest behind.
 func slowestDrain(all []rolestatus.DestinationSummary, name string) drainProgress {
-	d := drainProgress{visitors: -1}
-	known := false
+	d := drainProgress{absent: true, visitors: -1}
 	for _, s := range all {
 		progress, uses := drainProgressIn(s, name)
-		if done, _ := d.done(); uses && (!known || (d.draining && (done || !progress.draining))) {
-			d, known = progress, true
+		if done, _ := d.done(); uses && (d.absent || (d.draining && (done || !progress.draining))) {
+			d = progress
 		}
 	}
 	return d

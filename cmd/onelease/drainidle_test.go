@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"testing"
@@ -67,6 +68,40 @@ func TestDrainWaitsForIdleVisitors(t *testing.T) {
 				}))
 				if late := time.Since(needed); late < 0 || late > 3*time.Minute {
 					t.Errorf("drain --wait returned %v after the router's last published lease expired, want 0 to 3m", late)
+				}
+			})
+		})
+	}
+}
+
+// TestDrainWaitsForAnAbsentRouter checks that "drain --wait" gives up on a router that the leader does not report,
+// but not on one that is only looking for a new leader.
+func TestDrainWaitsForAnAbsentRouter(t *testing.T) {
+	for name, test := range map[string]struct {
+		absence, want time.Duration
+		err           error
+	}{
+		"lost":       {time.Hour, 30*time.Second + propagationTimeout, errAbsent},
+		"new leader": {5 * time.Second, 2 * time.Minute, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				start := time.Now()
+				poll := func(context.Context) (drainProgress, error) {
+					elapsed := time.Since(start)
+					if elapsed > 30*time.Second && elapsed < 30*time.Second+test.absence {
+						return slowestDrain(nil, "a"), nil
+					}
+					return drainProgress{draining: true, isOneleaseRouter: true, unlisted: elapsed >= 2*time.Minute, visitors: -1}, nil
+				}
+
+				cmd := new(cobra.Command)
+				cmd.SetContext(t.Context())
+				cmd.SetOut(io.Discard)
+				cmd.SetErr(io.Discard)
+				err := awaitDrained(cmd, "a", poll)
+				if took := time.Since(start); !errors.Is(err, test.err) || took != test.want {
+					t.Errorf("awaitDrained = %v after %v, want %v after %v", err, took, test.err, test.want)
 				}
 			})
 		})
