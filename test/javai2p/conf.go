@@ -51,7 +51,7 @@ func (r *Router) prepare(cfg Config, infos [][]byte) error {
 		"router.config": fmt.Sprintf(routerConf, r.addr.Addr(), r.addr.Port(), r.i2cp.Addr(), cfg.Floodfill, r.i2cp.Port(), !cfg.Throttles) + cfg.Settings,
 		// Without these files the router would start its console and its default tunnels.
 		"clients.config": "# none\n",
-		"logger.config":  "logger.defaultLevel=WARN\nlogger.minimumOnScreenLevel=CRIT\n" + cfg.Log,
+		"logger.config":  "logger.defaultLevel=WARN\nlogger.minimumOnScreenLevel=CRIT\nlogger.flushInterval=1\n" + cfg.Log,
 	}
 	for _, raw := range infos {
 		info, err := i2p.ParseRouterInfo(raw)

@@ -52,7 +52,7 @@ func TestPrivateSites(t *testing.T) {
 	cfg := i2pd.Config{Version: i2pd.Newest, Routers: 7, Floodfills: 5, Killable: []int{visitorIndex}}
 	w := &testNetwork{t: t, program: programs.Build(t, "cmd/onelease"), net: i2pd.Start(t, cfg)}
 	// The Java floodfill logs what it has accepted.
-	const logStores = "logger.flushInterval=1\nlogger.record.net.i2p.router.networkdb.kademlia.PersistentDataStore=INFO\n"
+	const logStores = "logger.record.net.i2p.router.networkdb.kademlia.PersistentDataStore=INFO\n"
 	floodfill := javai2p.Start(t, w.net, javai2p.Config{Floodfill: true, Log: logStores})[0]
 	java := javai2p.Start(t, w.net, javai2p.Config{})[0]
 	stock := w.net.Router(visitorIndex)

@@ -118,6 +118,7 @@ func (w *testNetwork) checkVisitFailover(node *onelease.Node, v visitor) {
 				act.lose(lost)
 			})
 			if err != nil || pause > maxPause {
+				w.logTraffic(node)
 				w.t.Fatalf("%s: %s: pause = %v, error %v; want at most %v and nil", v.name, act.name, pause, err, maxPause)
 			}
 			pauses = append(pauses, pause)
@@ -171,6 +172,15 @@ func (w *testNetwork) busiestRouter(before, after *onelease.OwnStatus) *onelease
 		}
 	}
 	return w.routers[busiest]
+}
+
+// logTraffic logs what distinguishes a dead lease from unreadable messages.
+func (w *testNetwork) logTraffic(node *onelease.Node) {
+	status := node.Status().Own
+	w.t.Logf("dropped messages: %v", status.Drops)
+	for _, r := range status.Routers {
+		w.t.Logf("router %s: %d messages in, %d out, %d leases", r.Name, r.Traffic.MessagesIn, r.Traffic.MessagesOut, len(r.Leases))
+	}
 }
 
 // awaitTunnels waits until every router has tunnels for the site.

@@ -40,7 +40,6 @@ const proxyLookupTimeout = 20 * time.Second
 const javaStationLog = `logger.record.net.i2p.router.message.OutboundClientMessageOneShotJob=DEBUG
 logger.record.net.i2p.router.tunnel.InboundMessageDistributor=INFO
 logger.dateFormat=HH:mm:ss.SSS
-logger.flushInterval=1
 logger.dropDuplicates=false
 logger.dropOnOverflow=false
 logger.logFileSize=1g
