@@ -18,10 +18,10 @@ import (
 // transfer is the size of downloads and uploads, in bytes.
 const transfer = 20_000_000
 
-// maxPause is the longest pause that a stock router's own timers can cause when the router that
+// maxPause is the longest pause that i2pd's own timers can cause when the router that
 // served its user is lost. i2pd retransmits the first packet of a stream after 9 s. Version 2.45
 // does the same for any packet that it has already retransmitted twice, which can recur on a busy
-// machine.
+// machine. Java I2P exceeds it in rare uploads; see "Failover of uploads" in i2p/streaming/DESIGN.md.
 const maxPause = 30 * time.Second
 
 // TestVisits checks that visitors behind the oldest and the newest i2pd continue within about a
