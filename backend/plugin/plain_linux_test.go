@@ -241,7 +241,8 @@ func TestRestartLosesNoData(t *testing.T) {
 func TestRestartOfAPluginThatCannotOverlap(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
-	r := startPlain(t, "plain-single", Config{}, watchOften)
+	r := startPlain(t, "plain-single", Config{}, watchOften, func(s *Supervisor) { s.timing.reaction = 0 })
+	defer r.killAtEnd()
 	r.get("/")
 
 	r.outdate()

@@ -24,7 +24,7 @@ import (
 //	portless opens no port
 //	stuck    saves nothing, and never returns
 //	combined is one of several services
-//	single   saves nothing, and fails beside another process
+//	single   saves nothing, and fails beside another process, and returns only after another has failed beside it
 func plainApp(version string) backend.Service {
 	if version == "combined" {
 		idle := backend.Listener(1, func(_ context.Context, ln net.Listener) error { return http.Serve(ln, nil) })
@@ -36,11 +36,14 @@ func plainApp(version string) backend.Service {
 			file = testkit.Must(backend.StateDirectory(ctx)) + "/notes"
 		}
 		if version == "single" {
-			only, err := net.Listen("unix", fmt.Sprint("@", node.Destination().Base32()))
+			address := fmt.Sprint("@", node.Destination().Base32())
+			only, err := net.Listen("unix", address)
 			if err != nil {
+				testkit.Must(net.Dial("unix", address)).Close()
 				return err
 			}
 			defer only.Close()
+			defer only.Accept()
 		}
 		if version == "portless" {
 			fmt.Println("migrating")
