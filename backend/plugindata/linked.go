@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/onelease/onelease/internal/dircopy"
 )
@@ -16,9 +15,9 @@ import (
 // order: of two nested folders it is the outer one. No folder overlaps a hidden path.
 func (d Dir) linkedFolders(data string, hidden []string) (folders []dircopy.LinkedFolder) {
 	var candidates []dircopy.LinkedFolder
-	for _, link := range dircopy.Links(data) {
+	for _, link := range dircopy.Scan(data).Links {
 		target, err := filepath.EvalSymlinks(link)
-		if err == nil && isPrivateDir(target) && !isReserved(link, data) {
+		if err == nil && isPrivateDir(target) {
 			candidates = append(candidates, dircopy.LinkedFolder{Link: link, Path: target})
 		}
 	}
@@ -73,11 +72,6 @@ func (d Dir) foreignPaths(data string, hidden []string) (resolved []string) {
 func isPrivateDir(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.IsDir() && dircopy.IsOwn(info) && info.Mode()&fs.ModeSticky == 0
-}
-
-// isReserved reports whether a path in the data is, or lies in, an entry that no copy has.
-func isReserved(path, data string) bool {
-	return strings.Contains(strings.TrimPrefix(path, data), string(filepath.Separator)+dircopy.Reserved)
 }
 
 // namesEntryOf reports whether the text of a link names an entry of dir, which may be another link.

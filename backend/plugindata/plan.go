@@ -225,7 +225,7 @@ func (d Dir) Lend(ctx context.Context, to Dir) error {
 	}
 
 	data, err := filepath.EvalSymlinks(to.Data())
-	for _, link := range dircopy.Links(data) {
+	for _, link := range dircopy.Scan(data).Links {
 		target, _ := filepath.EvalSymlinks(link)
 		info, statErr := os.Stat(target)
 		if statErr != nil || dircopy.IsWithin(target, data) || !dircopy.IsOwn(info) {

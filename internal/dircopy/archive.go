@@ -47,6 +47,7 @@ type entry struct {
 	fs.FileInfo
 	parent     *os.Root // which keeps another program from redirecting the Archiver by a new link
 	path, name string   // on the disk, and in the archive
+	isTop      bool     // as in KindOf
 }
 
 // Archive adds a directory under the name ".". Its path must be absolute, and have no links.
@@ -63,10 +64,10 @@ func (a *Archiver) addTree(path, name string) error {
 		return err
 	}
 	defer dir.Close()
-	return a.addDir(dir, path, name)
+	return a.addDir(dir, path, name, true)
 }
 
-func (a *Archiver) addDir(dir *os.Root, path, name string) error {
+func (a *Archiver) addDir(dir *os.Root, path, name string, isTop bool) error {
 	listing, err := dir.Open(".")
 	if err != nil {
 		return at(path, err)
@@ -82,7 +83,7 @@ func (a *Archiver) addDir(dir *os.Root, path, name string) error {
 	}
 
 	return eachName(listing, func(base string) (err error) {
-		e := entry{parent: dir, path: filepath.Join(path, base), name: name + "/" + base}
+		e := entry{parent: dir, path: filepath.Join(path, base), name: name + "/" + base, isTop: isTop}
 		e.FileInfo, err = dir.Lstat(base)
 		err = at(e.path, err)
 		if err == nil {
@@ -120,14 +121,11 @@ func (a *Archiver) addEntry(e entry) error {
 	if err := context.Cause(a.ctx); err != nil {
 		return err
 	}
-	const neverCopied = fs.ModeSocket | fs.ModeDevice | fs.ModeIrregular
-	if e.Mode()&neverCopied != 0 {
+	switch KindOf(e.path, e, e.isTop) {
+	case NoData, Foreign:
 		return nil
-	}
-	if isOmitted(e.path, e) {
-		if e.Name() != "lost+found" && !strings.HasPrefix(e.Name(), Reserved) {
-			a.Lack(fmt.Sprintf("the archive lacks %q, which Onelease's user may not read: give it to that user, or remove it", e.path))
-		}
+	case Unreadable:
+		a.Lack(fmt.Sprintf("the archive lacks %q, which Onelease's user may not read: give it to that user, make it readable, or remove it", e.path))
 		return nil
 	}
 
@@ -138,7 +136,7 @@ func (a *Archiver) addEntry(e entry) error {
 			return at(e.path, err)
 		}
 		defer dir.Close()
-		return a.addDir(dir, e.path, e.name)
+		return a.addDir(dir, e.path, e.name, false)
 	case fs.ModeSymlink:
 		return a.addLink(e)
 	case fs.ModeNamedPipe:
@@ -193,7 +191,7 @@ func (a *Archiver) mayBeData(link string) bool {
 		return true
 	}
 	isStorage := info.IsDir() || info.Mode().IsRegular()
-	return isStorage && a.Secrets.find(info) == "" && isWritable(link)
+	return isStorage && a.Secrets.find(info) == "" && access(link, 0o200) == nil
 }
 
 // staysValid reports whether each step in the text of a link leads to the same entry in the archive as on the disk.

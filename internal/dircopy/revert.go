@@ -66,11 +66,23 @@ func (r *reversion) apply() error {
 		}
 	}
 	for _, name := range r.opened {
-		if info, err := os.Lstat(filepath.Join(r.copy, name)); err == nil {
-			_ = os.Chmod(filepath.Join(r.dir, name), info.Mode()&modeBits) // it may be another user's
-		}
+		r.resetDir(name)
 	}
 	return nil
+}
+
+// resetDir gives a directory the mode of its copy.
+func (r *reversion) resetDir(name string) {
+	path := filepath.Join(r.dir, name)
+	is, err := os.Lstat(path)
+	was, copyErr := os.Lstat(filepath.Join(r.copy, name))
+	if err != nil || copyErr != nil {
+		return
+	}
+
+	if (is.Mode()^was.Mode())&^fs.ModeSetgid != 0 { // SetMode may have denied that bit to the copy, and would clear it here
+		_ = SetMode(os.Chmod, path, was.Mode()&modeBits) // it may be another user's
+	}
 }
 
 // A reversion is the state of Revert. Its names are relative to the three directories.
@@ -89,7 +101,7 @@ func (r *reversion) compare(parent string) error {
 		return err
 	}
 	if info.Mode().Perm()&0o700 != 0o700 {
-		_ = os.Chmod(dir, info.Mode()|0o700) // if that is needed, a later step fails
+		_ = SetMode(os.Chmod, dir, info.Mode()|0o700) // if that is needed, a later step fails
 	}
 	defer func() { r.opened = append(r.opened, parent) }()
 
@@ -108,7 +120,7 @@ func (r *reversion) compareEntries(parent string, names []string) (err error) {
 		was, _ := os.Lstat(pathOfCopy)
 		switch {
 		case is == nil && was == nil:
-		case is != nil && isOmitted(path, is), was != nil && isOmitted(pathOfCopy, was):
+		case isLeftAlone(path, is, parent), isLeftAlone(pathOfCopy, was, parent):
 		case is != nil && was != nil && is.IsDir() && was.IsDir():
 			err = errors.Join(err, r.compare(filepath.Join(parent, name)))
 		case is == nil, was == nil, !isEqual(path, pathOfCopy, is, was):
@@ -116,6 +128,16 @@ func (r *reversion) compareEntries(parent string, names []string) (err error) {
 		}
 	}
 	return err
+}
+
+// isLeftAlone reports whether Revert must not touch an entry, which may be missing. The plugin cannot have created
+// another user's file.
+func isLeftAlone(path string, info fs.FileInfo, parent string) bool {
+	if info == nil {
+		return false
+	}
+	kind := KindOf(path, info, parent == ".")
+	return kind == Foreign || (kind == Unreadable && !IsOwn(info))
 }
 
 // namesIn returns the names that any of the directories has.
@@ -170,7 +192,7 @@ func (r *reversion) setAside(name string) error {
 		return nil
 	}
 	if os.MkdirAll(filepath.Dir(to), 0o700) == nil {
-		if os.Rename(from, to) == nil || r.Copy(to, from) == nil {
+		if os.Rename(from, to) == nil || r.copyBelowTop(to, from) == nil {
 			return nil
 		}
 	}
@@ -192,5 +214,10 @@ func (r *reversion) replace(name string) error {
 	if err != nil {
 		return err
 	}
-	return r.Copy(to, from)
+	return r.copyBelowTop(to, from)
+}
+
+// copyBelowTop is like Copy, for an entry whose content does not lie at the top of its tree.
+func (r *reversion) copyBelowTop(to, from string) error {
+	return r.copyChild(filepath.Dir(to), filepath.Dir(from), filepath.Base(from), 2)
 }

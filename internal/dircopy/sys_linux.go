@@ -49,9 +49,8 @@ func hasMount(dir string) bool {
 	return err != nil || strings.Contains(string(mounts), field+" ") || strings.Contains(string(mounts), field+"/")
 }
 
-func isReadable(path string) bool { return unix.Access(path, unix.R_OK) == nil }
-
-func isWritable(path string) bool { return unix.Access(path, unix.W_OK) == nil }
+// access checks that this user has the permissions that a mode gives to the owner.
+func access(path string, needed fs.FileMode) error { return unix.Access(path, uint32(needed>>6)) }
 
 func makePipe(path string) error { return os.NewSyscallError("mkfifo", unix.Mkfifo(path, 0o600)) }
 

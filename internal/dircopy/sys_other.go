@@ -25,9 +25,8 @@ func PunchHole(_ *os.File, offset, length int64) {}
 
 func findData(_ *os.File, offset, size int64) (start, length int64) { return offset, size - offset }
 
-func hasMount(string) bool        { return true }
-func isReadable(string) bool      { return true }
-func isWritable(string) bool      { return true }
-func makePipe(string) error       { return errors.ErrUnsupported }
-func beginWriteback(*os.File)     {}
-func syncFileSystem(string) error { return errors.ErrUnsupported }
+func hasMount(string) bool             { return true }
+func access(string, fs.FileMode) error { return nil }
+func makePipe(string) error            { return errors.ErrUnsupported }
+func beginWriteback(*os.File)          {}
+func syncFileSystem(string) error      { return errors.ErrUnsupported }

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"strings"
 	"time"
 )
 
@@ -109,7 +108,7 @@ func checkEntry(h *tar.Header) error {
 	switch {
 	case h.Name == "." || !filepath.IsLocal(h.Name):
 		return fmt.Errorf("%.200q lies outside the directory", h.Name)
-	case strings.HasPrefix(path.Base(h.Name), Reserved): // such entries direct the restore of a copy
+	case isReserved(path.Base(h.Name), path.Dir(h.Name) == "."): // such entries direct the restore of a copy
 		return fmt.Errorf("%.200q has a reserved name", h.Name)
 	case h.Typeflag == tar.TypeLink && !filepath.IsLocal(h.Linkname):
 		return fmt.Errorf("%.200q is a hard link to a file outside the directory", h.Name)
@@ -165,7 +164,7 @@ func (u *unpacker) finish(h *tar.Header) error {
 	if err := u.root.Chtimes(h.Name, time.Time{}, h.ModTime); err != nil {
 		return err
 	}
-	return u.root.Chmod(h.Name, h.FileInfo().Mode()&kept)
+	return SetMode(u.root.Chmod, h.Name, h.FileInfo().Mode()&kept)
 }
 
 func (u *unpacker) createFile(h *tar.Header, content io.Reader) error {
