@@ -24,8 +24,6 @@ set -euo pipefail
 . "$(dirname "$0")/testrestore.sh"
 # shellcheck source=/dev/null
 . "$(dirname "$0")/testmove.sh"
-# shellcheck source=/dev/null
-. "$(dirname "$0")/testchecklist.sh"
 
 peers=(1 2 3 4 5 6 7 8)
 machines=(east west north)
@@ -504,7 +502,7 @@ case ${1:-} in
 boot) boot ;;
 inside) inside ;;
 call) "${@:2}" ;;
-world | month | changeover | board | restore | move | checklist) "$1" >>"$tmp/result/log" 2>&1 ;;
+world | month | changeover | board | restore | move) "$1" >>"$tmp/result/log" 2>&1 ;;
 *)
 	i2pd=$(printf '%s\n' "${XDG_CACHE_HOME:-$HOME/.cache}"/onelease/routers/i2pd-* | sort -V | tail -n 1)
 	[ -x "$i2pd/i2pd" ] || fail "no i2pd: run make routers"
@@ -518,13 +516,6 @@ world | month | changeover | board | restore | move | checklist) "$1" >>"$tmp/re
 	fi
 	versions=(1.0)
 	if [ "$first" = changeover ]; then versions+=(release-0.6 release-0.7); fi
-	limit=1200
-	if [ "$first" = checklist ]; then
-		# shellcheck disable=SC2317 # outside calls it
-		build_extras() { build_old_plugins; }
-		versions+=("release-$old_release")
-		limit=3600 # each wait of the checklist can take eleven minutes
-	fi
-	outside "$limit" "${versions[@]}"
+	outside 1200 "${versions[@]}"
 	;;
 esac

@@ -8,7 +8,7 @@
 CI_STAGES := long=0 quick=3 edges promises concurrent=3 changes privileged
 # The stages with three slots fill the processor, so a second network of real routers would starve their clusters.
 # Those with four mostly wait, so they come first, while the simulations can use that time.
-RELEASE_STAGES := simulations=0 i2pd-restarts=4 samconform=4 longrun whole=3 i2pd-own edge-units checklist upgrade units \
+RELEASE_STAGES := simulations=0 i2pd-restarts=4 samconform=4 longrun whole=3 i2pd-own edge-units upgrade units \
 	released-pages i2pd-protocols i2pd-machines i2pd-clients page samclients all-changes=3 race=3
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
@@ -194,10 +194,6 @@ test-restore: routers ## The commands of docs/plugin-data.md for a volume, a nig
 .PHONY: test-move
 test-move: routers ## A plugin with SQLite on those machines, each drained and rebooted under writes, and then all restored; needs root
 	SCENARIO=move packaging/testedge.sh
-
-.PHONY: test-checklist
-test-checklist: routers ## The changelog's checklist on those machines, from the last release, under visitors and writes; needs root and the git history
-	SCENARIO=checklist packaging/testedge.sh
 
 .PHONY: test-package
 test-package: ## The package, built twice and installed into a root of its own, and test-units; needs root

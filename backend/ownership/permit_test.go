@@ -57,7 +57,7 @@ func startPermitHolder(t *testing.T, balancers *cluster.Local, name string, roun
 		},
 		Begin:      func(ownership.Ownership) {},
 		End:        func() {},
-		Health:     func() *controlpb.Health { return &controlpb.Health{TakesPermits: true, Preference: []string{"a", "b"}} },
+		Health:     func() *controlpb.Health { return &controlpb.Health{Preference: []string{"a", "b"}} },
 		ServeUntil: h.serveUntil,
 		AwaitStop:  func() { time.Sleep(stopDuration) },
 	})

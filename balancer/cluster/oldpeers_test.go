@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-const oldPeerRemedy = "upgrade all machines to 0.12 first, or stop all machines"
+const oldPeerRemedy = "upgrade all machines to 0.13 first, or stop all machines"
 
 // attachBackend opens a backend's stream to the leader, and returns a function that waits for its end.
 func attachBackend(t *testing.T, conn *Conn, hello *clusterpb.BackendHello) (wait func() error) {
@@ -58,18 +58,18 @@ func TestOldNodeIsRefusedUntilItsUpgrade(t *testing.T) {
 	}
 
 	wait := attachBackend(t, r.leaderFor(dir), &clusterpb.BackendHello{Version: serveVersion, TakesChanges: true})
-	report("0.11+694795ae")
+	report("0.12+3df6180b")
 	if err := wait(); status.Code(err) != codes.Unavailable {
 		t.Errorf("the old backend's stream ended with %v, want a closed connection", err)
 	}
 	r.until("the old backend is refused, and listed with the remedy", func() bool {
-		report("0.11+694795ae")
+		report("0.12+3df6180b")
 		return strings.Contains(problem(), oldPeerRemedy) && status.Code(call(dir)) == codes.FailedPrecondition
 	})
 	testkit.Check(t, call(other))
 
 	r.until("the upgraded backend is accepted", func() bool {
-		report("0.12+3df6180b")
+		report("0.13+88b71341")
 		return call(dir) == nil && !strings.Contains(problem(), oldPeerRemedy)
 	})
 }
@@ -103,8 +103,8 @@ func TestOnlyAnOldLeaderFailsItsFollower(t *testing.T) {
 		meet        func(*Node)
 		wantFailure bool
 	}{
-		"an old leader":         {func(n *Node) { n.refuseOldLeader(listOf("0.11", "0.12")) }, true},
-		"an old follower":       {func(n *Node) { n.refuseOldLeader(listOf("0.12", "0.11")) }, false},
+		"an old leader":         {func(n *Node) { n.refuseOldLeader(listOf("0.12", "0.13")) }, true},
+		"an old follower":       {func(n *Node) { n.refuseOldLeader(listOf("0.13", "0.12")) }, false},
 		"a leader with no list": {func(n *Node) { n.refuseLeaderWithoutList("a", status.Error(codes.Unimplemented, "")) }, true},
 		"a lost leader":         {func(n *Node) { n.refuseLeaderWithoutList("a", status.Error(codes.Unavailable, "")) }, false},
 	} {

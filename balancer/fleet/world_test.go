@@ -254,7 +254,7 @@ func (w *world) attachLocked(r *fakeRouter) {
 }
 
 func (w *world) reportLocked(r *fakeRouter) {
-	report := &controlpb.RouterReport{State: ctlwire.Up, Address: r.name + ":1", Sends: true, Supplies: true, Supplied: ctlwire.SuppliedMessages(r.tunnels)}
+	report := &controlpb.RouterReport{State: ctlwire.Up, Address: r.name + ":1", Sends: true, Supplied: ctlwire.SuppliedMessages(r.tunnels)}
 	for _, t := range r.tunnels {
 		report.Leases = append(report.Leases, ctlwire.LeaseMessages([]i2p.Lease{t.Lease})...)
 	}

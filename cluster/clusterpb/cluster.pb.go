@@ -1,7 +1,5 @@
 // The balancers' cluster service, which forms, grows, monitors and repairs a cluster. Version 1.
 //
-// A field that is "always set" tells a peer what the sender supports. Peers still read it, so it must be sent.
-//
 // The service shares a port with the control service. Join requires an invitation. Renew and
 // Members accept a certificate of the cluster, and Enter and Unlock accept a balancer's. An
 // operator's certificate is accepted for all administrative calls. A balancer that does not lead
@@ -2399,8 +2397,7 @@ type BackendHello struct {
 	// The ownership that the backend holds, from an Owner message; 0 if none.
 	Generation uint64 `protobuf:"varint,2,opt,name=generation,proto3" json:"generation,omitempty"`
 	Number     uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
-	Standby    bool   `protobuf:"varint,4,opt,name=standby,proto3" json:"standby,omitempty"`                           // the backend should own the Destination only while no other backend can
-	KeyPerType bool   `protobuf:"varint,5,opt,name=key_per_type,json=keyPerType,proto3" json:"key_per_type,omitempty"` // always set
+	Standby    bool   `protobuf:"varint,4,opt,name=standby,proto3" json:"standby,omitempty"` // the backend should own the Destination only while no other backend can
 	// The round-trip time that the sender measured while connecting; 0 if unknown. Both sides extend
 	// their timeouts by it.
 	RoundTripMs uint32            `protobuf:"varint,6,opt,name=round_trip_ms,json=roundTripMs,proto3" json:"round_trip_ms,omitempty"`
@@ -2411,7 +2408,7 @@ type BackendHello struct {
 	Unreachable string `protobuf:"bytes,9,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
 	// The backend has no sessions, and the routers on its machine have no published tunnels.
 	Blank         bool `protobuf:"varint,10,opt,name=blank,proto3" json:"blank,omitempty"`
-	TakesChanges  bool `protobuf:"varint,11,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"`    // always set
+	TakesChanges  bool `protobuf:"varint,11,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"`    // always set: a leader refuses a backend without it as too old
 	LacksSessions bool `protobuf:"varint,12,opt,name=lacks_sessions,json=lacksSessions,proto3" json:"lacks_sessions,omitempty"` // it has no sessions, and no copies of any
 	Lags          bool `protobuf:"varint,13,opt,name=lags,proto3" json:"lags,omitempty"`                                        // its last Sessions had lagging set
 	unknownFields protoimpl.UnknownFields
@@ -2472,13 +2469,6 @@ func (x *BackendHello) GetNumber() uint64 {
 func (x *BackendHello) GetStandby() bool {
 	if x != nil {
 		return x.Standby
-	}
-	return false
-}
-
-func (x *BackendHello) GetKeyPerType() bool {
-	if x != nil {
-		return x.KeyPerType
 	}
 	return false
 }
@@ -2594,7 +2584,6 @@ type Owner struct {
 	Number        uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	Key           []byte `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`                                           // secret X25519 key of the sessions with visitors; keys of other types are derived from it
 	Secret        []byte `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"`                                     // 32 bytes, from which all backends on the same routers derive their keys for those routers
-	Plans         bool   `protobuf:"varint,6,opt,name=plans,proto3" json:"plans,omitempty"`                                      // always set
 	Exclusive     bool   `protobuf:"varint,7,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                              // only the owner serves visitors, and only while it has a Permit
 	LacksSessions bool   `protobuf:"varint,8,opt,name=lacks_sessions,json=lacksSessions,proto3" json:"lacks_sessions,omitempty"` // the owner has no copies of the sessions, so the standbys should return theirs
 	unknownFields protoimpl.UnknownFields
@@ -2664,13 +2653,6 @@ func (x *Owner) GetSecret() []byte {
 		return x.Secret
 	}
 	return nil
-}
-
-func (x *Owner) GetPlans() bool {
-	if x != nil {
-		return x.Plans
-	}
-	return false
 }
 
 func (x *Owner) GetExclusive() bool {
@@ -3229,16 +3211,14 @@ const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\breturned\x18\n" +
 	" \x01(\v2\x1d.onelease.cluster.v1.SessionsH\x00R\breturned\x12J\n" +
 	"\rreturn_passed\x18\v \x01(\v2#.onelease.cluster.v1.SessionsPassedH\x00R\freturnPassedB\x06\n" +
-	"\x04kindJ\x04\b\x03\x10\x04\"\xad\x03\n" +
+	"\x04kindJ\x04\b\x03\x10\x04\"\x91\x03\n" +
 	"\fBackendHello\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x02 \x01(\x04R\n" +
 	"generation\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x18\n" +
-	"\astandby\x18\x04 \x01(\bR\astandby\x12 \n" +
-	"\fkey_per_type\x18\x05 \x01(\bR\n" +
-	"keyPerType\x12\"\n" +
+	"\astandby\x18\x04 \x01(\bR\astandby\x12\"\n" +
 	"\rround_trip_ms\x18\x06 \x01(\rR\vroundTripMs\x123\n" +
 	"\x06health\x18\a \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x1e\n" +
 	"\n" +
@@ -3249,9 +3229,9 @@ const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	" \x01(\bR\x05blank\x12#\n" +
 	"\rtakes_changes\x18\v \x01(\bR\ftakesChanges\x12%\n" +
 	"\x0elacks_sessions\x18\f \x01(\bR\rlacksSessions\x12\x12\n" +
-	"\x04lags\x18\r \x01(\bR\x04lags\"#\n" +
+	"\x04lags\x18\r \x01(\bR\x04lagsJ\x04\b\x05\x10\x06\"#\n" +
 	"\tElsewhere\x12\x16\n" +
-	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xde\x01\n" +
+	"\x06leader\x18\x01 \x01(\tR\x06leader\"\xce\x01\n" +
 	"\x05Owner\x12\x18\n" +
 	"\abackend\x18\x01 \x01(\tR\abackend\x12\x1e\n" +
 	"\n" +
@@ -3259,10 +3239,9 @@ const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"generation\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x10\n" +
 	"\x03key\x18\x04 \x01(\fR\x03key\x12\x16\n" +
-	"\x06secret\x18\x05 \x01(\fR\x06secret\x12\x14\n" +
-	"\x05plans\x18\x06 \x01(\bR\x05plans\x12\x1c\n" +
+	"\x06secret\x18\x05 \x01(\fR\x06secret\x12\x1c\n" +
 	"\texclusive\x18\a \x01(\bR\texclusive\x12%\n" +
-	"\x0elacks_sessions\x18\b \x01(\bR\rlacksSessions\"C\n" +
+	"\x0elacks_sessions\x18\b \x01(\bR\rlacksSessionsJ\x04\b\x06\x10\a\"C\n" +
 	"\x06Permit\x12!\n" +
 	"\frequested_ms\x18\x01 \x01(\x03R\vrequestedMs\x12\x16\n" +
 	"\x06recall\x18\x02 \x01(\x04R\x06recall\"\xc7\x01\n" +

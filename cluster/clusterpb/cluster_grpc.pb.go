@@ -1,7 +1,5 @@
 // The balancers' cluster service, which forms, grows, monitors and repairs a cluster. Version 1.
 //
-// A field that is "always set" tells a peer what the sender supports. Peers still read it, so it must be sent.
-//
 // The service shares a port with the control service. Join requires an invitation. Renew and
 // Members accept a certificate of the cluster, and Enter and Unlock accept a balancer's. An
 // operator's certificate is accepted for all administrative calls. A balancer that does not lead

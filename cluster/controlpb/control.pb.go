@@ -2678,7 +2678,6 @@ type Health struct {
 	Sam                   string                 `protobuf:"bytes,4,opt,name=sam,proto3" json:"sam,omitempty"`                                                    // host:port at which it serves other backends as the owner; empty if it does not
 	Shares                []*Share               `protobuf:"bytes,5,rep,name=shares,proto3" json:"shares,omitempty"`                                              // from such an owner: the attached backends, including itself
 	FailedServices        uint32                 `protobuf:"varint,6,opt,name=failed_services,json=failedServices,proto3" json:"failed_services,omitempty"`       // the number of failures in service_error
-	TakesPermits          bool                   `protobuf:"varint,7,opt,name=takes_permits,json=takesPermits,proto3" json:"takes_permits,omitempty"`             // always set
 	Preference            []string               `protobuf:"bytes,8,rep,name=preference,proto3" json:"preference,omitempty"`                                      // its setting one-at-a-time
 	BusyServices          uint32                 `protobuf:"varint,9,opt,name=busy_services,json=busyServices,proto3" json:"busy_services,omitempty"`             // how many of failed_services may merely be busy
 	FailoverDelayMs       uint64                 `protobuf:"varint,10,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"` // its setting failover-delay; 0 is the default
@@ -2687,7 +2686,7 @@ type Health struct {
 	DataDirectories       *uint32                `protobuf:"varint,13,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"`               // not 0 if its services have data, other than an older copy
 	ServesWithoutMajority bool                   `protobuf:"varint,14,opt,name=serves_without_majority,json=servesWithoutMajority,proto3" json:"serves_without_majority,omitempty"` // it has that setting
 	OwnerIsSilent         bool                   `protobuf:"varint,15,opt,name=owner_is_silent,json=ownerIsSilent,proto3" json:"owner_is_silent,omitempty"`                         // with that setting: the owner's machine neither accepts nor refuses its connections
-	Placement             *Placement             `protobuf:"bytes,16,opt,name=placement,proto3" json:"placement,omitempty"`                                                         // unset if data_directories may omit data
+	Placement             *Placement             `protobuf:"bytes,16,opt,name=placement,proto3" json:"placement,omitempty"`
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -2762,13 +2761,6 @@ func (x *Health) GetFailedServices() uint32 {
 		return x.FailedServices
 	}
 	return 0
-}
-
-func (x *Health) GetTakesPermits() bool {
-	if x != nil {
-		return x.TakesPermits
-	}
-	return false
 }
 
 func (x *Health) GetPreference() []string {
@@ -3732,7 +3724,6 @@ type RouterOrders struct {
 	Generation    uint64          `protobuf:"varint,13,opt,name=generation,proto3" json:"generation,omitempty"`                        // the generation of lease_set
 	LeaseSet      *LeaseSetStatus `protobuf:"bytes,14,opt,name=lease_set,json=leaseSet,proto3" json:"lease_set,omitempty"`             // the newest, without its bytes
 	Edges         bool            `protobuf:"varint,15,opt,name=edges,proto3" json:"edges,omitempty"`                                  // a router of the Destination is behind an edge
-	Supply        bool            `protobuf:"varint,16,opt,name=supply,proto3" json:"supply,omitempty"`                                // always set: the router builds inbound tunnels for the LeaseSet only on order
 	TunnelOrders  *TunnelOrders   `protobuf:"bytes,17,opt,name=tunnel_orders,json=tunnelOrders,proto3" json:"tunnel_orders,omitempty"` // unset until the leader knows the router's tunnels
 	StopNoted     bool            `protobuf:"varint,18,opt,name=stop_noted,json=stopNoted,proto3" json:"stop_noted,omitempty"`         // the leader has the report that the router's machine is stopping
 	unknownFields protoimpl.UnknownFields
@@ -3867,13 +3858,6 @@ func (x *RouterOrders) GetEdges() bool {
 	return false
 }
 
-func (x *RouterOrders) GetSupply() bool {
-	if x != nil {
-		return x.Supply
-	}
-	return false
-}
-
 func (x *RouterOrders) GetTunnelOrders() *TunnelOrders {
 	if x != nil {
 		return x.TunnelOrders
@@ -4000,7 +3984,6 @@ type RouterReport struct {
 	Rhythm        uint64                 `protobuf:"varint,10,opt,name=rhythm,proto3" json:"rhythm,omitempty"`
 	Edge          bool                   `protobuf:"varint,11,opt,name=edge,proto3" json:"edge,omitempty"`                                  // the router is behind an edge; if it is down, it was when last seen
 	AllowDirect   bool                   `protobuf:"varint,12,opt,name=allow_direct,json=allowDirect,proto3" json:"allow_direct,omitempty"` // the operator has confirmed that it may serve without an edge beside routers with one
-	Supplies      bool                   `protobuf:"varint,13,opt,name=supplies,proto3" json:"supplies,omitempty"`                          // always set while the router is up
 	Supplied      []*SuppliedTunnel      `protobuf:"bytes,14,rep,name=supplied,proto3" json:"supplied,omitempty"`
 	Stopping      bool                   `protobuf:"varint,15,opt,name=stopping,proto3" json:"stopping,omitempty"` // the frontend's machine has begun a graceful stop
 	unknownFields protoimpl.UnknownFields
@@ -4110,13 +4093,6 @@ func (x *RouterReport) GetEdge() bool {
 func (x *RouterReport) GetAllowDirect() bool {
 	if x != nil {
 		return x.AllowDirect
-	}
-	return false
-}
-
-func (x *RouterReport) GetSupplies() bool {
-	if x != nil {
-		return x.Supplies
 	}
 	return false
 }
@@ -5429,15 +5405,14 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\xad\x06\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\x8e\x06\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
 	"\bstopping\x18\x03 \x01(\bR\bstopping\x12\x10\n" +
 	"\x03sam\x18\x04 \x01(\tR\x03sam\x122\n" +
 	"\x06shares\x18\x05 \x03(\v2\x1a.onelease.control.v1.ShareR\x06shares\x12'\n" +
-	"\x0ffailed_services\x18\x06 \x01(\rR\x0efailedServices\x12#\n" +
-	"\rtakes_permits\x18\a \x01(\bR\ftakesPermits\x12\x1e\n" +
+	"\x0ffailed_services\x18\x06 \x01(\rR\x0efailedServices\x12\x1e\n" +
 	"\n" +
 	"preference\x18\b \x03(\tR\n" +
 	"preference\x12#\n" +
@@ -5458,7 +5433,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x12SUCCESSION_PENDING\x10\x01\x12\x19\n" +
 	"\x15SUCCESSION_BY_COMMAND\x10\x02\x12\x18\n" +
 	"\x14SUCCESSION_AUTOMATIC\x10\x03B\x13\n" +
-	"\x11_data_directories\"\xb8\x01\n" +
+	"\x11_data_directoriesJ\x04\b\a\x10\b\"\xb8\x01\n" +
 	"\tPlacement\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1a\n" +
 	"\bstarting\x18\x02 \x01(\bR\bstarting\x12\x12\n" +
@@ -5539,7 +5514,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\bToRouter\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\x06orders\x18\x02 \x01(\v2!.onelease.control.v1.RouterOrdersR\x06orders\x12<\n" +
-	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\xa7\x04\n" +
+	"\arequest\x18\x03 \x01(\v2\".onelease.control.v1.RouterRequestR\arequest\"\x95\x04\n" +
 	"\fRouterOrders\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aprogram\x18\x02 \x01(\x04R\aprogram\x12\x18\n" +
@@ -5557,11 +5532,10 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"generation\x18\r \x01(\x04R\n" +
 	"generation\x12@\n" +
 	"\tlease_set\x18\x0e \x01(\v2#.onelease.control.v1.LeaseSetStatusR\bleaseSet\x12\x14\n" +
-	"\x05edges\x18\x0f \x01(\bR\x05edges\x12\x16\n" +
-	"\x06supply\x18\x10 \x01(\bR\x06supply\x12F\n" +
+	"\x05edges\x18\x0f \x01(\bR\x05edges\x12F\n" +
 	"\rtunnel_orders\x18\x11 \x01(\v2!.onelease.control.v1.TunnelOrdersR\ftunnelOrders\x12\x1d\n" +
 	"\n" +
-	"stop_noted\x18\x12 \x01(\bR\tstopNotedJ\x04\b\x06\x10\a\"\xa1\x01\n" +
+	"stop_noted\x18\x12 \x01(\bR\tstopNotedJ\x04\b\x06\x10\aJ\x04\b\x10\x10\x11\"\xa1\x01\n" +
 	"\fTunnelOrders\x12?\n" +
 	"\x06orders\x18\x01 \x03(\v2'.onelease.control.v1.TunnelOrders.OrderR\x06orders\x1aP\n" +
 	"\x05Order\x12\x0e\n" +
@@ -5570,7 +5544,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\bgateways\x18\x03 \x03(\fR\bgateways\"X\n" +
 	"\x0eSuppliedTunnel\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x120\n" +
-	"\x05lease\x18\x02 \x01(\v2\x1a.onelease.control.v1.LeaseR\x05lease\"\xf0\x03\n" +
+	"\x05lease\x18\x02 \x01(\v2\x1a.onelease.control.v1.LeaseR\x05lease\"\xda\x03\n" +
 	"\fRouterReport\x124\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1e.onelease.control.v1.ConnStateR\x05state\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12\x12\n" +
@@ -5583,11 +5557,10 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x06rhythm\x18\n" +
 	" \x01(\x04R\x06rhythm\x12\x12\n" +
 	"\x04edge\x18\v \x01(\bR\x04edge\x12!\n" +
-	"\fallow_direct\x18\f \x01(\bR\vallowDirect\x12\x1a\n" +
-	"\bsupplies\x18\r \x01(\bR\bsupplies\x12?\n" +
+	"\fallow_direct\x18\f \x01(\bR\vallowDirect\x12?\n" +
 	"\bsupplied\x18\x0e \x03(\v2#.onelease.control.v1.SuppliedTunnelR\bsupplied\x12\x1a\n" +
 	"\bstopping\x18\x0f \x01(\bR\bstoppingJ\x04\b\t\x10\n" +
-	"\"\xe6\x01\n" +
+	"J\x04\b\r\x10\x0e\"\xe6\x01\n" +
 	"\n" +
 	"TunnelSpec\x12>\n" +
 	"\ainbound\x18\x01 \x01(\v2$.onelease.control.v1.TunnelSpec.SideR\ainbound\x12@\n" +

@@ -182,14 +182,12 @@ type Report struct {
 	Locked        bool     `protobuf:"varint,3,opt,name=locked,proto3" json:"locked,omitempty"`                        // a balancer lacks the keys
 	OwnRouter     bool     `protobuf:"varint,4,opt,name=own_router,json=ownRouter,proto3" json:"own_router,omitempty"` // a frontend's router is an Onelease router
 	Exposure      Exposure `protobuf:"varint,5,opt,name=exposure,proto3,enum=onelease.nodes.v1.Exposure" json:"exposure,omitempty"`
-	Digest        string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                                   // of a backend's service settings, or of a frontend's edge; up to 64 bytes
-	Problem       string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                                 // a fault of a balancer's machine or a backend's services; the leader truncates it
-	CannotWrite   bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"`     // a balancer cannot store commands, and problem says why
-	DrainDone     bool     `protobuf:"varint,9,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`           // a drained backend gets no new streams, and has none left
-	ObeysDrains   bool     `protobuf:"varint,10,opt,name=obeys_drains,json=obeysDrains,proto3" json:"obeys_drains,omitempty"`    // always set by a backend: it follows NodeList.drained
-	AwaitsVote    bool     `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`       // the balancer was invited as a voter, and has never voted
-	TakesChanges  bool     `protobuf:"varint,31,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"` // always set: the node understands Update.list_change
-	Paths         *Paths   `protobuf:"bytes,32,opt,name=paths,proto3" json:"paths,omitempty"`                                    // of a balancer
+	Digest        string   `protobuf:"bytes,6,opt,name=digest,proto3" json:"digest,omitempty"`                               // of a backend's service settings, or of a frontend's edge; up to 64 bytes
+	Problem       string   `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`                             // a fault of a balancer's machine or a backend's services; the leader truncates it
+	CannotWrite   bool     `protobuf:"varint,8,opt,name=cannot_write,json=cannotWrite,proto3" json:"cannot_write,omitempty"` // a balancer cannot store commands, and problem says why
+	DrainDone     bool     `protobuf:"varint,9,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`       // a drained backend gets no new streams, and has none left
+	AwaitsVote    bool     `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`   // the balancer was invited as a voter, and has never voted
+	Paths         *Paths   `protobuf:"bytes,32,opt,name=paths,proto3" json:"paths,omitempty"`                                // of a balancer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -287,23 +285,9 @@ func (x *Report) GetDrainDone() bool {
 	return false
 }
 
-func (x *Report) GetObeysDrains() bool {
-	if x != nil {
-		return x.ObeysDrains
-	}
-	return false
-}
-
 func (x *Report) GetAwaitsVote() bool {
 	if x != nil {
 		return x.AwaitsVote
-	}
-	return false
-}
-
-func (x *Report) GetTakesChanges() bool {
-	if x != nil {
-		return x.TakesChanges
 	}
 	return false
 }
@@ -1854,7 +1838,7 @@ var File_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
-	"\x1acluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xb9\x03\n" +
+	"\x1acluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xfd\x02\n" +
 	"\x06Report\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -1866,13 +1850,11 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x12!\n" +
 	"\fcannot_write\x18\b \x01(\bR\vcannotWrite\x12\x1d\n" +
 	"\n" +
-	"drain_done\x18\t \x01(\bR\tdrainDone\x12!\n" +
-	"\fobeys_drains\x18\n" +
-	" \x01(\bR\vobeysDrains\x12\x1f\n" +
+	"drain_done\x18\t \x01(\bR\tdrainDone\x12\x1f\n" +
 	"\vawaits_vote\x18\x1e \x01(\bR\n" +
-	"awaitsVote\x12#\n" +
-	"\rtakes_changes\x18\x1f \x01(\bR\ftakesChanges\x12.\n" +
-	"\x05paths\x18  \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\"?\n" +
+	"awaitsVote\x12.\n" +
+	"\x05paths\x18  \x01(\v2\x18.onelease.nodes.v1.PathsR\x05pathsJ\x04\b\n" +
+	"\x10\vJ\x04\b\x1f\x10 \"?\n" +
 	"\x05Paths\x12\x18\n" +
 	"\areached\x18\x01 \x03(\tR\areached\x12\x1c\n" +
 	"\tunreached\x18\x02 \x03(\tR\tunreached\"(\n" +

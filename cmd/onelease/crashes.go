@@ -35,9 +35,6 @@ func recordCrashes(root *cobra.Command) {
 				err := run(cmd, args)
 				stop() // not deferred, since a panic must not reach it
 				recordFailure(cmd, dir, err)
-				if err == nil && hasFiles(dir) {
-					_ = crashlog.RecordRelease(dir) // without it, config check only names steps needlessly
-				}
 				return err
 			})
 		}

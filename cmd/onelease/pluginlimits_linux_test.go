@@ -2,11 +2,9 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -14,10 +12,7 @@ import (
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/backend/plugindata"
-	"github.com/onelease/onelease/machine/backendprocess"
-	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/machine/serviceset"
-	"github.com/onelease/onelease/operator/deploy"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -123,20 +118,9 @@ func TestLimitsAreDeployedAndRestored(t *testing.T) {
 	w, root, path := sitesOnStockRouters(t), page(t, "app"), recordingPlugin(t, "1")
 	w.follow("")
 	awaitStatus(t, w.dir, "no site to serve yet")
-	newKeys := func() []string {
-		machine := testkit.Must(deploy.Ask(t.Context(), rollout.Client{Control: backendprocess.ControlPath(w.dir), Progress: io.Discard}))
-		file := testkit.TempFile(t, "sites.toml", appSite(path, root, "streams = 5"), 0o644)
-		return testkit.Must(machine.Plan(t.Context(), file)).Effects[0].NewKeys
-	}
-	if got := newKeys(); !slices.Equal(got, []string{"streams"}) {
-		t.Errorf("new keys of the first revision with a limit = %q, want streams", got)
-	}
 
 	do(t, w.applying(appSite(path, root, allProcessKeys))...)
 	w.wantApp("web", "1", allLimits)
-	if got := newKeys(); got != nil {
-		t.Errorf("new keys of a later revision = %q, want none", got)
-	}
 
 	wantInOutput(t, do(t, w.applying(appSite(path, root, "memory-mib = 400"))...), "memory-mib")
 	w.wantApp("web", "1 tls", catalog.Limits{MemoryMiB: 400})

@@ -64,7 +64,6 @@ func TestStatusSince(t *testing.T) {
 	}
 }
 
-// The report of release 0.12 has no verdict, like that of TestStatusSince.
 func TestStatusShowsTheVerdict(t *testing.T) {
 	v := nodeView{
 		Role:   admin.RoleUp,

@@ -220,7 +220,7 @@ func TestSoakUpgrade(t *testing.T) {
 		t.Skip("builds the releases, and waits for drains: make soak-upgrade")
 	}
 
-	for _, release := range sample.Last(t, releases.Since("0.12")) {
+	for _, release := range sample.Last(t, releases.Since("0.13")) {
 		t.Run(release.String(), func(t *testing.T) {
 			old := buildRelease(t, release)
 			t.Parallel() // after all builds, which need the processor
@@ -232,7 +232,7 @@ func TestSoakUpgrade(t *testing.T) {
 			}
 		})
 	}
-	t.Run("0.11", testOldClusterIsRefused)
+	t.Run("0.12", testOldClusterIsRefused)
 }
 
 // newMachineUpgrade starts a network, and generates the key file site.dat.

@@ -9,10 +9,10 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-// testOldClusterIsRefused upgrades one machine of 0.11 too early, and then follows both remedies.
+// testOldClusterIsRefused upgrades one machine of 0.12 too early, and then follows both remedies.
 func testOldClusterIsRefused(t *testing.T) {
-	const remedy = "upgrade all machines to 0.12 first, or stop all machines"
-	tooOld, intermediate := buildRelease(t, "0.11"), buildRelease(t, "0.12")
+	const remedy = "upgrade all machines to 0.13 first, or stop all machines"
+	tooOld, intermediate := buildRelease(t, "0.12"), buildRelease(t, "0.13")
 	t.Parallel()
 	r := newMachineUpgrade(t, tooOld)
 	machines := []string{"m1", "m2", "m3"}
@@ -33,7 +33,7 @@ func testOldClusterIsRefused(t *testing.T) {
 		t.Fatalf("the upgraded machine exited with %d, want %d and the remedy:\n%s", code, exitFailed, early.log())
 	}
 
-	// Its directory still works with 0.12.
+	// Its directory still works with 0.13.
 	startWith(intermediate, "m3")
 	r.awaitReady("m3")
 	r.awaitTenPages()
@@ -48,7 +48,7 @@ func testOldClusterIsRefused(t *testing.T) {
 	}
 	r.awaitReady("m1")
 	startWith(tooOld, "m2")
-	awaitCommand(t, exitFailed, []string{"m2 runs Onelease 0.11", remedy}, "status", "--check", "--dir", r.path("m1"))
+	awaitCommand(t, exitFailed, []string{"m2 runs Onelease 0.12", remedy}, "status", "--check", "--dir", r.path("m1"))
 	if got := r.awaitPage(); got != "hello" {
 		t.Errorf("page beside the refused machine = %q, want hello", got)
 	}

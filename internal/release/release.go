@@ -11,7 +11,7 @@ import (
 )
 
 // Number is the number of this release. packaging/build.sh reads it from this line.
-const Number = "0.13"
+const Number = "0.14"
 
 const module = "github.com/onelease/onelease"
 

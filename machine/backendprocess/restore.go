@@ -116,7 +116,7 @@ func sendRestoreLine(w http.ResponseWriter, line restoreLine) {
 func AskRestoreTarget(ctx context.Context, control, service string) (target RestoreTarget, err error) {
 	err = Command(ctx, control, http.MethodGet, "/restore/"+url.PathEscape(service), &target)
 	if errors.Is(err, errors.ErrUnsupported) {
-		err = errors.New("the process cannot restore a plugin's data: it has another role, or is an older version that needs a restart")
+		err = errors.New("the process cannot restore a plugin's data: it has another role")
 	}
 	return target, err
 }

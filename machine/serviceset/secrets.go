@@ -80,20 +80,6 @@ func (c *Config) CheckConfinement(secrets []string, forOtherUser bool) error {
 	return nil
 }
 
-// SavedPaths returns the existing paths that the Services' settings name, and that their plugins can change. Its
-// arguments are those of CheckConfinement.
-func (c *Config) SavedPaths(secrets []string, forOtherUser bool) (paths []string) {
-	for _, s := range c.Services {
-		named := s.NamedPaths()
-		hidden := slices.AppendSeq(c.hiddenWith(secrets), maps.Keys(userfile.ProtectedPaths()))
-		paths = append(paths, confine.SavedPaths(hidden, named)...)
-	}
-	if forOtherUser {
-		paths = slices.DeleteFunc(paths, confine.IsOwn)
-	}
-	return paths
-}
-
 // effectiveSettings is like ConfiguredSettings, but includes those that are stored with the plugin. It ignores
 // errors, which New reports.
 func (s *Service) effectiveSettings() tomlconf.Table {

@@ -56,7 +56,7 @@ func networkNotes(prev, next SiteConfig) (notes []string) {
 			notes = append(notes, subject+" has the network without allow-network, since this revision was made by Onelease 0.12 or earlier")
 		case service.IsOffline() && slices.ContainsFunc(prev.Services, hasKeptNetwork):
 			notes = append(notes, subject+" loses the network, which it has kept from Onelease 0.12 or earlier; "+
-				"if it needs that, add allow-network = true to the service, once all machines are upgraded")
+				"if it needs that, add allow-network = true to the service")
 		}
 	}
 	return notes

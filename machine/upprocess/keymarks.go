@@ -16,15 +16,15 @@ import (
 
 // This file foresees the refusal of a private site whose key file cannot be marked. It writes nothing in the directory.
 
-// CheckKeyMarks returns an error if a site of c, or of the revision in force, is among the UnmarkableKeys.
+// CheckKeyMarks returns an error if a site of c, or of the revision in force, has a key file that needs the mark and cannot get it.
 func (c Config) CheckKeyMarks() error {
 	inForce, _ := c.InForce() // Check reports the error
-	return errors.Join(inForce.UnmarkableKeys()...)
+	return errors.Join(inForce.unmarkableKeys()...)
 }
 
-// UnmarkableKeys returns the refusal of each site that is private only according to its state, and whose key file
+// unmarkableKeys returns the refusal of each site that is private only according to its state, and whose key file
 // the process cannot change.
-func (c *Config) UnmarkableKeys() (refusals []error) {
+func (c *Config) unmarkableKeys() (refusals []error) {
 	for _, s := range c.sites() {
 		if s.Keys == "" || s.Private != "" || c.Dir == "" {
 			continue

@@ -29,26 +29,6 @@ func (c *Config) checkMisplaced() error {
 	return nil
 }
 
-// MisplacedKeys returns the first such key of each site in the machine's own file, and in the revision that c includes.
-func (c *Config) MisplacedKeys() (refusals []error) {
-	deployed := slices.DeleteFunc(slices.Clone(c.sites()), func(s SiteConfig) bool { return !s.deployed })
-	for _, s := range slices.Concat(c.tables(), deployed) {
-		advice := tomlconf.MoveAdvice("site")
-		if s.Name == "" {
-			advice = tomlconf.MoveAdvice()
-		}
-		subject := "site " + s.Called()
-		if s.deployed {
-			subject = "the definition of " + subject
-		}
-
-		if err := s.checkMisplaced(advice); err != nil {
-			refusals = append(refusals, fmt.Errorf("%s: %w", subject, err))
-		}
-	}
-	return refusals
-}
-
 func (s *SiteConfig) checkMisplaced(advice string) error {
 	for i, service := range s.Services {
 		refuse := func(table, key string) error {

@@ -23,7 +23,7 @@ func TestHolder(t *testing.T) {
 		empty    = serving(serviceset.Stock{Service: "notes"})
 		static   = serving()
 		retired  = Inventory{}
-		old      = Inventory{Problem: errOldPeer.Error()}
+		silent   = Inventory{Problem: "it does not respond: start it"}
 		none     = ledger.Choice{}
 		onWest   = ledger.Choice{Chosen: "west", Counted: true, DataDirectories: 1}
 		noData   = ledger.Choice{Chosen: "west", Counted: true}
@@ -41,15 +41,15 @@ func TestHolder(t *testing.T) {
 		"one machine has data":         {empty, full, none, true, "west", ""},
 		"named files count":            {named, empty, none, true, "east", ""},
 		"an older copy is ignored":     {full, full, onWest, true, "west", ""},
-		"only the chosen one matters":  {old, full, onWest, true, "west", ""},
-		"a static site needs nobody":   {static, old, none, false, "", ""},
-		"no data was counted":          {empty, old, noData, true, "", ""},
+		"only the chosen one matters":  {silent, full, onWest, true, "west", ""},
+		"a static site needs nobody":   {static, silent, none, false, "", ""},
+		"no data was counted":          {empty, silent, noData, true, "", ""},
 		"a retired site":               {retired, retired, onWest, false, "", ""},
 		"split":                        {full, full, split, true, "", "split over east, west"},
 		"split, not yet recorded":      {full, full, none, true, "", "split over east, west"},
-		"the chosen one runs 0.12":     {full, old, onWest, true, "", "west may have data, but it runs an older version"},
-		"another one runs 0.12":        {full, old, none, true, "east", "upgrade it"},
-		"its own site on 0.12":         {retired, old, none, false, "", "upgrade it"},
+		"the chosen one is silent":     {full, silent, onWest, true, "", "west may have data, but it does not respond"},
+		"another one is silent":        {full, silent, none, true, "east", "start it"},
+		"a silent one's own site":      {retired, silent, none, false, "", "start it"},
 		"lost, with a namesake's data": {empty, full, lost, true, "", "waits for the data that west had"},
 		"recorded, but missing":        {full, empty, onWest, true, "", "recorded data on west"},
 		"on a separate backend":        {static, static, separate, false, "", "recorded data on backend"},

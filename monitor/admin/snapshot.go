@@ -187,7 +187,7 @@ type Report struct {
 	// Version and Commit identify the node's program.
 	Version string `json:"version,omitempty"`
 	Commit  string `json:"commit,omitempty"`
-	// Verdict is nil in the report of release 0.12.
+	// Verdict is nil in the report of a single site.
 	Verdict *Verdict `json:"verdict,omitempty"`
 	// Page is nil unless the node serves its status page on a port.
 	Page *Page `json:"page,omitempty"`

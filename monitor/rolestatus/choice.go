@@ -33,13 +33,13 @@ func describeUnsettled(u *controlpb.UnsettledData) string {
 	switch {
 	case len(u.GetHolders()) > 1 && len(u.GetUnreported()) > 0:
 		return "the site's data is split over " + holders + ", and " + strings.Join(u.GetUnreported(), ", ") +
-			" may have more of it: start or upgrade that before you choose a machine"
+			" may have more of it: start that before you choose a machine"
 	case len(u.GetHolders()) > 1:
 		return "the site's data is split over " + holders + ", each of which serves its own: merge it on one machine, and " + choose +
 			"; if the files are a cache, set unmanaged-data instead"
 	case len(u.GetUnreported()) > 0:
 		return "no machine is chosen for the site's data until " + strings.Join(u.GetUnreported(), ", ") +
-			" has reported its own: start or upgrade that, or remove it if it is gone"
+			" has reported its own: start that, or remove it if it is gone"
 	case holders != "":
 		return holders + " has the site's data, and is about to be chosen"
 	}

@@ -220,7 +220,7 @@ var plans = map[string]Plan{
 		},
 	},
 	"docs/upgrading.md": {Notes: []Note{
-		{Of: "dpkg-deb", Not: "it needs the package, as in packaging/testchecklist.sh"},
+		{Of: "dpkg-deb", Not: "it needs the package"},
 		{Of: "sudo", Each: true, Not: "it needs the package and a cluster under systemd, as in packaging/testedge.sh"},
 		{Of: "onelease drain", Not: drainWaits},
 		{Of: "onelease undrain", Not: "it follows the drain; docs/quickstart.md runs it"},

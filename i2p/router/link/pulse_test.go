@@ -177,7 +177,7 @@ func TestRouterThatIgnoresOrders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1, false)
 		_, err := r.conn.Open(t.Context(), Config{Supplying: true})
-		if err == nil || !strings.Contains(err.Error(), "to 0.12 first") {
+		if err == nil || !strings.Contains(err.Error(), "to 0.13 first") {
 			t.Errorf("Open = %v, want a refusal with the remedy", err)
 		}
 	})

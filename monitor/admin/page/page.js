@@ -415,8 +415,6 @@ async function look() {
   answeredAt = Date.now();
   isStale = false;
   setClock(report.at);
-  // A node that has returned with release 0.12 has no verdict, and serves another page.
-  if (!report.verdict) return location.reload();
   drawVerdict(report.verdict, titleOf(report) + (leads(report) ? " (leader)" : ""));
   draw(report);
   for (const span of ["hour", "day"]) lookBack(span);

@@ -72,7 +72,6 @@ func TestStandInOutlastsTheOldList(t *testing.T) {
 func newReporting(exclusive bool, holders ...string) *scene {
 	s := newScene(exclusive)
 	for _, c := range s.Candidates {
-		c.ReportsData = true
 		c.Services = []string{"notes"}
 		c.HasData = slices.Contains(holders, c.Name)
 		c.LacksData = len(holders) > 0 && !c.HasData
@@ -97,7 +96,6 @@ func TestFirstChoiceFollowsTheData(t *testing.T) {
 		"another is absent":             {[]string{"m2"}, absent(3600), "", true},
 		"fresh, and another is absent":  {[]string{"m2"}, func(s *scene) { s.m2.IsFresh = true; absent(3600)(s) }, "m2", true},
 		"fresh, and another is running": {[]string{"m2"}, func(s *scene) { s.m2.IsFresh, s.m3.Unexamined = true, true }, "", true},
-		"another reports no data":       {[]string{"m2"}, func(s *scene) { s.m3.ReportsData = false }, "", true},
 		"another has not stopped":       {[]string{"m2"}, func(s *scene) { s.m3.Unexamined = true }, "", true},
 		"the data is gone again":        {nil, func(s *scene) { s.Choice.DataDirectories = 1 }, "", false},
 		"its machine has been removed":  {nil, func(s *scene) { s.Choice.DataDirectories, s.Choice.Lost = 1, true }, "", true},
@@ -163,7 +161,7 @@ func TestChoiceEndsWithItsData(t *testing.T) {
 func TestLostDataNeedsACommand(t *testing.T) {
 	s := newLoss("m1", "m2")
 	s.Choice = s.Choice.WithData(true)
-	s.m2.LacksData = false // as a listed machine of release 0.12 reports
+	s.m2.LacksData = false // whatever it reports
 	if r := s.step(); r.Next != "" {
 		t.Errorf("result = %+v, want no successor", r)
 	}
