@@ -12,10 +12,12 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
 	"go.etcd.io/bbolt"
+	"golang.org/x/sys/unix"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/userfile"
@@ -42,7 +44,7 @@ func webApp(kind, version string) backend.Service {
 		port = 0
 	}
 	web := backend.HTTP(port, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if kind != "web" {
+		if kind != "web" && kind != "ownport" {
 			openDB()
 		}
 		if version == "panics" {
@@ -67,6 +69,17 @@ func webApp(kind, version string) backend.Service {
 			}
 			return web.Serve(ctx, node)
 		})
+	case "ownport":
+		return backend.ServiceFunc(func(ctx context.Context, node backend.Node) error {
+			habit := os.Getenv("HABIT")
+			socket, err := bindOwnPort(ctx, habit, os.Getenv("ADDRESS"))
+			if err == nil {
+				defer socket.Close()
+			} else if !strings.Contains(habit, "optional") {
+				return err
+			}
+			return web.Serve(ctx, node)
+		})
 	case "foreign": // like a plugin in another language, it reports nothing
 		return backend.Listener(webPort, func(_ context.Context, ln net.Listener) error {
 			for {
@@ -82,6 +95,27 @@ func webApp(kind, version string) backend.Service {
 		})
 	}
 	return nil
+}
+
+// bindOwnPort opens a socket as the words of habit say.
+func bindOwnPort(ctx context.Context, habit, address string) (io.Closer, error) {
+	var config net.ListenConfig
+	if strings.Contains(habit, "shared") {
+		config.Control = func(_, _ string, c syscall.RawConn) error {
+			return c.Control(func(fd uintptr) { unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) })
+		}
+	}
+	if strings.Contains(habit, "random") {
+		address = "127.0.0.1:0"
+	}
+
+	switch {
+	case strings.Contains(habit, "tcp"):
+		return config.Listen(ctx, "tcp", address)
+	case strings.Contains(habit, "udp"):
+		return config.ListenPacket(ctx, "udp", address)
+	}
+	return io.NopCloser(nil), nil
 }
 
 // startWeb starts a plugin of webApp. Only the probation is short, so that a busy machine fails no step.

@@ -45,10 +45,14 @@ func (s *Supervisor) ignoresStop(a attempt) bool {
 // startBeside activates a successor while the old instance still runs. It returns nil if the two cannot overlap, or if
 // the old one turns out to have data, which the successor has not read.
 func (s *Supervisor) startBeside(ctx context.Context, a attempt) *instance {
+	a.ownPorts = a.old.ownPorts()
 	next, err := s.launch(ctx, s.current)
 	if err == nil {
 		next.setState(Candidate)
 		err = s.awaitPorts(ctx, next, a)
+	}
+	if err == nil {
+		err = s.awaitOwnPorts(ctx, next, a)
 	}
 	if err == nil && a.old.mayHaveData() {
 		err = errors.New("the old process has saved data")

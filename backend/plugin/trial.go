@@ -3,6 +3,7 @@ package plugin
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -17,6 +18,8 @@ type attempt struct {
 	// old is the instance that is replaced, or nil. ports are the ones that it had.
 	old   *instance
 	ports []portKey
+	// ownPorts is the result of old.ownPorts before a new instance has started beside it.
+	ownPorts []string
 	// alone means that no other instance runs, or can start until the new one has exited.
 	alone bool
 	// copy, if set, means that the data is restored if the new version is refused, and that this gets no visitor before
@@ -86,8 +89,16 @@ func runTrial(ctx context.Context, t *trial.Trial, c trial.Candidate) error {
 }
 
 // tryBeside is like try, but drains the old instance afterwards. If the new version is refused, it returns that.
+// If the two turn out not to overlap, it calls tryAlone.
 func (s *Supervisor) tryBeside(ctx context.Context, next *spec, a attempt) (*instance, error) {
+	if a.old != nil {
+		a.ownPorts = a.old.ownPorts()
+	}
 	i, err := s.try(ctx, next, a)
+	if errors.Is(err, errNoOverlap) {
+		s.log.Info("new process does not start beside the old one", "err", err)
+		return s.tryAlone(ctx, next, a)
+	}
 	if err != nil {
 		return a.old, err
 	}
@@ -102,11 +113,15 @@ func (s *Supervisor) tryBeside(ctx context.Context, next *spec, a attempt) (*ins
 func (s *Supervisor) try(ctx context.Context, next *spec, a attempt) (*instance, error) {
 	i, err := s.launchRelease(ctx, next, a.copy)
 	if err != nil {
-		return nil, err
+		return nil, a.blameOwnPorts(ctx, err)
 	}
 
 	i.setState(Candidate)
 	err = s.awaitPorts(ctx, i, a)
+	if err == nil {
+		err = s.awaitOwnPorts(ctx, i, a)
+	}
+	err = a.blameOwnPorts(ctx, err)
 	if err == nil {
 		err = a.judge(ctx, s.offer(i, a))
 	}
