@@ -49,6 +49,11 @@ type Options struct {
 	// loses its majority. Give it to all machines. It needs Onelease routers, and is refused with OneAtATime
 	// and for a private site.
 	ServeWithoutMajority bool
+	// UnmanagedData means that the files in backend.StateDirectory are a cache, or that the Service
+	// replicates them. All machines then serve, each with its own files, and no backup has those. Without
+	// it, only the machine with the files serves, and the others do not start the Service. A site that has
+	// data stays on its machine until all machines have this option.
+	UnmanagedData bool
 
 	// PassphraseFile is a file, with mode 0600, whose passphrase encrypts the keys that the machine stores.
 	PassphraseFile string
@@ -69,10 +74,11 @@ func translate(config onelease.Config, o Options) (upprocess.Linked, error) {
 	}
 
 	return upprocess.Linked{
-		Spec:    spec,
-		Site:    o.Site,
-		Token:   o.Token,
-		Address: admin.Address{Admin: o.Admin},
+		Spec:          spec,
+		Site:          o.Site,
+		Token:         o.Token,
+		UnmanagedData: o.UnmanagedData,
+		Address:       admin.Address{Admin: o.Admin},
 		ClusterSettings: upprocess.ClusterSettings{
 			Cluster:        o.Address,
 			Listen:         o.Listen,

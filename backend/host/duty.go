@@ -7,8 +7,8 @@ func (h *Host) Duty() backend.Duty {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	duty := backend.Duty{Chosen: h.mayServe(), Drained: h.drained, Unhealthy: h.health.err() != nil}
+	duty.OneAtATime = h.deadline.at.Load() != nil
 	if f := h.cfg.Fence; f != nil {
-		duty.OneAtATime = h.deadline.at.Load() != nil
 		duty.Candidate = f.Candidate.Load() && !duty.Chosen
 	}
 	return duty

@@ -21,7 +21,7 @@ func TestLinkedServiceGetsNoVanishedDirectory(t *testing.T) {
 		_, err := backend.StateDirectory(ctx)
 		return err
 	})
-	set := NewLinked(service, t.TempDir(), time.Minute, nil, slog.New(slog.DiscardHandler))
+	set := NewLinked(service, false, t.TempDir(), time.Minute, nil, slog.New(slog.DiscardHandler))
 	testkit.Check(t, set.dirOf(plugindata.LinkedName).ExpectData())
 	if err := set.units[0].serveLinked(t.Context(), nil); !errors.Is(err, plugindata.ErrVanished) {
 		t.Errorf("service without its data = %v, want ErrVanished", err)

@@ -1,14 +1,17 @@
 package serviceset
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/backend/servicedir"
 )
 
 // errLinked is returned when "onelease plugin reload" names a linked program's service.
@@ -16,10 +19,21 @@ var errLinked = errors.New("the service is linked into its program: drain the ma
 
 // NewLinked returns a Set with the one service of a program that links Onelease. That service
 // shares its Node with no other, so it reports its health there, and health returns the result.
-func NewLinked(service backend.Service, siteDir string, patience time.Duration, health func() error, log *slog.Logger) *Set {
+func NewLinked(service backend.Service, unmanagedData bool, siteDir string, patience time.Duration, health func() error, log *slog.Logger) *Set {
 	set := &Set{log: log, config: Config{Dir: siteDir}, linked: true, patience: patience, serving: make(chan struct{})}
-	set.units = []*unit{{set: set, Service: Service{Name: plugindata.LinkedName}, impl: service, linkedHealth: health}}
+	settings := Service{Name: plugindata.LinkedName, UnmanagedData: unmanagedData}
+	set.units = []*unit{{set: set, Service: settings, impl: service, linkedHealth: health}}
 	return set
+}
+
+// withLinkedDir is like plugindata.WithLinked, but does not watch unmanaged data, which may vanish.
+func (u *unit) withLinkedDir(ctx context.Context) (_ context.Context, returned func()) {
+	dir := u.set.dirOf(u.Name)
+	if u.isManaged() {
+		return plugindata.WithLinked(ctx, dir)
+	}
+	open := func() (string, error) { return dir.Data(), dir.ForgetData() }
+	return servicedir.WithFunc(ctx, sync.OnceValues(open)), func() {}
 }
 
 // LinkedDataLosses describes the data that a linked program has left in a site's directory, if the next services would

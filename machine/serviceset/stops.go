@@ -38,7 +38,7 @@ func (u *unit) serveLinked(ctx context.Context, node backend.Node) error {
 	})
 	unwatch := context.AfterFunc(ctx, func() { beginStop() })
 	ctx, outcome := graceful.Watch(ctx)
-	ctx, returned := plugindata.WithLinked(ctx, dir)
+	ctx, returned := u.withLinkedDir(ctx)
 	defer returned()
 
 	err := u.impl.Serve(graceful.Observe(ctx), node)

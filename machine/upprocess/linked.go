@@ -32,6 +32,8 @@ type Linked struct {
 	Spec assembly.Spec
 	// Site is the site's name in the cluster. Token is the content that ClusterSettings.Join would have.
 	Site, Token string
+	// UnmanagedData is as in serviceset.Service.
+	UnmanagedData bool
 	ClusterSettings
 	ServingSettings
 	admin.Address
@@ -115,7 +117,7 @@ func (s *Site) link(l *Linked) error {
 		return userfile.Mistake(fmt.Errorf("%s holds the keys of another Destination, %s: use another directory, or omit --keys", s.dir, stored.Destination.Base32()))
 	}
 	health := func() error { return s.member.Host().Health() }
-	s.set = serviceset.NewLinked(l.Spec.Backends[0].Service, s.dir, s.limits.Patience, health, s.log)
+	s.set = serviceset.NewLinked(l.Spec.Backends[0].Service, l.UnmanagedData, s.dir, s.limits.Patience, health, s.log)
 	return nil
 }
 
