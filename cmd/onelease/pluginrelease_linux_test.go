@@ -94,7 +94,7 @@ func TestBackupNamesARolledBackPlugin(t *testing.T) {
 	do(t, "plugin", "reload", "notes", "--dir", w.dir)
 	do(t, backingUp()...)
 	do(t, "plugin", "rollback", "notes", "--dir", w.dir)
-	wantGaps(t, []string{"the running version of plugin notes", "put the old one back, and repeat the backup"}, backingUp()...)
+	wantGaps(t, []string{"service notes: the backup lacks the program that this machine runs", "put the old one back, and repeat the backup"}, backingUp()...)
 
 	testkit.WriteFile(t, path, oldProgram, 0o755)
 	do(t, backingUp()...)

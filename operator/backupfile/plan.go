@@ -2,6 +2,7 @@ package backupfile
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -71,8 +72,8 @@ func (d *Draft) planSites(survey upprocess.Survey) (err error) {
 		case err != nil:
 			d.dataOf(name).Lacking = plugins[name]
 		}
-		if holder != nil && holder.Machine != survey[0].Machine && !d.isDeployed {
-			d.checkPrograms(holder, site.name)
+		if at >= 0 {
+			d.checkPrograms(survey, holder, site.name)
 		}
 	}
 	return nil
@@ -106,21 +107,51 @@ func (d *Draft) planData(holder *upprocess.Inventory, site string) {
 	}
 }
 
-// checkPrograms adds a gap if another machine's data belongs to a program that this machine's own file lacks.
-func (d *Draft) checkPrograms(holder *upprocess.Inventory, site string) {
-	stock, _ := holder.Site(site)
+// checkPrograms adds a gap for each program that the backup lacks, although it runs on this machine, or belongs to the
+// holder's data. holder may be nil.
+func (d *Draft) checkPrograms(survey upprocess.Survey, holder *upprocess.Inventory, site string) {
+	own := &survey[0]
+	stock, _ := own.Site(site)
+	d.addProgramGaps(site, stock.Running, "this machine", true)
+	if holder == nil || holder == own {
+		return
+	}
+
+	stock, _ = holder.Site(site)
+	programs := map[string]string{}
 	for _, s := range stock.Services {
-		if !d.hasProgram(s.Service, s.Program) {
-			d.Gaps = append(d.Gaps, describe(stock.Name, s.Service, "this machine's file lacks the program that "+holder.Machine+" runs on the data: run the command there"))
+		programs[s.Service] = s.Program
+	}
+	d.addProgramGaps(site, programs, holder.Machine, false)
+}
+
+// addProgramGaps is given the checksums of a machine's programs, by service.
+func (d *Draft) addProgramGaps(site string, programs map[string]string, machine string, isOwn bool) {
+	remedy := "after a rollback, put the old one back, and repeat the backup"
+	switch {
+	case d.isDeployed:
+		remedy = "deploy a version that starts, or run onelease apply --rollback, and repeat the backup"
+	case !isOwn:
+		remedy = "run the command there"
+	}
+
+	for _, service := range slices.Sorted(maps.Keys(programs)) {
+		if d.lacksProgram(site, service, programs[service]) {
+			text := "the backup lacks the program that " + machine + " runs, so a restore starts another version: " + remedy
+			d.Gaps = append(d.Gaps, describe(site, service, text))
 		}
 	}
 }
 
-// hasProgram reports whether the backup has the program with a checksum for a service of that name.
-func (d *Draft) hasProgram(service, sum string) bool {
-	return d.Manifest != nil && slices.ContainsFunc(d.Manifest.Parts, func(p revision.Part) bool {
-		return p.Kind == revision.Program && strings.Contains(p.Key, ": service "+service+": ") && strings.EqualFold(p.Digest.String(), sum)
-	})
+// lacksProgram reports whether a restore would start another program than the one with a checksum. A program that the
+// definition keeps local does not count, since the backup names that as omitted.
+func (d *Draft) lacksProgram(site, service, sum string) bool {
+	prefix := "site " + site + ": service " + service + ": "
+	if _, isStored := d.Manifest.Part(prefix + "plugin"); isStored || sum == "" {
+		return false
+	}
+	part, _ := d.Manifest.Part(prefix + "path")
+	return part.Kind != revision.Local && !strings.EqualFold(part.Digest.String(), sum)
 }
 
 func (d *Draft) noteLocalParts() {
