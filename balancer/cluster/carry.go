@@ -15,18 +15,25 @@ import (
 
 	"github.com/onelease/onelease/balancer/cluster/internal/election"
 	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/reload"
 	"github.com/onelease/onelease/internal/retry"
 )
 
 // This file runs the moves that a drain or a choice needs.
 
-// progressInterval is how often a command learns how far a move is.
-const progressInterval = 500 * time.Millisecond
+const (
+	// progressInterval is how often a command learns how far a move is.
+	progressInterval = 500 * time.Millisecond
+	// sourceTimeout is how long a drain waits for a machine to check its data. A command waits 30 s for any progress.
+	sourceTimeout = 15 * time.Second
+)
 
 // A carriage is a move that a command has yet to order.
 type carriage struct {
-	dest     *destination
-	from, to string
+	dest *destination
+	from string
+	// targets are tried in turn.
+	targets []string
 }
 
 // Carry implements nodepb.NodesServer.
@@ -70,24 +77,45 @@ func (n *Node) planChoice(ctx context.Context, r *nodepb.CarryRequest) ([]carria
 			return nil, grpcError(ctx.Err())
 		}
 	}
-	return []carriage{{dest: d, from: from, to: to}}, nil
+	return []carriage{{dest: d, from: from, targets: []string{to}}}, nil
 }
 
-// planDrain returns the moves that leave a backend without data. It fails unless each site has somewhere to go.
-func (n *Node) planDrain(_ context.Context, r *nodepb.CarryRequest) (all []carriage, err error) {
+// planDrain returns the moves that leave a backend without data. It fails if any site is known to prevent the drain.
+func (n *Node) planDrain(ctx context.Context, r *nodepb.CarryRequest) (all []carriage, err error) {
 	for _, d := range n.destinations() {
-		choice := d.issued().Choice
-		if !choice.HasData() || choice.Lost || choice.Chosen != r.GetFrom() {
+		if !hasLiveData(d.issued().Choice, r.GetFrom()) {
 			continue
 		}
-		c := carriage{dest: d, from: choice.Chosen}
-		c.to, err = d.owners.moveTarget()
+		c := carriage{dest: d, from: r.GetFrom()}
+		c.targets, err = d.owners.moveTargets()
 		if err != nil {
 			return nil, c.refusal(err)
 		}
 		all = append(all, c)
 	}
+
+	list, _ := n.nodes.compile(true)
+	if err := n.checkDrain(list, r.GetFrom(), r.GetDropData(), all); err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	for _, c := range all {
+		if err := c.askSource(ctx); err != nil {
+			return nil, c.refusal(err)
+		}
+	}
 	return all, nil
+}
+
+// askSource returns why the backend with the data would refuse the move. Without a reply, the move itself finds out.
+func (c carriage) askSource(ctx context.Context) error {
+	result, _ := c.dest.node.reloads.send(ctx, c.dest.backendIdentity(c.from), reload.CheckMove.Order(""))
+	if reason := result.GetError(); reason != "" {
+		return errors.New(graphicText(reason, maxReasonLength))
+	}
+	return nil
 }
 
 func (o *owners) facts() *election.Election {
@@ -96,13 +124,13 @@ func (o *owners) facts() *election.Election {
 	return o.factsLocked(o.dest.ownership(), time.Now())
 }
 
-// moveTarget returns the best backend that the site's data can be carried to.
-func (o *owners) moveTarget() (string, error) {
+// moveTargets returns the backends that the site's data can be carried to, the best first. It fails if there is none.
+func (o *owners) moveTargets() (targets []string, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	e := o.factsLocked(o.dest.ownership(), time.Now())
 	if e.Find(e.Choice.Chosen) == nil {
-		return "", fmt.Errorf("%s has the data, and is not connected: start it", e.Choice.Chosen)
+		return nil, fmt.Errorf("%s has the data, and is not connected: start it", e.Choice.Chosen)
 	}
 
 	var objections []error
@@ -110,45 +138,61 @@ func (o *owners) moveTarget() (string, error) {
 		if c.Name == e.Choice.Chosen {
 			continue
 		}
-		err := o.checkMoveLocked(e, c.Name)
-		if err == nil {
-			return c.Name, nil
-		}
-		if !slices.ContainsFunc(objections, func(other error) bool { return other.Error() == err.Error() }) {
+		if err := o.checkMoveLocked(e, c.Name); err != nil {
 			objections = append(objections, err)
+		} else {
+			targets = append(targets, c.Name)
 		}
 	}
-	return "", fmt.Errorf("no other machine can take its data: %s; without a drain, the site waits while %s is down",
-		joinErrors(objections), e.Choice.Chosen)
+	if len(targets) == 0 {
+		return nil, fmt.Errorf("no other machine can take its data: %s; without a drain, the site waits while %s is down",
+			joinErrors(objections), e.Choice.Chosen)
+	}
+	return targets, nil
 }
 
+// joinErrors lists the distinct errors in one line.
 func joinErrors(all []error) string {
 	var texts []string
 	for _, err := range all {
-		texts = append(texts, err.Error())
+		if !slices.Contains(texts, err.Error()) {
+			texts = append(texts, err.Error())
+		}
 	}
 	return cmp.Or(strings.Join(texts, "; "), "none is connected")
-}
-
-// site returns the name by which a machine's operator knows the site.
-func (c carriage) site() string {
-	if c.dest.name == FirstDestination {
-		return cmp.Or(c.dest.node.info.FirstSite, c.dest.name)
-	}
-	return c.dest.name
 }
 
 func (c carriage) refusal(err error) error {
 	if errors.Is(err, context.Canceled) {
 		return grpcError(err)
 	}
-	return status.Errorf(codes.FailedPrecondition, "cannot move site %s from %s: %v", c.site(), c.from, err)
+	return status.Errorf(codes.FailedPrecondition, "cannot move site %s from %s: %v", c.dest.site(), c.from, err)
 }
 
-// run orders the move, and reports on it until it has ended.
-func (c carriage) run(ctx context.Context, send func(*nodepb.CarryProgress) error) error {
+// run moves the site to the first target that takes it, and returns the last one's error.
+func (c carriage) run(ctx context.Context, send func(*nodepb.CarryProgress) error) (err error) {
+	for i, to := range c.targets {
+		err = c.moveTo(ctx, to, send)
+		isLast := i == len(c.targets)-1
+		if err == nil || isLast || ctx.Err() != nil || errors.Is(err, errLeaderLost) {
+			break
+		}
+		if !hasLiveData(c.dest.issued().Choice, c.from) { // another command has moved it
+			break
+		}
+
+		failed := &nodepb.CarryProgress{Site: c.dest.site(), From: c.from, To: to, Failure: err.Error()}
+		if err := send(failed); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// moveTo orders a move, and reports on it until it has ended.
+func (c carriage) moveTo(ctx context.Context, to string, send func(*nodepb.CarryProgress) error) error {
 	o := c.dest.owners
-	m, err := o.orderMove(c.to)
+	m, err := o.orderMove(to)
 	if err != nil {
 		return err
 	}
@@ -157,9 +201,9 @@ func (c carriage) run(ctx context.Context, send func(*nodepb.CarryProgress) erro
 	progress := func(done bool) *nodepb.CarryProgress {
 		report := o.reportOf(m)
 		return &nodepb.CarryProgress{
-			Site:      c.site(),
+			Site:      c.dest.site(),
 			From:      c.from,
-			To:        c.to,
+			To:        to,
 			Step:      report.GetStep(),
 			Paused:    report.GetPaused(),
 			Done:      done,

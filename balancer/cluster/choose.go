@@ -83,7 +83,7 @@ func (o *owners) request(r *nodepb.ChooseRequest, listDeadline time.Time) (*node
 	case !o.node.store.Leader().Self:
 		return nil, status.Error(codes.Unavailable, "this balancer is no longer the leader")
 	case !e.Choice.Exclusive() && !e.Choice.HasData():
-		return nil, status.Errorf(codes.FailedPrecondition, "all machines serve site %s, which has no data: to choose one, set one-at-a-time", o.dest.name)
+		return nil, status.Errorf(codes.FailedPrecondition, "all machines serve site %s, which has no data: to choose one, set one-at-a-time", o.dest.site())
 	case o.move != nil:
 		objection = "another command is moving the site to " + o.move.to.name
 	case o.requested != "" && o.requested != name:
@@ -92,6 +92,8 @@ func (o *owners) request(r *nodepb.ChooseRequest, listDeadline time.Time) (*node
 		objection = "the backend is not connected; the connected ones are " + strings.Join(slices.Sorted(maps.Keys(o.conns)), ", ")
 	case l.health.GetStopping():
 		objection = "the backend is stopping"
+	case slices.Contains(e.Drained, name):
+		objection = fmt.Sprintf("the backend is drained: first run \"onelease undrain %s\"", name)
 	case leavesData(e, name) && !r.GetDropData():
 		objection = whyDataStays(e, name)
 	case e.Choice.Lost && e.Find(name).Unexamined: // its plugins must start again, to read the data
@@ -161,7 +163,7 @@ func (o *owners) chooseAll() error {
 		return nil
 	}
 	if e.Choice.HasData() && len(e.Choice.Machines) == 0 {
-		return status.Errorf(codes.FailedPrecondition, "only %s has the data of site %s: if all machines may serve their own files, set unmanaged-data", e.Choice.Chosen, o.dest.name)
+		return status.Errorf(codes.FailedPrecondition, "only %s has the data of site %s: if all machines may serve their own files, set unmanaged-data", e.Choice.Chosen, o.dest.site())
 	}
 
 	for _, name := range slices.Sorted(slices.Values(e.Known)) {

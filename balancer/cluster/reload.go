@@ -44,13 +44,18 @@ func (r *reloads) Reload(ctx context.Context, request *reloadpb.ReloadRequest) (
 	if err != nil {
 		return nil, err
 	}
-	backend := d.backendIdentity(request.GetBackend())
-	order := &reloadOrder{id: rand.Uint64() | 1, service: request.GetService(), result: make(chan *reloadpb.Result, 1)}
+	d.log.Info("plugin reload requested", "backend", request.GetBackend(), "service", request.GetService())
+	return r.send(ctx, d.backendIdentity(request.GetBackend()), request.GetService())
+}
+
+// send gives a backend an order, as reload.Verb.Order returns it, and waits for the result.
+func (r *reloads) send(ctx context.Context, backend pki.Identity, text string) (*reloadpb.Result, error) {
+	order := &reloadOrder{id: rand.Uint64() | 1, service: text, result: make(chan *reloadpb.Result, 1)}
 	if !r.add(backend, order) {
 		return nil, status.Error(codes.FailedPrecondition, "another reload is in progress on this backend")
 	}
 	defer r.remove(backend, order)
-	d.log.Info("plugin reload requested", "backend", backend.Name, "service", order.service)
+
 	pickup := time.NewTimer(reload.PickupTimeout)
 	defer pickup.Stop()
 	for {
@@ -142,6 +147,9 @@ func (r *reloads) Finish(ctx context.Context, result *reloadpb.Result) (*reloadp
 	return &reloadpb.FinishReply{}, nil
 }
 
+// maxReasonLength limits the error in a backend's result, in bytes.
+const maxReasonLength = 2000
+
 // A ReloadResult is a backend's answer to Conn.ReloadPlugin.
 type ReloadResult struct {
 	// Absent means that the backend has no such service.
@@ -168,7 +176,7 @@ func (c *Conn) ReloadPlugin(ctx context.Context, destination, backend, service s
 	})
 	return ReloadResult{
 		Absent:   r.GetAbsent(),
-		Error:    graphicText(r.GetError(), 2000),
+		Error:    graphicText(r.GetError(), maxReasonLength),
 		Version:  graphicText(r.GetVersion(), 64),
 		SHA256:   graphicText(r.GetSha256(), 64),
 		Copies:   graphicText(r.GetCopies(), 4000),

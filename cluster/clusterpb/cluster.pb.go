@@ -1285,7 +1285,8 @@ type ChangeRequest struct {
 	// Remove a balancer even if the cluster may then lose its quorum, or another node even if it is
 	// unknown to the cluster.
 	Force         bool   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
-	Destination   string `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"` // for a backend: name or b32 address; empty for the first Destination
+	Destination   string `protobuf:"bytes,4,opt,name=destination,proto3" json:"destination,omitempty"`            // for a backend: name or b32 address; empty for the first Destination
+	DropData      bool   `protobuf:"varint,5,opt,name=drop_data,json=dropData,proto3" json:"drop_data,omitempty"` // remove a node although it is running, and has a site's data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1346,6 +1347,13 @@ func (x *ChangeRequest) GetDestination() string {
 		return x.Destination
 	}
 	return ""
+}
+
+func (x *ChangeRequest) GetDropData() bool {
+	if x != nil {
+		return x.DropData
+	}
+	return false
 }
 
 type ChangeReply struct {
@@ -3131,12 +3139,13 @@ const file_cluster_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05voter\x18\x03 \x01(\bR\x05voter\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\bR\x06leader\x12\x1b\n" +
 	"\tsilent_ms\x18\x05 \x01(\x03R\bsilentMs\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\rR\aversion\"\xde\x02\n" +
+	"\aversion\x18\x06 \x01(\rR\aversion\"\xfb\x02\n" +
 	"\rChangeRequest\x12;\n" +
 	"\x04kind\x18\x01 \x01(\x0e2'.onelease.cluster.v1.ChangeRequest.KindR\x04kind\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x14\n" +
 	"\x05force\x18\x03 \x01(\bR\x05force\x12 \n" +
-	"\vdestination\x18\x04 \x01(\tR\vdestination\"\xc7\x01\n" +
+	"\vdestination\x18\x04 \x01(\tR\vdestination\x12\x1b\n" +
+	"\tdrop_data\x18\x05 \x01(\bR\bdropData\"\xc7\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vKIND_REMOVE\x10\x01\x12\x10\n" +

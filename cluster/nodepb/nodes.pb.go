@@ -1148,7 +1148,8 @@ func (x *LeaseHistory) GetFragileUntil() int64 {
 type RemoveMachineRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // remove the balancer even if the cluster may then lose its majority
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`                       // remove the balancer even if the cluster may then lose its majority
+	DropData      bool                   `protobuf:"varint,3,opt,name=drop_data,json=dropData,proto3" json:"drop_data,omitempty"` // remove the machine although it is running, and has a site's data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1193,6 +1194,13 @@ func (x *RemoveMachineRequest) GetName() string {
 func (x *RemoveMachineRequest) GetForce() bool {
 	if x != nil {
 		return x.Force
+	}
+	return false
+}
+
+func (x *RemoveMachineRequest) GetDropData() bool {
+	if x != nil {
+		return x.DropData
 	}
 	return false
 }
@@ -1245,7 +1253,8 @@ type DrainMachineRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // of a machine, or of a backend that runs alone
 	Off           bool                   `protobuf:"varint,2,opt,name=off,proto3" json:"off,omitempty"`
-	Fast          bool                   `protobuf:"varint,3,opt,name=fast,proto3" json:"fast,omitempty"` // as in the cluster service's DrainRequest
+	Fast          bool                   `protobuf:"varint,3,opt,name=fast,proto3" json:"fast,omitempty"`                         // as in the cluster service's DrainRequest
+	DropData      bool                   `protobuf:"varint,4,opt,name=drop_data,json=dropData,proto3" json:"drop_data,omitempty"` // drain it although it has a part of a site's split data
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1301,11 +1310,19 @@ func (x *DrainMachineRequest) GetFast() bool {
 	return false
 }
 
+func (x *DrainMachineRequest) GetDropData() bool {
+	if x != nil {
+		return x.DropData
+	}
+	return false
+}
+
 type DrainMachineReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Frontends     []string               `protobuf:"bytes,1,rep,name=frontends,proto3" json:"frontends,omitempty"` // the machine's serving routers
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Frontends        []string               `protobuf:"bytes,1,rep,name=frontends,proto3" json:"frontends,omitempty"`                                         // the machine's serving routers
+	MovedWithoutData []string               `protobuf:"bytes,2,rep,name=moved_without_data,json=movedWithoutData,proto3" json:"moved_without_data,omitempty"` // the sites with one-at-a-time that leave it, of which nothing was carried
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *DrainMachineReply) Reset() {
@@ -1341,6 +1358,13 @@ func (*DrainMachineReply) Descriptor() ([]byte, []int) {
 func (x *DrainMachineReply) GetFrontends() []string {
 	if x != nil {
 		return x.Frontends
+	}
+	return nil
+}
+
+func (x *DrainMachineReply) GetMovedWithoutData() []string {
+	if x != nil {
+		return x.MovedWithoutData
 	}
 	return nil
 }
@@ -1471,6 +1495,7 @@ type CarryRequest struct {
 	From          string                 `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`               // all sites leave this backend
 	Destination   string                 `protobuf:"bytes,2,opt,name=destination,proto3" json:"destination,omitempty"` // as in ChooseRequest
 	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	DropData      bool                   `protobuf:"varint,4,opt,name=drop_data,json=dropData,proto3" json:"drop_data,omitempty"` // with from: as in DrainMachineRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1526,6 +1551,13 @@ func (x *CarryRequest) GetTo() string {
 	return ""
 }
 
+func (x *CarryRequest) GetDropData() bool {
+	if x != nil {
+		return x.DropData
+	}
+	return false
+}
+
 // CarryProgress is sent about once a second during a move.
 type CarryProgress struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1537,6 +1569,7 @@ type CarryProgress struct {
 	Done          bool                   `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`
 	SentBytes     int64                  `protobuf:"varint,7,opt,name=sent_bytes,json=sentBytes,proto3" json:"sent_bytes,omitempty"`
 	Warning       string                 `protobuf:"bytes,8,opt,name=warning,proto3" json:"warning,omitempty"`
+	Failure       string                 `protobuf:"bytes,9,opt,name=failure,proto3" json:"failure,omitempty"` // why the move has failed; one to another backend follows
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1623,6 +1656,13 @@ func (x *CarryProgress) GetSentBytes() int64 {
 func (x *CarryProgress) GetWarning() string {
 	if x != nil {
 		return x.Warning
+	}
+	return ""
+}
+
+func (x *CarryProgress) GetFailure() string {
+	if x != nil {
+		return x.Failure
 	}
 	return ""
 }
@@ -1943,18 +1983,21 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\atunnels\x18\x02 \x03(\rR\atunnels\x12!\n" +
 	"\flisted_until\x18\x03 \x01(\x03R\vlistedUntil\x12\x16\n" +
-	"\x06absent\x18\x04 \x01(\bR\x06absent\"@\n" +
+	"\x06absent\x18\x04 \x01(\bR\x06absent\"]\n" +
 	"\x14RemoveMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05force\x18\x02 \x01(\bR\x05force\"G\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\x12\x1b\n" +
+	"\tdrop_data\x18\x03 \x01(\bR\bdropData\"G\n" +
 	"\x12RemoveMachineReply\x121\n" +
-	"\aremoved\x18\x01 \x03(\v2\x17.onelease.nodes.v1.NodeR\aremoved\"O\n" +
+	"\aremoved\x18\x01 \x03(\v2\x17.onelease.nodes.v1.NodeR\aremoved\"l\n" +
 	"\x13DrainMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03off\x18\x02 \x01(\bR\x03off\x12\x12\n" +
-	"\x04fast\x18\x03 \x01(\bR\x04fast\"1\n" +
+	"\x04fast\x18\x03 \x01(\bR\x04fast\x12\x1b\n" +
+	"\tdrop_data\x18\x04 \x01(\bR\bdropData\"_\n" +
 	"\x11DrainMachineReply\x12\x1c\n" +
-	"\tfrontends\x18\x01 \x03(\tR\tfrontends\"z\n" +
+	"\tfrontends\x18\x01 \x03(\tR\tfrontends\x12,\n" +
+	"\x12moved_without_data\x18\x02 \x03(\tR\x10movedWithoutData\"z\n" +
 	"\rChooseRequest\x12\x18\n" +
 	"\abackend\x18\x01 \x01(\tR\abackend\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x10\n" +
@@ -1962,11 +2005,12 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\tdrop_data\x18\x04 \x01(\bR\bdropData\"J\n" +
 	"\vChooseReply\x12#\n" +
 	"\rservice_error\x18\x01 \x01(\tR\fserviceError\x12\x16\n" +
-	"\x06chosen\x18\x02 \x01(\tR\x06chosen\"T\n" +
+	"\x06chosen\x18\x02 \x01(\tR\x06chosen\"q\n" +
 	"\fCarryRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\tR\x02to\"\xc0\x01\n" +
+	"\x02to\x18\x03 \x01(\tR\x02to\x12\x1b\n" +
+	"\tdrop_data\x18\x04 \x01(\bR\bdropData\"\xda\x01\n" +
 	"\rCarryProgress\x12\x12\n" +
 	"\x04site\x18\x01 \x01(\tR\x04site\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
@@ -1976,7 +2020,8 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x04done\x18\x06 \x01(\bR\x04done\x12\x1d\n" +
 	"\n" +
 	"sent_bytes\x18\a \x01(\x03R\tsentBytes\x12\x18\n" +
-	"\awarning\x18\b \x01(\tR\awarning\"\x8a\x01\n" +
+	"\awarning\x18\b \x01(\tR\awarning\x12\x18\n" +
+	"\afailure\x18\t \x01(\tR\afailure\"\x8a\x01\n" +
 	"\x0ePrivacyRequest\x12 \n" +
 	"\vdestination\x18\x01 \x01(\tR\vdestination\x12\x12\n" +
 	"\x04auth\x18\x02 \x01(\tR\x04auth\x12\x18\n" +

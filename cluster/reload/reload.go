@@ -29,11 +29,12 @@ const (
 // A Verb precedes the service's name in an order.
 type Verb string
 
-// The verbs. Inspect changes nothing.
+// The verbs. Inspect and CheckMove change nothing. CheckMove names no service, and fails if the site's data cannot be carried.
 const (
-	Reload   Verb = ""
-	Rollback Verb = "rollback:"
-	Inspect  Verb = "inspect:"
+	Reload    Verb = ""
+	Rollback  Verb = "rollback:"
+	Inspect   Verb = "inspect:"
+	CheckMove Verb = "check-move:"
 )
 
 // Order returns the order that applies v to a service.
@@ -41,7 +42,7 @@ func (v Verb) Order(service string) string { return string(v) + service }
 
 // ParseOrder is the inverse of Verb.Order.
 func ParseOrder(order string) (v Verb, service string) {
-	for _, v := range []Verb{Rollback, Inspect} {
+	for _, v := range []Verb{Rollback, Inspect, CheckMove} {
 		if service, ok := strings.CutPrefix(order, string(v)); ok {
 			return v, service
 		}

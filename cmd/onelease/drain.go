@@ -40,7 +40,10 @@ services get no new streams. HTTP connections move after their next response. Af
 most large downloads continue on another machine, and other streams are reset. --wait then
 returns when the machine's applications can be stopped, without waiting for its routers.
 A site whose plugins have their data on the machine first moves to another, as with
-"onelease cluster choose". If that fails, the machine is not drained.
+"onelease cluster choose". All sites are checked before one moves, and each other machine is
+tried in turn. If none takes a site, the machine is not drained. A site with one-at-a-time moves
+too, but without the data of a server behind its proxy. The drain of a machine that has a part of
+split data is refused, since visitors would miss that part; --drop data accepts that.
 
 Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 		Example: `  onelease drain a --dir /var/lib/onelease/site-1
@@ -50,6 +53,7 @@ Exit codes: 0 success; 1 failure; 2 invalid usage.`,
 	}
 	cmd.Flags().BoolVar(&f.wait, "wait", false, "wait until the router, or the machine's applications, can be stopped")
 	cmd.Flags().BoolVar(&f.fast, "fast", false, "unlist an Onelease router's leases immediately, which shows in the LeaseSet")
+	f.drop.add(cmd)
 	return f.complete(cmd)
 }
 
@@ -73,6 +77,7 @@ type siteDrain struct {
 	control       string // the socket of onelease up, if it is not in --dir
 	undrain       bool
 	wait, fast    bool
+	drop          dropDataFlag
 	successFormat string // success message, with a %s for the name
 }
 
@@ -128,6 +133,9 @@ func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 }
 
 func (f *siteDrain) check(cmd *cobra.Command) error {
+	if err := f.drop.check(cmd); err != nil {
+		return err
+	}
 	if f.control != "" {
 		return atMostOne(cmd, "dir", "control")
 	}

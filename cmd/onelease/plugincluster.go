@@ -113,7 +113,7 @@ func (v rolloutView) spareUnreached(cmd *cobra.Command, access *accessFlags) err
 }
 
 // planRollout returns a step for each backend of a Destination, or of all, ordered by name so that a
-// machine's backends follow each other.
+// machine's backends follow each other. Drained ones come last, since the first to create data gets the site.
 func planRollout(list *nodepb.NodeList, destination string) (steps []rolloutStep, err error) {
 	named := func(d *nodepb.Destination) bool { return d.GetName() == destination }
 	isFirstSite := func(d *nodepb.Destination) bool { return d.GetSite() == destination }
@@ -131,7 +131,16 @@ func planRollout(list *nodepb.NodeList, destination string) (steps []rolloutStep
 		}
 	}
 	slices.SortStableFunc(steps, func(a, b rolloutStep) int { return strings.Compare(a.Name, b.Name) })
-	return steps, nil
+
+	var inService, drained []rolloutStep
+	for _, step := range steps {
+		if slices.Contains(list.GetDrained(), step.Name) {
+			drained = append(drained, step)
+		} else {
+			inService = append(inService, step)
+		}
+	}
+	return append(inService, drained...), nil
 }
 
 // run reloads the service on the step's backend. Each step finds the leader again, and has its own

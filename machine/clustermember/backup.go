@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/cluster/privacy"
+	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/raftstate"
@@ -221,6 +222,7 @@ func (r *Restoration) wrongKeys() bool {
 // stageCluster creates the directory of a cluster's only balancer.
 func (r *Restoration) stageCluster(staging string) error {
 	forgetLostNodes(r.Backup.State)
+	r.undrain()
 	r.placeData()
 	origin := r.Backup.Origin
 	init := cluster.InitConfig{Dir: staging, ID: r.Name, Address: r.Address, Keys: r.Keys, Secret: r.Secret}
@@ -321,6 +323,22 @@ func forgetLostNodes(state *ledger.State) {
 		d.LastPublished = afterExit(d.LastPublished)
 		d.Choice.Lost = d.Choice.Chosen != "" || d.Choice.HasData()
 		state.Destinations[hash] = d
+	}
+}
+
+// undrain ends a drain of the restored machine and of its routers, since no other machine could serve.
+func (r *Restoration) undrain() {
+	state := r.Backup.State
+	isMachine := r.Backup.Origin.GetFirstSite() != ""
+	if !isMachine || !state.IsDrained(r.Name) {
+		return
+	}
+
+	state.DrainedBackends = slices.DeleteFunc(state.DrainedBackends, func(name string) bool { return name == r.Name })
+	isOwn := func(name string, _ ledger.Frontend) bool { return roster.MachineOf(name, []string{r.Name}) == r.Name }
+	maps.DeleteFunc(state.Frontends, isOwn)
+	for _, d := range state.Destinations {
+		maps.DeleteFunc(d.Frontends, isOwn)
 	}
 }
 

@@ -123,6 +123,7 @@ func (m *Machine) removeMember(ctx context.Context, leader *cluster.Conn, dir st
 		if strings.HasPrefix(filepath.Base(dir), backendPrefix) {
 			request.Kind = clusterpb.ChangeRequest_KIND_REMOVE_BACKEND
 			request.Destination = info.DestinationName
+			request.DropData = true // the operator has removed the site
 		}
 		if _, err := leader.Change(ctx, request); err != nil && status.Code(err) != codes.NotFound {
 			return fmt.Errorf("remove %s %s: %w", info.Role, info.Name, cluster.Plain(err))

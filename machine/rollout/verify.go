@@ -8,7 +8,7 @@ import (
 )
 
 // Conclude asks the machines whether all of a confirmed plan has taken effect, and prints the result. It returns an error
-// if a protection or a return to older data has not.
+// if a protection or a return to older data has not, or if a site's data has ended up on a drained machine.
 func (c Client) Conclude(ctx context.Context, p *Plan) error {
 	var d Data
 	if c.call(ctx, allDataPath, p.Trial.Machines, &d) != nil {
@@ -31,6 +31,11 @@ func (p *Plan) verify(d Data) (waiting []string, err error) {
 	if len(d.Unbound) > 0 {
 		return nil, fmt.Errorf("%v is confirmed, but one-at-a-time has not taken effect:\n  %s\nThe machines keep trying, and need a leader: see onelease status",
 			p.Trial.Revision, strings.Join(d.Unbound, "\n  "))
+	}
+
+	changesLiveCopy := slices.ContainsFunc(p.Effects, func(e Effects) bool { return len(e.LiveCopies) > 0 })
+	if len(d.Drained) > 0 && (p.mayGetData() || changesLiveCopy) {
+		return nil, fmt.Errorf("%v is confirmed, but visitors do not get all data:\n  %s", p.Trial.Revision, strings.Join(d.Drained, "\n  "))
 	}
 
 	changesList := slices.ContainsFunc(p.Effects, func(e Effects) bool { return e.ChangesList })

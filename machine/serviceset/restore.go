@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/syncs"
@@ -57,6 +58,8 @@ func (set *Set) restorable(order BackupOrder) (*unit, error) {
 	case err != nil:
 	case !syncs.IsClosed(set.serving):
 		err = errStarting
+	case backend.DutyOf(set.group.node).Drained:
+		err = fmt.Errorf(`this machine is drained, so it would not serve the data: first run "onelease undrain %s"`, order.Machine)
 	case u.awaitedData() == nil:
 		err = u.checkChosen(order)
 	}

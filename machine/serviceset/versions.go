@@ -86,11 +86,16 @@ func (u *unit) checkRollback() error {
 
 // ReloadPlugin carries out an order of a cluster's leader. It is a reload.Func.
 func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result {
+	verb, name := reload.ParseOrder(order)
+	if verb == reload.CheckMove {
+		return set.checkMove()
+	}
+
 	var status ServiceStatus
 	var err error
 	result := &reloadpb.Result{}
 	_, before := set.DescribeData()
-	switch verb, name := reload.ParseOrder(order); verb {
+	switch verb {
 	case reload.Rollback:
 		status, err = set.RollBack(ctx, name)
 	case reload.Inspect:
@@ -123,6 +128,14 @@ func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result
 		result.Sha256 = status.Instances[running].SHA256
 	}
 	return result
+}
+
+// checkMove carries out reload.CheckMove.
+func (set *Set) checkMove() *reloadpb.Result {
+	if err := set.checkSendable(); err != nil {
+		return &reloadpb.Result{Error: err.Error()}
+	}
+	return &reloadpb.Result{}
 }
 
 // checkVersion adds a failed check if a plugin's new version was refused.

@@ -12,6 +12,7 @@ import (
 
 // All machines learn of a confirmation together. This file orders their starts of its new sites: one machine adds a
 // site to the cluster, and the preferred machine of one-at-a-time connects first, which gives it the live copy.
+// A drained machine connects last to a site that may get data.
 
 // additionTimeout is how long a machine waits for another, which may be away, before it goes ahead. It applies to
 // both things that a revision can add: a site, and a site's one-at-a-time.
@@ -32,7 +33,9 @@ func (h *adopter) orderAdditions(ctx context.Context, next *Config, isFirst bool
 
 	prefersOther := func(cfg SiteConfig) bool {
 		isOpen := indexOfSite(added, cfg.Called()) >= 0 && h.chosenFor(cfg.Called()) == ""
-		return isOpen && len(cfg.OneAtATime) > 0 && cfg.OneAtATime[0] != h.Machine()
+		listsOtherFirst := len(cfg.OneAtATime) > 0 && cfg.OneAtATime[0] != h.Machine()
+		mustNotGetData := h.isDrained() && cfg.mayHaveData()
+		return isOpen && (listsOtherFirst || mustNotGetData)
 	}
 	if !slices.ContainsFunc(added, prefersOther) {
 		return nil

@@ -303,6 +303,10 @@ func (h *adopter) Data() (d rollout.Data) {
 		for _, line := range copies {
 			d.Copies = append(d.Copies, "site "+s.Name()+": "+line)
 		}
+		if h.isDrained() && s.set.HasLiveData() {
+			const format = `%s has data of site %s, but is drained: run "onelease undrain %[1]s"`
+			d.Drained = append(d.Drained, fmt.Sprintf(format, h.Machine(), s.Name()))
+		}
 		switch unbound, waiting := h.listState(s.config()); {
 		case unbound != "":
 			d.Unbound = append(d.Unbound, unbound)

@@ -70,6 +70,13 @@ func (p *Process) hasLiveCopy(s *Site) bool {
 	return p.machine != nil && p.chosenFor(s.Name()) == p.machine.Name()
 }
 
+// mayHaveData reports whether the site has a plugin without unmanaged-data.
+func (c SiteConfig) mayHaveData() bool { return len(ManagedPlugins([]SiteConfig{c})) > 0 }
+
+func (p *Process) isDrained() bool {
+	return p.machine != nil && p.machine.Store().State().IsDrained(p.machine.Name())
+}
+
 // checkUnusedData names plugins' data in the directories of other sites than the running ones, as after the
 // removal of their tables. Each site warns of its own unused data.
 func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Site) {
@@ -129,6 +136,7 @@ func checkRelease(cfg SiteConfig) error {
 func (h *adopter) planReleases(e *rollout.Effects, cfg SiteConfig) error {
 	s := h.runningSite(cfg.Name)
 	if s == nil {
+		e.MayGetData = e.MayGetData || cfg.mayHaveData()
 		return nil
 	}
 	notes, err := s.set.PlanReleases(cfg.Services)
@@ -162,6 +170,7 @@ func (h *adopter) planPlacement(e *rollout.Effects, s *Site, next SiteConfig) er
 	switch {
 	case !s.set.ChangesManaged(next.Services):
 	case !choice.HasData() && choice.Chosen == "":
+		e.MayGetData = e.MayGetData || next.mayHaveData()
 		e.ListPlace = cmp.Or(e.ListPlace, 1+slices.Index(next.OneAtATime, h.Machine()))
 	case choice.HasData() && choice.Chosen != "" && !choice.Lost:
 		e.LiveCopies = append(e.LiveCopies, rollout.LiveCopy{Site: s.Name(), Machine: choice.Chosen})
