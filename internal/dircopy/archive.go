@@ -78,7 +78,11 @@ func (a *Archiver) addDir(dir *os.Root, path, name string, isTop bool) error {
 	if err != nil {
 		return err
 	}
-	if err := a.To.Add(headerOf(info, name+"/", ""), nil, nil); err != nil {
+	h := headerOf(info, name+"/", "")
+	if err := addAttributes(&h, listing); err != nil {
+		return err
+	}
+	if err := a.To.Add(h, nil, nil); err != nil {
 		return err
 	}
 
@@ -131,7 +135,7 @@ func (a *Archiver) addEntry(e entry) error {
 
 	switch e.Mode().Type() {
 	case fs.ModeDir:
-		dir, err := e.parent.OpenRoot(e.Name())
+		dir, err := OpenSubdir(e.parent, e.Name())
 		if err != nil {
 			return at(e.path, err)
 		}
@@ -153,6 +157,34 @@ func headerOf(info fs.FileInfo, name, target string) tar.Header {
 	h.AccessTime = time.Time{}
 	h.ChangeTime = time.Time{}
 	return *h
+}
+
+// attributeRecord begins the key under which a header has an extended attribute. A key ends at "=", so GNU tar
+// escapes that.
+const attributeRecord = "SCHILY.xattr."
+
+var (
+	escapeKey   = strings.NewReplacer("%", "%25", "=", "%3D")
+	unescapeKey = strings.NewReplacer("%25", "%", "%3D", "=")
+)
+
+func addAttributes(h *tar.Header, f *os.File) error {
+	attributes, err := ReadAttributes(f)
+	h.PAXRecords = map[string]string{}
+	for name, value := range attributes {
+		h.PAXRecords[attributeRecord+escapeKey.Replace(name)] = value
+	}
+	return err
+}
+
+func attributesIn(h *tar.Header) Attributes {
+	attributes := Attributes{}
+	for key, value := range h.PAXRecords {
+		if name, ok := strings.CutPrefix(key, attributeRecord); ok {
+			attributes[unescapeKey.Replace(name)] = value
+		}
+	}
+	return attributes
 }
 
 func (a *Archiver) addHeader(h tar.Header) error {
@@ -254,6 +286,9 @@ func (a *Archiver) addFile(e entry) error {
 		a.names[node.id] = e.name
 	}
 
+	if err := addAttributes(&h, f); err != nil {
+		return err
+	}
 	a.Files++
 	err = a.To.Add(h, f, extentsOf(f, h.Size))
 	if errors.Is(err, io.ErrUnexpectedEOF) {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"io"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -71,17 +71,20 @@ func (r *reversion) apply() error {
 	return nil
 }
 
-// resetDir gives a directory the mode of its copy.
+// resetDir gives a directory the Attributes and the mode of its copy, unless it is another user's.
 func (r *reversion) resetDir(name string) {
-	path := filepath.Join(r.dir, name)
+	path, pathOfCopy := filepath.Join(r.dir, name), filepath.Join(r.copy, name)
 	is, err := os.Lstat(path)
-	was, copyErr := os.Lstat(filepath.Join(r.copy, name))
+	was, copyErr := os.Lstat(pathOfCopy)
 	if err != nil || copyErr != nil {
 		return
 	}
 
+	if attributes, err := attributesAt(pathOfCopy); err == nil {
+		_ = attributes.applyTo(os.OpenFile, path)
+	}
 	if (is.Mode()^was.Mode())&^fs.ModeSetgid != 0 { // SetMode may have denied that bit to the copy, and would clear it here
-		_ = SetMode(os.Chmod, path, was.Mode()&modeBits) // it may be another user's
+		_ = SetMode(os.Chmod, path, was.Mode()&modeBits)
 	}
 }
 
@@ -179,8 +182,18 @@ func digest(path string, info fs.FileInfo) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
+
+	attributes, err := ReadAttributes(f)
+	if err != nil {
+		return nil, err
+	}
 	hash := sha256.New()
-	_, err = io.Copy(hash, f)
+	fmt.Fprintf(hash, "%q", attributes)
+	err = ReadBlocks(f, info.Size(), make([]byte, 4*BlockSize), func(offset int64, block []byte) error {
+		fmt.Fprintln(hash, offset)
+		hash.Write(block)
+		return nil
+	})
 	return hash.Sum(nil), err
 }
 

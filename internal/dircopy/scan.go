@@ -92,7 +92,7 @@ func (s *scanner) add(path string, info fs.FileInfo, depth int, isData bool) {
 }
 
 func (s *scanner) addContent(dir string, depth int, isData bool) error {
-	listing, err := os.Open(dir)
+	listing, err := os.Open(dir + "/.") // as in OpenSubdir
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,13 @@ func hasMount(dir string) bool {
 // access checks that this user has the permissions that a mode gives to the owner.
 func access(path string, needed fs.FileMode) error { return unix.Access(path, uint32(needed>>6)) }
 
-func makePipe(path string) error { return os.NewSyscallError("mkfifo", unix.Mkfifo(path, 0o600)) }
+// MakePipe creates a named pipe that only this user can open.
+func MakePipe(path string) error {
+	if err := unix.Mkfifo(path, 0o600); err != nil {
+		return &fs.PathError{Op: "mkfifo", Path: path, Err: err}
+	}
+	return nil
+}
 
 // findData returns the position and length of the first data from offset on. It changes the file's offset.
 func findData(in *os.File, offset, size int64) (start, length int64) {
@@ -70,14 +76,51 @@ func findData(in *os.File, offset, size int64) (start, length int64) {
 	return start, end - start
 }
 
-// PunchHole frees a part of a file, if its file system can. The file may be closed concurrently.
-func PunchHole(f *os.File, offset, length int64) {
+// PunchHole frees a part of a file, and reports whether its file system could. The file may be closed concurrently.
+func PunchHole(f *os.File, offset, length int64) (ok bool) {
 	if raw, err := f.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) {
-			_ = unix.Fallocate(int(fd), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, offset, length)
+			ok = unix.Fallocate(int(fd), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, offset, length) == nil
 		})
 	}
+	return ok
 }
+
+var errNoAttribute error = unix.ENODATA
+
+// listAttributes returns the names of all extended attributes, each followed by a zero byte.
+func listAttributes(f *os.File) (string, error) {
+	return readSized(func(p []byte) (int, error) { return unix.Flistxattr(int(f.Fd()), p) })
+}
+
+func getAttribute(f *os.File, name string) (string, error) {
+	return readSized(func(p []byte) (int, error) { return unix.Fgetxattr(int(f.Fd()), name, p) })
+}
+
+// readSized returns the result of a call that reports the needed size if it gets no buffer.
+func readSized(call func([]byte) (int, error)) (string, error) {
+	for {
+		size, err := call(nil)
+		if err != nil || size == 0 {
+			return "", err
+		}
+
+		buffer := make([]byte, size)
+		size, err = call(buffer)
+		if err == nil {
+			return string(buffer[:size]), nil
+		}
+		if err != unix.ERANGE { // which means that it has grown meanwhile
+			return "", err
+		}
+	}
+}
+
+func setAttribute(f *os.File, name, value string) error {
+	return unix.Fsetxattr(int(f.Fd()), name, []byte(value), 0)
+}
+
+func removeAttribute(f *os.File, name string) error { return unix.Fremovexattr(int(f.Fd()), name) }
 
 // beginWriteback lets the disk work while the copy continues.
 func beginWriteback(f *os.File) {

@@ -21,12 +21,21 @@ func inodeOf(info fs.FileInfo) inode {
 }
 
 // PunchHole does nothing on this system.
-func PunchHole(_ *os.File, offset, length int64) {}
+func PunchHole(_ *os.File, offset, length int64) (ok bool) { return false }
 
 func findData(_ *os.File, offset, size int64) (start, length int64) { return offset, size - offset }
 
 func hasMount(string) bool             { return true }
 func access(string, fs.FileMode) error { return nil }
-func makePipe(string) error            { return errors.ErrUnsupported }
 func beginWriteback(*os.File)          {}
 func syncFileSystem(string) error      { return errors.ErrUnsupported }
+
+// MakePipe fails on this system.
+func MakePipe(string) error { return errors.ErrUnsupported }
+
+var errNoAttribute = errors.New("no such attribute")
+
+func listAttributes(*os.File) (string, error)           { return "", errors.ErrUnsupported }
+func getAttribute(*os.File, string) (string, error)     { return "", errors.ErrUnsupported }
+func setAttribute(_ *os.File, name, value string) error { return errors.ErrUnsupported }
+func removeAttribute(*os.File, string) error            { return errors.ErrUnsupported }

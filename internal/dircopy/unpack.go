@@ -2,7 +2,6 @@ package dircopy
 
 import (
 	"archive/tar"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -121,10 +120,8 @@ func checkEntry(h *tar.Header) error {
 	return fmt.Errorf("%.200q has the unsupported type %q", h.Name, h.Typeflag)
 }
 
-// unpackStep is the number of bytes that are written at a time, and the smallest hole.
+// unpackStep is the number of bytes that are written at a time.
 const unpackStep = 64 << 10
-
-var zeroStep [unpackStep]byte
 
 // An unpacker is the state of Unpack.
 type unpacker struct {
@@ -145,7 +142,7 @@ func (u *unpacker) create(h *tar.Header, content io.Reader) (err error) {
 	case tar.TypeSymlink:
 		return u.root.Symlink(h.Linkname, h.Name)
 	case tar.TypeFifo:
-		err = makePipe(filepath.Join(u.root.Name(), h.Name))
+		err = MakePipe(filepath.Join(u.root.Name(), h.Name))
 	default:
 		err = u.createFile(h, content)
 	}
@@ -155,11 +152,16 @@ func (u *unpacker) create(h *tar.Header, content io.Reader) (err error) {
 	return u.finish(h)
 }
 
-// finish sets an entry's mode and time. The owner may have changed, so no program keeps the bit setuid or setgid.
+// finish sets an entry's attributes, time and mode. The owner may have changed, so no program stays setuid or setgid.
 func (u *unpacker) finish(h *tar.Header) error {
 	kept := fs.ModePerm
 	if h.Typeflag == tar.TypeDir {
 		kept |= fs.ModeSetgid | fs.ModeSticky
+	}
+	if attributes := attributesIn(h); len(attributes) > 0 {
+		if err := attributes.applyTo(u.root.OpenFile, h.Name); err != nil {
+			return err
+		}
 	}
 	if err := u.root.Chtimes(h.Name, time.Time{}, h.ModTime); err != nil {
 		return err
@@ -191,10 +193,15 @@ func (u *unpacker) fill(f *os.File, h *tar.Header, content io.Reader) error {
 		if _, err := io.ReadFull(content, part); err != nil {
 			return fmt.Errorf("%w: %w", ErrArchive, err)
 		}
-		if hasHoles && bytes.Equal(part, zeroStep[:len(part)]) {
-			continue
+
+		var err error
+		switch {
+		case !hasHoles:
+			_, err = f.WriteAt(part, offset)
+		case !isZero(part):
+			err = WriteSparse(f, part, offset)
 		}
-		if _, err := f.WriteAt(part, offset); err != nil {
+		if err != nil {
 			return err
 		}
 	}

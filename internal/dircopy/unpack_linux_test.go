@@ -25,7 +25,7 @@ func sampleTree(t testing.TB) string {
 		os.Truncate(dir+"/sparse", 8<<20),
 		os.Link(dir+"/closed/db", dir+"/hard"),
 		os.Symlink("closed/db", dir+"/soft"),
-		makePipe(dir+"/pipe"),
+		MakePipe(dir+"/pipe"),
 		os.Chtimes(dir+"/closed", time.Time{}, time.Unix(1e9, 0)),
 		os.Chmod(dir+"/closed", 0o500),
 	))

@@ -17,6 +17,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"io"
+	"maps"
 	"strconv"
 	"strings"
 )
@@ -59,7 +60,9 @@ func (w *Writer) Add(h tar.Header, content io.ReaderAt, extents []Extent) error 
 	}
 
 	h.Format = tar.FormatPAX
+	records := h.PAXRecords
 	h.PAXRecords = map[string]string{}
+	maps.Copy(h.PAXRecords, records)
 	var sparseMap []byte
 	if stored < h.Size {
 		sparseMap = makeSparse(&h, extents, stored)

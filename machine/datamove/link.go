@@ -58,6 +58,8 @@ type frame struct {
 	Sync, Finish bool
 	Done         bool
 	Err          string
+	// Version accompanies an Offer, and the Done that answers it. Release 0.13 sends none.
+	Version int
 
 	// Change concerns the directory of Offer.Services[Service].
 	Change  *dirsync.Change

@@ -98,12 +98,18 @@ func (r *receiver) begin() error {
 		}
 		r.dirs = append(r.dirs, dir)
 
-		emit := func(c *dirsync.Change) error { return r.link.send(&frame{Change: c, Service: i}) }
+		emit := func(c *dirsync.Change) error {
+			c = describeFor(f.Version, c)
+			if c == nil {
+				return nil
+			}
+			return r.link.send(&frame{Change: c, Service: i})
+		}
 		if err := dir.Describe(r.ctx, emit); err != nil {
 			return err
 		}
 	}
-	return r.link.send(&frame{Done: true})
+	return r.link.send(&frame{Done: true, Version: version})
 }
 
 func (r *receiver) sync() (err error) {

@@ -81,6 +81,8 @@ type sender struct {
 	done     chan struct{}     // a reply is complete
 	closed   chan struct{}     // readReplies has returned
 	progress Progress
+	// peerVersion is valid once the first reply is done.
+	peerVersion int
 }
 
 func (s *sender) readReplies() error {
@@ -90,6 +92,9 @@ func (s *sender) readReplies() error {
 		case err != nil:
 			return err
 		case f.Done:
+			if !isDescribed {
+				s.peerVersion = f.Version
+			}
 			isDescribed = true
 			select {
 			case s.done <- struct{}{}:
@@ -108,7 +113,7 @@ func (s *sender) readReplies() error {
 
 func (s *sender) run() error {
 	s.enter(Preparing)
-	if err := s.request(&frame{Offer: &s.Offer}); err != nil {
+	if err := s.request(&frame{Offer: &s.Offer, Version: version}); err != nil {
 		return err
 	}
 	if err := s.copyInUse(); err != nil {
@@ -167,6 +172,9 @@ func (s *sender) pass(method passMethod) error {
 	}
 	for i, dir := range s.dirs {
 		emit := func(c *dirsync.Change) error {
+			if err := checkStorable(s.peerVersion, s.Dirs[i], c); err != nil {
+				return err
+			}
 			s.progress.Sent += int64(len(c.Data))
 			return s.send(&frame{Change: c, Service: i})
 		}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
-	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/treetest"
 )
 
 // A pair is a Sender and a Receiver, which counts the bytes of files that it gets.
@@ -37,101 +37,36 @@ func (p *pair) apply(c *Change) error {
 
 func (p *pair) finish() { testkit.Check(p.t, p.sender.Finish(p.t.Context(), p.apply, nil)) }
 
-// newDir returns a directory that is removed even if it has read-only folders.
-func newDir(t *testing.T) string {
-	dir := filepath.Join(t.TempDir(), "data")
-	testkit.Check(t, os.Mkdir(dir, 0o700))
-	t.Cleanup(func() { dircopy.Remove(dir) })
-	return dir
-}
-
-// contents describes each entry below a directory.
-func contents(t *testing.T, dir string) map[string]string {
-	all := map[string]string{}
-	testkit.Check(t, filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil || path == dir {
-			return err
-		}
-		info := testkit.Must(entry.Info())
-		text := fmt.Sprint(info.Mode(), info.ModTime().UnixNano())
-		switch {
-		case info.Mode().IsRegular():
-			text += fmt.Sprintf(" %x", sha256.Sum256(testkit.Must(os.ReadFile(path))))
-		case !info.IsDir():
-			text = "link to " + testkit.Must(os.Readlink(path))
-		}
-		all[path[len(dir):]] = text
-		return nil
-	}))
-	return all
-}
-
-// mutate makes random changes to a few names, so that entries often change their kind. Most errors are expected.
-func mutate(r *rand.Rand, dir string) {
-	names := []string{"a", "b", "a/a", "a/b", "b/a", "a/a/a", "caf\xe9"}
-	root := testkit.Must(os.OpenRoot(dir))
-	defer root.Close()
-	for range 12 {
-		name, other := names[r.IntN(len(names))], names[r.IntN(len(names))]
-		switch r.IntN(9) {
-		case 0:
-			_ = root.RemoveAll(name)
-		case 1:
-			_ = root.Mkdir(name, 0o750)
-		case 2:
-			_ = root.Symlink(other, name)
-		case 3:
-			_ = root.Rename(other, name)
-		case 4:
-			_ = root.Link(other, name)
-		case 5:
-			_ = root.Chmod(name, 0o500)
-		default:
-			f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE, 0o640)
-			if err != nil {
-				continue
-			}
-			_, _ = f.WriteAt(bytes.Repeat([]byte{byte(r.IntN(3))}, r.IntN(2*BlockSize)), r.Int64N(4*BlockSize))
-			if r.IntN(3) == 0 {
-				_ = f.Truncate(r.Int64N(5) * BlockSize / 2)
-			}
-			f.Close()
-		}
-	}
-}
-
 // TestReceiverEqualsSender begins with unrelated directories, and changes the source between and during the passes.
 func TestReceiverEqualsSender(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		from, to := newDir(t), newDir(t)
-		mutate(r, from)
-		mutate(r, to)
+		from, to := treetest.Dir(t), treetest.Dir(t)
+		treetest.Mutate(r, from)
+		treetest.Mutate(r, to)
 
 		p := connect(t, from, to)
 		for range 2 {
 			applyInUse := func(c *Change) error {
 				err := p.apply(c)
 				if r.IntN(8) == 0 {
-					mutate(r, from)
+					treetest.Mutate(r, from)
 				}
 				return err
 			}
 			if err := p.sender.Send(t.Context(), applyInUse, nil); err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
-			mutate(r, from)
+			treetest.Mutate(r, from)
 		}
 		p.finish()
 
-		if got, want := contents(t, to), contents(t, from); !maps.Equal(got, want) {
-			t.Fatalf("seed %d: receiver has %q, want %q", seed, got, want)
-		}
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { treetest.WantEqual(t, to, from, 0) })
 	}
 }
 
 func TestOnlyChangedBlocksAreSent(t *testing.T) {
-	from, to := newDir(t), newDir(t)
+	from, to := treetest.Dir(t), treetest.Dir(t)
 	content := make([]byte, 1000*BlockSize) // needs several parts of a description
 	rand.NewChaCha8([32]byte{}).Read(content)
 	path := testkit.WriteFile(t, filepath.Join(from, "db"), content, 0o600)
@@ -148,37 +83,114 @@ func TestOnlyChangedBlocksAreSent(t *testing.T) {
 	second := connect(t, from, to)
 	second.finish()
 
-	if first.sent != len(content) || second.sent != BlockSize || !maps.Equal(contents(t, to), contents(t, from)) {
+	if first.sent != len(content) || second.sent != BlockSize || !maps.Equal(treetest.Contents(t, to, 0), treetest.Contents(t, from, 0)) {
 		t.Errorf("sent %d and then %d bytes, want %d and %d, and equal directories", first.sent, second.sent, len(content), BlockSize)
 	}
 }
 
+func TestHolesAreNeitherReadNorFilled(t *testing.T) {
+	const size, page = 1 << 36, 4096
+	from, to := treetest.Dir(t), treetest.Dir(t)
+	f := testkit.Must(os.Create(from + "/map"))
+	defer f.Close()
+	testkit.Check(t, f.Truncate(size))
+	offsets := []int64{0, size / 4, size/2 + page}
+	for _, offset := range offsets {
+		testkit.Must(f.WriteAt([]byte("data"), offset))
+	}
+
+	// The later moves find an older copy, which differs by a new hole and then not at all.
+	for i, wantSent := range []int{3 * BlockSize, BlockSize, 0} {
+		var p *pair
+		read := treetest.BytesRead(func() {
+			p = connect(t, from, to)
+			p.finish()
+		})
+
+		got, want := dircopy.Scan(to+"/map"), dircopy.Scan(from+"/map")
+		if read > 1<<20 || p.sent != wantSent || got.Bytes > want.Bytes {
+			t.Errorf("move %d has read %d bytes, sent %d and stored %d; want no hole read, %d and %d", i, read, p.sent, got.Bytes, wantSent, want.Bytes)
+		}
+		dircopy.PunchHole(f, offsets[1], BlockSize)
+	}
+
+	arrived := testkit.Must(os.Open(to + "/map"))
+	defer arrived.Close()
+	for i, want := range []string{"data", "\x00\x00\x00\x00", "data"} {
+		got := make([]byte, len(want))
+		if _, err := arrived.ReadAt(got, offsets[i]); string(got) != want {
+			t.Errorf("content at %d = %q, %v; want %q", offsets[i], got, err, want)
+		}
+	}
+}
+
+func TestHardLinksAreSentOnce(t *testing.T) {
+	from, to := treetest.Dir(t), treetest.Dir(t)
+	content := bytes.Repeat([]byte{1}, 10*BlockSize)
+	testkit.WriteFile(t, from+"/first", content, 0o400)
+	p := connect(t, from, to)
+	pass := func(event string, wantSent int) {
+		p.sent = 0
+		testkit.Check(t, p.sender.Send(t.Context(), p.apply, nil))
+		if p.sent != wantSent {
+			t.Errorf("sent %d bytes after %s, want %d", p.sent, event, wantSent)
+		}
+	}
+	pass("the start", len(content))
+
+	for i := range 20 {
+		testkit.Check(t, os.Link(from+"/first", fmt.Sprint(from, "/", i)))
+	}
+	pass("new links", 0)
+
+	testkit.Check(t, os.Remove(from+"/first"))
+	testkit.Check(t, os.Link(from+"/0", from+"/last"))
+	pass("the removal of the first name", 0)
+
+	for i := range 10 {
+		testkit.Check(t, os.Rename(testkit.WriteFile(t, from+"/new", "x", 0o600), fmt.Sprint(from, "/", i)))
+	}
+	pass("the replacement of ten names", 10)
+
+	p.finish()
+	treetest.WantEqual(t, to, from, 0)
+}
+
 func TestNothingOutsideIsTouched(t *testing.T) {
-	from, to, outside := newDir(t), newDir(t), newDir(t)
+	from, to, outside := treetest.Dir(t), treetest.Dir(t), treetest.Dir(t)
 	testkit.WriteFile(t, filepath.Join(outside, "key"), "secret", 0o600)
-	before := contents(t, outside)
+	before := treetest.Contents(t, outside, 0)
 	testkit.Check(t, os.Symlink(outside, filepath.Join(from, "link")))
-	kept := testkit.WriteFile(t, filepath.Join(to, "lost+found", "file"), "", 0o600)
+	kept := testkit.WriteFile(t, filepath.Join(to, dircopy.Reserved+"displaced-1", "file"), "", 0o600)
 	p := connect(t, from, to)
 	p.finish()
 	if _, err := os.Stat(kept); p.sent != 0 || err != nil {
-		t.Errorf("sent %d bytes, and lost+found: %v; want nothing from behind a link, and that folder kept", p.sent, err)
+		t.Errorf("sent %d bytes, and displaced files: %v; want nothing from behind a link, and that folder kept", p.sent, err)
 	}
 
 	for _, path := range []string{"link/key", "../key", filepath.Join(outside, "key"), ".", ""} {
-		for _, op := range []Op{Remove, Write, SetFile} {
+		for _, op := range []Op{Remove, Write, SetFile, Link, MakePipe} {
 			if err := p.receiver.Apply(&Change{Op: op, Path: path, Data: []byte("x")}); err == nil {
 				t.Errorf("change %d of %q has succeeded", op, path)
 			}
 		}
 	}
-	if after := contents(t, outside); !maps.Equal(after, before) {
+	for _, c := range []*Change{
+		{Op: Link, Path: "name", Target: "link/key"},
+		{Op: MakePipe, Path: "link/pipe"},
+		{Op: SetAttributes, Path: "link/key", Attributes: dircopy.Attributes{"user.a": "b"}},
+	} {
+		if err := p.receiver.Apply(c); err == nil {
+			t.Errorf("change %+v has succeeded", c)
+		}
+	}
+	if after := treetest.Contents(t, outside, 0); !maps.Equal(after, before) {
 		t.Errorf("directory outside = %q, want %q", after, before)
 	}
 }
 
 func TestReplacedDirectoryFails(t *testing.T) {
-	from, to := newDir(t), newDir(t)
+	from, to := treetest.Dir(t), treetest.Dir(t)
 	testkit.WriteFile(t, filepath.Join(from, "file"), "content", 0o600)
 	p := connect(t, from, to)
 	testkit.Check(t, p.sender.Send(t.Context(), p.apply, nil))
