@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/fence"
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/internal/nodename"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/raftstate/ledger"
@@ -68,10 +69,12 @@ func (s *Site) SetOneAtATime(list []string, failoverDelay time.Duration) {
 type tenure struct {
 	*fence.Fence
 
-	mu      sync.Mutex
-	endedAt time.Time // when the backend last gave up a permit
-	final   bool      // the backend is stopping, and takes no more permits
-	paused  bool      // it takes none while its data moves
+	mu       sync.Mutex
+	endedAt  time.Time // when the backend last gave up a permit
+	final    bool      // the backend is stopping, and takes no more permits
+	paused   bool      // it takes none while its data moves
+	isShared bool      // all backends serve, so it needs none
+	graceEnd time.Time // see withGraceLocked; zero once it has a permit
 }
 
 // exclusive reports whether only the owner serves, by a setting of this backend or of another.
@@ -82,6 +85,7 @@ func (c *candidate) serveUntil(t time.Time) {
 	c.tenure.mu.Lock()
 	defer c.tenure.mu.Unlock()
 	defer c.tenure.MarkKnown()
+	t = c.withGraceLocked(t)
 	if c.tenure.final || c.tenure.paused {
 		t = time.Now()
 	}
@@ -96,6 +100,33 @@ func (c *candidate) serveUntil(t time.Time) {
 	if chosen != wasChosen && !t.IsZero() {
 		c.site.log.Info("choice of this backend changed", "chosen", chosen)
 	}
+}
+
+// withGraceLocked returns the deadline to apply. When a site's first writes end its sharing, their replies are waiting
+// for the choice. The backend that has them therefore keeps its streams for as long as a permit lasts. Its plugins send
+// nothing unless it is chosen.
+func (c *candidate) withGraceLocked(t time.Time) time.Time {
+	wasShared := c.tenure.isShared
+	c.tenure.isShared = t.IsZero()
+	report := c.data.Load()
+
+	switch now := time.Now(); {
+	case t.IsZero(), t.After(now):
+		c.tenure.graceEnd = time.Time{}
+	case wasShared && report != nil && report.IsFresh:
+		c.tenure.graceEnd = now.Add(ctlwire.PermitLifetime)
+	}
+	if c.tenure.graceEnd.After(t) {
+		return c.tenure.graceEnd
+	}
+	return t
+}
+
+// hasPermit reports whether the backend may serve, other than by the grace for first writes.
+func (c *candidate) hasPermit() bool {
+	c.tenure.mu.Lock()
+	defer c.tenure.mu.Unlock()
+	return c.tenure.graceEnd.IsZero() && c.site.Host().Duty().Chosen
 }
 
 // setPaused gives up the permit, or lets the next one apply.

@@ -37,8 +37,17 @@ func (c *candidate) liveCopy() fence.LiveCopy {
 	unsettled := status.Site.GetUnsettled()
 	live := fence.LiveCopy{
 		Chosen:  choice.GetChosen(),
+		Copy:    choice.GetCopy(),
 		HasData: choice.GetDataDirectories() > 0 || unsettled != nil,
+		Command: "onelease cluster choose " + self.Name,
 	}
+	if self.DestinationName != "" {
+		live.Command += " --destination " + self.DestinationName
+	}
+	if choice.GetMissing() || !choice.GetLost() {
+		live.Command += " --drop data"
+	}
+
 	switch move := choice.GetMove(); {
 	case move == nil:
 	case move.GetTo() == self.Name:
@@ -47,10 +56,10 @@ func (c *candidate) liveCopy() fence.LiveCopy {
 		live.Move = fence.Move{ID: move.GetId(), To: move.GetTo()}
 	}
 
+	hasPermit := status.Exclusive && status.Owns && c.hasPermit()
 	switch {
-	case status.Exclusive && status.Owns && c.site.Host().Duty().Chosen: // a permit may be newer than the status
-		live.Place = fence.Here
 	case status.Site == nil:
+	case hasPermit && (live.Chosen != self.Name || choice.GetLost()): // the permit is newer than the status
 	case len(unsettled.GetHolders())+len(unsettled.GetUnreported()) > 0:
 		live.Place = fence.Unsettled
 		live.Services = servicesOfHolders(status.Site)
@@ -61,10 +70,6 @@ func (c *candidate) liveCopy() fence.LiveCopy {
 		if unsettled == nil && choice.DataDirectories == nil { // a stored state may lack the count
 			live.HasData = len(c.data.Load().Services) > 0
 		}
-		live.Command = "onelease cluster choose " + self.Name
-		if self.DestinationName != "" {
-			live.Command += " --destination " + self.DestinationName
-		}
 	case live.Chosen == self.Name:
 		live.Place = fence.Here
 	case live.HasData:
@@ -73,6 +78,7 @@ func (c *candidate) liveCopy() fence.LiveCopy {
 		live.Place = fence.Unchosen
 	default:
 		live.Place = fence.Shared
+		live.HasFailover = live.Chosen == "" && len(status.Site.GetBackends()) > 1
 		live.AwaitsOwner = !status.Owns && mayReportData(status.Site, self.Name)
 	}
 	return live
@@ -114,11 +120,16 @@ func (c *candidate) addDataReport(h *controlpb.Health) {
 	}
 
 	h.Placement = &controlpb.Placement{
-		Services: report.Services,
-		Starting: report.Starting,
-		Live:     report.IsLive,
-		Files:    report.HasFiles,
-		Fresh:    report.IsFresh,
+		Services:  report.Services,
+		Starting:  report.Starting,
+		Live:      report.IsLive,
+		Files:     report.HasFiles,
+		Fresh:     report.IsFresh,
+		Copy:      &report.Copy,
+		Missing:   report.IsMissing,
+		MaySave:   report.MaySave,
+		Unmerged:  report.HasUnmerged,
+		FirstFile: plaintext.Line(report.FirstFile),
 	}
 	if move := report.Move; move.ID != 0 {
 		h.Placement.Move = &controlpb.MoveReport{

@@ -16,7 +16,7 @@ const (
 	Unsettled              // there is data, but no backend is chosen for it
 	Here                   // this backend is chosen
 	Elsewhere              // another backend is chosen, and has data
-	Lost                   // the chosen backend's directory is gone
+	Lost                   // the chosen backend's directory is gone, or it cannot show the live copy
 )
 
 // A LiveCopy is what the leader has reported of a site's data.
@@ -26,6 +26,10 @@ type LiveCopy struct {
 	HasData bool
 	// Chosen is the chosen backend, or "".
 	Chosen string
+	// Copy identifies the live copy. It is 0 if the chosen backend's files are accepted as they are.
+	Copy uint64
+	// HasFailover means that the Place is Shared, and that several backends serve.
+	HasFailover bool
 	// Services are those that can have data on the backends that hold some, if the Place is Unsettled.
 	Services []string
 	// IsOutranked means that the Place is Unsettled, and that another backend has the better claim unless this one has files.
@@ -63,8 +67,12 @@ type DataReport struct {
 	Starting bool
 	// HasData means that one of them has data, other than an older copy.
 	HasData bool
-	// HasFiles and IsFresh describe that data, as in controlpb.Placement.
-	HasFiles, IsFresh bool
+	// These are as in controlpb.Placement.
+	HasFiles, IsFresh  bool
+	Copy               uint64
+	IsMissing, MaySave bool
+	HasUnmerged        bool
+	FirstFile          string
 	// IsLive means that they have acted on the place Here.
 	IsLive bool
 	// Prepared means that they have acted on the place Lost or Unsettled. LacksData means that they must get no visitors.

@@ -30,7 +30,7 @@ func (c *Config) archive() archive {
 	if c.Dir == "" {
 		return archive{}
 	}
-	return archive{plugindata.Dir(c.Dir).Versions(), c}
+	return archive{plugindata.Open(c.Dir).Versions(), c}
 }
 
 // open returns an entry, or nil if it is missing or unreadable. The caller must release it.

@@ -17,7 +17,7 @@ import (
 
 // beginBackup returns during the copy. finish lets that continue.
 func (n *notebook) beginBackup(ctx context.Context) (finish func() error) {
-	b := testkit.Must(plugindata.Dir(n.config.Dir).PlanBackup(ctx, plugindata.Secrets{}))
+	b := testkit.Must(plugindata.Open(n.config.Dir).PlanBackup(ctx, plugindata.Scope{}, nil))
 	n.t.Cleanup(b.Close)
 	copying, resume := make(chan struct{}), make(chan struct{})
 	block := sync.OnceFunc(func() {
@@ -42,7 +42,7 @@ func TestBackupPausesTheSameVersion(t *testing.T) {
 	forEachDatabase(t, func(t *testing.T, n *notebook) {
 		n.program.put("notes-" + n.database + ".v2")
 		testkit.Check(t, os.Mkdir(n.config.Dir+"/data.before-empty", 0o700))
-		defer testkit.Must(plugindata.Dir(n.config.Dir).ReturnToCopy("data.before-empty")).Close()
+		defer testkit.Must(plugindata.Open(n.config.Dir).ReturnToCopy("data.before-empty")).Close()
 
 		finish := n.beginBackup(t.Context())
 		if running := len(n.sup.Stats().Instances); running != 0 {
@@ -78,7 +78,7 @@ func TestBackupIsInterrupted(t *testing.T) {
 	_ = finish() // so small a copy may still succeed
 	n.expectPage("after a canceled backup", "v1:a")
 
-	unwritable := testkit.Must(plugindata.Dir(n.config.Dir).PlanBackup(t.Context(), plugindata.Secrets{}))
+	unwritable := testkit.Must(plugindata.Open(n.config.Dir).PlanBackup(t.Context(), plugindata.Scope{}, nil))
 	unwritable.Close()
 	if err := (servingInstance{n.sup}).BackUp(t.Context(), unwritable, func(int64) {}); err == nil {
 		t.Error("backup to a closed file succeeded")
@@ -112,7 +112,7 @@ func TestBackupAwaitsTheSave(t *testing.T) {
 }
 
 func backUp(t *testing.T, s *Supervisor) (warnings []string, err error) {
-	b := testkit.Must(s.data().PlanBackup(t.Context(), plugindata.Secrets{}))
+	b := testkit.Must(s.data().PlanBackup(t.Context(), plugindata.Scope{}, nil))
 	defer b.Close()
 	err = servingInstance{s}.BackUp(t.Context(), b, func(int64) {})
 	return append(b.Gaps(), b.Warnings()...), err

@@ -131,7 +131,7 @@ func TestFailedCopyAdvisesNoOlderData(t *testing.T) {
 	t.Parallel()
 	n := startNotebook(t, "bbolt")
 	testkit.Check(t, n.beginRelease("v2")())
-	data := testkit.Must(os.OpenRoot(plugindata.Dir(n.config.Dir).Data()))
+	data := testkit.Must(os.OpenRoot(plugindata.Open(n.config.Dir).Data()))
 	defer data.Close()
 	testkit.Check(t, data.MkdirAll(strings.Repeat(strings.Repeat("x", 250)+"/", 20), 0o700))
 
@@ -220,7 +220,7 @@ func TestCommittedReleaseStays(t *testing.T) {
 
 	n.program.put("garbage")
 	startWeb(t, n.config).expectPage("after a start with a broken program", "v2:ab")
-	kept := plugindata.Dir(n.config.Dir).Kept()
+	kept := plugindata.Open(n.config.Dir).Kept()
 	if len(kept) != 1 {
 		t.Fatalf("copies = %q, want one", kept)
 	}
@@ -237,7 +237,7 @@ func TestReleaseWithoutACopyRunsAlone(t *testing.T) {
 	r := startWeb(t, Config{Path: program(t, "web-1"), Dir: dir})
 	testkit.WriteFile(t, filepath.Join(dir, "data", "file"), "", 0o600)
 	testkit.Check(t, r.sup.ReloadFrom(t.Context(), Config{Name: "site", Path: program(t, "web-2"), UnmanagedData: true}))
-	if kept := plugindata.Dir(dir).Kept(); len(kept) > 0 || !strings.Contains(r.logs.String(), "stopping it before") {
+	if kept := plugindata.Open(dir).Kept(); len(kept) > 0 || !strings.Contains(r.logs.String(), "stopping it before") {
 		t.Errorf("copies = %q; want none, and the old process to stop first", kept)
 	}
 }

@@ -2,28 +2,21 @@ package plugin
 
 import (
 	"errors"
-
-	"github.com/onelease/onelease/backend/plugindata"
 )
 
 // A plugin may keep its data in memory, and save it only when it stops. It therefore overlaps with its successor only
 // once a stop has left its directory empty. A later version may begin to save like that, without asking for the
 // directory, so the files that an overlapping process leaves are kept in a copy.
 
-// maySaveAtStop reports whether no stop has shown yet that the plugin saves nothing.
-func (s *Supervisor) maySaveAtStop() bool {
-	return s.cfg.Dir != "" && !plugindata.Dir(s.cfg.Dir).HasStoppedEmpty()
-}
-
 // noteWhatIsLeft records what the exit of a process with visitors has shown. One that had no chance to save, or has
 // failed to, shows nothing by an empty directory.
 func (i *instance) noteWhatIsLeft() {
-	dir := plugindata.Dir(i.s.cfg.Dir)
+	dir := i.s.store
 	wasStopped := i.isStopReported.Load() && !errors.Is(i.err, errStopped)
 
 	var err error
 	switch {
-	case i.usesDirectory.Load(), dir.HasFiles():
+	case i.usesDirectory.Load(), i.s.inventory(i.spec).HasData():
 		err = dir.SetStoppedEmpty(false)
 	case wasStopped && !i.mayHaveLostWrites():
 		err = dir.SetStoppedEmpty(true)
@@ -36,7 +29,7 @@ func (i *instance) noteWhatIsLeft() {
 // noteUsesDirectory makes the plugin count as having data until this process has exited.
 func (i *instance) noteUsesDirectory() {
 	if !i.usesDirectory.Swap(true) {
-		i.atExit(plugindata.Dir(i.s.cfg.Dir).Use())
+		i.atExit(i.s.store.Use())
 	}
 }
 
@@ -49,7 +42,7 @@ func (i *instance) drainBeside() {
 // keepFilesAtExit copies the files that the process leaves, before another process overwrites them.
 func (i *instance) keepFilesAtExit() {
 	dir := i.s.data()
-	if dir == "" || i.keepsFiles.Swap(true) {
+	if dir.Dir() == "" || i.keepsFiles.Swap(true) {
 		return
 	}
 	exited := dir.ExpectExit()

@@ -62,11 +62,12 @@ func notesIn(copies []string) (notes []string) {
 
 func TestAskingForTheDirectoryMeansData(t *testing.T) {
 	t.Parallel()
-	dir := plugindata.Dir(t.TempDir())
-	r := startWeb(t, Config{Path: install(t, "saver-asks").path, Dir: string(dir)})
+	dir := plugindata.Open(t.TempDir())
+	r := startWeb(t, Config{Path: install(t, "saver-asks").path, Dir: dir.Dir()})
 	r.get("/?a")
-	if !dir.HasData() || dir.HasFiles() {
-		t.Errorf("HasData = %v, HasFiles = %v; want data in an empty directory", dir.HasData(), dir.HasFiles())
+	inventory := dir.Inventory(plugindata.Scope{})
+	if !inventory.HasData() || inventory.FirstFile() != "" {
+		t.Errorf("HasData = %v, FirstFile = %q; want data in an empty directory", inventory.HasData(), inventory.FirstFile())
 	}
 	testkit.Check(t, r.sup.Reload(t.Context()))
 	r.expectPage("after the first release", "a")
@@ -77,7 +78,7 @@ func TestAskingForTheDirectoryMeansData(t *testing.T) {
 	r.stop()
 	testkit.Check(t, os.Remove(dir.Data()+"/notes"))
 	testkit.Check(t, dir.ForgetData())
-	if dir.HasData() {
+	if inventory.HasData() {
 		t.Error("HasData = true without a process or a file")
 	}
 }
@@ -113,9 +114,9 @@ func TestSuccessorAwaitsWhatIsSavedAtTheStop(t *testing.T) {
 func TestFilesLeftAtExitAreKept(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
-	dir := plugindata.Dir(t.TempDir())
-	startWeb(t, Config{Path: install(t, "web-1").path, Dir: string(dir)}).stop()
-	r := startWeb(t, Config{Path: install(t, "saver-silent").path, Dir: string(dir)})
+	dir := plugindata.Open(t.TempDir())
+	startWeb(t, Config{Path: install(t, "web-1").path, Dir: dir.Dir()}).stop()
+	r := startWeb(t, Config{Path: install(t, "saver-silent").path, Dir: dir.Dir()})
 	download := r.node.await(t, webPort)
 	defer download.Close()
 	io.WriteString(download, "GET /download?a HTTP/1.0\r\n\r\n")

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/healthcheck"
-	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
@@ -41,7 +40,7 @@ func TestHungPluginIsRestarted(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := startSerial(t, testHang)
-			dir, hasData := plugindata.Dir(r.sup.cfg.Dir), name == "form"
+			dir, hasData := r.sup.store, name == "form"
 			if hasData {
 				testkit.WriteFile(t, dir.Data()+"/notes", "", 0o600)
 			}

@@ -3,7 +3,6 @@ package plugin
 import (
 	"cmp"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -36,36 +35,25 @@ func (s *Supervisor) confirmedPaths() []string {
 	if s.current != nil {
 		return s.current.namedPaths()
 	}
-	return plugindata.Dir(s.cfg.Dir).NamedPaths()
+	return s.store.NamedPaths()
 }
 
-// unusablePaths is like hiddenPaths, also for a plugin that is not confined.
-func (s *Supervisor) unusablePaths(spec *spec) []string {
-	if spec.unconfined {
-		return []string{s.cfg.Dir}
+// scopeOf returns what the inventory must know of a version.
+func (s *Supervisor) scopeOf(spec *spec) plugindata.Scope {
+	return plugindata.Scope{
+		Named:        spec.namedPaths(),
+		Hidden:       func() []string { return s.hiddenPaths(spec) },
+		IsUnconfined: spec.unconfined,
 	}
-	return s.hiddenPaths(spec)
 }
 
-// savablePaths returns the named paths at which the plugin of a spec may keep data.
-func (s *Supervisor) savablePaths(spec *spec) []string {
-	return confine.SavablePaths(s.unusablePaths(spec), spec.namedPaths())
+func (s *Supervisor) inventory(spec *spec) plugindata.Inventory {
+	return s.store.Inventory(s.scopeOf(spec))
 }
 
-// mayHaveData reports whether the instance has a state directory in use, or named files.
+// mayHaveData is like plugindata.Inventory.MayHaveData, but also holds after the process has exited.
 func (i *instance) mayHaveData() bool {
-	dir := plugindata.Dir(i.s.cfg.Dir)
-	named := slices.Concat(i.spec.namedPaths(), dir.NamedPaths()) // an update in place may have added some
-	return i.usesDirectory.Load() || dir.HasData() || slices.ContainsFunc(named, maySaveAt)
-}
-
-// maySaveAt reports whether a plugin could change a named path, or create it when it stops.
-func maySaveAt(path string) bool {
-	if userfile.Exists(path) {
-		return len(confine.SavedPaths(nil, []string{path})) > 0
-	}
-	dir := filepath.Dir(path)
-	return dir != "/" && userfile.Exists(dir) // otherwise it is the path of a URL
+	return i.usesDirectory.Load() || i.s.inventory(i.spec).MayHaveData()
 }
 
 // prepareConfinement is like confinementOf, but also creates the directories that the confined plugin could not.
@@ -101,10 +89,8 @@ func (s *Supervisor) checkMissingDirs(next *spec, c *confinement) error {
 	}
 	hidden := s.hiddenPaths(next)
 	confirmed := s.confirmedPaths()
-	expected := confine.DataPaths(hidden, confirmed)
-	abandoned := slices.DeleteFunc(confine.SavedPaths(hidden, confirmed), func(path string) bool {
-		return slices.Contains(c.named, path) || !plugindata.ContainsFile(path)
-	})
+	had := s.store.Inventory(plugindata.Scope{Named: confirmed, Hidden: func() []string { return hidden }})
+	abandoned := slices.DeleteFunc(had.Named(), func(path string) bool { return slices.Contains(c.named, path) || !userfile.Exists(path) })
 
 	for _, dir := range c.view.MissingDirs() {
 		isNewPath := !slices.Contains(confirmed, dir.Named)
@@ -112,7 +98,7 @@ func (s *Supervisor) checkMissingDirs(next *spec, c *confinement) error {
 		case isNewPath && len(abandoned) > 0:
 			return fmt.Errorf("the settings no longer name %s, but a path in the missing directory %s: correct the path, or create that directory for Onelease's user",
 				abandoned[0], dir.Path)
-		case slices.Contains(expected, dir.Named) && !next.unmanagedData:
+		case !isNewPath && confine.IsProvided(hidden, dir.Named) && !next.unmanagedData:
 			return fmt.Errorf("the plugin's directory %s no longer exists: restore it or, to start without its data, create it for Onelease's user", dir.Path)
 		}
 	}

@@ -74,7 +74,7 @@ func TestCreatedDirectoryReplacesNoData(t *testing.T) {
 	pid := r.untilRunning()
 	r.untilLogged("dir=" + key + "-db")
 	testkit.WriteFile(t, key+"-db/posts", "precious", 0o600)
-	testkit.WriteFile(t, plugindata.Dir(c.Dir).Data()+"/file", "", 0o600) // a release would stop the process
+	testkit.WriteFile(t, plugindata.Open(c.Dir).Data()+"/file", "", 0o600) // a release would stop the process
 
 	if err := r.sup.UpdateFrom(t.Context(), mistyped); err == nil || r.pid() != pid {
 		t.Errorf("update with a typo = %v, with the process %d; want a refusal, and still %d", err, r.pid(), pid)
@@ -83,7 +83,7 @@ func TestCreatedDirectoryReplacesNoData(t *testing.T) {
 	wantFailedStart(t, mistyped)
 
 	testkit.Check(t, os.RemoveAll(key+"-db"))
-	testkit.Check(t, plugindata.Dir(c.Dir).ForgetData()) // as in a directory of 0.12
+	testkit.Check(t, plugindata.Open(c.Dir).ForgetData()) // as in a directory of 0.12
 	wantFailedStart(t, c)
 	if userfile.Exists(key+"-bd") || userfile.Exists(key+"-db") {
 		t.Fatal("a refusal has created a directory")
@@ -98,7 +98,7 @@ func TestBackupOfAPluginWithNamedFiles(t *testing.T) {
 	c, key := besideKey(t, "serial")
 	c.Name = "site"
 	c.Dir = t.TempDir()
-	inside := plugindata.Dir(c.Dir).Data() + "/sessions"
+	inside := plugindata.Open(c.Dir).Data() + "/sessions"
 	outside := key + "-db/posts"
 	c.Env = []string{"SESSIONS=" + inside, "DATABASE=" + outside, "EXPORT=" + key + "-db/unwritten"}
 	r := start(t, c)
@@ -122,7 +122,7 @@ func TestLinkIntoAMissingVolumeStartsNoPlugin(t *testing.T) {
 	t.Parallel()
 	c := Config{Path: smallProgram(t, "serial"), Dir: t.TempDir(), MustStart: true}
 	mountPoint := t.TempDir()
-	testkit.Check(t, os.Symlink(mountPoint+"/notes", plugindata.Dir(c.Dir).Data()))
+	testkit.Check(t, os.Symlink(mountPoint+"/notes", plugindata.Open(c.Dir).Data()))
 	wantFailedStart(t, c)
 }
 
@@ -172,8 +172,8 @@ func TestRefusalLeavesAFileToItsOtherUser(t *testing.T) {
 	t.Parallel()
 	p, db := install(t, "web-1"), testkit.TempFile(t, "db", "", 0o600)
 	env := []string{"DATABASE=" + db}
-	otherDir := plugindata.Dir(t.TempDir())
-	other := startWeb(t, Config{Path: install(t, "web-1").path, Dir: string(otherDir), Env: env})
+	otherDir := plugindata.Open(t.TempDir())
+	other := startWeb(t, Config{Path: install(t, "web-1").path, Dir: otherDir.Dir(), Env: env})
 	testkit.Until(t, "the other plugin to be confirmed", func() bool { return len(otherDir.NamedPaths()) > 0 })
 	r := startWeb(t, Config{Path: p.path, Dir: t.TempDir(), Env: env})
 	p.putConverting("web-broken")

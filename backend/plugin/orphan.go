@@ -28,7 +28,7 @@ type survival struct {
 }
 
 // newSurvival prepares a process whose output is read from the pipes.
-func newSurvival(dir plugindata.Dir, pipes []*os.File) (*survival, error) {
+func newSurvival(dir *plugindata.Store, pipes []*os.File) (*survival, error) {
 	mark, err := dir.NewMark()
 	if err != nil {
 		return nil, err
@@ -71,12 +71,12 @@ func (s *survival) release() {
 	}
 }
 
-// survivalDir returns where the instance's process is marked, or "" if it has nothing to save.
-func (i *instance) survivalDir() plugindata.Dir {
-	if i.s.node == nil { // it only describes itself
-		return ""
+// survivalDir returns where the instance's process is marked, or nil if it has nothing to save.
+func (i *instance) survivalDir() *plugindata.Store {
+	if i.s.node == nil || i.s.cfg.Dir == "" { // without a node, it only describes itself
+		return nil
 	}
-	return plugindata.Dir(i.s.cfg.Dir)
+	return i.s.store
 }
 
 // runContext returns the context for the call of Run. That announces the time which the plugin has as an orphan.
@@ -92,7 +92,7 @@ func (i *instance) runContext() context.Context {
 
 // awaitOrphans waits for the processes that an earlier Onelease has left.
 func (s *Supervisor) awaitOrphans() error {
-	dir := plugindata.Dir(s.cfg.Dir)
+	dir := s.store
 	if !dir.HasOrphans() {
 		return nil
 	}

@@ -149,7 +149,7 @@ func (i *instance) servePackets(raw net.Conn, id uint64) {
 		return
 	}
 	defer p.detach(b)
-	i.logMisuse(sink.sendAll(p.conn))
+	i.logMisuse(sink.sendAll(p.conn, i.s.awaitPlacement))
 }
 
 // packetsOf returns the instance's datagram binding with that id, or nil.
@@ -167,13 +167,17 @@ func (t *portTable) packetsOf(i *instance, id uint64) *binding {
 }
 
 // sendAll sends the datagrams that the plugin writes, until the plugin closes the connection. It
-// returns the read error.
-func (s *packetSink) sendAll(to net.PacketConn) error {
+// drops those for which mayReply fails, and returns the read error.
+func (s *packetSink) sendAll(to net.PacketConn, mayReply func() error) error {
 	buffer := make([]byte, datagram.MaxSize+1)
 	for {
 		n, addr, err := s.conn.ReadPacket(buffer)
 		if err != nil {
 			return err
+		}
+		if err := mayReply(); err != nil {
+			s.sent(err)
+			continue
 		}
 		if addr.Destination.IsZero() {
 			s.sendLater(to, buffer[:n], addr)

@@ -52,7 +52,7 @@ var errStreamLimit = errors.New("the plugin has reached its limit of streams")
 // join copies data in both directions until both ends have closed the stream, and counts it in t. It passes
 // the plugin's first bytes to responded, unless that is nil.
 func (i *instance) join(conn *pluginwire.Conn, stream net.Conn, t *traffic, responded func([]byte)) {
-	p := &pipe{i: i, conn: conn, stream: stream, responded: responded}
+	p := &pipe{i: i, conn: conn, stream: stream, responded: responded, isCheck: t != &i.traffic}
 	if remote := addrOf(stream.RemoteAddr()); remote != nil {
 		p.peer = remote.Hash
 	}
@@ -96,6 +96,7 @@ type pipe struct {
 	stream    net.Conn
 	responded func([]byte)
 	peer      i2p.Hash
+	isCheck   bool // the stream is the host's own request, and has no visitor
 	served    bool // the plugin has written data; owned by fromPlugin
 	request   pendingRequest
 	writing   atomic.Bool // the plugin's data waits for the stream
@@ -121,7 +122,23 @@ func (p *pipe) Write(b []byte) (int, error) {
 	p.request.clear()
 	p.writing.Store(true)
 	defer p.writing.Store(false)
+	if err := p.awaitPlacement(); err != nil {
+		return 0, err
+	}
 	return p.stream.Write(b)
+}
+
+// awaitPlacement resets the stream if the plugin must not reply.
+func (p *pipe) awaitPlacement() error {
+	if p.isCheck {
+		return nil
+	}
+
+	err := p.i.s.awaitPlacement()
+	if err != nil {
+		reset(p.stream)
+	}
+	return err
 }
 
 // Read reads the stream's data for the plugin. Only what a visitor sends is a request.
@@ -165,6 +182,12 @@ func (p *pipe) fromPlugin(count *atomic.Uint64) {
 // handlePluginEnd handles the plugin's END frame. If the plugin then closes the connection too, it
 // wants no further data.
 func (p *pipe) handlePluginEnd() {
+	if err := p.awaitPlacement(); err != nil { // the end of a stream confirms too
+		p.conn.Abort(err)
+		p.markBroken()
+		return
+	}
+
 	closeWrite(p.stream)
 	if err := p.conn.AwaitClose(); err != nil {
 		p.i.logMisuse(err)

@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -33,7 +32,7 @@ func saveFor(grace time.Duration) func(*Supervisor) {
 
 func (r *rig) wantCleanStops() {
 	r.t.Helper()
-	if record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop(); record != "" {
+	if record := r.sup.store.UncleanStop(); record != "" {
 		r.t.Errorf("unclean stop = %q, want none", record)
 	}
 }
@@ -80,7 +79,7 @@ func TestPlainPluginReportsAnAbandonedHandler(t *testing.T) {
 
 	testkit.Check(t, r.sup.Reload(t.Context()))
 	r.expectPage("after the release", "a")
-	if record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop(); !strings.Contains(record, "abandoned 1 running handler") {
+	if record := r.sup.store.UncleanStop(); !strings.Contains(record, "abandoned 1 running handler") {
 		t.Errorf("unclean stop = %q, want the abandoned handler", record)
 	}
 }
@@ -144,7 +143,7 @@ func TestSaveThatOutlastsTheLimitIsUnclean(t *testing.T) {
 
 	r.cancel()
 	r.wait(nil)
-	if record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop(); !strings.Contains(record, "still being written") {
+	if record := r.sup.store.UncleanStop(); !strings.Contains(record, "still being written") {
 		t.Errorf("unclean stop = %q, want the unfinished save", record)
 	}
 }

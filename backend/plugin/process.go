@@ -44,7 +44,7 @@ type process struct {
 // startProcess runs cmd by calling start. When the current process exits, the new one gets SIGTERM if it could be
 // marked in dir, and is otherwise killed. Its children are killed when it exits, unless they leave its process group.
 // The limits are set before its service starts.
-func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs, dir plugindata.Dir) (*process, error) {
+func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs, dir *plugindata.Store) (*process, error) {
 	p := &process{cmd: cmd, logs: logs, exited: make(chan struct{}), handshake: firstLine{ready: make(chan struct{})}}
 	if err := isolate(cmd); err != nil {
 		return nil, err
@@ -52,7 +52,7 @@ func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs, 
 	if err := p.pipes(); err != nil {
 		return nil, err
 	}
-	if dir != "" {
+	if dir != nil {
 		p.prepareSurvival(dir)
 	}
 
@@ -72,7 +72,7 @@ func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs, 
 }
 
 // prepareSurvival lets the process outlive this one, if possible.
-func (p *process) prepareSurvival(dir plugindata.Dir) {
+func (p *process) prepareSurvival(dir *plugindata.Store) {
 	var err error
 	p.survival, err = newSurvival(dir, p.out[:])
 	if err != nil {

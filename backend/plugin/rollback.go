@@ -75,7 +75,7 @@ func (s *Supervisor) rollBack(ctx context.Context, i *instance) (*instance, erro
 	if isRunning && s.data().IsReturning() {
 		return i, errors.New("the earlier version runs already: restore the data without --rollback")
 	}
-	if err := plugindata.Dir(s.cfg.Dir).CheckNoLink(); err != nil {
+	if err := s.store.CheckNoLink(); err != nil {
 		return i, err
 	}
 	if !isRunning {
@@ -160,7 +160,7 @@ func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 	defer s.ports.hold()()
 
 	// A crash may have come between the commit of a release and its confirmation.
-	committed := plugindata.Dir(s.cfg.Dir).Committed()
+	committed := s.store.Committed()
 	var i *instance
 	if confirmed == nil || confirmed.sum == next.sum || committed == next.sum {
 		i, err = s.launch(ctx, next)
@@ -234,13 +234,13 @@ func (s *Supervisor) confirm() {
 		s.log.Warn("cannot store the confirmed version", "err", err)
 		return
 	}
-	if err := plugindata.Dir(s.cfg.Dir).SetNamedPaths(s.current.namedPaths()); err != nil {
+	if err := s.store.SetNamedPaths(s.current.namedPaths()); err != nil {
 		s.log.Warn("cannot store the paths that the settings name", "err", err)
 	}
 	if i := s.running(); i != nil {
 		i.recordData()
 	}
-	if err := s.logRemoved(plugindata.Dir(s.cfg.Dir).Keep()); err != nil {
+	if err := s.logRemoved(s.store.Keep()); err != nil {
 		s.log.Warn("cannot keep the copy of the data", "err", err)
 	}
 }

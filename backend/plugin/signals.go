@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/healthcheck"
-	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/syncs"
@@ -58,6 +57,6 @@ func (i *instance) reportDeath() {
 		}
 		reason := errors.New(i.exit().Reason)
 		i.log.Error(graceful.UncleanMessage, "err", reason, "hint", "signal only Onelease, as the unit in packaging.md does")
-		i.endStop(plugindata.Dir(i.s.cfg.Dir).BeginStop(graceful.PauseLimit, ""), reason)
+		i.endStop(i.s.store.BeginStop(graceful.PauseLimit, ""), reason)
 	})
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -25,7 +24,7 @@ func (r *rig) signal(pid int, signal syscall.Signal) {
 }
 
 func (r *rig) savedNotes() string {
-	return notesIn([]string{plugindata.Dir(r.sup.cfg.Dir).Data()})[0]
+	return notesIn([]string{r.sup.store.Data()})[0]
 }
 
 func TestSIGTERMRestartsAPlugin(t *testing.T) {
@@ -114,7 +113,7 @@ func TestDeathBySignal(t *testing.T) {
 			r.untilReplaced(pid)
 			r.stop()
 
-			record := plugindata.Dir(r.sup.cfg.Dir).UncleanStop()
+			record := r.sup.store.UncleanStop()
 			if strings.Contains(record, "signal: terminated") != test.isUnclean {
 				t.Errorf("unclean stop = %q, want the signal = %v", record, test.isUnclean)
 			}

@@ -26,7 +26,7 @@ func (i *instance) reportStop(limit time.Duration) {
 
 	_, timeout := i.exitTimeout(limit)
 	notice := "waiting for the plugin to finish and to save, for at most " + timeout
-	stop := plugindata.Dir(i.s.cfg.Dir).BeginPluginStop(graceful.PauseLimit, notice, i.mayHaveData)
+	stop := i.s.store.BeginPluginStop(graceful.PauseLimit, notice, i.mayHaveData)
 	go i.ifRunningAfter(graceful.PauseLimit, func() { i.log.Info("waiting for plugin to stop", "pid", i.pid(), "limit", timeout) })
 	i.atExit(func() {
 		var result error

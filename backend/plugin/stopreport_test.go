@@ -36,8 +36,8 @@ func TestOnlyStopsThatMayLoseWritesWarn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir := plugindata.Dir(t.TempDir())
-			r := start(t, Config{Path: program(t, test.kind), Dir: string(dir), Env: test.env, DrainLimit: 100 * time.Millisecond}, func(s *Supervisor) {
+			dir := plugindata.Open(t.TempDir())
+			r := start(t, Config{Path: program(t, test.kind), Dir: dir.Dir(), Env: test.env, DrainLimit: 100 * time.Millisecond}, func(s *Supervisor) {
 				if test.reason == overdue {
 					s.timing.saveGrace = 100 * time.Millisecond
 				}
@@ -75,8 +75,8 @@ func TestSaveWithTheCanceledContextWarns(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	t.Parallel()
 	for _, hasData := range []bool{false, true} {
-		dir := plugindata.Dir(t.TempDir())
-		r := startWeb(t, Config{Path: program(t, "feed-careless"), Dir: string(dir)})
+		dir := plugindata.Open(t.TempDir())
+		r := startWeb(t, Config{Path: program(t, "feed-careless"), Dir: dir.Dir()})
 		r.get("/")
 		if hasData {
 			testkit.WriteFile(t, dir.Data()+"/notes", "", 0o600)

@@ -173,7 +173,7 @@ func (s *Supervisor) awaitPorts(ctx context.Context, i *instance, a attempt) err
 		oldExited = a.old.done
 	}
 	limit := s.timing.portGrace
-	if len(a.ports) > 0 || a.copy != nil || s.data().HasData() {
+	if len(a.ports) > 0 || a.copy != nil || s.data().Inventory(plugindata.Scope{}).HasState() {
 		limit = i.startLimit() - time.Since(i.startTime)
 	}
 	timeout := time.NewTimer(limit)

@@ -1,10 +1,7 @@
 package plugin
 
 import (
-	"cmp"
-
 	"github.com/onelease/onelease/backend/plugindata"
-	"github.com/onelease/onelease/internal/confine"
 )
 
 // A plugin does not start if its data has vanished while it was stopped. Only a process that has had visitors changes
@@ -19,12 +16,10 @@ func (s *Supervisor) checkData(next *spec, plan *plugindata.Plan) error {
 		i.recordData()
 	}
 
-	dir := plugindata.Dir(s.cfg.Dir)
-	namedErr := dir.CheckNamedData(next.namedPaths())
 	if plan != nil && plan.From != "" { // the copy replaces the state directory
-		return namedErr
+		return s.inventory(next).CheckNamed()
 	}
-	return cmp.Or(dir.CheckData(), namedErr)
+	return s.inventory(next).Check()
 }
 
 // recordData records where a process has files, unless it has exited.
@@ -51,14 +46,8 @@ func (i *instance) recordDataAtExit() {
 }
 
 func (i *instance) recordDataLocked() error {
-	dir := plugindata.Dir(i.s.cfg.Dir)
-	if i.s.data() == "" {
-		return dir.ForgetData()
+	if i.s.data() != i.s.store {
+		return i.s.store.ForgetData()
 	}
-
-	named := dir.NamedPaths()
-	if len(named) > 0 {
-		named = confine.LastingPaths(i.s.unusablePaths(i.spec), named)
-	}
-	return i.s.watch.Update(named)
+	return i.s.watch.Update(i.s.scopeOf(i.spec))
 }

@@ -16,7 +16,7 @@ import (
 
 // dataPlaces give a Config a directory for the file "db", and return that directory.
 var dataPlaces = map[string]func(*testing.T, *Config) string{
-	"state directory": func(_ *testing.T, c *Config) string { return plugindata.Dir(c.Dir).Data() },
+	"state directory": func(_ *testing.T, c *Config) string { return plugindata.Open(c.Dir).Data() },
 	"named file": func(t *testing.T, c *Config) string {
 		dir := t.TempDir()
 		c.Env = []string{"DATABASE=" + dir + "/db"}
@@ -117,7 +117,7 @@ func TestRecordFollowsARunningPlugin(t *testing.T) {
 		return err == nil
 	}
 
-	file := testkit.WriteFile(t, plugindata.Dir(c.Dir).Data()+"/db", "", 0o600)
+	file := testkit.WriteFile(t, plugindata.Open(c.Dir).Data()+"/db", "", 0o600)
 	testkit.Until(t, "the data to be recorded", isRecorded)
 	testkit.Check(t, os.Remove(file))
 	testkit.Until(t, "the record to be removed", func() bool { return !isRecorded() })
@@ -144,11 +144,11 @@ func TestStartsThatNeedNoVanishedData(t *testing.T) {
 func TestCopyReplacesVanishedData(t *testing.T) {
 	t.Parallel()
 	c := Config{Path: install(t, "web-1").path, Dir: t.TempDir()}
-	testkit.Check(t, plugindata.Dir(c.Dir).ExpectData())
+	testkit.Check(t, plugindata.Open(c.Dir).ExpectData())
 	r, _ := startWithoutData(t, c)
 
 	testkit.WriteFile(t, c.Dir+"/data.before-good/db", "precious", 0o600)
-	defer testkit.Must(plugindata.Dir(c.Dir).ReturnToCopy("data.before-good")).Close()
+	defer testkit.Must(plugindata.Open(c.Dir).ReturnToCopy("data.before-good")).Close()
 	testkit.Check(t, r.sup.Restart(t.Context()))
 	r.node.await(t, webPort).Close()
 	r.expectPage("on the copy", "1")

@@ -11,11 +11,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/onelease/onelease/internal/atomicfile"
-	"github.com/onelease/onelease/internal/confine"
 	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/internal/plaintext"
 	"github.com/onelease/onelease/internal/quantity"
@@ -32,14 +30,6 @@ const (
 	maxRemarks = 20
 )
 
-// Secrets says what a Backup must not contain.
-type Secrets struct {
-	// Paths are Onelease's own files and directories.
-	Paths []string
-	// Kind is dircopy.Archiver.SecretKind.
-	Kind func(io.ReaderAt, fs.FileInfo) string
-}
-
 // A Backup is a temporary copy of the data, as a tar archive. Its file has no name, so no failure can leave it behind.
 //
 //	PlanBackup --> Copy, while no process uses the data --> WriteTo --> Close
@@ -47,9 +37,10 @@ type Backup struct {
 	// Size is that of the archive. It is an estimate until Copy has returned.
 	dircopy.Size
 
-	dir            Dir
-	data           string // absolute, and without links
-	secrets        Secrets
+	dir            *Store
+	inventory      Inventory
+	secretKind     func(io.ReaderAt, fs.FileInfo) string
+	data           string         // absolute, and without links
 	inodes         dircopy.Inodes // of the secrets
 	gaps, warnings remarks
 
@@ -58,21 +49,18 @@ type Backup struct {
 	gaveWay atomic.Bool
 }
 
-// openBackups has each *Backup that takes room as a key.
-var openBackups sync.Map
-
 // PlanBackup fails if the data cannot be archived, or the archive would not fit. It deletes nothing, and the plugin may
-// still be running. The caller must Close the Backup.
-func (d Dir) PlanBackup(ctx context.Context, secrets Secrets) (*Backup, error) {
+// still be running. secretKind is dircopy.Archiver.SecretKind. The caller must Close the Backup.
+func (d *Store) PlanBackup(ctx context.Context, scope Scope, secretKind func(io.ReaderAt, fs.FileInfo) string) (*Backup, error) {
 	if d.has(undoName) {
 		return nil, fmt.Errorf("the data has yet to be restored from %s: see onelease status", d.path(undoName))
 	}
-	data, err := filepath.EvalSymlinks(d.absolute().Data())
+	data, err := filepath.EvalSymlinks(d.Data())
 	if err != nil {
 		return nil, err
 	}
 
-	b := &Backup{dir: d, data: data, secrets: secrets}
+	b := &Backup{dir: d, inventory: d.Inventory(scope), secretKind: secretKind, data: data}
 	b.findSecrets()
 	if err := b.archive(ctx, nil, new(remarks), new(remarks)); err != nil {
 		return nil, err
@@ -80,36 +68,18 @@ func (d Dir) PlanBackup(ctx context.Context, secrets Secrets) (*Backup, error) {
 	if err := b.createFile(); err != nil {
 		return nil, err
 	}
-	openBackups.Store(b, nil)
+	d.backups.Store(b, nil)
 	return b, nil
-}
-
-// NamedData returns the NamedPaths outside the state directory that have data, which no archive has. Those are the paths
-// with files that the plugin could have saved, and those whose files have vanished.
-func (d Dir) NamedData(hidden []string) []string {
-	data, _ := filepath.EvalSymlinks(d.absolute().Data()) // a missing one contains nothing
-	savable := confine.SavablePaths(append(slices.Clone(hidden), string(d)), d.NamedPaths())
-	return slices.DeleteFunc(d.NamedPaths(), func(path string) bool {
-		if d.checkExpected(path) != nil {
-			return false
-		}
-		resolved, err := filepath.EvalSymlinks(path)
-		return err != nil || !slices.Contains(savable, resolved) || dircopy.IsWithin(resolved, data) || !ContainsFile(path)
-	})
-}
-
-// NamedGap describes a result of NamedData as a gap in a backup.
-func NamedGap(path string) string {
-	return plaintext.Line(fmt.Sprintf("the plugin's settings name %q, which no backup has: keep it in the state directory; "+
-		"if the plugin only reads it, run chmod a-w on it", path))
 }
 
 // findSecrets sets b.inodes.
 func (b *Backup) findSecrets() {
 	holdsData := func(dir string) bool { return userfile.Same(dir, b.data) || dir == ServicesDir(filepath.Dir(dir)) }
 	b.inodes = dircopy.Inodes{}
-	for _, path := range b.secrets.Paths {
-		b.inodes.Add(path, holdsData)
+	for _, path := range b.inventory.hidden() {
+		if path != b.dir.dir { // its copies are no secrets
+			b.inodes.Add(path, holdsData)
+		}
 	}
 }
 
@@ -117,7 +87,7 @@ func (b *Backup) findSecrets() {
 func (b *Backup) createFile() (err error) {
 	needed := b.Bytes + backupReserve
 	var most int64
-	for _, dir := range []string{string(b.dir), b.data} {
+	for _, dir := range []string{b.dir.dir, b.data} {
 		free, known := dircopy.Free(dir)
 		if !known || free >= needed {
 			b.disk = dir
@@ -129,15 +99,25 @@ func (b *Backup) createFile() (err error) {
 	return fmt.Errorf("a backup needs %d MiB for a temporary copy of %s, but %d MiB are free: make room", needed>>20, b.dir.Data(), most>>20)
 }
 
-// archive writes the archive, or only measures it if out is nil. It follows the same links as a release.
+// archive writes the archive, or only measures it if out is nil.
 func (b *Backup) archive(ctx context.Context, out io.Writer, gaps, warnings *remarks) error {
+	contents := b.inventory.Contents()
+	for _, path := range contents.Named {
+		gaps.add(NamedGap(path))
+	}
+	leadsToData := map[string]bool{}
+	for _, link := range contents.Links {
+		leadsToData[link.Path] = true
+	}
+
 	a := dircopy.Archiver{
-		To:         tarstream.NewWriter(out),
-		Secrets:    b.inodes,
-		Linked:     b.dir.linkedFolders(b.data, b.secrets.Paths),
-		SecretKind: b.secrets.Kind,
-		Lack:       gaps.addOfFile,
-		Warn:       warnings.addOfFile,
+		To:          tarstream.NewWriter(out),
+		Secrets:     b.inodes,
+		Linked:      contents.Folders,
+		LeadsToData: leadsToData,
+		SecretKind:  b.secretKind,
+		Lack:        gaps.addOfFile,
+		Warn:        warnings.addOfFile,
 	}
 	if err := a.Archive(ctx, b.data); err != nil {
 		return err
@@ -152,9 +132,6 @@ func (b *Backup) archive(ctx context.Context, out io.Writer, gaps, warnings *rem
 func (b *Backup) Copy(ctx context.Context, progress func(bytes int64)) error {
 	if err := b.dir.CheckData(); err != nil { // an empty archive would pass for the data
 		return err
-	}
-	for _, path := range b.dir.NamedData(b.secrets.Paths) {
-		b.Lack(NamedGap(path))
 	}
 
 	out := bufio.NewWriterSize(&backupWriter{backup: b, ctx: ctx, progress: progress}, backupStep)
@@ -239,13 +216,16 @@ func (b *Backup) WriteTo(w io.Writer) (written int64, _ error) {
 	}
 
 	n, err := w.Write(b.dir.seal(hash.Sum(nil)))
+	if err == nil && len(b.Gaps()) == 0 {
+		_ = b.dir.UpdateRecord(func(r *Record) { r.FirstFile = "" }) // the warning then stays until the next backup
+	}
 	return written + int64(n), err
 }
 
 // Close deletes the temporary copy.
 func (b *Backup) Close() {
 	b.file.Close()
-	openBackups.Delete(b)
+	b.dir.backups.Delete(b)
 }
 
 // roomErr returns an error if the temporary copy has given way to live data.
@@ -272,9 +252,11 @@ func (b *Backup) giveWayBelow(bytes int64) bool {
 
 // endBackupsOnFullDisks makes backups fail before they displace a kept copy. It reports whether there were any.
 func endBackupsOnFullDisks() (found bool) {
-	for b := range openBackups.Range {
-		if b.(*Backup).giveWayBelow(reserve) {
-			found = true
+	for d := range allStores {
+		for b := range d.backups.Range {
+			if b.(*Backup).giveWayBelow(reserve) {
+				found = true
+			}
 		}
 	}
 	return found

@@ -22,22 +22,20 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-// secretsIn returns Secrets that also recognize files named copy.dat.
-func secretsIn(paths ...string) Secrets {
-	return Secrets{Paths: paths, Kind: func(_ io.ReaderAt, info fs.FileInfo) string {
-		return map[string]string{"copy.dat": "key file"}[info.Name()]
-	}}
+// secretKind recognizes files named copy.dat.
+func secretKind(_ io.ReaderAt, info fs.FileInfo) string {
+	return map[string]string{"copy.dat": "key file"}[info.Name()]
 }
 
-func (d Dir) planBackup(t *testing.T, secrets ...string) *Backup {
+func (d *Store) planBackup(t *testing.T, secrets ...string) *Backup {
 	t.Helper()
-	b, err := d.PlanBackup(t.Context(), secretsIn(secrets...))
+	b, err := d.PlanBackup(t.Context(), scopeOf(secrets), secretKind)
 	testkit.Check(t, err)
 	t.Cleanup(b.Close)
 	return b
 }
 
-func (d Dir) backUp(t *testing.T, secrets ...string) *Backup {
+func (d *Store) backUp(t *testing.T, secrets ...string) *Backup {
 	t.Helper()
 	b := d.planBackup(t, secrets...)
 	testkit.Check(t, b.Copy(t.Context(), func(int64) {}))
@@ -50,7 +48,7 @@ func (b *Backup) content() *bytes.Buffer {
 	return &archive
 }
 
-func (b *Backup) extract(t *testing.T) Dir {
+func (b *Backup) extract(t *testing.T) *Store {
 	t.Helper()
 	dir := t.TempDir()
 	tar := exec.Command("tar", "-xpf", "-", "-C", dir)
@@ -58,11 +56,11 @@ func (b *Backup) extract(t *testing.T) Dir {
 	if out, err := tar.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Fatalf("tar: %v: %s", err, out)
 	}
-	return Dir(dir)
+	return Open(dir)
 }
 
 func TestBackupOfOrdinaryData(t *testing.T) {
-	d, volume := Dir(t.TempDir()), Dir(testkit.SocketDir(t))
+	d, volume := Open(t.TempDir()), Open(testkit.SocketDir(t))
 	longName := strings.Repeat("ü", 100) + "\xff\n"
 	volume.write(t, "data/db", "notes")
 	volume.write(t, "data/v1/"+longName, "long")
@@ -83,11 +81,11 @@ func TestBackupOfOrdinaryData(t *testing.T) {
 	testkit.Check(t, syscall.Mkfifo(volume.path("data/fifo"), 0o600))
 	defer testkit.Must(net.Listen("unix", volume.path("data/s"))).Close()
 
-	b := d.backUp(t, string(d))
+	b := d.backUp(t, d.dir)
 	if remarks := append(b.Gaps(), b.Warnings()...); len(remarks) > 0 || len(d.list("")) != 1 {
 		t.Errorf("gaps and warnings = %q, entries = %q; want none, and only the data", remarks, d.list(""))
 	}
-	testkit.Check(t, os.RemoveAll(string(volume)))
+	testkit.Check(t, os.RemoveAll(volume.dir))
 
 	saved := b.extract(t)
 	saved.want(t, "absolute", "notes")
@@ -105,7 +103,7 @@ func TestBackupOfOrdinaryData(t *testing.T) {
 
 func TestBackupKeepsHoles(t *testing.T) {
 	const size = 4<<20 + 7
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	files := map[string][]int64{"none": nil, "start": {0}, "end": {size - 1}, "middle": {2 << 20, 2<<20 + 20_000}, "both": {0, size - 1}}
 	for name, offsets := range files {
 		d.write(t, "data/"+name, "")
@@ -128,7 +126,7 @@ func TestBackupKeepsHoles(t *testing.T) {
 
 func TestBackupHasNoKeys(t *testing.T) {
 	const secret = "the secret"
-	home := Dir(t.TempDir())
+	home := Open(t.TempDir())
 	d := Of(home.path("site"), "notes")
 	secrets := []string{home.path("site"), home.path("keys/site.dat")}
 	d.write(t, "data/db", "notes")
@@ -151,7 +149,7 @@ func TestBackupHasNoKeys(t *testing.T) {
 	}
 
 	wantRefusal := func(kind string) {
-		if _, err := d.PlanBackup(t.Context(), secretsIn(secrets...)); !strings.Contains(fmt.Sprint(err), "Onelease's own") {
+		if _, err := d.PlanBackup(t.Context(), scopeOf(secrets), secretKind); !strings.Contains(fmt.Sprint(err), "Onelease's own") {
 			t.Errorf("backup with %s = %v, want a refusal", kind, err)
 		}
 	}
@@ -171,7 +169,7 @@ func TestLinkIsAGapIfItMayLeadToData(t *testing.T) {
 		os.DevNull:                                0,
 		secret:                                    0,
 	} {
-		d := Dir(t.TempDir())
+		d := Open(t.TempDir())
 		d.write(t, "data/file", "")
 		testkit.Check(t, os.Symlink(target, d.path("data/link")))
 		if b := d.backUp(t, secret); len(b.Gaps()) != wantGaps || len(b.Warnings()) != 1-wantGaps {
@@ -181,7 +179,7 @@ func TestLinkIsAGapIfItMayLeadToData(t *testing.T) {
 }
 
 func TestNamedFileIsAGapUntilItIsReadOnly(t *testing.T) {
-	d, named := Dir(t.TempDir()), testkit.TempFile(t, "template", "text", 0o600)
+	d, named := Open(t.TempDir()), testkit.TempFile(t, "template", "text", 0o600)
 	d.write(t, "data/db", "notes")
 	testkit.Check(t, errors.Join(os.Mkdir(d.Versions(), 0o700), d.SetNamedPaths([]string{named, d.path("data/db")})))
 	if gaps := d.backUp(t).Gaps(); len(gaps) != 1 || !strings.Contains(gaps[0], "chmod a-w") {
@@ -195,7 +193,7 @@ func TestNamedFileIsAGapUntilItIsReadOnly(t *testing.T) {
 }
 
 func TestVanishedDataGetsNoEmptyArchive(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	testkit.Check(t, errors.Join(os.Mkdir(d.Data(), 0o700), d.ExpectData()))
 	if err := d.planBackup(t).Copy(t.Context(), func(int64) {}); !errors.Is(err, ErrVanished) {
 		t.Errorf("Copy = %v, want %v", err, ErrVanished)
@@ -203,7 +201,7 @@ func TestVanishedDataGetsNoEmptyArchive(t *testing.T) {
 }
 
 func TestBackupNoticesOtherWriters(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	d.write(t, "data/db", strings.Repeat("x", 2*backupStep))
 
 	b := d.planBackup(t)
@@ -256,7 +254,7 @@ func TestBackupDisplacesNoCopy(t *testing.T) {
 	_, err := b.WriteTo(io.Discard)
 	wantNoRoom("slow reading", err)
 	wantNoRoom("copy", planned.Copy(t.Context(), func(int64) {}))
-	_, err = d.PlanBackup(t.Context(), secretsIn())
+	_, err = d.PlanBackup(t.Context(), Scope{}, secretKind)
 	wantNoRoom("plan", err)
 
 	mount(t, d.Data(), 100)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/confine"
 	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/internal/userfile"
 )
@@ -39,31 +40,31 @@ func writeList(path string, entries []string) error {
 }
 
 // expected returns the entries of the record.
-func (d Dir) expected() []string {
-	if d == "" {
+func (d *Store) expected() []string {
+	if d.dir == "" {
 		return nil
 	}
 	return readList(d.path(expectedName))
 }
 
-func (d Dir) setExpected(entries []string) error {
+func (d *Store) setExpected(entries []string) error {
 	slices.Sort(entries)
 	entries = slices.Compact(entries)
 	switch {
-	case d == "", slices.Equal(entries, d.expected()):
+	case d.dir == "", slices.Equal(entries, d.expected()):
 		return nil
 	case len(entries) == 0:
 		return atomicfile.RemoveIfExists(d.path(expectedName))
 	}
 
-	if err := os.MkdirAll(string(d), 0o700); err != nil {
+	if err := os.MkdirAll(d.dir, 0o700); err != nil {
 		return err
 	}
 	return writeList(d.path(expectedName), entries)
 }
 
 // placeOf returns the path for an entry of the record.
-func (d Dir) placeOf(entry string) string {
+func (d *Store) placeOf(entry string) string {
 	if entry == dataName {
 		return d.Data()
 	}
@@ -72,29 +73,26 @@ func (d Dir) placeOf(entry string) string {
 
 // ExpectData records that the service has had files in its state directory. It then does not start until files are
 // there, or the operator removes the record.
-func (d Dir) ExpectData() error { return d.setExpected(append(d.expected(), dataName)) }
+func (d *Store) ExpectData() error { return d.setExpected(append(d.expected(), dataName)) }
 
 // ExpectNamedData is like ExpectData, for absolute paths that a plugin's settings name.
-func (d Dir) ExpectNamedData(named []string) error {
+func (d *Store) ExpectNamedData(named []string) error {
 	return d.setExpected(append(d.expected(), named...))
 }
 
 // ForgetData removes the record, so that the service starts with whatever files it has.
-func (d Dir) ForgetData() error { return d.setExpected(nil) }
+func (d *Store) ForgetData() error { return d.setExpected(nil) }
 
 // CheckData returns an ErrVanished if the state directory has lost all of its files since the service last ran.
-func (d Dir) CheckData() error { return d.checkExpected(dataName) }
+func (d *Store) CheckData() error { return d.checkExpected(dataName) }
 
-// CheckNamedData is like CheckData, for the paths that the settings name.
-func (d Dir) CheckNamedData(named []string) error { return d.checkExpected(named...) }
-
-func (d Dir) checkExpected(entries ...string) error {
+func (d *Store) checkExpected(entries ...string) error {
 	if d.has(undoName) { // Restore comes first
 		return nil
 	}
 	for _, entry := range d.expected() {
 		place := d.placeOf(entry)
-		if !slices.Contains(entries, entry) || ContainsFile(place) {
+		if !slices.Contains(entries, entry) || containsFile(place) {
 			continue
 		}
 
@@ -109,21 +107,29 @@ func (d Dir) checkExpected(entries ...string) error {
 
 // A Watch makes the record follow the files of a running service. It is not safe for concurrent use.
 type Watch struct {
-	dir Dir
+	dir *Store
 	// seen describes each entry's place as it was when it last had files.
 	seen map[string]fs.FileInfo
 }
 
 // Watch returns a Watch for d.
-func (d Dir) Watch() *Watch { return &Watch{dir: d, seen: map[string]fs.FileInfo{}} }
+func (d *Store) Watch() *Watch { return &Watch{dir: d, seen: map[string]fs.FileInfo{}} }
 
-// Update records whether the state directory and the named paths have files. It must be called only while the service
-// runs, and at its exit: a deletion then counts as the service's own.
-func (w *Watch) Update(named []string) error {
+// Update records whether the state directory and the confirmed version's named paths have files. It must be called only
+// while the service runs, and at its exit: a deletion then counts as the service's own.
+func (w *Watch) Update(scope Scope) error {
+	inv := w.dir.Inventory(scope)
+	watched := []string{dataName}
+	for name, path := range inv.savableAmong(w.dir.NamedPaths()) {
+		if confine.IsLasting(inv.hidden(), path) {
+			watched = append(watched, name)
+		}
+	}
+
 	var entries []string
-	for _, entry := range append([]string{dataName}, named...) {
+	for _, entry := range watched {
 		place := w.dir.placeOf(entry)
-		if info, err := os.Stat(place); err == nil && ContainsFile(place) {
+		if info, err := os.Stat(place); err == nil && containsFile(place) {
 			w.seen[entry] = info
 			entries = append(entries, entry)
 		}

@@ -11,14 +11,14 @@ import (
 )
 
 func TestExpectData(t *testing.T) {
-	d := Dir(filepath.Join(t.TempDir(), "services/notes"))
+	d := Open(filepath.Join(t.TempDir(), "services/notes"))
 	testkit.Check(t, d.ExpectData())
 	testkit.Check(t, os.MkdirAll(d.path("data/lost+found"), 0o700))
 	if err := d.CheckData(); !errors.Is(err, ErrVanished) {
 		t.Errorf("CheckData on a new volume = %v, want ErrVanished", err)
 	}
 	testkit.Check(t, os.RemoveAll(d.Data()))
-	if !d.HasData() {
+	if !d.Inventory(Scope{}).HasData() {
 		t.Error("HasData = false while the data has vanished")
 	}
 
@@ -27,22 +27,22 @@ func TestExpectData(t *testing.T) {
 }
 
 func TestRemedyNamesAMissingDirectory(t *testing.T) {
-	d, dir := Dir(t.TempDir()), filepath.Join(t.TempDir(), "gone")
+	d, dir := Open(t.TempDir()), filepath.Join(t.TempDir(), "gone")
 	named := []string{dir + "/db"}
 	testkit.Check(t, d.ExpectNamedData(named))
-	if err := d.CheckNamedData(named); err == nil || !strings.Contains(err.Error(), "create "+dir) {
+	if err := d.Inventory(Scope{Named: named}).Check(); err == nil || !strings.Contains(err.Error(), "create "+dir) {
 		t.Errorf("CheckNamedData = %v, want the advice to create %s", err, dir)
 	}
 }
 
 func TestUnmountUnderARunningService(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	d.write(t, "data/db", "")
 	w := d.Watch()
-	testkit.Check(t, w.Update(nil))
+	testkit.Check(t, w.Update(Scope{}))
 
 	mount(t, d.Data(), 1) // an empty directory of another file system takes the place of the data
-	testkit.Check(t, w.Update(nil))
+	testkit.Check(t, w.Update(Scope{}))
 	if err := d.CheckData(); !errors.Is(err, ErrVanished) {
 		t.Errorf("CheckData after an unmount = %v, want ErrVanished", err)
 	}

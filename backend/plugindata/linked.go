@@ -10,12 +10,12 @@ import (
 	"github.com/onelease/onelease/internal/dircopy"
 )
 
-// linkedFolders chooses the folders elsewhere that count as data, given the state directory without links.
-// A release's copy, its restore and an archive all have these. The choice does not depend on the links' names or
-// order: of two nested folders it is the outer one. No folder overlaps a hidden path.
-func (d Dir) linkedFolders(data string, hidden []string) (folders []dircopy.LinkedFolder) {
+// linkedFolders chooses the folders elsewhere that are copied with the data, given the state directory without links, and
+// the links in it. The choice does not depend on the links' names or order: of two nested folders it is the outer one.
+// No folder overlaps a foreign path.
+func linkedFolders(data string, links, foreign []string) (folders []dircopy.LinkedFolder) {
 	var candidates []dircopy.LinkedFolder
-	for _, link := range dircopy.Scan(data).Links {
+	for _, link := range links {
 		target, err := filepath.EvalSymlinks(link)
 		if err == nil && isPrivateDir(target) {
 			candidates = append(candidates, dircopy.LinkedFolder{Link: link, Path: target})
@@ -36,12 +36,9 @@ func (d Dir) linkedFolders(data string, hidden []string) (folders []dircopy.Link
 		return cmp.Compare(aliasLast(a), aliasLast(b))
 	})
 
-	taken := d.foreignPaths(data, hidden)
+	taken := append(slices.Clone(foreign), data)
 	for _, folder := range candidates {
-		overlaps := func(other string) bool {
-			return dircopy.IsWithin(folder.Path, other) || dircopy.IsWithin(other, folder.Path)
-		}
-		if !slices.ContainsFunc(taken, overlaps) {
+		if !slices.ContainsFunc(taken, overlapping(folder.Path)) {
 			folders = append(folders, folder)
 			taken = append(taken, folder.Path)
 		}
@@ -49,10 +46,15 @@ func (d Dir) linkedFolders(data string, hidden []string) (folders []dircopy.Link
 	return folders
 }
 
-// foreignPaths returns the paths that no linked folder may overlap, without their links.
-func (d Dir) foreignPaths(data string, hidden []string) (resolved []string) {
-	paths := append(slices.Clone(hidden), data, string(d))
-	if parent := filepath.Dir(string(d)); parent == ServicesDir(filepath.Dir(parent)) {
+// overlapping returns a function that reports whether a path contains the given one, or lies within it.
+func overlapping(path string) func(string) bool {
+	return func(other string) bool { return dircopy.IsWithin(path, other) || dircopy.IsWithin(other, path) }
+}
+
+// foreignPaths returns the hidden paths and the site's directory, without their links. No link makes them data.
+func (d *Store) foreignPaths(hidden []string) (resolved []string) {
+	paths := slices.Clone(hidden)
+	if parent := filepath.Dir(d.dir); parent == ServicesDir(filepath.Dir(parent)) {
 		paths = append(paths, filepath.Dir(parent))
 	}
 

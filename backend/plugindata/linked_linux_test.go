@@ -21,14 +21,14 @@ import (
 // A linkTree is a plugin's data with links to folders on a volume, to its own folders, and through other links. Each
 // folder has a file named id, which holds the folder's original path.
 type linkTree struct {
-	Dir
+	*Store
 	volume string
 	links  []string // relative to the data
 }
 
 func drawLinkTree(t *testing.T, r *rapid.T) linkTree {
 	root := testkit.Must(filepath.EvalSymlinks(t.TempDir()))
-	tree := linkTree{Dir: Dir(root + "/service"), volume: root + "/volume"}
+	tree := linkTree{Store: Open(root + "/service"), volume: root + "/volume"}
 
 	var targets []string
 	for _, base := range []string{tree.Data(), tree.volume + "/one", tree.volume + "/one-more"} {
@@ -95,7 +95,7 @@ func TestArchiveHasEachLinkedFolderOnce(t *testing.T) {
 		defer b.Close()
 		testkit.Check(t, os.RemoveAll(tree.volume))
 		testkit.Check(t, os.RemoveAll(tree.Data()))
-		saved := string(b.extract(t))
+		saved := b.extract(t).dir
 
 		if got := tree.view(saved); !maps.Equal(got, want) {
 			r.Errorf("folders after a restore = %q, want %q", got, want)
@@ -129,15 +129,15 @@ func TestRefusedReleaseRestoresEachLinkedFolder(t *testing.T) {
 // TestArchivedAliasStaysALink checks which of two links to a folder is replaced by it.
 func TestArchivedAliasStaysALink(t *testing.T) {
 	for _, alias := range []string{"a", "z", dircopy.Reserved + "displaced-1/releases"} {
-		d, volume := Dir(t.TempDir()), Dir(t.TempDir())
+		d, volume := Open(t.TempDir()), Open(t.TempDir())
 		volume.write(t, "page", "one")
 		link, text := filepath.Join(d.Data(), alias), "releases"
 		if strings.HasPrefix(alias, dircopy.Reserved) { // no archive has that entry
-			text = string(volume)
+			text = volume.dir
 		}
 		testkit.Check(t, os.MkdirAll(filepath.Dir(link), 0o700))
 		testkit.Check(t, os.Symlink(text, link))
-		testkit.Check(t, os.Symlink(string(volume), d.path("data/releases")))
+		testkit.Check(t, os.Symlink(volume.dir, d.path("data/releases")))
 
 		saved := d.backUp(t).extract(t)
 		saved.want(t, "releases/page", "one")
@@ -149,18 +149,18 @@ func TestArchivedAliasStaysALink(t *testing.T) {
 
 // TestContainsFileSearchesEachFolderOnce would take hours if it followed each path through the loop.
 func TestContainsFileSearchesEachFolderOnce(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	for i := range 8 {
 		testkit.Check(t, os.Symlink(".", d.path(fmt.Sprint("loop", i))))
 	}
-	if ContainsFile(string(d)) {
+	if containsFile(d.dir) {
 		t.Error("ContainsFile of a loop of links = true, want false")
 	}
 
-	elsewhere := Dir(t.TempDir())
+	elsewhere := Open(t.TempDir())
 	elsewhere.write(t, "deep/db", "notes")
-	testkit.Check(t, os.Symlink(string(elsewhere), d.path("volume")))
-	if !ContainsFile(string(d)) {
+	testkit.Check(t, os.Symlink(elsewhere.dir, d.path("volume")))
+	if !containsFile(d.dir) {
 		t.Error("ContainsFile of a link to a folder with a file = false, want true")
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/internal/userfile"
@@ -29,34 +28,21 @@ func namedPath(copy string, i int) string {
 func namedIn(copy string) []string { return originsIn(copy, namedPath) }
 
 // chooseNamed omits the paths that another covers, and those in the state directory of any service.
-func chooseNamed(paths []string, data string) (chosen []string) {
+func chooseNamed(paths []string) (chosen []string) {
 	for _, path := range slices.Sorted(slices.Values(paths)) { // a directory sorts before its content
 		covers := func(other string) bool { return dircopy.IsWithin(path, other) }
-		if !covers(data) && !slices.ContainsFunc(chosen, covers) && !isInServiceDir(path) {
+		if !slices.ContainsFunc(chosen, covers) && !isInServiceDir(path) {
 			chosen = append(chosen, path)
 		}
 	}
 	return chosen
 }
 
-// served has a *Dir as a key for each plugin that is being served.
-var served sync.Map
-
-// BeginServing records that the plugin may use its NamedPaths at any time, until end is called.
-func (d Dir) BeginServing() (end func()) {
-	key := new(d.absolute())
-	if d != "" {
-		served.Store(key, nil)
-	}
-	return func() { served.Delete(key) }
-}
-
 // isShared reports whether another plugin that is being served names a path, or one within it. That keeps running
 // during a release, so a restore would take its writes away.
-func (d Dir) isShared(path string) bool {
-	for key := range served.Range {
-		other := *key.(*Dir)
-		if other == d.absolute() {
+func (d *Store) isShared(path string) bool {
+	for other := range allStores {
+		if other == d || other.servers.Load() == 0 {
 			continue
 		}
 		for _, name := range other.NamedPaths() {
@@ -71,7 +57,7 @@ func (d Dir) isShared(path string) bool {
 
 func isInServiceDir(path string) bool {
 	for dir := path; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
-		if parent := filepath.Dir(dir); parent == ServicesDir(filepath.Dir(parent)) && Dir(dir).HasRun() {
+		if parent := filepath.Dir(dir); parent == ServicesDir(filepath.Dir(parent)) && userfile.Exists(filepath.Join(dir, versionsName)) {
 			return true
 		}
 	}

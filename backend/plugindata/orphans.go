@@ -34,7 +34,7 @@ type Mark struct {
 }
 
 // NewMark returns a Mark for a process that is about to start. The caller must Remove it.
-func (d Dir) NewMark() (*Mark, error) {
+func (d *Store) NewMark() (*Mark, error) {
 	file, err := os.OpenFile(d.path(ownMarkPrefix+rand.Text()[:8]), os.O_RDONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func groupOf(mark string) int {
 }
 
 // killProcesses kills the marked processes of this Onelease.
-func (d Dir) killProcesses() {
+func (d *Store) killProcesses() {
 	for _, mark := range d.list(ownMarkPrefix) {
 		if group := groupOf(mark); group != 0 {
 			killGroup(group)
@@ -79,8 +79,8 @@ func (d Dir) killProcesses() {
 }
 
 // orphanGroups returns the process group of each orphan, or 0 where that is unknown. It removes the marks of the others.
-func (d Dir) orphanGroups() (groups []int) {
-	if d == "" {
+func (d *Store) orphanGroups() (groups []int) {
+	if d.dir == "" {
 		return nil
 	}
 	for _, path := range d.list(markPrefix) {
@@ -101,13 +101,13 @@ func (d Dir) orphanGroups() (groups []int) {
 }
 
 // HasOrphans reports whether a plugin that an earlier Onelease has started is still running.
-func (d Dir) HasOrphans() bool { return len(d.orphanGroups()) > 0 }
+func (d *Store) HasOrphans() bool { return len(d.orphanGroups()) > 0 }
 
 var errOrphan = errors.New("a process of the plugin has outlived Onelease, and may still be saving: try again")
 
 // AwaitOrphans waits until HasOrphans is false. It kills them after timeout, which is an unclean stop. It fails only if
 // ctx is canceled.
-func (d Dir) AwaitOrphans(ctx context.Context, timeout time.Duration, log *slog.Logger) error {
+func (d *Store) AwaitOrphans(ctx context.Context, timeout time.Duration, log *slog.Logger) error {
 	groups := d.orphanGroups()
 	if len(groups) == 0 {
 		return nil

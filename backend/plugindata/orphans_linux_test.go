@@ -13,7 +13,7 @@ import (
 )
 
 // startMarked runs a script that exits when its input is closed. isOrphan makes its mark that of an earlier Onelease.
-func startMarked(t *testing.T, d Dir, script string, isOrphan bool) (cmd *exec.Cmd, input *os.File) {
+func startMarked(t *testing.T, d *Store, script string, isOrphan bool) (cmd *exec.Cmd, input *os.File) {
 	mark := testkit.Must(d.NewMark())
 	defer mark.File.Close()
 	reader, input, err := os.Pipe()
@@ -35,7 +35,7 @@ func startMarked(t *testing.T, d Dir, script string, isOrphan bool) (cmd *exec.C
 func TestAwaitOrphans(t *testing.T) {
 	for name, isHung := range map[string]bool{"saves": false, "hangs": true} {
 		t.Run(name, func(t *testing.T) {
-			d := Dir(t.TempDir())
+			d := Open(t.TempDir())
 			cmd, input := startMarked(t, d, "cat <&4", true)
 			testkit.Check(t, os.Mkdir(d.path(undoName), 0o700))
 			if _, err := d.Restore(); err != errOrphan {
@@ -61,7 +61,7 @@ func TestAwaitOrphans(t *testing.T) {
 }
 
 func TestOwnProcessIsNoOrphan(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	cmd, input := startMarked(t, d, "cat <&4", false)
 	if d.HasOrphans() {
 		t.Error("HasOrphans = true for a process of this Onelease")
@@ -71,7 +71,7 @@ func TestOwnProcessIsNoOrphan(t *testing.T) {
 }
 
 func TestDaemonIsNoOrphan(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	cmd, _ := startMarked(t, d, "setsid sh -c 'cat <&4' &", true)
 	cmd.Wait()
 	testkit.Until(t, "the daemon has left its group", func() bool { return !d.HasOrphans() })
@@ -79,7 +79,7 @@ func TestDaemonIsNoOrphan(t *testing.T) {
 
 // TestReusedGroupIsNoOrphan has a mark that nobody holds, as after a reboot.
 func TestReusedGroupIsNoOrphan(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	cmd, input := startMarked(t, d, "exec cat <&4 3<&-", true)
 	testkit.Until(t, "the lock is free", func() bool { return !d.HasOrphans() })
 	input.Close()
@@ -87,7 +87,7 @@ func TestReusedGroupIsNoOrphan(t *testing.T) {
 }
 
 func TestInterruptedStopLeavesNoOrphan(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	cmd, _ := startMarked(t, d, "cat <&4", false)
 	d.InterruptStops()
 	if err := cmd.Wait(); err == nil {

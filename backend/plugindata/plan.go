@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,20 +13,21 @@ import (
 
 	"github.com/onelease/onelease/internal/atomicfile"
 	"github.com/onelease/onelease/internal/dircopy"
+	"github.com/onelease/onelease/internal/namedpath"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // A Plan says how the data is copied for a release.
 type Plan struct {
-	dir    Dir
+	dir    *Store
 	hidden []string
 	dircopy.Size
 	// Content is as in dircopy.Tree.
 	Content int64
-	// Linked are the folders elsewhere that are copied too, because the data links to them. Omitted are such folders
-	// for which there is no room.
-	Linked, Omitted []string
-	// Named are the paths in the plugin's settings that are copied too. Shared are those that are not, because another
-	// plugin uses them.
+	// Linked are the folders elsewhere that are copied too, because the data links to them.
+	Linked []string
+	// Named are the further paths that are copied too, because the settings name them or the data links to them. Shared
+	// are those that are not, because another plugin uses them.
 	Named, Shared []string
 	// GiveWay are the copies that MakeRoom removes for lack of room.
 	GiveWay []string
@@ -34,51 +36,72 @@ type Plan struct {
 	back *Return
 }
 
-// Plan changes nothing, and fails if a copy would not fit. It follows no link to a hidden path. named are further
-// paths at which the plugin may save, without links.
-func (d Dir) Plan(hidden []string, named ...string) (*Plan, error) {
+// Plan changes nothing. It fails if a copy would not fit, or could not bring all of the data back. Of the named paths it
+// has only the configured ones, since the next version can change no others.
+func (d *Store) Plan(scope Scope) (*Plan, error) {
 	if err := d.CheckNoLink(); err != nil {
 		return nil, err
 	}
-	data, _ := filepath.EvalSymlinks(d.Data()) // if it is missing, Restore comes first
-	p := &Plan{dir: d, hidden: hidden}
-	p.add(dircopy.Scan(data))
+	inv := d.Inventory(scope)
+	contents := inv.Contents() // if the directory is missing, Restore comes first
+	if err := contents.checkReadable(); err != nil {
+		return nil, err
+	}
 
+	p := &Plan{dir: d, hidden: inv.hidden()}
+	p.add(contents.Tree)
+	p.add(contents.FolderTrees...)
+	for _, folder := range contents.Folders {
+		p.Linked = append(p.Linked, folder.Path)
+	}
+
+	outside := slices.Sorted(maps.Values(inv.savableAmong(scope.Named)))
+	for _, link := range contents.Links {
+		if link.IsSavable {
+			outside = append(outside, link.Target)
+		}
+	}
+	if err := p.addNamed(slices.DeleteFunc(outside, contents.contains)); err != nil {
+		return nil, err
+	}
+
+	needed := p.Bytes + reserve
+	p.back = d.pendingReturn()
+	if p.back != nil {
+		p.From = d.path(p.back.name)
+		needed += dircopy.Scan(p.From).Bytes
+	}
+	return p, p.findRoom(needed)
+}
+
+// addNamed sets p.Named and p.Shared.
+func (p *Plan) addNamed(paths []string) error {
 	var own []string
-	for _, path := range named {
-		if d.isShared(path) {
+	for _, path := range paths {
+		if p.dir.isShared(path) {
 			p.Shared = append(p.Shared, path)
 		} else {
 			own = append(own, path)
 		}
 	}
-	p.Named = chooseNamed(own, data)
+
+	p.Named = chooseNamed(own)
 	for _, path := range p.Named {
-		p.add(scanNamed(path)...)
-	}
-	required := *p
-	for _, folder := range d.linkedFolders(data, hidden) {
-		p.Linked = append(p.Linked, folder.Path)
-	}
+		if namedpath.SavingDir(path) == "" && userfile.Exists(path) {
+			const format = "a refused release could not restore %s, since Onelease's user may not write to its directory: " +
+				"allow that; if it is no data, set unmanaged-data, or run chmod a-w on it"
+			return fmt.Errorf(format, path)
+		}
 
-	extra := int64(reserve)
-	p.back = d.pendingReturn()
-	if p.back != nil {
-		p.From = d.path(p.back.name)
-		extra += dircopy.Scan(p.From).Bytes
+		trees := scanNamed(path)
+		for _, tree := range trees {
+			if len(tree.Unreadable) > 0 {
+				return dircopy.UnreadableError(tree.Unreadable[0])
+			}
+		}
+		p.add(trees...)
 	}
-
-	for _, folder := range p.Linked {
-		p.add(dircopy.Scan(folder))
-	}
-	err := p.findRoom(p.Bytes + extra)
-	if err != nil && len(p.Linked) > 0 {
-		p.Size = required.Size
-		p.Content = required.Content
-		p.Linked, p.Omitted = nil, p.Linked
-		err = p.findRoom(p.Bytes + extra)
-	}
-	return p, err
+	return nil
 }
 
 func (p *Plan) add(trees ...dircopy.Tree) {
@@ -92,7 +115,7 @@ func (p *Plan) add(trees ...dircopy.Tree) {
 // findRoom sets p.GiveWay. The newest copy goes last.
 func (p *Plan) findRoom(needed int64) error {
 	d := p.dir
-	free, known := dircopy.Free(string(d))
+	free, known := dircopy.Free(d.dir)
 	if !known {
 		return nil
 	}
@@ -102,7 +125,7 @@ func (p *Plan) findRoom(needed int64) error {
 
 	p.GiveWay = nil
 	older := d.surplus(keptPrefix, 1)
-	for _, path := range d.withoutWanted(slices.Concat(older, d.dated(displacedPrefix), d.dated(keptPrefix)[len(older):])) {
+	for _, path := range d.withoutWanted(slices.Concat(d.dated(outdatedPrefix), older, d.dated(displacedPrefix), d.dated(keptPrefix)[len(older):])) {
 		if free < needed {
 			free += dircopy.Scan(path).Bytes
 			p.GiveWay = append(p.GiveWay, path)
@@ -110,7 +133,7 @@ func (p *Plan) findRoom(needed int64) error {
 	}
 	if free < needed {
 		return fmt.Errorf("a release needs %d MiB for a copy of %s, but at most %d MiB are free: make room",
-			needed>>20, strings.Join(slices.Concat([]string{d.Data()}, p.Named), " and "), free>>20)
+			needed>>20, strings.Join(slices.Concat([]string{d.Data()}, p.Linked, p.Named), " and "), free>>20)
 	}
 	return nil
 }
@@ -145,16 +168,21 @@ func (p *Plan) Notes() (notes []string) {
 	}
 	add("the data returns to the copy %s", p.From)
 	add("the copy includes the linked %s", p.Linked...)
-	add("the copy includes %s, which the settings name", p.Named...)
+	add("the copy includes %s, which the settings name or the data links to", p.Named...)
 	add("another plugin keeps using %s, so a refusal does not restore that", p.Shared...)
-	add("there is no room to copy the linked %s, so a refusal does not restore that", p.Omitted...)
 	add("to make room for the copy, the release removes %s", p.GiveWay...)
 	return notes
 }
 
 // Expiring returns the further copies that Keep removes if the release is committed.
 func (p *Plan) Expiring() []string {
-	copies := slices.Concat(p.dir.dated(keptPrefix), p.dir.list(trialName))
+	if p.back != nil { // its copy is of another kind
+		return nil
+	}
+
+	copies := slices.DeleteFunc(p.dir.listKept(keptPrefix), func(path string) bool {
+		return timeOf(path, keptPrefix).IsZero() && filepath.Base(path) != trialName
+	})
 	copies = slices.DeleteFunc(copies, func(path string) bool { return slices.Contains(p.GiveWay, path) })
 	const staying = keptCopies - 1 // beside the release's own
 	return copies[:max(0, len(copies)-staying)]
@@ -208,14 +236,14 @@ func (p *Plan) Begin(ctx context.Context, progress func(dircopy.Size)) error {
 	return nil
 }
 
-// Lend gives another Dir a copy of the data, if that fits, without the links by which a plugin could change the original.
-func (d Dir) Lend(ctx context.Context, to Dir) error {
+// Lend gives another Store a copy of the data, if that fits, without the links by which a plugin could change the original.
+func (d *Store) Lend(ctx context.Context, to *Store) error {
 	from := d.Data()
 	if d.has(undoName) {
 		from = d.path(undoName)
 	}
 	from, _ = filepath.EvalSymlinks(from)
-	free, known := dircopy.Free(string(to))
+	free, known := dircopy.Free(to.dir)
 	lacksRoom := known && free < dircopy.Scan(from).Bytes+reserve
 	if from == "" || lacksRoom {
 		return nil

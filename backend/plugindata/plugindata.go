@@ -1,5 +1,11 @@
-// Package plugindata copies a plugin's data for a release or a Backup, and keeps the releases' copies. Each step of a
-// release ends with a rename, so a crash leaves one of these states:
+// Package plugindata owns the directories of services. A Store is one service's directory. Its Inventory says what the
+// service's data is, and releases, backups, the placement and moves all ask that.
+//
+//	store := plugindata.Of(siteDir, "notes")
+//	hasData := store.Inventory(scope).HasData()
+//	plan, err := store.Plan(scope)
+//
+// Each step of a release ends with a rename, so a crash leaves one of these states:
 //
 //	        Begin                Commit                 Keep
 //	none ---------> data.undo ------------> data.trial ------> data.before-release-TIME
@@ -23,17 +29,13 @@ import (
 
 	"github.com/onelease/onelease/internal/atomicfile"
 	"github.com/onelease/onelease/internal/dircopy"
-	"github.com/onelease/onelease/internal/userfile"
 )
-
-// A Dir is the directory of one service. The empty Dir has no data.
-type Dir string
 
 const (
 	dataName    = "data"
 	undoName    = "data.undo"
 	trialName   = "data.trial"
-	releaseName = "data.release" // has the checksum of the program that trialName is for
+	releaseName = "data.release" // has the checksum of the program that trialName is for, and a line with its next name
 	nextName    = "data.next"    // see CheckNoLink
 
 	// A time follows these.
@@ -41,68 +43,22 @@ const (
 	stagedPrefix    = "data.restoring-" // an archive that a Return has unpacked
 	keptPrefix      = "data.before-release-"
 	displacedPrefix = "data.displaced-"
-	exitPrefix      = "data.at-exit-" // see ExpectExit
+	exitPrefix      = "data.at-exit-"  // see ExpectExit
+	outdatedPrefix  = "data.outdated-" // a move has replaced it, and another machine had got all of its writes
+	unmergedPrefix  = "data.unmerged-" // a move or a restore has replaced it, and it may have the only copy of a write
 	// anyKeptPrefix also matches the copies that release 0.7 has left to the operator, which are never removed.
 	anyKeptPrefix = "data.before-"
 	timeLayout    = "20060102T150405.000Z"
 
 	// keptCopies is how many copies stay, and how many displaced directories.
 	keptCopies = 2
+	// outdatedCopies is how many of those stay.
+	outdatedCopies = 1
 )
 
-func (d Dir) path(name string) string { return filepath.Join(string(d), name) }
-
-func (d Dir) has(name string) bool {
-	return d != "" && userfile.Exists(d.path(name))
-}
-
-// Data returns the state directory, or "".
-func (d Dir) Data() string {
-	if d == "" {
-		return ""
-	}
-	return d.path(dataName)
-}
-
-// HasFiles reports whether there is anything in the state directory, or will be after Restore or Begin.
-func (d Dir) HasFiles() bool {
-	if isPending := d.has(undoName) || d.has(nextName) || d.IsReturning(); isPending || !d.has(dataName) {
-		return isPending
-	}
-	dir, err := os.Open(d.Data())
-	if err != nil {
-		return true
-	}
-	defer dir.Close()
-	names, _ := dir.Readdirnames(1)
-	return len(names) > 0
-}
-
-// InSite returns the state directories in a site's directory that have files.
-func InSite(siteDir string) (paths []string) {
-	for _, d := range AllIn(siteDir) {
-		if d.HasFiles() {
-			paths = append(paths, d.Data())
-		}
-	}
-	return paths
-}
-
-// AllIn returns the Dirs in a site's directory.
-func AllIn(siteDir string) (dirs []Dir) {
-	if siteDir == "" {
-		return nil
-	}
-	entries, _ := os.ReadDir(ServicesDir(siteDir)) // only plugins create it
-	for _, entry := range entries {
-		dirs = append(dirs, Of(siteDir, entry.Name()))
-	}
-	return dirs
-}
-
 // list returns the paths of the entries with a prefix, in the order of their names.
-func (d Dir) list(prefix string) (paths []string) {
-	entries, _ := os.ReadDir(string(d))
+func (d *Store) list(prefix string) (paths []string) {
+	entries, _ := os.ReadDir(d.dir)
 	for _, entry := range entries {
 		if strings.HasPrefix(entry.Name(), prefix) {
 			paths = append(paths, d.path(entry.Name()))
@@ -112,7 +68,7 @@ func (d Dir) list(prefix string) (paths []string) {
 }
 
 // dated returns the paths that newPath has made, the oldest first. It omits those that the operator has renamed.
-func (d Dir) dated(prefix string) []string {
+func (d *Store) dated(prefix string) []string {
 	return slices.DeleteFunc(d.list(prefix), func(path string) bool { return timeOf(path, prefix).IsZero() })
 }
 
@@ -122,7 +78,7 @@ func timeOf(path, prefix string) time.Time {
 }
 
 // newPath returns an unused path that sorts last, also after the reserved ones, and even if the clock has been set back.
-func (d Dir) newPath(prefix string, reserved ...string) string {
+func (d *Store) newPath(prefix string, reserved ...string) string {
 	t := time.Now().UTC()
 	for _, path := range append(d.dated(prefix), reserved...) {
 		if next := timeOf(path, prefix).Add(time.Millisecond); next.After(t) {
@@ -132,18 +88,35 @@ func (d Dir) newPath(prefix string, reserved ...string) string {
 	return d.path(prefix + t.Format(timeLayout))
 }
 
+// listKept is like list, but includes the copy of Commit if Keep will give it that prefix.
+func (d *Store) listKept(prefix string) []string {
+	paths := d.list(prefix)
+	if d.has(trialName) && strings.HasPrefix(filepath.Base(d.trialDestination()), prefix) {
+		paths = append(paths, d.path(trialName))
+	}
+	return paths
+}
+
 // Kept returns the copies from before releases, the oldest first.
-func (d Dir) Kept() []string { return slices.Concat(d.list(anyKeptPrefix), d.list(trialName)) }
+func (d *Store) Kept() []string { return d.listKept(anyKeptPrefix) }
+
+// Outdated returns the older copies that moves have replaced, the oldest first.
+func (d *Store) Outdated() []string { return d.listKept(outdatedPrefix) }
+
+// Unmerged returns the copies that may have writes which the site lacks, the oldest first. Onelease never deletes them.
+func (d *Store) Unmerged() []string { return d.listKept(unmergedPrefix) }
 
 // Displaced returns the directories that restores have displaced, the oldest first.
-func (d Dir) Displaced() []string { return d.list(displacedPrefix) }
+func (d *Store) Displaced() []string { return d.list(displacedPrefix) }
 
 // copies returns all copies that the operator can return to.
-func (d Dir) copies() []string { return slices.Concat(d.Kept(), d.Displaced(), d.ExitCopies()) }
+func (d *Store) copies() []string {
+	return slices.Concat(d.Kept(), d.Displaced(), d.ExitCopies(), d.Outdated(), d.Unmerged())
+}
 
 // discard removes copies, so that a crash cannot leave a part of one under its name. Entries that cannot be removed, such as
 // the files of another user, stay without blocking anything.
-func (d Dir) discard(paths ...string) (err error) {
+func (d *Store) discard(paths ...string) (err error) {
 	for _, path := range paths {
 		moveErr := atomicfile.Move(path, d.newPath(partialPrefix))
 		if !errors.Is(moveErr, fs.ErrNotExist) { // KeepRoom may have removed it
@@ -157,14 +130,14 @@ func (d Dir) discard(paths ...string) (err error) {
 }
 
 // surplus returns the oldest paths with a prefix, so that n remain.
-func (d Dir) surplus(prefix string, n int) []string {
+func (d *Store) surplus(prefix string, n int) []string {
 	paths := d.dated(prefix)
 	return paths[:max(0, len(paths)-n)]
 }
 
 // Restore returns to the copy of Begin, unless Commit was called. It returns the directory that has the displaced
 // files, or "" if there was nothing to restore. No process may be using the data.
-func (d Dir) Restore() (displaced string, err error) {
+func (d *Store) Restore() (displaced string, err error) {
 	if !d.has(undoName) {
 		return "", nil
 	}
@@ -196,7 +169,7 @@ func (d Dir) Restore() (displaced string, err error) {
 }
 
 // canRename reports whether the copy can simply take the place of the state directory.
-func (d Dir) canRename() bool {
+func (d *Store) canRename() bool {
 	data, err := filepath.EvalSymlinks(d.Data())
 	_, notLink := os.Readlink(d.Data())
 	hasOtherParts := len(linkedIn(d.path(undoName)))+len(namedIn(d.path(undoName))) > 0
@@ -204,7 +177,7 @@ func (d Dir) canRename() bool {
 }
 
 // revert returns the state directory, its linked folders and the given named paths to a copy, where they are.
-func (d Dir) revert(copy, displaced string, named []string) error {
+func (d *Store) revert(copy, displaced string, named []string) error {
 	if !d.has(dataName) {
 		_ = os.Mkdir(d.Data(), 0o700) // the next step reports a failure
 	}
@@ -238,41 +211,90 @@ func prepareFolder(folder string) error {
 }
 
 // Commit must succeed before the first visitor reaches the release with the given checksum.
-func (d Dir) Commit(program string) error {
-	err := d.keepTrial()
-	if err == nil {
-		err = atomicfile.Replace(d.path(releaseName), []byte(program), 0o600)
+func (d *Store) Commit(program string) error {
+	if err := d.keepTrial(); err != nil {
+		return err
 	}
-	if err == nil {
-		err = atomicfile.Move(d.path(undoName), d.path(trialName))
+
+	note := program + "\n" + filepath.Base(d.pathForReplaced())
+	if err := atomicfile.Replace(d.path(releaseName), []byte(note), 0o600); err != nil {
+		return err
 	}
-	if err == nil {
-		d.finishReturn()
+	if err := atomicfile.Move(d.path(undoName), d.path(trialName)); err != nil {
+		return err
 	}
-	return err
+	d.finishReturn()
+	return nil
+}
+
+// pathForReplaced returns the path that says what the copy of Begin is, and when the site last used it.
+func (d *Store) pathForReplaced() string {
+	record, back := d.Record(), d.pendingReturn()
+	if record.GivenUp.IsZero() {
+		if back == nil || !back.isBegun.Load() {
+			return d.newPath(keptPrefix)
+		}
+		record = Record{GivenUp: time.Now(), IsUnmerged: true} // a restore gives the newest writes up
+	}
+
+	if record.IsUnmerged && containsFile(d.path(undoName)) {
+		return d.unusedPath(unmergedPrefix, record.GivenUp)
+	}
+	return d.unusedPath(outdatedPrefix, record.GivenUp)
+}
+
+// unusedPath returns a path for a copy with that time.
+func (d *Store) unusedPath(prefix string, t time.Time) string {
+	for ; ; t = t.Add(time.Millisecond) {
+		if name := prefix + t.UTC().Format(timeLayout); !d.has(name) {
+			return d.path(name)
+		}
+	}
+}
+
+// readCommit returns what Commit has noted. A note of an earlier release has no name.
+func (d *Store) readCommit() (program, name string) {
+	note, _ := os.ReadFile(d.path(releaseName)) // without it, no program counts as committed
+	program, name, _ = strings.Cut(string(note), "\n")
+	return program, name
 }
 
 // Committed returns the checksum that was passed to Commit, until Keep is called.
-func (d Dir) Committed() (program string) {
-	if !d.has(trialName) {
-		return ""
+func (d *Store) Committed() (program string) {
+	if d.has(trialName) {
+		program, _ = d.readCommit()
 	}
-	sum, _ := os.ReadFile(d.path(releaseName)) // without it, no program counts as committed
-	return string(sum)
+	return program
 }
 
-func (d Dir) keepTrial() error {
+// trialDestination returns the path that Keep gives to the copy of Commit.
+func (d *Store) trialDestination() string {
+	if _, name := d.readCommit(); name != "" {
+		return d.path(filepath.Base(name))
+	}
+	return d.newPath(keptPrefix)
+}
+
+func (d *Store) keepTrial() error {
 	if !d.has(trialName) {
 		return nil
 	}
-	return errors.Join(atomicfile.Move(d.path(trialName), d.newPath(keptPrefix)), os.RemoveAll(d.path(releaseName)))
+
+	path := d.trialDestination()
+	if err := atomicfile.Move(d.path(trialName), path); err != nil {
+		return err
+	}
+	if !strings.HasPrefix(filepath.Base(path), keptPrefix) {
+		_ = os.Remove(path) // it fails unless the copy is empty, as on a machine that gets its first data
+	}
+	return os.RemoveAll(d.path(releaseName))
 }
 
-// Keep makes the copy of Commit one of the last two, and returns those that it has removed for it.
-func (d Dir) Keep() (removed []string, err error) {
+// Keep gives the copy of Commit its name, and returns the older ones that it has removed for it.
+func (d *Store) Keep() (removed []string, err error) {
 	if err := d.keepTrial(); err != nil {
 		return nil, err
 	}
-	removed = d.withoutWanted(d.surplus(keptPrefix, keptCopies))
+	removed = d.withoutWanted(slices.Concat(d.surplus(keptPrefix, keptCopies), d.surplus(outdatedPrefix, outdatedCopies)))
 	return removed, d.discard(removed...)
 }

@@ -18,36 +18,40 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-func (d Dir) write(t *testing.T, name, content string) {
+func (d *Store) write(t *testing.T, name, content string) {
 	testkit.WriteFile(t, d.path(name), content, 0o600)
 }
 
-func (d Dir) want(t *testing.T, name, want string) {
+func (d *Store) want(t *testing.T, name, want string) {
 	t.Helper()
 	if got, err := os.ReadFile(d.path(name)); string(got) != want {
 		t.Errorf("%s = %.40q, %v; want %.40q", name, got, err, want)
 	}
 }
 
-func (d Dir) begin(t testing.TB, hidden ...string) *Plan {
+func scopeOf(hidden []string, named ...string) Scope {
+	return Scope{Named: named, Hidden: func() []string { return hidden }}
+}
+
+func (d *Store) begin(t testing.TB, hidden ...string) *Plan {
 	t.Helper()
-	p, err := d.Plan(hidden)
+	p, err := d.Plan(scopeOf(hidden))
 	testkit.Check(t, err)
 	testkit.Must(p.MakeRoom())
 	testkit.Check(t, p.Begin(t.Context(), nil))
 	return p
 }
 
-// restore returns the Dir of the displaced files.
-func (d Dir) restore(t *testing.T) Dir {
+// restore returns the Store of the displaced files.
+func (d *Store) restore(t *testing.T) *Store {
 	t.Helper()
 	displaced, err := d.Restore()
 	testkit.Check(t, err)
-	return Dir(displaced)
+	return Open(displaced)
 }
 
 // release runs a release that writes the file db.
-func (d Dir) release(t *testing.T, content string) {
+func (d *Store) release(t *testing.T, content string) {
 	d.begin(t)
 	d.write(t, "data/db", content)
 	testkit.Check(t, d.Commit("sum"))
@@ -55,26 +59,26 @@ func (d Dir) release(t *testing.T, content string) {
 }
 
 func TestRestoreAfterACrashAtAnyStep(t *testing.T) {
-	migrate := func(t *testing.T, d Dir) {
+	migrate := func(t *testing.T, d *Store) {
 		d.begin(t)
 		d.write(t, "data/db", "new")
 		d.write(t, "data/wal", "new")
 	}
-	for step, crash := range map[string]func(*testing.T, Dir){
-		"copying":   func(t *testing.T, d Dir) { d.write(t, partialPrefix+"/db", "o") },
+	for step, crash := range map[string]func(*testing.T, *Store){
+		"copying":   func(t *testing.T, d *Store) { d.write(t, partialPrefix+"/db", "o") },
 		"migrating": migrate,
-		"displaced": func(t *testing.T, d Dir) {
+		"displaced": func(t *testing.T, d *Store) {
 			migrate(t, d)
 			testkit.Check(t, os.Rename(d.Data(), d.newPath(displacedPrefix)))
 		},
-		"restoring":  func(t *testing.T, d Dir) { migrate(t, d); d.write(t, "data/db", "o") },
-		"committing": func(t *testing.T, d Dir) { migrate(t, d); d.write(t, releaseName, "sum") },
+		"restoring":  func(t *testing.T, d *Store) { migrate(t, d); d.write(t, "data/db", "o") },
+		"committing": func(t *testing.T, d *Store) { migrate(t, d); d.write(t, releaseName, "sum") },
 	} {
 		t.Run(step, func(t *testing.T) {
-			d := Dir(t.TempDir())
+			d := Open(t.TempDir())
 			d.write(t, "data/db", "old")
 			crash(t, d)
-			if !d.HasData() {
+			if !d.Inventory(Scope{}).HasData() {
 				t.Error("HasData = false")
 			}
 			if displaced := d.restore(t); step != "copying" {
@@ -101,21 +105,21 @@ func mount(t *testing.T, dir string, mib int) {
 }
 
 // layouts prepare the folder data/sub.
-var layouts = map[string]func(*testing.T, Dir){
-	"plain":       func(*testing.T, Dir) {},
-	"linked data": func(t *testing.T, d Dir) { testkit.Check(t, os.Symlink(t.TempDir(), d.Data())) },
-	"linked folder": func(t *testing.T, d Dir) {
+var layouts = map[string]func(*testing.T, *Store){
+	"plain":       func(*testing.T, *Store) {},
+	"linked data": func(t *testing.T, d *Store) { testkit.Check(t, os.Symlink(t.TempDir(), d.Data())) },
+	"linked folder": func(t *testing.T, d *Store) {
 		testkit.Check(t, os.Mkdir(d.Data(), 0o700))
 		testkit.Check(t, os.Symlink(t.TempDir(), d.path("data/sub")))
 	},
-	"mounted data":   func(t *testing.T, d Dir) { mount(t, d.Data(), 10) },
-	"mounted folder": func(t *testing.T, d Dir) { mount(t, d.path("data/sub"), 10) },
+	"mounted data":   func(t *testing.T, d *Store) { mount(t, d.Data(), 10) },
+	"mounted folder": func(t *testing.T, d *Store) { mount(t, d.path("data/sub"), 10) },
 }
 
 func TestRestoreInAnyLayout(t *testing.T) {
 	for name, prepare := range layouts {
 		t.Run(name, func(t *testing.T) {
-			d := Dir(t.TempDir())
+			d := Open(t.TempDir())
 			prepare(t, d)
 			home := testkit.Must(filepath.EvalSymlinks(filepath.Dir(testkit.WriteFile(t, d.path("data/sub/db"), "old", 0o600))))
 			d.write(t, "data/sub/gone", "old")
@@ -130,7 +134,7 @@ func TestRestoreInAnyLayout(t *testing.T) {
 			testkit.Check(t, sparse.Close())
 			content := testkit.Must(os.ReadFile(d.path("data/sparse")))
 			t.Cleanup(func() { // so that the test can remove the directory
-				exec.Command("chmod", "-R", "u+w", string(d), d.Data()+"/").Run()
+				exec.Command("chmod", "-R", "u+w", d.dir, d.Data()+"/").Run()
 			})
 
 			d.begin(t)
@@ -147,9 +151,9 @@ func TestRestoreInAnyLayout(t *testing.T) {
 			for name, want := range map[string]string{"sub/db": "old", "sub/gone": "old", "link": "old", "sub/more/wal": "", "sparse": string(content)} {
 				d.want(t, "data/"+name, want)
 			}
-			Dir(home).want(t, "db", "old")
+			Open(home).want(t, "db", "old")
 			if name == "linked folder" {
-				Dir(linkedPath(string(displaced), 0)).want(t, "more/wal", "new")
+				Open(linkedPath(displaced.dir, 0)).want(t, "more/wal", "new")
 			} else {
 				displaced.want(t, "sub/more/wal", "new")
 			}
@@ -170,8 +174,8 @@ func TestRestoreInAnyLayout(t *testing.T) {
 // TestRestoreWithoutRoomForDisplacedFiles has the data on a larger disk than its copy.
 func TestRestoreWithoutRoomForDisplacedFiles(t *testing.T) {
 	switches.SkipUnlessSlow(t)
-	d := Dir(t.TempDir())
-	mount(t, string(d), 70)
+	d := Open(t.TempDir())
+	mount(t, d.dir, 70)
 	mount(t, d.Data(), 200)
 	d.write(t, "data/db", "old")
 	d.begin(t)
@@ -184,7 +188,7 @@ func TestRestoreWithoutRoomForDisplacedFiles(t *testing.T) {
 }
 
 func TestFilesOfOtherUsersStay(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	d.write(t, "data/db", "old")
 	d.write(t, "data/backup/db", "saved")
 	if err := os.Chown(d.path("data/backup"), 4242, 4242); err != nil {
@@ -201,18 +205,18 @@ func TestFilesOfOtherUsersStay(t *testing.T) {
 }
 
 func TestLinksLeadToNoSecret(t *testing.T) {
-	d, secrets, folder, shared := Dir(t.TempDir()), Dir(t.TempDir()), t.TempDir(), t.TempDir()
+	d, secrets, folder, shared := Open(t.TempDir()), Open(t.TempDir()), t.TempDir(), t.TempDir()
 	secrets.write(t, "keys/key", "secret")
 	d.write(t, "data/db", "old")
 	d.write(t, "data/"+filepath.Base(linkedPath("", 1))+"/key", "forged")
 	testkit.Check(t, os.Chmod(shared, 0o777|fs.ModeSticky))
 	for name, target := range map[string]string{
-		"in": secrets.path("keys"), "above": filepath.Dir(string(secrets)), "up": "..", "root": "/", "tmp": shared, "folder": folder,
+		"in": secrets.path("keys"), "above": filepath.Dir(secrets.dir), "up": "..", "root": "/", "tmp": shared, "folder": folder,
 		filepath.Base(linkedPath("", 1)) + originSuffix: secrets.path("keys"),
 	} {
 		testkit.Check(t, os.Symlink(target, d.path("data/"+name)))
 	}
-	if p := d.begin(t, string(secrets)); !slices.Equal(p.Linked, []string{folder}) || !slices.Equal(linkedIn(d.path(undoName)), p.Linked) {
+	if p := d.begin(t, secrets.dir); !slices.Equal(p.Linked, []string{folder}) || !slices.Equal(linkedIn(d.path(undoName)), p.Linked) {
 		t.Errorf("linked folders = %q, and %q in the copy; want only %s", p.Linked, linkedIn(d.path(undoName)), folder)
 	}
 
@@ -227,14 +231,14 @@ func TestLinksLeadToNoSecret(t *testing.T) {
 }
 
 func TestLastTwoCopiesStay(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	d.write(t, "data/db", "0")
 	d.write(t, "data.before-20260101T000000.000Z/db", "of release 0.7")
 	d.write(t, keptPrefix+"mine/db", "renamed")
 	d.write(t, keptPrefix+time.Now().AddDate(1, 0, 0).Format(timeLayout)+"/db", "of a wrong clock")
 	for i := range 3 {
 		before := d.Kept()
-		announced := testkit.Must(d.Plan(nil)).Expiring()
+		announced := testkit.Must(d.Plan(Scope{})).Expiring()
 		d.release(t, fmt.Sprint(i+1))
 		deleted := slices.DeleteFunc(before, func(path string) bool { return slices.Contains(d.Kept(), path) })
 		if !slices.Equal(deleted, announced) {
@@ -257,8 +261,8 @@ func TestLastTwoCopiesStay(t *testing.T) {
 }
 
 func TestCopiesGiveWay(t *testing.T) {
-	d := Dir(t.TempDir())
-	mount(t, string(d), reserve>>20+7)
+	d := Open(t.TempDir())
+	mount(t, d.dir, reserve>>20+7)
 	content := strings.Repeat("x", 2<<20)
 	d.write(t, "data/db", content)
 	d.release(t, content)
@@ -270,7 +274,7 @@ func TestCopiesGiveWay(t *testing.T) {
 		want     []string
 	}{{0, kept[:1]}, {2, kept}} {
 		d.write(t, "other", strings.Repeat("x", step.otherMiB<<20))
-		p, err := d.Plan(nil)
+		p, err := d.Plan(Scope{})
 		if err != nil || !slices.Equal(p.GiveWay, step.want) || !strings.Contains(fmt.Sprint(p.Notes()), step.want[i]) {
 			t.Errorf("with %d MiB of other files, Plan = %+v, %v; want %q to give way", step.otherMiB, p, err, step.want)
 		}
@@ -279,20 +283,21 @@ func TestCopiesGiveWay(t *testing.T) {
 	folder := t.TempDir()
 	testkit.WriteFile(t, folder+"/large", content+content, 0o600)
 	testkit.Check(t, os.Symlink(folder, d.path("data/uploads")))
-	if p, err := d.Plan(nil); err != nil || !slices.Equal(p.Omitted, []string{folder}) {
-		t.Errorf("Plan with a large linked folder = %+v, %v; want that omitted", p, err)
+	if _, err := d.Plan(Scope{}); !strings.Contains(fmt.Sprint(err), folder) {
+		t.Errorf("Plan with a large linked folder = %v, want a refusal that names it", err)
 	}
+	testkit.Check(t, os.Remove(d.path("data/uploads")))
 
 	d.write(t, "other", content+content)
-	if _, err := d.Plan(nil); err == nil || !strings.Contains(err.Error(), "make room") || !slices.Equal(d.Kept(), kept) {
+	if _, err := d.Plan(Scope{}); err == nil || !strings.Contains(err.Error(), "make room") || !slices.Equal(d.Kept(), kept) {
 		t.Errorf("Plan = %v with the copies %q, want a refusal, and both", err, d.Kept())
 	}
 }
 
 func TestHolesNeedNoRoom(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	d.write(t, "data/db", "")
-	free, _ := dircopy.Free(string(d))
+	free, _ := dircopy.Free(d.dir)
 	testkit.Check(t, os.Truncate(d.path("data/db"), 2*free))
 	d.begin(t)
 	if size := testkit.Must(os.Stat(d.path(undoName + "/db"))).Size(); size != 2*free {
@@ -303,7 +308,7 @@ func TestHolesNeedNoRoom(t *testing.T) {
 func TestReturnToACopy(t *testing.T) {
 	for name, prepare := range layouts {
 		t.Run(name, func(t *testing.T) {
-			d := Dir(t.TempDir())
+			d := Open(t.TempDir())
 			prepare(t, d)
 			d.write(t, "data/sub/db", "old")
 			d.release(t, "1")
@@ -323,7 +328,7 @@ func TestReturnToACopy(t *testing.T) {
 
 			d.release(t, "3")
 			d.want(t, "data/sub/db", "old")
-			Dir(d.Kept()[1]).want(t, "db", "2")
+			Open(d.Unmerged()[0]).want(t, "db", "2")
 			if d.IsReturning() {
 				t.Error("the next release would return to the copy again")
 			}
@@ -332,11 +337,11 @@ func TestReturnToACopy(t *testing.T) {
 }
 
 func TestCopyReportsProgressAndEnds(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	for i := range 100 {
 		d.write(t, fmt.Sprint("data/", i), "x")
 	}
-	p := testkit.Must(d.Plan(nil))
+	p := testkit.Must(d.Plan(Scope{}))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var last dircopy.Size
@@ -352,10 +357,10 @@ func TestCopyReportsProgressAndEnds(t *testing.T) {
 }
 
 func TestLentDataIsACopy(t *testing.T) {
-	d, to, outside := Dir(t.TempDir()), Dir(t.TempDir()), Dir(t.TempDir())
+	d, to, outside := Open(t.TempDir()), Open(t.TempDir()), Open(t.TempDir())
 	d.write(t, "data/db", "real")
 	outside.write(t, "file", "real")
-	testkit.Check(t, os.Symlink(string(outside), d.path("data/folder")))
+	testkit.Check(t, os.Symlink(outside.dir, d.path("data/folder")))
 	testkit.Check(t, os.Symlink(d.path("data/db"), d.path("data/current")))
 	testkit.Check(t, d.Lend(t.Context(), to))
 	to.want(t, "data/current", "real")

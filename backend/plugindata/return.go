@@ -16,12 +16,12 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 )
 
-// A Return makes a Dir's next release start from other data. It exists only in memory, so it never outlasts the command
+// A Return makes a Store's next release start from other data. It exists only in memory, so it never outlasts the command
 // that has asked for it.
 //
 //	ReturnToCopy or ReturnToArchive --> Plan --> Begin --> Commit, which closes Done --> Close
 type Return struct {
-	dir     Dir // absolute
+	dir     *Store
 	name    string
 	isReady atomic.Bool // the next release must use it
 	isBegun atomic.Bool
@@ -31,21 +31,18 @@ type Return struct {
 	isClosed bool
 }
 
-// returns maps each absolute Dir to its *Return.
-var returns sync.Map
-
 var errReturnClosed = errors.New("the restore was canceled")
 
-func (d Dir) beginReturn(name string) (*Return, error) {
-	r := &Return{dir: d.absolute(), name: name, done: make(chan struct{})}
-	if _, isTaken := returns.LoadOrStore(r.dir, r); isTaken {
+func (d *Store) beginReturn(name string) (*Return, error) {
+	r := &Return{dir: d, name: name, done: make(chan struct{})}
+	if !d.returning.CompareAndSwap(nil, r) {
 		return nil, errors.New("another restore of its data is in progress: try again when it has finished")
 	}
 	return r, nil
 }
 
 // ReturnToCopy returns to one of the copies beside the data, given its path or its name. The caller must Close the result.
-func (d Dir) ReturnToCopy(copy string) (*Return, error) {
+func (d *Store) ReturnToCopy(copy string) (*Return, error) {
 	copies := d.copies()
 	at := slices.IndexFunc(copies, func(path string) bool { return copy == filepath.Base(path) || userfile.Same(path, copy) })
 	if at < 0 {
@@ -60,14 +57,14 @@ func (d Dir) ReturnToCopy(copy string) (*Return, error) {
 }
 
 // ReturnToArchive unpacks what a Backup has written beside the data, and returns to that. The caller must Close the result.
-func (d Dir) ReturnToArchive(ctx context.Context, archive io.Reader) (*Return, error) {
+func (d *Store) ReturnToArchive(ctx context.Context, archive io.Reader) (*Return, error) {
 	r, err := d.beginReturn(filepath.Base(d.newPath(stagedPrefix)))
 	if err != nil {
 		return nil, err
 	}
 
 	d.removeStaged() // a crash may have left one
-	err = os.MkdirAll(string(d), 0o700)
+	err = os.MkdirAll(d.dir, 0o700)
 	if err == nil {
 		err = d.unpack(ctx, d.path(r.name), archive)
 	}
@@ -79,11 +76,11 @@ func (d Dir) ReturnToArchive(ctx context.Context, archive io.Reader) (*Return, e
 	return r, nil
 }
 
-func (d Dir) unpack(ctx context.Context, to string, archive io.Reader) error {
-	sparing := &sparingReader{Reader: archive, dir: string(d)}
+func (d *Store) unpack(ctx context.Context, to string, archive io.Reader) error {
+	sparing := &sparingReader{Reader: archive, dir: d.dir}
 	err := d.readSealed(sparing, func(content io.Reader) error { return dircopy.Unpack(ctx, to, content) })
 	if sparing.isFull {
-		return errNearlyFull(string(d))
+		return errNearlyFull(d.dir)
 	}
 	return err
 }
@@ -103,7 +100,7 @@ func (r *sparingReader) Read(p []byte) (int, error) {
 	return r.Reader.Read(p)
 }
 
-func (d Dir) removeStaged() {
+func (d *Store) removeStaged() {
 	for _, path := range d.list(stagedPrefix) {
 		_ = dircopy.Remove(path) // the next restore tries again
 	}
@@ -124,16 +121,16 @@ func (r *Return) Close() {
 	if strings.HasPrefix(r.name, stagedPrefix) {
 		r.dir.removeStaged()
 	}
-	returns.CompareAndDelete(r.dir, r)
+	r.dir.returning.CompareAndSwap(r, nil)
 }
 
 // Apply is a release without a process, for a service that does not run. It keeps a copy of the data that it replaces.
-func (r *Return) Apply(ctx context.Context, hidden []string) error {
+func (r *Return) Apply(ctx context.Context, scope Scope) error {
 	d := r.dir
 	if _, err := d.Restore(); err != nil {
 		return err
 	}
-	p, err := d.Plan(hidden)
+	p, err := d.Plan(scope)
 	if err == nil {
 		_, err = p.MakeRoom()
 	}
@@ -148,20 +145,19 @@ func (r *Return) Apply(ctx context.Context, hidden []string) error {
 		return errors.Join(err, restoreErr)
 	}
 	_, err = d.Keep()
-	return errors.Join(err, d.ForgetData()) // the next start records what the plugin has now
+	return errors.Join(err, d.SetRecord(Record{}), d.ForgetData()) // the next start records what the plugin has now
 }
 
 // pendingReturn returns the Return that the next release must use, or nil.
-func (d Dir) pendingReturn() *Return {
-	stored, _ := returns.Load(d.absolute())
-	if r, _ := stored.(*Return); d != "" && r != nil && r.isReady.Load() {
+func (d *Store) pendingReturn() *Return {
+	if r := d.returning.Load(); r != nil && r.isReady.Load() {
 		return r
 	}
 	return nil
 }
 
 // IsReturning reports whether the next release starts from other data.
-func (d Dir) IsReturning() bool { return d.pendingReturn() != nil }
+func (d *Store) IsReturning() bool { return d.pendingReturn() != nil }
 
 // use calls read, unless r is closed. Close waits meanwhile, since a vanishing copy would look like one without files.
 func (r *Return) use(read func() error) error {
@@ -175,7 +171,7 @@ func (r *Return) use(read func() error) error {
 }
 
 // finishReturn is the part of Commit that concerns a Return. One that came after the release had begun awaits the next.
-func (d Dir) finishReturn() {
+func (d *Store) finishReturn() {
 	if r := d.pendingReturn(); r != nil && r.isBegun.Load() && r.isReady.Swap(false) {
 		_ = os.Remove(d.path(nextName)) // the operator has chosen again; the status names a link that stays
 		close(r.done)
@@ -184,9 +180,9 @@ func (d Dir) finishReturn() {
 
 // linkedCopy returns the copy that a link data.next names, or "". Up to release 0.12 that asked for a Return. Only the
 // last element of its target counts.
-func (d Dir) linkedCopy() string {
+func (d *Store) linkedCopy() string {
 	target, err := os.Readlink(d.path(nextName))
-	if err != nil || d == "" {
+	if err != nil || d.dir == "" {
 		return ""
 	}
 	return d.path(filepath.Base(target))
@@ -194,7 +190,7 @@ func (d Dir) linkedCopy() string {
 
 // CheckNoLink fails if a link data.next still asks for other data. A release that ignored it would serve the data that
 // the operator wants to leave. A Return overrides the link.
-func (d Dir) CheckNoLink() error {
+func (d *Store) CheckNoLink() error {
 	if d.linkedCopy() == "" || d.IsReturning() {
 		return nil
 	}
@@ -203,16 +199,16 @@ func (d Dir) CheckNoLink() error {
 }
 
 // serviceName returns the service as commands name it.
-func (d Dir) serviceName() string {
-	name := filepath.Base(string(d))
-	if site := filepath.Dir(filepath.Dir(string(d))); filepath.Base(filepath.Dir(site)) == "sites" {
+func (d *Store) serviceName() string {
+	name := d.Name()
+	if site := filepath.Dir(filepath.Dir(d.dir)); filepath.Base(filepath.Dir(site)) == "sites" {
 		return filepath.Base(site) + "/" + name
 	}
 	return name
 }
 
 // withoutWanted omits the copies to which the operator wants to return.
-func (d Dir) withoutWanted(paths []string) []string {
+func (d *Store) withoutWanted(paths []string) []string {
 	wanted := []string{d.linkedCopy(), d.path(nextName)}
 	if r := d.pendingReturn(); r != nil {
 		wanted = append(wanted, d.path(r.name))

@@ -14,8 +14,8 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-// withArchive returns a Dir whose db has changed since the archive was made.
-func withArchive(t *testing.T) (Dir, []byte) {
+// withArchive returns a Store whose db has changed since the archive was made.
+func withArchive(t *testing.T) (*Store, []byte) {
 	d := Of(t.TempDir(), "notes")
 	d.write(t, "data/db", "saved notes")
 	archive := d.backUp(t).content().Bytes()
@@ -35,11 +35,11 @@ func TestReturnToAnArchive(t *testing.T) {
 			if _, err := d.ReturnToArchive(t.Context(), bytes.NewReader(archive)); err == nil {
 				t.Error("a second restore has begun beside the first")
 			}
-			testkit.Check(t, r.Apply(t.Context(), nil))
+			testkit.Check(t, r.Apply(t.Context(), Scope{}))
 			r.Close()
 
 			d.want(t, "data/db", "saved notes")
-			Dir(d.Kept()[0]).want(t, "db", "newer notes")
+			Open(d.Unmerged()[0]).want(t, "db", "newer notes")
 			if !syncs.IsClosed(r.Done()) || len(d.list(stagedPrefix)) > 0 {
 				t.Errorf("done = %v, unpacked archives = %q; want true, and none", syncs.IsClosed(r.Done()), d.list(stagedPrefix))
 			}
@@ -81,7 +81,7 @@ func TestArchiveOfAnotherServiceIsRefused(t *testing.T) {
 func TestClosedReturnChangesNothing(t *testing.T) {
 	d, archive := withArchive(t)
 	r := testkit.Must(d.ReturnToArchive(t.Context(), bytes.NewReader(archive)))
-	p := testkit.Must(d.Plan(nil))
+	p := testkit.Must(d.Plan(Scope{}))
 	r.Close()
 	if err := p.Begin(t.Context(), nil); !errors.Is(err, errReturnClosed) {
 		t.Errorf("Begin = %v, want %v", err, errReturnClosed)
@@ -102,7 +102,7 @@ func TestEarlierReleaseDoesNotFinishAReturn(t *testing.T) {
 }
 
 func TestChosenCopyIsNeverRemoved(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	d.write(t, keptPrefix+day(1)+"/db", "old")
 	defer testkit.Must(d.ReturnToCopy(keptPrefix + day(1))).Close()
 	if copies := d.expendable(); len(copies) > 0 {
@@ -115,13 +115,13 @@ func TestStoredLinkRefusesReleases(t *testing.T) {
 	d.write(t, "data/db", "new")
 	d.write(t, "data.before-good/db", "old")
 	testkit.Check(t, os.Symlink("data.before-good", d.path(nextName)))
-	if _, err := d.Plan(nil); !strings.Contains(fmt.Sprint(err), "onelease plugin restore notes "+d.path("data.before-good")) {
+	if _, err := d.Plan(Scope{}); !strings.Contains(fmt.Sprint(err), "onelease plugin restore notes "+d.path("data.before-good")) {
 		t.Fatalf("Plan = %v, want a refusal with the command", err)
 	}
 
 	r := testkit.Must(d.ReturnToCopy(d.path("data.before-good")))
-	testkit.Check(t, r.Apply(t.Context(), nil))
+	testkit.Check(t, r.Apply(t.Context(), Scope{}))
 	r.Close()
 	d.want(t, "data/db", "old")
-	testkit.Must(d.Plan(nil))
+	testkit.Must(d.Plan(Scope{}))
 }

@@ -3,6 +3,7 @@ package plugindata
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"os"
@@ -32,7 +33,7 @@ const (
 )
 
 // isNearlyFull reports whether copies must give way.
-func (d Dir) isNearlyFull() bool {
+func (d *Store) isNearlyFull() bool {
 	lacksBytes, lacksFiles := d.hasLessThan(theReserve)
 	return lacksBytes || lacksFiles
 }
@@ -41,16 +42,35 @@ func theReserve(_, reserve int64) int64 { return reserve }
 
 // LacksRoom reports whether there are copies on a disk that is filling up. That is so with less than a fifth of the disk
 // free, but at the earliest with 32 times the reserve, and at the latest with twice the reserve.
-func (d Dir) LacksRoom() bool {
+func (d *Store) LacksRoom() bool {
 	limit := func(total, reserve int64) int64 { return min(max(total/5, 2*reserve), 32*reserve) }
 	lacksBytes, lacksFiles := d.hasLessThan(limit)
 	isFilling := lacksBytes || lacksFiles
 	return isFilling && len(d.copies()) > 0
 }
 
+// CheckHeadroom returns an error if the copy for a backup or a release would not fit once the data has grown by a
+// quarter. It reads the data's directories, unless the disk would even fit a copy of all that is on it.
+func (d *Store) CheckHeadroom(scope Scope) error {
+	needs := func(bytes int64) int64 { return bytes + bytes/4 + backupReserve }
+	free, total := dircopy.Space(d.dir)
+	inv := d.Inventory(scope)
+	isAllHere := !d.isOnVolume() && len(inv.Savable()) == 0
+	if total.Bytes == 0 || (isAllHere && free.Bytes >= needs(total.Bytes-free.Bytes)) {
+		return nil
+	}
+
+	plan, _ := d.Plan(scope) // the command that meets another obstacle names it
+	if plan == nil || free.Bytes >= needs(plan.Bytes) {
+		return nil
+	}
+	const format = "a backup or a release needs %d MiB for a copy of the data, and the disk of %s has only %d MiB free: make room"
+	return fmt.Errorf(format, (plan.Bytes+backupReserve)>>20, d.dir, free.Bytes>>20)
+}
+
 // hasLessThan reports whether the disk's free bytes or inodes are below a limit.
-func (d Dir) hasLessThan(limit func(total, reserve int64) int64) (lacksBytes, lacksFiles bool) {
-	free, total := dircopy.Space(string(d))
+func (d *Store) hasLessThan(limit func(total, reserve int64) int64) (lacksBytes, lacksFiles bool) {
+	free, total := dircopy.Space(d.dir)
 	lacksBytes = total.Bytes > 0 && free.Bytes < limit(total.Bytes, reserve)
 	lacksFiles = total.Files > 0 && free.Files < limit(total.Files, fileReserve)
 	return lacksBytes, lacksFiles
@@ -58,15 +78,15 @@ func (d Dir) hasLessThan(limit func(total, reserve int64) int64) (lacksBytes, la
 
 // A datedCopy is a copy that still has the name which Onelease gave it.
 type datedCopy struct {
-	dir  Dir
+	dir  *Store
 	path string
 	made time.Time
 }
 
-// expendable returns the copies that may give way. The copy of a running release has no date yet. An exit copy
-// may have writes that no other directory ever had.
-func (d Dir) expendable() (copies []datedCopy) {
-	for _, prefix := range []string{keptPrefix, displacedPrefix} {
+// expendable returns the copies that may give way. The copy of a running release has no date yet. Exit copies
+// and unmerged ones may have writes that no other directory ever had.
+func (d *Store) expendable() (copies []datedCopy) {
+	for _, prefix := range []string{keptPrefix, displacedPrefix, outdatedPrefix} {
 		paths := d.dated(prefix)
 		if prefix == displacedPrefix && d.has(undoName) { // the release may be moving files into the newest
 			paths = paths[:max(0, len(paths)-1)]
@@ -82,20 +102,20 @@ func (d Dir) expendable() (copies []datedCopy) {
 // least 1/divisor of what is in use.
 func (c datedCopy) isInTheWay(own, blamed dircopy.Size, divisor int64) bool {
 	lacksBytes, lacksFiles := c.dir.hasLessThan(theReserve)
-	free, total := dircopy.Space(string(c.dir))
+	free, total := dircopy.Space(c.dir.dir)
 	fillsBytes := own.Bytes >= minGain && blamed.Bytes*divisor >= total.Bytes-free.Bytes
 	fillsFiles := own.Files >= minFileGain && blamed.Files*divisor >= total.Files-free.Files
 	return (lacksBytes && fillsBytes) || (lacksFiles && fillsFiles)
 }
 
-// remove is like Dir.discard, but spares the partial copy of a running release.
+// remove is like Store.discard, but spares the partial copy of a running release.
 func (c datedCopy) remove() error {
 	partial := c.dir.path(partialPrefix + "-" + filepath.Base(c.path))
 	if err := os.Rename(c.path, partial); err != nil {
 		return err
 	}
 	err := dircopy.Remove(partial)
-	return errors.Join(err, dircopy.Sync(string(c.dir))) // some file systems count the blocks as free only then
+	return errors.Join(err, dircopy.Sync(c.dir.dir)) // some file systems count the blocks as free only then
 }
 
 // KeepRoom removes copies from the sites' directories whenever they fill their disk, until ctx is canceled.

@@ -19,7 +19,7 @@ import (
 )
 
 // addCopy creates a directory of 2 MiB, and returns its path.
-func (d Dir) addCopy(t *testing.T, name string) string {
+func (d *Store) addCopy(t *testing.T, name string) string {
 	d.write(t, name+"/db", strings.Repeat("x", 2<<20))
 	return d.path(name)
 }
@@ -90,19 +90,19 @@ func TestOnlyCopiesThatFillTheDiskGiveWay(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	// Each resource is taken in units of the smallest copy that can help.
 	resources := map[string]struct {
-		take   func(t *testing.T, d Dir, name string, units int)
+		take   func(t *testing.T, d *Store, name string, units int)
 		format string
 		limit  func(units int) int
 	}{
 		"bytes": {
-			take: func(t *testing.T, d Dir, name string, units int) {
+			take: func(t *testing.T, d *Store, name string, units int) {
 				d.write(t, name+"/db", strings.Repeat("x", units*minGain))
 			},
 			format: "size=%d",
 			limit:  func(units int) int { return units*minGain + reserve },
 		},
 		"inodes": {
-			take: func(t *testing.T, d Dir, name string, units int) {
+			take: func(t *testing.T, d *Store, name string, units int) {
 				for i := range units * minFileGain {
 					d.write(t, fmt.Sprint(name, "/", i), "")
 				}
@@ -137,7 +137,7 @@ func TestOnlyCopiesThatFillTheDiskGiveWay(t *testing.T) {
 					paths = append(paths, d.path(c.prefix+day(1+i)))
 					others -= units
 				}
-				resource.take(t, Dir(disk), "other-program", others)
+				resource.take(t, Open(disk), "other-program", others)
 				resize(t, disk, resource.format, resource.limit(used-1))
 				if !d.isNearlyFull() {
 					t.Fatal("the disk is not nearly full")
@@ -161,11 +161,11 @@ func TestOnlyCopiesThatFillTheDiskGiveWay(t *testing.T) {
 func TestLinkedCopyIsNeverRemoved(t *testing.T) {
 	for _, prefix := range []string{keptPrefix, displacedPrefix} {
 		for _, form := range []string{"NAME", "NAME/", "DIR/NAME", "services/app/NAME"} {
-			d, name := Dir(t.TempDir()), prefix+day(1)
+			d, name := Open(t.TempDir()), prefix+day(1)
 			for n := 1; n <= 4; n++ {
 				d.write(t, prefix+day(n)+"/db", "old")
 			}
-			testkit.Check(t, os.Symlink(strings.NewReplacer("NAME", name, "DIR", string(d)).Replace(form), d.path(nextName)))
+			testkit.Check(t, os.Symlink(strings.NewReplacer("NAME", name, "DIR", d.dir).Replace(form), d.path(nextName)))
 
 			testkit.Must(d.Keep())
 			p := &Plan{dir: d}      // Plan refuses the link, unless a restore overrides it

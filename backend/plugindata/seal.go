@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
-	"path/filepath"
 	"strings"
 
 	"github.com/onelease/onelease/internal/dircopy"
@@ -18,9 +17,9 @@ const (
 	sealPrefix = "onelease archive 1 "
 )
 
-func (d Dir) seal(digest []byte) []byte {
+func (d *Store) seal(digest []byte) []byte {
 	block := make([]byte, sealSize)
-	copy(block, fmt.Sprintf("%s%x %s\n", sealPrefix, digest, filepath.Base(string(d))))
+	copy(block, fmt.Sprintf("%s%x %s\n", sealPrefix, digest, d.Name()))
 	return block
 }
 
@@ -28,7 +27,7 @@ func (d Dir) seal(digest []byte) []byte {
 const maxPadding = 1 << 20
 
 // readSealed lets read consume an archive up to its trailer, and then checks the seal, if there is one.
-func (d Dir) readSealed(archive io.Reader, read func(io.Reader) error) error {
+func (d *Store) readSealed(archive io.Reader, read func(io.Reader) error) error {
 	hash := sha256.New()
 	if err := read(io.TeeReader(archive, hash)); err != nil {
 		return err
@@ -47,7 +46,7 @@ func (d Dir) readSealed(archive io.Reader, read func(io.Reader) error) error {
 	switch {
 	case !isIntact || !isWhole:
 		return fmt.Errorf("%w: its checksum does not match, so the file was changed; use another one", dircopy.ErrArchive)
-	case name != filepath.Base(string(d)):
+	case name != d.Name():
 		return fmt.Errorf("the archive has the data of service %.80q: to restore it here all the same, run: head -c -%d FILE | onelease plugin restore %s -", name, sealSize, d.serviceName())
 	}
 	return nil

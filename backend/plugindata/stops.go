@@ -29,10 +29,7 @@ const (
 	warningLifetime = 3 * 24 * time.Hour
 )
 
-// stopStates maps each absolute Dir to its *stopState.
-var stopStates sync.Map
-
-// A stopState has what this process knows of a Dir's stops.
+// A stopState has what this process knows of a Store's stops.
 type stopState struct {
 	writeMu sync.Mutex // held while the record changes, so that a disk that hangs blocks no status; acquired before mu
 
@@ -45,14 +42,9 @@ type stopState struct {
 	hadFile  bool
 }
 
-func (d Dir) stopState() *stopState {
-	state, _ := stopStates.LoadOrStore(d.absolute(), new(stopState))
-	return state.(*stopState)
-}
-
 // A Stop is a stop of a service that has begun.
 type Stop struct {
-	dir    Dir
+	dir    *Store
 	state  *stopState
 	timer  *time.Timer
 	notice string // for SlowStop
@@ -69,24 +61,24 @@ type Stop struct {
 
 // BeginStop records that the service is stopping. If that takes longer than delay, SlowStop returns the notice. The
 // caller must call End.
-func (d Dir) BeginStop(delay time.Duration, notice string) *Stop {
+func (d *Store) BeginStop(delay time.Duration, notice string) *Stop {
 	return d.BeginPluginStop(delay, notice, func() bool { return true })
 }
 
 // BeginPluginStop is like BeginStop, but an exit of this process makes the stop unclean only if the plugin has data.
 // hasData is called later, since it may wait for a disk.
-func (d Dir) BeginPluginStop(delay time.Duration, notice string, hasData func() bool) *Stop {
+func (d *Store) BeginPluginStop(delay time.Duration, notice string, hasData func() bool) *Stop {
 	s := &Stop{
 		dir:          d,
 		notice:       notice,
 		interruption: dated(time.Now(), "Onelease exited before the service had stopped"),
 		hasData:      hasData,
 	}
-	if d == "" {
+	if d.dir == "" {
 		return s
 	}
 
-	s.state = d.stopState()
+	s.state = &d.stops
 	s.state.mu.Lock()
 	defer s.state.mu.Unlock()
 	s.state.pending = append(s.state.pending, s)
@@ -140,8 +132,8 @@ func (state *stopState) settledLocked(stored string) string {
 
 // InterruptStops records that this process exits during the stops in progress. It kills the plugin, which would
 // otherwise keep the next start waiting.
-func (d Dir) InterruptStops() {
-	state := d.stopState()
+func (d *Store) InterruptStops() {
+	state := &d.stops
 	state.mu.Lock()
 	pending := slices.Clone(state.pending)
 	state.mu.Unlock()
@@ -155,7 +147,7 @@ func (d Dir) InterruptStops() {
 
 // End records the result of the stop, which is nil if it was clean. It returns an error if a restart would forget that.
 func (s *Stop) End(result error) (err error) {
-	if s.dir == "" {
+	if s.state == nil {
 		return nil
 	}
 	s.timer.Stop()
@@ -209,16 +201,16 @@ func (s *Stop) withdrawProvisional() error {
 }
 
 // IsStopping reports whether a stop is in progress.
-func (d Dir) IsStopping() bool {
-	state := d.stopState()
+func (d *Store) IsStopping() bool {
+	state := &d.stops
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	return len(state.pending) > 0
 }
 
 // SlowStop returns the notice of the oldest slow stop that is in progress, or "".
-func (d Dir) SlowStop() string {
-	state := d.stopState()
+func (d *Store) SlowStop() string {
+	state := &d.stops
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	for _, s := range state.pending {
@@ -230,11 +222,11 @@ func (d Dir) SlowStop() string {
 }
 
 // UncleanStop returns the time of the latest unclean stop and its reason, or "" if there was none in the last three days.
-func (d Dir) UncleanStop() string {
+func (d *Store) UncleanStop() string {
 	d.forgetRemovedRecord()
 	stored := d.readStopRecord()
 
-	state := d.stopState()
+	state := &d.stops
 	state.mu.Lock()
 	record := cmp.Or(state.unstored, state.settledLocked(stored))
 	state.mu.Unlock()
@@ -246,10 +238,10 @@ func (d Dir) UncleanStop() string {
 }
 
 // forgetRemovedRecord lets the operator also end the warning of a record that could not be written.
-func (d Dir) forgetRemovedRecord() {
+func (d *Store) forgetRemovedRecord() {
 	hasFile := d.has(stopRecordName)
 
-	state := d.stopState()
+	state := &d.stops
 	state.mu.Lock()
 	defer state.mu.Unlock()
 	if state.hadFile && !hasFile {
@@ -258,11 +250,11 @@ func (d Dir) forgetRemovedRecord() {
 }
 
 // StopRecord returns the path of the file that UncleanStop reads.
-func (d Dir) StopRecord() string { return d.path(stopRecordName) }
+func (d *Store) StopRecord() string { return d.path(stopRecordName) }
 
 // ReserveStopRecord creates a blank record, unless there is one. It is only a precaution, so it ignores errors.
-func (d Dir) ReserveStopRecord() {
-	if d != "" && !d.has(stopRecordName) {
+func (d *Store) ReserveStopRecord() {
+	if d.dir != "" && !d.has(stopRecordName) {
 		d.forgetRemovedRecord()
 		_ = atomicfile.Replace(d.StopRecord(), padStopRecord(""), 0o600)
 	}
@@ -276,8 +268,8 @@ func padStopRecord(record string) []byte {
 }
 
 // readStopRecord returns the stored record or "". One that lacks a time gets that of its file.
-func (d Dir) readStopRecord() string {
-	if d == "" {
+func (d *Store) readStopRecord() string {
+	if d.dir == "" {
 		return ""
 	}
 	info, err := os.Lstat(d.StopRecord())
@@ -300,9 +292,9 @@ func (d Dir) readStopRecord() string {
 	return record
 }
 
-func (d Dir) writeStopRecord(record string) error {
+func (d *Store) writeStopRecord(record string) error {
 	return disk.Overwrite(d.StopRecord(), func() error {
-		if err := os.MkdirAll(string(d), 0o700); err != nil {
+		if err := os.MkdirAll(d.dir, 0o700); err != nil {
 			return err
 		}
 		file, err := os.OpenFile(d.StopRecord(), os.O_WRONLY|os.O_CREATE, 0o600)

@@ -11,22 +11,22 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-func wantUncleanStop(t *testing.T, d Dir, step, want string) {
+func wantUncleanStop(t *testing.T, d *Store, step, want string) {
 	t.Helper()
 	if got := d.UncleanStop(); !strings.HasSuffix(got, want) || (want == "" && got != "") {
 		t.Errorf("%s: UncleanStop = %q, want %q", step, got, want)
 	}
 }
 
-// afterRestart returns a Dir with the record of d, of which this process knows nothing.
-func afterRestart(t *testing.T, d Dir) Dir {
-	next := Dir(t.TempDir())
+// afterRestart returns a Store with the record of d, of which this process knows nothing.
+func afterRestart(t *testing.T, d *Store) *Store {
+	next := Open(t.TempDir())
 	testkit.WriteFile(t, next.StopRecord(), testkit.Must(os.ReadFile(d.StopRecord())), 0o600)
 	return next
 }
 
 // stopSlowly returns a stop that has written its provisional record. It needs virtual time.
-func stopSlowly(d Dir) *Stop {
+func stopSlowly(d *Store) *Stop {
 	stop := d.BeginStop(time.Second, "waiting")
 	time.Sleep(2 * time.Second)
 	return stop
@@ -34,7 +34,7 @@ func stopSlowly(d Dir) *Stop {
 
 func TestUncleanStopWarnsForThreeDays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := Dir(t.TempDir())
+		d := Open(t.TempDir())
 		d.ReserveStopRecord()
 		reserved := testkit.Must(os.Stat(d.StopRecord()))
 		wantUncleanStop(t, d, "at first", "")
@@ -64,7 +64,7 @@ func TestUncleanStopWarnsForThreeDays(t *testing.T) {
 
 func TestInterruptedStopGetsThreeDaysOfItsOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := Dir(t.TempDir())
+		d := Open(t.TempDir())
 		testkit.Check(t, d.BeginStop(time.Hour, "").End(errors.New("disk full")))
 		time.Sleep(71 * time.Hour)
 
@@ -81,7 +81,7 @@ func TestInterruptedStopGetsThreeDaysOfItsOwn(t *testing.T) {
 
 func TestRemovalEndsTheWarningDuringAStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := Dir(t.TempDir())
+		d := Open(t.TempDir())
 		testkit.Check(t, d.BeginStop(time.Hour, "").End(errors.New("disk full")))
 		stop := stopSlowly(d)
 		testkit.Check(t, os.Remove(d.StopRecord()))
@@ -93,7 +93,7 @@ func TestRemovalEndsTheWarningDuringAStop(t *testing.T) {
 // TestInterruptedStop also covers a process that notices the death of the killed plugin before it exits.
 func TestInterruptedStop(t *testing.T) {
 	for hasData, want := range map[bool]string{false: "", true: "Onelease exited before the service had stopped"} {
-		d := Dir(t.TempDir())
+		d := Open(t.TempDir())
 		d.ReserveStopRecord()
 		stop := d.BeginPluginStop(time.Hour, "", func() bool { return hasData })
 		d.InterruptStops()
@@ -106,7 +106,7 @@ func TestInterruptedStop(t *testing.T) {
 
 func TestRecordWithoutATimeExpiresWithItsFile(t *testing.T) {
 	for content, want := range map[string]string{"": "so see the log", "damaged": "damaged"} {
-		d := Dir(t.TempDir())
+		d := Open(t.TempDir())
 		testkit.WriteFile(t, d.StopRecord(), content, 0o600)
 		wantUncleanStop(t, d, "at first", want)
 
@@ -117,7 +117,7 @@ func TestRecordWithoutATimeExpiresWithItsFile(t *testing.T) {
 
 func TestSlowStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := Dir(t.TempDir())
+		d := Open(t.TempDir())
 		stop := d.BeginStop(time.Second, "waiting")
 		early := d.SlowStop()
 		time.Sleep(2 * time.Second)
@@ -133,7 +133,7 @@ func TestSlowStop(t *testing.T) {
 }
 
 func TestUncleanStopThatCannotBeStored(t *testing.T) {
-	d := Dir(testkit.TempFile(t, "no-directory", "", 0o600))
+	d := Open(testkit.TempFile(t, "no-directory", "", 0o600))
 	wantUncleanStop(t, d, "at first", "")
 	if err := d.BeginStop(time.Hour, "").End(errors.New("read-only disk")); err == nil {
 		t.Error("End = nil, want the error of the write")
@@ -143,7 +143,7 @@ func TestUncleanStopThatCannotBeStored(t *testing.T) {
 }
 
 func TestRemovalEndsAWarningThatCannotBeStored(t *testing.T) {
-	d := Dir(t.TempDir())
+	d := Open(t.TempDir())
 	testkit.Check(t, os.Mkdir(d.StopRecord(), 0o700))
 	if err := d.BeginStop(time.Hour, "").End(errors.New("disk full")); err == nil {
 		t.Error("End = nil, want the error of the write")

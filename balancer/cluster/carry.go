@@ -42,6 +42,10 @@ func (s nodeService) Carry(r *nodepb.CarryRequest, stream grpc.ServerStreamingSe
 	if err := s.node.requireLeader(ctx); err != nil {
 		return err
 	}
+	if err := s.node.flushSources(ctx, r, stream.Send); err != nil {
+		return err
+	}
+
 	plan := s.node.planChoice
 	if r.GetFrom() != "" {
 		plan = s.node.planDrain
@@ -59,6 +63,58 @@ func (s nodeService) Carry(r *nodepb.CarryRequest, stream grpc.ServerStreamingSe
 	return nil
 }
 
+// flushSources lets the plugins save that would otherwise leave their memory's data behind, since their site has no files yet.
+func (n *Node) flushSources(ctx context.Context, r *nodepb.CarryRequest, send func(*nodepb.CarryProgress) error) error {
+	named, _ := n.lookup(r.GetDestination()) // planChoice reports a failure
+	for _, d := range n.destinations() {
+		c := carriage{dest: d, from: d.owners.unsavedSource()}
+		isLeft := c.from == r.GetFrom() || (r.GetFrom() == "" && d == named && c.from != r.GetTo())
+		if c.from == "" || !isLeft {
+			continue
+		}
+		if err := c.flush(ctx, send); err != nil {
+			return c.refusal(err)
+		}
+	}
+	return nil
+}
+
+// unsavedSource returns the chosen backend if it has no data, but may have some once its plugins stop. Otherwise it returns "".
+func (o *owners) unsavedSource() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	choice := o.choiceLocked()
+	l := o.conns[choice.Chosen]
+	if l == nil || choice.HasData() {
+		return ""
+	}
+	if !l.health.GetPlacement().GetMaySave() {
+		return ""
+	}
+	return l.name
+}
+
+// flush restarts the source's plugins. It sends empty progress meanwhile, since they may take long to stop.
+func (c carriage) flush(ctx context.Context, send func(*nodepb.CarryProgress) error) error {
+	done := make(chan error, 1)
+	go func() {
+		result, err := c.dest.node.reloads.send(ctx, c.dest.backendIdentity(c.from), reload.Flush.Order(""))
+		if reason := result.GetError(); reason != "" {
+			err = errors.New(graphicText(reason, maxReasonLength))
+		}
+		done <- err
+	}()
+
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-time.After(sourceTimeout):
+			_ = send(&nodepb.CarryProgress{}) // a failure cancels ctx
+		}
+	}
+}
+
 // planChoice returns the move that gives a site to a backend. There is none if Choose would leave no data behind, or
 // if it is the one to explain why the data cannot be reached.
 func (n *Node) planChoice(ctx context.Context, r *nodepb.CarryRequest) ([]carriage, error) {
@@ -68,7 +124,7 @@ func (n *Node) planChoice(ctx context.Context, r *nodepb.CarryRequest) ([]carria
 	}
 	e := d.owners.facts()
 	from, to := e.Choice.Chosen, r.GetTo()
-	if !leavesData(e, to) || e.Find(from) == nil || e.Find(to) == nil {
+	if !leavesData(e, to) || e.Choice.Lost || e.Find(from) == nil || e.Find(to) == nil {
 		return nil, nil
 	}
 

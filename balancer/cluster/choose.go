@@ -127,7 +127,10 @@ func leavesData(e *election.Election, name string) bool {
 		others := slices.DeleteFunc(e.Holders(), func(holder string) bool { return holder == name })
 		return len(others)+len(e.Unreported()) > 0
 	}
-	return e.Choice.HasData() && !e.Choice.Lost && name != e.Choice.Chosen
+	if e.Choice.Lost {
+		return e.Choice.Missing
+	}
+	return e.Choice.HasData() && name != e.Choice.Chosen
 }
 
 // whyDataStays explains the refusal of a choice that leavesData.
@@ -138,6 +141,8 @@ func whyDataStays(e *election.Election, name string) string {
 		return fmt.Sprintf("the site's data is split over %s, and cannot be merged for you; %s", strings.Join(e.Holders(), ", "), remedy)
 	case chosen == "":
 		return fmt.Sprintf("%s may have the site's data; %s", strings.Join(append(e.Holders(), e.Unreported()...), ", "), remedy)
+	case e.Choice.Missing:
+		return fmt.Sprintf("%s had the site's data, and may get it back: mount its volume, or put its directory back; %s", chosen, remedy)
 	case e.Find(chosen) == nil:
 		return fmt.Sprintf("%s has the site's data, and is not connected: start it; %s", chosen, remedy)
 	}

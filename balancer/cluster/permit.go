@@ -112,7 +112,7 @@ func (o *owners) grant(l *backendConn, request *clusterpb.Permit) {
 	e := o.factsLocked(current, time.Now())
 	chosen := owns && e.Choice.Chosen == l.name && e.Objection(e.Find(l.name)) == ""
 	granting := p.term == term && p.recall == 0 && p.void != current
-	if chosen && granting {
+	if chosen && granting && e.Find(l.name).Shows(e.Choice) {
 		p.granted = current
 		p.endsAt = time.Now().Add(ctlwire.PermitLifetime + permitMargin)
 		o.sendLocked(l, permitMessage(request))

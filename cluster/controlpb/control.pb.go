@@ -2318,6 +2318,8 @@ type Choice struct {
 	StandIn         bool    `protobuf:"varint,9,opt,name=stand_in,json=standIn,proto3" json:"stand_in,omitempty"`                                // a command has chosen a backend that the machines' own lists lack
 	DataDirectories *uint32 `protobuf:"varint,10,opt,name=data_directories,json=dataDirectories,proto3,oneof" json:"data_directories,omitempty"` // not 0 if the live copy has data; unset if that is unknown
 	Move            *Move   `protobuf:"bytes,11,opt,name=move,proto3" json:"move,omitempty"`                                                     // unset unless the leader has ordered one
+	Copy            uint64  `protobuf:"fixed64,12,opt,name=copy,proto3" json:"copy,omitempty"`                                                   // identifies the live copy; 0 if the chosen backend's files are accepted as they are
+	Missing         bool    `protobuf:"varint,13,opt,name=missing,proto3" json:"missing,omitempty"`                                              // the copy is lost although its backend is still a member
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2427,6 +2429,20 @@ func (x *Choice) GetMove() *Move {
 		return x.Move
 	}
 	return nil
+}
+
+func (x *Choice) GetCopy() uint64 {
+	if x != nil {
+		return x.Copy
+	}
+	return 0
+}
+
+func (x *Choice) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
 }
 
 // Move is the leader's order that the chosen backend carries its data to another.
@@ -2829,12 +2845,17 @@ func (x *Health) GetPlacement() *Placement {
 // Placement is a backend's report on the services that can have data.
 type Placement struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Services      []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`  // their names, sorted
-	Starting      bool                   `protobuf:"varint,2,opt,name=starting,proto3" json:"starting,omitempty"` // one of them is not running yet, so it may be about to create data
-	Live          bool                   `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"`         // the backend knows that it is chosen
-	Move          *MoveReport            `protobuf:"bytes,4,opt,name=move,proto3" json:"move,omitempty"`          // of the last Move
-	Files         bool                   `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`       // its data is more than an empty directory that a plugin has asked for
-	Fresh         bool                   `protobuf:"varint,6,opt,name=fresh,proto3" json:"fresh,omitempty"`       // all of its data belongs to services that a change has added since its start
+	Services      []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`                     // their names, sorted
+	Starting      bool                   `protobuf:"varint,2,opt,name=starting,proto3" json:"starting,omitempty"`                    // one of them is not running yet, so it may be about to create data
+	Live          bool                   `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"`                            // the backend knows that it is chosen
+	Move          *MoveReport            `protobuf:"bytes,4,opt,name=move,proto3" json:"move,omitempty"`                             // of the last Move
+	Files         bool                   `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`                          // its data has files on which replies to visitors may rest
+	Fresh         bool                   `protobuf:"varint,6,opt,name=fresh,proto3" json:"fresh,omitempty"`                          // all of its data is so new that no reply rests on it
+	Copy          *uint64                `protobuf:"fixed64,7,opt,name=copy,proto3,oneof" json:"copy,omitempty"`                     // identifies the copy that it can show, or is 0; unset if it records none
+	Missing       bool                   `protobuf:"varint,8,opt,name=missing,proto3" json:"missing,omitempty"`                      // it is chosen, but cannot show the live copy
+	MaySave       bool                   `protobuf:"varint,9,opt,name=may_save,json=maySave,proto3" json:"may_save,omitempty"`       // a running plugin without data may save some at its stop
+	Unmerged      bool                   `protobuf:"varint,10,opt,name=unmerged,proto3" json:"unmerged,omitempty"`                   // it has files that may hold the only copy of a write
+	FirstFile     string                 `protobuf:"bytes,11,opt,name=first_file,json=firstFile,proto3" json:"first_file,omitempty"` // the file that has tied the site to it unexpectedly, until a backup has that
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2909,6 +2930,41 @@ func (x *Placement) GetFresh() bool {
 		return x.Fresh
 	}
 	return false
+}
+
+func (x *Placement) GetCopy() uint64 {
+	if x != nil && x.Copy != nil {
+		return *x.Copy
+	}
+	return 0
+}
+
+func (x *Placement) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
+}
+
+func (x *Placement) GetMaySave() bool {
+	if x != nil {
+		return x.MaySave
+	}
+	return false
+}
+
+func (x *Placement) GetUnmerged() bool {
+	if x != nil {
+		return x.Unmerged
+	}
+	return false
+}
+
+func (x *Placement) GetFirstFile() string {
+	if x != nil {
+		return x.FirstFile
+	}
+	return ""
 }
 
 // Share is a backend as the owner sees it.
@@ -5368,7 +5424,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\aholders\x18\x01 \x03(\tR\aholders\x12\x1e\n" +
 	"\n" +
 	"unreported\x18\x02 \x03(\tR\n" +
-	"unreported\"\xee\x02\n" +
+	"unreported\"\x9c\x03\n" +
 	"\x06Choice\x12\x16\n" +
 	"\x06chosen\x18\x01 \x01(\tR\x06chosen\x12\x18\n" +
 	"\aawaited\x18\x02 \x01(\bR\aawaited\x12\x18\n" +
@@ -5383,7 +5439,9 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\bstand_in\x18\t \x01(\bR\astandIn\x12.\n" +
 	"\x10data_directories\x18\n" +
 	" \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01\x12-\n" +
-	"\x04move\x18\v \x01(\v2\x19.onelease.control.v1.MoveR\x04moveB\x13\n" +
+	"\x04move\x18\v \x01(\v2\x19.onelease.control.v1.MoveR\x04move\x12\x12\n" +
+	"\x04copy\x18\f \x01(\x06R\x04copy\x12\x18\n" +
+	"\amissing\x18\r \x01(\bR\amissingB\x13\n" +
 	"\x11_data_directories\"&\n" +
 	"\x04Move\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
@@ -5433,14 +5491,22 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x12SUCCESSION_PENDING\x10\x01\x12\x19\n" +
 	"\x15SUCCESSION_BY_COMMAND\x10\x02\x12\x18\n" +
 	"\x14SUCCESSION_AUTOMATIC\x10\x03B\x13\n" +
-	"\x11_data_directoriesJ\x04\b\a\x10\b\"\xb8\x01\n" +
+	"\x11_data_directoriesJ\x04\b\a\x10\b\"\xca\x02\n" +
 	"\tPlacement\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1a\n" +
 	"\bstarting\x18\x02 \x01(\bR\bstarting\x12\x12\n" +
 	"\x04live\x18\x03 \x01(\bR\x04live\x123\n" +
 	"\x04move\x18\x04 \x01(\v2\x1f.onelease.control.v1.MoveReportR\x04move\x12\x14\n" +
 	"\x05files\x18\x05 \x01(\bR\x05files\x12\x14\n" +
-	"\x05fresh\x18\x06 \x01(\bR\x05fresh\"\x9b\x01\n" +
+	"\x05fresh\x18\x06 \x01(\bR\x05fresh\x12\x17\n" +
+	"\x04copy\x18\a \x01(\x06H\x00R\x04copy\x88\x01\x01\x12\x18\n" +
+	"\amissing\x18\b \x01(\bR\amissing\x12\x19\n" +
+	"\bmay_save\x18\t \x01(\bR\amaySave\x12\x1a\n" +
+	"\bunmerged\x18\n" +
+	" \x01(\bR\bunmerged\x12\x1d\n" +
+	"\n" +
+	"first_file\x18\v \x01(\tR\tfirstFileB\a\n" +
+	"\x05_copy\"\x9b\x01\n" +
 	"\x05Share\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x18\n" +
@@ -5852,6 +5918,7 @@ func file_cluster_controlpb_control_proto_init() {
 	}
 	file_cluster_controlpb_control_proto_msgTypes[26].OneofWrappers = []any{}
 	file_cluster_controlpb_control_proto_msgTypes[30].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[31].OneofWrappers = []any{}
 	file_cluster_controlpb_control_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -128,6 +128,11 @@ func (f *backupFlags) collect(cmd *cobra.Command, secret *keystore.Secret) (draf
 		return nil, wrongUse(cmd, errors.New("--control does not apply to a cluster: leave it out"))
 	}
 
+	var unsaved []string
+	if isMachine { // first, since the state records where the plugins have saved
+		unsaved = upprocess.Flush(cmd.Context(), f.controlPath())
+	}
+
 	state, err := f.askState(cmd, isSingle)
 	switch {
 	case err != nil:
@@ -144,7 +149,12 @@ func (f *backupFlags) collect(cmd *cobra.Command, secret *keystore.Secret) (draf
 	if errors.Is(err, userfile.ErrMistake) {
 		return nil, usageError{err}
 	}
-	return draft, err
+	if err != nil {
+		return nil, err
+	}
+
+	draft.Gaps = append(draft.Gaps, unsaved...)
+	return draft, nil
 }
 
 // askState returns the state of a cluster, or of an "onelease up" without one.

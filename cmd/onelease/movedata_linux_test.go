@@ -214,7 +214,7 @@ func TestSplitDataIsNotHidden(t *testing.T) {
 	c.awaitPages(home, "west")
 
 	do(t, c.choosing("east", "east")...)
-	kept := testkit.Must(filepath.Glob(c.dataOf("east") + ".before-*/index.html"))
+	kept := testkit.Must(filepath.Glob(c.dataOf("east") + ".unmerged-*/index.html"))
 	if len(kept) == 0 || string(testkit.Must(os.ReadFile(kept[len(kept)-1]))) != "east" {
 		t.Errorf("copies on east = %q, want the last to have the dropped part", kept)
 	}

@@ -28,13 +28,13 @@ func recordingPlugin(t *testing.T, version string) string {
 	return testkit.TempFile(t, "app", text, 0o755)
 }
 
-func startsOf(dir plugindata.Dir) string {
+func startsOf(dir *plugindata.Store) string {
 	text, _ := os.ReadFile(filepath.Join(dir.Data(), "starts")) // there is none before the first start
 	return string(text)
 }
 
 // wantProcess checks the limits of a service's running process, and its line in "starts".
-func wantProcess(t *testing.T, services func() []serviceset.ServiceStatus, dir plugindata.Dir, start string, want catalog.Limits) {
+func wantProcess(t *testing.T, services func() []serviceset.ServiceStatus, dir *plugindata.Store, start string, want catalog.Limits) {
 	t.Helper()
 	var pid int
 	testkit.Until(t, "one process runs", func() bool {

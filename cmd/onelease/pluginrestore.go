@@ -269,7 +269,7 @@ const chooseTimeout = 2 * time.Minute
 // choose makes this machine serve the site.
 func (r *pluginRestore) choose() error {
 	access := accessFlags{dir: r.access.dir, timeout: chooseTimeout}
-	request := &nodepb.ChooseRequest{Destination: r.target.Address, Backend: r.target.Machine}
+	request := &nodepb.ChooseRequest{Destination: r.target.Address, Backend: r.target.Machine, DropData: true}
 	var reply *nodepb.ChooseReply
 	err := errors.New("only --dir identifies this machine")
 	if access.dir != "" {
@@ -294,7 +294,7 @@ func (r *pluginRestore) choose() error {
 }
 
 func (r *pluginRestore) chooseLine() string {
-	line := "onelease cluster choose " + r.target.Machine + " --destination " + r.target.Address
+	line := "onelease cluster choose " + r.target.Machine + " --destination " + r.target.Address + " --drop data"
 	if r.access.dir != "" && r.target.Site != "" { // a separate backend's certificate cannot choose
 		line += " --dir " + userfile.Quote(r.access.dir)
 	}

@@ -10,12 +10,11 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-func TestDataPaths(t *testing.T) {
+func TestProvidedPaths(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"home/up.toml", "home/motd", "home/www/page", "home/db/posts", "lib/site/node.key", "lib/forum/db", "tmp/key", "tmp/app/pid"} {
 		testkit.WriteFile(t, filepath.Join(dir, name), "content", 0o600)
 	}
-	testkit.WriteFile(t, dir+"/lib/forum/read-only", "content", 0o400)
 	testkit.Check(t, os.Symlink("../home/db", dir+"/lib/link"))
 	testkit.Check(t, os.Chmod(dir+"/tmp", 0o777|fs.ModeSticky))
 	hidden := []string{dir + "/home/up.toml", dir + "/lib", dir + "/lib/site", dir + "/tmp/key"}
@@ -23,7 +22,7 @@ func TestDataPaths(t *testing.T) {
 	for want, names := range map[bool][]string{
 		true: {"home/db/posts", "home/missing/a/posts", "lib/forum/db", "lib/forum", "lib/db", "lib/missing/db", "lib/link/posts"},
 		false: {
-			"home", "home/up.toml", "home/motd", "home/www", "lib", "lib/forum/read-only", "lib/site/services/a/data/db",
+			"home", "home/up.toml", "home/motd", "home/www", "lib", "lib/site/services/a/data/db",
 			"tmp/app/pid", "tmp/missing/pid", "/", "/feed/all", "/dev/null", "/proc/self/cwd",
 		},
 	} {
@@ -31,8 +30,8 @@ func TestDataPaths(t *testing.T) {
 			if !filepath.IsAbs(name) {
 				name = filepath.Join(dir, name)
 			}
-			if got := len(DataPaths(hidden, []string{name})) == 1; got != want {
-				t.Errorf("%s may hold data = %v, want %v", name, got, want)
+			if got := IsProvided(hidden, name); got != want {
+				t.Errorf("%s is provided = %v, want %v", name, got, want)
 			}
 		}
 	}
@@ -45,8 +44,7 @@ func TestLastingPaths(t *testing.T) {
 	hidden := []string{testkit.WriteFile(t, dir+"/tmp/trial/key", "", 0o600), testkit.WriteFile(t, dir+"/key", "", 0o600)}
 
 	for name, want := range map[string]bool{"volume/db": true, "tmp/trial/db/posts": true, "tmp/pid": false, "tmp/cache/page": false} {
-		named := []string{testkit.WriteFile(t, filepath.Join(dir, name), "", 0o600)}
-		if got := len(LastingPaths(hidden, named)) == 1; got != want {
+		if got := IsLasting(hidden, testkit.WriteFile(t, filepath.Join(dir, name), "", 0o600)); got != want {
 			t.Errorf("%s lasts = %v, want %v", name, got, want)
 		}
 	}
@@ -70,7 +68,7 @@ func TestSavablePaths(t *testing.T) {
 		if !filepath.IsAbs(name) {
 			name = filepath.Join(dir, name)
 		}
-		if got := strings.Join(SavablePaths(hidden, []string{name}), " "); strings.TrimPrefix(got, dir+"/") != want {
+		if got := SavablePaths(hidden, []string{name})[name]; strings.TrimPrefix(got, dir+"/") != want {
 			t.Errorf("savable path for %s = %q, want %q", name, got, want)
 		}
 	}

@@ -26,6 +26,8 @@ type Archiver struct {
 	Secrets Inodes
 	// Linked are the folders elsewhere that take the place of their links. They must not overlap.
 	Linked []LinkedFolder
+	// LeadsToData has the paths of the further links whose targets a restore would need.
+	LeadsToData map[string]bool
 	// SecretKind returns a description of a file in such a folder that must be left out, and otherwise "".
 	SecretKind func(io.ReaderAt, fs.FileInfo) string
 	// Lack is called for each entry whose data a restore may not bring back. Warn is called for other omissions.
@@ -201,29 +203,18 @@ func (a *Archiver) addLink(e entry) error {
 	target, err := filepath.EvalSymlinks(e.path)
 	name := a.nameOf(target)
 	switch {
-	case err != nil && !filepath.IsAbs(text): // as some programs use for a lock
+	case err != nil && !filepath.IsAbs(text) && !a.LeadsToData[e.path]: // as some programs use for a lock
 	case slices.Contains(a.Linked, LinkedFolder{Link: e.path, Path: target}):
 		return a.addTree(target, e.name)
 	case name != "" && a.staysValid(e, text):
 	case name != "": // it must also work in another directory
 		text, _ = filepath.Rel(filepath.Dir(e.name), name) // both are below "."
-	case a.mayBeData(e.path):
+	case a.LeadsToData[e.path]:
 		a.Lack(fmt.Sprintf("the archive has the link %q, but not its target %q: move that into the data, or remove the link", e.path, text))
 	default:
 		a.Warn(fmt.Sprintf("the archive has the link %q, but not its target %q", e.path, text))
 	}
 	return a.addHeader(headerOf(e, e.name, text))
-}
-
-// mayBeData reports whether a program may have saved anything through a link. A missing target may be on a volume
-// that is not mounted.
-func (a *Archiver) mayBeData(link string) bool {
-	info, err := os.Stat(link)
-	if err != nil {
-		return true
-	}
-	isStorage := info.IsDir() || info.Mode().IsRegular()
-	return isStorage && a.Secrets.find(info) == "" && access(link, 0o200) == nil
 }
 
 // staysValid reports whether each step in the text of a link leads to the same entry in the archive as on the disk.

@@ -54,16 +54,24 @@ func pathOf(setting string) string {
 	return path
 }
 
-// Saved resolves a path that exists, and that this process could change. It returns "" for any other.
-func Saved(name string) string {
+// saved resolves a path that exists, and that this process could change. It returns "" for any other.
+func saved(name string) string {
 	path, err := Resolve(name)
-	if err != nil || IsBelow(name, "/proc") {
+	if err != nil || IsBelow(name, "/proc") || IsTemporary(path) {
 		return ""
 	}
-	if SavingDir(path) == "" || IsTemporary(path) {
+
+	info, err := os.Stat(path)
+	if err != nil || !isChangeable(path, info) {
 		return ""
 	}
 	return path
+}
+
+// isChangeable reports whether a path is a file or a directory that this process may write.
+func isChangeable(path string, info fs.FileInfo) bool {
+	isStorage := info.IsDir() || info.Mode().IsRegular()
+	return isStorage && info.Mode().Perm()&0o222 != 0 && IsWritable(path) // the mode also counts for root
 }
 
 // installedDirs hold programs and their resources, which only root could change.
@@ -71,7 +79,7 @@ var installedDirs = []string{"/sys", "/usr/bin", "/usr/lib", "/usr/share"}
 
 // Savable resolves a path at which this process may have data, or may yet create a file. It returns "" for any other.
 func Savable(name string) string {
-	path := cmp.Or(Saved(name), creatable(name))
+	path := cmp.Or(saved(name), creatable(name))
 	isInstalled := slices.ContainsFunc(installedDirs, func(dir string) bool { return path == dir || IsBelow(path, dir) })
 	if isInstalled || slices.Contains(systemDirs, path) {
 		return ""
@@ -97,14 +105,12 @@ func creatable(name string) string {
 func SavingDir(path string) string {
 	info, err := os.Stat(path)
 	switch {
-	case err != nil, info.Mode().Perm()&0o222 == 0, !IsWritable(path): // the mode also counts for root
+	case err != nil, !isChangeable(path, info):
 		return ""
 	case info.IsDir():
 		return path
-	case info.Mode().IsRegular():
-		return SavingDir(filepath.Dir(path))
 	}
-	return ""
+	return SavingDir(filepath.Dir(path))
 }
 
 var (

@@ -322,6 +322,7 @@ func forgetLostNodes(state *ledger.State) {
 		d.Own = nil
 		d.LastPublished = afterExit(d.LastPublished)
 		d.Choice.Lost = d.Choice.Chosen != "" || d.Choice.HasData()
+		d.Choice.Missing = false
 		state.Destinations[hash] = d
 	}
 }
@@ -361,6 +362,7 @@ func (r *Restoration) placeData() {
 		if isRestored {
 			c.Chosen = r.Name
 			c.Awaited = false
+			c.Copy = 0
 		}
 		if isRestored && len(c.Machines) > 0 && !slices.Contains(c.Machines, r.Name) { // as "cluster choose" does after a loss
 			c.Machines = []string{r.Name}

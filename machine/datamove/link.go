@@ -49,6 +49,10 @@ type Service struct {
 	Bytes int64
 	// HasPorts means that it has opened a port.
 	HasPorts bool
+	// RequiredDir, if set, is the only path at which the links in its directory work.
+	RequiredDir string
+	// FirstFile is as in plugindata.Record.
+	FirstFile string
 }
 
 // A frame is one message. The sender's requests are an Offer, and changes followed by Sync or Finish. The receiver

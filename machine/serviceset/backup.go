@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/onelease/onelease/backend"
@@ -36,7 +35,7 @@ type Stock struct {
 	Program string `json:"program,omitempty"`
 	// HasState means that the state directory has data, or should have.
 	HasState bool `json:"has_state,omitempty"`
-	// Named is the result of plugindata.Dir.NamedData.
+	// Named is the result of plugindata.Inventory.Named.
 	Named []string `json:"named,omitempty"`
 }
 
@@ -45,23 +44,17 @@ func (s Stock) HasData() bool { return s.HasState || len(s.Named) > 0 }
 
 // Stocks describes the plugins without unmanaged-data, or the linked program.
 func (set *Set) Stocks() (stocks []Stock) {
-	for _, u := range set.current() {
-		if u.Builtin != "" || u.snapshot().UnmanagedData {
-			continue
-		}
-		dir := set.dirOf(u.Name)
-		stocks = append(stocks, Stock{Service: u.Name, Program: u.program(), HasState: dir.HasData(), Named: dir.NamedData(set.secretPaths())})
+	for _, u := range set.managed() {
+		inventory := u.inventory()
+		stocks = append(stocks, Stock{Service: u.Name, Program: u.program(), HasState: inventory.HasState(), Named: inventory.Named()})
 	}
 	return stocks
-}
-
-func (set *Set) secretPaths() []string {
-	return slices.AppendSeq(set.hidden(), maps.Keys(userfile.ProtectedPaths()))
 }
 
 // A backupTaker is the process of a plugin, as unitNode.Enter receives it.
 type backupTaker interface {
 	BackUp(ctx context.Context, b *plugindata.Backup, progress func(bytes int64)) error
+	Flush(ctx context.Context) error
 }
 
 // BackUp stops a plugin, copies its data, and starts it again. A Change, or the backup of another service, waits
@@ -72,7 +65,11 @@ func (set *Set) BackUp(ctx context.Context, order BackupOrder) (*plugindata.Back
 		return nil, err
 	}
 
-	b, err := u.backUp(ctx, order)
+	var b *plugindata.Backup
+	err = u.flush(ctx)
+	if err == nil {
+		b, err = u.backUp(ctx, order)
+	}
 	if errors.Is(err, plugin.ErrNotServing) {
 		err = errors.New("the plugin has stopped, or is stopping")
 	}
@@ -121,7 +118,7 @@ func (u *unit) backUp(ctx context.Context, order BackupOrder) (*plugindata.Backu
 func (u *unit) checkManaged() error {
 	switch {
 	case u.set.linked:
-		return fmt.Errorf("the service is linked into its program: stop that, and copy %s", u.set.dirOf(u.Name).Data())
+		return fmt.Errorf("the service is linked into its program: stop that, and copy %s", u.store().Data())
 	case u.Builtin != "":
 		return errors.New("a built-in service has no managed data")
 	case u.snapshot().UnmanagedData:
@@ -146,7 +143,7 @@ func (u *unit) checkLive(order BackupOrder) error {
 	switch {
 	case u.process.Load() == nil:
 		return errStarting
-	case !u.set.dirOf(u.Name).HasData():
+	case !u.inventory().HasState():
 		return errors.New("the plugin has no data in its state directory, and files elsewhere get no backup")
 	}
 	return nil
@@ -173,10 +170,7 @@ func (u *unit) copyData(ctx context.Context, progress func(copied, total int64))
 	defer cancel(nil)
 	defer context.AfterFunc(u.set.group.ctx, func() { cancel(plugin.ErrNotServing) })()
 
-	b, err := u.set.dirOf(u.Name).PlanBackup(ctx, plugindata.Secrets{
-		Paths: u.set.secretPaths(),
-		Kind:  secretfile.OwnKind,
-	})
+	b, err := u.store().PlanBackup(ctx, u.scope(), secretfile.OwnKind)
 	if err != nil {
 		return nil, err
 	}

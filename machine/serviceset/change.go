@@ -155,7 +155,7 @@ func (c *Change) start(ctx context.Context) error {
 	for _, u := range c.added {
 		u.onTrial.Store(true)
 		c.forgetNamedPaths(u)
-		u.isFresh.Store(u.isManaged() && !u.hasRun() && !u.holdsData())
+		u.isFresh.Store(u.isManaged() && !u.hasData())
 		if !c.terms.Force && u.hasData() && !u.isHeld() {
 			releases = append(releases, c.startOnData(u))
 			started = without(started, []*unit{u})

@@ -4,15 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/onelease/onelease/backend/healthcheck"
-	"github.com/onelease/onelease/backend/plugindata"
-	"github.com/onelease/onelease/internal/confine"
 	"github.com/onelease/onelease/internal/quantity"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/userfile"
@@ -20,13 +16,6 @@ import (
 )
 
 // A plugin's data belongs to the service's name. This file makes sure that no change hides it silently.
-
-func (set *Set) dirOf(name string) plugindata.Dir { return plugindata.Of(set.config.Dir, name) }
-
-func (u *unit) hasData() bool {
-	s := u.snapshot()
-	return s.Builtin == "" && !s.UnmanagedData && u.set.dirOf(s.Name).HasData()
-}
 
 // ServicesWithData returns the names of the running services whose data needs care.
 func (set *Set) ServicesWithData() (names []string) {
@@ -48,8 +37,8 @@ func (set *Set) DataLosses(next []Service) (losses []string) {
 		return nil
 	}
 	for _, name := range set.ServicesWithData() {
-		if !hasPlugin(next, name) {
-			losses = append(losses, fmt.Sprintf("the data of service %s would stay unused in %s; a plugin with name = %[1]q keeps it", name, set.dirOf(name).Data()))
+		if !hasPlugin(next, name) && hasState(set.storeOf(name)) { // a named file stays where any plugin can name it
+			losses = append(losses, fmt.Sprintf("the data of service %s would stay unused in %s; a plugin with name = %[1]q keeps it", name, set.storeOf(name).Data()))
 		}
 	}
 	return append(losses, set.renamedUsers(next)...)
@@ -64,24 +53,19 @@ func (set *Set) renamedUsers(next []Service) (losses []string) {
 			continue
 		}
 
-		used := set.savablePaths(old)
+		used := u.inventory().Savable()
 		for _, s := range next {
-			shared := slices.DeleteFunc(set.savablePaths(s), func(path string) bool { return !slices.Contains(used, path) })
-			if len(shared) > 0 && set.pluginNamed(s.Called()) == nil {
+			if s.Builtin != "" || set.pluginNamed(s.Called()) != nil {
+				continue
+			}
+			shared := slices.DeleteFunc(set.inventoryOf(s).Savable(), func(path string) bool { return !slices.Contains(used, path) })
+			if len(shared) > 0 {
 				const format = "writes to %s may be lost, since service %s would start beside service %s; a plugin with name = %[3]q keeps them"
 				losses = append(losses, fmt.Sprintf(format, shared[0], s.Called(), old.Name))
 			}
 		}
 	}
 	return losses
-}
-
-// savablePaths returns the paths in a plugin's settings at which it may keep data.
-func (set *Set) savablePaths(s Service) []string {
-	if s.Builtin != "" {
-		return nil
-	}
-	return confine.SavablePaths(slices.AppendSeq(set.hidden(), maps.Keys(userfile.ProtectedPaths())), s.NamedPaths())
 }
 
 // DataLossError refuses a reload, which has no way to name one of DataLosses.
@@ -101,7 +85,7 @@ func (set *Set) Releases(next []Service) []Service {
 // next services.
 func (set *Set) MissedRestores(next []Service) (names []string) {
 	for _, u := range set.current() {
-		if set.dirOf(u.Name).IsReturning() && !hasPlugin(set.Releases(next), u.Name) {
+		if u.store().IsReturning() && !hasPlugin(set.Releases(next), u.Name) {
 			names = append(names, u.Name)
 		}
 	}
@@ -113,12 +97,12 @@ func (set *Set) startsOnFiles(s Service) bool {
 	if s.Builtin != "" || set.wouldHold(s) {
 		return false
 	}
-	hasData := set.dirOf(s.Name).HasData()
+	inventory := set.inventoryOf(s)
 	u := set.pluginNamed(s.Name)
 	if u == nil {
-		return hasData
+		return inventory.HasData()
 	}
-	return (hasData || len(set.savablePaths(s)) > 0) && u.needsNewProcess(s)
+	return inventory.MayHaveData() && u.needsNewProcess(s)
 }
 
 // needsNewProcess reports whether a running plugin differs from s in more than where its program is.
@@ -153,11 +137,11 @@ func (set *Set) PlanReleases(next []Service) (notes []string, err error) {
 		case set.wouldHold(s):
 		case !set.startsOnFiles(s):
 			isManaged := old != nil && s.Builtin == "" && !s.UnmanagedData
-			if isManaged && !set.dirOf(s.Name).HasStoppedEmpty() && old.needsNewProcess(s) {
+			if isManaged && set.inventoryOf(s).MaySave() && old.needsNewProcess(s) {
 				lines = []string{"its visitors wait while it restarts, since no stop has shown yet that it saves nothing"}
 			}
 		case !s.UnmanagedData:
-			plan, err := set.dirOf(s.Name).Plan(set.hidden(), set.savablePaths(s)...)
+			plan, err := set.storeOf(s.Name).Plan(set.scopeOf(s))
 			if err != nil {
 				return nil, fmt.Errorf("service %s: %w", s.Name, err)
 			}
@@ -180,34 +164,14 @@ func (set *Set) PlanReleases(next []Service) (notes []string, err error) {
 
 // restoreUnused undoes the release of an added plugin that a crash has interrupted. A supervisor does that for its own.
 func (set *Set) restoreUnused(ctx context.Context) {
-	for _, name := range set.storedNames() {
-		if set.usesDir(name) {
-			continue
-		}
-
-		set.awaitOrphans(ctx, name)
-		if displaced, err := set.dirOf(name).Restore(); err != nil {
-			set.log.Error("cannot restore the data", "service", name, "err", err)
+	for _, store := range set.unusedStores() {
+		set.awaitOrphans(ctx, store.Name())
+		if displaced, err := store.Restore(); err != nil {
+			set.log.Error("cannot restore the data", "service", store.Name(), "err", err)
 		} else if displaced != "" {
-			set.log.Warn("data restored", "service", name, "displaced", displaced)
+			set.log.Warn("data restored", "service", store.Name(), "displaced", displaced)
 		}
 	}
-}
-
-// storedNames returns the names of the services that have a directory.
-func (set *Set) storedNames() (names []string) {
-	if set.config.Dir == "" {
-		return nil
-	}
-	entries, _ := os.ReadDir(plugindata.ServicesDir(set.config.Dir)) // only plugins create it
-	for _, entry := range entries {
-		names = append(names, entry.Name())
-	}
-	return names
-}
-
-func (set *Set) usesDir(name string) bool {
-	return slices.ContainsFunc(set.current(), func(u *unit) bool { return u.Name == name && u.Builtin == "" })
 }
 
 // pause returns what a plugin's release is waiting for, or "".
@@ -246,49 +210,4 @@ func (set *Set) DescribeData() (pauses, copies []string) {
 		copies = append(copies, c.Name+": "+c.Text)
 	}
 	return pauses, copies
-}
-
-// checkData names the copies of each service's data. It warns of data that may not be served: that which no service
-// uses, as after a restart with another name, and that which a replaced process has left. It also warns of
-// an unclean stop.
-func (set *Set) checkData(s *admin.Snapshot) {
-	for _, name := range set.storedNames() {
-		dir := set.dirOf(name)
-		isUnused := !set.usesDir(name) && dir.HasData() && dir.CheckData() == nil // the operator may have moved it away
-		var parts []string
-		unclean := set.describeUncleanStop(name)
-		if unclean != "" {
-			parts = append(parts, unclean)
-		}
-		if isUnused {
-			parts = append(parts, fmt.Sprintf("no service uses the data in %s: give its plugin name = %q, or move that directory away", dir.Data(), name))
-		}
-		linkErr := dir.CheckNoLink()
-		if linkErr != nil {
-			parts = append(parts, linkErr.Error())
-		}
-		lacksRoom := dir.LacksRoom()
-		if lacksRoom {
-			parts = append(parts, "the disk is filling up: make room, since copies that take much of it are deleted shortly before it is full, unless you have renamed them")
-		}
-		if kept := dir.Kept(); len(kept) > 0 {
-			parts = append(parts, "copies from before releases: "+strings.Join(kept, ", "))
-		}
-		if displaced := dir.Displaced(); len(displaced) > 0 {
-			parts = append(parts, "files that restores have displaced: "+strings.Join(displaced, ", "))
-		}
-		left := dir.ExitCopies()
-		if len(left) > 0 {
-			parts = append(parts, "files from the exit of a replaced process, which its successor may not have read "+
-				"(remove them if the site lacks no data, as when the new version has created these files; "+
-				"otherwise see docs/plugin-data.md, since a return to them drops newer writes): "+strings.Join(left, ", "))
-		}
-		if expected := dir.ExpectedCopies(); len(expected) > 0 {
-			parts = append(parts, "a replaced process is still stopping, and any files that it leaves will be kept in "+strings.Join(expected, ", "))
-		}
-		if text := strings.Join(parts, "; "); text != "" {
-			needsAction := unclean != "" || isUnused || lacksRoom || linkErr != nil || len(left) > 0
-			s.Advise("data "+name, !needsAction, text, text)
-		}
-	}
 }

@@ -22,7 +22,7 @@ func TestLinkedServiceGetsNoVanishedDirectory(t *testing.T) {
 		return err
 	})
 	set := NewLinked(service, false, t.TempDir(), time.Minute, nil, slog.New(slog.DiscardHandler))
-	testkit.Check(t, set.dirOf(plugindata.LinkedName).ExpectData())
+	testkit.Check(t, set.storeOf(plugindata.LinkedName).ExpectData())
 	if err := set.units[0].serveLinked(t.Context(), nil); !errors.Is(err, plugindata.ErrVanished) {
 		t.Errorf("service without its data = %v, want ErrVanished", err)
 	}
@@ -33,7 +33,7 @@ func idleSet(t *testing.T, env tomlconf.Table) (*Set, Service) {
 	service := Service{Name: "a", Path: testkit.TempFile(t, "program", "#!/bin/sh\n", 0o755), Env: env}
 	set := testkit.Must(New(Config{Services: []Service{service}, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}))
 	t.Cleanup(set.Close)
-	testkit.Check(t, os.MkdirAll(string(set.dirOf("a")), 0o700))
+	testkit.Check(t, os.MkdirAll(set.storeOf("a").Dir(), 0o700))
 	return set, service
 }
 
@@ -51,7 +51,7 @@ func TestPlanAnnouncesEachPause(t *testing.T) {
 		"unchanged named file": {env: tomlconf.Table{"DB": db}, unchanged: true},
 	} {
 		set, next := idleSet(t, c.env)
-		testkit.Check(t, set.dirOf("a").SetStoppedEmpty(c.stoppedEmpty))
+		testkit.Check(t, set.storeOf("a").SetStoppedEmpty(c.stoppedEmpty))
 		if !c.unchanged {
 			next.Path = testkit.TempFile(t, "program", "#!/bin/sh\nexit\n", 0o755)
 		}

@@ -31,6 +31,8 @@ type holding struct {
 	reason string
 	// command is set instead if the live copy is lost. It is fence.LiveCopy.Command.
 	command string
+	// isMove means that this machine still has the live copy, which a move has paused.
+	isMove bool
 }
 
 // A holder stops and resumes the managed services of a Set.
@@ -93,7 +95,7 @@ func (h *holder) hasStopped() bool {
 
 // hasStoppedManaged is like holder.hasStopped, but also counts the processes that have outlived an earlier Onelease.
 func (set *Set) hasStoppedManaged() bool {
-	hasOrphans := func(u *unit) bool { return set.dirOf(u.Name).HasOrphans() }
+	hasOrphans := func(u *unit) bool { return u.store().HasOrphans() }
 	return set.holder.hasStopped() && !slices.ContainsFunc(set.managed(), hasOrphans)
 }
 
@@ -142,7 +144,7 @@ func (u *unit) awaitRelease(ctx context.Context, stop context.CancelFunc) bool {
 		if released == nil {
 			return true
 		}
-		_ = os.MkdirAll(u.set.dirOf(u.Name).Data(), 0o700) // for the operator's copy; a start reports the error
+		_ = os.MkdirAll(u.store().Data(), 0o700) // for the operator's copy; a start reports the error
 		select {
 		case <-released:
 		case <-ctx.Done():
@@ -210,26 +212,31 @@ func (u *unit) isHeld() bool { return u.holding() != holding{} }
 
 // wouldHold reports whether a Change would only install s.
 func (set *Set) wouldHold(s Service) bool {
-	return s.Builtin == "" && !s.UnmanagedData && set.holder.current() != holding{}
+	return s.isManaged() && set.holder.current() != holding{}
 }
 
 // awaitedData returns what the operator must do for a service whose live copy is lost, or nil.
 func (u *unit) awaitedData() error {
 	command := u.holding().command
-	data := u.set.dirOf(u.Name).Data()
+	data := u.store().Data()
 	switch {
 	case command == "":
 		return nil
 	case u.set.linked:
 		return fmt.Errorf("%w: stop the program, put the data in %s, start it, and run %q", fence.ErrDataAwaited, data, command)
 	}
-	paths := slices.Insert(u.configuredDataPaths(), 0, data)
+	paths := u.inventory().Places()
 	return fmt.Errorf("%w: run onelease plugin restore; or put it in %s, and run %q", fence.ErrDataAwaited, strings.Join(paths, " and "), command)
 }
 
-// checkHeld refuses to change a plugin while its data is lost: no machine could try it, and the site would stay down.
+var errMoveUndecided = errors.New("a move has paused the site, and no leader has said where it continues: see onelease status, and try again")
+
+// checkHeld refuses to change a plugin that no machine could try, as while its data is lost.
 func (c *Change) checkHeld() error {
 	for _, u := range append(c.outgoing(), c.added...) {
+		if u.holding().isMove && !c.terms.Force {
+			return fmt.Errorf("service %s: %w", u.Name, errMoveUndecided)
+		}
 		if err := u.awaitedData(); err != nil && !c.terms.Force {
 			return fmt.Errorf("service %s: %w", u.Name, err)
 		}

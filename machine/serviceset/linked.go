@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -28,7 +27,7 @@ func NewLinked(service backend.Service, unmanagedData bool, siteDir string, pati
 
 // withLinkedDir is like plugindata.WithLinked, but does not watch unmanaged data, which may vanish.
 func (u *unit) withLinkedDir(ctx context.Context) (_ context.Context, returned func()) {
-	dir := u.set.dirOf(u.Name)
+	dir := u.store()
 	if u.isManaged() {
 		return plugindata.WithLinked(ctx, dir)
 	}
@@ -45,7 +44,7 @@ func LinkedDataLosses(siteDir string, next []Service) (losses []string) {
 		case s.Builtin != "":
 		case dir.HasRun(): // the operator has been asked
 			return nil
-		case !s.UnmanagedData && !dir.HasData():
+		case !s.UnmanagedData && !hasState(dir):
 			startsEmpty = true
 		}
 	}
@@ -54,8 +53,8 @@ func LinkedDataLosses(siteDir string, next []Service) (losses []string) {
 	}
 
 	for _, dir := range plugindata.AllIn(siteDir) {
-		name := filepath.Base(string(dir))
-		if !dir.HasRun() && !hasPlugin(next, name) && plugindata.ContainsFile(dir.Data()) {
+		name := dir.Name()
+		if !dir.HasRun() && !hasPlugin(next, name) && dir.Inventory(plugindata.Scope{}).FirstFile() != "" {
 			losses = append(losses, fmt.Sprintf("the data of the linked program would stay unused in %s; a plugin with name = %q keeps it", dir.Data(), name))
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/fence"
+	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/syncs"
 )
 
@@ -99,6 +100,13 @@ func (set *Set) resumeAfterMove() {
 	m.resumingAt = time.Time{}
 	m.isRestarting.Store(false)
 	m.setPaused(false)
+}
+
+// awaitEndOfMove waits until the guard has acted on the result of a move. Until then the plugins are stopped on the
+// machine that keeps the data, where a Change would skip their trial, and run on the one that does not.
+func (set *Set) awaitEndOfMove() {
+	for set.mover.isRestarting.Load() && retry.Sleep(set.group.ctx, startPollInterval) {
+	}
 }
 
 func (m *mover) lastReport() fence.MoveReport {

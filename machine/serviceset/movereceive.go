@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/fence"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/backend/trial"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/machine/datamove"
@@ -44,9 +45,6 @@ func (set *Set) ReceiveMove(ctx context.Context, conn net.Conn) {
 		return
 	}
 	<-ctx.Done() // the plugins keep running until the leader has decided
-	for _, u := range r.units {
-		set.dirOf(u.Name).RemoveEmptyCopy()
-	}
 }
 
 func (r *reception) end() {
@@ -84,13 +82,25 @@ func (r *reception) begin(ctx context.Context, offer *datamove.Offer) (dirs []st
 	}
 	for i, u := range units {
 		r.units = append(r.units, u)
-		dir := r.set.dirOf(u.Name)
-		if err := dir.BeginReceiving(ctx, offer.Services[i].Bytes); err != nil {
+		dir := u.store()
+		if err := u.beginReceiving(ctx, offer.Services[i]); err != nil {
 			return nil, fmt.Errorf("service %s on the receiving machine: %w", u.Name, err)
 		}
 		dirs = append(dirs, dir.Data())
 	}
 	return dirs, nil
+}
+
+// beginReceiving makes room for a service's data, and saves the older copy.
+func (u *unit) beginReceiving(ctx context.Context, offered datamove.Service) error {
+	data := u.store().Data()
+	if offered.RequiredDir != "" && offered.RequiredDir != data {
+		return fmt.Errorf("its data links to %s by that path, which is %s here: make those links relative", offered.RequiredDir, data)
+	}
+	if err := u.presumeUnmerged(); err != nil {
+		return err
+	}
+	return u.store().BeginReceiving(ctx, offered.Bytes)
 }
 
 // awaitOrder starts the session, once the leader has ordered the offer's move and the plugins have stopped.
@@ -141,8 +151,9 @@ func (set *Set) unitsFor(offer *datamove.Offer) (units []*unit, err error) {
 // try implements datamove.Target. It starts the plugins, which get no visitors until this machine is chosen.
 func (r *reception) try(ctx context.Context) error {
 	set := r.set
-	for _, u := range r.units {
-		if err := set.dirOf(u.Name).EndReceiving(set.ConfiguredProgram(u.snapshot())); err != nil {
+	for i, u := range r.units {
+		received := plugindata.Record{Copy: r.offer.ID, FirstFile: r.offer.Services[i].FirstFile}
+		if err := u.store().EndReceiving(set.ConfiguredProgram(u.snapshot()), received); err != nil {
 			return fmt.Errorf("service %s on the receiving machine: %w", u.Name, err)
 		}
 	}
@@ -177,7 +188,7 @@ func (u *unit) awaitResumption(ctx context.Context, awaitsPort bool) error {
 // undo returns to the older copies, unless the new ones are complete.
 func (r *reception) undo() {
 	for _, u := range r.units {
-		if err := r.set.dirOf(u.Name).AbortReceiving(); err != nil {
+		if err := u.store().AbortReceiving(); err != nil {
 			r.set.log.Error("cannot restore the data", "service", u.Name, "err", err)
 		}
 	}

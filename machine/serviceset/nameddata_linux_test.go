@@ -38,7 +38,7 @@ func namingSet(t *testing.T, files string, unmanaged bool) *Set {
 	}
 	set := &Set{config: Config{Dir: filepath.Join(host, "site")}, log: slog.New(slog.DiscardHandler)}
 	set.units = []*unit{{set: set, Service: service}}
-	testkit.Check(t, os.MkdirAll(set.dirOf("a").Versions(), 0o700))
+	testkit.Check(t, os.MkdirAll(set.storeOf("a").Versions(), 0o700))
 	return set
 }
 
@@ -66,7 +66,7 @@ func TestLossNamesAllPaths(t *testing.T) {
 	set := namingSet(t, "", false)
 	set.GuardData(nil).Follow(fence.LiveCopy{Place: fence.Lost, HasData: true, Command: "choose"})
 	advice := fmt.Sprint(set.units[0].awaitedData())
-	if !strings.Contains(advice, "blog-db/posts.db") || !strings.Contains(advice, set.dirOf("a").Data()) {
+	if !strings.Contains(advice, "blog-db/posts.db") || !strings.Contains(advice, set.storeOf("a").Data()) {
 		t.Errorf("advice = %q, want the database and the state directory", advice)
 	}
 }
@@ -75,8 +75,8 @@ func TestOnlyAMissingNamedFileKeepsTheChoice(t *testing.T) {
 	for _, isMissing := range []bool{true, false} {
 		set := namingSet(t, "db", false)
 		u, chosen := set.units[0], fence.LiveCopy{Place: fence.Here, HasData: true}
-		db := u.namedData()[0]
-		testkit.Check(t, errors.Join(set.dirOf("a").SetNamedPaths(u.NamedPaths()), set.dirOf("a").ExpectNamedData([]string{db})))
+		db := u.inventory().Named()[0]
+		testkit.Check(t, errors.Join(set.storeOf("a").SetNamedPaths(u.NamedPaths()), set.storeOf("a").ExpectNamedData([]string{db})))
 		guard := set.GuardData(nil)
 		guard.Follow(chosen)
 

@@ -7,7 +7,7 @@ import "slices"
 // ChangesManaged reports whether the next services add, replace or remove one that can have data.
 func (set *Set) ChangesManaged(next []Service) bool {
 	running := set.managed()
-	next = slices.DeleteFunc(slices.Clone(next), func(s Service) bool { return s.Builtin != "" || s.UnmanagedData })
+	next = slices.DeleteFunc(slices.Clone(next), func(s Service) bool { return !s.isManaged() })
 	isNew := func(s Service) bool {
 		at := slices.IndexFunc(running, func(u *unit) bool { return u.Name == s.Name })
 		return at < 0 || running[at].plugin == nil || running[at].needsNewProcess(s)
@@ -19,7 +19,7 @@ func (set *Set) ChangesManaged(next []Service) bool {
 // than an older copy.
 func (set *Set) BringsData(next []Service) bool {
 	findsData := func(s Service) bool {
-		return s.Builtin == "" && !s.UnmanagedData && !set.usesDir(s.Name) && set.dirOf(s.Name).HasFiles()
+		return s.isManaged() && !set.usesDir(s.Name) && set.inventoryOf(s).HasData()
 	}
 	return !set.isNotLive() && slices.ContainsFunc(next, findsData)
 }
@@ -28,7 +28,7 @@ func (set *Set) BringsData(next []Service) bool {
 func (set *Set) Unmanaged(next []Service) (names []string) {
 	for _, u := range set.managed() {
 		becomesUnmanaged := func(s Service) bool { return s.Name == u.Name && s.UnmanagedData }
-		if slices.ContainsFunc(next, becomesUnmanaged) && u.holdsData() {
+		if slices.ContainsFunc(next, becomesUnmanaged) && u.hasData() {
 			names = append(names, u.Name)
 		}
 	}
@@ -38,6 +38,6 @@ func (set *Set) Unmanaged(next []Service) (names []string) {
 // HasLiveData reports whether the running services have data that ties their site to this machine.
 func (set *Set) HasLiveData() bool {
 	recorded := set.recordedLive()
-	hasData := func(u *unit) bool { return u.holdsData() || slices.Contains(recorded, u.Name) }
+	hasData := func(u *unit) bool { return u.hasData() || slices.Contains(recorded, u.Name) }
 	return !set.isNotLive() && slices.ContainsFunc(set.managed(), hasData)
 }

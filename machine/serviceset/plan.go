@@ -29,6 +29,7 @@ func (set *Set) Plan(next []Service, terms Terms) (*Change, error) {
 
 // newChange returns a Change that changes nothing. The caller must hold set.changeMu, which the Change releases.
 func (set *Set) newChange(terms Terms) *Change {
+	set.awaitEndOfMove()
 	set.holder.setFrozen(true)
 	return &Change{set: set, terms: terms, prev: set.current(), next: slices.Clone(set.current())}
 }

@@ -39,7 +39,7 @@ func (set *Set) RestoreTarget(order BackupOrder) (RestoreTarget, error) {
 		if other.checkManaged() != nil {
 			continue
 		}
-		target.Named = append(target.Named, other.configuredDataPaths()...)
+		target.Named = append(target.Named, other.inventory().Places()[1:]...)
 		if other != u {
 			target.Others = append(target.Others, other.Name)
 		}
@@ -82,9 +82,9 @@ func (set *Set) BeginRestore(ctx context.Context, order BackupOrder, from Restor
 		return nil, err
 	}
 	if from.Archive == nil {
-		return set.dirOf(u.Name).ReturnToCopy(from.Copy)
+		return u.store().ReturnToCopy(from.Copy)
 	}
-	return set.dirOf(u.Name).ReturnToArchive(ctx, from.Archive)
+	return u.store().ReturnToArchive(ctx, from.Archive)
 }
 
 // FinishRestore runs that release: of the running version, or with rollback of the one before. While the site waits for
@@ -120,5 +120,5 @@ func (u *unit) restoreHeld(ctx context.Context, r *plugindata.Return) error {
 	if len(u.plugin.Stats().Instances) > 0 { // it may still save
 		return errors.New("the plugin is still stopping: try again")
 	}
-	return r.Apply(ctx, u.set.secretPaths())
+	return r.Apply(ctx, u.scope())
 }

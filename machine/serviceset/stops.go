@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/backend/servicedir"
 	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/internal/syncs"
 	"github.com/onelease/onelease/monitor/admin"
@@ -30,7 +31,7 @@ func (u *unit) serveBuiltin(ctx context.Context, node backend.Node) error {
 
 // serveLinked runs the service of a linked program.
 func (u *unit) serveLinked(ctx context.Context, node backend.Node) error {
-	dir := u.set.dirOf(u.Name)
+	dir := u.store()
 	dir.ReserveStopRecord()
 	beginStop := sync.OnceValue(func() *plugindata.Stop {
 		notice := fmt.Sprintf("waiting for the service to finish and to save, for at most %v (Config.Patience)", backend.Duration(u.set.patience))
@@ -40,8 +41,15 @@ func (u *unit) serveLinked(ctx context.Context, node backend.Node) error {
 	ctx, outcome := graceful.Watch(ctx)
 	ctx, returned := u.withLinkedDir(ctx)
 	defer returned()
+	awaitDirectory := func() (string, error) {
+		path, err := servicedir.From(ctx)
+		if err == nil {
+			u.awaitChoice(ctx)
+		}
+		return path, err
+	}
 
-	err := u.impl.Serve(graceful.Observe(ctx), node)
+	err := u.impl.Serve(graceful.Observe(servicedir.WithFunc(ctx, awaitDirectory)), node)
 	outcome.AwaitSave()
 	if unwatch() && ctx.Err() == nil { // it has returned by itself
 		return err
@@ -62,12 +70,12 @@ func (u *unit) serveLinked(ctx context.Context, node backend.Node) error {
 // awaitOrphans waits for a plugin's processes that have outlived an earlier Onelease, or until ctx is canceled.
 func (set *Set) awaitOrphans(ctx context.Context, name string) {
 	timeout := time.Duration(set.config.DrainLimit) + graceful.SaveTimeout
-	_ = set.dirOf(name).AwaitOrphans(ctx, timeout, set.log.With("service", name)) // a restore and a move check for orphans again
+	_ = set.storeOf(name).AwaitOrphans(ctx, timeout, set.log.With("service", name)) // a restore and a move check for orphans again
 }
 
 // isStopping reports whether a process that was replaced or removed is still running.
 func (set *Set) isStopping() bool {
-	return set.retiring.Load() > 0 || slices.ContainsFunc(set.current(), func(u *unit) bool { return set.dirOf(u.Name).IsStopping() })
+	return set.retiring.Load() > 0 || slices.ContainsFunc(set.current(), func(u *unit) bool { return u.store().IsStopping() })
 }
 
 // runsPlugin reports whether any plugin has yet to exit.
@@ -81,9 +89,9 @@ func (set *Set) ReportInterruptedStops() { set.interruption.Do(set.reportInterru
 
 func (set *Set) reportInterruptedStops() {
 	recorded := make(chan struct{})
-	var stopping []plugindata.Dir
+	var stopping []*plugindata.Store
 	for _, u := range set.current() {
-		if dir := set.dirOf(u.Name); dir.IsStopping() {
+		if dir := u.store(); dir.IsStopping() {
 			set.log.Error(graceful.UncleanMessage, "service", u.Name, "err", "Onelease exits before the service has stopped")
 			stopping = append(stopping, dir)
 		}
@@ -103,16 +111,16 @@ func (set *Set) reportInterruptedStops() {
 
 // checkStops names the services that take long to stop.
 func (set *Set) checkStops(s *admin.Snapshot) {
-	for _, name := range set.storedNames() {
-		if notice := set.dirOf(name).SlowStop(); notice != "" {
-			s.Advise("stop "+name, true, notice, "")
+	for _, store := range plugindata.AllIn(set.config.Dir) {
+		if notice := store.SlowStop(); notice != "" {
+			s.Advise("stop "+store.Name(), true, notice, "")
 		}
 	}
 }
 
 // describeUncleanStop returns the warning of the check of a service's data, or "". A removed plugin has none.
 func (set *Set) describeUncleanStop(name string) string {
-	dir := set.dirOf(name)
+	dir := set.storeOf(name)
 	record := dir.UncleanStop()
 	if record == "" || !set.usesDir(name) {
 		return ""

@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/backend/trial"
 	"github.com/onelease/onelease/internal/userfile"
 )
@@ -48,7 +49,9 @@ type unit struct {
 	process atomic.Pointer[trial.Service] // see unitNode.Enter
 	waiting atomic.Pointer[func() int]    // see unitNode.WatchQueue
 
-	isFresh   atomic.Bool               // a Change has added it, and it had no data before
+	isFresh   atomic.Bool // it has been seen without data, and has not been placed since: see replies.go
+	lookout   plugindata.Lookout
+	roomErr   atomic.Pointer[error]     // see watchRoom
 	startedAt atomic.Pointer[time.Time] // nil while a managed service is held, or has yet to start
 
 	isInBackup atomic.Bool // a backup is copying its data, or waiting to
@@ -84,7 +87,7 @@ func (set *Set) prepareUnit(s Service, temp string, mustStart bool) (*unit, erro
 	cfg.TempDir = temp
 	cfg.Probation = set.probation
 	if c.Dir != "" {
-		cfg.Dir = string(set.dirOf(s.Name))
+		cfg.Dir = set.storeOf(s.Name).Dir()
 	}
 
 	u.plugin, err = plugin.New(cfg)
@@ -212,6 +215,7 @@ func (u *unit) changed(s *Service) (bool, error) {
 
 // setSettings replaces the program and settings with those of s. The next reload uses them.
 func (u *unit) setSettings(s *Service) {
+	defer u.lookout.Reset()
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.Plugin = s.Plugin

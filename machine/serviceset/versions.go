@@ -87,8 +87,11 @@ func (u *unit) checkRollback() error {
 // ReloadPlugin carries out an order of a cluster's leader. It is a reload.Func.
 func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result {
 	verb, name := reload.ParseOrder(order)
-	if verb == reload.CheckMove {
-		return set.checkMove()
+	switch verb {
+	case reload.CheckMove:
+		return resultOf(set.checkSendable())
+	case reload.Flush:
+		return resultOf(set.Flush(ctx))
 	}
 
 	var status ServiceStatus
@@ -130,9 +133,8 @@ func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result
 	return result
 }
 
-// checkMove carries out reload.CheckMove.
-func (set *Set) checkMove() *reloadpb.Result {
-	if err := set.checkSendable(); err != nil {
+func resultOf(err error) *reloadpb.Result {
+	if err != nil {
 		return &reloadpb.Result{Error: err.Error()}
 	}
 	return &reloadpb.Result{}

@@ -33,6 +33,9 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	mux.HandleFunc("GET /backup", p.serveBackup)
 	mux.HandleFunc("POST /backup/{name}", backendprocess.BackupHandler(p.log, p.revisions.backUpWholeData))
 	mux.HandleFunc("POST /machines/{machine}/backup/{name}", p.revisions.relayBackup)
+	mux.HandleFunc("POST /flush", func(w http.ResponseWriter, r *http.Request) {
+		backendprocess.Answer(w, p.flushAll(r.Context()), nil)
+	})
 	mux.HandleFunc("GET /survey", func(w http.ResponseWriter, r *http.Request) { backendprocess.Answer(w, p.survey(r.Context()), nil) })
 	backendprocess.HandleRestores(mux, p.log, p.revisions.locate)
 	mux.HandleFunc("GET /paths", p.revisions.servePaths)

@@ -21,7 +21,7 @@ func checkChoice(snap *admin.Snapshot, s *controlpb.Status) {
 		return
 	}
 	text := describeChoice(s)
-	problems := listProblems(s)
+	problems := slices.Concat(listProblems(s), dataProblems(s))
 	serves := s.GetOwner() != "" && !s.GetChoice().GetAwaited() && !s.GetChoice().GetLost()
 	snap.Advise("chosen", serves && len(problems) == 0, text, strings.Join(append([]string{text}, problems...), "; "))
 }
@@ -52,6 +52,8 @@ func describeChoice(s *controlpb.Status) (text string) {
 	chosen := cmp.Or(c.GetChosen(), s.GetOwner())
 	hasData := c.GetDataDirectories() > 0
 	switch {
+	case c.GetMissing():
+		return "no machine serves: " + chosen + " had the site's data, and cannot show it, as after a lost volume or a return to a snapshot"
 	case c.GetLost():
 		return "no machine serves: the live copy was in a directory of " + chosen + " that the cluster no longer has"
 	case c.GetAwaited() && hasData:
@@ -77,6 +79,22 @@ func describeChoice(s *controlpb.Status) (text string) {
 		text += fmt.Sprintf("; last moved from %s to %s at %s UTC, because %s", c.GetMovedFrom(), chosen, at, c.GetMoveReason())
 	}
 	return text
+}
+
+// dataProblems names the files on any machine that need the operator.
+func dataProblems(s *controlpb.Status) (problems []string) {
+	for _, b := range s.GetBackends() {
+		placement := b.GetHealth().GetPlacement()
+		if placement.GetUnmerged() {
+			problems = append(problems, b.GetName()+" has files that may hold the only copy of a write: see onelease status there")
+		}
+		if file := placement.GetFirstFile(); file != "" {
+			const format = "the site has no failover since a plugin on %s wrote %q, which is in no backup: run onelease backup; " +
+				"if that file is no data, set unmanaged-data"
+			problems = append(problems, fmt.Sprintf(format, b.GetName(), file))
+		}
+	}
+	return problems
 }
 
 // listProblems compares the list in force with the machines and their own lists.

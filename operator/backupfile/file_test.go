@@ -18,12 +18,14 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/clustermember"
 	"github.com/onelease/onelease/machine/revision"
 	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -332,7 +334,7 @@ func FuzzArchive(f *testing.F) {
 		}
 		for _, site := range file.Data {
 			for _, service := range append(site.Saved, site.Lacking...) {
-				if dir := string(site.dirOf("site", service)); !strings.HasPrefix(dir, "site/") || !strings.HasSuffix(dir, "/services/"+service) {
+				if dir := filepath.Dir(plugindata.DataPath(upprocess.SiteDir("site", site.Name), service)); !strings.HasPrefix(dir, "site/") || !strings.HasSuffix(dir, "/services/"+service) {
 					t.Errorf("service %q of site %q is restored to %s", service, site.Name, dir)
 				}
 			}

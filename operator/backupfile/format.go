@@ -52,7 +52,7 @@ var errForeign = fmt.Errorf("%w: the file is encrypted, but is not an Onelease b
 
 // dataEntry returns the name of a service's archive.
 func dataEntry(site, service string) string {
-	return plugindata.Of(upprocess.SiteDir(".", site), service).Data() + ".tar"
+	return plugindata.DataPath(upprocess.SiteDir(".", site), service) + ".tar"
 }
 
 // readArchive fills f from the decrypted file, and reads all of that once.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -125,9 +124,10 @@ func (f *File) restoreRevision(dir string) error {
 }
 
 func (f *File) restoreData(ctx context.Context, dir string) error {
+	restored := plugindata.Record{Copy: plugindata.NewCopyID()} // it tells empty data from a lost folder
 	for _, site := range f.Data {
 		for _, service := range site.Saved {
-			if err := os.MkdirAll(string(site.dirOf(dir, service)), 0o700); err != nil {
+			if err := site.dirOf(dir, service).SetRecord(restored); err != nil {
 				return err
 			}
 			archive := fromStart(f.entries[dataEntry(site.Name, service)])
@@ -159,14 +159,14 @@ func (s SiteData) holdServices(dir string) (err error) {
 	return err
 }
 
-func (s SiteData) dirOf(dir, service string) plugindata.Dir {
+func (s SiteData) dirOf(dir, service string) *plugindata.Store {
 	return plugindata.Of(upprocess.SiteDir(dir, s.Name), service)
 }
 
 // placeOf returns where a service's archive is unpacked.
 func (f *File) placeOf(site SiteData, dir, service string) string {
 	if clustermember.IsSingle(f.Backup) && slices.Contains(site.Lacking, service) {
-		return filepath.Join(string(site.dirOf(dir, service)), partialName)
+		return filepath.Join(site.dirOf(dir, service).Dir(), partialName)
 	}
 	return site.dirOf(dir, service).Data()
 }

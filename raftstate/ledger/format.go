@@ -5,7 +5,7 @@ package ledger
 //
 // A command is created with the lowest version that supports its operation. raftstate.Store.Apply
 // writes it with the version of WriteVersion.
-const Version = 8
+const Version = 9
 
 // BaseVersion is the version that a cluster switches to as soon as all members can read it. The
 // cluster switches to a later version only when a command requires it.

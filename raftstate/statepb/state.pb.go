@@ -1084,9 +1084,13 @@ type Choice struct {
 	// 0 is the default.
 	FailoverDelayMs uint64 `protobuf:"varint,5,opt,name=failover_delay_ms,json=failoverDelayMs,proto3" json:"failover_delay_ms,omitempty"`
 	// The last move: the backend that was chosen before, a text as in SetEpoch, and seconds since 1970.
-	MovedFrom     string `protobuf:"bytes,6,opt,name=moved_from,json=movedFrom,proto3" json:"moved_from,omitempty"`
-	MoveReason    string `protobuf:"bytes,7,opt,name=move_reason,json=moveReason,proto3" json:"move_reason,omitempty"`
-	MovedUnix     uint32 `protobuf:"varint,8,opt,name=moved_unix,json=movedUnix,proto3" json:"moved_unix,omitempty"`
+	MovedFrom  string `protobuf:"bytes,6,opt,name=moved_from,json=movedFrom,proto3" json:"moved_from,omitempty"`
+	MoveReason string `protobuf:"bytes,7,opt,name=move_reason,json=moveReason,proto3" json:"move_reason,omitempty"`
+	MovedUnix  uint32 `protobuf:"varint,8,opt,name=moved_unix,json=movedUnix,proto3" json:"moved_unix,omitempty"`
+	// From version 9 on: the number that the live copy's directory has recorded too, or 0.
+	Copy uint64 `protobuf:"fixed64,9,opt,name=copy,proto3" json:"copy,omitempty"`
+	// From version 9 on: the chosen backend is still a member, but cannot show that copy.
+	Missing       bool `protobuf:"varint,10,opt,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1175,6 +1179,20 @@ func (x *Choice) GetMovedUnix() uint32 {
 		return x.MovedUnix
 	}
 	return 0
+}
+
+func (x *Choice) GetCopy() uint64 {
+	if x != nil {
+		return x.Copy
+	}
+	return 0
+}
+
+func (x *Choice) GetMissing() bool {
+	if x != nil {
+		return x.Missing
+	}
+	return false
 }
 
 // Block is a blocked visitor.
@@ -3208,7 +3226,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\aclients\x18\x03 \x01(\fR\aclients\"i\n" +
 	"\tPutChoice\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x121\n" +
-	"\x06choice\x18\x02 \x01(\v2\x19.onelease.state.v1.ChoiceR\x06choice\"\xfd\x01\n" +
+	"\x06choice\x18\x02 \x01(\v2\x19.onelease.state.v1.ChoiceR\x06choice\"\xab\x02\n" +
 	"\x06Choice\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1a\n" +
 	"\bmachines\x18\x02 \x03(\tR\bmachines\x12\x16\n" +
@@ -3220,7 +3238,10 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\vmove_reason\x18\a \x01(\tR\n" +
 	"moveReason\x12\x1d\n" +
 	"\n" +
-	"moved_unix\x18\b \x01(\rR\tmovedUnix\"@\n" +
+	"moved_unix\x18\b \x01(\rR\tmovedUnix\x12\x12\n" +
+	"\x04copy\x18\t \x01(\x06R\x04copy\x12\x18\n" +
+	"\amissing\x18\n" +
+	" \x01(\bR\amissing\"@\n" +
 	"\x05Block\x12\x18\n" +
 	"\avisitor\x18\x01 \x01(\fR\avisitor\x12\x1d\n" +
 	"\n" +

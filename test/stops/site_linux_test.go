@@ -147,7 +147,7 @@ func (s *site) keys() string { return filepath.Join(s.home, "site.dat") }
 
 func (s *site) log() string { return string(testkit.Must(os.ReadFile(filepath.Join(s.home, "log")))) }
 
-func (s *site) data() plugindata.Dir {
+func (s *site) data() *plugindata.Store {
 	if s.kind.isLinked {
 		return plugindata.Of(s.dir(), plugindata.LinkedName)
 	}

@@ -178,7 +178,7 @@ func withPluginHost(visitor *embedded.Remote, address string) func(context.Conte
 }
 
 func (f *Config) printUsage(out io.Writer, services, address string) {
-	data := plugindata.Dir(filepath.Join(services, f.Plugin.Service.Name)).Data()
+	data := plugindata.Open(filepath.Join(services, f.Plugin.Service.Name)).Data()
 	if f.Plugin.Dir == "" {
 		data += " (removed at exit; --dir keeps it)"
 	}
