@@ -44,7 +44,7 @@ func TestReleaseWithOwnPort(t *testing.T) {
 			r.node.await(t, webPort).Close()
 			expectPauses := func(when string) {
 				t.Helper()
-				if got := strings.Count(log.String(), "stopping the plugin before"); got != c.pauses {
+				if got := strings.Count(log.String(), "stopping it before"); got != c.pauses {
 					t.Errorf("pauses %s = %d, want %d", when, got, c.pauses)
 				}
 			}
