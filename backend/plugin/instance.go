@@ -59,7 +59,8 @@ type instance struct {
 	confinement atomic.Pointer[confinement] // never nil
 	lacksData   atomic.Bool                 // see watchFiles
 	outdated    chan struct{}               // see watchFiles
-	tempDir     *tempdir.Dir                // the process's $TMPDIR, if it needs one
+	tempDir     *tempdir.Dir                // the process's $TMPDIR
+	cacheDir    *tempdir.Dir                // its $XDG_CACHE_HOME
 
 	// ctx is canceled when the process is to be killed or has exited; its cause gives the reason.
 	ctx       context.Context
@@ -217,8 +218,7 @@ func (i *instance) cleanUp() {
 	if i.data != nil {
 		i.data.close(i.s.timing.linger)
 	}
-	i.dir.Remove()
-	i.tempDir.Remove()
+	i.removeTempDirs()
 	i.spec.release()
 	i.s.removeInstance(i)
 	close(i.cleanedUp)

@@ -5,9 +5,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/tempdir"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/cleanertest"
 )
@@ -76,7 +78,7 @@ func TestVanishedTMPDIRIsReplaced(t *testing.T) {
 	stream := r.node.await(t, webPort)
 	defer stream.Close()
 	pid := r.untilRunning()
-	dirs := func() []string { return testkit.Must(filepath.Glob(filepath.Join(c.Dir, "tmp-*"))) }
+	dirs := func() []string { return testkit.Must(filepath.Glob(filepath.Join(c.Dir, tempPrefix+"*"))) }
 
 	testkit.Until(t, "the stream is open", func() bool { return r.sup.Stats().StreamsOpen == 1 })
 	moveAway(t, dirs()[0])
@@ -97,6 +99,77 @@ func TestVanishedTMPDIRIsReplaced(t *testing.T) {
 	time.Sleep(20 * r.sup.timing.view)
 	if r.pid() != pid {
 		t.Error("the plugin was restarted twice within a minute")
+	}
+}
+
+// cachingProgram returns a plugin that saves a file in each of its temporary directories, and lists them in $HOME/dirs.
+func cachingProgram(t *testing.T) string {
+	const script = `#!/bin/sh -e
+for dir in "$TMPDIR" "${XDG_CACHE_HOME:-$HOME/.cache}" "$XDG_RUNTIME_DIR"; do
+	mkdir -p "$dir/$$" && echo pixels >"$dir/$$/thumbnail"
+	echo "$dir"
+done >"$HOME/dirs"
+chmod 500 "$TMPDIR/$$"
+exec `
+	syscall.ForkLock.RLock() // as in smallProgram
+	defer syscall.ForkLock.RUnlock()
+	return testkit.TempFile(t, "caching", script+program(t, "serial"), 0o700)
+}
+
+func (r *rig) tempDirs() []string {
+	r.untilRunning()
+	list := testkit.Must(os.ReadFile(filepath.Join(r.sup.cfg.Dir, "data", "dirs")))
+	return strings.Split(strings.TrimSpace(string(list)), "\n")
+}
+
+func TestTemporaryDirectoriesAreNoData(t *testing.T) {
+	t.Parallel()
+	for name, dir := range map[string]string{"short": testkit.SocketDir(t), "long": filepath.Join(t.TempDir(), strings.Repeat("x", 80))} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := start(t, Config{Path: cachingProgram(t), Dir: dir}, fast)
+			dirs := r.tempDirs()
+			for _, path := range dirs {
+				if mode := testkit.Must(os.Stat(path)).Mode(); mode.Perm() != 0o700 {
+					t.Errorf("mode of %s = %v, want 0700", path, mode)
+				}
+			}
+			if files := testkit.Files(filepath.Join(dir, "data")); len(files) != 1 || !hasRoomForSockets(dirs[0]) {
+				t.Errorf("data = %q and TMPDIR = %s, want only the list, and room for sockets", files, dirs[0])
+			}
+
+			r.restart()
+			for _, path := range dirs {
+				testkit.Until(t, path+" is removed", func() bool { return tempdir.IsGone(path) })
+			}
+		})
+	}
+}
+
+// TestEnvReplacesTemporaryDirectories follows the manual's advice for a plugin that keeps data in ~/.cache.
+func TestEnvReplacesTemporaryDirectories(t *testing.T) {
+	t.Parallel()
+	c := Config{Path: cachingProgram(t), Dir: t.TempDir(), Env: []string{"XDG_CACHE_HOME="}}
+	if got, want := start(t, c).tempDirs()[1], filepath.Join(c.Dir, "data", ".cache"); got != want {
+		t.Errorf("cache directory = %s, want %s", got, want)
+	}
+}
+
+func TestOnlyAbandonedDirectoriesAreRemoved(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	inUse := testkit.Must(tempdir.Make(dir, cachePrefix))
+	defer inUse.Remove()
+	isKept := map[string]bool{filepath.Base(inUse.Path()): true, cachePrefix + "mine": true, "tmp-1": true, cachePrefix + "1": false, tempPrefix + "2": false}
+	for name := range isKept {
+		testkit.WriteFile(t, filepath.Join(dir, name, "file"), "", 0o600)
+	}
+
+	start(t, Config{Path: smallProgram(t, "serial"), Dir: dir}).untilRunning()
+	for name, want := range isKept {
+		if got := !tempdir.IsGone(filepath.Join(dir, name, "file")); got != want {
+			t.Errorf("%s is kept = %v, want %v", name, got, want)
+		}
 	}
 }
 

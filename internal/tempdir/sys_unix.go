@@ -33,6 +33,16 @@ func lock(dir string) (unlock func()) {
 	return func() { f.Close() }
 }
 
+// isUnlocked reports whether it is certain that no process holds a lock on a directory.
+func isUnlocked(dir string) bool {
+	f, err := os.Open(dir)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil
+}
+
 // isForeign reports whether a file belongs to neither this process's user nor root.
 func isForeign(info fs.FileInfo) bool {
 	stat, ok := info.Sys().(*syscall.Stat_t)

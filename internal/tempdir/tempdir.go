@@ -17,6 +17,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 )
 
 // systemDirs are the directories that the system provides, and cleans.
@@ -61,6 +63,9 @@ func makeIn(parent, prefix string) (*Dir, error) {
 	if isTaken(parent) {
 		return nil, fmt.Errorf("%s belongs to another user: %w", parent, fs.ErrNotExist)
 	}
+
+	making.RLock()
+	defer making.RUnlock()
 	path, err := os.MkdirTemp(parent, prefix)
 	if err != nil {
 		return nil, err
@@ -102,12 +107,23 @@ func IsGone(path string) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
-// CanCreateIn reports whether dir still accepts files. A deleted directory that is mounted somewhere exists there,
-// but accepts none. Missing permissions do not count.
-func CanCreateIn(dir string) bool {
-	probe, err := os.MkdirTemp(dir, "onelease-")
-	if err == nil {
-		_ = os.Remove(probe) // it is empty
+// making keeps Abandoned from seeing a new directory before its lock.
+var making sync.RWMutex
+
+// Abandoned returns the directories that Make has created in parent with one of the prefixes, for a process that has
+// exited. No other process may be calling Make for that parent.
+func Abandoned(parent string, prefixes ...string) (paths []string) {
+	making.Lock()
+	defer making.Unlock()
+
+	entries, _ := os.ReadDir(parent) // a missing one has none
+	for _, entry := range entries {
+		path := filepath.Join(parent, entry.Name())
+		prefix := strings.TrimRight(entry.Name(), "0123456789")
+		isOurs := entry.IsDir() && prefix != entry.Name() && slices.Contains(prefixes, prefix)
+		if isOurs && isUnlocked(path) {
+			paths = append(paths, path)
+		}
 	}
-	return !errors.Is(err, fs.ErrNotExist)
+	return paths
 }
