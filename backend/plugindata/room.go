@@ -20,8 +20,8 @@ import (
 const (
 	// reserve is the space that copies must leave for live data, and for Onelease's own state. fileReserve is the same
 	// in inodes.
-	reserve     = 64 << 20
-	fileReserve = 256
+	reserve     = dircopy.ReserveBytes
+	fileReserve = dircopy.ReserveFiles
 	// A copy below these sizes stays, since its deletion would lose data and gain hardly any room.
 	minGain     = 1 << 20
 	minFileGain = 32
