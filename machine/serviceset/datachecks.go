@@ -92,7 +92,7 @@ func (u *unit) strandedFile() string {
 
 // hasUnmerged reports whether any files here may hold the only copy of a write.
 func (set *Set) hasUnmerged() bool {
-	return slices.ContainsFunc(set.managed(), func(u *unit) bool { return u.strandedFile() != "" })
+	return slices.ContainsFunc(set.managed(), func(u *unit) bool { return u.strandedFile() != "" || len(u.store().Unmerged()) > 0 })
 }
 
 const (
