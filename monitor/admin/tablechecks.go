@@ -22,7 +22,8 @@ var siteKinds = []checkKind{
 	kind("visitor-limit", "new visitors were refused at a limit", "Raise `max-handshakes` or `max-sessions`."),
 	kind("stream-limit", "streams were refused or displaced at a limit", "Raise `max-streams`."),
 	kind("chosen", "the choice of the serving machine needs attention",
-		"No machine serves, or the machines' lists of `one-at-a-time` differ.",
+		"No machine serves, the machines' lists of `one-at-a-time` differ, a plugin's [first file](plugin-data.md#the-first-file) has ended the failover, "+
+			"or a machine has [files that the site has given up](plugin-data.md#files-that-the-site-has-given-up).",
 		"The check also names the chosen machine, and the last move."),
 	kind("policy", "the cluster uses other tunnel settings than this machine"),
 	kind("drain", "it is drained", "It may also be stopping.").withSubject("router NAME is being drained"),
@@ -38,7 +39,7 @@ var serviceKinds = []checkKind{
 	kind("version", "a plugin does not run its intended version",
 		"Its last reload was rolled back.").withSubject("plugin NAME does not run its intended version"),
 	kind("data", "a plugin's data needs attention",
-		"For example, its service [did not stop cleanly](stops.md#unclean-stops), no service uses it, or the disk is filling up.",
+		"For example, its service [did not stop cleanly](stops.md#unclean-stops), it may hold the only copy of a write, or the disk has too little room for a backup.",
 		"The check also lists [its copies](plugin-data.md).").withSubject("the data of NAME needs attention"),
 	kind("stop", neverFails, "It appears while Onelease [waits for a service to stop](stops.md), and gives the limit."),
 	kind("replication", "the site's data is not on one machine", "It is [split](plugin-data.md#split-data), or a machine has yet to report its own."),
