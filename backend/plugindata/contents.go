@@ -76,6 +76,8 @@ func (inv Inventory) Contents() *Contents {
 			c.Links = append(c.Links, link)
 		}
 	}
+
+	inv.noteParts(c)
 	return c
 }
 

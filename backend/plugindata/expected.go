@@ -23,7 +23,7 @@ import (
 var ErrVanished = errors.New("the data has vanished")
 
 const (
-	// expectedName is the record. It lists dataName and absolute named paths, separated by NUL bytes.
+	// expectedName is the record. It lists dataName, the parts below that, and absolute named paths, separated by NUL bytes.
 	expectedName = "has-data"
 	// watchInterval is the interval at which the record follows a linked service's files.
 	watchInterval = 2 * time.Second
@@ -65,11 +65,45 @@ func (d *Store) setExpected(entries []string) error {
 
 // placeOf returns the path for an entry of the record.
 func (d *Store) placeOf(entry string) string {
-	if entry == dataName {
-		return d.Data()
+	if filepath.IsAbs(entry) {
+		return entry
 	}
-	return entry
+	return d.path(entry)
 }
+
+// noteParts remembers the links and mounts through which the state directory has files elsewhere. Those can vanish
+// while its other files stay. Finding them takes a walk, so a Watch uses the latest result.
+func (inv Inventory) noteParts(c *Contents) {
+	paths := slices.Clone(c.Tree.Mounts)
+	for _, folder := range c.Folders {
+		if confine.IsLasting(inv.hidden(), folder.Path) {
+			paths = append(paths, folder.Link)
+		}
+	}
+	for _, link := range c.Links {
+		if confine.IsLasting(inv.hidden(), link.Target) {
+			paths = append(paths, link.Path)
+		}
+	}
+
+	var parts []string
+	for _, path := range paths {
+		if name, isInside := strings.CutPrefix(path, c.data+"/"); isInside {
+			parts = append(parts, filepath.Join(dataName, name))
+		}
+	}
+	inv.store.parts.Store(&parts)
+}
+
+// knownParts returns the result of noteParts, or else the parts that the record has.
+func (d *Store) knownParts() []string {
+	if parts := d.parts.Load(); parts != nil {
+		return *parts
+	}
+	return slices.DeleteFunc(d.expected(), func(entry string) bool { return !isPart(entry) })
+}
+
+func isPart(entry string) bool { return strings.HasPrefix(entry, dataName+"/") }
 
 // ExpectData records that the service has had files in its state directory. It then does not start until files are
 // there, or the operator removes the record.
@@ -83,7 +117,7 @@ func (d *Store) ExpectNamedData(named []string) error {
 // ForgetData removes the record, so that the service starts with whatever files it has.
 func (d *Store) ForgetData() error { return d.setExpected(nil) }
 
-// CheckData returns an ErrVanished if the state directory has lost all of its files since the service last ran.
+// CheckData returns an ErrVanished if the state directory, or a link or a mount in it, has lost all of its files since the service last ran.
 func (d *Store) CheckData() error { return d.checkExpected(dataName) }
 
 func (d *Store) checkExpected(entries ...string) error {
@@ -92,7 +126,11 @@ func (d *Store) checkExpected(entries ...string) error {
 	}
 	for _, entry := range d.expected() {
 		place := d.placeOf(entry)
-		if !slices.Contains(entries, entry) || containsFile(place) {
+		isWanted := slices.Contains(entries, entry)
+		if isPart(entry) { // the operator may remove its link or its mount point
+			isWanted = slices.Contains(entries, dataName) && d.has(entry)
+		}
+		if !isWanted || containsFile(place) {
 			continue
 		}
 
@@ -119,7 +157,7 @@ func (d *Store) Watch() *Watch { return &Watch{dir: d, seen: map[string]fs.FileI
 // while the service runs, and at its exit: a deletion then counts as the service's own.
 func (w *Watch) Update(scope Scope) error {
 	inv := w.dir.Inventory(scope)
-	watched := []string{dataName}
+	watched := append([]string{dataName}, w.dir.knownParts()...)
 	for name, path := range inv.savableAmong(w.dir.NamedPaths()) {
 		if confine.IsLasting(inv.hidden(), path) {
 			watched = append(watched, name)

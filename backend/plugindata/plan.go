@@ -42,6 +42,22 @@ func (d *Store) Plan(scope Scope) (*Plan, error) {
 	if err := d.CheckNoLink(); err != nil {
 		return nil, err
 	}
+	p, err := d.measure(scope)
+	if err != nil {
+		return nil, err
+	}
+
+	needed := p.Bytes + reserve
+	p.back = d.pendingReturn()
+	if p.back != nil {
+		p.From = d.path(p.back.name)
+		needed += dircopy.Scan(p.From).Bytes
+	}
+	return p, p.findRoom(needed)
+}
+
+// measure returns a Plan that says what is copied.
+func (d *Store) measure(scope Scope) (*Plan, error) {
 	inv := d.Inventory(scope)
 	contents := inv.Contents() // if the directory is missing, Restore comes first
 	if err := contents.checkReadable(); err != nil {
@@ -64,14 +80,7 @@ func (d *Store) Plan(scope Scope) (*Plan, error) {
 	if err := p.addNamed(slices.DeleteFunc(outside, contents.contains)); err != nil {
 		return nil, err
 	}
-
-	needed := p.Bytes + reserve
-	p.back = d.pendingReturn()
-	if p.back != nil {
-		p.From = d.path(p.back.name)
-		needed += dircopy.Scan(p.From).Bytes
-	}
-	return p, p.findRoom(needed)
+	return p, nil
 }
 
 // addNamed sets p.Named and p.Shared.

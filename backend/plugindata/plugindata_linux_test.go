@@ -2,6 +2,7 @@ package plugindata
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -367,5 +368,58 @@ func TestLentDataIsACopy(t *testing.T) {
 	for _, name := range []string{"db", "current", "folder/file"} {
 		to.write(t, "data/"+name, "changed")
 		d.want(t, "data/"+name, "real")
+	}
+}
+
+func TestWarningComesBeforeTheDiskIsTooFull(t *testing.T) {
+	d := Open(t.TempDir())
+	mount(t, d.dir, backupReserve>>20+42)
+	for _, c := range []struct {
+		mib         int
+		warns, fits bool
+	}{{15, false, true}, {20, true, true}, {25, true, false}} {
+		d.write(t, "data/db", strings.Repeat("x", c.mib<<20))
+		warning := d.CheckHeadroom(Scope{})
+		b, err := d.PlanBackup(t.Context(), Scope{}, secretKind)
+		if err == nil {
+			b.Close()
+		}
+		if (warning != nil) != c.warns || (err == nil) != c.fits {
+			t.Errorf("with %d MiB: warning = %v, backup = %v; want a warning = %v, and a backup = %v", c.mib, warning, err, c.warns, c.fits)
+		}
+	}
+}
+
+func TestUnmountedPartIsMissed(t *testing.T) {
+	for _, kind := range []string{"mount", "linked folder", "linked file"} {
+		t.Run(kind, func(t *testing.T) {
+			root := testkit.Must(filepath.EvalSymlinks(t.TempDir()))
+			d, scope := Open(root+"/service"), scopeOf([]string{testkit.WriteFile(t, root+"/key", "", 0o600)})
+			d.write(t, "data/settings", "")
+			part, volume := d.path("data/part"), root+"/volume"
+			switch kind {
+			case "mount":
+				volume = part
+			case "linked folder":
+				testkit.Check(t, os.Symlink(volume, part))
+			default:
+				testkit.Check(t, os.Symlink(volume+"/db", part))
+			}
+
+			t.Run("mounted", func(t *testing.T) {
+				mount(t, volume, 1)
+				testkit.WriteFile(t, volume+"/db", "posts", 0o600)
+				d.Inventory(scope).Contents()
+				testkit.Check(t, errors.Join(d.Watch().Update(scope), d.CheckData()))
+			})
+			if len(d.expected()) == 0 {
+				t.Skip("needs root")
+			}
+
+			if err := d.CheckData(); !errors.Is(err, ErrVanished) || !strings.Contains(err.Error(), part) {
+				t.Errorf("CheckData without the volume = %v, want an ErrVanished that names %s", err, part)
+			}
+			testkit.Check(t, errors.Join(os.Remove(part), d.CheckData()))
+		})
 	}
 }

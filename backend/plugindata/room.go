@@ -50,22 +50,16 @@ func (d *Store) LacksRoom() bool {
 }
 
 // CheckHeadroom returns an error if the copy for a backup or a release would not fit once the data has grown by a
-// quarter. It reads the data's directories, unless the disk would even fit a copy of all that is on it.
+// quarter. It reads the data's directories.
 func (d *Store) CheckHeadroom(scope Scope) error {
-	needs := func(bytes int64) int64 { return bytes + bytes/4 + backupReserve }
-	free, total := dircopy.Space(d.dir)
-	inv := d.Inventory(scope)
-	isAllHere := !d.isOnVolume() && len(inv.Savable()) == 0
-	if total.Bytes == 0 || (isAllHere && free.Bytes >= needs(total.Bytes-free.Bytes)) {
+	p, _ := d.measure(scope) // the command that meets another obstacle names it
+	free, isKnown := dircopy.Free(d.dir)
+	if p == nil || !isKnown || free >= p.Bytes+p.Bytes/4+backupReserve {
 		return nil
 	}
 
-	plan, _ := d.Plan(scope) // the command that meets another obstacle names it
-	if plan == nil || free.Bytes >= needs(plan.Bytes) {
-		return nil
-	}
 	const format = "a backup or a release needs %d MiB for a copy of the data, and the disk of %s has only %d MiB free: make room"
-	return fmt.Errorf(format, (plan.Bytes+backupReserve)>>20, d.dir, free.Bytes>>20)
+	return fmt.Errorf(format, (p.Bytes+backupReserve)>>20, d.dir, free>>20)
 }
 
 // hasLessThan reports whether the disk's free bytes or inodes are below a limit.

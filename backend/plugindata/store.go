@@ -19,9 +19,10 @@ const versionsName = "versions"
 type Store struct {
 	dir string // absolute
 
-	servers   atomic.Int32           // see BeginServing
-	returning atomic.Pointer[Return] // nil unless a restore is in progress
-	backups   sync.Map               // has each *Backup that takes room as a key
+	servers   atomic.Int32             // see BeginServing
+	returning atomic.Pointer[Return]   // nil unless a restore is in progress
+	backups   sync.Map                 // has each *Backup that takes room as a key
+	parts     atomic.Pointer[[]string] // see Inventory.noteParts
 	stops     stopState
 	recordMu  sync.Mutex // held while the Record changes
 

@@ -21,6 +21,8 @@ type Tree struct {
 	Content int64
 	// Links are the sorted paths of the data's symbolic links.
 	Links []string
+	// Mounts are the mount points on or below the directory.
+	Mounts []string
 	// Unreadable are the sorted paths of at most 20 entries that may hold data, but that no copy can carry.
 	Unreadable []string
 	// Device identifies the file system of the directory itself.
@@ -35,7 +37,10 @@ const maxUnreadable = 20
 // Scan describes a directory or a file. A missing one is empty. A file with several names takes its room once.
 func Scan(path string) Tree {
 	s := scanner{seen: map[[2]uint64]bool{}}
-	s.IsPinned = hasMount(path)
+	mounts, err := mountsIn(path)
+	s.Mounts = mounts
+	s.IsPinned = err != nil || len(mounts) > 0
+
 	info, err := os.Lstat(path)
 	if err != nil {
 		s.noteFailure(path, err)

@@ -39,14 +39,23 @@ func inodeOf(info fs.FileInfo) inode {
 	}
 }
 
-// mountEscapes are those of proc_pid_mountinfo(5).
-var mountEscapes = strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`)
+// mountUnescapes reverses the escapes of proc_pid_mountinfo(5).
+var mountUnescapes = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)
 
-// hasMount reports whether anything is mounted on or below a path without links.
-func hasMount(dir string) bool {
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
-	field := " " + mountEscapes.Replace(dir)
-	return err != nil || strings.Contains(string(mounts), field+" ") || strings.Contains(string(mounts), field+"/")
+// mountsIn returns the mount points on or below a path without links.
+func mountsIn(dir string) (points []string, _ error) {
+	table, err := os.ReadFile("/proc/self/mountinfo")
+	for line := range strings.Lines(string(table)) {
+		const pointField = 4
+		fields := strings.Split(line, " ")
+		if len(fields) <= pointField {
+			continue
+		}
+		if point := mountUnescapes.Replace(fields[pointField]); IsWithin(point, dir) {
+			points = append(points, point)
+		}
+	}
+	return points, err
 }
 
 // access checks that this user has the permissions that a mode gives to the owner.

@@ -25,10 +25,10 @@ func PunchHole(_ *os.File, offset, length int64) (ok bool) { return false }
 
 func findData(_ *os.File, offset, size int64) (start, length int64) { return offset, size - offset }
 
-func hasMount(string) bool             { return true }
-func access(string, fs.FileMode) error { return nil }
-func beginWriteback(*os.File)          {}
-func syncFileSystem(string) error      { return errors.ErrUnsupported }
+func mountsIn(string) ([]string, error) { return nil, errors.ErrUnsupported }
+func access(string, fs.FileMode) error  { return nil }
+func beginWriteback(*os.File)           {}
+func syncFileSystem(string) error       { return errors.ErrUnsupported }
 
 // MakePipe fails on this system.
 func MakePipe(string) error { return errors.ErrUnsupported }

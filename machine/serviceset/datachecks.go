@@ -96,23 +96,26 @@ func (set *Set) hasUnmerged() bool {
 }
 
 const (
-	// minRoomInterval is the least interval between two comparisons of the data's size with the free space.
-	minRoomInterval = 10 * time.Second
-	// roomRestFactor makes those take at most a two-hundredth of the time.
-	roomRestFactor = 200
+	// minSurveyInterval is the least interval between two walks through the data.
+	minSurveyInterval = 2 * time.Second
+	// surveyRestFactor makes those take at most a two-hundredth of the time.
+	surveyRestFactor = 200
 )
 
-// watchRoom keeps each managed plugin's roomErr up to date, until ctx is canceled.
-func (set *Set) watchRoom(ctx context.Context) {
-	for interval := minRoomInterval; beat.Sleep(ctx, interval); {
+// surveyData walks through the data of the running services from time to time, until ctx is canceled. That shows whether a
+// copy would fit, and which volumes must be there at the next start.
+func (set *Set) surveyData(ctx context.Context) {
+	for interval := minSurveyInterval; beat.Sleep(ctx, interval); {
 		began := time.Now()
 		for _, u := range set.managed() {
 			var err error
-			if u.plugin != nil && !u.isHeld() && u.hasData() {
+			if !u.isHeld() && u.hasData() {
 				err = u.store().CheckHeadroom(u.scope())
 			}
-			u.roomErr.Store(&err)
+			if u.plugin != nil { // a linked program has neither releases nor backups
+				u.roomErr.Store(&err)
+			}
 		}
-		interval = max(minRoomInterval, roomRestFactor*time.Since(began))
+		interval = max(minSurveyInterval, surveyRestFactor*time.Since(began))
 	}
 }

@@ -51,7 +51,7 @@ type unit struct {
 
 	isFresh   atomic.Bool // it has been seen without data, and has not been placed since: see replies.go
 	lookout   plugindata.Lookout
-	roomErr   atomic.Pointer[error]     // see watchRoom
+	roomErr   atomic.Pointer[error]     // see surveyData
 	startedAt atomic.Pointer[time.Time] // nil while a managed service is held, or has yet to start
 
 	isInBackup atomic.Bool // a backup is copying its data, or waiting to
