@@ -229,7 +229,7 @@ func TestCommandsStopAPluginBeforeTheyLook(t *testing.T) {
 // TestBackupKeepsTheFailover has a plugin that saves nothing. Only the first backup restarts it.
 func TestBackupKeepsTheFailover(t *testing.T) {
 	c := newDataCluster(t, "east", "west", "north")
-	do(t, c.deploying("east", sitePlugin(t, "1.0"), fmt.Sprintf("settings = { root = %q }", page(t, "home")))...)
+	do(t, c.deploying("east", sitePlugin(t, "1.0"), fmt.Sprintf("settings = { root = %q }", readOnlyPage(t, "home")))...)
 	do(t, c.backingUp("east")...)
 	do(t, c.backingUp("west")...)
 	for name, m := range c.machines {

@@ -102,6 +102,14 @@ func (c *dataCluster) expectStandsBy(name, holder string) {
 	testkit.Until(c.T, name+" runs no plugin", func() bool { return len(m.report().Status.Backend.Services[0].Instances) == 0 })
 }
 
+// readOnlyPage is like page, but is no data of a plugin that names it.
+func readOnlyPage(t *testing.T, text string) string {
+	dir := page(t, text)
+	testkit.Check(t, os.Chmod(dir, 0o555))
+	t.Cleanup(func() { testkit.Check(t, os.Chmod(dir, 0o755)) })
+	return dir
+}
+
 // expectNoPlan checks that apply refuses a definition before it deploys anything.
 func expectNoPlan(t *testing.T, reason string, args []string) {
 	t.Helper()
@@ -146,7 +154,7 @@ func TestSiteWaitsForItsData(t *testing.T) {
 func TestOnlyDataCostsTheFailover(t *testing.T) {
 	c := newDataCluster(t, "east", "west", "north")
 	home := destinationIn(c.machines["east"].dir)
-	static := fmt.Sprintf("settings = { root = %q }", page(t, "home"))
+	static := fmt.Sprintf("settings = { root = %q }", readOnlyPage(t, "home"))
 	expectFailover := func(victim string) {
 		t.Helper()
 		c.machines[victim].process.kill()

@@ -158,7 +158,7 @@ func (g *dataGuard) recordGivenUp(chosen string, hasStopped bool) {
 		_ = u.store().AllowDeletion()
 		_ = u.store().UpdateRecord(func(r *plugindata.Record) {
 			wasInUse := !g.isMarked || r.Copy != 0
-			if wasInUse && r.GivenUp.IsZero() {
+			if r.GivenUp.IsZero() && (wasInUse || len(u.inventory().Named()) > 0) { // no move has carried a named file
 				r.GivenUp = time.Now()
 				r.IsUnmerged = r.CarriedTo == "" || r.CarriedTo != chosen
 				r.FirstFile = ""

@@ -49,7 +49,7 @@ func (set *Set) dataWarnings(store *plugindata.Store) (warnings []string) {
 		}
 		if file := u.strandedFile(); file != "" {
 			add("the site does not use this machine's data, such as %q, which may hold the only copy of a write: "+
-				"merge what the site lacks, and then remove it, or move it away", file)
+				"merge what the site lacks, and then remove it, or move it away; if the plugin only reads a file that its settings name, run chmod a-w on that everywhere", file)
 		}
 	}
 

@@ -90,3 +90,26 @@ func TestOnlyAMissingNamedFileKeepsTheChoice(t *testing.T) {
 		}
 	}
 }
+
+// A machine of 0.13 gives its site up without knowing that a named file is data.
+func TestStandbyNamesItsNamedFile(t *testing.T) {
+	for files, want := range map[string]bool{"state": false, "db": true} {
+		set := namingSet(t, files, false)
+		testkit.WriteFile(t, set.path(notLiveFile), "", 0o600)
+		report := set.GuardData(nil).Follow(fence.LiveCopy{Place: fence.Elsewhere, HasData: true, Chosen: "east"})
+		if report.HasUnmerged != want {
+			t.Errorf("unmerged with the files %q = %v, want %v", files, report.HasUnmerged, want)
+		}
+	}
+}
+
+func TestDeletedNamedFileKeepsTheChoice(t *testing.T) {
+	set := namingSet(t, "db", false)
+	guard, chosen := set.GuardData(nil), fence.LiveCopy{Place: fence.Here, HasData: true}
+	guard.Follow(chosen)
+
+	testkit.Check(t, os.Remove(set.units[0].inventory().Named()[0]))
+	if !guard.Follow(chosen).HasData {
+		t.Error("the site has no data once its plugin has deleted a named file, want the choice to last")
+	}
+}
