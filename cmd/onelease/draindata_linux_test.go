@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/edgetest"
 )
 
 // servesItsFiles makes a plugin serve its state directory.
@@ -254,4 +255,41 @@ func TestBackupNeedsTheRunningProgram(t *testing.T) {
 
 	do(t, c.via("east", "apply", "--rollback", "--yes")...)
 	do(t, backingUp("east")...)
+}
+
+// TestReloadOnADrainedMachine has plugins in the machines' own files, whose next versions have data.
+func TestReloadOnADrainedMachine(t *testing.T) {
+	c := &dataCluster{edgeWorld: newEdgeWorld(t), machines: map[string]*upMachine{}}
+	stateless, withData := scriptPlugin(t, "notes", "cd "+page(t, "home")), scriptPlugin(t, "notes", writesNote)
+	install := func(path, program string) {
+		testkit.WriteFile(t, path+".new", string(testkit.Must(os.ReadFile(program))), 0o755)
+		testkit.Check(t, os.Rename(path+".new", path))
+	}
+	notes, wiki := filepath.Join(t.TempDir(), "notes"), filepath.Join(t.TempDir(), "wiki")
+	install(notes, stateless)
+	install(wiki, stateless)
+	definition := notesService(notes) + notesTable("wiki", wiki, "")
+	for _, name := range []string{"east", "west"} {
+		m := newUpMachine(t, edgeTable("edge", edgetest.Start(t, c.network.Network, "edge-"+name)), "")
+		c.machines[name] = m
+		args := []string{"--cluster", m.address, "--name", name}
+		if name != "east" {
+			args = append(args, "--join", c.machines["east"].invite(1))
+		}
+		m.follow(definition, args...)
+	}
+	for _, m := range c.machines {
+		awaitStatus(t, m.dir, "up is ready", "All is well")
+	}
+	east := c.machines["east"]
+	awaitCommand(t, 0, nil, c.via("east", "drain", "east")...)
+	do(t, c.via("east", "plugin", "reload", "main/notes")...)
+
+	install(notes, withData)
+	do(t, c.via("east", "plugin", "reload", "main/notes", "--cluster")...)
+	c.awaitPages(destinationIn(east.dir), "first")
+
+	install(wiki, withData)
+	c.followAdvice("east", "east has data of site wiki, but is drained", c.via("east", "plugin", "reload", "wiki/notes"))
+	c.awaitPages(destinationIn(east.dir, "sites", "wiki"), "first")
 }

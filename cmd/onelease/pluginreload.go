@@ -83,9 +83,13 @@ func replaceCommand(verb reload.Verb, request func(ctx context.Context, control,
 				notes = cmd.ErrOrStderr()
 			}
 			defer nameNewCopies(ctx, notes, control)()
+			checkDrained := watchDrainedData(ctx, control)
 			stopNotices := announceSlowStops(ctx, cmd.ErrOrStderr(), control)
 			status, err := request(ctx, control, args[0])
 			stopNotices()
+			if err == nil {
+				err = checkDrained()
+			}
 			if err != nil {
 				return err
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/machine/supervision"
 	"github.com/onelease/onelease/monitor/admin"
 )
@@ -27,14 +28,19 @@ invalid, or has a change that needs a restart, nothing changes and the command f
 The packaged units run this command for "systemctl reload". To change all machines of a cluster,
 see "onelease apply".
 
-Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
+Exit codes: 0 the configuration is in force; 1 it is not, or it has put a site's data on a drained
+machine; 2 invalid usage.`,
 		Example: `  onelease reload --dir site-1`,
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			reload := func(ctx context.Context, control string) error {
 				defer nameNewCopies(ctx, cmd.OutOrStdout(), control)()
 				defer announceSlowStops(ctx, cmd.ErrOrStderr(), control)()
+				checkDrained := watchDrainedData(ctx, control)
 				if err := backendprocess.Command(ctx, control, http.MethodPost, admin.ReloadPath, new(struct{})); err != nil {
+					return err
+				}
+				if err := checkDrained(); err != nil {
 					return err
 				}
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), "Reloaded.")
@@ -56,6 +62,20 @@ Exit codes: 0 the configuration is in force; 1 it is not; 2 invalid usage.`,
 	access.setTimeout(cmd, releaseTimeout)
 	cmd.Flags().Lookup("dir").Usage = "`directory` of the running process"
 	return cmd
+}
+
+// watchDrainedData returns a function that fails if a site has got data on a drained machine in the meantime.
+func watchDrainedData(ctx context.Context, control string) (check func() error) {
+	client := rollout.Client{Control: control}
+	before := client.Drained(ctx)
+	return func() error {
+		for _, line := range client.Drained(ctx) {
+			if !slices.Contains(before, line) {
+				return errors.New("the change is in force, but visitors do not get all data: " + line)
+			}
+		}
+		return nil
+	}
 }
 
 // nameNewCopies returns a function that prints the checks of plugins' data that have changed in the meantime.

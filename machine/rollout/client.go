@@ -97,6 +97,13 @@ func (c Client) data(ctx context.Context, p *Plan) (d Data) {
 	return d
 }
 
+// Drained returns Data.Drained of the Agent's own machine, or nil if that does not respond.
+func (c Client) Drained(ctx context.Context) []string {
+	var d Data
+	_ = c.call(ctx, dataPath, nil, &d) // a separate backend has no Agent
+	return d.Drained
+}
+
 // printNew names the copies of plugins' data, if they differ from those before.
 func (c Client) printNew(ctx context.Context, p *Plan, before []string) {
 	c.printExcept(c.data(ctx, p).Copies, before)
