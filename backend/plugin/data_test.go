@@ -237,7 +237,7 @@ func TestReleaseWithoutACopyRunsAlone(t *testing.T) {
 	r := startWeb(t, Config{Path: program(t, "web-1"), Dir: dir})
 	testkit.WriteFile(t, filepath.Join(dir, "data", "file"), "", 0o600)
 	testkit.Check(t, r.sup.ReloadFrom(t.Context(), Config{Name: "site", Path: program(t, "web-2"), UnmanagedData: true}))
-	if kept := plugindata.Open(dir).Kept(); len(kept) > 0 || !strings.Contains(r.logs.String(), "stopping the plugin before") {
+	if kept := plugindata.Open(dir).Kept(); len(kept) > 0 || !strings.Contains(r.logs.String(), "stopping it before") {
 		t.Errorf("copies = %q; want none, and the old process to stop first", kept)
 	}
 }
@@ -254,7 +254,7 @@ func TestOnlyPluginsWithDataPause(t *testing.T) {
 			testkit.WriteFile(t, filepath.Join(dir, "data", "file"), "", 0o600)
 		}
 		testkit.Check(t, r.reloadUnderTraffic())
-		if paused := strings.Contains(r.logs.String(), "stopping the plugin before"); paused != c.wantPause {
+		if paused := strings.Contains(r.logs.String(), "stopping it before"); paused != c.wantPause {
 			t.Errorf("%+v: the old process stopped first = %v", c, paused)
 		}
 	}

@@ -167,7 +167,7 @@ func TestNoPauseAndNoCopyWithoutData(t *testing.T) {
 		}
 		r.stop()
 		copies, _ := filepath.Glob(config.Dir + "/data.*")
-		if pauses := strings.Count(r.logs.String(), "stopping the plugin before"); pauses != c.pauses || len(copies) > 0 {
+		if pauses := strings.Count(r.logs.String(), "stopping it before"); pauses != c.pauses || len(copies) > 0 {
 			t.Errorf("%s: pauses in two releases = %d, copies = %q; want %d, and none", name, pauses, copies, c.pauses)
 		}
 	}

@@ -102,14 +102,6 @@ func (c *dataCluster) expectStandsBy(name, holder string) {
 	testkit.Until(c.T, name+" runs no plugin", func() bool { return len(m.report().Status.Backend.Services[0].Instances) == 0 })
 }
 
-// readOnlyPage is like page, but is no data of a plugin that names it.
-func readOnlyPage(t *testing.T, text string) string {
-	dir := page(t, text)
-	testkit.Check(t, os.Chmod(dir, 0o555))
-	t.Cleanup(func() { testkit.Check(t, os.Chmod(dir, 0o755)) })
-	return dir
-}
-
 // expectNoPlan checks that apply refuses a definition before it deploys anything.
 func expectNoPlan(t *testing.T, reason string, args []string) {
 	t.Helper()
