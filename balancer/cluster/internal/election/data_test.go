@@ -161,7 +161,7 @@ func TestChoiceEndsWithItsData(t *testing.T) {
 func TestLostDataNeedsACommand(t *testing.T) {
 	s := newLoss("m1", "m2")
 	s.Choice = s.Choice.WithData(true)
-	s.m2.LacksData = false // whatever it reports
+	s.m2.LacksData = false // its own report does not count
 	if r := s.step(); r.Next != "" {
 		t.Errorf("result = %+v, want no successor", r)
 	}
