@@ -20,7 +20,7 @@ import (
 // decoded, and that each of their sessions and incoming handshakes decrypts the message that was in
 // flight. test/released/record wrote the stores and the messages.
 func TestReleasedStoreWithMarkers(t *testing.T) {
-	for release, fileNumber := range map[string]uint64{"0.3": 1, "0.6": 1, "0.7": 2, "0.8": 2, "0.9": 2, "0.10": 2, "0.11": 2, "0.12": 2} {
+	for release, fileNumber := range map[string]uint64{"0.3": 1, "0.6": 1, "0.7": 2, "0.8": 2, "0.9": 2, "0.10": 2, "0.11": 2, "0.12": 2, "0.13": 2} {
 		t.Run(release, func(t *testing.T) { testReleasedStore(t, release, fileNumber) })
 	}
 }

@@ -59,6 +59,7 @@ var releasedPlans = map[string]Plan{
 	"tutorial-0.10.md": listedTutorial,
 	"tutorial-0.11.md": listedTutorial,
 	"tutorial-0.12.md": listedTutorial,
+	"tutorial-0.13.md": listedTutorial,
 	"upgrade.md": {Web: "127.0.0.1:8080", Notes: []Note{
 		{Of: "install today", Stop: []string{"onelease up"}},
 		{Of: "onelease up --config", Stop: []string{"onelease up"}},

@@ -76,6 +76,32 @@ func testDataArchive(t *testing.T, release, program string) {
 	}
 }
 
+// TestSealedArchive changes a file's content, which only the seal reveals, and the name of the seal's service.
+func TestSealedArchive(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	t.Parallel()
+	program := programs.Build(t, "plugins/echo/cmd/echo")
+	for _, release := range releases.Since("0.13") {
+		t.Run(release.String(), func(t *testing.T) {
+			t.Parallel()
+			_, process := runNotes(t, copyOf(t, release.String()+"/plugin"), program)
+			testkit.Until(t, "all sites are ready", func() bool { return process.Watch().Ready() })
+
+			archive := goldenfiles.Read(t, release.String()+"/notes.tar")
+			for want, changed := range map[string]string{
+				"checksum does not match": strings.Replace(archive, "middle", "muddle", 1),
+				`data of service "other"`: strings.Replace(archive, " notes\n", " other\n", 1),
+			} {
+				from := serviceset.RestoreSource{Archive: strings.NewReader(changed)}
+				err := backendprocess.RestoreData(t.Context(), process.Control(), "notes", from, backendprocess.RestoreOnly, nil)
+				if err == nil || !strings.Contains(err.Error(), want) {
+					t.Errorf("restore of a changed archive = %v, want a refusal with %q", err, want)
+				}
+			}
+		})
+	}
+}
+
 // TestCutDataArchive checks that the recorded archive has holes and padding, and is rejected wherever a write can end.
 func TestCutDataArchive(t *testing.T) {
 	t.Parallel()

@@ -25,7 +25,7 @@ func transcript(t *testing.T, release string) linkscript.Transcript {
 
 // eachPeer runs a subtest for each release that may run beside this one.
 func eachPeer(t *testing.T, test func(t *testing.T, release string)) {
-	for _, release := range releases.Since("0.12") {
+	for _, release := range releases.Since("0.13") {
 		t.Run(release.String(), func(t *testing.T) { test(t, release.String()) })
 	}
 }
@@ -79,16 +79,17 @@ func matches(got, recorded linkscript.Frame, varying ...string) bool {
 	return true
 }
 
-// withoutKeys removes keys from a request to open a session. The router reads Tunnels instead of these.
-func withoutKeys(f linkscript.Frame, keys ...string) linkscript.Frame {
+// unreadKeys has the key that 0.13 sends in a kind of frame, but never reads.
+var unreadKeys = map[string]string{"O": "Length", "o": "Exact"}
+
+func withoutUnreadKey(f linkscript.Frame) linkscript.Frame {
 	var body map[string]json.RawMessage
-	if f.Kind != "O" || json.Unmarshal(f.Body, &body) != nil {
+	key, hasOne := unreadKeys[f.Kind]
+	if !hasOne || json.Unmarshal(f.Body, &body) != nil {
 		return f
 	}
 
-	for _, key := range keys {
-		delete(body, key)
-	}
+	delete(body, key)
 	f.Body = testkit.Must(json.Marshal(body))
 	return f
 }
@@ -115,11 +116,8 @@ func testLinkToReleasedRouter(t *testing.T, release string) {
 				router.Write(f.Bytes())
 				continue
 			}
-			if f.Kind == "L" { // a supplying router ignores it
-				continue
-			}
 
-			if got := <-frames; !matches(got, withoutKeys(f, "Inbound", "Outbound"), "Version") {
+			if got := <-frames; !matches(got, withoutUnreadKey(f), "Version") {
 				t.Errorf("the client sent %s %q, want %s %q", got.Kind, got.Body, f.Kind, f.Body)
 				break
 			}
@@ -160,7 +158,7 @@ func testLinkFromReleasedClient(t *testing.T, release string) {
 	}
 	for i, f := range transcript(t, release).Frames {
 		switch {
-		case f.Kind == "L":
+		case f.Kind == "C":
 			return // the rest is valid only on the recorded network
 		case f.FromClient:
 			for i > 0 && lease == nil {
@@ -186,7 +184,7 @@ func testLinkFromReleasedClient(t *testing.T, release string) {
 			case "a":
 				varying = append(varying, "Error") // clients compare the error text only in "o" frames
 			}
-			if !matches(got, f, varying...) {
+			if !matches(got, withoutUnreadKey(f), varying...) {
 				t.Fatalf("the router sent %s %q, want %s %q", got.Kind, got.Body, f.Kind, f.Body)
 			}
 		}

@@ -9,13 +9,11 @@ import (
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/upprocess"
-	"github.com/onelease/onelease/operator/backupfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
-	"github.com/onelease/onelease/test/testkit/goldenfiles"
 	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
@@ -77,16 +75,36 @@ func (c liveCopy) testDirectory(t *testing.T, program string) {
 }
 
 func (c liveCopy) testBackup(t *testing.T, program string) {
-	file := testkit.Must(backupfile.Read(goldenfiles.Unpack(t, c.name+".backup")))
-	c.checkChoice(t, file.Backup.State)
+	c.checkChoice(t, stateInBackup(t, c.name+".backup"))
 
 	dir := restoredWhole(t, c.name+".backup")
-	testkit.WriteFile(t, filepath.Join(dir, "notes.plugin"), goldenfiles.Read(t, c.name+"/one/notes.plugin"), 0o500)
-	c.lost = true // no backup has the data
+	restorePlugin(t, c.name+"/one", dir)
+	if backupHasData(c.name) && !c.lost {
+		c.testRestoredData(t, dir, program)
+		return
+	}
+
+	c.lost = true // the backup lacks the data
 	process, logs := c.run(t, dir)
 	awaitLoss(t, logs)
 	provideProgram(t, dir, program)
 	wantDataAwaited(t, process, logs, dir, "")
+}
+
+// testRestoredData checks that the restored machine serves the backup's data, whichever machine had it.
+func (c liveCopy) testRestoredData(t *testing.T, dir, program string) {
+	data := provideProgram(t, dir, program)
+	starts := data.starts()
+	if starts == "" {
+		t.Fatal("the restored plugin has no starts, want those of the recording")
+	}
+
+	cfg := newMachineNetwork(t).config(dir, "one", machineAddress)
+	cfg.OneAtATime = []string{"two"}
+	serveNotes(&cfg)
+	process := runProcess(t, cfg)
+	data.wantStart(t, starts, "1")
+	testkit.Until(t, "the site is ready", func() bool { return process.Watch().Ready() })
 }
 
 // run starts the machine one, and checks the choice that it has stored.

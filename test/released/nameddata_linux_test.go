@@ -11,7 +11,6 @@ import (
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/upprocess"
-	"github.com/onelease/onelease/operator/backupfile"
 	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
@@ -82,10 +81,13 @@ func (n *namedData) run(t *testing.T) (*upprocess.Process, *logtest.Buffer) {
 
 func (n *namedData) checkChoice(t *testing.T, state *ledger.State) {
 	t.Helper()
-	const oneOfEach = 1001 // a state directory counts 1, and a named path 1,000
+	want := uint32(1)
+	if isBefore(n.release, "0.13") {
+		want = 1001 // a state directory counts 1, and a named path 1,000
+	}
 	site := readKeys(t, n.release+"named/one/destination.dat").Destination
-	if choice := state.Destination(site.Hash()).Choice; !choice.Counted || choice.DataDirectories != oneOfEach {
-		t.Errorf("choice = %+v, want a count of %d", choice, oneOfEach)
+	if choice := state.Destination(site.Hash()).Choice; !choice.Counted || choice.DataDirectories != want {
+		t.Errorf("choice = %+v, want a count of %d", choice, want)
 	}
 }
 
@@ -115,17 +117,18 @@ func (n *namedData) testVanishedFile(t *testing.T) {
 	}
 }
 
-// restore replaces the machine's directory by its backup, and brings back the plugin and its state directory.
+// restore replaces the machine's directory by its backup, and brings back the plugin and the state directory that it may lack.
 func (n *namedData) restore(t *testing.T) {
 	backup := n.release + "named.backup"
-	n.checkChoice(t, testkit.Must(backupfile.Read(goldenfiles.Unpack(t, backup))).Backup.State)
+	n.checkChoice(t, stateInBackup(t, backup))
 
 	lost := n.dir + ".lost"
 	testkit.Check(t, os.Rename(n.dir, lost))
 	testkit.Check(t, os.Rename(restoredWhole(t, backup), n.dir))
 	testkit.Check(t, os.MkdirAll(filepath.Join(n.dir, "services/notes"), 0o700))
-	for _, name := range []string{"notes.plugin", "services/notes/data"} {
-		testkit.Check(t, os.Rename(filepath.Join(lost, name), filepath.Join(n.dir, name)))
+	restorePlugin(t, n.release+"named/one", n.dir)
+	if !backupHasData(backup) {
+		testkit.Check(t, os.Rename(filepath.Join(lost, "services/notes/data"), filepath.Join(n.dir, "services/notes/data")))
 	}
 }
 

@@ -61,6 +61,8 @@ ip link set lo up
 # The status files name the directory, so it gets a path that is the same everywhere.
 mount --bind "$tree/files" /mnt
 out=/mnt
+# The plugins' data links to this program. If it were writable, a backup would count it as data that it lacks.
+mount --bind -o ro "$tree"/bin/echo.plugin{,}
 cd "$out"
 
 # run NAME COMMAND... starts a command in the background, until stop NAME.
@@ -274,8 +276,12 @@ late_plugin() {
 	chmod 500 "$1.new"
 	mv -f "$1.new" "$1"
 }
-# release_late_plugin DIR releases version 2 of that plugin, beside version 1.
+# release_late_plugin DIR releases version 2 of that plugin, beside version 1. They overlap only because an earlier
+# version has saved nothing at its stop.
 release_late_plugin() {
+	printf '#!/bin/sh\nexec %s\n' "$tree/bin/echo.plugin" | install -m 500 /dev/stdin "$1/notes.plugin"
+	run_plugin "$1"
+	stop plugin
 	late_plugin "$1/notes.plugin" 1
 	run_plugin "$1"
 	late_plugin "$1/notes.plugin" 2
@@ -313,6 +319,34 @@ kill "${pids[plugin]}"
 await grep -q 'Onelease exited before' plugin-interrupted/services/notes/last-stop
 crash plugin
 
+# running-* names the process group of a plugin that has outlived the process. has-data lists its state directory.
+cp -a plugin plugin-orphan
+run_plugin plugin-orphan
+crash plugin
+grep -qx '[0-9]\+' plugin-orphan/services/notes/running-*
+grep -qx data plugin-orphan/services/notes/has-data
+
+# The private mark of a key file, for each kind of private site, and in a file that has its keys as text.
+mkdir marked
+for name in address psk x25519 text; do
+	kind=${name/text/psk}
+	onelease key generate marked/$name.dat >/dev/null
+	if [ $name = text ]; then
+		base64 --wrap 0 marked/text.dat | tr +/ -~ >"$tree/text.dat"
+		mv "$tree/text.dat" marked/text.dat
+	fi
+	cp marked/$name.dat "$tree/unmarked.dat"
+	{
+		echo "keys = '$out/marked/$name.dat'"
+		echo "private = '$kind'"
+		grep -v '^site ' "$tree/up.toml"
+	} >"$tree/marked.toml"
+	run marked onelease up --config "$tree/marked.toml" --dir "$tree/marked-$name"
+	await onelease status --dir "$tree/marked-$name"
+	stop marked
+	if cmp -s marked/$name.dat "$tree/unmarked.dat"; then exit 1; fi
+done
+
 # "programs" in revisions/state.json: a first revision replaces the plugin of the machine's own file.
 cp -a plugin plugin-deployed
 run_plugin plugin-deployed --follow-revisions
@@ -323,7 +357,7 @@ stop plugin
 grep -q '"programs"' plugin-deployed/revisions/state.json
 
 # notes.tar is a backup of a plugin's data, with a sparse file, a hard link and a long name. The numbered files have
-# sizes that make some of the archive's headers need padding.
+# sizes that make some of the archive's headers need padding. It ends with a seal.
 cp -a plugin archived
 data=archived/services/notes/data
 mkdir $data/pages
@@ -337,6 +371,7 @@ run_plugin archived
 onelease plugin backup notes notes.tar --dir archived
 stop plugin
 rm -r archived
+tail -c 512 notes.tar | grep -aq '^onelease archive 1 '
 
 # deploy DIR NUMBER [SETTING] deploys a page and a plugin that both have that number.
 deploy() {
@@ -373,7 +408,7 @@ protect() {
 }
 echo "a passphrase for tests" >passphrase
 
-# Two revisions without a cluster, and a whole backup.
+# Two revisions without a cluster, whose manifests deny the network, and a whole backup with the plugin's data.
 cp -a up single
 provide single
 run single onelease up --config "$tree/up.toml" --dir single --follow-revisions
@@ -383,6 +418,7 @@ deploy single 2
 protect single
 onelease backup single.backup --dir single --passphrase-file passphrase
 stop single
+grep -rq '"denies_network"' single/revisions
 
 # The same on a machine of a cluster, where blog has one live copy: state version 8.
 is_chosen() { onelease status --dir machine-v8 --json | grep -q 'one serves alone'; }
@@ -390,8 +426,8 @@ cp -a up machine-v8
 provide machine-v8
 run machine onelease up --config "$tree/up.toml" --dir machine-v8 --follow-revisions --cluster 127.0.0.1:7660 --name one
 await onelease status --dir machine-v8
-deploy machine-v8 1 'one-at-a-time = ["one", "two"]'
-deploy machine-v8 2 'one-at-a-time = ["one", "two"]'
+deploy machine-v8 1 'one-at-a-time = ["one"]'
+deploy machine-v8 2 'one-at-a-time = ["one"]'
 protect machine-v8
 await is_chosen
 onelease backup machine-v8.backup --dir machine-v8 --passphrase-file passphrase
@@ -476,7 +512,7 @@ await test -e reinstalled/two/node.json
 crash two
 test -s reinstalled/two/new-cluster/provisional
 
-# The choice of a live copy, each time with a backup. Only two is listed, so one has the mark not-live.
+# The choice of a live copy, each time with a backup. Only two is listed, and gets the site, so one has the mark not-live.
 # In "counted" two has the data, in "lost" it has been removed, and in "stand-in" a command has chosen one.
 start_notes() {
 	cat >"$tree/$2.toml" <<-TOML
@@ -492,13 +528,15 @@ save_choice() {
 }
 # back_up CLUSTER also accepts a backup with a gap, as after the loss of the live copy.
 back_up() { onelease backup "$1.backup" --dir "$1/one" --passphrase-file passphrase || [ -e "$1.backup" ]; }
+provide counted/one
+mkdir counted/two
 for name in one two; do
-	provide counted/$name
 	plugin counted/$name/notes.plugin 1
 done
 start_notes counted one 127.0.0.1:7660
 await invite counted
 start_notes counted two 127.0.0.1:7661 --join "$tree/token"
+await onelease cluster choose two --dir counted/one
 await onelease status --dir counted/two
 await test -e counted/one/not-live
 save_choice counted '[data directories: 1]'
@@ -519,7 +557,29 @@ await onelease status --dir stand-in/one
 save_choice stand-in '[stand-in]'
 stop one
 
-# versions/named-paths, and a choice that counts such a path: the plugin also saves in a directory that its env names.
+# A choice that has data, but no list: the data alone ties the site to one. It has been moved to two and back, so
+# one has live-services, and two has an older copy with the mark not-live.
+start_placed() {
+	mkdir -p "placed/$1"
+	plugin "placed/$1/notes.plugin" 1
+	echo "service = [{ name = 'notes', path = '$out/placed/$1/notes.plugin', settings = { port = 7007 } }]" >"$tree/$1.toml"
+	start_machine placed "$@" --config "$tree/$1.toml"
+}
+provide placed/one
+start_placed one 127.0.0.1:7660
+await test -s placed/one/live-services
+await invite placed
+start_placed two 127.0.0.1:7661 --join "$tree/token"
+for name in two one; do
+	await onelease cluster choose $name --dir placed/one
+	await test -s placed/$name/live-services
+done
+await test -e placed/two/not-live
+await onelease status --dir placed/one
+save_choice placed '[data directories: 1]'
+stop two one
+
+# versions/named-paths, and a backup that lacks such a path: the plugin also saves in a directory that its env names.
 provide named/one
 plugin named/one/notes.plugin 1
 # shellcheck disable=SC2016 # the plugin expands it
@@ -531,9 +591,9 @@ TOML
 start_machine named one 127.0.0.1:7660 --config "$tree/named.toml"
 await onelease status --dir named/one
 await test -s named/one/services/notes/versions/named-paths
-save_choice named '[data directories: 1001]'
+save_choice named '[data directories: 1]'
 stop one network
-find counted lost stand-in named -name program -type l -delete
+find counted lost stand-in placed named -name program -type l -delete
 
 for role in balancer frontend backend sam up router; do
 	onelease config example $role | sed -E 's/^#([a-z[])/\1/' >config/all-$role.toml

@@ -24,6 +24,7 @@ import (
 	"github.com/onelease/onelease/machine/sitestate"
 	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/operator/backupfile"
+	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/released/releases"
 	"github.com/onelease/onelease/test/switches"
@@ -52,14 +53,16 @@ func provideProgram(t *testing.T, dir, program string) notesData {
 	testkit.Check(t, os.MkdirAll(data, 0o700))
 	for _, version := range testkit.Must(filepath.Glob(data + "*")) { // with its copies
 		if testkit.Must(os.Lstat(version)).IsDir() {
-			testkit.Check(t, os.Symlink(program, filepath.Join(version, "program")))
+			link := filepath.Join(version, "program")
+			testkit.Check(t, os.RemoveAll(link)) // a backup has the link to the recording's program
+			testkit.Check(t, os.Symlink(program, link))
 		}
 	}
 	return notesData(data)
 }
 
 func (d notesData) starts() string {
-	content, _ := os.ReadFile(filepath.Join(string(d), "starts")) // a backup has no data
+	content, _ := os.ReadFile(filepath.Join(string(d), "starts")) // an older backup has no data
 	return string(content)
 }
 
@@ -117,11 +120,36 @@ func testPluginVersions(t *testing.T, release, program string) {
 	})
 }
 
-// restoredWhole restores a backup with nothing but its passphrase.
-func restoredWhole(t *testing.T, name string) string {
+// isBefore reports whether a golden file's name begins with a release before first.
+func isBefore(name string, first releases.Release) bool {
+	number, _, _ := strings.Cut(name, "/")
+	return releases.Release(number).Before(first)
+}
+
+// backupHasData reports whether the backups of a golden file's release have the plugins' data.
+func backupHasData(name string) bool { return !isBefore(name, "0.13") }
+
+// restorePlugin puts back a recorded machine's plugin, which a backup without a revision lacks.
+func restorePlugin(t *testing.T, machine, dir string) {
+	testkit.WriteFile(t, filepath.Join(dir, "notes.plugin"), goldenfiles.Read(t, machine+"/notes.plugin"), 0o500)
+}
+
+func passphraseOf(t *testing.T, name string) *keystore.Secret {
 	passphrase := goldenfiles.Read(t, filepath.Dir(name)+"/passphrase")
 	path := testkit.WriteFile(t, filepath.Join(t.TempDir(), "passphrase"), passphrase, 0o600)
-	r := &clustermember.Restoration{Dir: testkit.SocketDir(t), Secret: testkit.Must(keystore.PassphraseFile(path))}
+	return testkit.Must(keystore.PassphraseFile(path))
+}
+
+// stateInBackup opens a backup with its passphrase.
+func stateInBackup(t *testing.T, name string) *ledger.State {
+	file := testkit.Must(backupfile.Read(goldenfiles.Unpack(t, name)))
+	testkit.Must(file.Open(nil, passphraseOf(t, name)))
+	return file.Backup.State
+}
+
+// restoredWhole restores a backup with nothing but its passphrase.
+func restoredWhole(t *testing.T, name string) string {
+	r := &clustermember.Restoration{Dir: testkit.SocketDir(t), Secret: passphraseOf(t, name)}
 	testkit.Check(t, testkit.Must(backupfile.Read(goldenfiles.Unpack(t, name))).Restore(t.Context(), r))
 	return r.Dir
 }
@@ -160,15 +188,22 @@ func testRevisions(t *testing.T, release, name, program string) {
 
 	data := provideProgram(t, dir, program)
 	starts := data.starts()
-	if !isBackup && starts != "1\n2\n" {
-		t.Errorf("recorded starts of the plugin = %q, want 1 and 2", starts)
+	wantStarts := "1\n2\n"
+	switch {
+	case isBackup && !backupHasData(release):
+		wantStarts = ""
+	case !isBackup && backupHasData(release): // the backup has restarted the plugin
+		wantStarts += "2\n"
+	}
+	if starts != wantStarts {
+		t.Errorf("recorded starts of the plugin = %q, want %q", starts, wantStarts)
 	}
 	var access string
 	process, _ := runSites(t, dir, inCluster, func(cfg *upprocess.Config) {
 		cfg.FollowRevisions, cfg.Services, cfg.Sites = true, nil, nil
 		access = cfg.OwnRouters[0].Access
 	})
-	if isBackup && inCluster {
+	if isBackup && inCluster && !backupHasData(release) {
 		chooseMachineOne(t, process) // the backup lacks the plugin's data, for which the site waits
 	}
 	testkit.Until(t, "all sites are ready", func() bool { return len(process.Sites()) == 3 && process.Watch().Ready() })
@@ -183,8 +218,12 @@ func testRevisions(t *testing.T, release, name, program string) {
 	})
 	if m, _ := process.Member(); inCluster {
 		state := m.Node().Store().State()
-		if c := state.Destination(blog.Hash()).Choice; state.Version != 8 || c.Chosen != "one" || !slices.Equal(c.Machines, []string{"one", "two"}) {
-			t.Errorf("state version = %d, choice = %+v; want version 8, and one chosen of one and two", state.Version, c)
+		list := []string{"one"}
+		if isBefore(release, "0.13") { // a list could name a machine that had not joined
+			list = append(list, "two")
+		}
+		if c := state.Destination(blog.Hash()).Choice; state.Version != ledger.Version || c.Chosen != "one" || !slices.Equal(c.Machines, list) {
+			t.Errorf("state version = %d, choice = %+v; want version %d, and one chosen of %q", state.Version, c, ledger.Version, list)
 		}
 	}
 

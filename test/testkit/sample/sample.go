@@ -1,7 +1,7 @@
 // Package sample chooses the releases and seeds of tests that take too long with all of them, and logs each choice.
 // ONELEASE_FULL=1 selects the full sets.
 //
-//	for _, release := range sample.Last(t, releases.Since("0.12")) {
+//	for _, release := range sample.Last(t, releases.Since("0.13")) {
 package sample
 
 import (
