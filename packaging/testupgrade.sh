@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Upgrades a cluster of three balancers, two members and a publisher, and two backends by the
-# lines of docs/other-modes/roles.md, with the package of another version, under a systemd of its own
+# lines of docs/other-modes/roles.md, from the package of the last release, under a systemd of its own
 # (testboot.sh). Visitors fetch pages and long downloads meanwhile, and none may be lost. It
 # takes about five minutes, most of which are waits: a visitor must be two minutes old at a
 # router to be moved from there.
@@ -8,14 +8,15 @@
 
 nodes="onelease-balancer@b1 onelease-balancer@b2 onelease-balancer@b3 onelease-frontend@r1 onelease-frontend@r2 onelease-frontend@r3 onelease-backend@k1 onelease-backend@k2"
 visitors="1 2 3 4"
+old_release=0.13
 
 inside() {
 	small_buffers
-	install_version 1.0
+	install_version $old_release
 	onelease simnet --i2cp 127.0.0.1:7654 --i2cp 127.0.0.1:7664 --i2cp 127.0.0.1:7674 \
 		--http-proxy 127.0.0.1:4441 --http-proxy 127.0.0.1:4442 --http-proxy 127.0.0.1:4443 --http-proxy 127.0.0.1:4444 &
 	cluster
-	all_run 1.0
+	all_run $old_release
 	for n in $visitors; do
 		visit $n page 2 &
 		visit $n download 0.1 --limit-rate 150k &
@@ -26,7 +27,7 @@ inside() {
 	for unit in $nodes; do
 		grep -q "$unit.service" /tmp/dpkg || fail "dpkg does not say that $unit is to be restarted"
 	done
-	all_run 1.0
+	all_run $old_release
 	SECONDS=0
 	eval "$(lines_of_docs)"
 	echo "upgraded after $SECONDS s"
@@ -121,5 +122,5 @@ moved() {
 case ${1:-} in
 boot) boot ;;
 inside) inside ;;
-*) outside 900 1.0 2.0 ;;
+*) outside 900 release-$old_release 2.0 ;;
 esac

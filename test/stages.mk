@@ -119,7 +119,7 @@ soak-disturbances: ## 500 seeds of pauses, outages and loss behind simulated edg
 	ONELEASE_SOAK=1 GOGC=400 $(PROGRAM) go test -vet=off -count=1 -timeout 2h -v -run '^TestDisturbances$$' ./test/simulated
 
 .PHONY: soak-upgrade
-soak-upgrade: ## Running clusters of the last release, upgraded node by node under traffic, and the refusal of an older one; needs the git history and PostgreSQL
+soak-upgrade: ## Running clusters of the last release, upgraded node by node under traffic, and the refusal of an older one; needs the git history, PostgreSQL and sqlite3
 	ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 60m -parallel 8 -v -run '^TestSoakUpgrade$$' ./cmd/onelease
 
 # Without the race detector: with it the tests take the processor time that dozens of stock routers
@@ -163,7 +163,7 @@ test-page: ## The admin pages, and a login through the proxy, in a headless Chro
 	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -v $$($(TESTLOG) select page .)
 
 .PHONY: test-units
-test-units: ## The package's units under a systemd of their own; a cluster upgraded while visitors fetch; a failover after a month; the manual's own unit; needs root
+test-units: ## The package's units under a systemd of their own; a cluster of the last release upgraded while visitors fetch; a failover after a month; the manual's own unit; needs root and the git history
 	packaging/testunits.sh
 	packaging/testupgrade.sh
 	packaging/testdaily.sh

@@ -115,6 +115,16 @@ func (r *rollingUpgrade) stop(name string) {
 	})
 }
 
+// logIfFailed adds the logs of the running nodes to a failed test's output.
+func (r *rollingUpgrade) logIfFailed() {
+	if !r.t.Failed() {
+		return
+	}
+	for name, p := range r.running {
+		r.t.Logf("log of %s:\n%s", name, p.log())
+	}
+}
+
 // fetch returns the site's home page.
 func (r *rollingUpgrade) fetch() (string, error) {
 	response, err := r.client.Get("http://" + r.address + "/")
@@ -311,13 +321,7 @@ func testUpgradePluginData(t *testing.T, old string) {
 // testUpgrade upgrades separate processes.
 func testUpgrade(t *testing.T, old, kind, order string) {
 	r := newRollingUpgrade(t, old)
-	defer func() {
-		for name, p := range r.running {
-			if t.Failed() {
-				t.Logf("log of %s:\n%s", name, p.log())
-			}
-		}
-	}()
+	defer r.logIfFailed()
 	r.address = r.command("", "key", "generate", r.path("site.dat"))
 	identity := identityFile(t)
 	r.command("", "cluster", "init", "--dir", r.path("b1"), "--name", "b1", "--address", testkit.ReserveAddr(t), "--keys", r.path("site.dat"), "--identity-file", identity)

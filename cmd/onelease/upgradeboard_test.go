@@ -116,17 +116,16 @@ func (r *rollingUpgrade) post() (stop func()) {
 	})
 }
 
-// testUpgradeBoard upgrades three machines whose deployed plugin reaches PostgreSQL by TCP, and then gives it
-// allow-network as the changelog says.
+// testUpgradeBoard upgrades three machines whose deployed plugin reaches PostgreSQL by TCP. Each
+// program deploys once while the cluster is mixed.
 func testUpgradeBoard(t *testing.T, old string) {
 	r, database := newMachineUpgrade(t, old), startPostgres(t)
 	settings := testkit.TempFile(t, "board.toml", fmt.Sprintf("database = %q", database), 0o600)
-	const site = "keys = %q\n[[service]]\npath = %q\nsettings-file = %q\nunmanaged-data = true\n"
+	const site = "keys = %q\n[[service]]\npath = %q\nsettings-file = %q\nunmanaged-data = true\nallow-network = true\n"
 	definition := fmt.Sprintf(site, r.path("site.dat"), buildBoard(t, old), settings)
 	applying := func(text string) []string {
 		return []string{"apply", testkit.TempFile(t, "sites.toml", text, 0o644), "--dir", r.path("m1"), "--yes"}
 	}
-	const key = "allow-network = true\n"
 
 	r.startMachines([]string{"m1", "m2", "m3"}, "--config", testkit.TempFile(t, "up.toml", "follow-revisions = true\n"+definition, 0o644))
 	r.command("", applying(definition)...)
@@ -139,19 +138,14 @@ func testUpgradeBoard(t *testing.T, old string) {
 	}
 
 	upgrade("m1")
-	wantInOutput(t, try(t, "", applying(definition+key)...).stderr, "If a machine does not know allow-network, upgrade it first")
+	do(t, applying(definition+"start-limit = '3m'\n")...)
 	edited := testkit.TempFile(t, "sites.toml", definition+"start-limit = '4m'\n", 0o644)
-	wantInOutput(t, r.command("", "apply", edited, "--dir", r.path("m2"), "--yes"), "on m1: site main: service board has the network")
+	r.command("", "apply", edited, "--dir", r.path("m2"), "--yes")
 	upgrade("m2")
 	upgrade("m3")
 
-	forgotten := try(t, "", applying(definition)...)
-	wantInOutput(t, forgotten.stdout, "service board loses the network")
-	wantInOutput(t, forgotten.stderr, "was reverted", "add allow-network = true to its service")
+	do(t, applying(definition)...)
 	r.awaitTenPages()
-
-	do(t, applying(do(t, "apply", "--show", "--dir", r.path("m1"))+key)...)
-	upgrade("m2") // now only the key gives it the network
 	stop()
 
 	stored := testkit.Must(exec.Command("psql", "--no-psqlrc", "--tuples-only", "--command", "SELECT count(*) FROM posts", database).Output())

@@ -33,13 +33,7 @@ var releasedMachines = []string{"m2", "m3"}
 func newMixedCluster(t *testing.T, old string) *mixedCluster {
 	network, file := ct.NewLoopbackNetwork(t)
 	c := &mixedCluster{rollingUpgrade: newRollingUpgrade(t, old), network: network}
-	t.Cleanup(func() {
-		for name, p := range c.running {
-			if t.Failed() {
-				t.Logf("log of %s:\n%s", name, p.log())
-			}
-		}
-	})
+	t.Cleanup(c.logIfFailed)
 	flags := func(name string, more ...string) []string {
 		return append(more, "--name", name, "--cluster", testkit.ReserveAddr(t), "--router", "own", "--network", file, "--echo")
 	}
