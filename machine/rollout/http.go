@@ -30,7 +30,7 @@ const (
 	checkPath    = Prefix + "check"
 	beginPath    = Prefix + "begin"
 	endPath      = Prefix + "end"
-	dataPath     = Prefix + "data"
+	dataPath     = Prefix + "data" // also for commands
 	objectsPath  = Prefix + "objects"
 
 	// For commands.
@@ -60,7 +60,7 @@ func (a *Agent) serveMachines(ctx context.Context) {
 	handle(mux, checkPath, a.check)
 	handle(mux, beginPath, a.begin)
 	handle(mux, endPath, a.end)
-	handle(mux, dataPath, func(context.Context, struct{}) (Data, error) { return a.Machine.Data(), nil })
+	handle(mux, dataPath, a.data)
 	handle(mux, objectsPath, func(_ context.Context, objects []revision.Digest) (stream, error) { return a.streamOf(objects), nil })
 	if a.Other != nil {
 		mux.Handle("/", a.Other)
@@ -75,6 +75,8 @@ func (a *Agent) serveMachines(ctx context.Context) {
 	_ = server.Serve(a.Cluster.ListenMachines()) // returns when it is closed
 }
 
+func (a *Agent) data(context.Context, struct{}) (Data, error) { return a.Machine.Data(), nil }
+
 // Handler serves a Client, on the control socket.
 func (a *Agent) Handler() http.Handler {
 	mux := http.NewServeMux()
@@ -83,6 +85,7 @@ func (a *Agent) Handler() http.Handler {
 	handle(mux, planPath, a.plan)
 	handle(mux, startPath, a.start)
 	handle(mux, cancelPath, a.cancel)
+	handle(mux, dataPath, a.data)
 	handle(mux, allDataPath, a.collectData)
 	handle(mux, surveyPath, func(ctx context.Context, _ struct{}) ([]Report, error) { return a.progress(ctx), nil })
 	handle(mux, missingPath, func(_ context.Context, d revision.Digest) ([]revision.Digest, error) {
