@@ -44,6 +44,19 @@ var listedTutorial = Plan{Notes: []Note{
 	{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on north, west"},
 }}
 
+// movedTutorial is the plan of the tutorials that move the guest book with its data.
+var movedTutorial = Plan{Notes: []Note{
+	{Of: "curl -x", Before: []string{"until curl --fail --silent -x http://127.0.0.1:4444 http://plugin.i2p/; do sleep 0.2; done"}},
+	{Of: "curl -x", Again: true},
+	{Of: "cat > greeter/main_test.go", Stop: []string{"onelease simnet --plugin"}},
+	{Of: "onelease apply", Prints: "(3 of 3)", Before: []string{"until onelease status --dir greeter/west | grep -q '3 of 3 up'; do sleep 0.5; done"}},
+	{Of: "curl --fail", Again: true},
+	{Of: "onelease cluster choose", Prints: "has moved to north"},
+	{Of: "onelease status", Prints: "site main depends on north"},
+	{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
+	{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
+}}
+
 // releasedPlans are the plans of the pages that TestReleasedPages adds to the source of a release.
 var releasedPlans = map[string]Plan{
 	"tutorial-0.6.md": {Notes: []Note{
@@ -59,7 +72,7 @@ var releasedPlans = map[string]Plan{
 	"tutorial-0.10.md": listedTutorial,
 	"tutorial-0.11.md": listedTutorial,
 	"tutorial-0.12.md": listedTutorial,
-	"tutorial-0.13.md": listedTutorial,
+	"tutorial-0.13.md": movedTutorial,
 	"upgrade.md": {Web: "127.0.0.1:8080", Notes: []Note{
 		{Of: "install today", Stop: []string{"onelease up"}},
 		{Of: "onelease up --config", Stop: []string{"onelease up"}},
@@ -90,9 +103,13 @@ func TestReleasedPages(t *testing.T) {
 		}
 
 		read := func(path ...string) string { return string(testkit.Must(os.ReadFile(filepath.Join(path...)))) }
+		upgrade := read("testdata/upgrade.md")
+		if release.Before("0.13") {
+			upgrade = strings.Replace(upgrade, "allow-network = true, settings", "settings", 1)
+		}
 		for page, text := range map[string]string{
 			"tutorial-" + release.String() + ".md": read(source, tutorial),
-			"upgrade.md":                           strings.ReplaceAll(read("testdata/upgrade.md"), "DEPLOY", deployCommands(t, read(source, "docs/deploying.md"))),
+			"upgrade.md":                           strings.ReplaceAll(upgrade, "DEPLOY", deployCommands(t, read(source, "docs/deploying.md"))),
 		} {
 			testkit.WriteFile(t, filepath.Join(source, page), text, 0o644)
 			t.Run(release.String()+" "+page, func(t *testing.T) {
