@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/internal/plaintext"
 	"github.com/onelease/onelease/internal/retry"
@@ -229,6 +230,7 @@ func (s *Supervisor) describe(ctx context.Context) (*pluginpb.Description, error
 		}
 		defer dir.Remove()
 		s.cfg.Dir = dir.Path()
+		s.store = plugindata.Open(s.cfg.Dir)
 	}
 	s.log = s.cfg.logger(slog.Default())
 	s.ports = newPortTable(s)

@@ -48,7 +48,7 @@ func TestWhichDirectoriesAreCreated(t *testing.T) {
 			return s
 		}
 
-		i := &instance{s: &Supervisor{current: naming(c.confirmed)}, spec: naming(c.next), log: slog.New(slog.DiscardHandler)}
+		i := &instance{s: &Supervisor{current: naming(c.confirmed), store: plugindata.Open("")}, spec: naming(c.next), log: slog.New(slog.DiscardHandler)}
 		_, err := i.prepareConfinement()
 		wantCreated := c.refusal == ""
 		if created := userfile.Exists(dir + "/new"); created != wantCreated {
