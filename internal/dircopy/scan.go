@@ -117,7 +117,8 @@ func (s *scanner) addContent(dir string, depth int, isData bool) error {
 // noteFailure names an entry that could not be read, unless a running program has removed or replaced it.
 func (s *scanner) noteFailure(path string, err error) {
 	isGone := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
-	if err != nil && !isGone && len(s.Unreadable) < maxUnreadable {
+	isTooDeep := errors.Is(err, syscall.ENAMETOOLONG) // an archive and a move carry it, and a Copier names it
+	if err != nil && !isGone && !isTooDeep && len(s.Unreadable) < maxUnreadable {
 		s.Unreadable = append(s.Unreadable, path)
 	}
 }
