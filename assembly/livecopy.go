@@ -36,10 +36,11 @@ func (c *candidate) liveCopy() fence.LiveCopy {
 	choice := status.Site.GetChoice()
 	unsettled := status.Site.GetUnsettled()
 	live := fence.LiveCopy{
-		Chosen:  choice.GetChosen(),
-		Copy:    choice.GetCopy(),
-		HasData: choice.GetDataDirectories() > 0 || unsettled != nil,
-		Command: "onelease cluster choose " + self.Name,
+		Chosen:    choice.GetChosen(),
+		Copy:      choice.GetCopy(),
+		HasData:   choice.GetDataDirectories() > 0 || unsettled != nil,
+		IsDrained: c.site.Host().Duty().Drained,
+		Command:   "onelease cluster choose " + self.Name,
 	}
 	if self.DestinationName != "" {
 		live.Command += " --destination " + self.DestinationName

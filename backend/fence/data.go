@@ -28,6 +28,8 @@ type LiveCopy struct {
 	Chosen string
 	// Copy identifies the live copy. It is 0 if the chosen backend's files are accepted as they are.
 	Copy uint64
+	// IsDrained means that this backend gets no new visitors.
+	IsDrained bool
 	// HasFailover means that the Place is Shared, and that several backends serve.
 	HasFailover bool
 	// Services are those that can have data on the backends that hold some, if the Place is Unsettled.

@@ -43,7 +43,7 @@ func (l *layout) chmod(path string, mode fs.FileMode) string {
 	return path
 }
 
-// What a command does with an entry.
+// These are the results of a command for an entry.
 const (
 	carried = "carried"
 	refused = "refused" // and it names the entry; for a backup, that is a gap

@@ -18,7 +18,7 @@ const (
 	NoData
 	// Foreign belongs to the file system or to Onelease. It is neither carried nor replaced.
 	Foreign
-	// Unreadable may hold data, but cannot be carried. Whatever meets it must name it.
+	// Unreadable may hold data, but cannot be carried. An operation that meets one must name it.
 	Unreadable
 )
 

@@ -47,18 +47,20 @@ func (s *guardedSite) start() {
 }
 
 var leaderReports = map[string]fence.LiveCopy{
-	"shared":       {Place: fence.Shared},
-	"unchosen":     {Place: fence.Unchosen},
-	"unsettled":    {Place: fence.Unsettled, HasData: true, Services: []string{"a"}},
-	"outranked":    {Place: fence.Unsettled, HasData: true, IsOutranked: true},
-	"chosen":       {Place: fence.Here, HasData: true, Command: "choose"},
-	"chosen-empty": {Place: fence.Here},
-	"beside":       {Place: fence.Shared, Chosen: "east"},
-	"one-of-three": {Place: fence.Shared, HasFailover: true},
-	"elsewhere":    {Place: fence.Elsewhere, HasData: true, Chosen: "east"},
-	"lost":         {Place: fence.Lost, HasData: true, Command: "choose"},
-	"lost-name":    {Place: fence.Lost, HasData: true, WasChosen: true, Command: "choose"},
-	"lost-empty":   {Place: fence.Lost, Command: "choose"},
+	"shared":            {Place: fence.Shared},
+	"unchosen":          {Place: fence.Unchosen},
+	"unsettled":         {Place: fence.Unsettled, HasData: true, Services: []string{"a"}},
+	"outranked":         {Place: fence.Unsettled, HasData: true, IsOutranked: true},
+	"chosen":            {Place: fence.Here, HasData: true, Command: "choose"},
+	"chosen-empty":      {Place: fence.Here},
+	"drained":           {Place: fence.Shared, IsDrained: true},
+	"drained-unsettled": {Place: fence.Unsettled, HasData: true, IsDrained: true},
+	"beside":            {Place: fence.Shared, Chosen: "east"},
+	"one-of-three":      {Place: fence.Shared, HasFailover: true},
+	"elsewhere":         {Place: fence.Elsewhere, HasData: true, Chosen: "east"},
+	"lost":              {Place: fence.Lost, HasData: true, Command: "choose"},
+	"lost-name":         {Place: fence.Lost, HasData: true, WasChosen: true, Command: "choose"},
+	"lost-empty":        {Place: fence.Lost, Command: "choose"},
 }
 
 // do carries out steps, which are separated by spaces.
@@ -151,6 +153,10 @@ func TestWhichFilesAreTheSitesData(t *testing.T) {
 		{"files before any leader", "write restart", "data"},
 		{"a new volume", "mount shared", ""},
 		{"unmanaged files", "write unmanage shared", ""},
+		{"first files on a drained machine", "write drained", ""},
+		{"first files after the drain", "write drained shared", "data"},
+		{"first files on a drained machine, beside others", "write drained drained-unsettled", "held lacks prepared"},
+		{"older files on a drained machine", "write restart drained", "data"},
 		{"a list without a choice", "unchosen", "held"},
 		{"a list without a choice, with files", "write unchosen", "data"},
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/raftstate/ledger"
+	"github.com/onelease/onelease/raftstate/ledger/ledgertest"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -62,6 +63,22 @@ func TestChoiceKeepsAnyReason(t *testing.T) {
 		again := ledger.PutChoice(shop, s.Destination(shop).Choice)
 		if got := again.GetPutChoice().GetChoice().GetMoveReason(); got != reason || again.GetVersion() != 8 {
 			t.Errorf("stored reason = %q in version %d, want %q in version 8", got, again.GetVersion(), reason)
+		}
+	}
+}
+
+func TestOnlyACopyNeedsVersion9(t *testing.T) {
+	c := ledger.Choice{Revision: 1, Chosen: "east", Copy: 7, Lost: true, Missing: true}
+	for _, version := range []uint32{ledger.ChoiceVersion, ledger.CopyVersion} {
+		stored := c.InVersion(version)
+		state, _, err := ledger.New().Apply(1, ledger.PutChoice(ledgertest.Hash(1), stored))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		got := state.Destination(ledgertest.Hash(1)).Choice
+		if state.Version != version || !reflect.DeepEqual(got, stored) || (got.Copy == 7) != (version == ledger.CopyVersion) {
+			t.Errorf("choice for version %d = %+v in version %d, want %+v", version, got, state.Version, stored)
 		}
 	}
 }

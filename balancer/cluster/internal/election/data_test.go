@@ -1,8 +1,11 @@
 package election
 
 import (
+	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // newLoss returns a scene in which m1 is a new directory, and no machine has the data.
@@ -175,6 +178,32 @@ func TestFirstOwnerAwaitsItsServices(t *testing.T) {
 		s.m1.Starting, s.m1.Since = true, ago(seconds)
 		if r := s.step(); r.Next != want {
 			t.Errorf("result after %d s = %+v, want the owner %q", seconds, r, want)
+		}
+	}
+}
+
+func TestChoiceRecordsItsCopy(t *testing.T) {
+	recorded := ledger.Choice{Chosen: "east", Copy: 7}.WithData(true)
+	missing := recorded
+	missing.Lost = true
+	missing.Missing = true
+
+	for name, c := range map[string]struct {
+		before, want ledger.Choice
+		east         Candidate
+		absent       []string
+	}{
+		"the first number":        {before: ledger.Choice{Chosen: "east"}, want: recorded, east: Candidate{HasData: true, Copy: new(uint64(7))}},
+		"another number":          {before: recorded, want: recorded, east: Candidate{HasData: true, Copy: new(uint64(9))}},
+		"a missing copy":          {before: recorded, want: missing, east: Candidate{HasData: true, IsMissing: true}},
+		"a removed plugin":        {before: recorded, east: Candidate{IsLive: true, Copy: new(uint64(7))}, absent: []string{"west"}},
+		"no plugin, and no copy":  {before: recorded, want: recorded, east: Candidate{IsLive: true, Copy: new(uint64)}, absent: []string{"west"}},
+		"no plugin on any member": {before: recorded, east: Candidate{IsLive: true, Copy: new(uint64)}},
+	} {
+		c.east.Name = "east"
+		e := Election{Choice: c.before, Candidates: []*Candidate{&c.east}, Known: append(c.absent, "east")}
+		if got := e.Placed(); !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%s: choice = %+v, want %+v", name, got, c.want)
 		}
 	}
 }
