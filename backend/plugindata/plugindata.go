@@ -18,6 +18,7 @@
 package plugindata
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -43,9 +44,10 @@ const (
 	stagedPrefix    = "data.restoring-" // an archive that a Return has unpacked
 	keptPrefix      = "data.before-release-"
 	displacedPrefix = "data.displaced-"
-	exitPrefix      = "data.at-exit-"  // see ExpectExit
-	outdatedPrefix  = "data.outdated-" // a move has replaced it, and another machine had got all of its writes
-	unmergedPrefix  = "data.unmerged-" // a move or a restore has replaced it, and it may have the only copy of a write
+	exitPrefix      = "data.at-exit-"        // see ExpectExit
+	outdatedPrefix  = "data.outdated-"       // a move has replaced it, and another machine had got all of its writes
+	unmergedPrefix  = "data.unmerged-"       // the site has given it up, and it may have the only copy of a write
+	restorePrefix   = "data.before-restore-" // a restore has replaced it, so it has the only copy of the newest writes
 	// anyKeptPrefix also matches the copies that release 0.7 has left to the operator, which are never removed.
 	anyKeptPrefix = "data.before-"
 	timeLayout    = "20060102T150405.000Z"
@@ -98,13 +100,21 @@ func (d *Store) listKept(prefix string) []string {
 }
 
 // Kept returns the copies from before releases, the oldest first.
-func (d *Store) Kept() []string { return d.listKept(anyKeptPrefix) }
+func (d *Store) Kept() []string {
+	unmerged := d.Unmerged()
+	return slices.DeleteFunc(d.listKept(anyKeptPrefix), func(path string) bool { return slices.Contains(unmerged, path) })
+}
 
 // Outdated returns the older copies that moves have replaced, the oldest first.
 func (d *Store) Outdated() []string { return d.listKept(outdatedPrefix) }
 
-// Unmerged returns the copies that may have writes which the site lacks, the oldest first. Onelease never deletes them.
-func (d *Store) Unmerged() []string { return d.listKept(unmergedPrefix) }
+// Unmerged returns the copies that may have writes which the site lacks. Onelease never deletes them.
+func (d *Store) Unmerged() []string {
+	isRenamed := func(path string) bool {
+		return timeOf(path, restorePrefix).IsZero() && filepath.Base(path) != trialName
+	}
+	return slices.Concat(d.listKept(unmergedPrefix), slices.DeleteFunc(d.listKept(restorePrefix), isRenamed))
+}
 
 // Displaced returns the directories that restores have displaced, the oldest first.
 func (d *Store) Displaced() []string { return d.list(displacedPrefix) }
@@ -230,14 +240,15 @@ func (d *Store) Commit(program string) error {
 // pathForReplaced returns the path that says what the copy of Begin is, and when the site last used it.
 func (d *Store) pathForReplaced() string {
 	record, back := d.Record(), d.pendingReturn()
-	if record.GivenUp.IsZero() {
-		if back == nil || !back.isBegun.Load() {
-			return d.newPath(keptPrefix)
-		}
-		record = Record{GivenUp: time.Now(), IsUnmerged: true} // a restore gives the newest writes up
-	}
-
-	if record.IsUnmerged && containsFile(d.path(undoName)) {
+	isRestore := back != nil && back.isBegun.Load()
+	switch {
+	case record.GivenUp.IsZero() && !isRestore:
+		return d.newPath(keptPrefix)
+	case !containsFile(d.path(undoName)): // there is nothing to warn of
+		return d.unusedPath(outdatedPrefix, cmp.Or(record.GivenUp, time.Now()))
+	case record.GivenUp.IsZero():
+		return d.newPath(restorePrefix)
+	case record.IsUnmerged:
 		return d.unusedPath(unmergedPrefix, record.GivenUp)
 	}
 	return d.unusedPath(outdatedPrefix, record.GivenUp)

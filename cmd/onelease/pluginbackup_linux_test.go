@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -282,8 +283,11 @@ func TestPluginBackupRefusals(t *testing.T) {
 	} {
 		fails(t, exitFailed, []string{reason}, "", "plugin", "backup", name, "-", "--dir", w.dir)
 	}
-	if strings.Contains(w.process.log(), "stopping plugin") {
-		t.Error("a refused backup has stopped a plugin")
+
+	// Only its stop shows that a plugin without files has no data.
+	stops := regexp.MustCompile(`stopping plugin.*`).FindAllString(w.process.log(), -1)
+	if len(stops) != 1 || !strings.Contains(stops[0], "site=empty") {
+		t.Errorf("stops for refused backups = %q, want only that of the site empty", stops)
 	}
 }
 
