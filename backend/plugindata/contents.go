@@ -69,7 +69,7 @@ func (inv Inventory) Contents() *Contents {
 			text, _ := os.Readlink(path) // targetOf has read it
 			c.HasAbsoluteLinks = c.HasAbsoluteLinks || filepath.IsAbs(text)
 		case !inv.scope.IsUnconfined && slices.ContainsFunc(foreign, overlapping(link.Target)):
-		case inv.savableAmong([]string{link.Target})[link.Target] != "":
+		case inv.savableAmong([]string{link.Target})[link.Target] != "", inv.store.heldData(c.partAt(path)) != "":
 			link.IsSavable = true
 			c.Links = append(c.Links, link)
 		case isMissing(link.Target): // its volume may not be mounted

@@ -88,11 +88,19 @@ func (inv Inventory) noteParts(c *Contents) {
 
 	var parts []string
 	for _, path := range paths {
-		if name, isInside := strings.CutPrefix(path, c.data+"/"); isInside {
-			parts = append(parts, filepath.Join(dataName, name))
+		if part := c.partAt(path); part != "" {
+			parts = append(parts, part)
 		}
 	}
 	inv.store.parts.Store(&parts)
+}
+
+// partAt returns the record's entry for a path in the state directory, or "".
+func (c *Contents) partAt(path string) string {
+	if name, isInside := strings.CutPrefix(path, c.data+"/"); isInside {
+		return filepath.Join(dataName, name)
+	}
+	return ""
 }
 
 // knownParts returns the result of noteParts, or else the parts that the record has.
@@ -101,6 +109,20 @@ func (d *Store) knownParts() []string {
 		return *parts
 	}
 	return slices.DeleteFunc(d.expected(), func(entry string) bool { return !isPart(entry) })
+}
+
+// heldData resolves the place of an entry, if the record has that. Otherwise it returns "". A place with data stays one
+// if the service can no longer write there, as on a disk that has failed. Only the operator's chmod a-w ends that.
+func (d *Store) heldData(entry string) string {
+	if !slices.Contains(d.expected(), entry) {
+		return ""
+	}
+	if info, err := os.Stat(d.placeOf(entry)); err == nil && info.Mode().Perm()&0o222 == 0 {
+		return ""
+	}
+
+	path, _ := filepath.EvalSymlinks(d.placeOf(entry)) // a missing one has vanished
+	return path
 }
 
 func isPart(entry string) bool { return strings.HasPrefix(entry, dataName+"/") }

@@ -100,7 +100,10 @@ func (inv Inventory) MaySave() bool { return inv.store.dir != "" && !inv.store.h
 // Check returns an ErrVanished if the state directory or a configured path has lost all of its files since the service
 // last ran.
 func (inv Inventory) Check() error {
-	return inv.store.checkExpected(append([]string{dataName}, inv.scope.Named...)...)
+	if err := inv.store.CheckData(); err != nil {
+		return err
+	}
+	return inv.CheckNamed()
 }
 
 // CheckNamed is like Check, for the configured paths alone.
@@ -137,6 +140,11 @@ func (inv Inventory) savableAmong(names []string) map[string]string {
 	data, _ := filepath.EvalSymlinks(inv.store.Data()) // a missing one contains nothing
 
 	paths := confine.SavablePaths(unusable, names)
+	for _, name := range names {
+		if path := inv.store.heldData(name); path != "" {
+			paths[name] = path
+		}
+	}
 	maps.DeleteFunc(paths, func(_, path string) bool {
 		isHidden := slices.ContainsFunc(hidden, func(secret string) bool { return userfile.Same(secret, path) })
 		return isHidden || dircopy.IsWithin(path, data)

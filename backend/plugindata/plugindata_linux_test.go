@@ -423,3 +423,31 @@ func TestUnmountedPartIsMissed(t *testing.T) {
 		})
 	}
 }
+
+func TestDataOnAFailedDiskStaysData(t *testing.T) {
+	root := testkit.Must(filepath.EvalSymlinks(t.TempDir()))
+	d, volume := Open(root+"/service"), root+"/volume"
+	mount(t, volume, 1)
+	named, linked := testkit.WriteFile(t, volume+"/named", "posts", 0o600), testkit.WriteFile(t, volume+"/linked", "posts", 0o600)
+	scope := scopeOf([]string{testkit.WriteFile(t, root+"/key", "", 0o600)}, named)
+	testkit.Check(t, errors.Join(os.MkdirAll(d.Versions(), 0o700), d.SetNamedPaths(scope.Named)))
+	testkit.Check(t, errors.Join(os.Mkdir(d.Data(), 0o700), os.Symlink(linked, d.path("data/db"))))
+
+	w := d.Watch()
+	expectOutside := func(step string, want int) {
+		t.Helper()
+		d.Inventory(scope).Contents()
+		testkit.Check(t, w.Update(scope))
+		if c := d.Inventory(scope).Contents(); len(c.Named) != want || len(c.Links) != want {
+			t.Errorf("%s: named = %q, links = %v; want %d of each", step, c.Named, c.Links, want)
+		}
+	}
+	expectOutside("at first", 1)
+
+	testkit.Check(t, syscall.Mount("", volume, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	expectOutside("on a read-only disk", 1)
+
+	testkit.Check(t, syscall.Mount("", volume, "", syscall.MS_REMOUNT, ""))
+	testkit.Check(t, errors.Join(os.Chmod(named, 0o400), os.Chmod(linked, 0o400)))
+	expectOutside("after chmod a-w", 0)
+}

@@ -4,10 +4,12 @@ import (
 	"encoding/json"
 	"math/rand/v2"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/atomicfile"
 	"github.com/onelease/onelease/internal/dircopy"
+	"github.com/onelease/onelease/internal/userfile"
 )
 
 // recordName is the file that has the Record, as JSON.
@@ -18,6 +20,8 @@ const recordName = "copy-record"
 type Record struct {
 	// Copy identifies the files. They are the live copy if the cluster has recorded the same number. 0 is none.
 	Copy uint64 `json:"copy,omitempty"`
+	// HadNamedData means that the live copy has had data at a named path, which the service can still write.
+	HadNamedData bool `json:"had_named_data,omitempty"`
 	// CarriedTo is the machine that has received all of them, if they have not changed since.
 	CarriedTo string `json:"carried_to,omitempty"`
 
@@ -25,7 +29,8 @@ type Record struct {
 	GivenUp    time.Time `json:"given_up,omitzero"`
 	IsUnmerged bool      `json:"unmerged,omitempty"`
 
-	// FirstFile has tied the site to one machine unexpectedly, and is in no backup yet.
+	// FirstFile has tied the site to one machine unexpectedly, and is in no backup yet. It is relative to the service's
+	// directory if it lies there, so that it stays true on another machine.
 	FirstFile string `json:"first_file,omitempty"`
 }
 
@@ -73,6 +78,23 @@ func (d *Store) UpdateRecord(change func(*Record)) error {
 // SetRecord replaces the Record.
 func (d *Store) SetRecord(r Record) error {
 	return d.UpdateRecord(func(stored *Record) { *stored = r })
+}
+
+// SetFirstFile sets Record.FirstFile to an absolute path.
+func (d *Store) SetFirstFile(path string) error {
+	return d.UpdateRecord(func(r *Record) { r.FirstFile = strings.TrimPrefix(path, d.dir+"/") })
+}
+
+// FirstFile returns the absolute path of Record.FirstFile. If the plugin has replaced that file, it returns another one
+// of the state directory, or "".
+func (d *Store) FirstFile() string {
+	switch name := d.Record().FirstFile; {
+	case name == "":
+		return ""
+	case userfile.Exists(d.placeOf(name)):
+		return d.placeOf(name)
+	}
+	return findFile(d.Data(), map[string]bool{})
 }
 
 // AllowDeletion lets the operator delete files that the site no longer uses, without their being missed as vanished.

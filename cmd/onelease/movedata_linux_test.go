@@ -146,7 +146,7 @@ func TestSiteWaitsForItsData(t *testing.T) {
 func TestOnlyDataCostsTheFailover(t *testing.T) {
 	c := newDataCluster(t, "east", "west", "north")
 	home := destinationIn(c.machines["east"].dir)
-	static := fmt.Sprintf("settings = { root = %q }", readOnlyPage(t, "home"))
+	static := fmt.Sprintf("settings = { root = %q }\nenv = { UNUSED = %q }", readOnlyPage(t, "home"), t.TempDir())
 	expectFailover := func(victim string) {
 		t.Helper()
 		c.machines[victim].process.kill()

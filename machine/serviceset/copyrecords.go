@@ -114,7 +114,7 @@ func (g *dataGuard) stamp(id uint64) (ok bool) {
 	ok = true
 	for _, u := range g.set.managed() {
 		err := u.store().UpdateRecord(func(r *plugindata.Record) {
-			*r = plugindata.Record{Copy: id, FirstFile: r.FirstFile}
+			*r = plugindata.Record{Copy: id, HadNamedData: r.HadNamedData, FirstFile: r.FirstFile}
 		})
 		ok = ok && err == nil
 	}
@@ -136,6 +136,17 @@ func (g *dataGuard) stampFirstData(report *fence.DataReport) {
 	}
 }
 
+// noteNamedData reports whether the live copy has data at a named path. A plugin may delete its file for a while, so only
+// the loss of its permission to write there ends that.
+func (u *unit) noteNamedData() (hasData bool) {
+	inventory := u.inventory()
+	_ = u.store().UpdateRecord(func(r *plugindata.Record) {
+		hasData = len(inventory.Named()) > 0 || (r.HadNamedData && len(inventory.Savable()) > 0)
+		r.HadNamedData = hasData
+	})
+	return hasData
+}
+
 // forgetCopy removes the records that no choice refers to any more.
 func (g *dataGuard) forgetCopy() {
 	for _, store := range plugindata.AllIn(g.set.config.Dir) {
@@ -150,17 +161,19 @@ func (g *dataGuard) forgetCopy() {
 
 // recordGivenUp records when the site has ceased to use each service's files, and whether they have all been carried to
 // the chosen machine. hasStopped means that the plugins have exited.
-func (g *dataGuard) recordGivenUp(chosen string, hasStopped bool) {
+func (g *dataGuard) recordGivenUp(live fence.LiveCopy, hasStopped bool) {
 	for _, u := range g.set.managed() {
 		// Many plugins save at each stop, also if no visitor has reached them.
 		hasNoWrites := hasStopped && u.isFresh.Swap(false) && !u.hasHadVisitors()
 
 		_ = u.store().AllowDeletion()
 		_ = u.store().UpdateRecord(func(r *plugindata.Record) {
-			wasInUse := !g.isMarked || r.Copy != 0
+			// Release 0.13 records no move, and may have been stopped before it noticed the end of its drain.
+			wasDrained := r.Copy == 0 && live.IsDrained && slices.Contains(g.live, u.Name)
+			wasInUse := (!g.isMarked || r.Copy != 0) && !wasDrained
 			if r.GivenUp.IsZero() && (wasInUse || len(u.inventory().Named()) > 0) { // no move has carried a named file
 				r.GivenUp = time.Now()
-				r.IsUnmerged = r.CarriedTo == "" || r.CarriedTo != chosen
+				r.IsUnmerged = r.CarriedTo == "" || r.CarriedTo != live.Chosen
 				r.FirstFile = ""
 			}
 			if hasNoWrites {

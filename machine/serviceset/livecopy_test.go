@@ -55,6 +55,7 @@ var leaderReports = map[string]fence.LiveCopy{
 	"chosen-empty":      {Place: fence.Here},
 	"drained":           {Place: fence.Shared, IsDrained: true},
 	"drained-unsettled": {Place: fence.Unsettled, HasData: true, IsDrained: true},
+	"drained-elsewhere": {Place: fence.Elsewhere, HasData: true, Chosen: "east", IsDrained: true},
 	"beside":            {Place: fence.Shared, Chosen: "east"},
 	"one-of-three":      {Place: fence.Shared, HasFailover: true},
 	"elsewhere":         {Place: fence.Elsewhere, HasData: true, Chosen: "east"},
@@ -255,20 +256,23 @@ func TestFirstReplyWaitsForThePlacement(t *testing.T) {
 
 func TestOnlyUncarriedFilesAreUnmerged(t *testing.T) {
 	for steps, want := range map[string]bool{
-		"write chosen":                                    false,
-		"write chosen elsewhere":                          true,
-		"write chosen elsewhere restart elsewhere":        true,
-		"write chosen elsewhere delete elsewhere":         false,
-		"write chosen elsewhere chosen":                   false,
-		"write chosen carry restart elsewhere":            false,
-		"write chosen carry chosen elsewhere":             true,
-		"write restart unsettled elsewhere":               true,
-		"write chosen elsewhere forget restart elsewhere": false,
-		"elsewhere elsewhere receive elsewhere":           false,
-		"write outranked outranked":                       false, // it has had no visitor
-		"beside write beside":                             true,
-		"write chosen record lost-name lost":              false,
-		"write chosen record lost-name lost elsewhere":    true,
+		"write chosen":                                            false,
+		"write chosen elsewhere":                                  true,
+		"write chosen elsewhere restart elsewhere":                true,
+		"write chosen elsewhere delete elsewhere":                 false,
+		"write chosen forget restart elsewhere":                   true,
+		"write chosen forget restart drained-elsewhere elsewhere": false,
+		"write chosen restart drained-elsewhere":                  true,
+		"write chosen elsewhere chosen":                           false,
+		"write chosen carry restart elsewhere":                    false,
+		"write chosen carry chosen elsewhere":                     true,
+		"write restart unsettled elsewhere":                       true,
+		"write chosen elsewhere forget restart elsewhere":         false,
+		"elsewhere elsewhere receive elsewhere":                   false,
+		"write outranked outranked":                               false, // it has had no visitor
+		"beside write beside":                                     true,
+		"write chosen record lost-name lost":                      false,
+		"write chosen record lost-name lost elsewhere":            true,
 	} {
 		s := newGuardedSite(t)
 		s.do(steps)
