@@ -324,6 +324,9 @@ func TestCommandsNameTheExitCopy(t *testing.T) {
 		awaitStatus(t, g.dir, "[!] app/data notes: files from the exit", "remove them if the site lacks no data", "drops newer writes")
 		g.run(0, g.keep(output))
 		g.expect("next", false)
+
+		status := awaitStatus(t, g.dir, "[!] app/data notes: data that a restore or a move has replaced", "then remove it")
+		testkit.Check(t, os.RemoveAll(mustMatch(t, `(/\S+/data\.before-restore-[0-9T.]+Z)`, status)[1]))
 		awaitStatus(t, g.dir, "[+] app/data notes")
 	})
 	for _, command := range []string{"reload", "plugin reload notes --json"} {
