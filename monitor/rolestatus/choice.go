@@ -89,7 +89,7 @@ func dataProblems(s *controlpb.Status) (problems []string) {
 			problems = append(problems, b.GetName()+" has files that may hold the only copy of a write: see onelease status there")
 		}
 		if file := placement.GetFirstFile(); file != "" {
-			const format = "the site has no failover since a plugin wrote %[2]q, which %[1]s has, and which is in no backup: run onelease backup; " +
+			const format = "the site has no failover since a plugin wrote %[2]q, which %[1]s has, and which is in no backup: keep it in the state directory, and run onelease backup; " +
 				"if that file is no data, set unmanaged-data, and apply with --drop data"
 			problems = append(problems, fmt.Sprintf(format, b.GetName(), file))
 		}
