@@ -121,6 +121,26 @@ func TestMachineWithoutItsCopyWaits(t *testing.T) {
 	c.machines[second].process.kill() // so that the paused visitor does not miss its entries
 }
 
+// TestRestoreOfOnePluginSparesTheOther loses the folder of one of two plugins.
+func TestRestoreOfOnePluginSparesTheOther(t *testing.T) {
+	c := newDataCluster(t, "east")
+	east := c.machines["east"]
+	other := fmt.Sprintf("[[service]]\nname = 'other'\npath = %q\nsettings = { root = '/proc/self/cwd', port = 81 }\n", scriptPlugin(t, "other", writesNote))
+	do(t, c.deploying("east", eagerJournal(t, ""), other)...)
+	c.holder("east")
+	backup := c.backingUp("east")
+	do(t, backup...)
+	c.post("later")
+
+	east.process.stop()
+	testkit.Check(t, os.RemoveAll(east.dir+"/services/other"))
+	c.start("east")
+	awaitStatus(t, east.dir, "waiting for the data that east had, and cannot show")
+	do(t, encrypted(t, "plugin", "restore", "other", backup[1], "--dir", east.dir)...)
+	c.expectEntries("later")
+	c.awaitNoWarning("east")
+}
+
 // TestFirstWritesDoNotSplitASite lets visitors of all machines post at the same moment.
 func TestFirstWritesDoNotSplitASite(t *testing.T) {
 	c := newDataCluster(t, "east", "west", "north")

@@ -109,6 +109,19 @@ func (g *dataGuard) showsLiveCopy(report *fence.DataReport, live fence.LiveCopy)
 	return report.HasData || report.Copy != 0 || slices.ContainsFunc(g.set.unusedStores(), hasState)
 }
 
+// noteIntact marks the services that still have their part of a live copy which is lost as a whole. A restore of the site
+// leaves them as they are.
+func (g *dataGuard) noteIntact(live fence.LiveCopy) {
+	for _, u := range g.set.managed() {
+		isPart := u.store().Record().Copy == live.Copy
+		if live.Copy == 0 {
+			isPart = slices.Contains(g.live, u.Name) && hasState(u.store())
+		}
+		isChosen := live.Place == fence.Here || live.WasChosen
+		u.isIntact.Store(isChosen && isPart && u.inventory().Check() == nil)
+	}
+}
+
 // stamp records that the managed services' files are the copy with a number, and reports whether it has succeeded.
 func (g *dataGuard) stamp(id uint64) (ok bool) {
 	ok = true

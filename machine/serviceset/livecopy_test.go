@@ -350,6 +350,22 @@ func TestUndecidedMoveRefusesAChange(t *testing.T) {
 	}
 }
 
+func TestRestoreSparesAnIntactService(t *testing.T) {
+	for steps, want := range map[string]bool{
+		"write chosen record lose=services/b chosen lost-name":            true,
+		"write chosen record snapshot elsewhere receive return lost-name": false,
+		"write chosen record lose=services chosen lost-name":              false,
+		"write chosen record lost":                                        false,
+	} {
+		s := newGuardedSite(t)
+		testkit.WriteFile(t, filepath.Join(s.set.storeOf("b").Data(), "file"), "content", 0o600)
+		s.do(steps)
+		if got := s.set.units[0].isIntact.Load(); got != want {
+			t.Errorf("intact after %q = %v, want %v", steps, got, want)
+		}
+	}
+}
+
 func TestOnlyKeptLiveDataBeginsADeployment(t *testing.T) {
 	for steps, want := range map[string]bool{
 		"write chosen remove shared":    true,

@@ -21,7 +21,7 @@ type RestoreTarget struct {
 	Deployed bool `json:"deployed,omitempty"`
 	// Waits means that the site's live copy is lost, so that its plugins are stopped until a machine is chosen.
 	Waits bool `json:"waits,omitempty"`
-	// Others names the site's other plugins without unmanaged-data.
+	// Others names the site's other plugins without unmanaged-data, except for those that still have their live data.
 	Others []string `json:"others,omitempty"`
 	// Named has the paths in the settings of all those plugins at which they may have had data.
 	Named []string `json:"named,omitempty"`
@@ -36,7 +36,8 @@ func (set *Set) RestoreTarget(order BackupOrder) (RestoreTarget, error) {
 
 	target := RestoreTarget{Service: u.Name, Deployed: u.snapshot().Deployed, Waits: u.awaitedData() != nil}
 	for _, other := range set.current() {
-		if other.checkManaged() != nil {
+		isSpared := target.Waits && other != u && other.isIntact.Load()
+		if other.checkManaged() != nil || isSpared {
 			continue
 		}
 		target.Named = append(target.Named, other.inventory().Places()[1:]...)

@@ -50,6 +50,7 @@ type unit struct {
 	waiting atomic.Pointer[func() int]    // see unitNode.WatchQueue
 
 	isFresh   atomic.Bool // it has been seen without data, and has not been placed since: see replies.go
+	isIntact  atomic.Bool // see noteIntact
 	lookout   plugindata.Lookout
 	roomErr   atomic.Pointer[error]     // see surveyData
 	startedAt atomic.Pointer[time.Time] // nil while a managed service is held, or has yet to start
