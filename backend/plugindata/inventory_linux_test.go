@@ -50,14 +50,19 @@ const (
 	ignored = "ignored" // it is no data
 )
 
-// kindsOfEntry is the table of docs/plugin-data.md. Each function makes a file with the content "old", and returns the
-// path by which the plugin uses it.
-var kindsOfEntry = []struct {
-	name                  string
+// A kindOfEntry is a row of the table in docs/plugin-data.md.
+type kindOfEntry struct {
+	name string
+	// make creates a file with the content "old", and returns the path by which the plugin uses it.
 	make                  func(l *layout) string
 	release, backup, move string
 	tiesSite              bool
-}{
+}
+
+// unlessRoot is the result for an entry that only root can read.
+var unlessRoot = map[bool]string{false: refused, true: carried}[os.Geteuid() == 0]
+
+var kindsOfEntry = []kindOfEntry{
 	{"file", func(l *layout) string { return l.write(l.store.path("data/sub/db")) }, carried, carried, carried, true},
 	{"hard link", func(l *layout) string {
 		path := l.store.path("data/second")
@@ -108,32 +113,36 @@ var kindsOfEntry = []struct {
 		return path
 	}, refused, refused, refused, true},
 
+	{"unreadable file", func(l *layout) string { return l.chmod(l.write(l.store.path("data/volume.db")), 0) }, unlessRoot, unlessRoot, unlessRoot, true},
+
 	{"read-only named file", func(l *layout) string { return l.name(l.chmod(l.write(l.volume+"/db"), 0o400)) }, ignored, ignored, ignored, false},
 	{"link to a read-only file", func(l *layout) string { return l.link(l.chmod(l.write(l.volume+"/db"), 0o400)) }, ignored, ignored, ignored, true},
 }
 
 func TestEachEntryIsCarriedOrRefused(t *testing.T) {
 	for _, kind := range kindsOfEntry {
-		t.Run(kind.name, func(t *testing.T) {
-			root := testkit.Must(filepath.EvalSymlinks(t.TempDir()))
-			l := &layout{T: t, store: Of(root+"/site", "notes"), volume: root + "/volume"}
-			testkit.Check(t, errors.Join(os.MkdirAll(l.store.Versions(), 0o700), os.Mkdir(l.volume, 0o700)))
-			path := kind.make(l)
-			testkit.Check(t, os.MkdirAll(l.store.Data(), 0o700))
+		t.Run(kind.name, kind.check)
+	}
+}
 
-			if got := l.store.Inventory(l.scope()).HasData(); got != kind.tiesSite {
-				t.Errorf("placement: has data = %v, want %v", got, kind.tiesSite)
-			}
-			if got := l.backUp(path); got != kind.backup {
-				t.Errorf("backup: %s, want %s", got, kind.backup)
-			}
-			if got := l.move(path); got != kind.move {
-				t.Errorf("move: %s, want %s", got, kind.move)
-			}
-			if got := l.release(path); got != kind.release {
-				t.Errorf("release: %s, want %s", got, kind.release)
-			}
-		})
+func (kind kindOfEntry) check(t *testing.T) {
+	root := testkit.Must(filepath.EvalSymlinks(t.TempDir()))
+	l := &layout{T: t, store: Of(root+"/site", "notes"), volume: root + "/volume"}
+	testkit.Check(t, errors.Join(os.MkdirAll(l.store.Versions(), 0o700), os.Mkdir(l.volume, 0o700)))
+	path := kind.make(l)
+	testkit.Check(t, os.MkdirAll(l.store.Data(), 0o700))
+
+	if got := l.store.Inventory(l.scope()).HasData(); got != kind.tiesSite {
+		t.Errorf("placement: has data = %v, want %v", got, kind.tiesSite)
+	}
+	if got := l.backUp(path); got != kind.backup {
+		t.Errorf("backup: %s, want %s", got, kind.backup)
+	}
+	if got := l.move(path); got != kind.move {
+		t.Errorf("move: %s, want %s", got, kind.move)
+	}
+	if got := l.release(path); got != kind.release {
+		t.Errorf("release: %s, want %s", got, kind.release)
 	}
 }
 

@@ -451,3 +451,22 @@ func TestDataOnAFailedDiskStaysData(t *testing.T) {
 	testkit.Check(t, errors.Join(os.Chmod(named, 0o400), os.Chmod(linked, 0o400)))
 	expectOutside("after chmod a-w", 0)
 }
+
+// TestEntriesThatNeedRoot continues the table of TestEachEntryIsCarriedOrRefused.
+func TestEntriesThatNeedRoot(t *testing.T) {
+	for _, kind := range []kindOfEntry{
+		{"mounted folder", func(l *layout) string {
+			mount(l.T, l.store.path("data/sub"), 1)
+			testkit.Check(l.T, os.Mkdir(l.store.path("data/sub/lost+found"), 0o700))
+			return l.write(l.store.path("data/sub/db"))
+		}, carried, carried, carried, true},
+		{"another user's file", func(l *layout) string {
+			mount(l.T, l.store.Data(), 1)
+			path := l.write(l.store.path("data/db"))
+			testkit.Check(l.T, os.Chown(path, 1, 1))
+			return path
+		}, carried, carried, carried, true},
+	} {
+		t.Run(kind.name, kind.check)
+	}
+}

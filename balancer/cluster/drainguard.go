@@ -117,9 +117,11 @@ func (d *destination) checkReplaceable(list *nodepb.NodeList, own *nodepb.Node, 
 	return fmt.Errorf("no other machine is in service and healthy for site %s: see \"onelease status\"", d.site())
 }
 
-// mayHaveData reports whether the named backend has the Destination's data, or may have a part of it.
+// mayHaveData reports whether the named backend has the Destination's data, may get it back, or may have a part of it.
 func (d *destination) mayHaveData(backend string) bool {
-	return hasLiveData(d.issued().Choice, backend) || d.mayHavePart(backend)
+	choice := d.issued().Choice
+	mayGetItBack := choice.Missing && choice.Chosen == backend
+	return hasLiveData(choice, backend) || mayGetItBack || d.mayHavePart(backend)
 }
 
 func removalRefusal(name string, sites ...string) error {

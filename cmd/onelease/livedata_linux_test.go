@@ -102,6 +102,7 @@ func TestMachineWithoutItsCopyWaits(t *testing.T) {
 
 	restartWith(fmt.Sprintf("mv %s %s", services, volume))
 	expectWait()
+	fails(t, exitFailed, []string{"--drop data"}, "", "cluster", "remove", second, "--dir", c.machines[first].dir)
 	restartWith(putBack)
 	c.awaitWrites()
 
