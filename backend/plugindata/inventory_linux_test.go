@@ -229,7 +229,8 @@ func TestLookoutSeesEachFirstFile(t *testing.T) {
 			}
 
 			var lookout Lookout
-			hadData := lookout.HasData(inventory) || lookout.HasData(inventory)
+			lookout.HasData(inventory) // the next call uses its result
+			hadData := lookout.HasData(inventory)
 			testkit.WriteFile(t, filepath.Join(root, name), "first", 0o600)
 			if hasData := lookout.HasData(inventory); hadData || !hasData {
 				t.Errorf("%s in folders of age %v: has data = %v, and then %v; want false, and then true", name, age, hadData, hasData)

@@ -56,7 +56,7 @@ func isDenied(path string, info fs.FileInfo) bool {
 }
 
 // ErrUnreadable means that an entry is Unreadable.
-var ErrUnreadable = errors.New("Onelease's user may not read it: give it to that user, make it readable, or remove it")
+var ErrUnreadable = errors.New("the user of Onelease may not read it: give it to that user, make it readable, or remove it")
 
 // UnreadableError returns the ErrUnreadable of a path.
 func UnreadableError(path string) error { return fmt.Errorf("cannot copy %q: %w", path, ErrUnreadable) }
