@@ -36,6 +36,11 @@ func (inv Inventory) HasData() bool { return inv.HasState() || len(inv.Named()) 
 // MayHaveData reports whether the service has data, or a named path at which it may create some at any time.
 func (inv Inventory) MayHaveData() bool { return inv.HasData() || len(inv.savable()) > 0 }
 
+// NeedsCopy is like MayHaveData for the configured version, which cannot change the paths that only the confirmed one names.
+func (inv Inventory) NeedsCopy() bool {
+	return inv.HasState() || len(inv.savableAmong(inv.scope.Named)) > 0
+}
+
 // HasState is like HasData, for the state directory. That counts once a running process has asked for it, or the service
 // has put anything there. The empty folders that await its first start are no data.
 func (inv Inventory) HasState() bool {

@@ -102,7 +102,7 @@ func (set *Set) startsOnFiles(s Service) bool {
 	if u == nil {
 		return inventory.HasData()
 	}
-	return inventory.MayHaveData() && u.needsNewProcess(s)
+	return inventory.NeedsCopy() && u.needsNewProcess(s)
 }
 
 // needsNewProcess reports whether a running plugin differs from s in more than where its program is.
