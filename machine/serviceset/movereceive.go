@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"time"
 
@@ -171,6 +172,17 @@ func (r *reception) try(ctx context.Context) error {
 	}
 	if err := t.Run(ctx); err != nil {
 		return fmt.Errorf("on the receiving machine, %w", err)
+	}
+	return r.checkDirs()
+}
+
+// checkDirs fails if a state directory has vanished since it was received. A plugin that has started without its data
+// may pass its trial all the same.
+func (r *reception) checkDirs() error {
+	for _, u := range r.units {
+		if _, err := os.Stat(u.store().Data()); err != nil {
+			return fmt.Errorf("service %s on the receiving machine: %w", u.Name, err)
+		}
 	}
 	return nil
 }
