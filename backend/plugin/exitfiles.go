@@ -16,7 +16,7 @@ func (i *instance) noteWhatIsLeft() {
 
 	var err error
 	switch {
-	case i.usesDirectory.Load(), i.s.inventory(i.spec).HasData():
+	case i.usesDirectory.Load(), i.s.inventory(i.spec).HasState():
 		err = dir.SetStoppedEmpty(false)
 	case wasStopped && !i.mayHaveLostWrites():
 		err = dir.SetStoppedEmpty(true)

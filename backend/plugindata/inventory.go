@@ -99,7 +99,7 @@ func (inv Inventory) Places() []string {
 }
 
 // MaySave reports whether a plugin may have data in its memory, which it saves only at its stop. That is so until a stop
-// has left it without data.
+// has left its state directory empty.
 func (inv Inventory) MaySave() bool { return inv.store.dir != "" && !inv.store.has(stoppedEmptyName) }
 
 // Check returns an ErrVanished if the state directory or a configured path has lost all of its files since the service

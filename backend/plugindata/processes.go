@@ -43,7 +43,7 @@ func (d *Store) IsAskedFor() bool {
 // stoppedEmptyName is an empty file: see Inventory.MaySave.
 const stoppedEmptyName = "stopped-empty"
 
-// SetStoppedEmpty records whether the last exit was a stop that has left no data.
+// SetStoppedEmpty records whether the last exit was a stop that has left the state directory empty.
 func (d *Store) SetStoppedEmpty(isEmpty bool) error {
 	switch {
 	case d.dir == "", isEmpty == d.has(stoppedEmptyName):
