@@ -209,19 +209,21 @@ func (c *journalCluster) rebootAndChangeAddresses() {
 }
 
 func (c *journalCluster) replaceAndShrink() {
-	remove := func(name string, m, via *upMachine) {
+	remove := func(name string, via *upMachine) {
 		awaitCommand(c.T, 0, nil, readRecipe(c.T, clusterPage, "| replace a machine |", "\n").nextOn(via, "NAME", name)...)
-		m.process.kill()
 	}
-	remove("east", c.east, c.west)
+	c.east.process.kill() // a machine that still runs would be drained first
+	remove("east", c.west)
 	south := c.join("south", c.west)
 	c.expectAwaited(south)
 	c.applyList(south, "south") // which must not choose it
 	c.bringBack(south)
 
 	readRecipe(c.T, clusterPage, "| shrink to one |", "\n")
-	remove("west", c.west, south)
-	remove("north", c.north, south)
+	remove("west", south)
+	c.west.process.kill()
+	remove("north", south)
+	c.north.process.kill()
 	c.expectServed()
 }
 
@@ -249,7 +251,7 @@ func (c *journalCluster) repairDisk() {
 // copyBeforeTheStart needs a choice, but a plugin without data does not.
 func (c *journalCluster) copyBeforeTheStart() {
 	const site = "[[site]]\nname = 'plain'\none-at-a-time = ['east']\nservice = [{ name = 'plain', path = %q, settings = { root = %q } }]\n"
-	do(c.T, c.east.applying(do(c.T, "apply", "--show", "--dir", c.east.dir)+fmt.Sprintf(site, sitePlugin(c.T, "1.0"), page(c.T, "plain")))...)
+	do(c.T, c.east.applying(do(c.T, "apply", "--show", "--dir", c.east.dir)+fmt.Sprintf(site, sitePlugin(c.T, "1.0"), readOnlyPage(c.T, "plain")))...)
 	plain := destinationIn(c.east.dir, "sites", "plain")
 	c.awaitPages(plain, "plain")
 	c.expectServed()
