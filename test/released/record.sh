@@ -344,7 +344,7 @@ for name in address psk x25519 text; do
 	run marked onelease up --config "$tree/marked.toml" --dir "$tree/marked-$name"
 	await onelease status --dir "$tree/marked-$name"
 	stop marked
-	if cmp -s marked/$name.dat "$tree/unmarked.dat"; then exit 1; fi
+	if cmp -s "marked/$name.dat" "$tree/unmarked.dat"; then exit 1; fi
 done
 
 # "programs" in revisions/state.json: a first revision replaces the plugin of the machine's own file.
