@@ -69,7 +69,6 @@ the trial may still fail.`,
 	flags.BoolVar(&f.list, "list", false, "list the stored revisions, and change nothing")
 	flags.Uint64Var(&f.revision, "revision", 0, "return to the stored revision with this `number`; 0 is each machine's own file")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show the plan, and change nothing")
-	flags.BoolVar(&f.withdraw, "withdraw", false, "stop serving the assets of earlier revisions now, although cached pages may need them")
 	flags.StringArrayVar(&f.drop, "drop", nil, "`name` of a loss to accept, as an error gives it; repeatable")
 	flags.BoolVar(&f.yes, "yes", false, "apply the changes without asking")
 	return cmd
@@ -80,24 +79,21 @@ const applyTimeout = 6 * time.Hour
 
 // applyFlags holds the flags of the apply command.
 type applyFlags struct {
-	access                                      controlFlags
-	drop                                        []string
-	revision                                    uint64
-	show, list, rollback, dryRun, withdraw, yes bool
+	access                            controlFlags
+	drop                              []string
+	revision                          uint64
+	show, list, rollback, dryRun, yes bool
 }
 
 func (f *applyFlags) checkArgs(cmd *cobra.Command, args []string) error {
 	err := atMostOne(cmd, "show", "list", "rollback", "revision")
-	for _, modifier := range []string{"drop", "dry-run", "withdraw"} {
+	for _, modifier := range []string{"drop", "dry-run"} {
 		err = cmp.Or(err, atMostOne(cmd, "show", "list", modifier))
 	}
 
 	returns := f.rollback || cmd.Flags().Changed("revision")
-	switch {
-	case f.show, f.list, returns:
+	if f.show || f.list || returns {
 		return cmp.Or(err, noArgs(cmd, args))
-	case f.withdraw && len(args) == 0:
-		return err
 	}
 	return cmp.Or(err, oneArg("file")(cmd, args))
 }
@@ -111,8 +107,6 @@ func (f *applyFlags) plan(ctx context.Context, cmd *cobra.Command, client rollou
 		return client.PlanRollback(ctx, machine.Record)
 	case cmd.Flags().Changed("revision"):
 		return client.PlanReturn(ctx, machine.Record, f.revision)
-	case len(args) == 0: // only --withdraw
-		return client.PlanConfirmed(ctx, machine.Record)
 	}
 	return machine.Plan(ctx, args[0])
 }
@@ -141,7 +135,6 @@ func (f *applyFlags) run(ctx context.Context, cmd *cobra.Command, client rollout
 		return fmt.Errorf("nothing was changed: %w", err)
 	}
 
-	plan.Trial.Withdraws = f.withdraw
 	plan.Describe(out)
 	err = plan.CheckLosses(f.drop)
 	if plan.Empty() && err == nil {

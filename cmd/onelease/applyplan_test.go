@@ -156,22 +156,6 @@ func TestDryRunListAndReturn(t *testing.T) {
 	p.awaitPage("blog", "", "second")
 }
 
-func TestWithdrawnAssetsAreGone(t *testing.T) {
-	p := deployProject(t)
-	replace := func(args ...string) {
-		p.write("photo.txt", "photo")
-		p.apply(p.definition)
-		testkit.Check(t, os.Remove(filepath.Join(p.root, "photo.txt")))
-		p.apply(append(args, p.definition)...)
-	}
-	replace()
-	p.awaitPage("blog", "/photo.txt", "photo")
-	p.expect(0, "stop serving the assets", "--withdraw")
-	p.awaitPage("blog", "/photo.txt", "404 Not Found")
-	replace("--withdraw")
-	p.awaitPage("blog", "/photo.txt", "404 Not Found")
-}
-
 func TestWrongSettingIsNamed(t *testing.T) {
 	skipDeployments(t)
 	w := sitesOnStockRouters(t)

@@ -27,11 +27,10 @@ func (h *countingMachine) Adopt(context.Context, *revision.Installed, Terms) err
 	return nil
 }
 
-func (*countingMachine) KeepAssets([]Replaced) {}
-func (*countingMachine) Health() error         { return nil }
-func (*countingMachine) Data() Data            { return Data{} }
-func (*countingMachine) Withhold(error)        {}
-func (*countingMachine) Settings() Settings    { return nil }
+func (*countingMachine) Health() error      { return nil }
+func (*countingMachine) Data() Data         { return Data{} }
+func (*countingMachine) Withhold(error)     {}
+func (*countingMachine) Settings() Settings { return nil }
 
 // newAgent returns an Agent that has the files of a revision, but has never served it.
 func newAgent(t *testing.T, follows bool) (*Agent, *countingMachine, Revision) {

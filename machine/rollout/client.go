@@ -76,6 +76,8 @@ const leaderlessTimeout = 2 * time.Minute
 // Deploy starts a plan, and returns its outcome. The deployment continues if ctx is canceled.
 func (c Client) Deploy(ctx context.Context, p *Plan) error {
 	defer c.printNew(ctx, p, c.data(ctx, p).Copies)
+
+	p.Trial.Withdraws = true
 	if err := c.call(ctx, startPath, p.Trial, nil); err != nil {
 		return markUnknown(err)
 	}

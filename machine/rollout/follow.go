@@ -35,11 +35,6 @@ func (a *Agent) goalLocked(r Record) goal {
 
 // follow makes the Machine serve its goal, until ctx is canceled.
 func (a *Agent) follow(ctx context.Context) {
-	r := a.record()
-	var former []replaced
-	a.update(func() { former = a.state.replacedBy(a.served, r, false) })
-	a.keepAssets(former)
-
 	for beat.Sleep(ctx, tick) {
 		r := a.record()
 		a.mu.Lock()
@@ -103,21 +98,18 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 			return err
 		}
 	}
-	r := a.record()
+
 	terms := g.terms
-	var former []replaced
 	a.update(func() {
 		terms.Confirms = g.trial == 0 && a.served.trial != 0 && a.served.Revision == g.Revision
 		if terms.Confirms {
 			terms.First = a.served.terms.First
 		}
-		former = a.state.replacedBy(g, r, terms.OnTrial || terms.Confirms)
 	})
 	if terms.Confirms && a.Cluster != nil {
 		// With the Record stored, a restart does not return to the old version of a plugin that has had visitors.
 		_ = a.save(func(*state) {}) // the last step reports a failure
 	}
-	a.keepAssets(former)
 	if err := a.Machine.Adopt(ctx, installed, terms); err != nil {
 		return err
 	}
@@ -129,11 +121,7 @@ func (a *Agent) adopt(ctx context.Context, g goal) error {
 	if g.trial != 0 {
 		return nil
 	}
-	return a.save(func(s *state) {
-		s.Start = g.Revision
-		s.Replaced = former
-		s.Withdrawn = r.Withdrawn
-	})
+	return a.save(func(s *state) { s.Start = g.Revision })
 }
 
 func (a *Agent) noteResult(g goal, err error) {

@@ -3,7 +3,6 @@ package rollout
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/onelease/onelease/machine/revision"
 )
@@ -38,40 +37,4 @@ func (a *Agent) history(ctx context.Context, _ struct{}) (all []StoredRevision, 
 func (c Client) History(ctx context.Context) (all []StoredRevision, err error) {
 	err = c.call(ctx, historyPath, nil, &all)
 	return all, err
-}
-
-// A replaced is a confirmed revision that this machine served until At.
-type replaced struct {
-	Digest revision.Digest `json:"digest"`
-	At     time.Time       `json:"at"`
-}
-
-// Replaced is a revision that this machine served until At.
-type Replaced struct {
-	*revision.Installed
-	At time.Time
-}
-
-// replacedBy returns s.Replaced as it is once the machine serves g. A machine that has missed g's trial adds
-// nothing, since its files may have been withdrawn long ago.
-func (s state) replacedBy(g goal, r Record, tried bool) []replaced {
-	isWithdrawn := r.Withdrawn > s.Withdrawn || (g.trial != 0 && r.Trial.Withdraws)
-	switch {
-	case isWithdrawn:
-		return nil
-	case !tried || s.Start.Digest.IsZero() || s.Start == g.Revision:
-		return s.Replaced
-	}
-	return appendWithin(s.Replaced, replaced{s.Start.Digest, time.Now()}, keptRevisions)
-}
-
-// keepAssets passes the revisions to the Machine, the newest first. It skips those whose files are gone.
-func (a *Agent) keepAssets(revisions []replaced) {
-	var all []Replaced
-	for _, r := range slices.Backward(revisions) {
-		if installed, err := a.store.Open(r.Digest); err == nil {
-			all = append(all, Replaced{installed, r.At})
-		}
-	}
-	a.Machine.KeepAssets(all)
 }

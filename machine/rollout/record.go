@@ -45,7 +45,7 @@ type Record struct {
 	Earlier []Revision `json:"earlier,omitempty"`
 	// Undone are those that rollbacks have left, the oldest first. The next new revision drops them.
 	Undone []Revision `json:"undone,omitempty"`
-	// Withdrawn is the ID of the last confirmed Trial with Withdraws.
+	// Withdrawn is the ID of the last confirmed Trial with Withdraws. Only 0.13 reads it.
 	Withdrawn  uint64    `json:"withdrawn,omitempty"`
 	LastNumber uint64    `json:"last_number"`
 	Trial      Trial     `json:"trial,omitzero"`
@@ -64,7 +64,7 @@ type Trial struct {
 	First string `json:"first,omitempty"`
 	// MayLosePages means that the operator has named PageLoss.
 	MayLosePages bool `json:"may_lose_pages,omitempty"`
-	// Withdraws means that the files of earlier revisions are no longer served.
+	// Withdraws is always sent, since a machine of 0.13 otherwise keeps serving the files that the revision removes.
 	Withdraws bool `json:"withdraws,omitempty"`
 }
 

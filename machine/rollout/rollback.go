@@ -78,11 +78,6 @@ func (c Client) PlanReturn(ctx context.Context, base Record, number uint64) (*Pl
 	return p, nil
 }
 
-// PlanConfirmed is like Plan, for the revision in force.
-func (c Client) PlanConfirmed(ctx context.Context, base Record) (*Plan, error) {
-	return c.plan(ctx, base, base.Confirmed)
-}
-
 func (p *Plan) missedRestores() []string {
 	return p.merged(func(e Effects) []string { return e.MissedRestores })
 }

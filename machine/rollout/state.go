@@ -29,9 +29,6 @@ type state struct {
 	Start Revision `json:"start"`
 	// Tried is the ID of the last trial that the machine has begun. A process that starts during it has failed it.
 	Tried uint64 `json:"tried,omitempty"`
-	// Replaced are the revisions before Start, the oldest first. Withdrawn is Record.Withdrawn as of Start.
-	Replaced  []replaced `json:"replaced,omitempty"`
-	Withdrawn uint64     `json:"withdrawn,omitempty"`
 	// Programs are those that last ran under each stored revision, by its number.
 	Programs map[uint64]Programs `json:"programs,omitempty"`
 }

@@ -163,7 +163,6 @@ func (p *Process) open(ctx context.Context) error {
 func (p *Process) startSite(ctx context.Context, s *Site, routers []sharedRouter) (err error) {
 	s.set.SetSurroundings(p.surroundings(s))
 	s.set.SetSecrets(p.secrets)
-	s.set.SetFormerRoots(func(port uint16) []string { return p.revisions.formerRootsOf(s, port) })
 	if p.machine != nil {
 		err = p.startInCluster(ctx, s)
 	} else {

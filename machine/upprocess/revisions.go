@@ -32,8 +32,7 @@ type adopter struct {
 	// awaited means that sites are missing until an adoption succeeds, so the process must not finish without them.
 	awaited atomic.Bool
 	// overridden is the result of checkOwnEdits at the start, or nil.
-	overridden  atomic.Pointer[error]
-	formerRoots atomic.Pointer[[]formerRoot] // see KeepAssets
+	overridden atomic.Pointer[error]
 	// rehearsing has each *Site whose rehearsal has no verdict yet.
 	rehearsing sync.Map
 	// checks return the failures of the sites that were started for the revision on trial, by name; the others have a Site.open.

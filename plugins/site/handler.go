@@ -9,7 +9,6 @@ import (
 	"net/url"
 	"os"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,8 +19,6 @@ type handler struct {
 	Service
 	log  *slog.Logger
 	tags tags
-	// former is nil unless the service is built into the onelease command.
-	former revisedNode
 }
 
 // newHandler returns a handler for s. The caller must have validated s with Check.
@@ -78,9 +75,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	case isMachineFault(err):
 		h.failed(w, r, root, name, err)
 	case err != nil:
-		if wantsDir || !h.serveFormer(w, r, name) {
-			h.notFound(w, r, root)
-		}
+		h.notFound(w, r, root)
 	case info.IsDir() && !wantsDir:
 		redirect(w, r)
 	case info.IsDir():
@@ -90,40 +85,6 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	default:
 		h.serveFile(w, r, root, name)
 	}
-}
-
-// A revisedNode is the Node of a site whose content comes in revisions.
-type revisedNode interface {
-	// FormerRoots returns the directories that served a port so recently that browsers may still have their pages.
-	FormerRoots(port uint16) []string
-}
-
-// serveFormer responds with an asset that a cached page may refer to, and reports whether there is one. A page that
-// was removed is gone immediately.
-func (h *handler) serveFormer(w http.ResponseWriter, r *http.Request, name string) bool {
-	if h.former == nil {
-		return false
-	}
-	return slices.ContainsFunc(h.former.FormerRoots(h.Port), func(path string) bool {
-		root, err := os.OpenRoot(path)
-		if err != nil {
-			return false
-		}
-		defer root.Close()
-		if !isFile(root, name) {
-			return false
-		}
-		f, _, tag, err := h.open(root, name)
-		if err != nil {
-			return false
-		}
-		f.Close()
-		isAsset := !strings.Contains(tag.mimeType, "html")
-		if isAsset {
-			h.serveFile(w, r, root, name)
-		}
-		return isAsset
-	})
 }
 
 // fileName returns the name in Root that a URL refers to, and whether it may be served.

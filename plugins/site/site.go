@@ -127,7 +127,6 @@ func (s *Service) Serve(ctx context.Context, node backend.Node) error {
 	}
 
 	h := &server{log: node.Logger().With("service", "site"), changed: make(chan struct{}, 1)}
-	h.former, _ = node.(revisedNode)
 	h.set(*s)
 	running.Store(h, s)
 	defer running.Delete(h)

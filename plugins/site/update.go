@@ -21,13 +21,10 @@ type server struct {
 	log     *slog.Logger
 	current atomic.Pointer[handler]
 	changed chan struct{}
-	former  revisedNode // may be nil
 }
 
 func (s *server) set(settings Service) {
-	h := newHandler(settings, s.log)
-	h.former = s.former
-	s.current.Store(h)
+	s.current.Store(newHandler(settings, s.log))
 	syncs.Signal(s.changed)
 }
 

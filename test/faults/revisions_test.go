@@ -267,8 +267,8 @@ func TestPrintedDefinitionReadsOneMachine(t *testing.T) {
 	})
 }
 
-// TestAssetsOutliveTheirRevision renames an asset, as a build does that puts a hash into its name.
-func TestAssetsOutliveTheirRevision(t *testing.T) {
+// TestRemovedFilesAreGone renames an asset, as a build does that puts a hash into its name.
+func TestRemovedFilesAreGone(t *testing.T) {
 	runDeployer(t, func(t *testing.T, d *deployer) {
 		release := func(version string) {
 			file := d.write(staticSite("notes", ""), version)
@@ -292,14 +292,12 @@ func TestAssetsOutliveTheirRevision(t *testing.T) {
 		release("v1")
 		release("v2")
 		release("v3")
-		expect("after two releases", map[string]int{"v1.css": 200, "v2.css": 200, "v3.css": 200, "v2.html": 404})
+		expect("after two releases", map[string]int{"v1.css": 404, "v2.css": 404, "v3.css": 200, "v2.html": 404})
 		for _, m := range d.Machines {
 			testkit.Check(t, m.Restart())
 			m.AwaitStatus("up is ready")
 		}
-		expect("after a restart", map[string]int{"v2.css": 200})
-		time.Sleep(5 * time.Minute)
-		expect("after max-age", map[string]int{"v1.css": 404, "v2.css": 404, "v3.css": 200})
+		expect("after a restart", map[string]int{"v2.css": 404, "v3.css": 200})
 	})
 }
 
