@@ -82,6 +82,10 @@ func (s Service) hasUniqueLocal() bool {
 	if value, isSet := s.value("unique-local").(bool); isSet {
 		return value
 	}
+	if version, _ := s.value("proxy-protocol").(string); version != "" {
+		return false
+	}
+
 	target, err := url.Parse(s.target())
 	return err == nil && admission.LoopbackOf(target.Hostname()).IsValid()
 }

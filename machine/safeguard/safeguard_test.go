@@ -55,6 +55,8 @@ func TestUniqueLocalAndNames(t *testing.T) {
 		{"it is turned off", local + on, local + "Unique-Local = false", "unique-local"},
 		{"it is given up for another target", local + on, "target = 'http://[::1]'", "unique-local"},
 		{"it is left to the default", local + on, local, ""},
+		{"it is given up for a PROXY header", local + on, local + "proxy-protocol = 'v1'", "unique-local"},
+		{"a PROXY header has turned it off", local + "proxy-protocol = 'v1'", local + "proxy-protocol = 'v1'\n" + off, ""},
 		{"it stays off", local + off, local + off, ""},
 		{"the default follows the target", local, socket, ""},
 		{"it could not work", socket, socket + off, ""},

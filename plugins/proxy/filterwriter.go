@@ -145,7 +145,7 @@ func (w *handlerWriter) FlushError() error {
 
 // Hijack implements http.Hijacker.
 func (w *handlerWriter) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	w.next.allowed = false // a hijacked connection bypasses the compressor
+	w.next.allows = nil // a hijacked connection bypasses the compressor
 	if w.status != 0 {
 		_ = w.begin()
 	}

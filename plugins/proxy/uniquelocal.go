@@ -21,6 +21,15 @@ const resolveTimeout = 2 * time.Second
 // demandsUniqueLocal reports whether the operator has ruled out connections from this host's own address.
 func (s *Service) demandsUniqueLocal() bool { return s.UniqueLocal != nil && *s.UniqueLocal }
 
+// declinesUniqueLocal reports whether the settings ask for connections from this host's own address. A PROXY header
+// already names the visitor, and servers such as gunicorn accept it only from 127.0.0.1.
+func (s *Service) declinesUniqueLocal() bool {
+	if s.UniqueLocal != nil {
+		return !*s.UniqueLocal
+	}
+	return s.ProxyProtocol != ""
+}
+
 // checkUniqueLocal returns an error if UniqueLocal is true but the target cannot be reached from
 // arbitrary addresses in 127.0.0.0/8.
 func (p *proxy) checkUniqueLocal() error {
@@ -37,8 +46,7 @@ func (p *proxy) checkUniqueLocal() error {
 
 // findLoopback returns the target's address if each visitor is to reach it from an address of its own, and otherwise zero.
 func (p *proxy) findLoopback(ctx context.Context) netip.AddrPort {
-	isOff := p.UniqueLocal != nil && !*p.UniqueLocal
-	if isOff || p.target.network == "unix" || runtime.GOOS != "linux" {
+	if p.declinesUniqueLocal() || p.target.network == "unix" || runtime.GOOS != "linux" {
 		return netip.AddrPort{}
 	}
 
@@ -116,7 +124,7 @@ func (p *proxy) dialWith(ctx context.Context, dialer net.Dialer) (net.Conn, erro
 // noteSource logs the first connection from ::1, unless the operator has chosen that.
 func (p *proxy) noteSource(conn net.Conn) {
 	local, ok := conn.LocalAddr().(interface{ AddrPort() netip.AddrPort })
-	if !ok || p.UniqueLocal != nil || local.AddrPort().Addr() != netip.IPv6Loopback() {
+	if !ok || p.declinesUniqueLocal() || local.AddrPort().Addr() != netip.IPv6Loopback() {
 		return
 	}
 	if !p.warnedOfSource.Swap(true) {

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bufio"
 	"io"
 	"net"
 	"net/http"
@@ -43,6 +44,22 @@ func TestUniqueLocalIsTheDefault(t *testing.T) {
 
 	if _, got := worldWith(t, "unique-local = false\ntarget = 'http://127.0.0.1:"+port+"'").get("/"); got != "127.0.0.1" {
 		t.Errorf("source address with unique-local = false is %s, want 127.0.0.1", got)
+	}
+}
+
+func TestProxyProtocolComesFromTheHost(t *testing.T) {
+	target := lineTarget(t, func(conn net.Conn) {
+		host, _ := splitHost(conn.RemoteAddr().String())
+		io.WriteString(conn, host+"\n")
+		io.Copy(io.Discard, conn)
+	})
+	for setting, wantHost := range map[string]bool{"": true, "unique-local = true": false} {
+		conn := worldWith(t, setting+"\nproxy-protocol = 'v1'\ntarget = '"+target+"'").dial()
+		got := testkit.Must(bufio.NewReader(conn).ReadString('\n'))
+		conn.Close()
+		if isHost := got == "127.0.0.1\n"; isHost != wantHost {
+			t.Errorf("source address with %q = %q, want 127.0.0.1: %v", setting, got, wantHost)
+		}
 	}
 }
 

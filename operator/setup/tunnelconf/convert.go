@@ -44,6 +44,10 @@ type site struct {
 	clientsPath  string // the file of privacy.Clients; empty if there are none
 }
 
+func (s *site) servesHTTP() bool {
+	return slices.ContainsFunc(s.services, func(s *service) bool { return s.scheme == "http" || s.scheme == "https" })
+}
+
 // A service holds the settings of a built-in proxy.
 type service struct {
 	name        string

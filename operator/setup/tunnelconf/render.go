@@ -78,6 +78,9 @@ func (c *converter) advise() {
 	if slices.ContainsFunc(c.OwnRouters, func(r upprocess.OwnRouter) bool { return r.Access == "" && r.Edge == "" }) {
 		c.notes = append(c.notes, "a router without an edge needs onelease up with --network FILE for a private network, or with --allow-direct for the public one")
 	}
+	if slices.ContainsFunc(c.sites, (*site).servesHTTP) {
+		c.notes = append(c.notes, "the proxy encrypts each ETag: set file-dates = true for an application that reads its tags, such as TiddlyWiki, or a WebDAV, CalDAV or S3 server")
+	}
 	c.notes = append(c.notes, "stop the imported tunnels in the old router before you start onelease up: two publishers of one address overwrite each other's LeaseSets")
 }
 
