@@ -232,6 +232,17 @@ func (h *adopter) authOf(ctx context.Context, s *Site) blind.Auth {
 	return settings.Auth
 }
 
+// privateSites returns how each running site is private, by SiteConfig.Name.
+func (h *adopter) privateSites(ctx context.Context) map[string]string {
+	all := map[string]string{}
+	for _, cfg := range h.config.Load().sites() {
+		if s := h.runningSite(cfg.Name); s != nil {
+			all[cfg.Name] = string(h.authOf(ctx, s))
+		}
+	}
+	return all
+}
+
 // storedAuth returns how a site without a cluster is private according to its directory, or "".
 func (s *Site) storedAuth() blind.Auth {
 	hash, err := i2p.ParseBase32(s.b32)

@@ -70,7 +70,7 @@ func (p *Process) Reload(ctx context.Context, next Config) (err error) {
 		return errors.New("the machine is adopting a revision: try again when onelease status shows that in force, or restart the process")
 	}
 	next, err = next.with(h.config.Load().revision())
-	if err = cmp.Or(err, h.checkOwnEdits(), h.checkListedNames(&next), next.checkLinkedData(), p.checkClients(ctx, &next)); err != nil {
+	if err = cmp.Or(err, h.checkOwnPrivacy(&next, nil), h.checkOwnEdits(), h.checkListedNames(&next), next.checkLinkedData(), p.checkClients(ctx, &next)); err != nil {
 		return err
 	}
 	if len(next.sites()) == 0 && len(p.Sites()) > 0 {

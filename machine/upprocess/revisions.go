@@ -31,8 +31,10 @@ type adopter struct {
 	adopting atomic.Pointer[Config]
 	// awaited means that sites are missing until an adoption succeeds, so the process must not finish without them.
 	awaited atomic.Bool
-	// overridden is the result of checkOwnEdits at the start, or nil.
+	// overridden is the result of checkOwnPrivacy and checkOwnEdits at the start, or nil.
 	overridden atomic.Pointer[error]
+	// flagSites is the result of findFlagSites.
+	flagSites []string
 	// rehearsing has each *Site whose rehearsal has no verdict yet.
 	rehearsing sync.Map
 	// checks return the failures of the sites that were started for the revision on trial, by name; the others have a Site.open.
@@ -52,6 +54,7 @@ func (p *Process) openRevisions(ctx context.Context) (err error) {
 	c := &p.cfg
 	h.Process = p
 	h.config.Store(c)
+	h.flagSites = h.findFlagSites()
 	config := rollout.Config{Dir: c.Dir, Follows: c.FollowRevisions, Machine: h, Log: p.log}
 	if p.machine != nil {
 		config.Cluster = p.machine
@@ -71,9 +74,9 @@ func (p *Process) openRevisions(ctx context.Context) (err error) {
 		return err
 	}
 
-	if err := h.checkOwnEdits(); err != nil {
+	if err := errors.Join(h.checkOwnPrivacy(c, nil), h.checkOwnEdits()); err != nil {
 		h.overridden.Store(&err)
-		p.log.Warn("edits of the configuration file are not in force", "err", err)
+		p.log.Warn("configuration file differs from the revision in force", "err", err)
 	}
 	if h.agent.IsBehind(ctx, timeout) || len(p.sites) == 0 {
 		p.log.Info("sites wait for the current revision")
