@@ -6,18 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"sync"
 	"sync/atomic"
 
 	"github.com/onelease/onelease/backend/dispatch"
 	"github.com/onelease/onelease/backend/owner"
-	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/balancer/fleet"
-	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/driver"
 	"github.com/onelease/onelease/i2p"
@@ -25,8 +21,6 @@ import (
 	"github.com/onelease/onelease/i2p/ratchet"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
-	"github.com/onelease/onelease/internal/disk"
-	"github.com/onelease/onelease/internal/userfile"
 )
 
 // An oneleasePath is the dataPath for Onelease routers. It holds the Endpoint, which decrypts messages,
@@ -134,52 +128,12 @@ func (o *oneleasePath) resume() error {
 	case spec.Dir == "":
 		return o.resumeWith(ratchet.Config{})
 	}
-	store, err := o.resumeFromDir()
-	if err != nil || store.Discarded() == nil {
-		return err
-	}
-	o.site.log.Warn("cannot resume stored sessions; recent visitors must start new ones", "err", store.Discarded())
-
-	for _, r := range o.routers {
-		if mayHaveOldTunnels(r.Embedded) {
-			return nil
-		}
-	}
-	// Visitors must look the site up again anyway. With another key they then start a session, instead of
-	// waiting for the lost one to time out.
-	if err := errors.Join(store.Close(), o.site.beginEpoch("sessions and tunnels were lost")); err != nil {
-		return err
-	}
-	_, err = o.resumeFromDir()
-	return err
+	return o.resumeOwn()
 }
 
 // mayHaveOldTunnels reports whether leases from before this process may lead to an embedded router. nil
 // stands for a router in another process.
 func mayHaveOldTunnels(r *router.Router) bool { return r == nil || r.Resumed() }
-
-func (o *oneleasePath) resumeFromDir() (*ratchet.FileStore, error) {
-	store, err := o.site.spec.sessionStore()
-	if err != nil {
-		return nil, err
-	}
-	o.closers = append(o.closers, store)
-	return store, o.resumeWith(ratchet.Config{Store: timedSessions{store, o.site.spec.sessionsDir()}})
-}
-
-// timedSessions lets package disk notice a write of the sessions that hangs.
-type timedSessions struct {
-	ratchet.Store
-	dir string
-}
-
-func (s timedSessions) Put(key uint64, value []byte, sync bool) error {
-	return disk.Write(s.dir, func() error { return s.Store.Put(key, value, sync) })
-}
-
-func (s timedSessions) Delete(keys ...uint64) error {
-	return disk.Write(s.dir, func() error { return s.Store.Delete(keys...) })
-}
 
 // resumeWith loads the sessions with the key of the current epoch.
 func (o *oneleasePath) resumeWith(config ratchet.Config) (err error) {
@@ -190,49 +144,6 @@ func (o *oneleasePath) resumeWith(config ratchet.Config) (err error) {
 		return err
 	}
 	return o.loadSessions(config)
-}
-
-// SessionsName is the directory in Spec.Dir in which a site without a cluster stores its sessions.
-const SessionsName = "sessions"
-
-func (s *Spec) sessionsDir() string { return filepath.Join(s.Dir, SessionsName) }
-
-// HasOnlySessions reports whether dir has no other files than those of a ratchet.FileStore. An application may
-// have a directory of the same name.
-func HasOnlySessions(dir string) bool {
-	entries, err := os.ReadDir(dir)
-	return err == nil && len(entries) > 0 && !slices.ContainsFunc(entries, func(e os.DirEntry) bool { return !sessionFile.MatchString(e.Name()) })
-}
-
-var sessionFile = regexp.MustCompile(`^(sessions|used\.\d+)\.\d+$`)
-
-func (s *Spec) sessionStore() (*ratchet.FileStore, error) {
-	return ratchet.NewFileStore(s.sessionsDir(), ctlwire.Derive(s.Keys, "onelease: stored sessions, version 1"))
-}
-
-// withSingleSessions returns the sessions that a new owner resumes. If no earlier owner has left
-// any, these are the sessions that the site stored in Spec.Dir before it became a cluster.
-func (o *oneleasePath) withSingleSessions(owned ownership.Ownership) map[uint64][]byte {
-	spec := &o.site.spec
-	if spec.Dir == "" || len(owned.Sessions) > 0 || !userfile.Exists(spec.sessionsDir()) {
-		return owned.Sessions
-	}
-	var sessions map[uint64][]byte
-	store, err := spec.sessionStore()
-	if err == nil {
-		sessions, err = store.Convert(ratchet.Config{
-			Key:         owned.Key,
-			Owner:       owned.Number,
-			MaxSessions: spec.Visitors.MaxSessions,
-		})
-	}
-	if err == nil {
-		err = cmp.Or(os.RemoveAll(spec.sessionsDir()), store.Discarded())
-	}
-	if err != nil {
-		o.site.log.Warn("cannot resume stored sessions; recent visitors must start new ones", "err", err)
-	}
-	return sessions
 }
 
 func (o *oneleasePath) loadSessions(config ratchet.Config) error {
@@ -377,7 +288,6 @@ func (o *oneleasePath) identity(fence []byte) fleet.Identity {
 	return fleet.Identity{
 		Fence: fence,
 		Keys:  func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) { return o.endpoint.Keys(), nil },
-		Check: o.endpoint.CheckStore,
 	}
 }
 

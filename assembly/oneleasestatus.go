@@ -65,7 +65,7 @@ func (o *oneleasePath) status() *OwnStatus {
 	routes := withoutBriefSuspicions(own.Routes())
 	s.LeaseSet = leaseSetStatus(leader)
 	s.Routers = o.routerStatus(routes, leader)
-	s.Unreachable = cmp.Or(routesErr(routes), o.endpoint.CheckStore())
+	s.Unreachable = routesErr(routes)
 	if s.Unreachable == nil && o.cluster != nil {
 		s.Unreachable = o.cluster.permitErr()
 	}

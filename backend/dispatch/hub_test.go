@@ -41,7 +41,7 @@ func (s *sharedStore) Take() (map[uint64][]byte, error) {
 	return maps.Clone(s.values), nil
 }
 
-func (s *sharedStore) Put(key uint64, value []byte, _ bool) error {
+func (s *sharedStore) Put(key uint64, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.values[key] = bytes.Clone(value)

@@ -62,23 +62,28 @@ func (c *fakeNetwork) publish(_ context.Context, signed []byte) error {
 	return nil
 }
 
-// A process is a Destination on the fakeNetwork that stores its sessions in a directory.
+// A process is a Destination on the fakeNetwork that stores its sessions.
 type process struct {
 	*Host
-	kill context.CancelFunc // stops all sending and receiving
+	store *ratchet.CopyStore
+	owner uint64
+	kill  context.CancelFunc // stops all sending and receiving
 }
 
-func (c *fakeNetwork) launch(t *testing.T, keys *i2p.Keys, dir string) process {
+// launch starts the successor of a process, which may be the zero value.
+func (c *fakeNetwork) launch(t *testing.T, keys *i2p.Keys, previous process) process {
 	t.Helper()
-	store, err := ratchet.NewFileStore(dir, [32]byte{1})
-	if err != nil {
-		t.Fatal(err)
+	var values map[uint64][]byte
+	if previous.store != nil {
+		values, _ = previous.store.Take() // it never fails
 	}
+	store := ratchet.NewCopyStore(values)
+	owner := previous.owner + 1
 	key, err := keys.EpochKey(endpoint.KeyEpoch)
 	if err != nil {
 		t.Fatal(err)
 	}
-	sessions, err := ratchet.New(ratchet.Config{Key: key, Store: store})
+	sessions, err := ratchet.New(ratchet.Config{Key: key, Store: store, Owner: owner})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +119,7 @@ func (c *fakeNetwork) launch(t *testing.T, keys *i2p.Keys, dir string) process {
 	if err := ep.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
-	return process{host, kill}
+	return process{Host: host, store: store, owner: owner, kill: kill}
 }
 
 // TestOpenStreamsAfterRestart kills a process while a visitor reads from it. It checks that the
@@ -132,8 +137,7 @@ func TestOpenStreamsAfterRestart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		dir := t.TempDir()
-		site, visitor := c.launch(t, keys, dir), c.launch(t, visitorKeys, t.TempDir())
+		site, visitor := c.launch(t, keys, process{}), c.launch(t, visitorKeys, process{})
 		ln, err := site.Listen(80)
 		if err != nil {
 			t.Fatal(err)
@@ -154,7 +158,7 @@ func TestOpenStreamsAfterRestart(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		site.kill()
-		c.launch(t, keys, dir)
+		c.launch(t, keys, site)
 		began := time.Now()
 		if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, streaming.ErrReset) || time.Since(began) > time.Second {
 			t.Errorf("visitor's Read = %v after %v, want ErrReset within 1s", err, time.Since(began))

@@ -43,7 +43,7 @@ func TestCheckpointsAreCopiedImmediately(t *testing.T) {
 				time.Sleep(5 * time.Second)
 
 				for _, record := range [][]byte{test.first, test.second} {
-					testkit.Check(t, store.Put(key, record, false))
+					testkit.Check(t, store.Put(key, record))
 					time.Sleep(50 * time.Millisecond)
 				}
 				owner.disconnect(true)

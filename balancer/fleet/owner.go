@@ -23,8 +23,6 @@ type Identity struct {
 	Fence []byte
 	// Keys returns the public keys of the owner's sessions for the given encryption types.
 	Keys func([]i2p.CryptoType) ([]i2p.EncryptionKey, error)
-	// Check returns an error if the owner cannot serve.
-	Check func() error
 }
 
 // An Owner is the connection of the backend that holds the encrypted sessions.

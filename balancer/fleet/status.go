@@ -142,7 +142,7 @@ func (f *Fleet) check() error {
 	if o == nil {
 		return errNoOwner
 	}
-	return cmp.Or(o.Check(), err)
+	return err
 }
 
 func (f *Fleet) checkLocked(planErr error) error {

@@ -156,7 +156,7 @@ func (w *world) elect() {
 
 func (w *world) replaceOwner() {
 	w.do(func() {
-		w.owner = w.fleet.AttachOwner(Identity{Check: func() error { return nil }, Keys: func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) {
+		w.owner = w.fleet.AttachOwner(Identity{Keys: func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return []i2p.EncryptionKey{{Type: i2p.CryptoX25519, Key: slices.Repeat([]byte{w.key}, 32)}}, nil

@@ -67,7 +67,7 @@ func (r *audienceRecord) update(sessions *ratchet.Sessions, next blind.Audience,
 	r.last = &next
 
 	r.withholdLocked(sessions)
-	_ = sessions.Save(audienceRecordID, r.encodeLocked()) // CheckStore reports a failure
+	_ = sessions.Save(audienceRecordID, r.encodeLocked()) // it fails only after a takeover
 }
 
 func (r *audienceRecord) withholdLocked(sessions *ratchet.Sessions) {

@@ -34,7 +34,7 @@ func (s *memoryStore) Take() (map[uint64][]byte, error) {
 	return values, nil
 }
 
-func (s *memoryStore) Put(key uint64, value []byte, _ bool) error {
+func (s *memoryStore) Put(key uint64, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.values[key] = bytes.Clone(value)

@@ -1,10 +1,9 @@
 package endpoint_test
 
 import (
-	"os"
-	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,18 +16,24 @@ import (
 
 // A cost is what a site spends on new visitors. Allocations are a proxy for CPU time, which a test
 // cannot assert on.
-type cost struct{ diskPerVisitor, allocationsPerVisitor, heap int64 }
+type cost struct{ storedPerVisitor, allocationsPerVisitor, heap int64 }
+
+// A countingStore counts the bytes that are written to it.
+type countingStore struct {
+	ratchet.Store
+	written atomic.Int64
+}
+
+func (s *countingStore) Put(key uint64, value []byte) error {
+	s.written.Add(int64(len(value)))
+	return s.Store.Put(key, value)
+}
 
 // newcomerCost sends a site first messages from perSecond new Destinations per second for two
 // seconds, and returns the cost.
 func newcomerCost(t *testing.T, perSecond int64) (c cost) {
 	synctest.Test(t, func(t *testing.T) {
-		dir := t.TempDir()
-		store, err := ratchet.NewFileStore(dir, [32]byte{1})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer store.Close()
+		store := &countingStore{Store: ratchet.NewCopyStore(nil)}
 		site := sessiontest.New(t, ratchet.Config{Store: store, MaxSessions: 150, MaxNewPerSecond: 2000}, nil)
 		l := site.Endpoint().Connect("", &sink{})
 		messages := make([][]byte, 2*perSecond)
@@ -46,12 +51,8 @@ func newcomerCost(t *testing.T, perSecond int64) (c cost) {
 		time.Sleep(time.Second)
 		runtime.GC()
 		runtime.ReadMemStats(&after)
-		file, err := os.Stat(filepath.Join(dir, "sessions.1"))
-		if err != nil {
-			t.Fatal(err)
-		}
 		n := int64(len(messages))
-		c = cost{file.Size() / n, int64(after.Mallocs-before.Mallocs) / n, int64(after.HeapAlloc) - int64(before.HeapAlloc)}
+		c = cost{store.written.Load() / n, int64(after.Mallocs-before.Mallocs) / n, int64(after.HeapAlloc) - int64(before.HeapAlloc)}
 		runtime.KeepAlive(messages)
 	})
 	return c
@@ -63,7 +64,7 @@ func TestStrangersCostIsConstant(t *testing.T) {
 	switches.SkipUnlessLong(t) // 2,200 handshakes
 	baseline, tenfold := newcomerCost(t, 100), newcomerCost(t, 1000)
 	t.Logf("100 a second: %+v; 1,000 a second: %+v", baseline, tenfold)
-	if tenfold.diskPerVisitor > baseline.diskPerVisitor*5/4 || tenfold.allocationsPerVisitor > baseline.allocationsPerVisitor*5/4 || tenfold.heap > 150*30_000 {
+	if tenfold.storedPerVisitor > baseline.storedPerVisitor*5/4 || tenfold.allocationsPerVisitor > baseline.allocationsPerVisitor*5/4 || tenfold.heap > 150*30_000 {
 		t.Errorf("cost at ten times the rate = %+v, want at most 25%% above %+v per visitor, and a heap of at most 4.5 MB", tenfold, baseline)
 	}
 }

@@ -60,8 +60,7 @@ func (r *limitedRouter) Send(to i2p.Lease, _ uint64, garlic []byte) error {
 }
 
 func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
-	store := testkit.Must(ratchet.NewFileStore(t.TempDir(), [32]byte{1}))
-	config.Store = store
+	config.Store = ratchet.NewCopyStore(nil)
 	s := &crowdSite{Destination: sessiontest.New(t, config, nil)}
 	s.endpoint = s.Endpoint()
 	var id uint32
@@ -79,7 +78,6 @@ func newCrowdSite(t testing.TB, config ratchet.Config, routers int) *crowdSite {
 	t.Cleanup(func() {
 		s.onSend(func(i2p.Hash, []byte, time.Time) {})
 		s.stack.Close()
-		store.Close()
 	})
 	return s
 }

@@ -31,13 +31,7 @@ func BenchmarkSealOpen(b *testing.B) {
 // BenchmarkSealOpenStored is like BenchmarkSealOpen, with sessions that outlive the process, as a
 // site's do.
 func BenchmarkSealOpenStored(b *testing.B) {
-	stored := func() Config {
-		store, err := NewFileStore(b.TempDir(), [32]byte{1})
-		if err != nil {
-			b.Fatal(err)
-		}
-		return Config{Store: store}
-	}
+	stored := func() Config { return Config{Store: NewCopyStore(nil), Owner: 1} }
 	benchmarkSealOpen(b, newSide(b, stored()), newSide(b, stored()))
 }
 

@@ -9,10 +9,10 @@ import (
 
 // TestConcurrentUse checks that every message is opened once and that no tag is sent twice, when
 // the streams of several peers use the sessions concurrently. It covers key changes and a
-// FileStore.
+// Store.
 func TestConcurrentUse(t *testing.T) {
 	const peers, streams, messages = 3, 4, 150
-	server := newSide(t, Config{Store: openStore(t, t.TempDir())})
+	server := newSide(t, Config{Store: NewCopyStore(nil)})
 	server.newKeysAfter = 100
 	var tags sync.Map
 	seal := func(x *Session, i uint32) []byte {

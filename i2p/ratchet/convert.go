@@ -1,63 +1,55 @@
 package ratchet
 
 import (
-	"errors"
-	"fmt"
 	"maps"
 	"slices"
 )
 
-// Convert empties and closes s, and returns its sessions as values for NewCopyStore. It is for a
-// single process that becomes the first owner in a cluster. config is that owner's configuration;
-// its Owner must be at least 2, and its Store is ignored.
+// Convert returns the values of a single process's Store as values for the first owner in a cluster, whose
+// processes are numbered independently. config is what that process's own successor would pass to New,
+// and owner is the Config.Owner of the cluster's. The caller must ensure that no other process resumes the
+// original values.
 //
-// The values name the process before config.Owner as the creator of all tag sets. They are therefore
-// as safe as any other copy: the new owner and each of its successors use only their own message
-// numbers. Convert returns them only after the emptied store is on disk, so that no process can
-// resume them a second time.
-func (s *FileStore) Convert(config Config) (map[uint64][]byte, error) {
-	if config.Owner < 2 {
-		return nil, fmt.Errorf("convert sessions for owner %d: want at least 2", config.Owner)
+// The owner gets the message numbers that this successor would have had. A session is left out if one of
+// its tag sets was created more than owner processes ago, since no number can name that creator.
+func Convert(config Config, owner uint64) (map[uint64][]byte, error) {
+	values, err := config.Store.Take()
+	if err != nil {
+		return nil, err
 	}
-	values, err := s.Take()
-	if err == nil {
-		err = s.Delete(slices.Collect(maps.Keys(values))...)
-	}
-	if err = errors.Join(err, s.Close()); err != nil { // Close syncs the file
-		return nil, fmt.Errorf("convert sessions: %w", err)
-	}
-	creator := config.Owner - 1
-	config.Owner = 0
 	config.Store = NewCopyStore(values)
 	loaded, err := New(config)
 	if err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(values, func(key uint64, _ []byte) bool { return IsSession(key) })
 	loaded.mu.Lock()
-	loaded.owner = creator
+	loaded.owner = owner
 	loaded.mu.Unlock()
+
+	maps.DeleteFunc(values, func(key uint64, _ []byte) bool { return IsSession(key) })
 	resumed := map[uint64]bool{}
 	for _, x := range loaded.All() {
-		values[storeKey(x.number, sessionValue)] = x.stateAsCreator()
-		resumed[x.number] = true
+		x.mu.Lock()
+		if uint64(x.latestShare()-creatorShare) <= owner {
+			values[storeKey(x.number, sessionValue)] = x.state(nil, chain{})
+			resumed[x.number] = true
+		}
+		x.mu.Unlock()
 	}
 	maps.DeleteFunc(values, func(key uint64, _ []byte) bool { return key&3 == positionValue && !resumed[key>>2] })
 	return values, nil
 }
 
-// stateAsCreator encodes x as if this process had created all of its tag sets.
-func (x *Session) stateAsCreator() []byte {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	for _, p := range append([]*pair{x.pair}, x.otherPairs...) {
+// latestShare returns this process's share of the session's tag set that has had the most holders.
+func (x *Session) latestShare() share {
+	latest := creatorShare
+	for _, p := range slices.Concat([]*pair{x.pair}, x.otherPairs) {
 		if p != nil {
-			p.out.share = creatorShare
-			p.sending.share = creatorShare
+			latest = max(latest, p.out.share, p.sending.share)
 		}
 	}
 	for _, in := range x.initiators {
-		in.initiator.share = creatorShare
+		latest = max(latest, in.initiator.share)
 	}
-	return x.state(nil, chain{})
+	return latest
 }

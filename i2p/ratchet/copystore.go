@@ -52,7 +52,7 @@ func cloneValues(values map[uint64][]byte) map[uint64][]byte {
 }
 
 // Put implements Store.
-func (s *CopyStore) Put(key uint64, value []byte, _ bool) error {
+func (s *CopyStore) Put(key uint64, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

@@ -33,12 +33,11 @@
 // With a Store the sessions outlive the process, even one that is killed. A peer then loses only
 // the messages sent during the restart:
 //
-//	store, err := ratchet.NewFileStore(dir, key)
-//	sessions, err := ratchet.New(ratchet.Config{Key: private, Store: store})
+//	sessions, err := ratchet.New(ratchet.Config{Key: private, Store: ratchet.NewCopyStore(copied), Owner: number})
 //
-// The new process locks the old one out. If the old process is still running, or resumes, its calls
-// return ErrTakenOver. Peers do not know the tunnels of the new process, so once it has a LeaseSet,
-// send each of Sessions.All a message until Session.Told reports true.
+// Each process has a higher number than the one before, and with it its own message numbers. Peers do
+// not know the tunnels of the new process, so once it has a LeaseSet, send each of Sessions.All a
+// message until Session.Told reports true.
 //
 // This package is unsupported: any release may change, move or delete it.
 package ratchet

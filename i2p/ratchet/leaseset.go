@@ -66,7 +66,7 @@ func (x *Session) setLeaseSet(ls *i2p.LeaseSet2) {
 		value = append(value, 1)
 	}
 	// If this fails, a successor has to wait until the peer sends another LeaseSet.
-	_ = x.sessions.store.Put(storeKey(x.number, leaseSetValue), value, false)
+	_ = x.sessions.store.Put(storeKey(x.number, leaseSetValue), value)
 }
 
 // loadLeaseSet restores a LeaseSet stored by setLeaseSet.

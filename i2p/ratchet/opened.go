@@ -173,7 +173,7 @@ func (s *Sessions) addTombstone(t tombstone) {
 	t.Heard = max(t.Heard, old.Heard)
 	t.Expires = max(t.Expires, old.Expires)
 	s.tombstones[t.Remote] = storedTombstone{t, old.key}
-	_ = s.store.Put(old.key, encode(nil, t), false) // the next message reports a failure
+	_ = s.store.Put(old.key, encode(nil, t)) // the next message reports a failure
 	s.sweepLater()
 }
 

@@ -58,7 +58,7 @@ func (f *replayFilter) take(ephemeral [keySize]byte, sent, now time.Time) error 
 	for _, key := range b.keys {
 		value = appendTag(value, key)
 	}
-	return f.store.Put(storeKey(b.number, seenValue), value, false)
+	return f.store.Put(storeKey(b.number, seenValue), value)
 }
 
 func (f *replayFilter) startBatch(number uint64) {

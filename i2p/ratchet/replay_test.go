@@ -11,24 +11,34 @@ func ephemeralKey(i int) (key [keySize]byte) {
 	return key
 }
 
-// TestReplayFilterCost checks that a first message costs a constant number of bytes on disk, and is
+// A countingStore counts the bytes that are written to it.
+type countingStore struct {
+	*CopyStore
+	written int
+}
+
+func (s *countingStore) Put(key uint64, value []byte) error {
+	s.written += len(value)
+	return s.CopyStore.Put(key, value)
+}
+
+// TestReplayFilterCost checks that a first message costs a constant number of stored bytes, and is
 // deleted when it expires.
 func TestReplayFilterCost(t *testing.T) {
 	const messages = 6000
-	store, _ := take(t, t.TempDir())
+	store := &countingStore{CopyStore: NewCopyStore(nil)}
 	f, now := replayFilter{store: store}, time.Now()
 	for i := range messages {
 		if err := f.take(ephemeralKey(i), now, now); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if each := store.file.size / messages; each > 128 {
-		t.Errorf("%d bytes on disk per message, want at most 128", each)
+	if each := store.written / messages; each > 100 {
+		t.Errorf("%d bytes written per message, want at most 100", each)
 	}
 	now = now.Add(maxAge + maxAhead + time.Minute)
-	store.file.limit = store.file.size
-	if err := f.take(ephemeralKey(0), now, now); err != nil || len(f.seen) != 1 || store.file.size > 1000 {
-		t.Errorf("after expiry: error %v, %d keys, %d bytes on disk; want nil, 1 key and at most 1000 bytes", err, len(f.seen), store.file.size)
+	if err := f.take(ephemeralKey(0), now, now); err != nil || len(f.seen) != 1 || len(store.values) != 1 {
+		t.Errorf("after expiry: error %v, %d keys, %d stored values; want nil, 1 and 1", err, len(f.seen), len(store.values))
 	}
 }
 

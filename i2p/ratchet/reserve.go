@@ -127,10 +127,9 @@ func (o *outbound) take() messageKey {
 	return key
 }
 
-// checkInterval is how long a result of Store.Check is cached, since for a FileStore it costs a
-// system call. A process that was suspended checks again before its next message. A running process
-// may keep sending for this long after it was locked out, but only with numbers that it has
-// reserved.
+// checkInterval is how long a result of Store.Check is cached, since all sessions share the Store's lock.
+// A process that was suspended checks again before its next message. A running process may keep sending
+// for this long after it was locked out, but only with numbers that it has reserved.
 const checkInterval = time.Millisecond
 
 // check returns ErrTakenOver once another process has the sessions.
@@ -221,14 +220,13 @@ func (x *Session) save(p *pair) {
 	}
 	key, value := storeKey(x.number, sessionValue), x.state(p, storedChain)
 	if out == nil {
-		// Without newly reserved numbers a power cut does no harm.
-		done(x.sessions.store.Put(key, value, false))
+		done(x.sessions.store.Put(key, value))
 		return
 	}
 	busy := make(chan struct{})
 	x.saver.busy = busy
 	go func() {
-		err := x.sessions.store.Put(key, value, true)
+		err := x.sessions.store.Put(key, value)
 		x.mu.Lock()
 		defer x.mu.Unlock()
 		done(err)
@@ -270,5 +268,5 @@ func (x *Session) putPositions(heard time.Time) error {
 	if len(x.positions) == 0 || x.provisional.Load() {
 		return nil
 	}
-	return x.sessions.store.Put(storeKey(x.number, positionValue), x.positions, false)
+	return x.sessions.store.Put(storeKey(x.number, positionValue), x.positions)
 }

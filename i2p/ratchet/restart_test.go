@@ -15,7 +15,7 @@ import (
 	"github.com/onelease/onelease/test/switches"
 )
 
-// A memory replaces the disk that the simulated processes of a test share. A memoryStore is one
+// A memory holds the values that the simulated processes of a test share. A memoryStore is one
 // process's access to it.
 type memory struct {
 	mu     sync.Mutex
@@ -39,7 +39,7 @@ func (s *memoryStore) Take() (map[uint64][]byte, error) {
 	return maps.Clone(s.values), nil
 }
 
-func (s *memoryStore) Put(key uint64, value []byte, _ bool) error {
+func (s *memoryStore) Put(key uint64, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.holder != s.memory.holder {

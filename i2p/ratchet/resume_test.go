@@ -80,7 +80,7 @@ func (x *Session) storeAsOf(t *testing.T, clock time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.redate(clock)
-	testkit.Check(t, x.sessions.store.Put(storeKey(x.number, sessionValue), x.state(nil, chain{}), false))
+	testkit.Check(t, x.sessions.store.Put(storeKey(x.number, sessionValue), x.state(nil, chain{})))
 	testkit.Check(t, x.putPositions(clock))
 }
 

@@ -1,28 +1,26 @@
 package ratchet
 
-import (
-	"errors"
-	"sync/atomic"
-)
+import "errors"
 
 // ErrTakenOver means that another process has taken over the sessions. This process must stop using
 // them.
 var ErrTakenOver = errors.New("another process has taken over the sessions")
 
-// A Store keeps the sessions for the next process, so that peers do not notice a restart.
-// FileStore is one; a cluster may have another. The cipher is broken if two processes ever use one
-// state, so a Store guarantees:
+// A Store keeps the sessions for the next process, so that peers do not notice a restart. It must not
+// keep them on a disk, whose snapshot could be resumed twice.
+//
+// The cipher is broken if two processes ever use one message number. With Config.Owner each has its own
+// numbers, so the Store may lose values or return stale ones. Without it, the Store must guarantee:
 //
 //   - Take locks out the previous holder before it reads.
-//   - No state is taken twice, or from a backup.
-//   - Every later Take reads the values that Put has stored with sync.
+//   - No state is taken twice.
+//   - Every later Take reads the values that Put has stored.
 type Store interface {
 	// Take makes the caller the only holder and returns the previous holder's values.
 	Take() (map[uint64][]byte, error)
-	// Put stores a value, replacing the previous one, and does not retain the slice. With sync the
-	// value must survive a power cut; without it, only the exit of the process. After ErrTakenOver
-	// the value may not have been stored.
-	Put(key uint64, value []byte, sync bool) error
+	// Put stores a value, replacing the previous one, and does not retain the slice. After
+	// ErrTakenOver the value may not have been stored.
+	Put(key uint64, value []byte) error
 	// Delete removes the values of some keys, which need not exist.
 	Delete(keys ...uint64) error
 	// Check returns ErrTakenOver once another holder has called Take. It is called before messages
@@ -46,14 +44,14 @@ func storeKey(number uint64, kind uint64) uint64 { return number<<2 | kind }
 // records ignore them.
 const recordNumber = 1 << 61
 
-// Save stores a record for the next process that holds the sessions; an empty record deletes it. It
-// need not survive a power cut. The id 0 is reserved.
+// Save stores a record for the next process that holds the sessions; an empty record deletes it.
+// The id 0 is reserved.
 func (s *Sessions) Save(id uint32, record []byte) error {
 	key := storeKey(recordNumber|uint64(id), leaseSetValue)
 	if len(record) == 0 {
 		return s.store.Delete(key)
 	}
-	return s.store.Put(key, record, false)
+	return s.store.Put(key, record)
 }
 
 // RecordID reports whether a key of the Store holds a record that was passed to Save, and returns its id.
@@ -70,38 +68,10 @@ func (s *Sessions) Saved() map[uint32][]byte {
 	return nil
 }
 
-// A watchedStore remembers that its Store has failed.
-type watchedStore struct {
-	Store
-	failed atomic.Bool
-}
-
-func (s *watchedStore) Put(key uint64, value []byte, sync bool) error {
-	err := s.Store.Put(key, value, sync)
-	if err != nil {
-		s.failed.Store(true)
-	}
-	return err
-}
-
-// CheckStore returns an error if the Store cannot be written, as on a full disk. Nothing is sent or
-// received in that state. After a failure it tests the Store, so it also detects recovery.
-func (s *Sessions) CheckStore() error {
-	if !s.store.failed.Load() {
-		return nil
-	}
-	key := storeKey(0, positionValue) // no session has number 0
-	if err := s.store.Put(key, make([]byte, 16<<10), true); err != nil {
-		return err
-	}
-	s.store.failed.Store(false)
-	return s.store.Delete(key)
-}
-
 // noStore is the Store for sessions that do not outlive the process.
 type noStore struct{}
 
 func (noStore) Take() (map[uint64][]byte, error) { return nil, nil }
-func (noStore) Put(uint64, []byte, bool) error   { return nil }
+func (noStore) Put(uint64, []byte) error         { return nil }
 func (noStore) Delete(...uint64) error           { return nil }
 func (noStore) Check() error                     { return nil }

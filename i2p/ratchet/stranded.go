@@ -21,7 +21,7 @@ func (s *Sessions) noteLeases(leases []i2p.Lease) {
 	for _, lease := range leases {
 		ids = binary.BigEndian.AppendUint32(ids, lease.Tunnel)
 	}
-	_ = s.store.Put(leasesKey, ids, false) // without them, the next process regards all peers as stranded
+	_ = s.store.Put(leasesKey, ids) // without them, the next process regards all peers as stranded
 
 	s.mu.Lock()
 	defer s.mu.Unlock()

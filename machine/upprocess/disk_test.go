@@ -4,7 +4,6 @@ import (
 	"log/slog"
 	"os"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/internal/disk"
 	"github.com/onelease/onelease/internal/syncs"
-	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit/admintest"
@@ -103,38 +101,6 @@ func TestHungDiskOfASingleSite(t *testing.T) {
 		time.Sleep(time.Minute)
 		if code, text := admintest.Readiness(view.Snapshot()); code != 200 {
 			t.Errorf("status a minute after the repair:\n%s\nwant ready", text)
-		}
-	})
-}
-
-// TestStatusOutlastsLockedSessions lets a Snapshot wait for a write, and then for something else.
-func TestStatusOutlastsLockedSessions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, repaired := &Site{dir: t.TempDir()}, make(chan struct{})
-		var calls atomic.Int32
-		take := func() *admin.Snapshot {
-			calls.Add(1)
-			<-repaired
-			time.Sleep(3 * time.Second) // a busy machine
-			return &admin.Snapshot{}
-		}
-		go disk.Write(s.dir, func() error {
-			<-repaired
-			return nil
-		})
-		for range 3 {
-			if _, text := admintest.Readiness(s.unlessStalled(take)); !strings.Contains(text, "[-] disk: ") || !strings.Contains(text, s.dir) {
-				t.Errorf("status:\n%s\nwant a failed disk check that names the directory", text)
-			}
-		}
-		if got := calls.Load(); got != 1 {
-			t.Errorf("%d Snapshots wait, want 1", got)
-		}
-
-		close(repaired)
-		time.Sleep(time.Second)
-		if snap := s.unlessStalled(take); len(snap.Checks) > 0 {
-			t.Errorf("checks after the repair = %v, want none", snap.Checks)
 		}
 	})
 }

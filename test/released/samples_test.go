@@ -48,7 +48,7 @@ var sampleVariables = map[string]string{
 	"i2p/endpoint":                   `sessions *ratchet.Sessions; user endpoint.User; router endpoint.Router; remote i2p.Hash`,
 	"i2p/i2cp":                       `sign func(context.Context) ([]byte, error); handler i2cp.Handler; keys []i2cp.PrivateKey; peer i2p.Destination`,
 	"i2p/payload":                    ``,
-	"i2p/ratchet":                    `sessions *ratchet.Sessions; copied map[uint64][]byte; key [32]byte; private *ecdh.PrivateKey; number uint64; peerLeaseSet *i2p.LeaseSet2; cloves []ratchet.Clove`,
+	"i2p/ratchet":                    `sessions *ratchet.Sessions; copied map[uint64][]byte; private *ecdh.PrivateKey; number uint64; peerLeaseSet *i2p.LeaseSet2; cloves []ratchet.Clove`,
 	"i2p/router":                     `receive func(*tunnel.Inbound, i2np.Message); garlic i2np.Message`,
 	"i2p/router/i2np":                `token uint32; now time.Time; frame []byte`,
 	"i2p/router/link":                `router *router.Router; dialled net.Conn; spec i2p.TunnelSpec; receive func([]byte)`,

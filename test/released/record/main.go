@@ -115,7 +115,7 @@ func recordLink() {
 // message's body is the name of its stage.
 func recordSessions() {
 	key := must(ecdh.X25519().GenerateKey(rand.Reader))
-	store := must(ratchet.NewFileStore("sessions", [32]byte{}))
+	store := ratchet.NewCopyStore(nil)
 	site, inFlight := newParty(ratchet.Config{Key: key, Store: store}), map[string][]byte{}
 	for _, kind := range []i2p.CryptoType{i2p.CryptoX25519, i2p.CryptoMLKEM768} {
 		for stage, delivered := range map[string]int{"outgoing handshake": 1, "incoming handshake": 2, "established": 6, "new keys": 40} {
@@ -134,6 +134,11 @@ func recordSessions() {
 			inFlight[name] = must(session.Seal(nil, cloves, ratchet.Options{}))
 		}
 	}
-	check(store.Close())
-	writeJSON("sessions/messages.json", map[string]any{"At": time.Now(), "Key": key.Bytes(), "LeaseSet": site.signed, "InFlight": inFlight})
+	writeJSON("sessions/messages.json", map[string]any{
+		"At":       time.Now(),
+		"Key":      key.Bytes(),
+		"LeaseSet": site.signed,
+		"InFlight": inFlight,
+		"Values":   must(store.Take()),
+	})
 }

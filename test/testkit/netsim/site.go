@@ -82,7 +82,7 @@ func (s *Site) StartBalancer() {
 	}))
 	s.stopBalancer = s.run(s.Balancer.Run)
 	keys := func([]i2p.CryptoType) ([]i2p.EncryptionKey, error) { return s.endpoint.Keys(), nil }
-	leader := testkit.Must(s.Balancer.Fleet()).AttachOwner(fleet.Identity{Keys: keys, Check: s.endpoint.CheckStore}, s.owner.Handle)
+	leader := testkit.Must(s.Balancer.Fleet()).AttachOwner(fleet.Identity{Keys: keys}, s.owner.Handle)
 	s.owner.SetLeader(func(m *controlpb.FromOwner) {
 		if reply := m.GetRouter().GetReply(); reply != nil && reply.GetId() == 0 {
 			s.replies <- reply

@@ -37,7 +37,7 @@ func TestKeptOwnersNeverRepeat(t *testing.T) {
 
 func TestDeletedSessionsLeaveTheKeptFile(t *testing.T) {
 	for name, then := range map[string]func(*keptSessions){
-		"stopped": (*keptSessions).close,
+		"stopped": func(k *keptSessions) { k.Close() },
 		"quiet": func(k *keptSessions) {
 			time.Sleep(10 * time.Minute)
 			synctest.Wait()
@@ -47,13 +47,13 @@ func TestDeletedSessionsLeaveTheKeptFile(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			open := keptOpener(t)
 			k, _ := open()
-			testkit.Check(t, k.Put(4, []byte("deleted"), false))
-			testkit.Check(t, k.Put(8, []byte("current"), false))
+			testkit.Check(t, k.Put(4, []byte("deleted")))
+			testkit.Check(t, k.Put(8, []byte("current")))
 			testkit.Check(t, k.Delete(4))
 			then(k)
 
 			next, records := open()
-			defer next.close()
+			defer next.Close()
 			if all := bytes.Join(records, nil); bytes.Contains(all, []byte("deleted")) || !bytes.Contains(all, []byte("current")) {
 				t.Errorf("%s: the file has %q, want only the current value", name, all)
 			}
