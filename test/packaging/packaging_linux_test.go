@@ -22,6 +22,37 @@ func TestEveryGoGetsAReminder(t *testing.T) {
 	}
 }
 
+// TestVulnerableGoGetsAWarning also follows the warning's advice, and the README's.
+func TestVulnerableGoGetsAWarning(t *testing.T) {
+	advice := regexp.MustCompile(`warning: .* build with (\S+) or later`)
+	advised := func(version string) string {
+		out := testkit.Must(exec.Command("../../packaging/checkgo.sh", version).CombinedOutput())
+		if match := advice.FindSubmatch(out); match != nil {
+			return string(match[1])
+		}
+		return ""
+	}
+	for version, want := range map[string]string{
+		"go1.26rc1":            "go1.26.12",
+		"go1.26.8":             "go1.26.12",
+		"go1.26.11 X:nodwarf5": "go1.26.12",
+		"go1.26.12":            "",
+		"go1.27.4":             "go1.27.5",
+		"go1.27.5":             "",
+		"go1.28.0":             "",
+		"devel":                "",
+	} {
+		if got := advised(version); got != want {
+			t.Errorf("checkgo.sh %s advises %q, want %q", version, got, want)
+		}
+	}
+
+	want := "Go " + strings.TrimPrefix(advised("go1.26.0"), "go")
+	if readme := testkit.Must(os.ReadFile("../../README.md")); !strings.Contains(string(readme), want) {
+		t.Errorf("the README does not recommend %s", want)
+	}
+}
+
 // TestUnitsTellCrashesFromMistakes covers units that are added later. testunits.sh crashes the present ones.
 func TestUnitsTellCrashesFromMistakes(t *testing.T) {
 	checked := 0
