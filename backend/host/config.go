@@ -106,7 +106,7 @@ type Config struct {
 	// is full are dropped and counted. The default is 1 MiB.
 	ReceiveBuffer int
 	// SenderTarget makes the Host also accept a Datagram2 that is signed over the sender's hash
-	// instead of the receiver's, as i2pd up to 2.58 sends it. This gives up Datagram2's replay
+	// instead of the receiver's, as i2pd up to 2.61 sends it. This gives up Datagram2's replay
 	// protection: any receiver of such a datagram can replay it.
 	SenderTarget bool
 	// Resolve, if set, resolves host names before the routers are queried. Package onelease sets it

@@ -14,7 +14,7 @@
 // a Datagram1 to any other, a Datagram2 only to the receiver for which it was signed, and a
 // Datagram3 is not signed at all.
 //
-// The formats are those of I2P's "Datagram Specification" (2025-04, proposal 163). i2pd up to 2.58
+// The formats are those of I2P's "Datagram Specification" (2025-04, proposal 163). i2pd up to 2.61
 // departs from it: it signs a Datagram2 with its own hash instead of the receiver's
 // (libi2pd/Datagram.cpp, SendDatagram and HandleDatagram2). Such a Datagram2 verifies with the
 // sender's hash as target, and can then be replayed to any peer; Java I2P follows the
