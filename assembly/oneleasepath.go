@@ -151,6 +151,7 @@ func (o *oneleasePath) loadSessions(config ratchet.Config) error {
 	if types := o.site.spec.Balancer.EncryptionTypes; types != nil && !slices.Contains(types, i2p.CryptoMLKEM512) {
 		config.Types = append(slices.Clone(types), i2p.CryptoX25519)
 	}
+	config.RefuseEarlyKeys = o.site.spec.refuseEarlyKeys
 	config.MaxSessions = o.site.spec.Visitors.MaxSessions
 	config.MaxNewPerSecond = o.site.spec.Visitors.MaxHandshakes
 	sessions, err := ratchet.New(config)

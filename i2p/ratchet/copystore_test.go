@@ -245,3 +245,47 @@ func TestStoreOnRequestNeedsOwner(t *testing.T) {
 		t.Error("New accepts StoreOnRequest without Owner, which would repeat nonces")
 	}
 }
+
+// TestTakeoversWithoutEarlyKeys checks that a visitor whose router ignores a successor's request for new keys
+// can read every message of every successor. Each fourth one has no numbers left, and starts a session.
+func TestTakeoversWithoutEarlyKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := NewCopyStore(nil)
+		a, b := newSide(t, Config{RefuseEarlyKeys: true}), newSide(t, Config{Store: store, Owner: 1})
+		completeHandshake(t, a, b)
+		for takeovers := 1; takeovers <= 8; takeovers++ {
+			synctest.Wait()
+			values, _ := store.Take() // it never fails
+			time.Sleep(20 * time.Second)
+			store = b.takeOver(t, values)
+			for i := range uint32(10) {
+				b.open(t, a.seal(t, i, Options{}))
+				a.open(t, b.seal(t, i, Options{}))
+			}
+			if got, want := b.session.pair.out.share, creatorShare+share(takeovers%4); got != want {
+				t.Fatalf("share after %d takeovers = %d, want %d", takeovers, got, want)
+			}
+		}
+	})
+}
+
+// TestBusySuccessorGetsNewKeys checks that a successor repeats its request until such a router accepts it.
+func TestBusySuccessorGetsNewKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := NewCopyStore(nil)
+		a, b := newSide(t, Config{RefuseEarlyKeys: true}), newSide(t, Config{Store: store, Owner: 1})
+		completeHandshake(t, a, b)
+		synctest.Wait()
+		values, _ := store.Take() // it never fails
+		b.takeOver(t, values)
+
+		sent := uint32(0)
+		for ; b.session.pair.out.share != creatorShare && sent < 1000; sent++ {
+			a.open(t, b.seal(t, sent, Options{}))
+			b.open(t, a.seal(t, sent, Options{}))
+		}
+		if want := uint32(1600/8 + 1); sent != want {
+			t.Errorf("the successor had its own tag set after %d messages, want %d", sent, want)
+		}
+	})
+}

@@ -104,7 +104,7 @@ func (x *Session) isBehind(theirs *Session) bool {
 // positions in them may precede messages that were opened. Those that the peer uses with this process stay.
 func (x *Session) dropOutdated(theirs *Session) (dropped bool) {
 	drop := func(in *inbound) bool {
-		isOutdated := in.isInherited() && !in.heard && in.rank() <= theirs.opened.all && !theirs.listensTo(in.root)
+		isOutdated := in.isInherited() && in.heard == 0 && in.rank() <= theirs.opened.all && !theirs.listensTo(in.root)
 		if isOutdated {
 			in.stop(&x.sessions.index)
 			dropped = true

@@ -45,9 +45,14 @@ type inbound struct {
 	receivedAt time.Time
 	// replaced is set once the peer has the keys of the next set.
 	replaced bool
-	// heard is set once this process has opened one of its messages.
-	heard bool
+	// heard is the number of its messages that this process has opened.
+	heard int
 }
+
+// isYoung reports whether a stock router would ignore a request to replace the set. The development
+// branches of December 2026 do: Java I2P before it has opened 128 messages (RatchetSKM.java), and i2pd
+// before message number 1,600 (ECIESX25519AEADRatchetSession.cpp, HandleNextKey).
+func (in *inbound) isYoung() bool { return in.heard < 128 || in.next() <= 1600 }
 
 // A mark is an earlier position of the chain of tags. The first mark is at or
 // before chain.NextKey.

@@ -171,7 +171,7 @@ func (c *crowd) newVisitor(number int, postQuantum bool) *visitor {
 	if !postQuantum {
 		types = types[1:]
 	}
-	v := &visitor{crowd: c, keys: must(i2p.GenerateKeys()), sessions: must(ratchet.New(ratchet.Config{Types: types}))}
+	v := &visitor{crowd: c, keys: must(i2p.GenerateKeys()), sessions: must(ratchet.New(ratchet.Config{Types: types, RefuseEarlyKeys: true}))}
 	v.distance.path = c.profile.NewPath(uint64(number%numbersPerSite), time.Now())
 	v.origin = datagram.Origin{Destination: v.keys.Destination, Signer: v.keys}
 	v.endpoint = endpoint.New(endpoint.Config{Sessions: v.sessions, Log: slog.New(slog.DiscardHandler)})

@@ -26,7 +26,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/blind"
@@ -51,7 +51,7 @@ type World struct {
 	dir            string
 	log            logtest.Buffer
 	network        *netsim.Network
-	hosting        *onelease.Hosting // runs the visitors
+	hosting        *assembly.Hosting // runs the visitors
 	visitorsRouter *router.Router
 	records        records
 	secrets        []string   // must not be logged

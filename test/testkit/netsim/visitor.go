@@ -56,7 +56,7 @@ type Visitor struct {
 // NewVisitor returns a visitor that has not looked up the site yet.
 func (s *Site) NewVisitor() *Visitor {
 	v := &Visitor{site: s, keys: s.n.drawKeys(s.n.visitorKeys), replies: make(chan uint64, 64)}
-	v.endpoint = endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{})), Log: s.n.log.With("visitor", v.keys.Destination.Hash())})
+	v.endpoint = endpoint.New(endpoint.Config{Sessions: testkit.Must(ratchet.New(ratchet.Config{RefuseEarlyKeys: true})), Log: s.n.log.With("visitor", v.keys.Destination.Hash())})
 	v.endpoint.Attach(visitorRouter{v})
 	v.link = v.endpoint.Connect("stock", visitorRouter{v})
 	v.lease.Gateway = v.keys.Destination.Hash()
