@@ -99,6 +99,8 @@ type run struct {
 	named transcript
 	// refusing are the machines that have refused the current step.
 	refusing []*machine
+	// later are the steps after the current one.
+	later []step
 }
 
 // run calls started once both definitions have had their fresh start.
@@ -123,6 +125,7 @@ func (s scenario) run(t *testing.T, w *world, started func()) {
 	}
 	for i, st := range s.steps {
 		began := time.Now()
+		r.later = r.steps[i+1:]
 		r.take(fmt.Sprintf("step %d (%v)", i+1, st), st)
 		t.Logf("step %d took %v", i+1, time.Since(began).Round(time.Second))
 	}
@@ -159,6 +162,7 @@ func (r *run) take(name string, st step) {
 		if next == nil {
 			r.t.Fatalf("%s: the fault does not apply to these definitions", name)
 		}
+		r.admitPrivacy(&next[0])
 		r.t.Logf("%s has the definition:\n%v", name, next)
 	}
 	if st.choose {
@@ -208,6 +212,24 @@ func (r *run) take(name string, st step) {
 	}
 	if r.restarts > 0 && st.kill == "" && st.fault != killsHost {
 		r.t.Fatalf("%s: a process exited", name)
+	}
+}
+
+// admitPrivacy lets a revision that makes the main site private reach its fault. Apply refuses it while the machines' own
+// files describe a public site, so those lose their sites. If they are still needed, the revision leaves the site public.
+func (r *run) admitPrivacy(main *site) {
+	if main.clients == nil {
+		return
+	}
+	mayReturn := slices.ContainsFunc(r.later, func(st step) bool { return st.rollback })
+	if mayReturn || r.awaitRevision() == 0 {
+		main.clients = nil
+		return
+	}
+
+	r.t.Log("the machines' own files lose their sites")
+	for _, m := range r.deployment.machines {
+		r.configure(m, nil)
 	}
 }
 
