@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -37,6 +38,7 @@ func (f *Fleet) arrangeLocked() {
 	f.advanceLocked(now)
 	for _, r := range f.routers {
 		f.offerLocked(r, now)
+		f.plan.ReportSpares(r, r.workingSpares())
 	}
 }
 
@@ -44,6 +46,20 @@ func (f *Fleet) arrangeLocked() {
 func (r *router) mustUnlist() bool {
 	drainedFast := r.route.GetUnlisted() && !r.inService()
 	return drainedFast || r.duty == dutyStalled
+}
+
+// workingSpares returns the spare tunnels through which a visitor can reach the owner.
+func (r *router) workingSpares() (spares []i2p.Lease) {
+	if !r.up() || !r.ownerConnected() {
+		return nil
+	}
+
+	for _, t := range r.tunnels {
+		if t.Order == 0 {
+			spares = append(spares, t.Lease)
+		}
+	}
+	return spares
 }
 
 // offerLocked reports a router's listed leases to the plan, if they have changed. A home router may

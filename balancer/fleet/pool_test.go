@@ -1,12 +1,14 @@
 package fleet
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/test/switches"
 )
@@ -344,3 +346,59 @@ func TestLyingPublisher(t *testing.T) {
 		}
 	})
 }
+
+// TestColdStartIsReachableThroughSpares starts with a LeaseSet of spare tunnels. Ordered ones replace those
+// immediately, but reach the netDB only after i2pd's delay.
+func TestColdStartIsReachableThroughSpares(t *testing.T) {
+	faults := map[string]func(r *fakeRouter){
+		"none":             nil,
+		"the spares fail":  func(r *fakeRouter) { r.tunnels = slices.DeleteFunc(r.tunnels, isSpare) },
+		"the router hangs": func(r *fakeRouter) { r.suspected = true },
+	}
+	for name, fault := range faults {
+		t.Run(name, func(t *testing.T) {
+			runWorld(t, 1, 0, func(w *world) {
+				r := newFakeRouter("r00")
+				for id := range uint32(2) {
+					r.tunnels = append(r.tunnels, tunnel.Supplied{Lease: i2p.Lease{Tunnel: id + 1, End: time.Now().Add(9 * time.Minute)}})
+				}
+				r.buildDelay = 500 * time.Millisecond
+				r.confirmDelay = 7 * time.Second
+				w.do(func() {
+					w.routers = append(w.routers, r)
+					w.attachLocked(r)
+					w.reportRoutesLocked()
+				})
+
+				time.Sleep(5 * time.Second)
+				if err := w.fleet.check(); !errors.Is(err, leaseplan.ErrPending) {
+					w.t.Errorf("before the netDB's confirmation: check = %v, want %v", err, leaseplan.ErrPending)
+				}
+
+				time.Sleep(5 * time.Second)
+				if published, listed := len(w.last().Leases), w.fleet.plan.Status().Leases; published != 2 || listed != 5 {
+					w.t.Fatalf("%d leases are published and %d listed, want 2 spares and 5 successors", published, listed)
+				}
+				if err := w.fleet.check(); err != nil {
+					w.t.Errorf("after the netDB's confirmation: check = %v, want nil", err)
+				}
+
+				if fault != nil {
+					w.do(func() {
+						fault(r)
+						w.reportLocked(r)
+						w.reportRoutesLocked()
+					})
+				}
+				for second := 11; second < 25; second++ {
+					time.Sleep(time.Second)
+					if err := w.fleet.check(); (err == nil) != (fault == nil) {
+						w.t.Fatalf("after %d s: check = %v, want an error only after a fault", second, err)
+					}
+				}
+			})
+		})
+	}
+}
+
+func isSpare(t tunnel.Supplied) bool { return t.Order == 0 }

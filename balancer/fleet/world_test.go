@@ -73,6 +73,8 @@ type fakeRouter struct {
 	suspected             bool // the owner reports it as unresponsive
 	stopping              bool // its machine has begun a stop
 	edge, allowDirect     bool // as in its report
+	// These delay each build further, and the confirmation of each publication.
+	buildDelay, confirmDelay time.Duration
 }
 
 const buildTime = 100 * time.Millisecond
@@ -280,7 +282,7 @@ func (w *world) handleLocked(r *fakeRouter, m *controlpb.ToRouter) {
 		for _, o := range r.orders {
 			if o.Within > 0 && !r.building[o.ID] && !r.refusing {
 				r.building[o.ID] = true
-				time.AfterFunc(buildTime, func() { w.do(func() { w.buildLocked(r, o) }) })
+				time.AfterFunc(buildTime+r.buildDelay, func() { w.do(func() { w.buildLocked(r, o) }) })
 			}
 		}
 	}
@@ -307,7 +309,14 @@ func (w *world) handleLocked(r *fakeRouter, m *controlpb.ToRouter) {
 		}
 	}
 	w.mu.Unlock()
-	_ = r.conn.Handle(&controlpb.FromRouter{Reply: reply}) // only a report can be invalid
+
+	conn := r.conn
+	send := func() { _ = conn.Handle(&controlpb.FromRouter{Reply: reply}) } // only a report can be invalid
+	if r.confirmDelay > 0 && m.GetRequest().GetMethod() == controlpb.RouterRequest_METHOD_PUBLISH_LEASE_SET {
+		time.AfterFunc(r.confirmDelay, send)
+	} else {
+		send()
+	}
 }
 
 func (r *fakeRouter) wants(id uint64) bool {

@@ -15,7 +15,7 @@ import (
 const publishGrace = 45 * time.Second
 
 // ErrPending is returned by Check while the first publications are in progress. Visitors may reach the
-// Destination already: the first LeaseSet can list spare tunnels, which work but are no longer reported.
+// Destination already, since a floodfill has the LeaseSet before a lookup confirms that.
 var ErrPending = errors.New("the netDB has not confirmed the current LeaseSet yet")
 
 var (
@@ -104,6 +104,8 @@ func (p *Plan) Check() error {
 		return errUnsigned
 	case p.config.Unpublished || p.retired || time.Since(p.findableAt) <= publishGrace:
 		return nil
+	case p.hasConfirmedSpareLocked(now):
+		return nil
 	}
 
 	err := errUnconfirmed
@@ -124,14 +126,31 @@ func (p *Plan) trackFindableLocked(now time.Time) {
 	}
 }
 
-// anyLiveLocked reports whether a router still has one of the leases.
-func (p *Plan) anyLiveLocked(leases []i2p.Lease, now time.Time) bool {
-	for _, r := range p.routers {
-		for _, lease := range r.leases {
-			if lease.End.After(now) && slices.ContainsFunc(leases, lease.SameTunnel) {
-				return true
-			}
+// hasConfirmedSpareLocked reports whether the LeaseSet in the netDB lists a spare tunnel that still works. A cold start
+// publishes spares first, and their successors up to 30 s later. publishGrace does not apply, since the loss of
+// an unlisted tunnel hurries no publication.
+func (p *Plan) hasConfirmedSpareLocked(now time.Time) bool {
+	for router, r := range p.routers {
+		if !p.config.Suspected(router) && hasLive(r.spares, p.confirmed, now) {
+			return true
 		}
 	}
 	return false
+}
+
+// anyLiveLocked reports whether a router still has one of the leases.
+func (p *Plan) anyLiveLocked(leases []i2p.Lease, now time.Time) bool {
+	for _, r := range p.routers {
+		if hasLive(r.leases, leases, now) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasLive reports whether one of a router's unexpired tunnels is among the leases.
+func hasLive(tunnels, leases []i2p.Lease, now time.Time) bool {
+	return slices.ContainsFunc(tunnels, func(t i2p.Lease) bool {
+		return t.End.After(now) && slices.ContainsFunc(leases, t.SameTunnel)
+	})
 }

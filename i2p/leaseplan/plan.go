@@ -136,6 +136,7 @@ type Plan struct {
 
 type routerState struct {
 	leases   []i2p.Lease
+	spares   []i2p.Lease // see ReportSpares
 	publish  PublishFunc
 	order    int  // keeps the choice stable if there are more leases than fit
 	misdated bool // none of the leases was valid when the router reported them
@@ -197,6 +198,16 @@ func (p *Plan) Report(router any, leases []i2p.Lease, publish PublishFunc) {
 		r.publish = publish
 		r.misdated = len(leases) > 0 && len(validLeases(leases, 1, now)) == 0
 	})
+}
+
+// ReportSpares sets the spare tunnels of a router that Report has added. They receive whether or not they are
+// listed, so Check accepts a LeaseSet in the netDB that still has one.
+func (p *Plan) ReportSpares(router any, spares []i2p.Lease) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if r := p.routers[router]; r != nil {
+		r.spares = spares
+	}
 }
 
 // Publish clears Config.Unpublished.
