@@ -66,11 +66,7 @@ rm "$stage"/{bash,zsh,fish}
 
 doc=usr/share/doc/onelease
 put 644 LICENSE $doc/copyright
-# The manual, and the files that it links to.
-for file in README.md CHANGELOG.md ARCHITECTURE.md docs/*.* docs/other-modes/* $(find . -name DESIGN.md -not -path './dist/*') test/samconform/RESULTS.md test/released/releases/releases.txt \
-	examples/{minimal,hello,echo,visit,plugin-counter,assembly}/main.go examples/board/*.{go,html} examples/{backend,plugin}-python/shout.py; do
-	put 644 "$file" "$doc/$file"
-done
+packaging/manual.sh "$stage/$doc"
 mkdir -p "$stage/$doc/examples"
 for role in balancer frontend backend up sam router; do "$program" config example "$role" >"$stage/$doc/examples/$role.toml"; done
 # A port in the package would be common to all of its users.

@@ -29,8 +29,9 @@ func anchorOf(title string) string {
 }
 
 // TestLinks checks that the files and headings that pages link to exist.
-func TestLinks(t *testing.T) {
-	const root = "../.."
+func TestLinks(t *testing.T) { checkLinks(t, "../..") }
+
+func checkLinks(t *testing.T, root string) {
 	pages, err := AllPages(root)
 	if err != nil {
 		t.Fatal(err)
