@@ -55,6 +55,9 @@ func TestNetworkNeedsConsent(t *testing.T) {
 		if got := strings.Count(r.logs.String(), networkKey); got > 1 || (got == 0) != test.connects {
 			t.Errorf("%s: the log names the key %d times, want that once after a denial, and otherwise never", name, got)
 		}
+		if dial, key := strings.Index(r.logs.String(), "node.DialContext"), strings.Index(r.logs.String(), networkKey); key >= 0 && (dial < 0 || dial > key) {
+			t.Errorf("%s: the log names the key without first naming node.DialContext for I2P addresses:\n%s", name, r.logs.String())
+		}
 		r.stop()
 	}
 }

@@ -14,7 +14,9 @@ const (
 )
 
 // NetworkHint is for a plugin that may have failed because it is offline.
-const NetworkHint = "the plugin has no network: if it needs one, which can reveal the machine's address, " + allowNetwork
+// Onelease sees only that a socket was denied, and not its address, so the hint must suit both kinds.
+const NetworkHint = "the plugin has no network: it reaches an I2P address only through node.DialContext, which needs no setting and no DNS; " +
+	"if it needs any other address, which can reveal the machine's own, " + allowNetwork
 
 // Works reports whether this machine can confine a plugin that has the default settings.
 func Works() bool { return Supported() && CanDenyNetwork() }
