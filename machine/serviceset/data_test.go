@@ -105,3 +105,26 @@ func TestLinkedDataLosses(t *testing.T) {
 		}
 	}
 }
+
+// TestUnusedDataAsksOnlyForAMissingName has the data of a plugin "notes", as a refused deployment leaves it.
+func TestUnusedDataAsksOnlyForAMissingName(t *testing.T) {
+	program := testkit.TempFile(t, "program", "#!/bin/sh\n", 0o755)
+	for name, test := range map[string]struct {
+		service         Service
+		warns, asksName bool
+	}{
+		"no plugin":        {service: Service{Builtin: "echo"}, warns: true},
+		"another name":     {service: Service{Name: "notes-2", Path: program}, warns: true, asksName: true},
+		"after the advice": {service: Service{Name: "notes", Path: program}},
+	} {
+		set := testkit.Must(New(Config{Services: []Service{test.service}, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}))
+		t.Cleanup(set.Close)
+		store := set.storeOf("notes")
+		testkit.WriteFile(t, filepath.Join(store.Data(), "db"), "saved", 0o600)
+
+		got := strings.Join(set.dataWarnings(store), "; ")
+		if strings.Contains(got, store.Data()) != test.warns || strings.Contains(got, `name = "notes"`) != test.asksName {
+			t.Errorf("%s: warnings = %q; want the data named: %v, and a name asked for: %v", name, got, test.warns, test.asksName)
+		}
+	}
+}

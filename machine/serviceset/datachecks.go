@@ -31,7 +31,7 @@ func (set *Set) dataWarnings(store *plugindata.Store) (warnings []string) {
 		add("%s", unclean)
 	}
 	if !set.usesDir(store.Name()) && hasState(store) && store.CheckData() == nil { // the operator may have moved it away
-		add("no service uses the data in %s: give its plugin name = %q, or move that directory away", store.Data(), store.Name())
+		add("%s", set.describeUnused(store))
 	}
 	if err := store.CheckNoLink(); err != nil {
 		add("%v", err)
@@ -63,6 +63,23 @@ func (set *Set) dataWarnings(store *plugindata.Store) (warnings []string) {
 			"otherwise see docs/plugin-data.md, since a return to them drops newer writes): %s", strings.Join(copies, ", "))
 	}
 	return warnings
+}
+
+// describeUnused explains data without a service. The operator's file may have the right name already, as after a
+// refused deployment. So a name is suggested only for a running plugin that has another.
+func (set *Set) describeUnused(store *plugindata.Store) string {
+	text := fmt.Sprintf("no service uses the data in %s, since plugin %s was removed or refused: deploy it again, or move that directory away", store.Data(), store.Name())
+
+	var others []string
+	for _, u := range set.current() {
+		if u.Builtin == "" && !set.linked {
+			others = append(others, u.Name)
+		}
+	}
+	if len(others) > 0 {
+		text += fmt.Sprintf("; if it now runs as %s, give it name = %q", strings.Join(others, " or "), store.Name())
+	}
+	return text
 }
 
 // describeCopies names the copies that need no action.

@@ -80,6 +80,7 @@ func (p *Process) isDrained() bool {
 // checkUnusedData names plugins' data in the directories of other sites than the running ones, as after the
 // removal of their tables. Each site warns of its own unused data.
 func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Site) {
+	configured := p.revisions.config.Load().sites()
 	for _, name := range storedSites(p.cfg.Dir) {
 		hasName := func(s *Site) bool { return s.name == name }
 		if slices.ContainsFunc(running, hasName) {
@@ -88,11 +89,14 @@ func (p *Process) checkUnusedData(snap *admin.Snapshot, running, draining []*Sit
 		check := "data site " + cmp.Or(name, MainSite)
 		dirs := strings.Join(plugindata.InSite(SiteDir(p.cfg.Dir, name)), ", ")
 		isStopping := slices.ContainsFunc(draining, hasName) // its plugins may still write
+		isConfigured := slices.ContainsFunc(configured, func(cfg SiteConfig) bool { return cfg.Name == name })
 
 		switch {
 		case dirs == "":
 		case isStopping:
 			snap.Advise(check, true, "the site is stopping, and its data stays in "+dirs, "")
+		case isConfigured: // other checks say why it waits
+			snap.Advise(check, true, "the site is not running, and its data stays in "+dirs, "")
 		default:
 			snap.Advise(check, false, "", "no site uses the data in "+dirs+": configure its site again, or move the data away")
 		}

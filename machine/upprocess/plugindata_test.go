@@ -19,12 +19,15 @@ func TestRemovedSiteNamesItsData(t *testing.T) {
 	for _, test := range []struct {
 		state                  string
 		running, draining      []*Site
+		configured             []SiteConfig
 		wantsName, wantsAdvice bool
 	}{
-		{"running", blog, nil, false, false},
-		{"draining", nil, blog, true, false},
-		{"stopped", nil, nil, true, true},
+		{"running", blog, nil, []SiteConfig{{Name: "blog"}}, false, false},
+		{"draining", nil, blog, nil, true, false},
+		{"waiting", nil, nil, []SiteConfig{{Name: "blog"}}, true, false},
+		{"stopped", nil, nil, nil, true, true},
 	} {
+		p.revisions.config.Store(&Config{Sites: test.configured})
 		var snap admin.Snapshot
 		p.checkUnusedData(&snap, test.running, test.draining)
 		var text string
