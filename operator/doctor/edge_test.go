@@ -233,7 +233,7 @@ func TestRefusedEdgeIsNotContacted(t *testing.T) {
 func TestEdgeAdmitsWhatIsNotChecked(t *testing.T) {
 	report := inSetup(t, func(s *setup) {
 		s.cfg.Routers, s.cfg.Life = nil, Running
-		e := s.addEdge(option("router.version", "0.9.70"))
+		e := s.addEdge(option("router.version", "0.9.72"))
 		testkit.Check(t, os.Remove(filepath.Join(e.dir, "i2pd.conf")))
 	})
 	for _, want := range []struct{ check, text string }{

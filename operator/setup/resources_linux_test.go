@@ -88,7 +88,7 @@ func TestTrackingTable(t *testing.T) {
 
 func TestPlanWarnsOfUntestedI2pd(t *testing.T) {
 	onMachine(t, func(m *machine) {
-		newer := edgetest.WriteDir(m.t, func(ri *i2p.RouterInfo) { ri.Options["router.version"] = "0.9.70" })
+		newer := edgetest.WriteDir(m.t, func(ri *i2p.RouterInfo) { ri.Options["router.version"] = "0.9.72" })
 		m.write(i2pdDir+"/router.info", string(testkit.Must(os.ReadFile(newer+"/router.info"))), 0o640)
 		m.wantInPlan("the newest that was tested")
 	})

@@ -67,6 +67,23 @@ func TestFindings(t *testing.T) {
 	}
 }
 
+func TestUntested(t *testing.T) {
+	for _, test := range []struct {
+		release, api string
+		warns        bool
+	}{
+		{"2.59", "0.9.68", false},
+		{"3.0", "0.9.71", false},
+		{"after 3.0", "0.9.72", true},
+	} {
+		dir := edgetest.WriteDir(t, option("router.version", test.api))
+		warning := testkit.Must(edgedir.Read(dir)).Untested()
+		if (warning != "") != test.warns {
+			t.Errorf("Untested for i2pd %s = %q, want a warning = %v", test.release, warning, test.warns)
+		}
+	}
+}
+
 func TestAdvice(t *testing.T) {
 	publishes := func(ri *i2p.RouterInfo) { ri.Addresses[0].Options["port"] = "23456" }
 	for _, test := range []struct {

@@ -60,8 +60,8 @@ const (
 	minShare          = 50
 	// minBandwidth is the lowest limit in KB/s that counts as a deliberate one, for a metered line.
 	minBandwidth = 128
-	// testedVersion is the API version of i2pd 2.59, the newest release that the tests run.
-	testedVersion = 68
+	// testedVersion is the API version of i2pd 3.0, the newest release with which the tests have run.
+	testedVersion = 71
 	// advisedPort is the port that the example of earlier releases gave to every edge.
 	advisedPort = 23456
 	// staleAge is twice the interval at which a running i2pd renews its RouterInfo.
@@ -150,12 +150,12 @@ func (e *Edge) compareVersion(minor int) int {
 	return slices.Compare(v[:], []int{0, 9, minor})
 }
 
-// Untested returns a warning if the edge is newer than any i2pd that the tests run, or "".
+// Untested returns a warning if the edge is newer than any i2pd that was tested, or "".
 func (e *Edge) Untested() string {
 	if e.compareVersion(testedVersion) <= 0 {
 		return ""
 	}
-	return fmt.Sprintf("this i2pd (API %.20s) is newer than 2.59, the newest that was tested; "+
+	return fmt.Sprintf("this i2pd (API %.20s) is newer than 3.0, the newest that was tested; "+
 		"that it keeps the Onelease router secret rests on undocumented behaviour: look for a newer Onelease", e.Info.Options["router.version"])
 }
 
