@@ -46,6 +46,9 @@ type Report struct {
 
 func (m Report) hasReached(r Record) bool { return m.Settled && m.Record.Seq >= r.Seq }
 
+// runsNoAgent reports whether the member is a separate balancer.
+func (m Report) runsNoAgent() bool { return m.Unreachable == "" && !m.Follows && !m.Settled }
+
 // isCatchingUp reports whether a machine is expected to reach r shortly.
 func (m Report) isCatchingUp(r Record) bool { return m.Follows && m.Problem == "" && !m.hasReached(r) }
 

@@ -78,11 +78,11 @@ func TestPrivacyWaitsForConfirmation(t *testing.T) {
 			installed := install(t, `site = [{ name = "shop", private = "psk", `+more+` service = [{ builtin = "echo" }] }]`, "shop")
 
 			testkit.Check(t, h.Adopt(t.Context(), installed, rollout.Terms{OnTrial: true}))
-			if got := h.authOf(t.Context(), h.runningSite("shop")); got != "" {
+			if got := h.authOf(h.runningSite("shop")); got != "" {
 				t.Errorf("privacy on trial = %q, want none", got)
 			}
 			testkit.Check(t, h.Adopt(t.Context(), installed, rollout.Terms{Confirms: true}))
-			if got := h.authOf(t.Context(), h.runningSite("shop")); got != blind.PSK {
+			if got := h.authOf(h.runningSite("shop")); got != blind.PSK {
 				t.Errorf("privacy after the confirmation = %q, want psk", got)
 			}
 		})

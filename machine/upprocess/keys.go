@@ -90,7 +90,7 @@ func (h *adopter) checkNextStart(ctx context.Context, next *Config) error {
 		if err == nil && h.machine != nil {
 			err = h.machine.CheckSite(next.machineSites([]*Site{candidate})[0])
 		}
-		if err == nil && cfg.deployed && cfg.Private != "" && h.authOf(ctx, s) != blind.Auth(cfg.Private) {
+		if err == nil && cfg.deployed && cfg.Private != "" && h.authOf(s) != blind.Auth(cfg.Private) {
 			err = fmt.Errorf("private: %w", ErrRestart)
 		}
 		if err != nil {

@@ -1,7 +1,6 @@
 package upprocess
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -94,54 +93,6 @@ func siteCalled(sites []SiteConfig, name string) SiteConfig {
 		return sites[i]
 	}
 	return SiteConfig{}
-}
-
-// findFlagSites names the sites whose own services are not in the machine's file. That holds only at the start.
-func (h *adopter) findFlagSites() (names []string) {
-	written := h.readTables()
-	for _, s := range h.cfg.tables() {
-		if len(s.Services) > 0 && len(siteCalled(written, s.Called()).Services) == 0 {
-			names = append(names, s.Called())
-		}
-	}
-	return names
-}
-
-// checkOwnPrivacy returns an error if the machine's own file or flags describe a deployed site as less private than it
-// is in next. After the loss of its directory, the machine would serve that description, and an older copy of the keys
-// has no mark that prevents it. The map has the sites that are private regardless of next.
-func (h *adopter) checkOwnPrivacy(next *Config, private map[string]string) error {
-	tables := h.readTables()
-	for _, cfg := range next.sites() {
-		want := cmp.Or(cfg.Private, private[cfg.Name])
-		isRevised := cfg.deployed || siteCalled(h.config.Load().sites(), cfg.Called()).deployed
-		if want == "" || !isRevised {
-			continue
-		}
-
-		own := siteCalled(tables, cfg.Called())
-		if slices.Contains(h.flagSites, cfg.Called()) {
-			loaded := siteCalled(next.tables(), cfg.Called())
-			own.Services = loaded.Services
-			own.Private = cmp.Or(own.Private, loaded.Private)
-		}
-		if len(own.Services) > 0 && own.Private != want {
-			return fmt.Errorf("site %s is to stay private even if this machine loses its directory, but its own file or flags would then admit others: %s",
-				cfg.Called(), h.advisePrivacy(cfg, want))
-		}
-	}
-	return nil
-}
-
-func (h *adopter) advisePrivacy(cfg SiteConfig, kind string) string {
-	switch file := userfile.Quote(h.cfg.File); {
-	case h.cfg.File == "":
-		return "restart onelease up with --private " + kind
-	case cfg.Name == "":
-		return fmt.Sprintf("set private = %q at the top of %s", kind, file)
-	default:
-		return fmt.Sprintf("set private = %q below name = %q in %s", kind, cfg.Name, file)
-	}
 }
 
 // checkOwnCaretakers returns an error if the file gives serve-without-majority to a deployed site that lacks it. A table

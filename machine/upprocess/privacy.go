@@ -203,7 +203,7 @@ func (h *adopter) makePrivate(ctx context.Context, next *Config) error {
 	defer cancel()
 	for _, cfg := range next.sites() {
 		s := h.runningSite(cfg.Name)
-		if s == nil || cfg.Private == "" || h.authOf(ctx, s) == blind.Auth(cfg.Private) {
+		if s == nil || cfg.Private == "" || h.authOf(s) == blind.Auth(cfg.Private) {
 			continue
 		}
 
@@ -224,20 +224,19 @@ func (h *adopter) makePrivate(ctx context.Context, next *Config) error {
 }
 
 // authOf returns how a running site is private, or "".
-func (h *adopter) authOf(ctx context.Context, s *Site) blind.Auth {
+func (h *adopter) authOf(s *Site) blind.Auth {
 	if s.member != nil {
 		return privacy.AuthOf(h.machine.Store().State(), s.member.Destination().Hash())
 	}
-	settings, _ := s.node.Balancer().ChangePrivacy(ctx, privacy.Change{}) // a real change would report the error
-	return settings.Auth
+	return s.storedAuth()
 }
 
 // privateSites returns how each running site is private, by SiteConfig.Name.
-func (h *adopter) privateSites(ctx context.Context) map[string]string {
+func (h *adopter) privateSites() map[string]string {
 	all := map[string]string{}
 	for _, cfg := range h.config.Load().sites() {
 		if s := h.runningSite(cfg.Name); s != nil {
-			all[cfg.Name] = string(h.authOf(ctx, s))
+			all[cfg.Name] = string(h.authOf(s))
 		}
 	}
 	return all

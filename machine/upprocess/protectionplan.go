@@ -15,7 +15,7 @@ import (
 // ignoredClients returns a loss if the file of clients has changed, because a site reads it only once.
 func (h *adopter) ignoredClients(ctx context.Context, prev, next SiteConfig) []safeguard.Loss {
 	s := h.runningSite(next.Name)
-	if s == nil || next.Clients == "" || !h.authOf(ctx, s).HasClients() {
+	if s == nil || next.Clients == "" || !h.authOf(s).HasClients() {
 		return nil
 	}
 	listOf := func(cfg SiteConfig) string {

@@ -1,6 +1,7 @@
 package upprocess
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,8 +32,10 @@ type adopter struct {
 	adopting atomic.Pointer[Config]
 	// awaited means that sites are missing until an adoption succeeds, so the process must not finish without them.
 	awaited atomic.Bool
-	// overridden is the result of checkOwnPrivacy and checkOwnEdits at the start, or nil.
+	// overridden is the result of checkOwnEdits at the start, or nil.
 	overridden atomic.Pointer[error]
+	// exposed is the last result of watchOwnPrivacy, or nil.
+	exposed atomic.Pointer[error]
 	// flagSites is the result of findFlagSites.
 	flagSites []string
 	// rehearsing has each *Site whose rehearsal has no verdict yet.
@@ -74,9 +77,9 @@ func (p *Process) openRevisions(ctx context.Context) (err error) {
 		return err
 	}
 
-	if err := errors.Join(h.checkOwnPrivacy(c, nil), h.checkOwnEdits()); err != nil {
+	if err := h.checkOwnEdits(); err != nil {
 		h.overridden.Store(&err)
-		p.log.Warn("configuration file differs from the revision in force", "err", err)
+		p.log.Warn("edits of the configuration file are not in force", "err", err)
 	}
 	if h.agent.IsBehind(ctx, timeout) || len(p.sites) == 0 {
 		p.log.Info("sites wait for the current revision")
@@ -96,6 +99,7 @@ func (h *adopter) run(ctx context.Context) (wait func()) {
 		h.agent.Run(ctx)
 		h.endRehearsals()
 	})
+	tasks.Go(func() { h.watchOwnPrivacy(ctx) })
 	if h.machine != nil {
 		tasks.Go(func() { h.scanContent(ctx) })
 	}
@@ -118,7 +122,7 @@ func (h *adopter) watch(snap *admin.Snapshot, overview *rolestatus.Overview) rol
 			snap.MarkPaused("revision", "settings", "sites") // the machines adopt it one after another
 		}
 	}
-	if err := h.overridden.Load(); err != nil {
+	if err := cmp.Or(h.exposed.Load(), h.overridden.Load()); err != nil {
 		snap.Advise("own-file", false, "", (*err).Error())
 	}
 

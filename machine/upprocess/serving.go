@@ -84,7 +84,7 @@ func (h *adopter) checkCaretaker(ctx context.Context, next SiteConfig) error {
 	s := h.runningSite(next.Name)
 	switch {
 	case s == nil:
-	case next.ServeWithoutMajority && h.authOf(ctx, s) != "":
+	case next.ServeWithoutMajority && h.authOf(s) != "":
 		return refuseCaretaker(caretaker.ErrPrivate)
 	case s.config().ServeWithoutMajority && next.Private != "":
 		return errors.New("it cannot become private while it has serve-without-majority, since a machine without a majority " +

@@ -87,8 +87,8 @@ func (t *Table) write(text *strings.Builder) {
 	fmt.Fprintf(text, "target = \"%s://%s\"\nport = 80\n%s\n", cmp.Or(t.Scheme, "http"), t.Site.target(), t.Proxy)
 }
 
-// readFile writes the machine's file, and reads it as the command does.
-func (m *Machine) readFile() (upprocess.Config, error) {
+// WriteFile writes the machine's file without a reload, and returns its path.
+func (m *Machine) WriteFile() string {
 	var text strings.Builder
 	fmt.Fprintf(&text, "dir = %q\ncluster = %q\n", m.Dir, m.Address())
 	writeString(&text, "drain-limit", cmp.Or(m.File.DrainLimit, "10s"))
@@ -99,8 +99,12 @@ func (m *Machine) readFile() (upprocess.Config, error) {
 		table.write(&text)
 	}
 	fmt.Fprintf(&text, "[[own-router]]\nname = %q\nedge = %q\n", m.File.Router, m.File.Edge)
-	path := testkit.WriteFile(m.w.t, filepath.Join(m.w.dir, m.Name+".toml"), text.String(), 0o644)
+	return testkit.WriteFile(m.w.t, filepath.Join(m.w.dir, m.Name+".toml"), text.String(), 0o644)
+}
 
+// readFile writes the machine's file, and reads it as the command does.
+func (m *Machine) readFile() (upprocess.Config, error) {
+	path := m.WriteFile()
 	config := upprocess.Default()
 	config.File = path
 	if _, err := tomlconf.ReadFile(path, &config); err != nil {
