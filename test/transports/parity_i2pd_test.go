@@ -136,12 +136,13 @@ func describeRouterInfo(ri *i2p.RouterInfo) string {
 	return text
 }
 
-// TestRouterInfoMatchesI2PD checks that a Onelease router and i2pd publish equivalent RouterInfos
+// TestRouterInfoMatchesI2PD checks that an Onelease router and the i2pd that it imitates publish equivalent RouterInfos
 // behind the same kinds of NAT. The peer tests and introducers that i2pd uses are Onelease's
 // implementation.
 func TestRouterInfoMatchesI2PD(t *testing.T) {
 	i2pd.Require(t)
 	t.Parallel()
+	const imitated = "2.59"
 	program := programs.Build(t, "cmd/onelease")
 	var bobs []*i2p.RouterInfo
 	newHelpers := func() *natHelpers {
@@ -155,12 +156,12 @@ func TestRouterInfoMatchesI2PD(t *testing.T) {
 		}
 	}
 	forwardedHost := newNATHost(t).forwardPorts(t)
-	reachableOnelease, reachableI2PD := newHelpers().startOnelease(t, forwardedHost, program, "--address", "auto"), newHelpers().startI2PD(t, newNATHost(t).forwardPorts(t), i2pd.Newest)
-	firewalledOnelease, firewalledNewest, firewalledOldest := newHelpers().startOnelease(t, newNATHost(t), program), newHelpers().startI2PD(t, newNATHost(t), i2pd.Newest), newHelpers().startI2PD(t, newNATHost(t), i2pd.Oldest)
+	reachableOnelease, reachableI2PD := newHelpers().startOnelease(t, forwardedHost, program, "--address", "auto"), newHelpers().startI2PD(t, newNATHost(t).forwardPorts(t), imitated)
+	firewalledOnelease, firewalledImitated, firewalledOldest := newHelpers().startOnelease(t, newNATHost(t), program), newHelpers().startI2PD(t, newNATHost(t), imitated), newHelpers().startI2PD(t, newNATHost(t), i2pd.Oldest)
 
 	compare(reachableOnelease.await(t, "Onelease is reachable", "\x02OR;"), reachableI2PD.await(t, "i2pd is reachable", "\x02OR;", "\x04host"))
 	reachableOnelease.await(t, "Onelease publishes its new address", "\x02OR;", forwardedHost.setAddress(t, 3))
-	compare(firewalledOnelease.await(t, "Onelease has introducers", "itag2"), firewalledNewest.await(t, "i2pd has introducers", "itag2"))
+	compare(firewalledOnelease.await(t, "Onelease has introducers", "itag2"), firewalledImitated.await(t, "i2pd has introducers", "itag2"))
 
 	alice := startBarePeer(t, newEndpoint(t), ssu2.Config{Find: func(_ context.Context, hash i2p.Hash) (*i2p.RouterInfo, error) {
 		if i := slices.IndexFunc(bobs, func(ri *i2p.RouterInfo) bool { return ri.Hash() == hash }); i >= 0 {
@@ -168,7 +169,7 @@ func TestRouterInfoMatchesI2PD(t *testing.T) {
 		}
 		return nil, router.ErrUnknownRouter
 	}})
-	for name, s := range map[string]routerInfoSource{"Onelease": firewalledOnelease, "the newest i2pd": firewalledNewest, "the oldest i2pd": firewalledOldest} {
+	for name, s := range map[string]routerInfoSource{"Onelease": firewalledOnelease, "the imitated i2pd": firewalledImitated, "the oldest i2pd": firewalledOldest} {
 		eventually(t, startTimeout, "a connection to "+name+" through an introducer", func() error {
 			ri, err := s()
 			if err != nil {

@@ -25,10 +25,10 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 )
 
-// TestSeenByOthers checks that an Onelease router looks the same as the newest i2pd to neighbours
+// TestSeenByOthers checks that an Onelease router looks the same as the i2pd that it imitates to neighbours
 // and floodfills, even across a restart. ../DESIGN.md lists the remaining differences.
 func TestSeenByOthers(t *testing.T) {
-	binary := i2pd.BinaryOf(t, i2pd.Newest)
+	binary := i2pd.BinaryOf(t, "2.59")
 	ours, stock := startWitnesses(t), startWitnesses(t)
 	stock.skipGarlic = true
 	var wg sync.WaitGroup
