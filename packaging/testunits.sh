@@ -2,7 +2,7 @@
 # Runs the package's units as they are installed, under a systemd of their own (testboot.sh): a
 # balancer, two frontends, a backend with a plugin, a SAM bridge and a site by "up", on the
 # embedded network, and a router of Onelease that knows no other. It fetches the sites, has a plugin look for keys, reloads all, breaks a file of settings, has the
-# watchdog end one that hangs, crashes each in every way, lets a plugin exhaust the memory, stops one while it serves, and removes the package.
+# watchdog end one that hangs, crashes each in every way, lets a plugin exhaust the memory, stops units while they reload or serve, and removes the package.
 . "$(dirname "$0")/testboot.sh"
 
 # served ADDRESS: its page is.
@@ -61,6 +61,7 @@ inside() {
 	held
 	confined "$site"
 	reloads
+	stops_during_reloads "$site"
 	hangs
 	crashes "$site"
 	exhausts
@@ -198,6 +199,50 @@ reloads() {
 	echo 'junk = 1' >>/etc/onelease/sam.toml
 	if systemctl reload onelease-sam; then fail "a refused reload succeeds"; fi
 	await "the status says that a reload failed" says onelease-sam 'settings before the last reload are in use.*junk'
+}
+
+# stops_during_reloads ADDRESS: systemd skips ExecStop then. The plugin is a script that SIGTERM would end before it saves.
+stops_during_reloads() {
+	cat >/keeper <<-'X'
+		#!/bin/sh
+		/site
+		sleep 1
+		echo saved >>"$STATE_DIRECTORY/journal"
+	X
+	cat >/silent <<-'X'
+		#!/bin/sh
+		touch "$STATE_DIRECTORY/started"
+		exec sleep infinity
+	X
+	chmod 755 /keeper /silent
+	stops_during_a_reload backend k1 "$b32"
+	stops_during_a_reload up site "$1"
+}
+
+# stops_during_a_reload ROLE NAME ADDRESS: the reload waits for a second plugin, which never answers.
+stops_during_a_reload() {
+	local file=/etc/onelease/$1-$2.toml unit=onelease-$1@$2 services=/var/lib/onelease/$2/services before others reload
+	local keeper="{ path = '/keeper', unmanaged-data = true, settings = { root = '/srv/www' } }"
+	before=$(cat "$file")
+	others=$(grep -v '^service = ' "$file")
+	printf '%s\n' "$others" "service = [$keeper]" >"$file"
+	systemctl reload "$unit"
+	await "$unit serves from the script" served "$3"
+
+	printf '%s\n' "$others" "service = [$keeper, { path = '/silent', unmanaged-data = true }]" >"$file"
+	systemctl reload "$unit" &
+	reload=$!
+	await "$unit starts the second plugin" test -e "$services/silent/data/started"
+	[ "$(shows "$unit" ActiveState)" = reloading ] || fail "$unit is $(shows "$unit" ActiveState), want reloading"
+	systemctl stop "$unit"
+	if wait "$reload"; then fail "a reload that a stop has canceled succeeds"; fi
+	[ "$(cat "$services/keeper/data/journal")" = saved ] || fail "the plugin has not saved when $unit stopped during a reload"
+	[ "$(shows "$unit" Result)" = success ] || fail "the result of $unit is $(shows "$unit" Result), want success"
+
+	echo "$before" >"$file"
+	rm -r "$services"/{keeper,silent}
+	systemctl start "$unit"
+	await_long "$unit serves its site again" served "$3"
 }
 
 # says UNIT PATTERN: its status does.
@@ -351,6 +396,6 @@ inside) inside ;;
 	export faulty
 	build_faulty onelease cmd/onelease
 	build_faulty site plugins/site/cmd/site
-	outside 540 1.0
+	outside 780 1.0
 	;;
 esac

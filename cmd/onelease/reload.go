@@ -52,6 +52,11 @@ machine; 2 invalid usage.`,
 				return access.withControl(cmd, reload)
 			}
 			err := reload(cmd.Context(), supervision.UnitSocket())
+			if err != nil && cmd.Context().Err() != nil {
+				// A stop has canceled the reload, as systemctl reports. An error would leave the stopped unit failed.
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), "The unit is stopping, so its reload was canceled.")
+				return err
+			}
 			if errors.Is(err, backendprocess.ErrNotRunning) {
 				return fmt.Errorf("the unit's process does not listen on %s: restart the unit", supervision.UnitSocket())
 			}
