@@ -31,6 +31,8 @@ type View struct {
 	hidden []string
 	// allowed has the files and whole directories that may be used.
 	allowed map[string]fs.FileInfo
+	// readOnly has further ones that may only be read.
+	readOnly []string
 	// split has each directory with a hidden descendant, as it was before it was listed.
 	split map[string]fs.FileInfo
 	// granted has the paths that the named ones need, and unsavable those named paths that cannot be saved.
@@ -69,6 +71,9 @@ func (v *View) Show(path string) {
 		v.show(path)
 	}
 }
+
+// ShowReadOnly is like Show, but lets the program only read and execute. It follows links, also those in /proc.
+func (v *View) ShowReadOnly(path string) { v.readOnly = append(v.readOnly, path) }
 
 // secretsAmong resolves paths, and omits devices and those that this user cannot use anyway.
 func secretsAmong(paths []string) (secrets []string) {

@@ -100,16 +100,20 @@ func (v *View) newRuleset() (*os.File, error) {
 		if info.IsDir() {
 			rule.Allowed_access |= directoryRights
 		}
-		if err := addRule(fd, path, rule); errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENOMEM) {
+		if err := addRule(fd, path, unix.O_NOFOLLOW, rule); errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENOMEM) {
 			ruleset.Close()
 			return nil, fmt.Errorf("allow %s: %w", path, err)
 		} // after another error the path is gone, or unusable anyway
 	}
+	for _, path := range v.readOnly {
+		rule := unix.LandlockPathBeneathAttr{Allowed_access: unix.LANDLOCK_ACCESS_FS_READ_FILE}
+		_ = addRule(fd, path, 0, rule) // the program reports a file that it lacks
+	}
 	return ruleset, nil
 }
 
-func addRule(ruleset uintptr, path string, rule unix.LandlockPathBeneathAttr) error {
-	fd, err := unix.Open(path, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+func addRule(ruleset uintptr, path string, flags int, rule unix.LandlockPathBeneathAttr) error {
+	fd, err := unix.Open(path, unix.O_PATH|unix.O_CLOEXEC|flags, 0)
 	if err != nil {
 		return err
 	}
