@@ -50,6 +50,23 @@ func (a archive) open(entry string) *spec {
 	return stored
 }
 
+// sums returns the checksums of the stored versions.
+func (a archive) sums() (sums []string, err error) {
+	c, err := catalog.Open(a.dir)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, name := range []string{confirmedEntry, earlierEntry} {
+		entry, err := c.Info(name)
+		if err != nil && !errors.Is(err, catalog.ErrNotFound) {
+			return nil, err
+		}
+		sums = append(sums, entry.SHA256)
+	}
+	return sums, nil
+}
+
 // before returns the newest stored program that does not have the given checksum, or nil. The caller must
 // release it.
 func (a archive) before(sum string) *spec {

@@ -61,6 +61,7 @@ func (i *instance) exitTimeout(limit time.Duration) (timeout time.Duration, desc
 func (i *instance) drain(limit time.Duration) {
 	i.reportStop(limit)
 	i.setState(Draining)
+	i.stopTools()
 	i.s.ports.reassign()
 	timeout, description := i.exitTimeout(limit)
 	i.killAfter(timeout, fmt.Errorf("%w, and was ended after %s", errDrainTimeout, description))

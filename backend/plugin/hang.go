@@ -65,11 +65,12 @@ func (i *instance) watchProgress(ctx context.Context) {
 	interval := i.s.timing.hang / hangSamples
 	var progress, received uint64
 	var clearedAt time.Time
-	used := cpuTime(i.pid())
+	var used time.Duration
 
 	for retry.Sleep(ctx, interval) {
-		lastProgress, lastReceived, lastUsed := progress, received, used
-		progress, received, used = i.progress(), i.traffic.bytesIn.Load(), cpuTime(i.pid())
+		lastProgress, lastReceived := progress, received
+		progress = i.progress()
+		received = i.traffic.bytesIn.Load()
 		switch {
 		case q != nil && syncs.IsClosed(q.answered):
 			clearedAt = time.Now()
@@ -81,7 +82,10 @@ func (i *instance) watchProgress(ctx context.Context) {
 			i.seemsHung.Store(false)
 		case q == nil && (received != lastReceived || i.owesResponse(clearedAt)):
 			q = &silence{began: time.Now(), answered: make(chan struct{})}
+			used = i.processes().CPUTime()
 		case q != nil:
+			lastUsed := used
+			used = i.processes().CPUTime()
 			isComputing := used-lastUsed > time.Duration(computingShare*float64(interval))
 			if i.judgeSilence(ctx, q, isComputing) {
 				i.quit()
@@ -174,9 +178,7 @@ func (i *instance) quit() {
 	i.reportStop(0)
 	i.hung.Store(true)
 	i.s.hungAt.Store(new(time.Now()))
-	i.mu.Lock()
-	p := i.process
-	i.mu.Unlock()
+	p := i.getProcess()
 	p.quit()
 	select {
 	case <-p.exited:

@@ -17,6 +17,8 @@ import (
 	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/backend/pluginpb"
 	"github.com/onelease/onelease/backend/pluginwire"
+	"github.com/onelease/onelease/internal/command"
+	"github.com/onelease/onelease/internal/family"
 	"github.com/onelease/onelease/internal/tempdir"
 )
 
@@ -29,6 +31,16 @@ type instance struct {
 	dir       *tempdir.Dir // directory of the instance's sockets
 	token     pluginwire.Token
 	startTime time.Time
+
+	// These are set before the process starts.
+	family  family.Family    // it lacks its Group: see processes
+	env     []string         // the process's variables, without go-plugin's
+	setting *command.Setting // nil unless the spec has a command
+
+	// stopping is canceled once the instance takes no more tools.
+	stopping  context.Context
+	beginStop context.CancelFunc
+	tools     sync.WaitGroup
 
 	client         *goplugin.Client
 	conn           *grpc.ClientConn
@@ -47,6 +59,7 @@ type instance struct {
 	pagesErr       atomic.Pointer[error] // see watchPages
 	misuseLoggedAt atomic.Int64          // when a misuse was logged, in Unix seconds
 
+	hasReachedOut              atomic.Bool   // the plugin has dialed, or has looked up a name
 	responses                  atomic.Uint64 // requests that the plugin has reported as finished
 	suspected, seemsHung, hung atomic.Bool   // see hang.go
 
@@ -90,6 +103,7 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 		spec:       spec.use(),
 		dir:        dir,
 		startTime:  time.Now(),
+		family:     family.New(),
 		state:      Starting,
 		log:        s.log,
 		logs:       &logs{log: s.log, limit: &s.logLimit},
@@ -106,6 +120,7 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 	rand.Read(i.token[:])
 	i.confinement.Store(new(confinement))
 	i.client = i.newClient()
+	i.stopping, i.beginStop = context.WithCancel(context.Background())
 	i.ctx, i.cancel = context.WithCancelCause(context.Background())
 	context.AfterFunc(i.ctx, i.killProcess)
 	s.addInstance(i)
@@ -116,12 +131,24 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 func (i *instance) kill(cause error) { i.cancel(cause) }
 
 func (i *instance) killProcess() {
-	i.mu.Lock()
-	p := i.process
-	i.mu.Unlock()
-	if p != nil {
+	if p := i.getProcess(); p != nil {
 		p.kill()
 	}
+}
+
+// getProcess returns nil until the process has started.
+func (i *instance) getProcess() *process {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.process
+}
+
+// processes returns the plugin with all that it has started.
+func (i *instance) processes() family.Family {
+	if p := i.getProcess(); p != nil {
+		return p.family
+	}
+	return family.Family{}
 }
 
 // setProcess records the instance's process once it has started.
@@ -179,7 +206,9 @@ func (i *instance) run() {
 // shutDown stops the process after its control stream has closed with err.
 func (i *instance) shutDown(err error) {
 	cause := context.Cause(i.ctx)
+	i.stopTools()
 	i.stopProcess()
+	i.tools.Wait()
 	if cause == nil || errors.Is(cause, errDied) {
 		cause = i.stopResult(err)
 	}
@@ -194,19 +223,20 @@ func (i *instance) shutDown(err error) {
 	go i.cleanUp()
 }
 
-// stopProcess asks the process to exit, and kills it if it does not. For a process that is already
-// dead it only cleans up.
+// stopProcess asks the process to exit, and kills it if it does not. It then waits for those that the plugin has left.
 func (i *instance) stopProcess() {
-	timer := time.AfterFunc(stopTimeout, i.killProcess)
-	defer timer.Stop()
-	i.client.Kill()
-	i.mu.Lock()
-	p := i.process
-	i.mu.Unlock()
-	if p != nil {
-		p.kill()
-		<-p.exited
+	p := i.getProcess()
+	if p == nil {
+		i.client.Kill()
+		return
 	}
+
+	timer := time.AfterFunc(stopTimeout, p.killProgram)
+	defer timer.Stop()
+
+	i.client.Kill()
+	p.killProgram()
+	<-p.exited
 }
 
 // stopTimeout is how long go-plugin's Shutdown may take.

@@ -30,6 +30,10 @@ func (s *Supervisor) launchOnData(ctx context.Context, spec *spec) (*instance, e
 	if err := spec.renewCopy(s.cfg.TempDir); err != nil {
 		return nil, fmt.Errorf("copy the plugin's program again: %w", err)
 	}
+	if err := s.installCommand(spec); err != nil {
+		return nil, err
+	}
+
 	i, err := s.newInstance(spec)
 	if err != nil {
 		return nil, err
@@ -38,9 +42,16 @@ func (s *Supervisor) launchOnData(ctx context.Context, spec *spec) (*instance, e
 		i.discard(err)
 		return nil, err
 	}
+
+	go i.run()
+	if spec.command != nil {
+		if err := i.awaitServer(ctx); err != nil {
+			return nil, err
+		}
+	}
+
 	i.log.Info("plugin ready", "pid", i.pid(), "version", i.version(), "sha256", spec.sum, "confined", i.isConfined(),
 		"network", spec.hasNetwork(), "duration", time.Since(i.startTime).Round(time.Millisecond))
-	go i.run()
 	return i, nil
 }
 

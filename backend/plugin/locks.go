@@ -2,12 +2,11 @@ package plugin
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/onelease/onelease/internal/retry"
@@ -27,7 +26,7 @@ var writeLock = regexp.MustCompile(`(?m)^lock:.* WRITE `)
 
 // keepsLock reports whether an instance holds an exclusive lock on a file continuously.
 func (i *instance) keepsLock(ctx context.Context) bool {
-	locked := descriptorsOf(strconv.Itoa(i.pid()))
+	locked := i.descriptors("fdinfo")
 	for range lockSamples {
 		locked = slices.DeleteFunc(locked, func(path string) bool {
 			info, _ := os.ReadFile(path) // the descriptor may have been closed
@@ -40,24 +39,11 @@ func (i *instance) keepsLock(ctx context.Context) bool {
 	return true
 }
 
-// descriptorsOf returns the fdinfo files of a process and its descendants.
-func descriptorsOf(pid string) (all []string) {
-	for _, member := range familyOf(pid) {
-		files, _ := filepath.Glob("/proc/" + member + "/fdinfo/*")
-		all = append(all, files...)
+// descriptors returns the entry of each descriptor of an instance's processes in their directory fd or fdinfo.
+func (i *instance) descriptors(dir string) (paths []string) {
+	for _, pid := range i.processes().Members() {
+		entries, _ := filepath.Glob(fmt.Sprintf("/proc/%d/%s/*", pid, dir))
+		paths = append(paths, entries...)
 	}
-	return all
-}
-
-// familyOf returns the IDs of a process and its descendants.
-func familyOf(pid string) []string {
-	all := []string{pid}
-	lists, _ := filepath.Glob("/proc/" + pid + "/task/*/children")
-	for _, list := range lists {
-		children, _ := os.ReadFile(list) // the thread may have exited
-		for _, child := range strings.Fields(string(children)) {
-			all = append(all, familyOf(child)...)
-		}
-	}
-	return all
+	return paths
 }

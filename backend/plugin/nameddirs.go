@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/command"
 	"github.com/onelease/onelease/internal/confine"
 	"github.com/onelease/onelease/internal/namedpath"
 	"github.com/onelease/onelease/internal/tomlconf"
@@ -19,6 +20,9 @@ import (
 // namedPaths returns the paths in the settings and variables.
 func (s *spec) namedPaths() []string {
 	settings, _ := tomlconf.ParseTable(s.settings) // the plugin reports invalid ones
+	if s.command != nil {
+		return command.NamedPaths(s.command.Args, settings, s.envValues())
+	}
 	return namedpath.In(settings, s.envValues())
 }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,12 +33,9 @@ const (
 func (i *instance) ownPorts() (sockets []string) {
 	pid := strconv.Itoa(i.pid())
 	isOpen := map[string]bool{}
-	for _, member := range familyOf(pid) {
-		descriptors, _ := filepath.Glob("/proc/" + member + "/fd/*")
-		for _, path := range descriptors {
-			target, _ := os.Readlink(path) // the descriptor may have been closed
-			isOpen[target] = true
-		}
+	for _, path := range i.descriptors("fd") {
+		target, _ := os.Readlink(path) // the descriptor may have been closed
+		isOpen[target] = true
 	}
 
 	for table, state := range boundStates {

@@ -35,6 +35,8 @@ func (i *instance) dial(conn *pluginwire.Conn) {
 		i.logMisuse(err)
 		return
 	}
+	i.hasReachedOut.Store(true)
+
 	ctx, cancel := withLimit(i.ctx, limit)
 	defer cancel()
 	ctx, unwatch := conn.Watch(ctx)

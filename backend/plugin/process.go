@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
-	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -20,12 +18,12 @@ import (
 const maxHandshake = 16 << 10
 
 // outputDrainTimeout is how long a process's output is still read after it has exited. The pipes
-// close when it exits, unless a child has left its process group and holds them open.
+// close when it exits, unless it has passed them to another program.
 const outputDrainTimeout = 500 * time.Millisecond
 
-// A process is a running program in a process group of its own.
+// A process is the child that runs a plugin, with its output.
 type process struct {
-	cmd  *exec.Cmd
+	*child
 	logs *logs
 	// handshake holds the first line of output, which go-plugin reads. The remaining output is
 	// logged.
@@ -34,19 +32,14 @@ type process struct {
 	readers   sync.WaitGroup
 	survival  *survival // nil if the process dies with this one
 
-	exited chan struct{} // closed when the process has exited, its group is killed and its output is read
-	err    error         // exit error, valid after exited is closed
-
-	mu     sync.Mutex
-	reaped bool // the PID may have been reused
+	exited chan struct{} // closed when the child is gone, and its output is read
 }
 
-// startProcess runs cmd by calling start. When the current process exits, the new one gets SIGTERM if it could be
-// marked in dir, and is otherwise killed. Its children are killed when it exits, unless they leave its process group.
-// The limits are set before its service starts.
-func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs, dir *plugindata.Store) (*process, error) {
-	p := &process{cmd: cmd, logs: logs, exited: make(chan struct{}), handshake: firstLine{ready: make(chan struct{})}}
-	if err := isolate(cmd); err != nil {
+// startProcess runs a child. When the current process exits, the new one gets SIGTERM if it could be marked in dir, and
+// is otherwise killed.
+func startProcess(c *child, logs *logs, dir *plugindata.Store) (*process, error) {
+	p := &process{child: c, logs: logs, exited: make(chan struct{}), handshake: firstLine{ready: make(chan struct{})}}
+	if err := isolate(c.cmd); err != nil {
 		return nil, err
 	}
 	if err := p.pipes(); err != nil {
@@ -56,19 +49,28 @@ func startProcess(cmd *exec.Cmd, start func() error, limits Limits, logs *logs, 
 		p.prepareSurvival(dir)
 	}
 
-	cmd.Stdin = nil
-	cmd.Stdout = p.in[0]
-	cmd.Stderr = p.in[1]
+	c.cmd.Stdin = nil
+	c.cmd.Stdout = p.in[0]
+	c.cmd.Stderr = p.in[1]
 	p.readers.Go(p.readOutput)
 	p.readers.Go(func() { logs.readFrom(p.out[1]) })
-	started := make(chan error)
-	go p.startAndWait(start, limits, started)
-	if err := <-started; err != nil {
-		p.survival.release()
-		p.drainOutputs()
+
+	err := c.run()
+	closeAll(p.in[:])
+	if err != nil {
+		p.finish()
 		return nil, err
 	}
+	go p.finish()
 	return p, nil
+}
+
+// finish waits until the child is gone, and closes p.exited.
+func (p *process) finish() {
+	<-p.gone
+	p.survival.release()
+	p.drainOutputs()
+	close(p.exited)
 }
 
 // prepareSurvival lets the process outlive this one, if possible.
@@ -80,6 +82,7 @@ func (p *process) prepareSurvival(dir *plugindata.Store) {
 		return
 	}
 
+	p.mark = p.survival.mark
 	p.cmd.ExtraFiles = p.survival.files()
 	spareAtExit(p.cmd)
 }
@@ -101,41 +104,6 @@ func closeAll(files []*os.File) {
 	}
 }
 
-// startAndWait starts the program and waits for it to exit. It locks the OS thread, because the
-// kernel signals the program when the thread that started it exits, not the process (prctl(2),
-// PR_SET_PDEATHSIG).
-func (p *process) startAndWait(start func() error, limits Limits, started chan<- error) {
-	runtime.LockOSThread()
-	defer runtime.UnlockOSThread()
-	err := start()
-	closeAll(p.in[:])
-	if err != nil {
-		started <- err
-		return
-	}
-	if err := setLimits(p.cmd.Process.Pid, limits); err != nil {
-		p.kill()
-		p.cmd.Wait()
-		started <- fmt.Errorf("set resource limits: %w", err)
-		return
-	}
-	_ = preferForOOMKill(p.cmd.Process.Pid) // otherwise the kernel chooses by size alone
-	if p.survival != nil {
-		_ = p.survival.mark.SetGroup(p.cmd.Process.Pid) // a full disk must not prevent the start
-	}
-	started <- nil
-
-	awaitExit(p.cmd.Process.Pid)
-	p.mu.Lock()
-	killGroup(p.cmd.Process.Pid) // kill the remaining child processes
-	p.reaped = true
-	p.mu.Unlock()
-	p.err = p.cmd.Wait()
-	p.survival.release()
-	p.drainOutputs()
-	close(p.exited)
-}
-
 // drainOutputs reads the remaining output and closes the pipes.
 func (p *process) drainOutputs() {
 	deadline := time.Now().Add(outputDrainTimeout)
@@ -143,9 +111,6 @@ func (p *process) drainOutputs() {
 		f.SetReadDeadline(deadline)
 	}
 	p.readers.Wait()
-	if !time.Now().Before(deadline) {
-		p.logs.log.Warn("plugin's child process left the process group and is still running")
-	}
 	closeAll(p.out[:])
 	p.logs.logSuppressed(p.logs.limit.takeUnreported())
 }
@@ -182,25 +147,10 @@ func (l *firstLine) Read(p []byte) (int, error) {
 
 func (l *firstLine) Close() error { return nil }
 
-// kill kills the process and its group. It may be called at any time.
-func (p *process) kill() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.reaped {
-		killGroup(p.cmd.Process.Pid)
-	}
-}
-
-// quit sends SIGQUIT to the process alone.
+// quit sends SIGQUIT to the program alone.
 func (p *process) quit() {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !p.reaped {
-		p.cmd.Process.Signal(syscall.SIGQUIT)
-	}
+	_ = p.cmd.Process.Signal(syscall.SIGQUIT) // it may have exited
 }
-
-func (p *process) pid() int { return p.cmd.Process.Pid }
 
 // exitCode returns the exit code, or -1 if the process still runs, or was killed by a signal.
 func (p *process) exitCode() int {
@@ -217,8 +167,5 @@ func (p *process) status() string {
 	default:
 		return "still running"
 	}
-	if p.err == nil {
-		return "exit status 0"
-	}
-	return p.err.Error()
+	return p.cmd.ProcessState.String()
 }

@@ -1,7 +1,6 @@
 package plugin
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -9,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -20,33 +18,14 @@ func isolate(cmd *exec.Cmd) error {
 	return nil
 }
 
+// isolateTool gives cmd a session of its own, so that it can use a terminal without controlling it. It gets SIGTERM when
+// this process exits.
+func isolateTool(cmd *exec.Cmd) {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
+}
+
 // spareAtExit replaces the kill of isolate with SIGTERM.
 func spareAtExit(cmd *exec.Cmd) { cmd.SysProcAttr.Pdeathsig = syscall.SIGTERM }
-
-// setLimits sets the resource limits of a process.
-func setLimits(pid int, l Limits) error {
-	for _, r := range []struct {
-		resource int
-		value    uint64
-	}{
-		{unix.RLIMIT_DATA, uint64(l.MemoryMiB) << 20},
-		{unix.RLIMIT_NOFILE, uint64(l.OpenFiles)},
-		{unix.RLIMIT_NPROC, uint64(l.Processes)},
-		{unix.RLIMIT_CORE, 0},
-	} {
-		if r.value == 0 && r.resource != unix.RLIMIT_CORE {
-			continue
-		}
-		err := unix.Prlimit(pid, r.resource, &unix.Rlimit{Cur: r.value, Max: r.value}, nil)
-		if errors.Is(err, unix.ESRCH) {
-			return nil // the process has already exited, which is reported elsewhere
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
 
 // oomHandicap is added to a plugin's oom_score_adj, in thousandths of the memory. The kernel then kills a
 // plugin of many small processes before its host, but still a program that has taken far more before either.
@@ -75,23 +54,4 @@ func awaitExit(pid int) {
 			return
 		}
 	}
-}
-
-func killGroup(pid int) { unix.Kill(-pid, unix.SIGKILL) }
-
-// cpuTime returns the processor time that a process and its descendants have used.
-func cpuTime(pid int) (used time.Duration) {
-	const tick = 10 * time.Millisecond // USER_HZ
-	for _, member := range familyOf(strconv.Itoa(pid)) {
-		stat, _ := os.ReadFile("/proc/" + member + "/stat") // the process may have exited
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		if len(fields) < 15 {
-			continue
-		}
-		for _, field := range fields[11:15] { // utime, stime, cutime and cstime in proc_pid_stat(5)
-			ticks, _ := strconv.Atoi(field)
-			used += time.Duration(ticks) * tick
-		}
-	}
-	return used
 }

@@ -172,6 +172,7 @@ func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 		s.setCurrent(next.use())
 		s.activate(i)
 		s.confirm()
+		s.pruneCommands()
 		return i, nil
 	case errors.Is(err, plugindata.ErrVanished):
 		return nil, err

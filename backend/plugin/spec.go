@@ -16,6 +16,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/onelease/onelease/backend/plugin/catalog"
+	"github.com/onelease/onelease/internal/command"
+	"github.com/onelease/onelease/internal/family"
 	"github.com/onelease/onelease/internal/tempdir"
 	"github.com/onelease/onelease/internal/userfile"
 )
@@ -34,6 +36,9 @@ type spec struct {
 	allowNetwork        bool
 	unconfined          bool
 	env                 []string
+
+	// command is set if path is its manifest, which exists once it has been installed.
+	command *command.Version
 
 	users atomic.Int32  // reference count, held by instances and reloads
 	held  *catalog.Held // nil if it is not from a catalog
@@ -83,8 +88,11 @@ func checkSendable(settings string) error {
 }
 
 func (c Config) find() (*spec, error) {
-	if c.Catalog != nil {
+	switch {
+	case c.Catalog != nil:
 		return c.fromCatalog()
+	case c.Command != nil:
+		return c.fromCommand()
 	}
 	path, err := filepath.Abs(c.Path)
 	if err != nil {
@@ -118,7 +126,14 @@ func (c Config) fromCatalog() (*spec, error) {
 		held.Release()
 		return nil, err
 	}
+	version, err := command.ReadVersion(held.Path())
+	if err != nil {
+		held.Release()
+		return nil, err
+	}
+
 	return &spec{
+		command:  version,
 		path:     held.Path(),
 		sum:      strings.ToLower(held.SHA256),
 		settings: settings,
@@ -141,6 +156,10 @@ func (c Config) settings() (string, error) {
 		return "", fmt.Errorf("settings %s: %w", c.SettingsFile, err)
 	}
 	return string(text), nil
+}
+
+func (s *spec) processLimits() family.Limits {
+	return family.Limits{MemoryMiB: s.limits.MemoryMiB, OpenFiles: s.limits.OpenFiles, Processes: s.limits.Processes}
 }
 
 // use and release count the references to the program.

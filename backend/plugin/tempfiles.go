@@ -3,9 +3,7 @@ package plugin
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 
 	"github.com/onelease/onelease/internal/confine"
 	"github.com/onelease/onelease/internal/dircopy"
@@ -51,8 +49,8 @@ const (
 	cachePrefix = ".cache-"
 )
 
-// provideTempDirs gives cmd its $TMPDIR, $XDG_CACHE_HOME and $XDG_RUNTIME_DIR. view is nil for an unconfined process.
-func (i *instance) provideTempDirs(cmd *exec.Cmd, view *confine.View) (err error) {
+// provideTempDirs creates and returns $TMPDIR, $XDG_CACHE_HOME and $XDG_RUNTIME_DIR. view is nil for an unconfined process.
+func (i *instance) provideTempDirs(view *confine.View) (env []string, err error) {
 	i.s.removeAbandonedDirs()
 
 	// In Config.Dir no other plugin can read them, but programs also create sockets in $TMPDIR.
@@ -62,15 +60,15 @@ func (i *instance) provideTempDirs(cmd *exec.Cmd, view *confine.View) (err error
 	}
 	i.tempDir, err = i.makeDir(tempParent, tempPrefix)
 	if err != nil {
-		return fmt.Errorf("create the plugin's temporary directory: %w", err)
+		return nil, fmt.Errorf("create the plugin's temporary directory: %w", err)
 	}
 	i.cacheDir, err = i.makeDir(i.s.cfg.Dir, cachePrefix)
 	if err != nil {
-		return fmt.Errorf("create the plugin's cache directory: %w", err)
+		return nil, fmt.Errorf("create the plugin's cache directory: %w", err)
 	}
 	runtimeDir := filepath.Join(i.dir.Path(), "run")
 	if err := os.Mkdir(runtimeDir, 0o700); err != nil {
-		return fmt.Errorf("create the plugin's runtime directory: %w", err)
+		return nil, fmt.Errorf("create the plugin's runtime directory: %w", err)
 	}
 
 	if view != nil {
@@ -81,9 +79,7 @@ func (i *instance) provideTempDirs(cmd *exec.Cmd, view *confine.View) (err error
 		}
 	}
 
-	variables := []string{"TMPDIR=" + i.tempDir.Path(), "XDG_CACHE_HOME=" + i.cacheDir.Path(), "XDG_RUNTIME_DIR=" + runtimeDir}
-	cmd.Env = slices.Concat(variables, cmd.Env) // Config.Env overrides them
-	return nil
+	return []string{"TMPDIR=" + i.tempDir.Path(), "XDG_CACHE_HOME=" + i.cacheDir.Path(), "XDG_RUNTIME_DIR=" + runtimeDir}, nil
 }
 
 // makeDir creates a directory in parent. Without one, or if its disk is full, it uses the directory of the sockets.

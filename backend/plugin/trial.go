@@ -126,7 +126,7 @@ func (s *Supervisor) try(ctx context.Context, next *spec, a attempt) (*instance,
 		err = a.judge(ctx, s.offer(i, a))
 	}
 	if !trial.ConcernsAnother(err, i) {
-		err = i.mentionConfinement(err)
+		err = i.Explain(err)
 	}
 
 	switch {
@@ -218,8 +218,20 @@ func (i *instance) Exited() error {
 	return fmt.Errorf("new process exited: %w", cmp.Or(i.err, errServiceDone))
 }
 
+// errQuoted marks a failure that has the plugin's last output.
+var errQuoted = errors.New("its last output")
+
 // Explain implements trial.Explainer.
-func (i *instance) Explain(err error) error { return i.mentionConfinement(err) }
+func (i *instance) Explain(err error) error { return i.quoteOutput(i.mentionConfinement(err)) }
+
+// quoteOutput adds the plugin's last lines to a failure, unless it has them. err may be nil.
+func (i *instance) quoteOutput(err error) error {
+	lines := i.logs.last()
+	if err == nil || len(lines) == 0 || errors.Is(err, errQuoted) {
+		return err
+	}
+	return fmt.Errorf("%w; %w: %q", err, errQuoted, lines)
+}
 
 // A servingInstance stands for whichever instance has a Supervisor's visitors.
 type servingInstance struct{ *Supervisor }

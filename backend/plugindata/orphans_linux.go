@@ -19,7 +19,3 @@ func isLocked(path string) bool {
 	defer file.Close()
 	return errors.Is(unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK)
 }
-
-func groupExists(group int) bool { return !errors.Is(unix.Kill(-group, 0), unix.ESRCH) }
-
-func killGroup(group int) { _ = unix.Kill(-group, unix.SIGKILL) } // it may just have exited

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/internal/family"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -21,11 +22,13 @@ func startMarked(t *testing.T, d *Store, script string, isOrphan bool) (cmd *exe
 	defer reader.Close()
 	t.Cleanup(func() { input.Close() })
 
-	cmd = exec.Command("sh", "-c", script)
+	f := family.New()
+	cmd = f.Command(family.Limits{}, "/bin/sh", []string{"sh", "-c", script})
 	cmd.ExtraFiles = []*os.File{mark.File, reader}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	testkit.Check(t, cmd.Start())
-	testkit.Check(t, mark.SetGroup(cmd.Process.Pid))
+	f.Group = cmd.Process.Pid
+	testkit.Check(t, mark.SetFamily(f))
 	if isOrphan {
 		testkit.Check(t, os.Rename(mark.File.Name(), d.path(markPrefix+"earlier")))
 	}
@@ -70,17 +73,26 @@ func TestOwnProcessIsNoOrphan(t *testing.T) {
 	cmd.Wait()
 }
 
-func TestDaemonIsNoOrphan(t *testing.T) {
+// TestDaemonOfAnOrphanIsStopped has lost the plugin too, so nothing else would signal its daemon.
+func TestDaemonOfAnOrphanIsStopped(t *testing.T) {
 	d := Open(t.TempDir())
-	cmd, _ := startMarked(t, d, "setsid sh -c 'cat <&4' &", true)
+	cmd, _ := startMarked(t, d, "setsid sh -c 'exec cat <&4 3<&-' &", true)
 	cmd.Wait()
-	testkit.Until(t, "the daemon has left its group", func() bool { return !d.HasOrphans() })
+	if !d.HasOrphans() {
+		t.Fatal("HasOrphans = false beside the daemon")
+	}
+
+	testkit.Check(t, d.AwaitOrphans(t.Context(), testkit.HangLimit, slog.New(slog.DiscardHandler)))
+	if record := d.UncleanStop(); d.HasOrphans() || record != "" {
+		t.Errorf("HasOrphans = %v, and unclean stop = %q; want neither", d.HasOrphans(), record)
+	}
 }
 
 // TestReusedGroupIsNoOrphan has a mark that nobody holds, as after a reboot.
 func TestReusedGroupIsNoOrphan(t *testing.T) {
 	d := Open(t.TempDir())
 	cmd, input := startMarked(t, d, "exec cat <&4 3<&-", true)
+	testkit.WriteFile(t, d.path(markPrefix+"earlier"), family.Family{Group: cmd.Process.Pid, Mark: family.New().Mark}.String(), 0o600)
 	testkit.Until(t, "the lock is free", func() bool { return !d.HasOrphans() })
 	input.Close()
 	testkit.Check(t, cmd.Wait())

@@ -12,7 +12,3 @@ import (
 func tryLock(*os.File) error { return errors.ErrUnsupported }
 
 func isLocked(string) bool { return false }
-
-func groupExists(int) bool { return false }
-
-func killGroup(int) {}

@@ -74,7 +74,7 @@ var brokenFiles = []struct {
 	{"backend", "weight = 70000\n" + goodBackend, 1, "weight", "1 to 65535"},
 	{"backend", "dir = \"d\"\n" + goodFrontend, 0, "service", "[[service]]"},
 	{"backend", goodBackend + goodService, 7, "service.name", "another name"},
-	{"backend", goodBackend + "path = \"x\"\n", 5, "service", "one of path and builtin"},
+	{"backend", goodBackend + "path = \"x\"\n", 5, "service", "one of path, command and builtin"},
 	{"backend", "dir = \"d\"\n" + goodFrontend + "[[service]]\nbuiltin = \"eco\"\n", 6, "service.builtin", "echo, proxy, sam, site"},
 	{"backend", goodBackend + "settings = { prot = 7 }\n", 7, "service.settings.prot", `did you mean "port"?`},
 	{"backend", goodBackend + "[service.settings]\nport = \"7\"\n", 8, "service.settings.port", "0 to 65535"},

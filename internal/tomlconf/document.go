@@ -253,8 +253,23 @@ const (
 // errNoPath does not include the value, because it may be a private key.
 var errNoPath = errors.New("want the path of a file, not its content, which others could read here")
 
+// A PathResolver is a table that has paths which no tag marks.
+type PathResolver interface {
+	// ResolvePaths calls resolve for each of them, with the key that it comes from.
+	ResolvePaths(resolve func(key string, path *string) error) error
+}
+
 // resolvePaths resolves the paths in v, which are relative to dir.
 func (d *Document) resolvePaths(v reflect.Value, dir string, path []any) error {
+	if table, ok := v.Addr().Interface().(PathResolver); ok {
+		err := table.ResolvePaths(func(key string, text *string) error {
+			return d.resolvePath(reflect.ValueOf(text).Elem(), dir, append(slices.Clip(path), key))
+		})
+		if err != nil {
+			return err
+		}
+	}
+
 	for _, sf := range visibleFields(v.Type()) {
 		field := v.FieldByIndex(sf.Index)
 		tag := sf.Tag

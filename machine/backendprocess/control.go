@@ -84,13 +84,14 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 func needsCookie(r *http.Request) bool { return !admin.IsOpen(r) }
 
 // controlHandler returns the handler for the control socket: GET /services, POST
-// /visitors, /backup/NAME, /restore/NAME, /reload/NAME and /rollback/NAME, and all routes of package admin.
+// /visitors, /backup/NAME, /restore/NAME, /exec/NAME, /reload/NAME and /rollback/NAME, and all routes of package admin.
 func (d *Daemon) controlHandler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /services", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.set.Describe(), nil) })
 	mux.HandleFunc("POST /visitors", VisitorHandler(d.visitors))
 	mux.HandleFunc("POST /backup/{name}", BackupHandler(d.log, d.backUpData))
 	HandleRestores(mux, d.log, d.locate)
+	mux.HandleFunc("POST /exec/{name}", ExecHandler(d.locate))
 	mux.HandleFunc("POST /reload/{name}", PluginHandler(d.set.ReloadNamed))
 	mux.HandleFunc("POST /rollback/{name}", PluginHandler(d.set.RollBack))
 	mux.Handle("/", WithReload(&d.LastReload, watcher.Handler()))
@@ -151,10 +152,18 @@ func Command(ctx context.Context, control, method, path string, into any) error 
 
 // send is like Command, but returns the response.
 func send(ctx context.Context, control, method, path string) (*http.Response, error) {
-	request, err := http.NewRequestWithContext(ctx, method, "http://backend"+path, nil)
+	request, err := newRequest(ctx, method, path, nil)
 	if err != nil {
 		return nil, err
 	}
+	return roundTrip(control, request)
+}
+
+func newRequest(ctx context.Context, method, path string, body io.Reader) (*http.Request, error) {
+	return http.NewRequestWithContext(ctx, method, "http://backend"+path, body)
+}
+
+func roundTrip(control string, request *http.Request) (*http.Response, error) {
 	response, err := unixsock.Transport(control).RoundTrip(request)
 	if err != nil {
 		if _, statErr := os.Stat(filepath.Dir(control)); errors.Is(statErr, fs.ErrNotExist) {

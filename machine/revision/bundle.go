@@ -16,7 +16,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/onelease/onelease/internal/command"
 	"github.com/onelease/onelease/plugins/site"
+	"github.com/onelease/onelease/plugins/site/secretfile"
 )
 
 // A Bundle is a revision whose files are still where the operator keeps them.
@@ -72,19 +74,43 @@ const maxNamed = 5
 
 // AddDirectory makes the listing of what s serves the object of p.
 func (b *Bundle) AddDirectory(ctx context.Context, p *Part, s *site.Service) error {
-	if err := b.count(ctx, s); err != nil {
+	isHidden := b.hiddenIn(s.Root)
+	visited := map[string]bool{".": true} // true for a directory
+	hasFiles, err := b.addListing(ctx, p, s.Root, s.Walk, func(name string, info fs.FileInfo) bool {
+		visited[name] = info.IsDir()
+		return isHidden(name, info)
+	})
+	if err != nil {
 		return err
 	}
 
-	var (
-		listing  []byte
-		secrets  []string
-		hasFiles bool
-	)
-	isHidden := b.hiddenIn(s.Root)
-	visited := map[string]bool{".": true} // true for a directory
-	err := s.Walk(func(name string, info fs.FileInfo, open func() (*os.File, error)) (err error) {
-		visited[name] = info.IsDir()
+	if !hasFiles && !s.List {
+		return fmt.Errorf("%s is empty, or has only files that are never served", s.Root)
+	}
+	b.noteOmitted(s.Root, visited)
+	return nil
+}
+
+// AddCommandFiles makes the listing of a command's files the object of p. Visitors do not get those, so it includes
+// private files, and names that begin with a dot.
+func (b *Bundle) AddCommandFiles(ctx context.Context, p *Part, dir string) error {
+	source := command.Source{Files: dir, SecretKind: secretfile.OwnKind}
+	_, err := b.addListing(ctx, p, dir, source.Walk, func(string, fs.FileInfo) bool { return false })
+	return err
+}
+
+// A walker is like site.Service.Walk.
+type walker = func(visit func(name string, info fs.FileInfo, open func() (*os.File, error)) error) error
+
+// addListing makes the listing of a walk through root the object of p, without secrets and hidden entries.
+func (b *Bundle) addListing(ctx context.Context, p *Part, root string, walk walker, isHidden func(string, fs.FileInfo) bool) (hasFiles bool, err error) {
+	if err := b.count(ctx, walk); err != nil {
+		return false, err
+	}
+
+	var listing []byte
+	var secrets []string
+	err = walk(func(name string, info fs.FileInfo, open func() (*os.File, error)) (err error) {
 		if isHidden(name, info) {
 			secrets = append(secrets, name)
 			return nil
@@ -96,26 +122,22 @@ func (b *Bundle) AddDirectory(ctx context.Context, p *Part, s *site.Service) err
 				secrets = append(secrets, name)
 				return nil
 			}
-			b.paths[e.digest] = filepath.Join(s.Root, name)
+			b.paths[e.digest] = filepath.Join(root, name)
 			hasFiles = true
 		}
 		listing = e.appendTo(listing)
 		return errors.Join(err, ctx.Err())
 	})
 	if err != nil {
-		return err
+		return false, err
 	}
 
-	if !hasFiles && !s.List {
-		return fmt.Errorf("%s is empty, or has only files that are never served", s.Root)
-	}
 	if len(secrets) > 0 {
-		b.Notef("%s has secret or private files, which are not shipped: %s", s.Root, nameSome(secrets))
+		b.Notef("%s has secret or private files, which are not shipped: %s", root, nameSome(secrets))
 	}
-	b.noteOmitted(s.Root, visited)
 	p.Digest = b.addInline(listing)
 	p.Size = int64(len(listing))
-	return nil
+	return hasFiles, nil
 }
 
 // noteOmitted names the entries of the visited directories that a walk has left out.
@@ -172,8 +194,8 @@ func IsHome(dir string) bool {
 }
 
 // count checks the limits before any file is read, so that a directory beyond them is refused quickly.
-func (b *Bundle) count(ctx context.Context, s *site.Service) error {
-	return s.Walk(func(name string, info fs.FileInfo, _ func() (*os.File, error)) error {
+func (b *Bundle) count(ctx context.Context, walk walker) error {
+	return walk(func(name string, info fs.FileInfo, _ func() (*os.File, error)) error {
 		return errors.Join(checkName(name), b.total.add(sizeOf(info)), ctx.Err())
 	})
 }

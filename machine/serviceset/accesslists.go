@@ -8,7 +8,7 @@ func AccessLists(services []Service) map[string]int {
 	lists := map[string]int{}
 	hasProxy := false
 	for _, s := range services {
-		hasProxy = hasProxy || s.Builtin == "proxy"
+		hasProxy = hasProxy || s.SettingsKind() == "proxy"
 		settings, _ := s.ConfiguredSettings() // New reports the error
 		for _, name := range accesslist.Settings() {
 			if list, ok := settings[name].([]any); ok {

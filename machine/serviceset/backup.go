@@ -131,20 +131,29 @@ func (u *unit) checkManaged() error {
 
 // checkLive returns an error unless the plugin has the data that visitors use. The caller must hold set.changeMu.
 func (u *unit) checkLive(order BackupOrder) error {
-	if err := u.awaitedData(); err != nil {
+	if err := u.checkLiveCopy(order); err != nil {
 		return err
 	}
 
-	// Only a command takes data from its machine, so that can save it without a leader.
-	isPlacedHere := order.Chosen != "" && order.Chosen == order.Machine && u.set.HasLiveData()
-	if err := u.checkChosen(order); err != nil && !(isPlacedHere && err == errUnconfirmed) {
-		return err
-	}
 	switch {
 	case u.process.Load() == nil:
 		return errStarting
 	case !u.inventory().HasState():
 		return errors.New("the plugin has no data in its state directory, and files elsewhere get no backup")
+	}
+	return nil
+}
+
+// checkLiveCopy returns an error if another machine has the site's data, or none has.
+func (u *unit) checkLiveCopy(order BackupOrder) error {
+	if err := u.awaitedData(); err != nil {
+		return err
+	}
+
+	// Only a command takes data from its machine, so that can use it without a leader.
+	isPlacedHere := order.Chosen != "" && order.Chosen == order.Machine && u.set.HasLiveData()
+	if err := u.checkChosen(order); err != nil && !(isPlacedHere && err == errUnconfirmed) {
+		return err
 	}
 	return nil
 }

@@ -175,6 +175,9 @@ func (c *Change) start(ctx context.Context) error {
 			return fmt.Errorf("service %s: %w", u.Name, err)
 		}
 	}
+	if err := c.awaitUses(ctx); err != nil {
+		return err
+	}
 	return ctx.Err()
 }
 

@@ -36,12 +36,15 @@ type testSite struct {
 	keys    *i2p.Keys
 	set     *Set
 	browser http.Client
+	// server returns the path of the notes server.
+	server func() string
 }
 
 func newTestSite(t *testing.T) *testSite {
 	switches.SkipUnlessLong(t) // starts plugins
 	t.Parallel()
-	return &testSite{t: t, keys: testkit.Keys(t)}
+	server := sync.OnceValue(func() string { return programs.Build(t, "test/notesserver") })
+	return &testSite{t: t, keys: testkit.Keys(t), server: server}
 }
 
 func (s *testSite) start(services ...Service) {
@@ -121,7 +124,7 @@ func (s *testSite) mustPrepare(next ...Service) *Change {
 	return c
 }
 
-var kinds = []string{"site", "proxy", "plugin", "sam"}
+var kinds = []string{"site", "proxy", "plugin", "sam", "command"}
 
 // service returns a service whose home page has the given text, or is missing if that is empty.
 func (s *testSite) service(kind, name string, port int64, text string) Service {
@@ -141,6 +144,8 @@ func (s *testSite) service(kind, name string, port int64, text string) Service {
 		return Service{Name: name, Builtin: kind, Settings: tomlconf.Table{"root": root, "port": port}}
 	case "plugin":
 		return Service{Name: name, Path: programs.Build(s.t, "plugins/site/cmd/site"), Settings: tomlconf.Table{"root": root, "port": port}}
+	case "command":
+		return Service{Name: name, Command: []string{s.server()}, Files: root, Settings: tomlconf.Table{"port": port}}
 	case "proxy":
 		target := httptest.NewServer(handler)
 		s.t.Cleanup(target.Close)

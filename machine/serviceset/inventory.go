@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/internal/command"
 	"github.com/onelease/onelease/internal/namedpath"
 )
 
@@ -13,8 +14,11 @@ func (set *Set) storeOf(name string) *plugindata.Store { return plugindata.Of(se
 
 func (u *unit) store() *plugindata.Store { return u.set.storeOf(u.Name) }
 
-// NamedPaths returns the paths in a plugin's settings and variables.
+// NamedPaths returns the paths in a plugin's settings, variables and arguments.
 func (s *Service) NamedPaths() []string {
+	if s.Command != nil {
+		return command.NamedPaths(s.Command, s.effectiveSettings(), s.Env)
+	}
 	return namedpath.In(s.effectiveSettings(), s.Env)
 }
 

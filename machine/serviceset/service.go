@@ -24,11 +24,13 @@ import (
 // ErrConfig means that a configuration is invalid; the message names the key or flag.
 var ErrConfig = errors.New("backend")
 
-// A Service configures one service. Either Path or Builtin is set, except in a stored revision.
+// A Service configures one service. One of Path, Command and Builtin is set, except in a stored revision.
 type Service struct {
 	// Name is the operator's name for the service. It defaults to the name of the program.
 	Name         string         `toml:"name" example:"web" comment:"its name: by default that of the program or built-in service"`
 	Path         string         `toml:"path" value:"path" example:"/usr/lib/onelease/site" comment:"path of a plugin program"`
+	Command      []string       `toml:"command" example:"gunicorn,--bind,unix:${SOCKET},app" comment:"an ordinary server to run as a plugin, with its arguments; see docs/servers.md" reload:"yes"`
+	Files        string         `toml:"files" value:"directory" example:"app" comment:"directory that a command gets as ${FILES}" reload:"yes"`
 	Builtin      string         `toml:"builtin" example:"echo" shown:"yes" comment:"name of a built-in service: echo, proxy, sam or site"`
 	SettingsFile string         `toml:"settings-file" value:"file" example:"site.toml" comment:"TOML file with its settings" reload:"yes"`
 	Settings     tomlconf.Table `toml:"settings" example:"{ root = \"/srv/www\" }" comment:"settings that override the file; see docs/services.md, or run a Go plugin by hand" reload:"yes"`
@@ -41,6 +43,8 @@ type Service struct {
 
 	// Plugin names a catalog's plugin. Only a stored revision may do that: see RefuseCatalog.
 	Plugin tomlconf.Retired `toml:"plugin"`
+	// Program is the file that a command names by a relative path.
+	Program string `toml:"-"`
 	// Catalog is the directory that holds Plugin.
 	Catalog string `toml:"-"`
 	// Deployed means that the program comes from a revision, and changes only with that.
@@ -55,8 +59,8 @@ func (s *Service) check() (key string, err error) {
 	switch {
 	case isStored && s.Path+s.Builtin != "":
 		return "plugin", errors.New("want one of path and builtin: remove the key plugin")
-	case !isStored && (s.Path == "") == (s.Builtin == ""):
-		return "", errors.New("want one of path and builtin")
+	case !isStored && s.Command == nil && (s.Path == "") == (s.Builtin == ""):
+		return "", errors.New("want one of path, command and builtin")
 	case s.Builtin != "" && builtins[s.Builtin] == nil:
 		return "builtin", fmt.Errorf("no built-in service %q: want one of %s", s.Builtin, strings.Join(Builtins(), ", "))
 	case s.Builtin != "" && s.ProcessKeys != (ProcessKeys{}):
@@ -117,13 +121,13 @@ func (s *Service) startLimit() time.Duration {
 
 // Called returns the service's name, or its default.
 func (s *Service) Called() string {
-	return cmp.Or(s.Name, s.Plugin.Value, s.Builtin, filepath.Base(s.Path))
+	return cmp.Or(s.Name, s.Plugin.Value, s.Builtin, s.commandName(), filepath.Base(s.Path))
 }
 
 // maxFile is the maximum size of a settings file, in bytes.
 const maxFile = 1 << 20
 
-// CheckSettings returns an ErrConfig for the first built-in service whose settings are invalid, or
+// CheckSettings returns an ErrConfig for the first built-in service or command whose settings are invalid, or
 // that uses another's port.
 func CheckSettings(all []Service) error {
 	for i, s := range all {
@@ -143,6 +147,9 @@ func CompleteServices(all []Service) error {
 	names := map[string]bool{}
 	for i := range all {
 		s := &all[i]
+		if key, err := s.checkCommand(); err != nil {
+			return tomlconf.At(fmt.Errorf("service %d: %w", i+1, err), append([]any{"service", i}, key...)...)
+		}
 		if key, err := s.check(); err != nil {
 			return tomlconf.At(fmt.Errorf("service %d: %w", i+1, err), "service", i, key)
 		}
@@ -176,7 +183,7 @@ func (s *Service) checkFile() error {
 	}
 	text, err := s.readFile()
 	if err == nil {
-		err = tomlconf.Decode([]byte(text), builtins[s.Builtin]())
+		err = tomlconf.Decode([]byte(text), builtins[s.SettingsKind()]())
 	}
 	if err != nil {
 		return fileError{err}
@@ -189,13 +196,16 @@ type fileError struct{ error }
 
 func (fileError) Is(target error) bool { return target == errFile }
 
-// checkSettings checks the settings of a built-in service.
+// checkSettings checks the settings of a built-in service or a command.
 func (s *Service) checkSettings() error {
-	if s.Builtin == "" {
+	if s.SettingsKind() == "" {
 		return nil
 	}
 	if err := s.checkFile(); err != nil {
 		return err
+	}
+	if s.Command != nil {
+		return s.checkCommandSettings()
 	}
 	settings, err := s.mergeSettings("")
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 // ConfiguredSettings returns the content of SettingsFile, overridden by Settings. The keys of a built-in service are
 // in lower case.
 func (s *Service) ConfiguredSettings() (tomlconf.Table, error) {
-	if s.Builtin == "" {
+	if s.SettingsKind() == "" {
 		return s.WrittenSettings()
 	}
 	text, err := s.mergeSettings("")
@@ -37,7 +37,7 @@ func (s *Service) WrittenSettings() (tomlconf.Table, error) {
 // Override returns a copy of settings with the values of override, however the service's keys are spelled in each.
 func (s *Service) Override(settings, override tomlconf.Table) tomlconf.Table {
 	merged := tomlconf.Merge(settings, override)
-	if s.Builtin == "" {
+	if s.SettingsKind() == "" {
 		return merged
 	}
 

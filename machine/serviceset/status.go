@@ -106,6 +106,9 @@ func (u *unit) status() ServiceStatus {
 			s.Error = i.Problem
 		}
 	}
+	if s.Error == "" && u.isIdle(u.set.current()) {
+		s.Error = errIdle.Error()
+	}
 
 	if err := u.awaitedData(); err != nil {
 		s.Error = err.Error()
@@ -222,6 +225,7 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 	}
 	for _, u := range set.current() {
 		u.checkQueue(s)
+		u.checkInstalled(s)
 		if bridge := u.bridge(); bridge != nil {
 			bridge.Watch(s)
 		}

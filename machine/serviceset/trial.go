@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/trial"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/retry"
@@ -110,7 +111,7 @@ func (c *Change) candidateFor(u *unit) (_ trial.Candidate, isNew bool) {
 			return trial.Candidate{Service: u, MayBeUnhealthy: excused}, true
 		}
 	}
-	return trial.Candidate{Service: u, MayBeUnhealthy: excusedIfAdded}, slices.Contains(c.added, u)
+	return trial.Candidate{Service: u, MayBeUnhealthy: excusedIfAdded, IsNewProcess: u.mustServePages()}, slices.Contains(c.added, u)
 }
 
 func (c *Change) promoteWithoutTrial() {
@@ -156,7 +157,8 @@ func (c *Change) stopPreviews() {
 func (set *Set) Standard(ctx context.Context) trial.Standard {
 	t := trial.Trial{Before: asServices(set.current())}
 	t.Measure(ctx, t.Before)
-	t.Standard.Failed = t.Standard.Failed || slices.ContainsFunc(set.current(), func(u *unit) bool { return u.Health() != nil })
+	isFailing := func(u *unit) bool { return u.Health() != nil || u.isIdle(set.current()) }
+	t.Standard.Failed = t.Standard.Failed || slices.ContainsFunc(set.current(), isFailing)
 	return t.Standard
 }
 
@@ -205,7 +207,15 @@ func (set *Set) Prove(ctx context.Context, before trial.Standard, terms Terms) (
 			Service:        u,
 			Name:           u.Name,
 			MayBeUnhealthy: u.mayLackApplication,
+			IsNewProcess:   u.mustServePages(),
 		})
+	}
+	if !t.Lenient && !before.Failed {
+		for _, u := range set.current() {
+			if err := u.awaitUse(ctx, set.current()); err != nil {
+				return nil, err
+			}
+		}
 	}
 	return t.Check, t.Run(ctx)
 }
@@ -258,9 +268,18 @@ func (u *unit) Exited() error {
 		return errors.New(reason)
 	}
 	if stats := u.plugin.Stats(); stats.Restarts > u.obsoleteRestarts.Load() {
-		return fmt.Errorf("new process exited: %s", stats.LastExit.Reason)
+		return exitError(stats.LastExit)
 	}
 	return nil
+}
+
+// exitError describes the exit of a process on trial. That of one which has not started has its output already.
+func exitError(exit plugin.Exit) error {
+	output := fmt.Sprintf("%q", exit.Lines)
+	if len(exit.Lines) == 0 || strings.Contains(exit.Reason, output) {
+		return fmt.Errorf("new process exited: %s", exit.Reason)
+	}
+	return fmt.Errorf("new process exited: %s; its last output: %s", exit.Reason, output)
 }
 
 // Explain implements trial.Explainer.
@@ -332,6 +351,10 @@ func (u *unit) RequestPage(ctx context.Context, port uint16) (int, error) {
 		}
 	})
 }
+
+// mustServePages reports whether a new service is asked for a page even if none has worked before. The health of a
+// command shows only that its server accepts connections.
+func (u *unit) mustServePages() bool { return u.snapshot().Command != nil && !u.mayLackApplication() }
 
 // mayLackApplication reports whether a service's failure says nothing about a change: a SAM program connects
 // when it likes, and the application of a machine that is not chosen may be off.

@@ -16,6 +16,7 @@ import (
 	"github.com/onelease/onelease/backend/plugin/catalog"
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/backend/trial"
+	"github.com/onelease/onelease/internal/command"
 	"github.com/onelease/onelease/internal/userfile"
 )
 
@@ -55,6 +56,8 @@ type unit struct {
 	roomErr   atomic.Pointer[error]     // see surveyData
 	startedAt atomic.Pointer[time.Time] // nil while a managed service is held, or has yet to start
 
+	installed installedProgram
+
 	isInBackup atomic.Bool // a backup is copying its data, or waiting to
 
 	// Set.start sets these. err is the result once done is closed.
@@ -87,9 +90,6 @@ func (set *Set) prepareUnit(s Service, temp string, mustStart bool) (*unit, erro
 	cfg.DrainLimit = time.Duration(c.DrainLimit)
 	cfg.TempDir = temp
 	cfg.Probation = set.probation
-	if c.Dir != "" {
-		cfg.Dir = set.storeOf(s.Name).Dir()
-	}
 
 	u.plugin, err = plugin.New(cfg)
 	if err != nil {
@@ -105,6 +105,8 @@ func (u *unit) source(s *Service) (cfg plugin.Config, err error) {
 	cfg = plugin.Config{
 		Name:          s.Name,
 		Path:          s.Path,
+		Command:       s.commandSource(),
+		Dir:           u.store().Dir(),
 		Entry:         s.Plugin.Value,
 		StartLimit:    s.startLimit(),
 		UnmanagedData: s.UnmanagedData,
@@ -124,7 +126,8 @@ func (u *unit) source(s *Service) (cfg plugin.Config, err error) {
 
 // markMissing marks a "file does not exist" error as ErrConfig.
 func markMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) && !errors.Is(err, ErrConfig) {
+	isMissing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, command.ErrNotInstalled)
+	if isMissing && !errors.Is(err, ErrConfig) {
 		return userfile.Mark(err, ErrConfig)
 	}
 	return err
@@ -159,7 +162,7 @@ func (u *unit) fingerprint(s *Service) (string, error) {
 		return settings + fileContents(u.Builtin, settings), err
 	}
 	if s.Plugin.Value == "" {
-		sum, err := catalog.Sum(s.Path)
+		sum, err := s.programSum()
 		if err != nil {
 			return "", err
 		}
@@ -221,6 +224,9 @@ func (u *unit) setSettings(s *Service) {
 	defer u.mu.Unlock()
 	u.Plugin = s.Plugin
 	u.Path = s.Path
+	u.Command = s.Command
+	u.Files = s.Files
+	u.Program = s.Program
 	u.Settings = s.Settings
 	u.SettingsFile = s.SettingsFile
 	u.StartLimit = s.StartLimit

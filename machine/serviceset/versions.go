@@ -165,7 +165,7 @@ func (set *Set) ConfiguredProgram(s Service) string {
 	if _, entry, ok := s.stored(); ok {
 		return strings.ToLower(entry.SHA256)
 	}
-	sum, _ := catalog.Sum(s.Path) // a Change reports the error
+	sum, _ := s.programSum() // a Change reports the error
 	return sum
 }
 

@@ -38,6 +38,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	})
 	mux.HandleFunc("GET /survey", func(w http.ResponseWriter, r *http.Request) { backendprocess.Answer(w, p.survey(r.Context()), nil) })
 	backendprocess.HandleRestores(mux, p.log, p.revisions.locate)
+	mux.HandleFunc("POST /exec/{name}", backendprocess.ExecHandler(p.revisions.locate))
 	mux.HandleFunc("GET /paths", p.revisions.servePaths)
 	mux.Handle(rollout.Prefix, p.revisions.agent.Handler())
 	mux.HandleFunc("GET /services", p.describeServices)

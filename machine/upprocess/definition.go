@@ -136,7 +136,9 @@ func indexOfSite(sites []SiteConfig, name string) int {
 // IsLocal reports whether a site forwards anything but HTTP, and the operator has not listed its machines.
 // The same port of another machine is then usually another server, which nobody meant to publish.
 func (s *SiteConfig) IsLocal() bool {
-	isRaw := func(service serviceset.Service) bool { return serviceset.ForwardsRaw(targetOf(service)) }
+	isRaw := func(service serviceset.Service) bool {
+		return service.Command == nil && serviceset.ForwardsRaw(targetOf(service)) // a command brings its server along
+	}
 	return len(s.OneAtATime) == 0 && slices.ContainsFunc(s.Services, isRaw)
 }
 
@@ -148,7 +150,7 @@ func targetOf(service serviceset.Service) string {
 }
 
 // A Locator returns the path that replaces a part's Source. The part has only its Key, Source and Kind.
-// settings are those of its service, if it is a directory.
+// settings are those of its service if it is the root of a static site, and otherwise nil.
 type Locator func(part revision.Part, settings tomlconf.Table) (path string, err error)
 
 // Locate returns the sites, with each path replaced by the result of locate. The command uses it to find
@@ -212,6 +214,8 @@ func (l *location) service(s *serviceset.Service) {
 	prefix := "service " + s.Name + ": "
 	s.SettingsFile = l.path(prefix+"settings-file", revision.Settings, s.SettingsFile, nil)
 	s.Path = l.path(prefix+"path", revision.Program, s.Path, nil)
+	s.Program = l.path(prefix+"command", revision.Program, s.CopiedProgram(), nil)
+	s.Files = l.path(prefix+"files", revision.Directory, s.Files, nil)
 	s.Catalog = l.path(prefix+"plugin", revision.Plugin, s.Plugin.Value, nil)
 	s.Plugin = tomlconf.Retired{Value: s.Plugin.Value} // its line is no part of the service
 

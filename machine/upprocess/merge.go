@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/revision"
 	"github.com/onelease/onelease/machine/rollout"
+	"github.com/onelease/onelease/machine/serviceset"
 )
 
 // A merge is the result of combining a machine's own file with a revision.
@@ -148,11 +149,20 @@ func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, 
 	})
 	for _, s := range sites {
 		for i, service := range s.Services {
-			s.Services[i].Deployed = c.isDeployedPath(service.Path + service.Catalog)
+			s.Services[i].Deployed = c.isDeployed(service)
 			s.Services[i].KeepsNetwork = keepsNetwork(r.Manifest, service)
 		}
 	}
 	return d, sites, err
+}
+
+// isDeployed reports whether a service of a revision keeps no part of its version local.
+func (c *Config) isDeployed(s serviceset.Service) bool {
+	if s.Command == nil {
+		return c.isDeployedPath(s.Path + s.Catalog)
+	}
+	isLocal := func(path string) bool { return path != "" && !c.isDeployedPath(path) }
+	return !isLocal(s.Program) && !isLocal(s.Files)
 }
 
 // isDeployedPath reports whether a path leads into the machine's revisions.

@@ -69,12 +69,12 @@ func makesPrivate(key string, value any) bool {
 
 // unknownToBuiltin returns a site's key among the settings of a built-in service that has no such setting, or "".
 func unknownToBuiltin(service serviceset.Service) string {
-	if service.Builtin == "" {
+	if service.SettingsKind() == "" {
 		return ""
 	}
 	for _, key := range slices.Sorted(maps.Keys(service.Settings)) {
 		name := strings.ToLower(key)
-		if isSiteKey(name) && !hasKey(serviceset.BuiltinKeys(service.Builtin), name) {
+		if isSiteKey(name) && !hasKey(serviceset.BuiltinKeys(service.SettingsKind()), name) {
 			return key
 		}
 	}

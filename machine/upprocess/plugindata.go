@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/machine/safeguard"
 	"github.com/onelease/onelease/machine/serviceset"
 	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // dataLoss is the name with which an operator accepts that a plugin's data is no longer used.
@@ -132,6 +133,19 @@ func checkRelease(cfg SiteConfig) error {
 		if time.Duration(service.StartLimit) > maxDeployedStartLimit {
 			return fmt.Errorf("service %s: a deployment allows a start-limit of at most %v", service.Name, maxDeployedStartLimit)
 		}
+	}
+	return nil
+}
+
+// commandVersion is the state version of the first release that has the key command.
+const commandVersion = ledger.CopyVersion
+
+// checkCommands refuses a command while a machine, even one that is off, runs a release without that key.
+func (h *adopter) checkCommands(cfg SiteConfig) error {
+	hasCommand := slices.ContainsFunc(cfg.Services, func(s serviceset.Service) bool { return s.Command != nil })
+	leads := h.machine != nil && h.machine.Store().Leader().ID == h.Machine() // no other machine hears from all
+	if hasCommand && leads && h.machine.Store().CommonVersion() < commandVersion {
+		return errors.New("the key command needs Onelease 0.14 on all machines: upgrade them first, and start any that is off")
 	}
 	return nil
 }

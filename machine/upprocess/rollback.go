@@ -43,7 +43,7 @@ func (h *adopter) unstoredPrograms(c *Config, sumOf func(*serviceset.Set, servic
 		s := h.runningSite(cfg.Name)
 		for _, service := range cfg.Services {
 			if s != nil && service.Builtin == "" && !service.Deployed {
-				name := fmt.Sprintf("site %s: service %s: %s", s.Name(), service.Name, cmp.Or(service.Plugin.Value, service.Path))
+				name := fmt.Sprintf("site %s: service %s: %s", s.Name(), service.Name, cmp.Or(service.Plugin.Value, service.Path, service.Files, service.Program, "its command"))
 				programs[name] = sumOf(s.set, service)
 			}
 		}

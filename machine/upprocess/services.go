@@ -59,7 +59,9 @@ func (s *Site) continueServices(processDir string, services []serviceset.Service
 }
 
 func hasPlugin(services []serviceset.Service) bool {
-	return slices.ContainsFunc(services, func(service serviceset.Service) bool { return service.Plugin.Value+service.Path != "" })
+	return slices.ContainsFunc(services, func(service serviceset.Service) bool {
+		return service.Plugin.Value+service.Path != "" || service.Command != nil
+	})
 }
 
 // dataOwner returns the content of servicesOwnerFile in a site's directory, or "".

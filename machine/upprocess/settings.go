@@ -62,6 +62,14 @@ func flattenWith(s SiteConfig, settingsOf func(*serviceset.Service) (tomlconf.Ta
 	for _, service := range s.Services {
 		name := "service " + service.Called()
 		all[name] = setting{value: cmp.Or(service.Builtin, service.Plugin.Value, service.Path), common: cmp.Or(service.Builtin, "plugin")}
+		if service.Command != nil {
+			all[name] = setting{value: cmp.Or(service.Program, service.Command[0]), common: "command"}
+			args := fmt.Sprintf("%q", service.Command)
+			all[name+" command"] = setting{value: args, common: args, secret: true} // an argument may be a password
+		}
+		if service.Files != "" {
+			all[name+" files"] = setting{value: service.Files}
+		}
 		for key, value := range map[string]any{"start-limit": service.StartLimit, "unmanaged-data": service.UnmanagedData, "unconfined": service.Unconfined} {
 			if !reflect.ValueOf(value).IsZero() {
 				all[name+" "+key] = setting{value: fmt.Sprint(value)}
@@ -75,7 +83,7 @@ func flattenWith(s SiteConfig, settingsOf func(*serviceset.Service) (tomlconf.Ta
 		}
 		settings, _ := settingsOf(&service) // Config.Check reports the error
 		for key, value := range settings {
-			all[name+": "+key] = serviceSetting(service.Builtin, key, fmt.Sprint(value))
+			all[name+": "+key] = serviceSetting(service.SettingsKind(), key, fmt.Sprint(value))
 		}
 	}
 	return all
@@ -184,6 +192,9 @@ func (s *Site) programs() map[string]string {
 		if len(service.Instances) > 0 && service.Instances[0].State == string(plugin.Running) {
 			digests[key] = service.Instances[0].SHA256
 		}
+	}
+	for name, sum := range s.set.InstalledPrograms() {
+		digests["service "+name+": the installed program"] = sum
 	}
 	return digests
 }

@@ -38,6 +38,8 @@ var serviceKinds = []checkKind{
 	kind("queue", "requests wait for a proxy's target").withSubject("requests wait for the target of NAME"),
 	kind("version", "a plugin does not run its intended version",
 		"Its last reload was rolled back.").withSubject("plugin NAME does not run its intended version"),
+	kind("program", "a command's program is not installed",
+		"Its service could neither restart nor move to this machine. See [Programs and files](servers.md#programs-and-files).").withSubject("the program of NAME is not installed"),
 	kind("data", "a plugin's data needs attention",
 		"For example, its service [did not stop cleanly](stops.md#unclean-stops), it may hold the only copy of a write, or the disk has too little room for a backup.",
 		"The check also lists [its copies](plugin-data.md).").withSubject("the data of NAME needs attention"),

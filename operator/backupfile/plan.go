@@ -112,7 +112,8 @@ func (d *Draft) planData(holder *upprocess.Inventory, site string) {
 func (d *Draft) checkPrograms(survey upprocess.Survey, holder *upprocess.Inventory, site string) {
 	own := &survey[0]
 	stock, _ := own.Site(site)
-	d.addProgramGaps(site, stock.Running, "this machine", true)
+	commands := stock.Commands
+	d.addProgramGaps(site, stock.Running, commands, "this machine", true)
 	if holder == nil || holder == own {
 		return
 	}
@@ -122,11 +123,11 @@ func (d *Draft) checkPrograms(survey upprocess.Survey, holder *upprocess.Invento
 	for _, s := range stock.Services {
 		programs[s.Service] = s.Program
 	}
-	d.addProgramGaps(site, programs, holder.Machine, false)
+	d.addProgramGaps(site, programs, commands, holder.Machine, false)
 }
 
-// addProgramGaps is given the checksums of a machine's programs, by service.
-func (d *Draft) addProgramGaps(site string, programs map[string]string, machine string, isOwn bool) {
+// addProgramGaps is given the checksums of a machine's programs, and of the commands that the backup has, by service.
+func (d *Draft) addProgramGaps(site string, programs, commands map[string]string, machine string, isOwn bool) {
 	remedy := "after a rollback, put the old one back, and repeat the backup"
 	switch {
 	case d.isDeployed:
@@ -136,7 +137,11 @@ func (d *Draft) addProgramGaps(site string, programs map[string]string, machine 
 	}
 
 	for _, service := range slices.Sorted(maps.Keys(programs)) {
-		if d.lacksProgram(site, service, programs[service]) {
+		isLacking := d.lacksProgram(site, service, programs[service])
+		if stored, isCommand := commands[service]; isCommand {
+			isLacking = stored != programs[service]
+		}
+		if isLacking {
 			text := "the backup lacks the program that " + machine + " runs, so a restore starts another version: " + remedy
 			d.Gaps = append(d.Gaps, describe(site, service, text))
 		}
@@ -167,6 +172,8 @@ func (d *Draft) noteUnmanaged(site upprocess.SiteConfig) {
 		switch {
 		case s.UnmanagedData:
 			d.Omitted = append(d.Omitted, "the files of service "+site.Called()+"/"+s.Called()+", which has unmanaged-data")
+		case len(s.Command) > 0 && s.CopiedProgram() == "":
+			d.Omitted = append(d.Omitted, "the installed program "+s.Command[0]+" of service "+site.Called()+"/"+s.Called())
 		case s.Builtin == "proxy" || s.Builtin == "sam":
 			d.Omitted = append(d.Omitted, "the program behind service "+site.Called()+"/"+s.Called()+", and its data")
 		}

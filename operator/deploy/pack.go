@@ -159,24 +159,33 @@ func (p *packer) fillProgram(part *revision.Part, path string) error {
 	return p.AddFile(part, path)
 }
 
-// planDirectory arranges for the next part to get the listing of a directory.
+// planDirectory arranges for the next part to get the listing of a directory. Without settings it has the files of a command.
 func (p *packer) planDirectory(path string, settings tomlconf.Table) error {
 	if _, err := os.Stat(path); err != nil {
 		return err
 	}
+	if settings == nil {
+		p.planListing(func(ctx context.Context, part *revision.Part) error { return p.AddCommandFiles(ctx, part, path) })
+		return nil
+	}
+
 	static, err := staticService(path, settings)
 	if err != nil {
 		return err
 	}
+	p.planListing(func(ctx context.Context, part *revision.Part) error { return p.AddDirectory(ctx, part, static) })
+	return static.Check()
+}
 
+// planListing makes addDirectories call add for the next part.
+func (p *packer) planListing(add func(context.Context, *revision.Part) error) {
 	index := len(p.Parts)
 	p.directories = append(p.directories, func(ctx context.Context) error {
-		if err := p.AddDirectory(ctx, &p.Parts[index], static); err != nil {
+		if err := add(ctx, &p.Parts[index]); err != nil {
 			return fmt.Errorf("%s: %w", p.Parts[index].Key, err)
 		}
 		return nil
 	})
-	return static.Check()
 }
 
 // staticService returns the service that would serve a directory with the given settings.

@@ -141,6 +141,7 @@ func (p *Plan) checkKeys(ctx context.Context, s upprocess.SiteConfig) error {
 func (p *Plan) checkServices(ctx context.Context, s upprocess.SiteConfig) (errs []error) {
 	for _, service := range s.Services {
 		errs = append(errs, p.checkPath(ctx, service.SettingsFile, "-r"), p.checkPath(ctx, service.Path, "-x"))
+		errs = append(errs, p.checkPath(ctx, service.Program, "-r"), p.checkPath(ctx, service.Files, "-r"))
 		description, _ := service.Describe() // Config.Check has accepted the settings
 		settings, _ := description.Open()
 		switch builtin := settings.(type) {

@@ -309,7 +309,9 @@ func (p *Plan) decode(text string) (cfg upprocess.Config, err error) {
 	}
 	for _, s := range cfg.AllSites() {
 		for i := range s.Services {
-			paths = append(paths, &s.Services[i].SettingsFile)
+			service := &s.Services[i]
+			service.Program = service.CopiedProgram()
+			paths = append(paths, &service.SettingsFile, &service.Program, &service.Files)
 		}
 	}
 	for _, path := range paths {

@@ -32,6 +32,8 @@ func (r *streamRules) empty() bool {
 
 // A gate applies streamRules.
 type gate struct {
+	site *i2p.Hash // set if its streams are checks: see healthcheck.WithHostChecks
+
 	mu      sync.Mutex
 	rules   streamRules
 	start   time.Time
@@ -91,6 +93,10 @@ func (g *gate) admit(conn net.Conn) (_ net.Conn, refusal string) {
 		return conn, ""
 	}
 	visitor, _ := conn.RemoteAddr().(*i2p.Addr)
+	if visitor != nil && g.site != nil && visitor.Hash == *g.site {
+		return conn, ""
+	}
+
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	switch {
