@@ -1,4 +1,4 @@
-// Package lifecycle checks that all ways to run an application have one contract: a plugin, onelease.Run,
+// Package lifecycle checks that all ways to run an application have one contract: a plugin, a command, onelease.Run,
 // machine.Run, a SAM program and a proxied server. This file is the application, which the plugin in
 // testdata links too.
 //
@@ -51,6 +51,17 @@ func Application(name string) backend.Service {
 		}
 		return ctx.Err()
 	})
+}
+
+// ServePart serves the part of the application with an I2P port's number, as a server that knows nothing of I2P.
+func ServePart(ln net.Listener, port, name string) error {
+	switch port {
+	case fmt.Sprint(linesPort):
+		return serveLines(ln, name, nil)
+	case fmt.Sprint(transferPort):
+		return serveTransfers(ln)
+	}
+	return http.Serve(ln, http.HandlerFunc(handleTransfer))
 }
 
 // serveLines answers each line with name. For "ask DESTINATION" it first calls ask, which exchanges a

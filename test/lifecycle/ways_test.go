@@ -47,6 +47,7 @@ type way struct {
 
 var ways = []way{
 	{"plugin", feeds | reloads | datagrams, pki.Machine, startPlugin, serviceset.ErrCut},
+	{"command", reloads, pki.Machine, startCommands, serviceset.ErrCut},
 	{"onelease.Run", feeds | datagrams, pki.Backend, startNode, onelease.ErrPatience},
 	{"machine.Run", feeds | datagrams, pki.Machine, startMachine, onelease.ErrPatience},
 	{"SAM", reloads | datagrams, pki.Machine, startSAM, serviceset.ErrCut},
@@ -101,6 +102,28 @@ func startPlugin(t *testing.T, s *scene, limit time.Duration) {
 		_, err := backendprocess.Reload(t.Context(), backendprocess.ControlPath(s.dir), "app")
 		testkit.Check(t, err)
 	}
+	s.release = s.reload
+}
+
+// startCommands runs a server for each port. Their data is unmanaged, since the other machine must serve too.
+func startCommands(t *testing.T, s *scene, limit time.Duration) {
+	version := 0
+	nextServices := func() (services []serviceset.Service) {
+		version++
+		for port, scheme := range map[int]string{linesPort: "unix-stream", transferPort: "unix-stream", httpTransferPort: "unix"} {
+			services = append(services, serviceset.Service{
+				Name:          fmt.Sprint("port-", port),
+				Command:       []string{s.server, fmt.Sprint(port), fmt.Sprint(version)},
+				Settings:      tomlconf.Table{"port": port, "target": scheme + ":${SOCKET}"},
+				UnmanagedData: true,
+				ProcessKeys:   serviceset.ProcessKeys{AllowNetwork: true}, // it reports by TCP
+			})
+		}
+		return services
+	}
+
+	sighup := startUp(t, s, limit, nextServices()...)
+	s.reload = func(t *testing.T) { testkit.Check(t, sighup(nextServices()...)) }
 	s.release = s.reload
 }
 

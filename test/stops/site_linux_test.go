@@ -87,6 +87,8 @@ func (k kind) build(t *testing.T) string {
 	switch {
 	case k.isLinked:
 		return programs.Build(t, "test/stops/testdata/linked")
+	case k.isServer:
+		return programs.Build(t, "test/stops/testdata/server")
 	case k.isPlain:
 		return programs.Build(t, "test/stops/testdata/plain")
 	case k.isPython:
@@ -163,6 +165,9 @@ func (s *site) journal() []string {
 func (s *site) nextService() string {
 	s.version++
 	source := fmt.Sprintf("path = %q", s.program)
+	if s.kind.isServer {
+		source = fmt.Sprintf(`command = [%q], settings = { check-path = "/", check-interval = "1s" }`, s.program)
+	}
 	if s.kind.isPython {
 		source += ", no-tls = true"
 	}

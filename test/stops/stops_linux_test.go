@@ -19,6 +19,7 @@ type kind struct {
 	release  releases.Release // of a Go plugin's package backend; empty for this one
 	isLinked bool
 	isPython bool
+	isServer bool // it runs ServeSocket, by the key command
 	isPlain  bool // it runs ServePlain
 }
 
@@ -26,6 +27,7 @@ var kinds = []kind{
 	{name: "plugin"},
 	{name: "linked", isLinked: true},
 	{name: "Python", isPython: true},
+	{name: "command", isServer: true},
 	{name: "0.10", release: "0.10"},
 	{name: "0.9", release: "0.9"},
 }
@@ -117,6 +119,9 @@ func (s *site) checkCell(c cause, o obstacle) {
 	want := o.want
 	if s.kind.release != "" {
 		want = o.wantOld
+	}
+	if s.kind.isServer && o.path == "/stuck-feed" { // Onelease cannot see its handlers
+		want.reason = ""
 	}
 	s.prepare(o.path)
 	journaled, logged := len(s.journal()), len(s.log())
@@ -224,6 +229,7 @@ func TestCrashOfOnelease(t *testing.T) {
 	}{
 		{kinds[0], "/slow-save", "saved"},
 		{kinds[0], "/work", "worked saved"},
+		{kind{name: "command", isServer: true}, "/slow-save", "saved"},
 		{kind{name: "plain", isPlain: true}, "/slow-save", "saved"},
 	} {
 		sites.Go(func() {
