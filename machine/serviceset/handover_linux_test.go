@@ -143,6 +143,8 @@ func (s *testSite) service(kind, name string, port int64, text string) Service {
 	case "site":
 		return Service{Name: name, Builtin: kind, Settings: tomlconf.Table{"root": root, "port": port}}
 	case "plugin":
+		testkit.Check(s.t, os.Chmod(root, 0o555)) // otherwise it is data, and visitors wait for the verdict
+		s.t.Cleanup(func() { os.Chmod(root, 0o755) })
 		return Service{Name: name, Path: programs.Build(s.t, "plugins/site/cmd/site"), Settings: tomlconf.Table{"root": root, "port": port}}
 	case "command":
 		return Service{Name: name, Command: []string{s.server()}, Files: root, Settings: tomlconf.Table{"port": port}}
