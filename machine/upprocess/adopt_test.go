@@ -42,7 +42,13 @@ func startOffline(t *testing.T, others ...string) *Process {
 // install returns a revision with a definition of the named sites.
 func install(t *testing.T, definition string, sites ...string) *revision.Installed {
 	t.Helper()
+	return installParts(t, definition, nil, sites...)
+}
+
+func installParts(t *testing.T, definition string, parts []revision.Part, sites ...string) *revision.Installed {
+	t.Helper()
 	bundle := revision.NewBundle(definition)
+	bundle.Parts = parts
 	bundle.Sites = sites
 	digest, store := testkit.Must(bundle.Seal()), revision.NewStore(t.TempDir())
 	testkit.Check(t, store.Fetch(t.Context(), digest, bundle.Send))

@@ -1,10 +1,14 @@
 package upprocess
 
 import (
+	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/machine/revision"
 	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -64,7 +68,38 @@ func TestOwnFileMustBePrivateToo(t *testing.T) {
 	_, err = h.Check(t.Context(), nil, true)
 	expect("a return to the file", err, advice)
 
+	h.exposed.Store(new(h.exposures(h.config.Load(), nil))) // as the status shows it
+	_, err = h.Check(t.Context(), private, true)
+	expect("a revision beside the warning", err, "")
+	_, err = h.Check(t.Context(), nil, true)
+	expect("a return to the file beside the warning", err, advice)
+	h.exposed.Store(nil)
+
 	edit(name + line + services)
 	expect("a start after the advice", h.checkOwnPrivacy(h.config.Load(), nil), "")
 	expect("the edit that was advised", h.checkOwnEdits(), "")
+}
+
+// TestReturningSiteMustStayPrivate adds a removed site again, under another name, and with a copy of its keys that has no mark.
+func TestReturningSiteMustStayPrivate(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	p := startOffline(t)
+	h := &p.revisions
+	keys := testkit.Keys(t)
+	define := func(name, line string) *revision.Installed {
+		path := filepath.Join(t.TempDir(), "site.dat")
+		testkit.Check(t, i2p.WriteKeyFile(path, keys, i2p.KeyBinary))
+		definition := fmt.Sprintf("[[site]]\nname = %q\nkeys = 'site.dat'\n%s\nservice = [{ builtin = 'echo' }]", name, line)
+		return installParts(t, definition, []revision.Part{{Key: "site " + name + ": keys", Kind: revision.Local, Text: path}}, name)
+	}
+
+	testkit.Check(t, h.Adopt(t.Context(), define("blog", "private = 'address'"), rollout.Terms{Confirms: true}))
+	testkit.Check(t, h.Adopt(t.Context(), install(t, "[[site]]\nname = 'other'\nservice = [{ builtin = 'echo' }]", "blog", "other"), rollout.Terms{Confirms: true}))
+
+	for line, refusals := range map[string]int{"": 1, "private = 'address'": 0} {
+		effects, err := h.Check(t.Context(), define("journal", line), true)
+		if err != nil || len(effects.Refusals) != refusals {
+			t.Errorf("with %q: refusals = %q, error = %v; want %d", line, effects.Refusals, err, refusals)
+		}
+	}
 }

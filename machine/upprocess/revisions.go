@@ -1,7 +1,6 @@
 package upprocess
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +34,7 @@ type adopter struct {
 	// overridden is the result of checkOwnEdits at the start, or nil.
 	overridden atomic.Pointer[error]
 	// exposed is the last result of watchOwnPrivacy, or nil.
-	exposed atomic.Pointer[error]
+	exposed atomic.Pointer[[]exposure]
 	// flagSites is the result of findFlagSites.
 	flagSites []string
 	// rehearsing has each *Site whose rehearsal has no verdict yet.
@@ -122,7 +121,9 @@ func (h *adopter) watch(snap *admin.Snapshot, overview *rolestatus.Overview) rol
 			snap.MarkPaused("revision", "settings", "sites") // the machines adopt it one after another
 		}
 	}
-	if err := cmp.Or(h.exposed.Load(), h.overridden.Load()); err != nil {
+	if known := h.knownExposures(); len(known) > 0 {
+		snap.Advise("own-file", false, "", known[0].err.Error())
+	} else if err := h.overridden.Load(); err != nil {
 		snap.Advise("own-file", false, "", (*err).Error())
 	}
 

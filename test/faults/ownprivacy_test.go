@@ -44,6 +44,7 @@ func TestDefinitionMustStayPrivate(t *testing.T) {
 
 		d.refuse(d.write(staticSite("notes", ""), "three"), privateAdvice+"the definition")
 		d.apply(0, "", "stays private") // a stored revision does not outlive the directory
+		d.Machines[0].AwaitStatus("[!] own-file", privateAdvice+"the definition")
 		d.refuse(d.write(staticSite("notes", ""), "one"), privateAdvice+"the definition")
 		d.apply(0, d.write(staticSite("notes", privateLine), "three"))
 		d.expectNoOwnFileWarning(d.Machines...)
