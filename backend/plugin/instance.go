@@ -216,6 +216,9 @@ func (i *instance) shutDown(err error) {
 		cause = errNoProgress
 	}
 	i.err = i.mentionConfinement(cause)
+	if i.spec.command != nil && i.getState() == Draining && !i.exitedCleanly() { // a server has no other way to give a reason
+		i.err = i.quoteOutput(i.err)
+	}
 	i.cancel(cause)
 	i.log.Log(context.Background(), i.exitLogLevel(), "plugin exited", i.exitAttrs()...)
 	i.s.recordExit(i)

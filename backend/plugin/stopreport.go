@@ -33,9 +33,6 @@ func (i *instance) reportStop(limit time.Duration) {
 		if i.mayHaveLostWrites() {
 			result = errors.New(i.exit().Reason)
 		}
-		if result != nil && i.spec.command != nil { // a server has no other way to give a reason
-			result = i.quoteOutput(result)
-		}
 		i.endStop(stop, result)
 	})
 }
