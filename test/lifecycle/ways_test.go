@@ -107,23 +107,30 @@ func startPlugin(t *testing.T, s *scene, limit time.Duration) {
 
 // startCommands runs a server for each port. Their data is unmanaged, since the other machine must serve too.
 func startCommands(t *testing.T, s *scene, limit time.Duration) {
-	version := 0
-	nextServices := func() (services []serviceset.Service) {
-		version++
-		for port, scheme := range map[int]string{linesPort: "unix-stream", transferPort: "unix-stream", httpTransferPort: "unix"} {
+	targets := map[int]string{ // a Unix socket has no reset, which the transfers need
+		linesPort:        "unix-stream:${SOCKET}",
+		transferPort:     "tcp://" + s.addr(serverPort),
+		httpTransferPort: "http://" + s.addr(serverPort+1),
+	}
+
+	configured := func() (services []serviceset.Service) {
+		for port, target := range targets {
 			services = append(services, serviceset.Service{
 				Name:          fmt.Sprint("port-", port),
-				Command:       []string{s.server, fmt.Sprint(port), fmt.Sprint(version)},
-				Settings:      tomlconf.Table{"port": port, "target": scheme + ":${SOCKET}"},
+				Command:       []string{s.server, fmt.Sprint(port), target, fmt.Sprint(s.version)},
+				Settings:      tomlconf.Table{"port": port, "target": target},
 				UnmanagedData: true,
-				ProcessKeys:   serviceset.ProcessKeys{AllowNetwork: true}, // it reports by TCP
+				ProcessKeys:   serviceset.ProcessKeys{AllowNetwork: true},
 			})
 		}
 		return services
 	}
 
-	sighup := startUp(t, s, limit, nextServices()...)
-	s.reload = func(t *testing.T) { testkit.Check(t, sighup(nextServices()...)) }
+	sighup := startUp(t, s, limit, configured()...)
+	s.reload = func(t *testing.T) {
+		s.version++
+		testkit.Check(t, sighup(configured()...))
+	}
 	s.release = s.reload
 }
 

@@ -1,4 +1,6 @@
-// Server is one part of the application of package lifecycle, as an ordinary server on $SOCKET.
+// Server is one part of the application of package lifecycle, as an ordinary server.
+//
+//	server I2P-PORT TARGET VERSION
 package main
 
 import (
@@ -6,11 +8,13 @@ import (
 	"net"
 	"os"
 
+	"github.com/onelease/onelease/plugins/runner"
 	"github.com/onelease/onelease/test/lifecycle"
 )
 
 func main() {
-	ln, err := net.Listen("unix", os.Getenv("SOCKET"))
+	target := runner.ParseTarget(os.Args[2])
+	ln, err := net.Listen(target.Network, target.Address)
 	if err != nil {
 		log.Fatal(err)
 	}
