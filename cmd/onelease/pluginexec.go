@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/internal/unixsock"
 	"github.com/onelease/onelease/machine/backendprocess"
 )
 
@@ -43,6 +44,9 @@ invalid usage.`,
 		},
 	}
 
+	stdio := [3]*os.File{os.Stdin, os.Stdout, os.Stderr}
+	cmd.PreRun = func(*cobra.Command, []string) { unixsock.SharePipes(stdio) } // in RunE, root acts as the directory's owner
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		defer cancelOnHangup(cmd)()
 
@@ -51,7 +55,7 @@ invalid usage.`,
 			return err
 		}
 
-		code, err := backendprocess.Exec(cmd.Context(), control, args[0], args[1:], [3]*os.File{os.Stdin, os.Stdout, os.Stderr})
+		code, err := backendprocess.Exec(cmd.Context(), control, args[0], args[1:], stdio)
 		if err == nil && code != 0 {
 			return exitStatus(code)
 		}
