@@ -146,7 +146,7 @@ func commit(staging, dir string) error {
 	for _, name := range names {
 		to := filepath.Join(dir, name)
 		if name == assembly.KeysFile {
-			to = filepath.Join(firstSiteDir(dir, info), name)
+			to = FirstKeysFile(dir, info.FirstSite)
 		}
 		if err := os.MkdirAll(filepath.Dir(to), 0o700); err != nil {
 			return err
@@ -156,6 +156,11 @@ func commit(staging, dir string) error {
 		}
 	}
 	return nil
+}
+
+// FirstKeysFile returns the key file of the cluster's first Destination, given the name of its site.
+func FirstKeysFile(dir, site string) string {
+	return filepath.Join(firstSiteDir(dir, nodedir.Info{FirstSite: site}), assembly.KeysFile)
 }
 
 // firstSiteDir returns the directory for the key file of the cluster's first Destination.

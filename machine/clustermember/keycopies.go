@@ -149,9 +149,7 @@ func (m *Machine) hasFirstKeys(path string) bool {
 	return err == nil && keys.Destination.Hash() == m.first.Destination.Hash()
 }
 
-func (m *Machine) firstKeysFile() string {
-	return filepath.Join(firstSiteDir(m.cfg.Dir, m.info), assembly.KeysFile)
-}
+func (m *Machine) firstKeysFile() string { return FirstKeysFile(m.cfg.Dir, m.info.FirstSite) }
 
 // KeepFirstKeys stores the first Destination's keys where a joining machine does, if LacksFirstKeys. It does not do so
 // earlier, since an operator may keep their file on another disk on purpose.

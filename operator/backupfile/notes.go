@@ -4,11 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 
-	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
@@ -77,7 +75,8 @@ func (f *File) keyNotes(r *clustermember.Restoration) []string {
 	case len(f.Backup.Origin.GetSealedKeys()) > 0:
 		return []string{"the keys stay encrypted, so each start also needs --keys with the same file, or the --passphrase-file of " + f.Backup.Node}
 	case f.first != nil || len(f.legacy.Keys) > 0:
-		return []string{filepath.Join(r.Dir, assembly.KeysFile) + " has the keys unencrypted: to encrypt them, start with --passphrase-file, and then move that file off the machine"}
+		path := clustermember.FirstKeysFile(r.Dir, f.Backup.Origin.GetFirstSite())
+		return []string{path + " has the keys unencrypted: to encrypt them, start with --passphrase-file, and then move that file off the machine"}
 	}
 	return nil
 }

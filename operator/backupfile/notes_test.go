@@ -24,12 +24,16 @@ func clusterFile(ownKeys, leadersKeys string) *File {
 func TestNotesSayHowTheKeysAreStored(t *testing.T) {
 	single := clusterFile("sealed", "")
 	single.Backup.Cluster = ""
+	blog := clusterFile("sealed", "")
+	blog.Backup.Origin.FirstSite = "blog"
+
 	for name, c := range map[string]struct {
 		file   *File
 		secret *keystore.Secret
 		want   string
 	}{
-		"passphrase for the backup alone": {clusterFile("sealed", ""), nil, "destination.dat has the keys unencrypted"},
+		"passphrase for the backup alone": {clusterFile("sealed", ""), nil, "site/destination.dat has the keys unencrypted"},
+		"first site with a name":          {blog, nil, "site/sites/blog/destination.dat has the keys unencrypted"},
 		"key file for encrypted keys":     {clusterFile("", "sealed"), nil, "each start also needs --keys"},
 		"leader's passphrase":             {clusterFile("", "sealed"), new(keystore.Secret), ""},
 		"no passphrase":                   {clusterFile("", ""), nil, ""},
