@@ -24,6 +24,8 @@ set -euo pipefail
 . "$(dirname "$0")/testrestore.sh"
 # shellcheck source=/dev/null
 . "$(dirname "$0")/testmove.sh"
+# shellcheck source=/dev/null
+. "$(dirname "$0")/testservers.sh"
 
 peers=(1 2 3 4 5 6 7 8)
 machines=(east west north)
@@ -433,6 +435,25 @@ start_world() {
 	start_machines
 }
 
+# start_cluster sets up all three machines, with the site of east's tunnel.
+start_cluster() {
+	local name
+	start_world
+	on east add_tunnel
+	for name in "${machines[@]}"; do
+		on "$name" start_i2pd
+		follow "$name" 'apt install'
+	done
+	on east await "the tunnels' keys" test -s /var/lib/i2pd/blog.dat -a -s /var/lib/i2pd/ssh.dat
+	follow east 'setup --cluster 10.0.0.1'
+	follow east 'setup --invite'
+	copy_invitation west 10.0.0.2
+	copy_invitation north 10.0.0.3
+	follow west 'setup --cluster 10.0.0.2'
+	follow north 'setup --cluster 10.0.0.3'
+	tolerates_a_failure east
+}
+
 world() {
 	local name limit
 	declare -A original
@@ -502,14 +523,17 @@ case ${1:-} in
 boot) boot ;;
 inside) inside ;;
 call) "${@:2}" ;;
-world | month | changeover | board | restore | move) "$1" >>"$tmp/result/log" 2>&1 ;;
+world | month | changeover | board | restore | move | servers) "$1" >>"$tmp/result/log" 2>&1 ;;
 *)
-	i2pd=$(printf '%s\n' "${XDG_CACHE_HOME:-$HOME/.cache}"/onelease/routers/i2pd-* | sort -V | tail -n 1)
+	# The cache may also have builds without Debian's unit and settings.
+	i2pd=$(printf '%s\n' "${XDG_CACHE_HOME:-$HOME/.cache}"/onelease/routers/i2pd-*/etc/default/i2pd | sort -V | tail -n 1)
+	i2pd=${i2pd%/etc/default/i2pd}
 	[ -x "$i2pd/i2pd" ] || fail "no i2pd: run make routers"
 	export i2pd unified=yes first=${SCENARIO:-world}
 	if [ "$first" = board ]; then build_board; fi
 	if [ "$first" = restore ]; then build_counter; fi
 	if [ "$first" = move ]; then build_notes; fi
+	if [ "$first" = servers ]; then require_servers; fi
 	if [ "$first" = world ]; then
 		# shellcheck disable=SC2317 # outside calls it
 		build_extras() { install_browser_scripts; }

@@ -17,8 +17,8 @@ define_notes() {
 	append '[[site]]' 'name = "app"' '[[site.service]]' 'path = "notes"'
 }
 
-# data_holder prints the machine that serves the site.
-data_holder() { { onelease status --site app || true; } | grep -oP '\w+(?= serves alone, since)' | sed -n 1p; }
+# data_holder SITE prints the machine that serves it.
+data_holder() { { onelease status --site "$1" || true; } | grep -oP '\w+(?= serves alone, since)' | sed -n 1p; }
 
 # The functions below run in the world.
 
@@ -51,7 +51,7 @@ await_notes() {
 
 # drain_and_reboot MACHINE OTHER keeps the machine off until the site has taken writes without it.
 drain_and_reboot() {
-	task "drain and reboot $1, while $(on "$2" data_holder) has the data"
+	task "drain and reboot $1, while $(on "$2" data_holder app) has the data"
 	on "$1" onelease drain "$1" --wait
 	on "$1" systemctl stop onelease-up@site
 	power_off "$1"
@@ -64,20 +64,7 @@ drain_and_reboot() {
 
 move() {
 	local name app writer page
-	start_world
-	on east add_tunnel
-	for name in "${machines[@]}"; do
-		on "$name" start_i2pd
-		follow "$name" 'apt install'
-	done
-	on east await "the tunnels' keys" test -s /var/lib/i2pd/blog.dat -a -s /var/lib/i2pd/ssh.dat
-	follow east 'setup --cluster 10.0.0.1'
-	follow east 'setup --invite'
-	copy_invitation west 10.0.0.2
-	copy_invitation north 10.0.0.3
-	follow west 'setup --cluster 10.0.0.2'
-	follow north 'setup --cluster 10.0.0.3'
-	tolerates_a_failure east
+	start_cluster
 
 	task deploy a plugin with SQLite
 	on east define_notes <"$here/../bin/notesplugin"

@@ -170,8 +170,8 @@ test-units: ## The package's units under a systemd of their own; a cluster of th
 	packaging/testownunit.sh
 
 .PHONY: test-edge-units test-setup test-changeover
-test-edge-units: ## test-setup, test-changeover, test-month, test-board, test-restore and test-move, on machines with systemd and Debian's i2pd; needs root
-	$(MAKE) -k -j2 -O test-board test-move test-setup test-month test-changeover test-restore
+test-edge-units: ## test-setup, test-changeover, test-month, test-board, test-restore, test-move and test-servers, on machines with systemd and Debian's i2pd; needs root
+	$(MAKE) -k -j2 -O test-board test-move test-servers test-setup test-month test-changeover test-restore
 
 test-setup: routers ## The commands of docs/setup.md on three machines, and their status page; needs root, chromium, node and npm
 	packaging/testedge.sh
@@ -194,6 +194,10 @@ test-restore: routers ## The commands of docs/plugin-data.md for a volume, a nig
 .PHONY: test-move
 test-move: routers ## A plugin with SQLite on those machines, each drained and rebooted under writes, and then all restored; needs root
 	SCENARIO=move packaging/testedge.sh
+
+.PHONY: test-servers
+test-servers: routers ## Gitea and the PHP application of docs/servers.md on those machines: pushes, a release, a drain and a restore; needs root
+	SCENARIO=servers packaging/testedge.sh
 
 .PHONY: test-package
 test-package: ## The package, built twice and installed into a root of its own, and test-units; needs root
