@@ -124,7 +124,7 @@ func (i *instance) becomeRunner(cmd *exec.Cmd) (env []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	server := command.Server{Path: path, Args: args, Mark: i.family.Mark, Limits: i.spec.processLimits()}
+	server := command.Server{Path: path, Args: args, Version: i.spec.sum[:12], Mark: i.family.Mark, Limits: i.spec.processLimits()}
 	for _, variable := range cmd.Env {
 		name, _, _ := strings.Cut(variable, "=")
 		server.Omit = append(server.Omit, name)

@@ -142,8 +142,8 @@ func (t *Trial) CheckPages(ctx context.Context) error {
 
 	for _, c := range t.Candidates {
 		for _, p := range c.Ports() {
-			isDue := c.IsNewProcess && p.HTTP && !t.Standard.Failed
-			if !isDue || slices.Contains(passed, page{c.Service, p.Number}) {
+			isDue := c.MustServePages || (c.IsNewProcess && !t.Standard.Failed)
+			if !isDue || !p.HTTP || slices.Contains(passed, page{c.Service, p.Number}) {
 				continue
 			}
 			if _, err := request(ctx, c.Service, p.Number); err != nil && !errors.Is(err, ErrUnknown) {

@@ -64,6 +64,8 @@ type Candidate struct {
 	MayBeUnhealthy func() bool
 	// IsNewProcess means that it may fail on any of its ports, so all of its pages are requested.
 	IsNewProcess bool
+	// MustBeHealthy and MustServePages mean that no failure of its predecessors excuses its own.
+	MustBeHealthy, MustServePages bool
 }
 
 // A Judge is a Node that runs the trials of the plugin that it is given to.
@@ -163,7 +165,7 @@ func (t *Trial) Check() error {
 	}
 	for _, c := range t.Candidates {
 		excused := t.Standard.Failed || (c.MayBeUnhealthy != nil && c.MayBeUnhealthy())
-		if err := c.Health(); err != nil && !excused {
+		if err := c.Health(); err != nil && (c.MustBeHealthy || !excused) {
 			return c.wrap(fmt.Errorf("new version %w: %w", ErrUnhealthy, err))
 		}
 	}

@@ -16,11 +16,13 @@ const (
 
 // A Server is a process for the runner to start. It gets the runner's variables, apart from those in Omit.
 type Server struct {
-	Path   string        `json:"path"`
-	Args   []string      `json:"args"`
-	Mark   uint64        `json:"mark"` // of the runner's family
-	Limits family.Limits `json:"limits"`
-	Omit   []string      `json:"omit"`
+	Path string   `json:"path"`
+	Args []string `json:"args"`
+	// Version is what the status shows.
+	Version string        `json:"version"`
+	Mark    uint64        `json:"mark"` // of the runner's family
+	Limits  family.Limits `json:"limits"`
+	Omit    []string      `json:"omit"`
 }
 
 // A Setting is what the processes of an installed Version get.

@@ -128,7 +128,7 @@ func Answer(w http.ResponseWriter, v any, err error) {
 // ErrNotRunning means that no process listens on the control socket.
 var ErrNotRunning = errors.New("backend is not running")
 
-var errUnsupported = userfile.Mark(errors.New("the process does not support this command: it has another role"), errors.ErrUnsupported)
+var errUnsupported = userfile.Mark(errors.New("the process does not support this command: it has another role, or an older version"), errors.ErrUnsupported)
 
 // maxResponse limits the size of a response, in bytes.
 const maxResponse = 16 << 20

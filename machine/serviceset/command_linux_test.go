@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -141,6 +142,21 @@ func TestServerThatDoesNotServeIsRefused(t *testing.T) {
 			wantError(t, err, test.want...)
 		})
 	}
+}
+
+// TestBrokenServerExcusesNoSuccessor also has a server whose home page always fails, and which names another.
+func TestBrokenServerExcusesNoSuccessor(t *testing.T) {
+	s := newTestSite(t)
+	broken := func(version string) Service { return s.script(version, "FILES=/nowhere exec $SERVER") }
+	s.start(broken("one"))
+	s.await(80, "500 <nil>")
+	wantError(t, s.reload(broken("two")), "status 500")
+
+	next := broken("three")
+	next.Settings = tomlconf.Table{"check-path": "/missing"}
+	wantError(t, s.reload(next), "status 404")
+	next.Settings = tomlconf.Table{"check-path": "/size"}
+	testkit.Check(t, s.reload(next))
 }
 
 func TestCommandHasTheProxysSettings(t *testing.T) {
@@ -337,4 +353,16 @@ func TestInstalledProgramIsWatched(t *testing.T) {
 	if got := warning(); !strings.Contains(got, program+" is not installed") {
 		t.Errorf("warning = %q, want one that names the program", got)
 	}
+}
+
+func TestServerFollowsTheAddress(t *testing.T) {
+	s := newTestSite(t)
+	var address atomic.Value
+	address.Store("public.b32.i2p")
+	s.address = func() string { return address.Load().(string) }
+
+	s.start(s.script("", "echo $ADDRESS >>journal; exec $SERVER"))
+	s.await(80, "public.b32.i2p\n")
+	address.Store("private.b32.i2p")
+	s.await(80, "public.b32.i2p\nprivate.b32.i2p\n")
 }

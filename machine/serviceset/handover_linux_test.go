@@ -38,6 +38,8 @@ type testSite struct {
 	browser http.Client
 	// server returns the path of the notes server.
 	server func() string
+	// address is Config.SiteAddress.
+	address func() string
 }
 
 func newTestSite(t *testing.T) *testSite {
@@ -51,7 +53,7 @@ func (s *testSite) start(services ...Service) {
 	network := embedded.Start(embedded.Config{Members: 1})
 	s.t.Cleanup(network.Close)
 	log := slog.New(slog.DiscardHandler)
-	s.set = testkit.Must(New(Config{Services: services, Dir: s.t.TempDir(), DrainLimit: backend.Duration(5 * time.Second), Logger: log}))
+	s.set = testkit.Must(New(Config{Services: services, Dir: s.t.TempDir(), SiteAddress: s.address, DrainLimit: backend.Duration(5 * time.Second), Logger: log}))
 	s.t.Cleanup(s.set.Close)
 	s.set.probation = 300 * time.Millisecond
 	s.set.SetSurroundings(samport.Surroundings{

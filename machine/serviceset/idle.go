@@ -9,12 +9,11 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
-	"github.com/onelease/onelease/backend/trial"
 	"github.com/onelease/onelease/internal/retry"
 )
 
 // A plugin need not open a port, since it may only dial. But one that has done neither may be stuck, and then its
-// visitors get errors. That counts as a failure while no other service answers them.
+// visitors get errors. That counts as a failure while no other service of the site has a port.
 
 var errIdle = errors.New("the plugin has opened no port, and has not dialed")
 
@@ -31,19 +30,14 @@ func (u *unit) newestInstance() (_ plugin.InstanceStats, ok bool) {
 	return instances[0], true
 }
 
-// isIdle reports whether u is a plugin that is ready but does nothing, and none of the services has the home port.
+// isIdle reports whether u is a plugin that is ready but does nothing, and none of the services has a port.
 func (u *unit) isIdle(services []*unit) bool {
 	i, ok := u.newestInstance()
 	isReady := ok && (i.State == plugin.Running || i.State == plugin.Candidate)
-	return isReady && i.Idle && !slices.ContainsFunc(services, (*unit).mayServeHome)
+	return isReady && i.Idle && !slices.ContainsFunc(services, (*unit).mayHavePorts)
 }
 
-func (u *unit) mayServeHome() bool {
-	isHome := func(p trial.Port) bool {
-		return p.Protocol == trial.Streams && (p.Number == trial.HomePort || p.Number == 0)
-	}
-	return u.bridge() != nil || u.isHeld() || slices.ContainsFunc(u.Ports(), isHome)
-}
+func (u *unit) mayHavePorts() bool { return u.bridge() != nil || u.isHeld() || len(u.Ports()) > 0 }
 
 // awaitUse waits while isIdle holds, and fails once the plugin has had its start-limit.
 func (u *unit) awaitUse(ctx context.Context, services []*unit) error {

@@ -22,7 +22,7 @@ func idlePlugin(t *testing.T, does string) Service {
 	}
 }
 
-// otherPort returns a service that leaves the home port free.
+// otherPort returns a service without a home page, whose removal no trial refuses.
 func otherPort() Service {
 	return Service{Name: "echo", Builtin: "echo", Settings: tomlconf.Table{"port": int64(9)}}
 }
@@ -69,13 +69,12 @@ func TestPluginNeedsNoPortForStreams(t *testing.T) {
 		})
 	}
 
-	t.Run("dials later, beside a home page", func(t *testing.T) {
+	t.Run("dials later, beside another service", func(t *testing.T) {
 		s := newTestSite(t)
-		home := s.service("site", "web", 80, "home")
-		s.start(home)
-		s.await(80, "home")
+		s.start(otherPort())
+		s.set.AwaitServing(t.Context())
 
-		testkit.Check(t, s.mustPrepare(home, idlePlugin(t, "")).Commit())
+		testkit.Check(t, s.mustPrepare(otherPort(), idlePlugin(t, "")).Commit())
 		if got := s.set.Status()[1].Error; got != "" {
 			t.Errorf("error in the status = %q, want none", got)
 		}

@@ -73,7 +73,7 @@ func (c *Change) enterCandidates() {
 			continue
 		}
 		candidate.Name = u.Name
-		t.Candidates = append(t.Candidates, candidate)
+		t.Candidates = append(t.Candidates, u.withDemands(candidate))
 
 		isAdded := slices.Contains(c.added, u)
 		mayFailLater := isAdded && (u.plugin != nil || c.terms.Strict)
@@ -111,7 +111,7 @@ func (c *Change) candidateFor(u *unit) (_ trial.Candidate, isNew bool) {
 			return trial.Candidate{Service: u, MayBeUnhealthy: excused}, true
 		}
 	}
-	return trial.Candidate{Service: u, MayBeUnhealthy: excusedIfAdded, IsNewProcess: u.mustServePages()}, slices.Contains(c.added, u)
+	return trial.Candidate{Service: u, MayBeUnhealthy: excusedIfAdded}, slices.Contains(c.added, u)
 }
 
 func (c *Change) promoteWithoutTrial() {
@@ -203,12 +203,11 @@ func (set *Set) Prove(ctx context.Context, before trial.Standard, terms Terms) (
 			return nil, fmt.Errorf("service %s: %w", u.Name, err)
 		}
 		t.After = append(t.After, u)
-		t.Candidates = append(t.Candidates, trial.Candidate{
+		t.Candidates = append(t.Candidates, u.withDemands(trial.Candidate{
 			Service:        u,
 			Name:           u.Name,
 			MayBeUnhealthy: u.mayLackApplication,
-			IsNewProcess:   u.mustServePages(),
-		})
+		}))
 	}
 	if !t.Lenient && !before.Failed {
 		for _, u := range set.current() {
@@ -352,9 +351,19 @@ func (u *unit) RequestPage(ctx context.Context, port uint16) (int, error) {
 	})
 }
 
-// mustServePages reports whether a new service is asked for a page even if none has worked before. The health of a
-// command shows only that its server accepts connections.
-func (u *unit) mustServePages() bool { return u.snapshot().Command != nil && !u.mayLackApplication() }
+// withDemands adds to a command's candidate that it must serve, even if nothing has before. Its health shows only that
+// the server accepts connections, unless the operator has named the page that counts.
+func (u *unit) withDemands(c trial.Candidate) trial.Candidate {
+	s := u.snapshot()
+	if s.Command == nil || u.mayLackApplication() {
+		return c
+	}
+
+	settings, _ := s.ConfiguredSettings() // the runner has accepted them
+	c.MustBeHealthy = true
+	c.MustServePages = settings["check-path"] == nil
+	return c
+}
 
 // mayLackApplication reports whether a service's failure says nothing about a change: a SAM program connects
 // when it likes, and the application of a machine that is not chosen may be off.

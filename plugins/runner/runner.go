@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"path/filepath"
 	"runtime/debug"
 
 	"github.com/onelease/onelease/backend"
@@ -35,7 +34,7 @@ func init() {
 	}
 
 	debug.SetMemoryLimit(math.MaxInt64) // $GOMEMLIMIT is meant for the server
-	backend.Serve(r, backend.ServeName("the proxy"), backend.ServeVersion(filepath.Base(r.server.Args[0])))
+	backend.Serve(r, backend.ServeName("the proxy"), backend.ServeVersion(r.server.Version))
 }
 
 // A runner is the service. Its settings are the proxy's.

@@ -121,7 +121,7 @@ func checkPHP(t *testing.T, m *machine) {
 	token := find(t, `name="sectok" value="(\w+)"`, m.get("/doku.php?id=start&do=edit"))
 	m.post("/doku.php", url.Values{"id": {"start"}, "do": {"save"}, "sectok": {token}, "wikitext": {"Saved through I2P"}})
 
-	m.release("php")
+	m.run("kill -KILL "+strings.Join(findPHP(), " "), nil)
 	find(t, `(Saved through I2P)`, m.get("/doku.php?id=start"))
 	if page := m.get("/doku.php?do=check"); strings.Contains(page, m.home) {
 		t.Error("?do=check shows a path")
