@@ -109,6 +109,7 @@ var plans = map[string]Plan{
 	"docs/deploying.md":           {Notes: []Note{{Of: "sudo", Each: true, Not: "packaging/testmonth.sh runs it"}, {Of: "#: revision", Not: "a part of the output"}}},
 	"docs/replicated-database.md": {Notes: []Note{{Each: true, Not: "packaging/testboard.sh runs it"}}},
 	"docs/plugin-data.md":         {Notes: []Note{{Each: true, Not: "TestDataMovesWithItsSite, TestBackupRecipes, TestDataRecipesWithRevisions and packaging/testrestore.sh run it"}}},
+	"docs/servers.md":             {Notes: []Note{{Each: true, Not: "TestManual and packaging/testservers.sh run it"}}},
 	"docs/tutorial.md": {Notes: []Note{
 		{Of: "curl -x", Before: []string{"until curl --fail --silent -x http://127.0.0.1:4444 http://plugin.i2p/; do sleep 0.2; done"}},
 		{Of: "curl -x", Again: true},
