@@ -113,7 +113,7 @@ func TestWithdrawnConsentRestartsThePlugin(t *testing.T) {
 // TestProbeForIPIsNoDeniedNetwork has a runtime that creates a socket while it starts, and needs none.
 func TestProbeForIPIsNoDeniedNetwork(t *testing.T) {
 	logs := new(logtest.Buffer)
-	i := &instance{log: slog.New(slog.NewTextHandler(logs, nil)), state: Starting}
+	i := &instance{spec: new(spec), log: slog.New(slog.NewTextHandler(logs, nil)), state: Starting}
 	onDenial := i.networkDenialLogger()
 	onDenial()
 	if logs.String() != "" {
