@@ -60,7 +60,7 @@ var exceptions = []struct {
 
 	{"released-pages", regexp.MustCompile(` TestReleasedPages$`)},
 	// The stage quick runs without root.
-	{"privileged", regexp.MustCompile(`/(statedir|plugindata|dirsync/root)_linux_test\.go | Test(Tutorial|RootActsAsTheOwner|KeyFileOnReadOnlyMount)$`)},
+	{"privileged", regexp.MustCompile(`/(statedir|plugindata|dirsync/root|replica/root|replica/changes/root)_linux_test\.go | Test(Tutorial|RootActsAsTheOwner|KeyFileOnReadOnlyMount)$`)},
 
 	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage(OfAMachine|OfACluster)?$| TestLoginInABrowser$`)},
 	{"samconform", regexp.MustCompile(`^test/samconform/.* Test(Onelease|Service)$`)},
