@@ -18,7 +18,8 @@ import (
 )
 
 var (
-	// ErrDamaged means that a member's files are damaged or incomplete. They never open again: move them away, and Join.
+	// ErrDamaged means that a member's files are damaged or incomplete. If Open returns it, they never open again:
+	// move them away, and Join. If a running member ends with it, let Open decide.
 	ErrDamaged = cutfile.ErrDamaged
 	// ErrForeign means that a directory belongs to another group or machine.
 	ErrForeign = errors.New("the directory belongs to another member")

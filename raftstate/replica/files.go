@@ -21,7 +21,7 @@ const (
 	treeName    = "files.db"
 	logName     = "raft.db"
 	tempName    = "tmp"     // emptied at each start
-	damagedName = "damaged" // exists once damage has been found
+	damagedName = "damaged" // exists once a start has found damage
 )
 
 // The keys of a member's identity, which is stored with its log, so that both are lost together.
@@ -132,7 +132,8 @@ func (f *files) readIdentity(c *Config) error {
 	return err
 }
 
-// noteDamage keeps the files from opening again if err is an ErrDamaged. A later read might not meet the same damage.
+// noteDamage keeps the files from opening again if err is an ErrDamaged. A panic in bbolt's Open leaves its file locked,
+// so the next attempt would report something else.
 func (f *files) noteDamage(err error) {
 	if errors.Is(err, ErrDamaged) {
 		_ = os.WriteFile(filepath.Join(f.dir, damagedName), []byte(err.Error()+"\n"), 0o600) // the next start also verifies them

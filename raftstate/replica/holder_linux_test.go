@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/onelease/onelease/raftstate/replica/changes"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -187,6 +189,35 @@ func TestVanishedDataIsCheckedOutAgain(t *testing.T) {
 		}
 		a.hold()
 		a.want("founded", "yes")
+	})
+}
+
+func TestEditAfterAStopIsNoticed(t *testing.T) {
+	inGroup(t, 1, func(t *testing.T, g *group, a, _, _ *machine) {
+		a.confirm("f", "one")
+		a.kill()
+		if testkit.Must(Differs(a.config(), a.data)) {
+			t.Error("Differs after a clean stop = true, want false")
+		}
+		a.write("f", "two")
+		if !testkit.Must(Differs(a.config(), a.data)) {
+			t.Error("Differs after an edit = false, want true")
+		}
+	})
+}
+
+func TestDailyAuditRepairs(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	inGroup(t, 1, func(t *testing.T, g *group, a, _, _ *machine) {
+		outside := filepath.Join(a.data, "..", "outside")
+		testkit.Check(t, os.Link(filepath.Join(a.data, "founded"), outside)) // no watch sees this
+		testkit.Check(t, os.WriteFile(outside, []byte("changed"), 0o600))
+
+		time.Sleep(auditInterval + time.Minute)
+		if stats := a.holder.Stats(); stats.Missed != 1 {
+			t.Errorf("stats = %+v, want one missed change", stats)
+		}
+		a.wantCopyOf(a)
 	})
 }
 

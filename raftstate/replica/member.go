@@ -140,12 +140,7 @@ func (m *Member) stop() {
 }
 
 // fail ends the member, and with it the holder.
-func (m *Member) fail(err error) {
-	if m.Err() == nil {
-		m.files.noteDamage(err)
-		m.cancel(err)
-	}
-}
+func (m *Member) fail(err error) { m.cancel(err) }
 
 func (m *Member) failIfDamaged(err error) {
 	if errors.Is(err, ErrDamaged) {

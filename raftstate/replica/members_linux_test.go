@@ -195,6 +195,48 @@ func TestLongAbsenceNeedsASnapshot(t *testing.T) {
 	})
 }
 
+func (m *machine) withholdSnapshots(from *machine) {
+	m.member.transport.followers.update(from.member.files.id, func(f *follower) {
+		f.failedAt = time.Now()
+		f.snapshotDelay = time.Hour
+	})
+}
+
+// TestSnapshotMayBeNewerThanItsDescription has cuts between Raft's choice of a snapshot and the copy.
+func TestSnapshotMayBeNewerThanItsDescription(t *testing.T) {
+	for _, restarts := range []bool{false, true} {
+		inGroup(t, 1, func(t *testing.T, g *group, a, b, _ *machine) {
+			b.join()
+			a.withholdSnapshots(b)
+			testkit.Must(a.member.SetMembers(t.Context(), []string{"a", "b"}))
+			meta := (&snapshotStore{m: a.member}).current()
+			a.confirm("f", "one")
+			a.confirm("f", "two")
+
+			request := raft.InstallSnapshotRequest{
+				RPCHeader:          raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(a.member.files.id), Addr: []byte("a")},
+				SnapshotVersion:    meta.Version,
+				Term:               a.holder.Term(),
+				LastLogIndex:       meta.Index,
+				LastLogTerm:        meta.Term,
+				Configuration:      raft.EncodeConfiguration(meta.Configuration),
+				ConfigurationIndex: meta.ConfigurationIndex,
+			}
+			testkit.Check(t, a.member.transport.sendTree(b.member.files.id, "b", request, new(raft.InstallSnapshotResponse)))
+			if restarts {
+				b.kill()
+				b.start()
+			}
+
+			a.kill() // the next leader asks again where b stands
+			a.start()
+			a.withholdSnapshots(b)
+			g.takeOver(a).confirm("f", "three")
+			b.wantCopyOf(a)
+		})
+	}
+}
+
 func TestStalledSnapshotIsRepeated(t *testing.T) {
 	inGroup(t, 1, func(t *testing.T, g *group, a, b, _ *machine) {
 		a.confirm("f", randomText(1<<20))

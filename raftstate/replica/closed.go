@@ -2,13 +2,17 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/onelease/onelease/raftstate/replica/changes"
 	"github.com/onelease/onelease/raftstate/replica/cutfile"
 )
+
+// These functions read the files of a member that is not running.
 
 // Recover checks out the newest whole cut of a closed member to the directory data, after its group has lost the majority
 // for good. Found then makes a new group of that. The cut may be one that was never committed, and later ones may exist
@@ -61,4 +65,31 @@ func replay(ctx context.Context, log *logFile, tree *cutfile.File) error {
 		}
 	}
 	return nil
+}
+
+var errDiffers = errors.New("the directory differs")
+
+// Differs reports whether the directory data differs from a closed member's last cut, in which case a checkout would discard
+// something. After a clean stop of the holder, that can only be an operator's change.
+func Differs(c Config, data string) (bool, error) {
+	if err := c.complete(); err != nil {
+		return false, err
+	}
+	f, err := openFiles(&c, c.Dir)
+	if err != nil {
+		return false, err
+	}
+	defer f.close()
+
+	tracker, err := changes.Watch(data, f.tree)
+	if err != nil {
+		return false, err
+	}
+	defer tracker.Close()
+
+	_, err = tracker.Cut(func(cutfile.Op) error { return errDiffers })
+	if errors.Is(err, errDiffers) {
+		return true, nil
+	}
+	return false, err
 }
