@@ -80,7 +80,7 @@ func (c *Config) complete() error {
 	return errors.Join(ledger.ValidName("group (Group)", c.Group), ledger.ValidName("machine (Machine)", c.Machine))
 }
 
-// reserve is the space that a member leaves free, in bytes: what all copies leave, and as much to apply what it has accepted.
+// reserve is the space that a member leaves free, in bytes. Half of it is room to apply the entries that it has accepted.
 const reserve = 2 * dircopy.ReserveBytes
 
 // checkRoom returns ErrNoSpace unless size bytes fit above the reserve.

@@ -13,7 +13,7 @@ const (
 	// idleTimeout closes an accepted connection without data. Raft does nothing else while it waits for a snapshot's bytes.
 	idleTimeout = 20 * time.Second
 
-	// What has been written may still be in buffers on its way. The response gets the time for that on the slowest line.
+	// Written bytes may still be in buffers on their way. The response gets the time for them on the slowest line.
 	maxBuffered = 4 << 20
 	slowestRate = 16 << 10 // bytes per second
 	writeStep   = 32 << 10

@@ -175,7 +175,7 @@ func TestDamageIsNotPassedOn(t *testing.T) {
 func TestStartCompacts(t *testing.T) {
 	inGroup(t, 1, func(t *testing.T, g *group, a, _, _ *machine) {
 		path := filepath.Join(a.dir, treeName)
-		a.confirm("f", randomText(minCompaction))
+		a.confirm("f", randomText(2*minCompaction))
 		a.kill()
 		before := testkit.Must(os.Stat(path))
 		a.start()
@@ -183,7 +183,11 @@ func TestStartCompacts(t *testing.T) {
 			t.Error("a full file has been compacted")
 		}
 
-		g.takeOver(a).confirm("f", "small")
+		g.takeOver(a)
+		testkit.Check(t, os.Remove(filepath.Join(a.data, "f")))
+		testkit.Check(t, a.sync())
+		g.until("the old blocks are deleted", func() bool { return !a.member.files.tree.HasGarbage() })
+		a.confirm("f", "small")
 		a.kill()
 		a.start()
 		if size := testkit.Must(os.Stat(path)).Size(); size > before.Size()/2 {

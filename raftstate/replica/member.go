@@ -97,6 +97,7 @@ func (m *Member) run() {
 	}))
 	m.tasks.Go(m.transport.forwardRequests)
 	m.tasks.Go(m.auditDaily)
+	m.tasks.Go(m.collectGarbage)
 	close(m.started)
 	<-m.ctx.Done()
 }
@@ -114,6 +115,12 @@ func (m *Member) checkFloor() error {
 func (m *Member) auditDaily() {
 	for retry.Sleep(m.ctx, auditInterval) {
 		m.failIfDamaged(m.files.tree.Verify())
+	}
+}
+
+func (m *Member) collectGarbage() {
+	for m.await(m.ctx, m.files.tree.HasGarbage) == nil {
+		m.must(m.files.tree.CollectGarbage())
 	}
 }
 

@@ -1,8 +1,6 @@
 package cutfile
 
 import (
-	"bytes"
-	"encoding/binary"
 	"fmt"
 
 	bolt "go.etcd.io/bbolt"
@@ -26,17 +24,15 @@ func (f *File) Apply(records []Record) error {
 	f.writing.Lock()
 	defer f.writing.Unlock()
 
-	hasGarbage := false
-	for len(records) > 0 || hasGarbage {
-		err := f.update(func(w *writer) (err error) {
+	for len(records) > 0 {
+		err := f.update(func(w *writer) error {
 			for len(records) > 0 && w.changedBlocks < transactionBlocks {
 				if err := w.applyRecord(records[0]); err != nil {
 					return fmt.Errorf("entry %d: %w", records[0].Index, err)
 				}
 				records = records[1:]
 			}
-			hasGarbage, err = w.collectGarbage()
-			return err
+			return nil
 		})
 		if err != nil {
 			return fmt.Errorf("write to %s: %w", f.path, err)
@@ -52,6 +48,7 @@ type writer struct {
 	changedBlocks   int
 }
 
+// update makes a change, and deletes some garbage.
 func (f *File) update(change func(*writer) error) error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
@@ -73,6 +70,10 @@ func (f *File) update(change func(*writer) error) error {
 		if err := change(w); err != nil {
 			return err
 		}
+		hasGarbage, err := w.collectGarbage()
+		if err != nil {
+			return err
+		}
 
 		head := w.head
 		if err := put(tx.Bucket(headBucket), headKey, head.append(nil)); err != nil {
@@ -82,6 +83,7 @@ func (f *File) update(change func(*writer) error) error {
 			return err
 		}
 		f.head.Store(&head)
+		f.hasGarbage.Store(hasGarbage)
 		return nil
 	})
 }
@@ -288,56 +290,6 @@ func (w *writer) copyBlocks(o CopyBlocks) error {
 			return fmt.Errorf("block %d of file %d is missing: %w", number, o.From, ErrDamaged)
 		}
 		if err := w.putBlock(PutBlock{File: o.File, Number: number, Data: data}); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// discardBlocks leaves the blocks of a range of files to collectGarbage.
-func (w *writer) discardBlocks(first, last uint64) error {
-	return put(w.garbage, numberKey(first), numberKey(last))
-}
-
-// collectGarbage deletes a limited number of discarded blocks, and reports whether any may remain.
-func (w *writer) collectGarbage() (hasMore bool, err error) {
-	// A cursor is used only to read: after a deletion it would skip a key, and search all the emptied pages again.
-	var blocks, ranges [][]byte
-	c := w.garbage.Cursor()
-	for first, sealed := c.First(); first != nil && !hasMore; first, sealed = c.Next() {
-		last, err := Unseal(first, sealed)
-		if err != nil {
-			return false, err
-		}
-
-		blocks = w.appendBlockKeys(blocks, first, numberKey(binary.BigEndian.Uint64(last)+1))
-		hasMore = len(blocks) == MaxInPlace
-		if !hasMore {
-			ranges = append(ranges, first)
-		}
-	}
-
-	if err := deleteKeys(w.blocks, blocks); err != nil {
-		return false, err
-	}
-	return hasMore, deleteKeys(w.garbage, ranges)
-}
-
-// appendBlockKeys appends the keys in [from, to), until there are MaxInPlace.
-func (w *writer) appendBlockKeys(keys [][]byte, from, to []byte) [][]byte {
-	c := w.blocks.Cursor()
-	for key, _ := c.Seek(from); key != nil && len(keys) < MaxInPlace; key, _ = c.Next() {
-		if bytes.Compare(key, to) >= 0 {
-			break
-		}
-		keys = append(keys, key)
-	}
-	return keys
-}
-
-func deleteKeys(b *bolt.Bucket, keys [][]byte) error {
-	for _, key := range keys {
-		if err := b.Delete(key); err != nil {
 			return err
 		}
 	}

@@ -60,10 +60,11 @@ const (
 
 // A File is an open file. It is safe for concurrent use. After an error of Apply or Replace, it must be opened again.
 type File struct {
-	path string
-	head atomic.Pointer[Head]
+	path       string
+	head       atomic.Pointer[Head]
+	hasGarbage atomic.Bool
 
-	writing sync.Mutex // serializes Apply and Replace
+	writing sync.Mutex // serializes changes
 
 	mu sync.RWMutex // is held for reading while db is in use
 	db *bolt.DB

@@ -140,7 +140,12 @@ func TestTransactionsStaySmall(t *testing.T) {
 	}
 	for _, step := range []func(){
 		func() { testkit.Check(t, f.file.Apply(records)) },
-		func() { f.add(DropFile{1}, Finish{}) },
+		func() {
+			f.add(DropFile{1}, Finish{})
+			for f.file.HasGarbage() {
+				testkit.Check(t, f.file.CollectGarbage())
+			}
+		},
 	} {
 		before := transactions()
 		step()
