@@ -112,6 +112,7 @@ func openDB(path string, options *bolt.Options) (*bolt.DB, error) {
 		return nil, err
 	}
 	db.AllocSize = growth
+	allowReadahead(db)
 	return db, nil
 }
 
