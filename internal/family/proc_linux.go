@@ -121,8 +121,10 @@ const (
 )
 
 // statOf returns the fields that follow a process's name, or nil if it does not exist.
-func statOf(pid int) []string {
-	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+func statOf(pid int) []string { return readStat(fmt.Sprintf("/proc/%d/stat", pid)) }
+
+func readStat(path string) []string {
+	stat, _ := os.ReadFile(path)
 	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
 	if len(fields) <= threadsField {
 		return nil

@@ -3,6 +3,7 @@
 package family
 
 import (
+	"context"
 	"errors"
 	"syscall"
 	"time"
@@ -16,6 +17,12 @@ func (f *Family) Adopt(int, Limits) error { return errors.ErrUnsupported }
 
 // CPUTime returns 0.
 func (f Family) CPUTime() time.Duration { return 0 }
+
+// Freeze fails with errors.ErrUnsupported.
+func Freeze(context.Context, ...Family) (thaw func(), err error) { return nil, errors.ErrUnsupported }
+
+// Thaw does nothing.
+func (f Family) Thaw() {}
 
 func (f Family) scan() []int { return nil }
 

@@ -18,7 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/onelease/onelease/internal/freeze"
+	"github.com/onelease/onelease/internal/family"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -371,7 +371,7 @@ func (s *site) passFrozen(pid int) {
 	if !s.tracker.Changed() {
 		return
 	}
-	thaw := testkit.Must(freeze.Families(s.Context(), pid))
+	thaw := testkit.Must(family.Freeze(s.Context(), family.Family{Group: pid}))
 	defer thaw()
 
 	_, err := s.tryCut()
