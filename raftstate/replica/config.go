@@ -83,6 +83,9 @@ func (c *Config) complete() error {
 // reserve is the space that a member leaves free, in bytes. Half of it is room to apply the entries that it has accepted.
 const reserve = 2 * dircopy.ReserveBytes
 
+// RoomFor returns the free space that Found needs for a directory of some size: a spool, the file, and the reserve.
+func RoomFor(bytes int64) int64 { return bytes*9/4 + reserve }
+
 // checkRoom returns ErrNoSpace unless size bytes fit above the reserve.
 func (c *Config) checkRoom(dir string, size int64) error {
 	if free, known := c.free(dir); known && free-size < reserve {
@@ -106,11 +109,10 @@ func (c *Config) raftConfig(id raft.ServerID) *raft.Config {
 	rc.NoLegacyTelemetry = true
 	rc.ShutdownOnRemove = false
 
-	timing := raftstate.WAN()
-	rc.HeartbeatTimeout = timing.Heartbeat
-	rc.ElectionTimeout = timing.Heartbeat
-	rc.LeaderLeaseTimeout = timing.LeaderLease
-	rc.CommitTimeout = timing.Commit
+	rc.HeartbeatTimeout = patience
+	rc.ElectionTimeout = patience + time.Nanosecond // see campaign
+	rc.LeaderLeaseTimeout = patience
+	rc.CommitTimeout = raftstate.WAN().Commit
 
 	rc.MaxAppendEntries = entriesPerRequest
 	rc.BatchApplyCh = true

@@ -49,7 +49,7 @@ type cutter struct {
 	auditAt   time.Time
 }
 
-func (c *cutter) run() {
+func (c *cutter) run(stop <-chan struct{}) {
 	defer c.tracker.Close()
 	c.auditAt = time.Now().Add(auditInterval)
 	ticker := time.NewTicker(idleInterval)
@@ -59,6 +59,8 @@ func (c *cutter) run() {
 		isDue := false
 		select {
 		case <-c.ctx.Done():
+			return
+		case <-stop:
 			return
 		case <-c.wake:
 		case <-ticker.C:

@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
@@ -15,7 +14,7 @@ import (
 	"github.com/onelease/onelease/raftstate/replica/cutfile"
 )
 
-// A Freeze stops all processes that write to the directory, as freeze.Families does. None may be started before thaw.
+// A Freeze stops all processes that write to the directory, as family.Freeze does.
 type Freeze func(ctx context.Context) (thaw func(), err error)
 
 // A Holder is the only writer of a group, for one epoch. It is safe for concurrent use.
@@ -33,6 +32,8 @@ type Holder struct {
 	tasks   sync.WaitGroup
 	wake    chan struct{}
 	tracker atomic.Pointer[changes.Tracker] // nil before Checkout
+	// stopCutter ends the goroutine of the last Checkout, which alone uses it.
+	stopCutter func()
 
 	mu        sync.Mutex
 	isCutting bool
@@ -78,7 +79,7 @@ func (m *Member) beginEpoch(ctx context.Context) (*Holder, error) {
 
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout) // Raft drops entries during a transfer
 	defer cancel()
-	h := &Holder{m: m, term: m.raft.CurrentTerm(), epoch: rand.Uint64(), wake: make(chan struct{}, 1)}
+	h := &Holder{m: m, term: m.raft.CurrentTerm(), epoch: rand.Uint64(), wake: make(chan struct{}, 1), stopCutter: func() {}}
 	m.raft.Apply(cutfile.BeginEpoch(h.epoch), changeTimeout)
 	if err := m.awaitAsLeader(ctx, h.term, func() bool { return m.files.tree.Head().Epoch == h.epoch }); err != nil {
 		return nil, err
@@ -97,7 +98,7 @@ func (m *Member) beginEpoch(ctx context.Context) (*Holder, error) {
 func (h *Holder) Term() uint64 { return h.term }
 
 // Checkout makes dir equal to the last cut, and begins to watch it. All processes that have used dir must have exited.
-// It can be called once, and an error ends the holder.
+// It leaves the holder suspended, and an error ends it.
 func (h *Holder) Checkout(dir string, freeze Freeze) error {
 	if !h.beginTask() {
 		return h.Err()
@@ -112,9 +113,8 @@ func (h *Holder) Checkout(dir string, freeze Freeze) error {
 }
 
 func (h *Holder) checkout(dir string, freeze Freeze) error {
-	if h.tracker.Load() != nil {
-		return fmt.Errorf("check out to %s: the holder already has a directory", dir)
-	}
+	h.Suspend()
+	h.stopCutter()
 	if err := h.m.Export(h.ctx, dir); err != nil {
 		return err
 	}
@@ -124,7 +124,16 @@ func (h *Holder) checkout(dir string, freeze Freeze) error {
 	}
 
 	h.tracker.Store(tracker)
-	h.tasks.Go((&cutter{Holder: h, tracker: tracker, freeze: freeze}).run)
+
+	stop, stopped := make(chan struct{}), make(chan struct{})
+	h.stopCutter = sync.OnceFunc(func() {
+		close(stop)
+		<-stopped
+	})
+	h.tasks.Go(func() {
+		defer close(stopped)
+		(&cutter{Holder: h, tracker: tracker, freeze: freeze}).run(stop)
+	})
 	return nil
 }
 

@@ -192,17 +192,18 @@ func TestVanishedDataIsCheckedOutAgain(t *testing.T) {
 	})
 }
 
-func TestEditAfterAStopIsNoticed(t *testing.T) {
+// TestSecondCheckoutUndoesATrial replaces the directory while the holder is suspended, as a refused release does.
+func TestSecondCheckoutUndoesATrial(t *testing.T) {
 	inGroup(t, 1, func(t *testing.T, g *group, a, _, _ *machine) {
 		a.confirm("f", "one")
-		a.kill()
-		if testkit.Must(Differs(a.config(), a.data)) {
-			t.Error("Differs after a clean stop = true, want false")
-		}
-		a.write("f", "two")
-		if !testkit.Must(Differs(a.config(), a.data)) {
-			t.Error("Differs after an edit = false, want true")
-		}
+		a.holder.Suspend()
+		a.write("f", "on trial")
+		testkit.Check(t, os.Rename(a.data, a.data+".displaced"))
+
+		testkit.Check(t, a.holder.Checkout(a.data, func(context.Context) (func(), error) { return func() {}, nil }))
+		a.want("f", "one")
+		a.holder.Resume("")
+		a.confirm("f", "two")
 	})
 }
 

@@ -96,6 +96,7 @@ func (m *Member) run() {
 		return false
 	}))
 	m.tasks.Go(m.transport.forwardRequests)
+	m.tasks.Go(m.watchLeader)
 	m.tasks.Go(m.auditDaily)
 	m.tasks.Go(m.collectGarbage)
 	close(m.started)

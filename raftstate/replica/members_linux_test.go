@@ -305,7 +305,12 @@ func TestRecoverAppliesTheWholeLog(t *testing.T) {
 		a.kill()
 		b.kill()
 
-		if cut := testkit.Must(Recover(t.Context(), b.config(), b.data)); cut.Names != 2 {
+		var cut Cut
+		testkit.Check(t, Recover(t.Context(), b.config(), func(c Cut) (string, error) {
+			cut = c
+			return b.data, nil
+		}))
+		if cut.Names != 2 {
 			t.Errorf("recovered cut = %+v, want two names", cut)
 		}
 		b.want("f", "confirmed")
