@@ -70,9 +70,14 @@ func (a archive) sums() (sums []string, err error) {
 // before returns the newest stored program that does not have the given checksum, or nil. The caller must
 // release it.
 func (a archive) before(sum string) *spec {
+	return a.find(func(other string) bool { return other != sum })
+}
+
+// find is like before, for the checksums that match.
+func (a archive) find(matches func(sum string) bool) *spec {
 	for _, entry := range []string{confirmedEntry, earlierEntry} {
 		stored := a.open(entry)
-		if stored != nil && stored.sum != sum {
+		if stored != nil && matches(stored.sum) {
 			return stored
 		}
 		stored.release()

@@ -23,7 +23,8 @@ type child struct {
 	// grace is how long the other processes may run after the program's exit.
 	grace time.Duration
 	// mark, if set, is where the family is recorded.
-	mark *plugindata.Mark
+	mark  *plugindata.Mark
+	store *plugindata.Store
 
 	// killed is canceled once the processes get no more time.
 	killed context.Context
@@ -33,7 +34,7 @@ type child struct {
 
 // newChild prepares a child of an instance.
 func (i *instance) newChild(cmd *exec.Cmd, start func() error, f family.Family) *child {
-	c := &child{cmd: cmd, start: start, log: i.log, family: f, grace: i.s.timing.saveGrace, gone: make(chan struct{})}
+	c := &child{cmd: cmd, start: start, log: i.log, family: f, store: i.s.store, grace: i.s.timing.saveGrace, gone: make(chan struct{})}
 	c.killed, c.kill = context.WithCancel(context.Background())
 	return c
 }
@@ -64,6 +65,7 @@ func (c *child) startAndWait(started chan<- error) {
 		started <- fmt.Errorf("set resource limits: %w", err)
 		return
 	}
+	defer c.store.AddWriters(c.family)()
 	_ = preferForOOMKill(pid) // otherwise the kernel chooses by size alone
 	if c.mark != nil {
 		_ = c.mark.SetFamily(c.family) // a full disk must not prevent the start

@@ -65,7 +65,7 @@ func (i *instance) watchProgress(ctx context.Context) {
 	interval := i.s.timing.hang / hangSamples
 	var progress, received uint64
 	var clearedAt time.Time
-	var used time.Duration
+	var used time.Duration // of the processor, or frozen
 
 	for retry.Sleep(ctx, interval) {
 		lastProgress, lastReceived := progress, received
@@ -82,10 +82,10 @@ func (i *instance) watchProgress(ctx context.Context) {
 			i.seemsHung.Store(false)
 		case q == nil && (received != lastReceived || i.owesResponse(clearedAt)):
 			q = &silence{began: time.Now(), answered: make(chan struct{})}
-			used = i.processes().CPUTime()
+			used = i.processes().CPUTime() + i.s.store.FrozenTime()
 		case q != nil:
 			lastUsed := used
-			used = i.processes().CPUTime()
+			used = i.processes().CPUTime() + i.s.store.FrozenTime()
 			isComputing := used-lastUsed > time.Duration(computingShare*float64(interval))
 			if i.judgeSilence(ctx, q, isComputing) {
 				i.quit()

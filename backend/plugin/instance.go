@@ -31,6 +31,7 @@ type instance struct {
 	dir       *tempdir.Dir // directory of the instance's sockets
 	token     pluginwire.Token
 	startTime time.Time
+	gate      *gate
 
 	// These are set before the process starts.
 	family  family.Family    // it lacks its Group: see processes
@@ -53,7 +54,7 @@ type instance struct {
 	updated        chan *pluginpb.Updated // holds the latest reply
 	traffic        traffic
 	unhealthy      atomic.Int32
-	checkSentAt    atomic.Pointer[time.Time] // when the oldest unanswered health check was sent
+	checkSentAt    atomic.Pointer[time.Time] // when the oldest unanswered health check was sent, by Supervisor.runTime
 	reportedHealth atomic.Pointer[pluginpb.Health]
 	monitor        healthcheck.Monitor
 	pagesErr       atomic.Pointer[error] // see watchPages
@@ -103,6 +104,7 @@ func (s *Supervisor) newInstance(spec *spec) (*instance, error) {
 		spec:       spec.use(),
 		dir:        dir,
 		startTime:  time.Now(),
+		gate:       s.newGate(),
 		family:     family.New(),
 		state:      Starting,
 		log:        s.log,
@@ -251,6 +253,7 @@ func (i *instance) cleanUp() {
 	if i.data != nil {
 		i.data.close(i.s.timing.linger)
 	}
+	i.gate.shut()
 	i.removeTempDirs()
 	i.spec.release()
 	i.s.removeInstance(i)

@@ -1,9 +1,11 @@
 package plugin
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net"
 	"os"
 	"sync"
@@ -149,7 +151,7 @@ func (i *instance) servePackets(raw net.Conn, id uint64) {
 		return
 	}
 	defer p.detach(b)
-	i.logMisuse(sink.sendAll(p.conn, i.s.awaitPlacement))
+	i.logMisuse(sink.sendAll(p.conn, i.gate, i.s.awaitPlacement))
 }
 
 // packetsOf returns the instance's datagram binding with that id, or nil.
@@ -166,25 +168,54 @@ func (t *portTable) packetsOf(i *instance, id uint64) *binding {
 	return nil
 }
 
+// A packet is a datagram of the plugin, with its recipient.
+type packet struct {
+	payload []byte
+	to      *i2p.Addr
+}
+
 // sendAll sends the datagrams that the plugin writes, until the plugin closes the connection. It
-// drops those for which mayReply fails, and returns the read error.
-func (s *packetSink) sendAll(to net.PacketConn, mayReply func() error) error {
-	buffer := make([]byte, datagram.MaxSize+1)
-	for {
-		n, addr, err := s.conn.ReadPacket(buffer)
-		if err != nil {
-			return err
+// drops those for which the gate or mayReply fails, and returns the read error.
+func (s *packetSink) sendAll(conn net.PacketConn, g *gate, mayReply func() error) error {
+	for p, err := range s.packets(g) {
+		if p.err != nil {
+			return p.err
 		}
-		if err := mayReply(); err != nil {
+		if err == nil {
+			err = mayReply()
+		}
+
+		switch {
+		case err != nil:
 			s.sent(err)
-			continue
+		case p.value.to.Destination.IsZero():
+			s.sendLater(conn, p.value.payload, p.value.to)
+		default:
+			_, err = conn.WriteTo(p.value.payload, p.value.to)
+			s.sent(err)
 		}
-		if addr.Destination.IsZero() {
-			s.sendLater(to, buffer[:n], addr)
-			continue
+	}
+	return nil
+}
+
+// packets yields the plugin's datagrams, each with the result of its gate. A payload is valid until the next one.
+func (s *packetSink) packets(g *gate) iter.Seq2[parcel[packet], error] {
+	buffer := make([]byte, datagram.MaxSize+1)
+	read := func() parcel[packet] {
+		n, to, err := s.conn.ReadPacket(buffer)
+		payload := buffer[:n]
+		if g != nil {
+			payload = bytes.Clone(payload)
 		}
-		_, err = to.WriteTo(buffer[:n], addr)
-		s.sent(err)
+		return parcel[packet]{packet{payload, to}, n, err}
+	}
+
+	if g != nil {
+		return gated(read, g.await)
+	}
+	return func(yield func(parcel[packet], error) bool) {
+		for yield(read(), nil) {
+		}
 	}
 }
 

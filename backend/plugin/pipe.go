@@ -37,6 +37,11 @@ func (i *instance) dial(conn *pluginwire.Conn) {
 	}
 	i.hasReachedOut.Store(true)
 
+	if err := i.gate.await(); err != nil {
+		conn.Refuse(err)
+		return
+	}
+
 	ctx, cancel := withLimit(i.ctx, limit)
 	defer cancel()
 	ctx, unwatch := conn.Watch(ctx)
@@ -167,7 +172,12 @@ func (p *pipe) toPlugin(count *atomic.Uint64) {
 }
 
 func (p *pipe) fromPlugin(count *atomic.Uint64) {
-	readErr, writeErr := copyCounted(p, p.conn, count)
+	var readErr, writeErr error
+	if p.i.gate == nil || p.isCheck {
+		readErr, writeErr = copyCounted(p, p.conn, count)
+	} else {
+		readErr, writeErr = p.copyGated(count)
+	}
 	switch {
 	case writeErr != nil:
 		p.conn.Abort(writeErr)

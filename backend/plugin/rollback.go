@@ -155,14 +155,15 @@ func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 		return nil, err
 	}
 	defer next.release()
-	confirmed := s.archive().open(confirmedEntry)
+	confirmed, committed := s.lastVersion()
 	defer confirmed.release()
 	defer s.ports.hold()()
 
 	// A crash may have come between the commit of a release and its confirmation.
-	committed := s.store.Committed()
+	isKnown := committed == next.sum || (confirmed != nil && confirmed.sum == next.sum)
+	isFirst := confirmed == nil && s.replicatedProgram() == ""
 	var i *instance
-	if confirmed == nil || confirmed.sum == next.sum || committed == next.sum {
+	if isKnown || isFirst {
 		i, err = s.launch(ctx, next)
 	} else {
 		i, err = s.tryAtStart(ctx, next, confirmed)
@@ -193,7 +194,24 @@ func (s *Supervisor) startFirst(ctx context.Context) (*instance, error) {
 	return i, nil
 }
 
-// tryAtStart runs the trial of a version that was put in place while no process ran.
+// lastVersion returns the stored version that may run on the data, or nil, and the checksum of the program to which the
+// data has been committed, or "". Replicated data names its own, since it may have had releases on other machines.
+func (s *Supervisor) lastVersion() (confirmed *spec, committed string) {
+	program := s.replicatedProgram()
+	if program == "" {
+		return s.archive().open(confirmedEntry), s.store.Committed()
+	}
+	return s.archive().find(func(sum string) bool { return sum == program }), program
+}
+
+func (s *Supervisor) replicatedProgram() string {
+	if keeper := s.store.Keeper(); keeper != nil {
+		return keeper.Program()
+	}
+	return ""
+}
+
+// tryAtStart runs the trial of a version that was put in place while no process ran. confirmed may be nil.
 func (s *Supervisor) tryAtStart(ctx context.Context, next, confirmed *spec) (i *instance, err error) {
 	defer s.beginPause(healthcheck.ErrPaused)()
 	var plan *plugindata.Plan
@@ -204,7 +222,7 @@ func (s *Supervisor) tryAtStart(ctx context.Context, next, confirmed *spec) (i *
 		}
 	}
 	i, err = s.try(ctx, next, s.startAttempt(plan))
-	isNoWorse := errors.Is(err, trial.ErrPages) && s.pagesFail(ctx, confirmed) // their database may still be starting
+	isNoWorse := errors.Is(err, trial.ErrPages) && confirmed != nil && s.pagesFail(ctx, confirmed) // their database may still be starting
 	if !isNoWorse {
 		return i, err
 	}

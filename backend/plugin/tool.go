@@ -44,7 +44,7 @@ func (s servingInstance) StartTool(ctx context.Context, args []string, stdio [3]
 		if <-wasStopped {
 			return exitCodeOf(c.cmd.ProcessState), errToolStopped
 		}
-		return exitCodeOf(c.cmd.ProcessState), nil
+		return exitCodeOf(c.cmd.ProcessState), i.gate.await()
 	}, nil
 }
 

@@ -145,6 +145,21 @@ func (b *Backup) Copy(ctx context.Context, progress func(bytes int64)) error {
 	return nil
 }
 
+// CopyFrom is like Copy for replicated data, and lets the plugin run. It needs room for a second copy meanwhile.
+func (b *Backup) CopyFrom(ctx context.Context, k Keeper, progress func(bytes int64)) error {
+	if free, known := dircopy.Free(b.dir.dir); known && free < 2*b.Bytes+backupReserve {
+		const format = "a backup needs %d MiB for temporary copies of %s, but %d MiB are free: make room"
+		return fmt.Errorf(format, (2*b.Bytes+backupReserve)>>20, b.dir.Data(), free>>20)
+	}
+
+	b.data = b.dir.newPath(partialPrefix)
+	defer dircopy.Remove(b.data)
+	if err := k.Export(ctx, b.data); err != nil {
+		return fmt.Errorf("copy the data: %w", err)
+	}
+	return b.Copy(ctx, progress)
+}
+
 // A backupWriter writes the file of a Backup, for as long as that is wanted and has room.
 type backupWriter struct {
 	backup   *Backup

@@ -125,6 +125,7 @@ func (d *Store) AwaitOrphans(ctx context.Context, timeout time.Duration, log *sl
 	patience, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for _, f := range orphans {
+		f.Thaw() // Onelease may have died during a Freeze
 		go stopLeftovers(patience, f)
 	}
 

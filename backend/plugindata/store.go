@@ -5,7 +5,9 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/onelease/onelease/internal/family"
 	"github.com/onelease/onelease/internal/userfile"
 )
 
@@ -29,6 +31,12 @@ type Store struct {
 	mu       sync.Mutex
 	users    []*user
 	claimant any // see Claim
+
+	// See keeper.go.
+	keeper    Keeper
+	writers   []family.Family
+	frozenAt  time.Time // zero unless they are frozen
+	frozenFor time.Duration
 }
 
 // stores maps each directory to its Store. It belongs to the process, since a site that was removed may still drain

@@ -46,7 +46,13 @@ type View struct {
 	isOffline      bool
 	onDenial       func()
 	mayLackNetwork atomic.Bool
+
+	isSynchronous bool // see DenyAsyncIO
 }
+
+// DenyAsyncIO refuses io_setup and io_uring_setup, as a kernel without them would. Their writes continue while a process
+// is stopped.
+func (v *View) DenyAsyncIO() { v.isSynchronous = true }
 
 // NewView returns a View of everything but the hidden files and directories. The shown paths are exceptions
 // within those directories, and so are the named paths of the program's settings: see Unsavable. Hidden and shown

@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -23,6 +24,8 @@ const (
 	// One of these is the launcher's first argument.
 	onlineMode  = "online"
 	offlineMode = "offline"
+	// synchronousSuffix may follow it: see DenyAsyncIO.
+	synchronousSuffix = ",synchronous"
 )
 
 // Start is like cmd.Start, but confines the program and its descendants. They cannot trace or read other
@@ -72,6 +75,9 @@ func (v *View) startLauncher(cmd *exec.Cmd, ruleset, result *os.File) error {
 	if v.isOffline {
 		mode = offlineMode
 		cmd.Env = slices.Insert(cmd.Environ(), 0, skipNscd)
+	}
+	if v.isSynchronous {
+		mode += synchronousSuffix
 	}
 
 	path, args := cmd.Path, cmd.Args
@@ -139,6 +145,12 @@ func launch(mode, path string, args []string) error {
 	}
 	if _, _, errno := unix.Syscall(unix.SYS_LANDLOCK_RESTRICT_SELF, rulesetFD, 0, 0); errno != 0 {
 		return errno
+	}
+	mode, isSynchronous := strings.CutSuffix(mode, synchronousSuffix)
+	if isSynchronous {
+		if err := apply(asyncFilter()); err != nil {
+			return err
+		}
 	}
 	if mode != onlineMode {
 		if err := denyNetwork(resultFD); err != nil {

@@ -17,17 +17,18 @@ type abi struct {
 	arch               uint32
 	socket, socketpair uint32
 	socketcall         uint32 // 0 if there is none
+	ioSetup            uint32
 }
 
 // abis are all little-endian. A program with any other can make no system call.
 var abis = []abi{
-	{arch: unix.AUDIT_ARCH_X86_64, socket: 41, socketpair: 53},
-	{arch: unix.AUDIT_ARCH_AARCH64, socket: 198, socketpair: 199},
-	{arch: unix.AUDIT_ARCH_I386, socket: 359, socketpair: 360, socketcall: 102},
-	{arch: unix.AUDIT_ARCH_ARM, socket: 281, socketpair: 288},
-	{arch: unix.AUDIT_ARCH_RISCV64, socket: 198, socketpair: 199},
-	{arch: unix.AUDIT_ARCH_LOONGARCH64, socket: 198, socketpair: 199},
-	{arch: unix.AUDIT_ARCH_PPC64LE, socket: 326, socketpair: 333, socketcall: 102},
+	{arch: unix.AUDIT_ARCH_X86_64, socket: 41, socketpair: 53, ioSetup: 206},
+	{arch: unix.AUDIT_ARCH_AARCH64, socket: 198, socketpair: 199, ioSetup: 0},
+	{arch: unix.AUDIT_ARCH_I386, socket: 359, socketpair: 360, socketcall: 102, ioSetup: 245},
+	{arch: unix.AUDIT_ARCH_ARM, socket: 281, socketpair: 288, ioSetup: 243},
+	{arch: unix.AUDIT_ARCH_RISCV64, socket: 198, socketpair: 199, ioSetup: 0},
+	{arch: unix.AUDIT_ARCH_LOONGARCH64, socket: 198, socketpair: 199, ioSetup: 0},
+	{arch: unix.AUDIT_ARCH_PPC64LE, socket: 326, socketpair: 333, socketcall: 102, ioSetup: 227},
 }
 
 // CanDenyNetwork reports whether an offline View works on this architecture. On 386, programs create all sockets
@@ -108,8 +109,12 @@ func denyNetwork(socket int) error {
 		return unix.Sendmsg(socket, []byte{0}, unix.UnixRights(int(listener)), nil, 0)
 	}
 
-	silent := programOf(networkFilter(denyCall))
-	_, _, errno = unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(silent)))
+	return apply(networkFilter(denyCall))
+}
+
+// apply adds a filter to this thread.
+func apply(f filter) error {
+	_, _, errno := unix.Syscall(unix.SYS_PRCTL, unix.PR_SET_SECCOMP, unix.SECCOMP_MODE_FILTER, uintptr(unsafe.Pointer(programOf(f))))
 	if errno != 0 {
 		return errno
 	}
