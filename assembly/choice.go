@@ -133,9 +133,13 @@ func (c *candidate) hasPermit() bool {
 func (c *candidate) setPaused(paused bool) {
 	c.tenure.mu.Lock()
 	c.tenure.paused = paused
+	isShared := c.tenure.isShared
 	c.tenure.mu.Unlock()
-	if paused {
+	switch {
+	case paused:
 		c.serveUntil(time.Now())
+	case isShared: // no permit will follow
+		c.serveUntil(time.Time{})
 	}
 }
 

@@ -41,11 +41,17 @@ func (c *candidate) liveCopy() fence.LiveCopy {
 		HasData:   choice.GetDataDirectories() > 0 || unsettled != nil,
 		IsDrained: c.site.Host().Duty().Drained,
 		Command:   "onelease cluster choose " + self.Name,
+		Group:     status.Site.GetGroup(),
+		Self:      self.Name,
+		HasPermit: status.Exclusive && status.Owns && c.hasPermit(),
+	}
+	for _, b := range status.Site.GetBackends() {
+		live.Backends = append(live.Backends, b.GetName())
 	}
 	if self.DestinationName != "" {
 		live.Command += " --destination " + self.DestinationName
 	}
-	if choice.GetMissing() || !choice.GetLost() {
+	if choice.GetMissing() || !choice.GetLost() || live.Group.GetState() != controlpb.Group_STATE_DISSOLVED {
 		live.Command += " --drop data"
 	}
 
@@ -57,10 +63,9 @@ func (c *candidate) liveCopy() fence.LiveCopy {
 		live.Move = fence.Move{ID: move.GetId(), To: move.GetTo()}
 	}
 
-	hasPermit := status.Exclusive && status.Owns && c.hasPermit()
 	switch {
 	case status.Site == nil:
-	case hasPermit && (live.Chosen != self.Name || choice.GetLost()): // the permit is newer than the status
+	case live.HasPermit && (live.Chosen != self.Name || choice.GetLost()): // the permit is newer than the status
 	case len(unsettled.GetHolders())+len(unsettled.GetUnreported()) > 0:
 		live.Place = fence.Unsettled
 		live.Services = servicesOfHolders(status.Site)
@@ -131,6 +136,7 @@ func (c *candidate) addDataReport(h *controlpb.Health) {
 		MaySave:   report.MaySave,
 		Unmerged:  report.HasUnmerged,
 		FirstFile: plaintext.Line(report.FirstFile),
+		Group:     report.Group,
 	}
 	if move := report.Move; move.ID != 0 {
 		h.Placement.Move = &controlpb.MoveReport{

@@ -1,6 +1,10 @@
 package fence
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/onelease/onelease/cluster/controlpb"
+)
 
 // ErrDataAwaited means that a service does not run, because the live copy of its site is lost.
 var ErrDataAwaited = errors.New("the live copy's data is awaited")
@@ -44,6 +48,14 @@ type LiveCopy struct {
 	AwaitsOwner bool
 	// Move is the zero value unless the leader has ordered one from or to this backend.
 	Move Move
+
+	// Group is nil if the data has never been replicated. It must not be modified.
+	Group *controlpb.Group
+	// Self is this backend's name, and Backends are those of all, connected or not.
+	Self     string
+	Backends []string
+	// HasPermit means that this backend may serve alone at the moment.
+	HasPermit bool
 }
 
 // A Move is the leader's order to carry the live copy to another backend.
@@ -81,6 +93,8 @@ type DataReport struct {
 	Prepared, LacksData bool
 	// Move has the ID 0 if they have sent no data.
 	Move MoveReport
+	// Group is nil if they cannot replicate their data.
+	Group *controlpb.GroupReport
 }
 
 // A DataGuard keeps a backend's services from serving empty or older directories.

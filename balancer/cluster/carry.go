@@ -124,7 +124,8 @@ func (n *Node) planChoice(ctx context.Context, r *nodepb.CarryRequest) ([]carria
 	}
 	e := d.owners.facts()
 	from, to := e.Choice.Chosen, r.GetTo()
-	if !leavesData(e, to) || e.Choice.Lost || e.Find(from) == nil || e.Find(to) == nil {
+	lacksHolder := e.Choice.Group.IsActive() && e.GroupLeader() == nil
+	if !leavesData(e, to) || e.Choice.Lost || lacksHolder || e.Find(from) == nil || e.Find(to) == nil {
 		return nil, nil
 	}
 

@@ -38,6 +38,10 @@ func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*node
 		return &nodepb.ChooseReply{Chosen: d.issued().Choice.Chosen}, err
 	}
 
+	if err := d.owners.chooseInGroup(r); err != nil {
+		return nil, err
+	}
+
 	name := r.GetBackend()
 	defer d.owners.withdrawRequest(name)
 	listDeadline := time.Now().Add(listTimeout)
@@ -181,7 +185,7 @@ func (o *owners) chooseAll() error {
 	}
 	defer o.wakeUp()
 	if !e.Choice.HasData() {
-		return grpcError(o.storeChoice(e.Choice, ledger.Choice{}))
+		return grpcError(o.storeChoice(e.Choice, ledger.Choice{Group: e.Choice.Group}))
 	}
 	next := e.Choice
 	next.Machines = nil

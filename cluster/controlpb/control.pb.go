@@ -76,6 +76,59 @@ func (ConnState) EnumDescriptor() ([]byte, []int) {
 	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{0}
 }
 
+// State has the values of ledger.GroupState.
+type Group_State int32
+
+const (
+	Group_STATE_DISSOLVED Group_State = 0
+	Group_STATE_FOUNDING  Group_State = 1
+	Group_STATE_FORMED    Group_State = 2
+	Group_STATE_UNKNOWN   Group_State = 3
+)
+
+// Enum value maps for Group_State.
+var (
+	Group_State_name = map[int32]string{
+		0: "STATE_DISSOLVED",
+		1: "STATE_FOUNDING",
+		2: "STATE_FORMED",
+		3: "STATE_UNKNOWN",
+	}
+	Group_State_value = map[string]int32{
+		"STATE_DISSOLVED": 0,
+		"STATE_FOUNDING":  1,
+		"STATE_FORMED":    2,
+		"STATE_UNKNOWN":   3,
+	}
+)
+
+func (x Group_State) Enum() *Group_State {
+	p := new(Group_State)
+	*p = x
+	return p
+}
+
+func (x Group_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Group_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_controlpb_control_proto_enumTypes[1].Descriptor()
+}
+
+func (Group_State) Type() protoreflect.EnumType {
+	return &file_cluster_controlpb_control_proto_enumTypes[1]
+}
+
+func (x Group_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Group_State.Descriptor instead.
+func (Group_State) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{27, 0}
+}
+
 // Succession is a backend's reply to a live copy that is lost, or to UnsettledData.
 type Health_Succession int32
 
@@ -113,11 +166,11 @@ func (x Health_Succession) String() string {
 }
 
 func (Health_Succession) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_controlpb_control_proto_enumTypes[1].Descriptor()
+	return file_cluster_controlpb_control_proto_enumTypes[2].Descriptor()
 }
 
 func (Health_Succession) Type() protoreflect.EnumType {
-	return &file_cluster_controlpb_control_proto_enumTypes[1]
+	return &file_cluster_controlpb_control_proto_enumTypes[2]
 }
 
 func (x Health_Succession) Number() protoreflect.EnumNumber {
@@ -126,7 +179,7 @@ func (x Health_Succession) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Health_Succession.Descriptor instead.
 func (Health_Succession) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{30, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{33, 0}
 }
 
 type RouterRequest_Method int32
@@ -177,11 +230,11 @@ func (x RouterRequest_Method) String() string {
 }
 
 func (RouterRequest_Method) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_controlpb_control_proto_enumTypes[2].Descriptor()
+	return file_cluster_controlpb_control_proto_enumTypes[3].Descriptor()
 }
 
 func (RouterRequest_Method) Type() protoreflect.EnumType {
-	return &file_cluster_controlpb_control_proto_enumTypes[2]
+	return &file_cluster_controlpb_control_proto_enumTypes[3]
 }
 
 func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
@@ -190,7 +243,7 @@ func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouterRequest_Method.Descriptor instead.
 func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{46, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{49, 0}
 }
 
 // FrontendMessage is a message from a frontend. The first is a Hello.
@@ -2048,6 +2101,7 @@ type Status struct {
 	Choice         *Choice        `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`                                       // unset unless exclusive
 	Paused         bool           `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because the owner's services are paused for a release
 	Unsettled      *UnsettledData `protobuf:"bytes,24,opt,name=unsettled,proto3" json:"unsettled,omitempty"`                                 // unset unless the services have data, and no backend is chosen
+	Group          *Group         `protobuf:"bytes,25,opt,name=group,proto3" json:"group,omitempty"`                                         // unset if the data has never been replicated
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2250,6 +2304,13 @@ func (x *Status) GetUnsettled() *UnsettledData {
 	return nil
 }
 
+func (x *Status) GetGroup() *Group {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
 // UnsettledData describes data that has no live copy. It is split if several backends hold some.
 type UnsettledData struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2445,6 +2506,328 @@ func (x *Choice) GetMissing() bool {
 	return false
 }
 
+// Group is the latest Raft group that has replicated a site's data.
+type Group struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// These are as in ledger.Group.
+	Number        uint64      `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Id            uint64      `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`
+	State         Group_State `protobuf:"varint,3,opt,name=state,proto3,enum=onelease.control.v1.Group_State" json:"state,omitempty"`
+	Service       string      `protobuf:"bytes,4,opt,name=service,proto3" json:"service,omitempty"`
+	Floor         uint64      `protobuf:"varint,5,opt,name=floor,proto3" json:"floor,omitempty"`
+	Hosts         []string    `protobuf:"bytes,6,rep,name=hosts,proto3" json:"hosts,omitempty"`       // the connected backends that can be members, the best first
+	Eligible      []string    `protobuf:"bytes,7,rep,name=eligible,proto3" json:"eligible,omitempty"` // those of them that may hold the data
+	Holder        string      `protobuf:"bytes,8,opt,name=holder,proto3" json:"holder,omitempty"`     // the backend that leads it, if any is known to
+	Exposure      string      `protobuf:"bytes,9,opt,name=exposure,proto3" json:"exposure,omitempty"` // why the site would not survive the loss of the chosen backend; empty if it would
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Group) Reset() {
+	*x = Group{}
+	mi := &file_cluster_controlpb_control_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Group) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Group) ProtoMessage() {}
+
+func (x *Group) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_controlpb_control_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Group.ProtoReflect.Descriptor instead.
+func (*Group) Descriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *Group) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Group) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Group) GetState() Group_State {
+	if x != nil {
+		return x.State
+	}
+	return Group_STATE_DISSOLVED
+}
+
+func (x *Group) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Group) GetFloor() uint64 {
+	if x != nil {
+		return x.Floor
+	}
+	return 0
+}
+
+func (x *Group) GetHosts() []string {
+	if x != nil {
+		return x.Hosts
+	}
+	return nil
+}
+
+func (x *Group) GetEligible() []string {
+	if x != nil {
+		return x.Eligible
+	}
+	return nil
+}
+
+func (x *Group) GetHolder() string {
+	if x != nil {
+		return x.Holder
+	}
+	return ""
+}
+
+func (x *Group) GetExposure() string {
+	if x != nil {
+		return x.Exposure
+	}
+	return ""
+}
+
+// GroupReport is a backend's report on the replication of its site's data.
+type GroupReport struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Wanted   string                 `protobuf:"bytes,1,opt,name=wanted,proto3" json:"wanted,omitempty"`      // the service that has replicate-data, if any
+	Problem  string                 `protobuf:"bytes,2,opt,name=problem,proto3" json:"problem,omitempty"`    // why it cannot found, join or hold a group
+	Declines bool                   `protobuf:"varint,3,opt,name=declines,proto3" json:"declines,omitempty"` // it cannot found one
+	// These describe the newest group of which it has files.
+	Number  uint64 `protobuf:"varint,4,opt,name=number,proto3" json:"number,omitempty"`
+	Id      uint64 `protobuf:"fixed64,5,opt,name=id,proto3" json:"id,omitempty"`
+	Service string `protobuf:"bytes,14,opt,name=service,proto3" json:"service,omitempty"`
+	CutUnix int64  `protobuf:"varint,6,opt,name=cut_unix,json=cutUnix,proto3" json:"cut_unix,omitempty"` // the time of its last cut; 0 if it has none
+	// Only the holder sets the rest.
+	Term          uint64         `protobuf:"varint,7,opt,name=term,proto3" json:"term,omitempty"`
+	Committed     uint64         `protobuf:"varint,8,opt,name=committed,proto3" json:"committed,omitempty"`
+	Synced        bool           `protobuf:"varint,9,opt,name=synced,proto3" json:"synced,omitempty"` // its checkout is on the disk, so the group can be dissolved
+	Members       []*GroupMember `protobuf:"bytes,10,rep,name=members,proto3" json:"members,omitempty"`
+	DailyBytes    int64          `protobuf:"varint,11,opt,name=daily_bytes,json=dailyBytes,proto3" json:"daily_bytes,omitempty"` // the changes that each member receives, at the rate so far
+	Busiest       string         `protobuf:"bytes,12,opt,name=busiest,proto3" json:"busiest,omitempty"`                          // the file with the most changes
+	TooLarge      bool           `protobuf:"varint,13,opt,name=too_large,json=tooLarge,proto3" json:"too_large,omitempty"`       // the data has outgrown the tested limits
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupReport) Reset() {
+	*x = GroupReport{}
+	mi := &file_cluster_controlpb_control_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupReport) ProtoMessage() {}
+
+func (x *GroupReport) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_controlpb_control_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupReport.ProtoReflect.Descriptor instead.
+func (*GroupReport) Descriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *GroupReport) GetWanted() string {
+	if x != nil {
+		return x.Wanted
+	}
+	return ""
+}
+
+func (x *GroupReport) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+func (x *GroupReport) GetDeclines() bool {
+	if x != nil {
+		return x.Declines
+	}
+	return false
+}
+
+func (x *GroupReport) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *GroupReport) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *GroupReport) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *GroupReport) GetCutUnix() int64 {
+	if x != nil {
+		return x.CutUnix
+	}
+	return 0
+}
+
+func (x *GroupReport) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *GroupReport) GetCommitted() uint64 {
+	if x != nil {
+		return x.Committed
+	}
+	return 0
+}
+
+func (x *GroupReport) GetSynced() bool {
+	if x != nil {
+		return x.Synced
+	}
+	return false
+}
+
+func (x *GroupReport) GetMembers() []*GroupMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *GroupReport) GetDailyBytes() int64 {
+	if x != nil {
+		return x.DailyBytes
+	}
+	return 0
+}
+
+func (x *GroupReport) GetBusiest() string {
+	if x != nil {
+		return x.Busiest
+	}
+	return ""
+}
+
+func (x *GroupReport) GetTooLarge() bool {
+	if x != nil {
+		return x.TooLarge
+	}
+	return false
+}
+
+// GroupMember is a member as the holder sees it.
+type GroupMember struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Voter         bool                   `protobuf:"varint,2,opt,name=voter,proto3" json:"voter,omitempty"`
+	Current       bool                   `protobuf:"varint,3,opt,name=current,proto3" json:"current,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupMember) Reset() {
+	*x = GroupMember{}
+	mi := &file_cluster_controlpb_control_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupMember) ProtoMessage() {}
+
+func (x *GroupMember) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_controlpb_control_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupMember.ProtoReflect.Descriptor instead.
+func (*GroupMember) Descriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *GroupMember) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GroupMember) GetVoter() bool {
+	if x != nil {
+		return x.Voter
+	}
+	return false
+}
+
+func (x *GroupMember) GetCurrent() bool {
+	if x != nil {
+		return x.Current
+	}
+	return false
+}
+
 // Move is the leader's order that the chosen backend carries its data to another.
 type Move struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2456,7 +2839,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[27]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2468,7 +2851,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[27]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2481,7 +2864,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{27}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Move) GetId() uint64 {
@@ -2515,7 +2898,7 @@ type MoveReport struct {
 
 func (x *MoveReport) Reset() {
 	*x = MoveReport{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[28]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2527,7 +2910,7 @@ func (x *MoveReport) String() string {
 func (*MoveReport) ProtoMessage() {}
 
 func (x *MoveReport) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[28]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2540,7 +2923,7 @@ func (x *MoveReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveReport.ProtoReflect.Descriptor instead.
 func (*MoveReport) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{28}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MoveReport) GetId() uint64 {
@@ -2608,7 +2991,7 @@ type BackendStatus struct {
 
 func (x *BackendStatus) Reset() {
 	*x = BackendStatus{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[29]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +3003,7 @@ func (x *BackendStatus) String() string {
 func (*BackendStatus) ProtoMessage() {}
 
 func (x *BackendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[29]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +3016,7 @@ func (x *BackendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendStatus.ProtoReflect.Descriptor instead.
 func (*BackendStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{29}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BackendStatus) GetName() string {
@@ -2709,7 +3092,7 @@ type Health struct {
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[30]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2721,7 +3104,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[30]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2734,7 +3117,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{30}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Health) GetRoutersError() string {
@@ -2856,13 +3239,14 @@ type Placement struct {
 	MaySave       bool                   `protobuf:"varint,9,opt,name=may_save,json=maySave,proto3" json:"may_save,omitempty"`       // a running plugin without data may save some at its stop
 	Unmerged      bool                   `protobuf:"varint,10,opt,name=unmerged,proto3" json:"unmerged,omitempty"`                   // it has files that may hold the only copy of a write
 	FirstFile     string                 `protobuf:"bytes,11,opt,name=first_file,json=firstFile,proto3" json:"first_file,omitempty"` // the file that has tied the site to it unexpectedly, until a backup has that
+	Group         *GroupReport           `protobuf:"bytes,12,opt,name=group,proto3" json:"group,omitempty"`                          // unset if it cannot replicate
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[31]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +3258,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[31]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +3271,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{31}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Placement) GetServices() []string {
@@ -2967,6 +3351,13 @@ func (x *Placement) GetFirstFile() string {
 	return ""
 }
 
+func (x *Placement) GetGroup() *GroupReport {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
 // Share is a backend as the owner sees it.
 type Share struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2982,7 +3373,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[32]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2994,7 +3385,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[32]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3007,7 +3398,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{32}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Share) GetName() string {
@@ -3065,7 +3456,7 @@ type Publication struct {
 
 func (x *Publication) Reset() {
 	*x = Publication{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[33]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3077,7 +3468,7 @@ func (x *Publication) String() string {
 func (*Publication) ProtoMessage() {}
 
 func (x *Publication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[33]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3090,7 +3481,7 @@ func (x *Publication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publication.ProtoReflect.Descriptor instead.
 func (*Publication) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{33}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Publication) GetAtMs() int64 {
@@ -3138,7 +3529,7 @@ type NetDB struct {
 
 func (x *NetDB) Reset() {
 	*x = NetDB{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[34]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3541,7 @@ func (x *NetDB) String() string {
 func (*NetDB) ProtoMessage() {}
 
 func (x *NetDB) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[34]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +3554,7 @@ func (x *NetDB) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetDB.ProtoReflect.Descriptor instead.
 func (*NetDB) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{34}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NetDB) GetAtMs() int64 {
@@ -3244,7 +3635,7 @@ type FrontendStatus struct {
 
 func (x *FrontendStatus) Reset() {
 	*x = FrontendStatus{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[35]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3256,7 +3647,7 @@ func (x *FrontendStatus) String() string {
 func (*FrontendStatus) ProtoMessage() {}
 
 func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[35]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3269,7 +3660,7 @@ func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FrontendStatus.ProtoReflect.Descriptor instead.
 func (*FrontendStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{35}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FrontendStatus) GetName() string {
@@ -3456,7 +3847,7 @@ type LeaseSetStatus struct {
 
 func (x *LeaseSetStatus) Reset() {
 	*x = LeaseSetStatus{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[36]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3468,7 +3859,7 @@ func (x *LeaseSetStatus) String() string {
 func (*LeaseSetStatus) ProtoMessage() {}
 
 func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[36]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3481,7 +3872,7 @@ func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseSetStatus.ProtoReflect.Descriptor instead.
 func (*LeaseSetStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{36}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LeaseSetStatus) GetTerm() uint64 {
@@ -3543,7 +3934,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[37]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3555,7 +3946,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[37]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3568,7 +3959,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{37}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Revocations) GetNodes() []*Revocation {
@@ -3590,7 +3981,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[38]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3602,7 +3993,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[38]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3615,7 +4006,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{38}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Revocation) GetRole() string {
@@ -3651,7 +4042,7 @@ type FromRouter struct {
 
 func (x *FromRouter) Reset() {
 	*x = FromRouter{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[39]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +4054,7 @@ func (x *FromRouter) String() string {
 func (*FromRouter) ProtoMessage() {}
 
 func (x *FromRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[39]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +4067,7 @@ func (x *FromRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromRouter.ProtoReflect.Descriptor instead.
 func (*FromRouter) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{39}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *FromRouter) GetName() string {
@@ -3712,7 +4103,7 @@ type ToRouter struct {
 
 func (x *ToRouter) Reset() {
 	*x = ToRouter{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[40]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +4115,7 @@ func (x *ToRouter) String() string {
 func (*ToRouter) ProtoMessage() {}
 
 func (x *ToRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[40]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +4128,7 @@ func (x *ToRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToRouter.ProtoReflect.Descriptor instead.
 func (*ToRouter) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{40}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ToRouter) GetName() string {
@@ -3788,7 +4179,7 @@ type RouterOrders struct {
 
 func (x *RouterOrders) Reset() {
 	*x = RouterOrders{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[41]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3800,7 +4191,7 @@ func (x *RouterOrders) String() string {
 func (*RouterOrders) ProtoMessage() {}
 
 func (x *RouterOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[41]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3813,7 +4204,7 @@ func (x *RouterOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterOrders.ProtoReflect.Descriptor instead.
 func (*RouterOrders) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{41}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RouterOrders) GetKey() []byte {
@@ -3938,7 +4329,7 @@ type TunnelOrders struct {
 
 func (x *TunnelOrders) Reset() {
 	*x = TunnelOrders{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[42]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3950,7 +4341,7 @@ func (x *TunnelOrders) String() string {
 func (*TunnelOrders) ProtoMessage() {}
 
 func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[42]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3963,7 +4354,7 @@ func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelOrders.ProtoReflect.Descriptor instead.
 func (*TunnelOrders) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{42}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TunnelOrders) GetOrders() []*TunnelOrders_Order {
@@ -3984,7 +4375,7 @@ type SuppliedTunnel struct {
 
 func (x *SuppliedTunnel) Reset() {
 	*x = SuppliedTunnel{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[43]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3996,7 +4387,7 @@ func (x *SuppliedTunnel) String() string {
 func (*SuppliedTunnel) ProtoMessage() {}
 
 func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[43]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4009,7 +4400,7 @@ func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuppliedTunnel.ProtoReflect.Descriptor instead.
 func (*SuppliedTunnel) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{43}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SuppliedTunnel) GetOrder() uint64 {
@@ -4048,7 +4439,7 @@ type RouterReport struct {
 
 func (x *RouterReport) Reset() {
 	*x = RouterReport{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[44]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4060,7 +4451,7 @@ func (x *RouterReport) String() string {
 func (*RouterReport) ProtoMessage() {}
 
 func (x *RouterReport) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[44]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4073,7 +4464,7 @@ func (x *RouterReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
 func (*RouterReport) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{44}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RouterReport) GetState() ConnState {
@@ -4177,7 +4568,7 @@ type TunnelSpec struct {
 
 func (x *TunnelSpec) Reset() {
 	*x = TunnelSpec{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[45]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4189,7 +4580,7 @@ func (x *TunnelSpec) String() string {
 func (*TunnelSpec) ProtoMessage() {}
 
 func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[45]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4202,7 +4593,7 @@ func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
 func (*TunnelSpec) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{45}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
@@ -4233,7 +4624,7 @@ type RouterRequest struct {
 
 func (x *RouterRequest) Reset() {
 	*x = RouterRequest{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[46]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4636,7 @@ func (x *RouterRequest) String() string {
 func (*RouterRequest) ProtoMessage() {}
 
 func (x *RouterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[46]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4649,7 @@ func (x *RouterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
 func (*RouterRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{46}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RouterRequest) GetId() uint64 {
@@ -4320,7 +4711,7 @@ type RouterReply struct {
 
 func (x *RouterReply) Reset() {
 	*x = RouterReply{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[47]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4332,7 +4723,7 @@ func (x *RouterReply) String() string {
 func (*RouterReply) ProtoMessage() {}
 
 func (x *RouterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[47]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4345,7 +4736,7 @@ func (x *RouterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
 func (*RouterReply) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{47}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RouterReply) GetId() uint64 {
@@ -4417,7 +4808,7 @@ type FromOwner struct {
 
 func (x *FromOwner) Reset() {
 	*x = FromOwner{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[48]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4429,7 +4820,7 @@ func (x *FromOwner) String() string {
 func (*FromOwner) ProtoMessage() {}
 
 func (x *FromOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[48]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4442,7 +4833,7 @@ func (x *FromOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
 func (*FromOwner) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{48}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *FromOwner) GetAttach() bool {
@@ -4486,7 +4877,7 @@ type ToOwner struct {
 
 func (x *ToOwner) Reset() {
 	*x = ToOwner{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[49]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4498,7 +4889,7 @@ func (x *ToOwner) String() string {
 func (*ToOwner) ProtoMessage() {}
 
 func (x *ToOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[49]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4511,7 +4902,7 @@ func (x *ToOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
 func (*ToOwner) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{49}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ToOwner) GetDetached() bool {
@@ -4554,7 +4945,7 @@ type OwnerReport struct {
 
 func (x *OwnerReport) Reset() {
 	*x = OwnerReport{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[50]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4566,7 +4957,7 @@ func (x *OwnerReport) String() string {
 func (*OwnerReport) ProtoMessage() {}
 
 func (x *OwnerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[50]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4579,7 +4970,7 @@ func (x *OwnerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
 func (*OwnerReport) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{50}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
@@ -4624,7 +5015,7 @@ type OwnerOrders struct {
 
 func (x *OwnerOrders) Reset() {
 	*x = OwnerOrders{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[51]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4636,7 +5027,7 @@ func (x *OwnerOrders) String() string {
 func (*OwnerOrders) ProtoMessage() {}
 
 func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[51]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4649,7 +5040,7 @@ func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
 func (*OwnerOrders) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{51}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
@@ -4693,7 +5084,7 @@ type Audience struct {
 
 func (x *Audience) Reset() {
 	*x = Audience{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[52]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4705,7 +5096,7 @@ func (x *Audience) String() string {
 func (*Audience) ProtoMessage() {}
 
 func (x *Audience) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[52]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4718,7 +5109,7 @@ func (x *Audience) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Audience.ProtoReflect.Descriptor instead.
 func (*Audience) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{52}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Audience) GetRevision() uint64 {
@@ -4760,7 +5151,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[53]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4772,7 +5163,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[53]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4785,7 +5176,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{53}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -4814,7 +5205,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[54]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4826,7 +5217,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[54]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4839,7 +5230,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{54}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -4873,7 +5264,7 @@ type Destinations_Entry struct {
 
 func (x *Destinations_Entry) Reset() {
 	*x = Destinations_Entry{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[55]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4885,7 +5276,7 @@ func (x *Destinations_Entry) String() string {
 func (*Destinations_Entry) ProtoMessage() {}
 
 func (x *Destinations_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[55]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4926,7 +5317,7 @@ type TunnelOrders_Order struct {
 
 func (x *TunnelOrders_Order) Reset() {
 	*x = TunnelOrders_Order{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[56]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4938,7 +5329,7 @@ func (x *TunnelOrders_Order) String() string {
 func (*TunnelOrders_Order) ProtoMessage() {}
 
 func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[56]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4951,7 +5342,7 @@ func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelOrders_Order.ProtoReflect.Descriptor instead.
 func (*TunnelOrders_Order) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{42, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{45, 0}
 }
 
 func (x *TunnelOrders_Order) GetId() uint64 {
@@ -4986,7 +5377,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[57]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4998,7 +5389,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[57]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5011,7 +5402,7 @@ func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
 func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{45, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{48, 0}
 }
 
 func (x *TunnelSpec_Side) GetLength() int32 {
@@ -5045,7 +5436,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[58]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5057,7 +5448,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[58]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5070,7 +5461,7 @@ func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
 func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{47, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{50, 0}
 }
 
 func (x *RouterReply_Tunnel) GetHops() [][]byte {
@@ -5104,7 +5495,7 @@ type OwnerReport_Route struct {
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[59]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5116,7 +5507,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[59]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5129,7 +5520,7 @@ func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
 func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 func (x *OwnerReport_Route) GetName() string {
@@ -5200,7 +5591,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[60]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5212,7 +5603,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[60]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5225,7 +5616,7 @@ func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
 func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{51, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 func (x *OwnerOrders_Route) GetName() string {
@@ -5389,7 +5780,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
 	"\rStatusRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xcc\a\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xfe\a\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -5419,7 +5810,8 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x0fprivate_address\x18\x15 \x01(\tR\x0eprivateAddress\x123\n" +
 	"\x06choice\x18\x16 \x01(\v2\x1b.onelease.control.v1.ChoiceR\x06choice\x12\x16\n" +
 	"\x06paused\x18\x17 \x01(\bR\x06paused\x12@\n" +
-	"\tunsettled\x18\x18 \x01(\v2\".onelease.control.v1.UnsettledDataR\tunsettled\"I\n" +
+	"\tunsettled\x18\x18 \x01(\v2\".onelease.control.v1.UnsettledDataR\tunsettled\x120\n" +
+	"\x05group\x18\x19 \x01(\v2\x1a.onelease.control.v1.GroupR\x05group\"I\n" +
 	"\rUnsettledData\x12\x18\n" +
 	"\aholders\x18\x01 \x03(\tR\aholders\x12\x1e\n" +
 	"\n" +
@@ -5442,7 +5834,43 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x04move\x18\v \x01(\v2\x19.onelease.control.v1.MoveR\x04move\x12\x12\n" +
 	"\x04copy\x18\f \x01(\x06R\x04copy\x12\x18\n" +
 	"\amissing\x18\r \x01(\bR\amissingB\x13\n" +
-	"\x11_data_directories\"&\n" +
+	"\x11_data_directories\"\xd4\x02\n" +
+	"\x05Group\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x06R\x02id\x126\n" +
+	"\x05state\x18\x03 \x01(\x0e2 .onelease.control.v1.Group.StateR\x05state\x12\x18\n" +
+	"\aservice\x18\x04 \x01(\tR\aservice\x12\x14\n" +
+	"\x05floor\x18\x05 \x01(\x04R\x05floor\x12\x14\n" +
+	"\x05hosts\x18\x06 \x03(\tR\x05hosts\x12\x1a\n" +
+	"\beligible\x18\a \x03(\tR\beligible\x12\x16\n" +
+	"\x06holder\x18\b \x01(\tR\x06holder\x12\x1a\n" +
+	"\bexposure\x18\t \x01(\tR\bexposure\"U\n" +
+	"\x05State\x12\x13\n" +
+	"\x0fSTATE_DISSOLVED\x10\x00\x12\x12\n" +
+	"\x0eSTATE_FOUNDING\x10\x01\x12\x10\n" +
+	"\fSTATE_FORMED\x10\x02\x12\x11\n" +
+	"\rSTATE_UNKNOWN\x10\x03\"\x96\x03\n" +
+	"\vGroupReport\x12\x16\n" +
+	"\x06wanted\x18\x01 \x01(\tR\x06wanted\x12\x18\n" +
+	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x1a\n" +
+	"\bdeclines\x18\x03 \x01(\bR\bdeclines\x12\x16\n" +
+	"\x06number\x18\x04 \x01(\x04R\x06number\x12\x0e\n" +
+	"\x02id\x18\x05 \x01(\x06R\x02id\x12\x18\n" +
+	"\aservice\x18\x0e \x01(\tR\aservice\x12\x19\n" +
+	"\bcut_unix\x18\x06 \x01(\x03R\acutUnix\x12\x12\n" +
+	"\x04term\x18\a \x01(\x04R\x04term\x12\x1c\n" +
+	"\tcommitted\x18\b \x01(\x04R\tcommitted\x12\x16\n" +
+	"\x06synced\x18\t \x01(\bR\x06synced\x12:\n" +
+	"\amembers\x18\n" +
+	" \x03(\v2 .onelease.control.v1.GroupMemberR\amembers\x12\x1f\n" +
+	"\vdaily_bytes\x18\v \x01(\x03R\n" +
+	"dailyBytes\x12\x18\n" +
+	"\abusiest\x18\f \x01(\tR\abusiest\x12\x1b\n" +
+	"\ttoo_large\x18\r \x01(\bR\btooLarge\"Q\n" +
+	"\vGroupMember\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05voter\x18\x02 \x01(\bR\x05voter\x12\x18\n" +
+	"\acurrent\x18\x03 \x01(\bR\acurrent\"&\n" +
 	"\x04Move\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\"\xad\x01\n" +
@@ -5491,7 +5919,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x12SUCCESSION_PENDING\x10\x01\x12\x19\n" +
 	"\x15SUCCESSION_BY_COMMAND\x10\x02\x12\x18\n" +
 	"\x14SUCCESSION_AUTOMATIC\x10\x03B\x13\n" +
-	"\x11_data_directoriesJ\x04\b\a\x10\b\"\xca\x02\n" +
+	"\x11_data_directoriesJ\x04\b\a\x10\b\"\x82\x03\n" +
 	"\tPlacement\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1a\n" +
 	"\bstarting\x18\x02 \x01(\bR\bstarting\x12\x12\n" +
@@ -5505,7 +5933,8 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\bunmerged\x18\n" +
 	" \x01(\bR\bunmerged\x12\x1d\n" +
 	"\n" +
-	"first_file\x18\v \x01(\tR\tfirstFileB\a\n" +
+	"first_file\x18\v \x01(\tR\tfirstFile\x126\n" +
+	"\x05group\x18\f \x01(\v2 .onelease.control.v1.GroupReportR\x05groupB\a\n" +
 	"\x05_copy\"\x9b\x01\n" +
 	"\x05Share\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
@@ -5735,157 +6164,165 @@ func file_cluster_controlpb_control_proto_rawDescGZIP() []byte {
 	return file_cluster_controlpb_control_proto_rawDescData
 }
 
-var file_cluster_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_cluster_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_cluster_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_cluster_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
 var file_cluster_controlpb_control_proto_goTypes = []any{
 	(ConnState)(0),             // 0: onelease.control.v1.ConnState
-	(Health_Succession)(0),     // 1: onelease.control.v1.Health.Succession
-	(RouterRequest_Method)(0),  // 2: onelease.control.v1.RouterRequest.Method
-	(*FrontendMessage)(nil),    // 3: onelease.control.v1.FrontendMessage
-	(*BalancerMessage)(nil),    // 4: onelease.control.v1.BalancerMessage
-	(*Destinations)(nil),       // 5: onelease.control.v1.Destinations
-	(*Hello)(nil),              // 6: onelease.control.v1.Hello
-	(*Welcome)(nil),            // 7: onelease.control.v1.Welcome
-	(*Redirect)(nil),           // 8: onelease.control.v1.Redirect
-	(*SessionRequest)(nil),     // 9: onelease.control.v1.SessionRequest
-	(*Drain)(nil),              // 10: onelease.control.v1.Drain
-	(*Session)(nil),            // 11: onelease.control.v1.Session
-	(*Pool)(nil),               // 12: onelease.control.v1.Pool
-	(*Lease)(nil),              // 13: onelease.control.v1.Lease
-	(*Install)(nil),            // 14: onelease.control.v1.Install
-	(*Reserve)(nil),            // 15: onelease.control.v1.Reserve
-	(*PrivateKey)(nil),         // 16: onelease.control.v1.PrivateKey
-	(*Installed)(nil),          // 17: onelease.control.v1.Installed
-	(*Heartbeat)(nil),          // 18: onelease.control.v1.Heartbeat
-	(*AttachedBackends)(nil),   // 19: onelease.control.v1.AttachedBackends
-	(*DelegateRequest)(nil),    // 20: onelease.control.v1.DelegateRequest
-	(*DelegateReply)(nil),      // 21: onelease.control.v1.DelegateReply
-	(*Probe)(nil),              // 22: onelease.control.v1.Probe
-	(*ProbeReply)(nil),         // 23: onelease.control.v1.ProbeReply
-	(*Look)(nil),               // 24: onelease.control.v1.Look
-	(*LookReply)(nil),          // 25: onelease.control.v1.LookReply
-	(*StatusRequest)(nil),      // 26: onelease.control.v1.StatusRequest
-	(*Status)(nil),             // 27: onelease.control.v1.Status
-	(*UnsettledData)(nil),      // 28: onelease.control.v1.UnsettledData
-	(*Choice)(nil),             // 29: onelease.control.v1.Choice
-	(*Move)(nil),               // 30: onelease.control.v1.Move
-	(*MoveReport)(nil),         // 31: onelease.control.v1.MoveReport
-	(*BackendStatus)(nil),      // 32: onelease.control.v1.BackendStatus
-	(*Health)(nil),             // 33: onelease.control.v1.Health
-	(*Placement)(nil),          // 34: onelease.control.v1.Placement
-	(*Share)(nil),              // 35: onelease.control.v1.Share
-	(*Publication)(nil),        // 36: onelease.control.v1.Publication
-	(*NetDB)(nil),              // 37: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),     // 38: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),     // 39: onelease.control.v1.LeaseSetStatus
-	(*Revocations)(nil),        // 40: onelease.control.v1.Revocations
-	(*Revocation)(nil),         // 41: onelease.control.v1.Revocation
-	(*FromRouter)(nil),         // 42: onelease.control.v1.FromRouter
-	(*ToRouter)(nil),           // 43: onelease.control.v1.ToRouter
-	(*RouterOrders)(nil),       // 44: onelease.control.v1.RouterOrders
-	(*TunnelOrders)(nil),       // 45: onelease.control.v1.TunnelOrders
-	(*SuppliedTunnel)(nil),     // 46: onelease.control.v1.SuppliedTunnel
-	(*RouterReport)(nil),       // 47: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 48: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 49: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 50: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 51: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 52: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 53: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 54: onelease.control.v1.OwnerOrders
-	(*Audience)(nil),           // 55: onelease.control.v1.Audience
-	(*Renew)(nil),              // 56: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 57: onelease.control.v1.Renewed
-	(*Destinations_Entry)(nil), // 58: onelease.control.v1.Destinations.Entry
-	(*TunnelOrders_Order)(nil), // 59: onelease.control.v1.TunnelOrders.Order
-	(*TunnelSpec_Side)(nil),    // 60: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 61: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 62: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 63: onelease.control.v1.OwnerOrders.Route
+	(Group_State)(0),           // 1: onelease.control.v1.Group.State
+	(Health_Succession)(0),     // 2: onelease.control.v1.Health.Succession
+	(RouterRequest_Method)(0),  // 3: onelease.control.v1.RouterRequest.Method
+	(*FrontendMessage)(nil),    // 4: onelease.control.v1.FrontendMessage
+	(*BalancerMessage)(nil),    // 5: onelease.control.v1.BalancerMessage
+	(*Destinations)(nil),       // 6: onelease.control.v1.Destinations
+	(*Hello)(nil),              // 7: onelease.control.v1.Hello
+	(*Welcome)(nil),            // 8: onelease.control.v1.Welcome
+	(*Redirect)(nil),           // 9: onelease.control.v1.Redirect
+	(*SessionRequest)(nil),     // 10: onelease.control.v1.SessionRequest
+	(*Drain)(nil),              // 11: onelease.control.v1.Drain
+	(*Session)(nil),            // 12: onelease.control.v1.Session
+	(*Pool)(nil),               // 13: onelease.control.v1.Pool
+	(*Lease)(nil),              // 14: onelease.control.v1.Lease
+	(*Install)(nil),            // 15: onelease.control.v1.Install
+	(*Reserve)(nil),            // 16: onelease.control.v1.Reserve
+	(*PrivateKey)(nil),         // 17: onelease.control.v1.PrivateKey
+	(*Installed)(nil),          // 18: onelease.control.v1.Installed
+	(*Heartbeat)(nil),          // 19: onelease.control.v1.Heartbeat
+	(*AttachedBackends)(nil),   // 20: onelease.control.v1.AttachedBackends
+	(*DelegateRequest)(nil),    // 21: onelease.control.v1.DelegateRequest
+	(*DelegateReply)(nil),      // 22: onelease.control.v1.DelegateReply
+	(*Probe)(nil),              // 23: onelease.control.v1.Probe
+	(*ProbeReply)(nil),         // 24: onelease.control.v1.ProbeReply
+	(*Look)(nil),               // 25: onelease.control.v1.Look
+	(*LookReply)(nil),          // 26: onelease.control.v1.LookReply
+	(*StatusRequest)(nil),      // 27: onelease.control.v1.StatusRequest
+	(*Status)(nil),             // 28: onelease.control.v1.Status
+	(*UnsettledData)(nil),      // 29: onelease.control.v1.UnsettledData
+	(*Choice)(nil),             // 30: onelease.control.v1.Choice
+	(*Group)(nil),              // 31: onelease.control.v1.Group
+	(*GroupReport)(nil),        // 32: onelease.control.v1.GroupReport
+	(*GroupMember)(nil),        // 33: onelease.control.v1.GroupMember
+	(*Move)(nil),               // 34: onelease.control.v1.Move
+	(*MoveReport)(nil),         // 35: onelease.control.v1.MoveReport
+	(*BackendStatus)(nil),      // 36: onelease.control.v1.BackendStatus
+	(*Health)(nil),             // 37: onelease.control.v1.Health
+	(*Placement)(nil),          // 38: onelease.control.v1.Placement
+	(*Share)(nil),              // 39: onelease.control.v1.Share
+	(*Publication)(nil),        // 40: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 41: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 42: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 43: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 44: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 45: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 46: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 47: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 48: onelease.control.v1.RouterOrders
+	(*TunnelOrders)(nil),       // 49: onelease.control.v1.TunnelOrders
+	(*SuppliedTunnel)(nil),     // 50: onelease.control.v1.SuppliedTunnel
+	(*RouterReport)(nil),       // 51: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 52: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 53: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 54: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 55: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 56: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 57: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 58: onelease.control.v1.OwnerOrders
+	(*Audience)(nil),           // 59: onelease.control.v1.Audience
+	(*Renew)(nil),              // 60: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 61: onelease.control.v1.Renewed
+	(*Destinations_Entry)(nil), // 62: onelease.control.v1.Destinations.Entry
+	(*TunnelOrders_Order)(nil), // 63: onelease.control.v1.TunnelOrders.Order
+	(*TunnelSpec_Side)(nil),    // 64: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 65: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 66: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 67: onelease.control.v1.OwnerOrders.Route
 }
 var file_cluster_controlpb_control_proto_depIdxs = []int32{
-	6,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
-	9,  // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
-	12, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
-	17, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
-	18, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	23, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
-	25, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	42, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
-	7,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
-	8,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
-	11, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
-	14, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
-	22, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
-	10, // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
-	18, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	24, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	43, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
-	40, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
-	5,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
-	58, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
-	13, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
-	16, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
-	15, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
-	19, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
-	32, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
-	8,  // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	38, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	39, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	36, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	37, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
-	32, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
-	29, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
-	28, // 32: onelease.control.v1.Status.unsettled:type_name -> onelease.control.v1.UnsettledData
-	30, // 33: onelease.control.v1.Choice.move:type_name -> onelease.control.v1.Move
-	33, // 34: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
-	35, // 35: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
-	1,  // 36: onelease.control.v1.Health.succession:type_name -> onelease.control.v1.Health.Succession
-	34, // 37: onelease.control.v1.Health.placement:type_name -> onelease.control.v1.Placement
-	31, // 38: onelease.control.v1.Placement.move:type_name -> onelease.control.v1.MoveReport
-	13, // 39: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	39, // 40: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	48, // 41: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
-	41, // 42: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	47, // 43: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	50, // 44: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
-	44, // 45: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	49, // 46: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
-	39, // 47: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	45, // 48: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
-	59, // 49: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
-	13, // 50: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
-	0,  // 51: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	13, // 52: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	48, // 53: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	46, // 54: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
-	60, // 55: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	60, // 56: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	2,  // 57: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	14, // 58: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	61, // 59: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	61, // 60: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	53, // 61: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	42, // 62: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	56, // 63: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	54, // 64: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	43, // 65: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	57, // 66: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	62, // 67: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	63, // 68: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	55, // 69: onelease.control.v1.OwnerOrders.audience:type_name -> onelease.control.v1.Audience
-	0,  // 70: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	3,  // 71: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	20, // 72: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	26, // 73: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	4,  // 74: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	21, // 75: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	27, // 76: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	74, // [74:77] is the sub-list for method output_type
-	71, // [71:74] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	7,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
+	10, // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
+	13, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
+	18, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
+	19, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	24, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
+	26, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
+	46, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	8,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
+	9,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
+	12, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
+	15, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
+	23, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
+	11, // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
+	19, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	25, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
+	47, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	44, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	6,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
+	62, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
+	14, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
+	17, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
+	16, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
+	20, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
+	36, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
+	9,  // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
+	42, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	43, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	40, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	41, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	36, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
+	30, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
+	29, // 32: onelease.control.v1.Status.unsettled:type_name -> onelease.control.v1.UnsettledData
+	31, // 33: onelease.control.v1.Status.group:type_name -> onelease.control.v1.Group
+	34, // 34: onelease.control.v1.Choice.move:type_name -> onelease.control.v1.Move
+	1,  // 35: onelease.control.v1.Group.state:type_name -> onelease.control.v1.Group.State
+	33, // 36: onelease.control.v1.GroupReport.members:type_name -> onelease.control.v1.GroupMember
+	37, // 37: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
+	39, // 38: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
+	2,  // 39: onelease.control.v1.Health.succession:type_name -> onelease.control.v1.Health.Succession
+	38, // 40: onelease.control.v1.Health.placement:type_name -> onelease.control.v1.Placement
+	35, // 41: onelease.control.v1.Placement.move:type_name -> onelease.control.v1.MoveReport
+	32, // 42: onelease.control.v1.Placement.group:type_name -> onelease.control.v1.GroupReport
+	14, // 43: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	43, // 44: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	52, // 45: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	45, // 46: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	51, // 47: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	54, // 48: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	48, // 49: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	53, // 50: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	43, // 51: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	49, // 52: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
+	63, // 53: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
+	14, // 54: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
+	0,  // 55: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	14, // 56: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	52, // 57: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	50, // 58: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
+	64, // 59: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	64, // 60: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	3,  // 61: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	15, // 62: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	65, // 63: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	65, // 64: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	57, // 65: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	46, // 66: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	60, // 67: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	58, // 68: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	47, // 69: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	61, // 70: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	66, // 71: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	67, // 72: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	59, // 73: onelease.control.v1.OwnerOrders.audience:type_name -> onelease.control.v1.Audience
+	0,  // 74: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	4,  // 75: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	21, // 76: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	27, // 77: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	5,  // 78: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	22, // 79: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	28, // 80: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	78, // [78:81] is the sub-list for method output_type
+	75, // [75:78] is the sub-list for method input_type
+	75, // [75:75] is the sub-list for extension type_name
+	75, // [75:75] is the sub-list for extension extendee
+	0,  // [0:75] is the sub-list for field type_name
 }
 
 func init() { file_cluster_controlpb_control_proto_init() }
@@ -5917,16 +6354,16 @@ func file_cluster_controlpb_control_proto_init() {
 		(*BalancerMessage_Destinations)(nil),
 	}
 	file_cluster_controlpb_control_proto_msgTypes[26].OneofWrappers = []any{}
-	file_cluster_controlpb_control_proto_msgTypes[30].OneofWrappers = []any{}
-	file_cluster_controlpb_control_proto_msgTypes[31].OneofWrappers = []any{}
-	file_cluster_controlpb_control_proto_msgTypes[51].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[33].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[34].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[54].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_controlpb_control_proto_rawDesc), len(file_cluster_controlpb_control_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   61,
+			NumEnums:      4,
+			NumMessages:   64,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -364,6 +364,9 @@ func (r *Restoration) placeData() {
 			c.Awaited = false
 			c.Copy = 0
 		}
+		if isRestored && c.Group.IsActive() { // a member that returns then keeps its copy as an unmerged one
+			c.Group = ledger.Group{Number: c.Group.Number + 1}
+		}
 		if isRestored && len(c.Machines) > 0 && !slices.Contains(c.Machines, r.Name) { // as "cluster choose" does after a loss
 			c.Machines = []string{r.Name}
 			c.StandIn = true

@@ -1090,7 +1090,9 @@ type Choice struct {
 	// From version 9 on: the number that the live copy's directory has recorded too, or 0.
 	Copy uint64 `protobuf:"fixed64,9,opt,name=copy,proto3" json:"copy,omitempty"`
 	// From version 9 on: the chosen backend is still a member, but cannot show that copy.
-	Missing       bool `protobuf:"varint,10,opt,name=missing,proto3" json:"missing,omitempty"`
+	Missing bool `protobuf:"varint,10,opt,name=missing,proto3" json:"missing,omitempty"`
+	// From version 9 on: unset if the data has never been replicated.
+	Group         *Group `protobuf:"bytes,11,opt,name=group,proto3" json:"group,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1195,6 +1197,114 @@ func (x *Choice) GetMissing() bool {
 	return false
 }
 
+func (x *Choice) GetGroup() *Group {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+// Group is the latest Raft group that has replicated a Destination's data. ledger.Group describes the fields.
+type Group struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Id            uint64                 `protobuf:"fixed64,2,opt,name=id,proto3" json:"id,omitempty"`
+	State         uint32                 `protobuf:"varint,3,opt,name=state,proto3" json:"state,omitempty"`
+	Service       string                 `protobuf:"bytes,4,opt,name=service,proto3" json:"service,omitempty"`
+	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`
+	Floor         uint64                 `protobuf:"varint,6,opt,name=floor,proto3" json:"floor,omitempty"`
+	Failing       string                 `protobuf:"bytes,7,opt,name=failing,proto3" json:"failing,omitempty"`
+	HasFailover   bool                   `protobuf:"varint,8,opt,name=has_failover,json=hasFailover,proto3" json:"has_failover,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Group) Reset() {
+	*x = Group{}
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Group) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Group) ProtoMessage() {}
+
+func (x *Group) ProtoReflect() protoreflect.Message {
+	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Group.ProtoReflect.Descriptor instead.
+func (*Group) Descriptor() ([]byte, []int) {
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Group) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Group) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Group) GetState() uint32 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+func (x *Group) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Group) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
+func (x *Group) GetFloor() uint64 {
+	if x != nil {
+		return x.Floor
+	}
+	return 0
+}
+
+func (x *Group) GetFailing() string {
+	if x != nil {
+		return x.Failing
+	}
+	return ""
+}
+
+func (x *Group) GetHasFailover() bool {
+	if x != nil {
+		return x.HasFailover
+	}
+	return false
+}
+
 // Block is a blocked visitor.
 type Block struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1208,7 +1318,7 @@ type Block struct {
 
 func (x *Block) Reset() {
 	*x = Block{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1330,7 @@ func (x *Block) String() string {
 func (*Block) ProtoMessage() {}
 
 func (x *Block) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[11]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1343,7 @@ func (x *Block) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Block.ProtoReflect.Descriptor instead.
 func (*Block) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{11}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Block) GetVisitor() []byte {
@@ -1266,7 +1376,7 @@ type Roles struct {
 
 func (x *Roles) Reset() {
 	*x = Roles{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1388,7 @@ func (x *Roles) String() string {
 func (*Roles) ProtoMessage() {}
 
 func (x *Roles) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[12]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1401,7 @@ func (x *Roles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Roles.ProtoReflect.Descriptor instead.
 func (*Roles) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{12}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Roles) GetMember() bool {
@@ -1330,7 +1440,7 @@ type PutFrontend struct {
 
 func (x *PutFrontend) Reset() {
 	*x = PutFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1342,7 +1452,7 @@ func (x *PutFrontend) String() string {
 func (*PutFrontend) ProtoMessage() {}
 
 func (x *PutFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[13]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1355,7 +1465,7 @@ func (x *PutFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutFrontend.ProtoReflect.Descriptor instead.
 func (*PutFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{13}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PutFrontend) GetName() string {
@@ -1389,7 +1499,7 @@ type RemoveFrontend struct {
 
 func (x *RemoveFrontend) Reset() {
 	*x = RemoveFrontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1511,7 @@ func (x *RemoveFrontend) String() string {
 func (*RemoveFrontend) ProtoMessage() {}
 
 func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[14]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1524,7 @@ func (x *RemoveFrontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFrontend.ProtoReflect.Descriptor instead.
 func (*RemoveFrontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{14}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveFrontend) GetName() string {
@@ -1438,7 +1548,7 @@ type Lease struct {
 
 func (x *Lease) Reset() {
 	*x = Lease{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1450,7 +1560,7 @@ func (x *Lease) String() string {
 func (*Lease) ProtoMessage() {}
 
 func (x *Lease) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[15]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1463,7 +1573,7 @@ func (x *Lease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lease.ProtoReflect.Descriptor instead.
 func (*Lease) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{15}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Lease) GetGateway() []byte {
@@ -1501,7 +1611,7 @@ type ReportPool struct {
 
 func (x *ReportPool) Reset() {
 	*x = ReportPool{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1513,7 +1623,7 @@ func (x *ReportPool) String() string {
 func (*ReportPool) ProtoMessage() {}
 
 func (x *ReportPool) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[16]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1526,7 +1636,7 @@ func (x *ReportPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportPool.ProtoReflect.Descriptor instead.
 func (*ReportPool) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{16}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReportPool) GetFrontend() string {
@@ -1563,7 +1673,7 @@ type SetEpoch struct {
 
 func (x *SetEpoch) Reset() {
 	*x = SetEpoch{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1575,7 +1685,7 @@ func (x *SetEpoch) String() string {
 func (*SetEpoch) ProtoMessage() {}
 
 func (x *SetEpoch) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[17]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1588,7 +1698,7 @@ func (x *SetEpoch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetEpoch.ProtoReflect.Descriptor instead.
 func (*SetEpoch) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{17}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SetEpoch) GetDestinationHash() []byte {
@@ -1632,7 +1742,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1754,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[18]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1767,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{18}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Record) GetSeq() uint64 {
@@ -1715,7 +1825,7 @@ type Issue struct {
 
 func (x *Issue) Reset() {
 	*x = Issue{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1727,7 +1837,7 @@ func (x *Issue) String() string {
 func (*Issue) ProtoMessage() {}
 
 func (x *Issue) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[19]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1740,7 +1850,7 @@ func (x *Issue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Issue.ProtoReflect.Descriptor instead.
 func (*Issue) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{19}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Issue) GetDestinationHash() []byte {
@@ -1769,7 +1879,7 @@ type SetGeneration struct {
 
 func (x *SetGeneration) Reset() {
 	*x = SetGeneration{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +1891,7 @@ func (x *SetGeneration) String() string {
 func (*SetGeneration) ProtoMessage() {}
 
 func (x *SetGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[20]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +1904,7 @@ func (x *SetGeneration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetGeneration.ProtoReflect.Descriptor instead.
 func (*SetGeneration) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{20}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetGeneration) GetGeneration() uint64 {
@@ -1836,7 +1946,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +1958,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[21]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +1971,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{21}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Policy) GetTunnels() uint32 {
@@ -1966,7 +2076,7 @@ type PutPolicy struct {
 
 func (x *PutPolicy) Reset() {
 	*x = PutPolicy{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2088,7 @@ func (x *PutPolicy) String() string {
 func (*PutPolicy) ProtoMessage() {}
 
 func (x *PutPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[22]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2101,7 @@ func (x *PutPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutPolicy.ProtoReflect.Descriptor instead.
 func (*PutPolicy) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{22}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PutPolicy) GetDestinationHash() []byte {
@@ -2020,7 +2130,7 @@ type Delegate struct {
 
 func (x *Delegate) Reset() {
 	*x = Delegate{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2032,7 +2142,7 @@ func (x *Delegate) String() string {
 func (*Delegate) ProtoMessage() {}
 
 func (x *Delegate) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[23]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2045,7 +2155,7 @@ func (x *Delegate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegate.ProtoReflect.Descriptor instead.
 func (*Delegate) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{23}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Delegate) GetDestinationHash() []byte {
@@ -2079,7 +2189,7 @@ type Delegation struct {
 
 func (x *Delegation) Reset() {
 	*x = Delegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2091,7 +2201,7 @@ func (x *Delegation) String() string {
 func (*Delegation) ProtoMessage() {}
 
 func (x *Delegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[24]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2104,7 +2214,7 @@ func (x *Delegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delegation.ProtoReflect.Descriptor instead.
 func (*Delegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{24}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Delegation) GetBackend() string {
@@ -2146,7 +2256,7 @@ type RemoveDelegation struct {
 
 func (x *RemoveDelegation) Reset() {
 	*x = RemoveDelegation{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2158,7 +2268,7 @@ func (x *RemoveDelegation) String() string {
 func (*RemoveDelegation) ProtoMessage() {}
 
 func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[25]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2171,7 +2281,7 @@ func (x *RemoveDelegation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveDelegation.ProtoReflect.Descriptor instead.
 func (*RemoveDelegation) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{25}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RemoveDelegation) GetDestinationHash() []byte {
@@ -2211,7 +2321,7 @@ type Invite struct {
 
 func (x *Invite) Reset() {
 	*x = Invite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2223,7 +2333,7 @@ func (x *Invite) String() string {
 func (*Invite) ProtoMessage() {}
 
 func (x *Invite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[26]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2236,7 +2346,7 @@ func (x *Invite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Invite.ProtoReflect.Descriptor instead.
 func (*Invite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{26}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Invite) GetId() string {
@@ -2300,7 +2410,7 @@ type PutInvite struct {
 
 func (x *PutInvite) Reset() {
 	*x = PutInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2312,7 +2422,7 @@ func (x *PutInvite) String() string {
 func (*PutInvite) ProtoMessage() {}
 
 func (x *PutInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[27]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2325,7 +2435,7 @@ func (x *PutInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutInvite.ProtoReflect.Descriptor instead.
 func (*PutInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{27}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PutInvite) GetInvite() *Invite {
@@ -2353,7 +2463,7 @@ type UseInvite struct {
 
 func (x *UseInvite) Reset() {
 	*x = UseInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2365,7 +2475,7 @@ func (x *UseInvite) String() string {
 func (*UseInvite) ProtoMessage() {}
 
 func (x *UseInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[28]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2378,7 +2488,7 @@ func (x *UseInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseInvite.ProtoReflect.Descriptor instead.
 func (*UseInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{28}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UseInvite) GetId() string {
@@ -2405,7 +2515,7 @@ type RemoveInvite struct {
 
 func (x *RemoveInvite) Reset() {
 	*x = RemoveInvite{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2417,7 +2527,7 @@ func (x *RemoveInvite) String() string {
 func (*RemoveInvite) ProtoMessage() {}
 
 func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[29]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2430,7 +2540,7 @@ func (x *RemoveInvite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveInvite.ProtoReflect.Descriptor instead.
 func (*RemoveInvite) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{29}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RemoveInvite) GetId() string {
@@ -2466,7 +2576,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2588,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[30]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2601,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{30}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Snapshot) GetVersion() uint32 {
@@ -2563,7 +2673,7 @@ type Deployment struct {
 
 func (x *Deployment) Reset() {
 	*x = Deployment{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2575,7 +2685,7 @@ func (x *Deployment) String() string {
 func (*Deployment) ProtoMessage() {}
 
 func (x *Deployment) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[31]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2588,7 +2698,7 @@ func (x *Deployment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Deployment.ProtoReflect.Descriptor instead.
 func (*Deployment) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{31}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Deployment) GetSeq() uint64 {
@@ -2619,7 +2729,7 @@ type Frontend struct {
 
 func (x *Frontend) Reset() {
 	*x = Frontend{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2631,7 +2741,7 @@ func (x *Frontend) String() string {
 func (*Frontend) ProtoMessage() {}
 
 func (x *Frontend) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[32]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2644,7 +2754,7 @@ func (x *Frontend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Frontend.ProtoReflect.Descriptor instead.
 func (*Frontend) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{32}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Frontend) GetName() string {
@@ -2715,7 +2825,7 @@ type Destination struct {
 
 func (x *Destination) Reset() {
 	*x = Destination{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2727,7 +2837,7 @@ func (x *Destination) String() string {
 func (*Destination) ProtoMessage() {}
 
 func (x *Destination) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[33]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2740,7 +2850,7 @@ func (x *Destination) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Destination.ProtoReflect.Descriptor instead.
 func (*Destination) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{33}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Destination) GetHash() []byte {
@@ -2853,7 +2963,7 @@ type IssuedRecord struct {
 
 func (x *IssuedRecord) Reset() {
 	*x = IssuedRecord{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2865,7 +2975,7 @@ func (x *IssuedRecord) String() string {
 func (*IssuedRecord) ProtoMessage() {}
 
 func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[34]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2878,7 +2988,7 @@ func (x *IssuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssuedRecord.ProtoReflect.Descriptor instead.
 func (*IssuedRecord) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{34}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *IssuedRecord) GetRecord() *Record {
@@ -2918,7 +3028,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2930,7 +3040,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[35]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2943,7 +3053,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{35}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Backup) GetCluster() string {
@@ -3025,7 +3135,7 @@ type BackupOrigin struct {
 
 func (x *BackupOrigin) Reset() {
 	*x = BackupOrigin{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3147,7 @@ func (x *BackupOrigin) String() string {
 func (*BackupOrigin) ProtoMessage() {}
 
 func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[36]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3050,7 +3160,7 @@ func (x *BackupOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupOrigin.ProtoReflect.Descriptor instead.
 func (*BackupOrigin) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{36}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *BackupOrigin) GetDestination() []byte {
@@ -3107,7 +3217,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_raftstate_statepb_state_proto_msgTypes[37]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3119,7 +3229,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_raftstate_statepb_state_proto_msgTypes[37]
+	mi := &file_raftstate_statepb_state_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3132,7 +3242,7 @@ func (x *SealedKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealedKeys.ProtoReflect.Descriptor instead.
 func (*SealedKeys) Descriptor() ([]byte, []int) {
-	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{37}
+	return file_raftstate_statepb_state_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SealedKeys) GetDestinationHash() []byte {
@@ -3226,7 +3336,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\aclients\x18\x03 \x01(\fR\aclients\"i\n" +
 	"\tPutChoice\x12)\n" +
 	"\x10destination_hash\x18\x01 \x01(\fR\x0fdestinationHash\x121\n" +
-	"\x06choice\x18\x02 \x01(\v2\x19.onelease.state.v1.ChoiceR\x06choice\"\xab\x02\n" +
+	"\x06choice\x18\x02 \x01(\v2\x19.onelease.state.v1.ChoiceR\x06choice\"\xdb\x02\n" +
 	"\x06Choice\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1a\n" +
 	"\bmachines\x18\x02 \x03(\tR\bmachines\x12\x16\n" +
@@ -3241,7 +3351,17 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"moved_unix\x18\b \x01(\rR\tmovedUnix\x12\x12\n" +
 	"\x04copy\x18\t \x01(\x06R\x04copy\x12\x18\n" +
 	"\amissing\x18\n" +
-	" \x01(\bR\amissing\"@\n" +
+	" \x01(\bR\amissing\x12.\n" +
+	"\x05group\x18\v \x01(\v2\x18.onelease.state.v1.GroupR\x05group\"\xc6\x01\n" +
+	"\x05Group\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\x06R\x02id\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\rR\x05state\x12\x18\n" +
+	"\aservice\x18\x04 \x01(\tR\aservice\x12\x12\n" +
+	"\x04term\x18\x05 \x01(\x04R\x04term\x12\x14\n" +
+	"\x05floor\x18\x06 \x01(\x04R\x05floor\x12\x18\n" +
+	"\afailing\x18\a \x01(\tR\afailing\x12!\n" +
+	"\fhas_failover\x18\b \x01(\bR\vhasFailover\"@\n" +
 	"\x05Block\x12\x18\n" +
 	"\avisitor\x18\x01 \x01(\fR\avisitor\x12\x1d\n" +
 	"\n" +
@@ -3415,7 +3535,7 @@ func file_raftstate_statepb_state_proto_rawDescGZIP() []byte {
 }
 
 var file_raftstate_statepb_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 38)
+var file_raftstate_statepb_state_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_raftstate_statepb_state_proto_goTypes = []any{
 	(Kind)(0),                 // 0: onelease.state.v1.Kind
 	(*Command)(nil),           // 1: onelease.state.v1.Command
@@ -3429,47 +3549,48 @@ var file_raftstate_statepb_state_proto_goTypes = []any{
 	(*Privacy)(nil),           // 9: onelease.state.v1.Privacy
 	(*PutChoice)(nil),         // 10: onelease.state.v1.PutChoice
 	(*Choice)(nil),            // 11: onelease.state.v1.Choice
-	(*Block)(nil),             // 12: onelease.state.v1.Block
-	(*Roles)(nil),             // 13: onelease.state.v1.Roles
-	(*PutFrontend)(nil),       // 14: onelease.state.v1.PutFrontend
-	(*RemoveFrontend)(nil),    // 15: onelease.state.v1.RemoveFrontend
-	(*Lease)(nil),             // 16: onelease.state.v1.Lease
-	(*ReportPool)(nil),        // 17: onelease.state.v1.ReportPool
-	(*SetEpoch)(nil),          // 18: onelease.state.v1.SetEpoch
-	(*Record)(nil),            // 19: onelease.state.v1.Record
-	(*Issue)(nil),             // 20: onelease.state.v1.Issue
-	(*SetGeneration)(nil),     // 21: onelease.state.v1.SetGeneration
-	(*Policy)(nil),            // 22: onelease.state.v1.Policy
-	(*PutPolicy)(nil),         // 23: onelease.state.v1.PutPolicy
-	(*Delegate)(nil),          // 24: onelease.state.v1.Delegate
-	(*Delegation)(nil),        // 25: onelease.state.v1.Delegation
-	(*RemoveDelegation)(nil),  // 26: onelease.state.v1.RemoveDelegation
-	(*Invite)(nil),            // 27: onelease.state.v1.Invite
-	(*PutInvite)(nil),         // 28: onelease.state.v1.PutInvite
-	(*UseInvite)(nil),         // 29: onelease.state.v1.UseInvite
-	(*RemoveInvite)(nil),      // 30: onelease.state.v1.RemoveInvite
-	(*Snapshot)(nil),          // 31: onelease.state.v1.Snapshot
-	(*Deployment)(nil),        // 32: onelease.state.v1.Deployment
-	(*Frontend)(nil),          // 33: onelease.state.v1.Frontend
-	(*Destination)(nil),       // 34: onelease.state.v1.Destination
-	(*IssuedRecord)(nil),      // 35: onelease.state.v1.IssuedRecord
-	(*Backup)(nil),            // 36: onelease.state.v1.Backup
-	(*BackupOrigin)(nil),      // 37: onelease.state.v1.BackupOrigin
-	(*SealedKeys)(nil),        // 38: onelease.state.v1.SealedKeys
+	(*Group)(nil),             // 12: onelease.state.v1.Group
+	(*Block)(nil),             // 13: onelease.state.v1.Block
+	(*Roles)(nil),             // 14: onelease.state.v1.Roles
+	(*PutFrontend)(nil),       // 15: onelease.state.v1.PutFrontend
+	(*RemoveFrontend)(nil),    // 16: onelease.state.v1.RemoveFrontend
+	(*Lease)(nil),             // 17: onelease.state.v1.Lease
+	(*ReportPool)(nil),        // 18: onelease.state.v1.ReportPool
+	(*SetEpoch)(nil),          // 19: onelease.state.v1.SetEpoch
+	(*Record)(nil),            // 20: onelease.state.v1.Record
+	(*Issue)(nil),             // 21: onelease.state.v1.Issue
+	(*SetGeneration)(nil),     // 22: onelease.state.v1.SetGeneration
+	(*Policy)(nil),            // 23: onelease.state.v1.Policy
+	(*PutPolicy)(nil),         // 24: onelease.state.v1.PutPolicy
+	(*Delegate)(nil),          // 25: onelease.state.v1.Delegate
+	(*Delegation)(nil),        // 26: onelease.state.v1.Delegation
+	(*RemoveDelegation)(nil),  // 27: onelease.state.v1.RemoveDelegation
+	(*Invite)(nil),            // 28: onelease.state.v1.Invite
+	(*PutInvite)(nil),         // 29: onelease.state.v1.PutInvite
+	(*UseInvite)(nil),         // 30: onelease.state.v1.UseInvite
+	(*RemoveInvite)(nil),      // 31: onelease.state.v1.RemoveInvite
+	(*Snapshot)(nil),          // 32: onelease.state.v1.Snapshot
+	(*Deployment)(nil),        // 33: onelease.state.v1.Deployment
+	(*Frontend)(nil),          // 34: onelease.state.v1.Frontend
+	(*Destination)(nil),       // 35: onelease.state.v1.Destination
+	(*IssuedRecord)(nil),      // 36: onelease.state.v1.IssuedRecord
+	(*Backup)(nil),            // 37: onelease.state.v1.Backup
+	(*BackupOrigin)(nil),      // 38: onelease.state.v1.BackupOrigin
+	(*SealedKeys)(nil),        // 39: onelease.state.v1.SealedKeys
 }
 var file_raftstate_statepb_state_proto_depIdxs = []int32{
-	14, // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
-	15, // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
-	17, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
-	18, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
-	20, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
-	21, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
-	23, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
-	24, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
-	26, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
-	28, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
-	29, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
-	30, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
+	15, // 0: onelease.state.v1.Command.put_frontend:type_name -> onelease.state.v1.PutFrontend
+	16, // 1: onelease.state.v1.Command.remove_frontend:type_name -> onelease.state.v1.RemoveFrontend
+	18, // 2: onelease.state.v1.Command.report_pool:type_name -> onelease.state.v1.ReportPool
+	19, // 3: onelease.state.v1.Command.set_epoch:type_name -> onelease.state.v1.SetEpoch
+	21, // 4: onelease.state.v1.Command.issue:type_name -> onelease.state.v1.Issue
+	22, // 5: onelease.state.v1.Command.set_generation:type_name -> onelease.state.v1.SetGeneration
+	24, // 6: onelease.state.v1.Command.put_policy:type_name -> onelease.state.v1.PutPolicy
+	25, // 7: onelease.state.v1.Command.delegate:type_name -> onelease.state.v1.Delegate
+	27, // 8: onelease.state.v1.Command.remove_delegation:type_name -> onelease.state.v1.RemoveDelegation
+	29, // 9: onelease.state.v1.Command.put_invite:type_name -> onelease.state.v1.PutInvite
+	30, // 10: onelease.state.v1.Command.use_invite:type_name -> onelease.state.v1.UseInvite
+	31, // 11: onelease.state.v1.Command.remove_invite:type_name -> onelease.state.v1.RemoveInvite
 	6,  // 12: onelease.state.v1.Command.rewind_date:type_name -> onelease.state.v1.RewindDate
 	7,  // 13: onelease.state.v1.Command.set_block:type_name -> onelease.state.v1.SetBlock
 	4,  // 14: onelease.state.v1.Command.add_destination:type_name -> onelease.state.v1.AddDestination
@@ -3479,40 +3600,41 @@ var file_raftstate_statepb_state_proto_depIdxs = []int32{
 	3,  // 18: onelease.state.v1.Command.drain_backend:type_name -> onelease.state.v1.DrainBackend
 	8,  // 19: onelease.state.v1.Command.put_privacy:type_name -> onelease.state.v1.PutPrivacy
 	10, // 20: onelease.state.v1.Command.put_choice:type_name -> onelease.state.v1.PutChoice
-	32, // 21: onelease.state.v1.Command.put_deployment:type_name -> onelease.state.v1.Deployment
-	12, // 22: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
+	33, // 21: onelease.state.v1.Command.put_deployment:type_name -> onelease.state.v1.Deployment
+	13, // 22: onelease.state.v1.SetBlock.block:type_name -> onelease.state.v1.Block
 	9,  // 23: onelease.state.v1.PutPrivacy.privacy:type_name -> onelease.state.v1.Privacy
 	11, // 24: onelease.state.v1.PutChoice.choice:type_name -> onelease.state.v1.Choice
-	13, // 25: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
-	16, // 26: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
-	0,  // 27: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
-	19, // 28: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
-	22, // 29: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
-	25, // 30: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
-	27, // 31: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
-	33, // 32: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
-	34, // 33: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
-	27, // 34: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
-	2,  // 35: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
-	32, // 36: onelease.state.v1.Snapshot.deployment:type_name -> onelease.state.v1.Deployment
-	13, // 37: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
-	16, // 38: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
-	35, // 39: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
-	22, // 40: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
-	25, // 41: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
-	33, // 42: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
-	12, // 43: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
-	9,  // 44: onelease.state.v1.Destination.privacy:type_name -> onelease.state.v1.Privacy
-	11, // 45: onelease.state.v1.Destination.choice:type_name -> onelease.state.v1.Choice
-	19, // 46: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
-	31, // 47: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
-	38, // 48: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
-	37, // 49: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
-	50, // [50:50] is the sub-list for method output_type
-	50, // [50:50] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	12, // 25: onelease.state.v1.Choice.group:type_name -> onelease.state.v1.Group
+	14, // 26: onelease.state.v1.PutFrontend.roles:type_name -> onelease.state.v1.Roles
+	17, // 27: onelease.state.v1.ReportPool.leases:type_name -> onelease.state.v1.Lease
+	0,  // 28: onelease.state.v1.Record.kind:type_name -> onelease.state.v1.Kind
+	20, // 29: onelease.state.v1.Issue.records:type_name -> onelease.state.v1.Record
+	23, // 30: onelease.state.v1.PutPolicy.policy:type_name -> onelease.state.v1.Policy
+	26, // 31: onelease.state.v1.Delegate.delegation:type_name -> onelease.state.v1.Delegation
+	28, // 32: onelease.state.v1.PutInvite.invite:type_name -> onelease.state.v1.Invite
+	34, // 33: onelease.state.v1.Snapshot.frontends:type_name -> onelease.state.v1.Frontend
+	35, // 34: onelease.state.v1.Snapshot.destinations:type_name -> onelease.state.v1.Destination
+	28, // 35: onelease.state.v1.Snapshot.invites:type_name -> onelease.state.v1.Invite
+	2,  // 36: onelease.state.v1.Snapshot.nodes:type_name -> onelease.state.v1.Node
+	33, // 37: onelease.state.v1.Snapshot.deployment:type_name -> onelease.state.v1.Deployment
+	14, // 38: onelease.state.v1.Frontend.roles:type_name -> onelease.state.v1.Roles
+	17, // 39: onelease.state.v1.Frontend.leases:type_name -> onelease.state.v1.Lease
+	36, // 40: onelease.state.v1.Destination.records:type_name -> onelease.state.v1.IssuedRecord
+	23, // 41: onelease.state.v1.Destination.policy:type_name -> onelease.state.v1.Policy
+	26, // 42: onelease.state.v1.Destination.delegations:type_name -> onelease.state.v1.Delegation
+	34, // 43: onelease.state.v1.Destination.frontends:type_name -> onelease.state.v1.Frontend
+	13, // 44: onelease.state.v1.Destination.blocks:type_name -> onelease.state.v1.Block
+	9,  // 45: onelease.state.v1.Destination.privacy:type_name -> onelease.state.v1.Privacy
+	11, // 46: onelease.state.v1.Destination.choice:type_name -> onelease.state.v1.Choice
+	20, // 47: onelease.state.v1.IssuedRecord.record:type_name -> onelease.state.v1.Record
+	32, // 48: onelease.state.v1.Backup.state:type_name -> onelease.state.v1.Snapshot
+	39, // 49: onelease.state.v1.Backup.keys:type_name -> onelease.state.v1.SealedKeys
+	38, // 50: onelease.state.v1.Backup.origin:type_name -> onelease.state.v1.BackupOrigin
+	51, // [51:51] is the sub-list for method output_type
+	51, // [51:51] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_raftstate_statepb_state_proto_init() }
@@ -3550,7 +3672,7 @@ func file_raftstate_statepb_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftstate_statepb_state_proto_rawDesc), len(file_raftstate_statepb_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   38,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
