@@ -109,7 +109,8 @@ func (set *Set) startsOnFiles(s Service) bool {
 func (u *unit) needsNewProcess(s Service) bool {
 	running := u.snapshot()
 	s.StartLimit, s.UnmanagedData = running.StartLimit, running.UnmanagedData // these need no new process
-	next, _ := u.fingerprint(&s)                                              // a Change reports the error
+	s.ReplicateData = running.ReplicateData
+	next, _ := u.fingerprint(&s) // a Change reports the error
 	u.mu.Lock()
 	active := u.activeFingerprint
 	u.mu.Unlock()
@@ -131,6 +132,9 @@ func (set *Set) pluginNamed(name string) *unit {
 // PlanReleases describes what a change to the next services does to plugins' data. It fails if a copy would not fit.
 func (set *Set) PlanReleases(next []Service) (notes []string, err error) {
 	for _, s := range next {
+		if err := set.checkReplication(s); err != nil {
+			return nil, fmt.Errorf("service %s: %w", s.Name, err)
+		}
 		old := set.pluginNamed(s.Name)
 		var lines []string
 		switch {

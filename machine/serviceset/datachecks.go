@@ -47,6 +47,9 @@ func (set *Set) dataWarnings(store *plugindata.Store) (warnings []string) {
 		if err := u.roomErr.Load(); err != nil && *err != nil {
 			add("%v", *err)
 		}
+		if err := u.replicationErr.Load(); err != nil && *err != nil {
+			add("replicate-data cannot cover the data: %v", *err)
+		}
 		if file := u.strandedFile(); file != "" {
 			add("the site does not use this machine's data, such as %q, which may hold the only copy of a write: "+
 				"merge what the site lacks, and then remove it, or move it away; if the plugin only reads a file that its settings name, run chmod a-w on that everywhere", file)
@@ -132,6 +135,7 @@ func (set *Set) surveyData(ctx context.Context) {
 			if u.plugin != nil { // a linked program has neither releases nor backups
 				u.roomErr.Store(&err)
 			}
+			u.surveyReplication()
 		}
 		interval = max(minSurveyInterval, surveyRestFactor*time.Since(began))
 	}

@@ -31,7 +31,7 @@ type holding struct {
 	reason string
 	// command is set instead if the live copy is lost. It is fence.LiveCopy.Command.
 	command string
-	// isMove means that this machine still has the live copy, which a move has paused.
+	// isMove means that this machine still has the live copy, which a move or its group has paused.
 	isMove bool
 }
 
@@ -229,7 +229,7 @@ func (u *unit) awaitedData() error {
 	return fmt.Errorf("%w: run onelease plugin restore; or put it in %s, and run %q", fence.ErrDataAwaited, strings.Join(paths, " and "), command)
 }
 
-var errMoveUndecided = errors.New("a move has paused the site, and no leader has said where it continues: see onelease status, and try again")
+var errMoveUndecided = errors.New("a move or a takeover has paused the site, and no leader has said where it continues: see onelease status, and try again")
 
 // checkHeld refuses to change a plugin that no machine could try, as while its data is lost.
 func (c *Change) checkHeld() error {

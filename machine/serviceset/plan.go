@@ -29,12 +29,18 @@ func (set *Set) Plan(next []Service, terms Terms) (*Change, error) {
 
 // newChange returns a Change that changes nothing. The caller must hold set.changeMu, which the Change releases.
 func (set *Set) newChange(terms Terms) *Change {
+	if !terms.Force {
+		set.awaitHolder()
+	}
 	set.awaitEndOfMove()
 	set.holder.setFrozen(true)
 	return &Change{set: set, terms: terms, prev: set.current(), next: slices.Clone(set.current())}
 }
 
 func (c *Change) plan(s Service) error {
+	if err := c.set.checkReplication(s); err != nil && !c.terms.Force {
+		return err
+	}
 	u, err := c.planInPlace(s)
 	if err != nil {
 		return err

@@ -121,5 +121,8 @@ func (u *unit) restoreHeld(ctx context.Context, r *plugindata.Return) error {
 	if len(u.plugin.Stats().Instances) > 0 { // it may still save
 		return errors.New("the plugin is still stopping: try again")
 	}
-	return r.Apply(ctx, u.scope())
+	if err := r.Apply(ctx, u.scope()); err != nil || u.set.replicator.agent == nil {
+		return err
+	}
+	return u.set.replicator.agent.SetRestored(u.Name)
 }

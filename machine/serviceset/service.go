@@ -37,6 +37,7 @@ type Service struct {
 
 	StartLimit    backend.Duration `toml:"start-limit" value:"duration" example:"10m" comment:"how long a plugin may take to start and to open a port, as for a migration; 5m by default" reload:"yes"`
 	UnmanagedData bool             `toml:"unmanaged-data" default:"false" comment:"a plugin's files are a cache, or replicated by itself, and need no care" reload:"yes"`
+	ReplicateData bool             `toml:"replicate-data" default:"false" comment:"keep a plugin's data on three machines, and hold its replies until two have it; see docs/replication.md" reload:"yes"`
 	Unconfined    bool             `toml:"unconfined" default:"false" comment:"let a plugin use the network, and all files of Onelease's user, including the keys" reload:"yes"`
 	Env           tomlconf.Table   `toml:"env" example:"{ LANG = \"C.UTF-8\" }" comment:"a plugin's environment variables" reload:"yes"`
 	ProcessKeys
@@ -67,7 +68,11 @@ func (s *Service) check() (key string, err error) {
 		key := s.Given()[0].Key
 		return key, fmt.Errorf("%s applies only to plugins, since a built-in service has no process of its own: remove it", key)
 	case s.Builtin != "" && s.conditions() != (conditions{}):
-		return "builtin", errors.New("env, start-limit, unmanaged-data and unconfined apply only to plugins")
+		return "builtin", errors.New("env, start-limit, unmanaged-data, replicate-data and unconfined apply only to plugins")
+	case s.ReplicateData && s.UnmanagedData:
+		return "replicate-data", errors.New("replicate-data cannot stand beside unmanaged-data: keep one of them")
+	case s.ReplicateData && s.Unconfined:
+		return "replicate-data", errors.New("replicate-data cannot cover an unconfined plugin, which may write anywhere: remove unconfined")
 	case s.StartLimit < 0:
 		return "start-limit", errors.New("start-limit must not be negative")
 	}
@@ -89,6 +94,7 @@ func (s *Service) check() (key string, err error) {
 type conditions struct {
 	startLimit                backend.Duration
 	unmanagedData, unconfined bool
+	replicateData             bool
 	env                       string
 	process                   ProcessKeys
 }
@@ -96,7 +102,7 @@ type conditions struct {
 func (s *Service) conditions() conditions {
 	process := s.ProcessKeys
 	process.AllowNetwork = s.allowsNetwork()
-	return conditions{s.StartLimit, s.UnmanagedData, s.Unconfined, strings.Join(s.environment(), "\x00"), process}
+	return conditions{s.StartLimit, s.UnmanagedData, s.Unconfined, s.ReplicateData, strings.Join(s.environment(), "\x00"), process}
 }
 
 func (s *Service) allowsNetwork() bool { return s.AllowNetwork || s.KeepsNetwork }
@@ -158,7 +164,7 @@ func CompleteServices(all []Service) error {
 		}
 		names[s.Name] = true
 	}
-	return nil
+	return checkReplicated(all)
 }
 
 // settingsError annotates an error in a service's settings with its configuration key. That is

@@ -237,4 +237,5 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 	}
 	set.checkStops(s)
 	set.checkData(s)
+	set.checkAlone(s)
 }

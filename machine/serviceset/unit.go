@@ -58,6 +58,8 @@ type unit struct {
 
 	installed installedProgram
 
+	replicationErr atomic.Pointer[error] // see surveyReplication; nil before the first survey
+
 	isInBackup atomic.Bool // a backup is copying its data, or waiting to
 
 	// Set.start sets these. err is the result once done is closed.
@@ -231,6 +233,7 @@ func (u *unit) setSettings(s *Service) {
 	u.SettingsFile = s.SettingsFile
 	u.StartLimit = s.StartLimit
 	u.UnmanagedData = s.UnmanagedData
+	u.ReplicateData = s.ReplicateData
 	u.Unconfined = s.Unconfined
 	u.Env = s.Env
 	u.ProcessKeys = s.ProcessKeys

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -263,7 +262,8 @@ func (p *Process) startInCluster(ctx context.Context, s *Site) (err error) {
 	spec.Backends = []assembly.Backend{{Service: backend.ServiceFunc(s.serve)}}
 	spec.ReloadPlugin = s.set.ReloadPlugin
 	spec.GuardData = s.set.GuardData
-	s.set.SetDialer(func(ctx context.Context, machine string) (net.Conn, error) { return p.dialMove(ctx, machine, s) })
+	s.set.SetDialer(p.dialerFor(s, moveChannel))
+	s.set.SetReplicaDialer(p.dialerFor(s, replicaChannel))
 	spec.Logger = s.log
 	spec.DrainLimit = s.limits.Drain
 	spec.Balancer.Policy = balancer.Policy{Hops: int(config.Tunnels.Hops)}

@@ -137,15 +137,22 @@ func checkRelease(cfg SiteConfig) error {
 	return nil
 }
 
-// commandVersion is the state version of the first release that has the key command.
-const commandVersion = ledger.CopyVersion
+// newKeysVersion is the state version of the first release that has the keys command and replicate-data.
+const newKeysVersion = ledger.CopyVersion
 
-// checkCommands refuses a command while a machine, even one that is off, runs a release without that key.
-func (h *adopter) checkCommands(cfg SiteConfig) error {
-	hasCommand := slices.ContainsFunc(cfg.Services, func(s serviceset.Service) bool { return s.Command != nil })
+// checkNewKeys refuses those keys while a machine, even one that is off, runs a release without them.
+func (h *adopter) checkNewKeys(cfg SiteConfig) error {
+	key := ""
+	if slices.ContainsFunc(cfg.Services, func(s serviceset.Service) bool { return s.Command != nil }) {
+		key = "command"
+	}
+	if serviceset.Replicated(cfg.Services) >= 0 {
+		key = "replicate-data"
+	}
+
 	leads := h.machine != nil && h.machine.Store().Leader().ID == h.Machine() // no other machine hears from all
-	if hasCommand && leads && h.machine.Store().CommonVersion() < commandVersion {
-		return errors.New("the key command needs Onelease 0.14 on all machines: upgrade them first, and start any that is off")
+	if key != "" && leads && h.machine.Store().CommonVersion() < newKeysVersion {
+		return fmt.Errorf("the key %s needs Onelease 0.14 on all machines: upgrade them first, and start any that is off", key)
 	}
 	return nil
 }

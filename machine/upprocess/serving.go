@@ -15,6 +15,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/internal/tomlconf"
 	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/serviceset"
 )
 
 // ServingSettings determine when a machine of a cluster gets the visitors of one site. Sites do not
@@ -117,10 +118,14 @@ func (c *Config) checkServing() error {
 	return c.ServingSettings.check(oneleaseRouters, c.Private != "")
 }
 
-// checkServingAlone refuses ServingSettings without a cluster. It is not part of Config.Check,
+// checkServingAlone refuses ServingSettings without a cluster, and replicate-data in one over I2CP. It is not part of Config.Check,
 // because a file may be shared by machines that each get --cluster as a flag.
 func (c *Config) checkServingAlone() error {
 	for _, s := range c.sites() {
+		if serviceset.Replicated(s.Services) >= 0 && c.Cluster != "" && !c.hasOneleaseRouters() {
+			const format = "site %s: replicate-data is not supported over I2CP, where no single process assigns the visitors: run behind edges (see docs/edges.md)"
+			return userfile.Mark(fmt.Errorf(format, s.Called()), ErrConfig)
+		}
 		if key := s.firstKey(); key != "" && c.Cluster == "" {
 			err := fmt.Errorf("site %s: --%s requires --cluster: give the host:port at which other machines reach this one", cmp.Or(s.Name, MainSite), key)
 			return userfile.Mark(err, ErrConfig)

@@ -70,7 +70,7 @@ func flattenWith(s SiteConfig, settingsOf func(*serviceset.Service) (tomlconf.Ta
 		if service.Files != "" {
 			all[name+" files"] = setting{value: service.Files}
 		}
-		for key, value := range map[string]any{"start-limit": service.StartLimit, "unmanaged-data": service.UnmanagedData, "unconfined": service.Unconfined} {
+		for key, value := range map[string]any{"start-limit": service.StartLimit, "unmanaged-data": service.UnmanagedData, "replicate-data": service.ReplicateData, "unconfined": service.Unconfined} {
 			if !reflect.ValueOf(value).IsZero() {
 				all[name+" "+key] = setting{value: fmt.Sprint(value)}
 			}
