@@ -35,6 +35,22 @@ groups:
           summary: "{{ $labels.instance }}: service {{ $labels.service }} fails: {{ $labels.reason }}"
           description: Its visitors go to other machines, if there are healthy ones. onelease status has the details.
 
+      - alert: OneleaseDataUnprotected
+        expr: onelease_data_survives_holder == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a site with replicate-data would not survive the loss of its machine"
+          description: The check replicas of onelease status says why.
+
+      - alert: OneleaseDataTooLarge
+        expr: onelease_data_too_large == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: replicated data has outgrown the tested limits"
+          description: The site keeps working, but takeovers and new copies take longer. See docs/replication.md.
+
       - alert: OneleaseOverloaded
         expr: avg_over_time(onelease_streams_overloaded[5m]) > 0.5
         labels: {severity: warning}

@@ -45,6 +45,8 @@ var serviceKinds = []checkKind{
 		"The check also lists [its copies](plugin-data.md).").withSubject("the data of NAME needs attention"),
 	kind("stop", neverFails, "It appears while Onelease [waits for a service to stop](stops.md), and gives the limit."),
 	kind("replication", "the site's data is not on one machine", "It is [split](plugin-data.md#split-data), or a machine has yet to report its own."),
+	kind("replicas", "the replicated data needs attention",
+		"With [`replicate-data`](replication.md), the check says whether the site would survive the loss of its machine right now, and why not."),
 	kind("sam", neverFails, "It describes the port, options and sessions of the service `sam`."),
 	kind("shared", "another program publishes the Destination of a SAM session"),
 }

@@ -136,6 +136,7 @@ func measureLeader(snap *admin.Snapshot, s *controlpb.Status, added []cluster.De
 	admin.Measure(snap, "onelease_balancer_publishes_total", s.GetPublishes())
 	admin.MeasureUp(snap, "onelease_balancer_reachable", s.GetUnreachable() == "" && !unreachable, s.GetPaused() && !unreachable)
 	admin.MeasureIf(snap, "onelease_balancer_own_routers", s.GetOwnRouters())
+	measureReplicas(snap, s)
 	if ms := s.GetRefugeUntilMs(); ms != 0 {
 		admin.MeasureTime(snap, "onelease_balancer_refuge_until_timestamp_seconds", time.UnixMilli(ms))
 	}
@@ -200,6 +201,7 @@ func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
 	reachable.Paused = s.GetPaused() && !reachable.OK
 	snap := admin.Snapshot{Checks: []admin.Check{reachable}}
 	checkChoice(&snap, s)
+	checkReplicas(&snap, s)
 	checkBackends(&snap, s)
 	valid, text := publishedLeaseSet(s, now)
 	snap.Advise("leaseset", valid, text, text)

@@ -56,6 +56,8 @@ func describeChoice(s *controlpb.Status) (text string) {
 		return "no machine serves: " + chosen + " had the site's data, and cannot show it, as after a lost volume or a return to a snapshot"
 	case c.GetLost():
 		return "no machine serves: the live copy was in a directory of " + chosen + " that the cluster no longer has"
+	case isReplicated(s) && (c.GetAwaited() || s.GetGroup().GetHolder() != chosen):
+		text = "no machine serves until one holds the replicated data"
 	case c.GetAwaited() && hasData:
 		text = "no machine serves until " + chosen + " returns, which has the site's data"
 	case c.GetAwaited():
@@ -64,6 +66,9 @@ func describeChoice(s *controlpb.Status) (text string) {
 		text = "no machine serves"
 	case hasData:
 		text = chosen + " serves alone, since it has the site's data"
+		if isReplicated(s) {
+			text = chosen + " serves alone, since it holds the replicated data"
+		}
 		if list := s.GetPreference(); len(list) > 0 {
 			text += "; the order of preference is " + strings.Join(list, ", ")
 		}
