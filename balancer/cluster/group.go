@@ -143,6 +143,7 @@ func (o *owners) describeGroupLocked(last ownership) *controlpb.Group {
 		return described
 	}
 	e := o.factsLocked(last, time.Now())
+	described.HasFailover = g.HasFailover
 	described.Hosts, described.Eligible = e.Hosts()
 	if leader := e.GroupLeader(); leader != nil {
 		described.Holder = leader.Name

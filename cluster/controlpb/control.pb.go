@@ -2515,10 +2515,11 @@ type Group struct {
 	State         Group_State `protobuf:"varint,3,opt,name=state,proto3,enum=onelease.control.v1.Group_State" json:"state,omitempty"`
 	Service       string      `protobuf:"bytes,4,opt,name=service,proto3" json:"service,omitempty"`
 	Floor         uint64      `protobuf:"varint,5,opt,name=floor,proto3" json:"floor,omitempty"`
-	Hosts         []string    `protobuf:"bytes,6,rep,name=hosts,proto3" json:"hosts,omitempty"`       // the connected backends that can be members, the best first
-	Eligible      []string    `protobuf:"bytes,7,rep,name=eligible,proto3" json:"eligible,omitempty"` // those of them that may hold the data
-	Holder        string      `protobuf:"bytes,8,opt,name=holder,proto3" json:"holder,omitempty"`     // the backend that leads it, if any is known to
-	Exposure      string      `protobuf:"bytes,9,opt,name=exposure,proto3" json:"exposure,omitempty"` // why the site would not survive the loss of the chosen backend; empty if it would
+	Hosts         []string    `protobuf:"bytes,6,rep,name=hosts,proto3" json:"hosts,omitempty"`                                  // the connected backends that can be members, the best first
+	Eligible      []string    `protobuf:"bytes,7,rep,name=eligible,proto3" json:"eligible,omitempty"`                            // those of them that may hold the data
+	Holder        string      `protobuf:"bytes,8,opt,name=holder,proto3" json:"holder,omitempty"`                                // the backend that leads it, if any is known to
+	Exposure      string      `protobuf:"bytes,9,opt,name=exposure,proto3" json:"exposure,omitempty"`                            // why the site would not survive the loss of the chosen backend; empty if it would
+	HasFailover   bool        `protobuf:"varint,10,opt,name=has_failover,json=hasFailover,proto3" json:"has_failover,omitempty"` // it has three voters
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2614,6 +2615,13 @@ func (x *Group) GetExposure() string {
 		return x.Exposure
 	}
 	return ""
+}
+
+func (x *Group) GetHasFailover() bool {
+	if x != nil {
+		return x.HasFailover
+	}
+	return false
 }
 
 // GroupReport is a backend's report on the replication of its site's data.
@@ -5834,7 +5842,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x04move\x18\v \x01(\v2\x19.onelease.control.v1.MoveR\x04move\x12\x12\n" +
 	"\x04copy\x18\f \x01(\x06R\x04copy\x12\x18\n" +
 	"\amissing\x18\r \x01(\bR\amissingB\x13\n" +
-	"\x11_data_directories\"\xd4\x02\n" +
+	"\x11_data_directories\"\xf7\x02\n" +
 	"\x05Group\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x126\n" +
@@ -5844,7 +5852,9 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x05hosts\x18\x06 \x03(\tR\x05hosts\x12\x1a\n" +
 	"\beligible\x18\a \x03(\tR\beligible\x12\x16\n" +
 	"\x06holder\x18\b \x01(\tR\x06holder\x12\x1a\n" +
-	"\bexposure\x18\t \x01(\tR\bexposure\"U\n" +
+	"\bexposure\x18\t \x01(\tR\bexposure\x12!\n" +
+	"\fhas_failover\x18\n" +
+	" \x01(\bR\vhasFailover\"U\n" +
 	"\x05State\x12\x13\n" +
 	"\x0fSTATE_DISSOLVED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_FOUNDING\x10\x01\x12\x10\n" +

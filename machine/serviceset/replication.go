@@ -234,3 +234,18 @@ func (set *Set) passOnReplicatedData(ctx context.Context, timeout time.Duration)
 	defer cancel()
 	set.replicator.agent.Leave(ctx)
 }
+
+// AwaitReplication waits for a while until replicate-data, or its removal, has taken effect.
+func (set *Set) AwaitReplication(ctx context.Context) {
+	if set.replicator.agent == nil {
+		return
+	}
+
+	wanted := ""
+	for _, u := range set.managed() {
+		if u.snapshot().ReplicateData {
+			wanted = u.Name
+		}
+	}
+	set.replicator.agent.AwaitSettled(ctx, wanted)
+}

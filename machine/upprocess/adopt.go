@@ -139,6 +139,9 @@ func (h *adopter) settle(ctx context.Context, next *Config, how rollout.Terms) e
 	h.recordOwnFile()
 	if how.Confirms {
 		h.awaitLists(ctx, next.sites(), changedLists)
+		for _, s := range h.Sites() {
+			s.set.AwaitReplication(ctx)
+		}
 	}
 	return nil
 }
