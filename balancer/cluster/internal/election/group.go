@@ -3,6 +3,7 @@ package election
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -104,10 +105,12 @@ func (e *Election) followHolder(c ledger.Choice, holder *Candidate) ledger.Choic
 
 	delay := cmp.Or(c.FailoverDelay, defaultFailoverDelay)
 	isOutdone := slices.ContainsFunc(e.Candidates, func(other *Candidate) bool { return e.hasLasted(other.BetterSince, delay) })
+	// A new process counts as healthy until its first check.
+	isProven := holder.IsLive && !holder.Starting && holder.Failed == 0 && e.hasLasted(time.Unix(int64(c.MovedAt), 0), delay)
 	switch {
 	case g.Failing == "" && isOutdone:
 		g.Failing = holder.Name
-	case holder.IsLive && !holder.Starting && holder.Failed == 0, e.MoveTarget != "":
+	case isProven, e.MoveTarget != "":
 		g.Failing = ""
 	}
 
