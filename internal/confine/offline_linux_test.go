@@ -37,6 +37,11 @@ var attempts = map[string]func() error{
 		_, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM, 0)
 		return err
 	},
+	"aio": func() error {
+		var context uintptr
+		_, _, errno := unix.Syscall(unix.SYS_IO_SETUP, 1, uintptr(unsafe.Pointer(&context)), 0)
+		return errno
+	},
 	"ring": func() error {
 		var parameters [120]byte
 		_, _, errno := unix.Syscall(unix.SYS_IO_URING_SETUP, 1, uintptr(unsafe.Pointer(&parameters)), 0)
@@ -54,6 +59,23 @@ func attempt(t *testing.T, v *View, name string) string {
 	testkit.Check(t, v.Start(cmd))
 	testkit.Check(t, cmd.Wait())
 	return output.String()
+}
+
+func TestAsyncIOIsDenied(t *testing.T) {
+	skipUnlessOfflineWorks(t)
+	for _, newView := range []func(hidden, shown, named []string) *View{NewView, NewOfflineView} {
+		v := newView(nil, nil, nil)
+		if got := attempt(t, v, "aio"); strings.Contains(got, unix.ENOSYS.Error()) {
+			t.Errorf("io_setup by default = %q, want it allowed", got)
+		}
+
+		v.DenyAsyncIO()
+		for _, name := range []string{"aio", "ring"} {
+			if got := attempt(t, v, name); !strings.Contains(got, unix.ENOSYS.Error()) {
+				t.Errorf("%s = %q, want ENOSYS", name, got)
+			}
+		}
+	}
 }
 
 func skipUnlessOfflineWorks(t *testing.T) {

@@ -3,29 +3,12 @@ package family
 import (
 	"context"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"testing"
 
 	"github.com/onelease/onelease/test/testkit"
 )
-
-// startScript runs a script as a family, in a directory of its own.
-func startScript(t *testing.T, script string) (f Family, dir string) {
-	f = New()
-	cmd := f.Command(Limits{}, testkit.Must(exec.LookPath("sh")), []string{"sh", "-c", script})
-	cmd.Dir = t.TempDir()
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	testkit.Check(t, cmd.Start())
-	f.Group = cmd.Process.Pid
-	t.Cleanup(func() {
-		f.Kill()
-		_ = cmd.Wait()
-	})
-	return f, cmd.Dir
-}
 
 func runs(pid int) bool { return !hasStopped(pid) }
 
@@ -38,7 +21,7 @@ func sizeOf(path string) int64 {
 }
 
 func TestAllWritersStopAndContinue(t *testing.T) {
-	f, dir := startScript(t, `
+	f, dir := startScript(t, `touch ready
 		write() { while :; do /bin/echo >>$1; done; }
 		(write orphan &)
 		(setsid sh -c 'while :; do /bin/echo >>daemon; done' &)
@@ -64,8 +47,7 @@ func TestAllWritersStopAndContinue(t *testing.T) {
 
 // TestParentSeesNoStoppedChild has a shell with job control, whose wait returns if its child is stopped.
 func TestParentSeesNoStoppedChild(t *testing.T) {
-	f, dir := startScript(t, `exec bash -c 'set -m; sleep 1000 & echo >started; wait $!; echo >noticed; sleep 1000' 2>/dev/null`)
-	testkit.Until(t, "the child's start", func() bool { return sizeOf(filepath.Join(dir, "started")) > 0 })
+	f, dir := startScript(t, `exec bash -c 'set -m; sleep 1000 & touch ready; wait $!; echo >noticed; sleep 1000' 2>/dev/null`)
 
 	for range 50 {
 		testkit.Must(Freeze(t.Context(), f))()
@@ -76,8 +58,8 @@ func TestParentSeesNoStoppedChild(t *testing.T) {
 }
 
 func TestOthersAreLeftAlone(t *testing.T) {
-	stranger, _ := startScript(t, "exec sleep 1000")
-	paused, _ := startScript(t, "kill -STOP $$")
+	stranger, _ := startScript(t, "touch ready; exec sleep 1000")
+	paused, _ := startScript(t, "touch ready; kill -STOP $$")
 	testkit.Until(t, "it has stopped itself", func() bool { return hasStopped(paused.Group) })
 
 	thaw := testkit.Must(Freeze(t.Context(), paused))
@@ -94,7 +76,7 @@ func TestOthersAreLeftAlone(t *testing.T) {
 }
 
 func TestErrorLeavesNothingStopped(t *testing.T) {
-	f, _ := startScript(t, "while :; do :; done")
+	f, _ := startScript(t, "touch ready; while :; do :; done")
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 
