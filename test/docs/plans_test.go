@@ -117,9 +117,9 @@ var plans = map[string]Plan{
 		{Of: "onelease apply", Prints: "(3 of 3)", Before: []string{"until onelease status --dir greeter/west | grep -q '3 of 3 up'; do sleep 0.5; done"}},
 		{Of: "curl --fail", Again: true},
 		{Of: "onelease cluster choose", Prints: "has moved to north"},
-		{Of: "onelease status", Prints: "site main depends on north"},
-		{Of: "curl --fail", Kill: "onelease up --name east", Again: true},
-		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on west, north"},
+		{Of: "onelease status", Prints: "1 more failure"},
+		{Of: "curl --fail", Kill: "onelease up --name north", Again: true},
+		{Of: "onelease apply", Code: 1, Prints: "Replace revision 1 with revision 2 on"},
 	}},
 	"docs/abuse.md": {
 		Given: concat(edge, []string{
