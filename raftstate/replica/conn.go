@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"io"
 	"net"
 	"slices"
 	"sync"
@@ -10,8 +11,8 @@ import (
 const (
 	// stallTimeout is how long a request may make no progress.
 	stallTimeout = 10 * time.Second
-	// idleTimeout closes an accepted connection without data. Raft does nothing else while it waits for a snapshot's bytes.
-	idleTimeout = 20 * time.Second
+	// snapshotTimeout limits the wait for a snapshot's next bytes, during which Raft does nothing else.
+	snapshotTimeout = 20 * time.Second
 
 	// Written bytes may still be in buffers on their way. The response gets the time for them on the slowest line.
 	maxBuffered = 4 << 20
@@ -68,20 +69,48 @@ func (c *dialedConn) Write(b []byte) (written int, err error) {
 	return written, nil
 }
 
-// An idleListener accepts connections whose reads fail after idleTimeout.
-type idleListener struct{ net.Listener }
+// A listener knows its open connections. It leaves idle ones open: they are in another member's pool, whose next request
+// would fail.
+type listener struct {
+	net.Listener
+	conns sync.Map // with keys of *acceptedConn
+}
 
-func (l idleListener) Accept() (net.Conn, error) {
+func (l *listener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return idleConn{conn}, nil
+
+	accepted := &acceptedConn{Conn: conn, listener: l}
+	l.conns.Store(accepted, nil)
+	return accepted, nil
 }
 
-type idleConn struct{ net.Conn }
+func (l *listener) closeConns() {
+	for conn := range l.conns.Range {
+		conn.(*acceptedConn).Close()
+	}
+}
 
-func (c idleConn) Read(b []byte) (int, error) {
-	_ = c.SetReadDeadline(time.Now().Add(idleTimeout)) // Read reports a closed connection
-	return c.Conn.Read(b)
+type acceptedConn struct {
+	net.Conn
+	listener *listener
+}
+
+func (c *acceptedConn) Close() error {
+	c.listener.conns.Delete(c)
+	return c.Conn.Close()
+}
+
+// A snapshotReader ends a read after snapshotTimeout. It closes all connections, since Raft does not tell which one it reads.
+type snapshotReader struct {
+	io.Reader
+	listener *listener
+}
+
+func (r snapshotReader) Read(b []byte) (int, error) {
+	timer := time.AfterFunc(snapshotTimeout, r.listener.closeConns)
+	defer timer.Stop()
+	return r.Reader.Read(b)
 }

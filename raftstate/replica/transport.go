@@ -19,16 +19,18 @@ var errBelowFloor = errors.New("the candidate's log ends below the floor")
 type transport struct {
 	*raftstate.Transport
 	m         *Member
+	listener  *listener
 	followers followers
 	requests  chan raft.RPC
 }
 
 func newTransport(m *Member) (*transport, error) {
+	listener := &listener{Listener: m.config.Listener}
 	inner, err := raftstate.NewTransport(raftstate.TransportConfig{
 		ID:          string(m.files.id),
 		Cluster:     m.config.Group,
 		Advertise:   "replica.invalid:1", // it is required, but only a Store sends it
-		Listener:    idleListener{m.config.Listener},
+		Listener:    listener,
 		Dial:        m.dial,
 		Authorize:   checkMemberID,
 		DialTimeout: stallTimeout,
@@ -38,7 +40,7 @@ func newTransport(m *Member) (*transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &transport{Transport: inner, m: m, requests: make(chan raft.RPC)}, nil
+	return &transport{Transport: inner, m: m, listener: listener, requests: make(chan raft.RPC)}, nil
 }
 
 // addressOf returns an address for the inner transport, which passes it to dial, and pools its connections by it.
@@ -113,6 +115,9 @@ func (t *transport) forwardRequests() {
 			if err := t.admit(rpc.Command); err != nil {
 				rpc.Respond(nil, err)
 				continue
+			}
+			if rpc.Reader != nil {
+				rpc.Reader = snapshotReader{rpc.Reader, t.listener}
 			}
 			t.deliver(rpc)
 		}
