@@ -29,6 +29,8 @@ type Facts struct {
 	// Wanted is the service that has replicate-data, or "". Obstacle is why its data cannot be replicated, or nil.
 	Wanted   string
 	Obstacle error
+	// OwnServices are this machine's services that can have data.
+	OwnServices []string
 	// HasStopped means that the plugins are held, and have exited. It must have been measured after the caller has acted on
 	// the previous Verdict.
 	HasStopped bool

@@ -129,11 +129,21 @@ func (s *session) watchTenure(ctx context.Context, t *tenure) {
 	}
 }
 
-// objection returns why another voter should hold the data, or "".
-func (s *session) objection(f Facts) (reason string) {
-	if !slices.Contains(f.Group.GetEligible(), s.self) {
-		reason = "it is drained, unlisted or failing, or lacks the service"
+// whyIneligible returns why this machine may not hold the data, or "". Being missing from the hosts is no reason:
+// a leader that has no report of a new connection yet leaves the machine out.
+func (f Facts) whyIneligible() string {
+	switch {
+	case !slices.Contains(f.OwnServices, f.Group.GetService()):
+		return "it lacks the service"
+	case slices.Contains(f.Group.GetHosts(), f.Self) && !slices.Contains(f.Group.GetEligible(), f.Self):
+		return "it is drained, unlisted or failing"
 	}
+	return ""
+}
+
+// objection returns why another voter should hold the data, or "".
+func (s *session) objection(f Facts) string {
+	reason := f.whyIneligible()
 	s.agent.update(func() {
 		if s.agent.isLeaving {
 			reason = "it is stopping"

@@ -116,6 +116,7 @@ func (g *dataGuard) followAgent(report *fence.DataReport, live fence.LiveCopy, h
 
 	facts := replication.Facts{
 		LiveCopy:      live,
+		OwnServices:   report.Services,
 		HasStopped:    hasStopped,
 		IsStarting:    set.mover.isRestarting.Load(),
 		ShowsLiveCopy: report.Copy == live.Copy,

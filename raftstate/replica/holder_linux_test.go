@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -109,6 +110,28 @@ func TestCalmGroupDoesNothing(t *testing.T) {
 		if after.Term != before.Term || after.Committed != before.Committed || a.freezes.Load() > 0 {
 			t.Errorf("status = %+v after %d freezes, want %+v without any", after, a.freezes.Load(), before)
 		}
+	})
+}
+
+// The pauses come at every phase of the heartbeats, and hit the holder too.
+func TestPausesCauseNoTakeover(t *testing.T) {
+	inGroup(t, 3, func(t *testing.T, g *group, a, b, c *machine) {
+		g.network.set(func() { g.network.delay = 150 * time.Millisecond })
+		term := a.member.Status().Term
+		for i := range 60 {
+			g.network.pause([]string{"a", "b", "c"}[i%3], 5*time.Second)
+			if i%2 == 0 {
+				a.confirm("f", strconv.Itoa(i))
+			}
+			time.Sleep(10*time.Second + time.Duration(i)*37*time.Millisecond)
+		}
+
+		for _, m := range []*machine{a, b, c} {
+			if got := m.member.Status().Term; got != term {
+				t.Errorf("term = %d, want still %d", got, term)
+			}
+		}
+		testkit.Check(t, a.holder.Err())
 	})
 }
 

@@ -17,6 +17,8 @@ type network struct {
 	isCut     map[string]bool
 	delay     time.Duration // of each write of a request
 	rate      int           // bytes per second on each connection; unlimited if 0
+	paused    string        // sends and receives nothing before resumesAt, and loses nothing
+	resumesAt time.Time
 }
 
 func (n *network) set(change func()) {
@@ -27,6 +29,10 @@ func (n *network) set(change func()) {
 
 func (n *network) cut(machine string)  { n.set(func() { n.isCut[machine] = true }) }
 func (n *network) heal(machine string) { n.set(func() { n.isCut[machine] = false }) }
+
+func (n *network) pause(machine string, d time.Duration) {
+	n.set(func() { n.paused, n.resumesAt = machine, time.Now().Add(d) })
+}
 
 func (n *network) listen(machine string) net.Listener {
 	listener := memconn.Listen(machine)
@@ -67,6 +73,9 @@ func (l *line) state(size int) (isBroken bool, wait time.Duration) {
 		}
 		if l.isDialer && n.rate > 0 {
 			wait += time.Duration(size) * time.Second / time.Duration(n.rate)
+		}
+		if n.paused == l.ends[0] || n.paused == l.ends[1] {
+			wait += max(0, time.Until(n.resumesAt))
 		}
 	})
 	return isBroken, wait
