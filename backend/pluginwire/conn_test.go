@@ -98,11 +98,13 @@ func TestDeadlineInTheMiddleOfAFrame(t *testing.T) {
 	}
 	plugin.SetWriteDeadline(time.Time{})
 	host.SetReadDeadline(time.Time{})
-	if err := plugin.CloseWrite(); err != nil {
-		t.Fatal(err)
-	}
+	closed := make(chan error, 1)
+	go func() { closed <- plugin.CloseWrite() }() // it waits if the socket is full
 	if _, err := got.ReadFrom(host); err != nil || !bytes.Equal(got.Bytes(), data) {
 		t.Errorf("read %d of %d bytes, equal = %t, error = %v; want all data intact", got.Len(), len(data), bytes.Equal(got.Bytes(), data), err)
+	}
+	if err := <-closed; err != nil {
+		t.Errorf("CloseWrite: %v", err)
 	}
 }
 
