@@ -88,6 +88,7 @@ func (s *session) hold(ctx context.Context, t *tenure) error {
 
 	if errors.Is(context.Cause(s.ctx), errDissolved) && t.holder.Err() == nil {
 		t.isDissolved.Store(true)
+		s.log.Info("the data is no longer replicated")
 		return nil
 	}
 	s.agent.update(func() {
