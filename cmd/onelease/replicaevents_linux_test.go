@@ -143,7 +143,7 @@ func TestReplicatedSiteMovesOnRequest(t *testing.T) {
 
 	fails(t, exitFailed, []string{"--drop data"}, "", s.via(first, "cluster", "remove", holder)...)
 	s.add("south", "--join", s.machines[first].invite(1))
-	s.awaitWhole()
+	awaitStatus(t, s.machines["south"].dir, "up is ready", "machines: 4 of 4 up")
 	fails(t, exitFailed, []string{"south has no copy"}, "", s.choosing("south", first)...)
 
 	removed := s.others(holder)[0]

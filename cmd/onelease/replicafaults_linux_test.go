@@ -280,10 +280,12 @@ func (s *faultySite) dissolveAndFound(int) {
 // release alternates between releases that pass, and ones that damage the data.
 func (s *faultySite) release(round int) {
 	release := fmt.Sprint(round + 2)
-	steps := []replicaStep{stopStep, readyStep, {"trial", func(s *faultySite) bool { return s.fileOn(s.from, "release") == release }}}
-	if round%2 == 1 {
+	steps := []replicaStep{logStep("plugin may not overlap"), logStep("copying the data"), logStep("the new version is starting")}
+	if round%2 == 0 {
+		steps = append(steps, logStep("the new version is on trial"), logStep("release committed"))
+	} else {
 		release = refusedRelease
-		steps = slices.Delete(steps, 1, 2)
+		steps = append(steps, logStep("restoring the data"), logStep("the old version is starting again"))
 	}
 
 	args := s.releasing(s.anyMachine(), release, true)
