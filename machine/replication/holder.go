@@ -126,6 +126,8 @@ func (s *session) watchTenure(ctx context.Context, t *tenure) {
 		case reason != "" && s.giveWay(s.ctx, t.member, reason):
 		case f.Wanted != s.store.Name():
 			s.syncCheckout(t)
+		default: // the key may have returned before the group was dissolved
+			s.agent.update(func() { s.isSynced = false })
 		}
 	}
 }
