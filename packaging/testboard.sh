@@ -174,9 +174,9 @@ await_posts() {
 	done
 }
 
-# longest_pause SINCE prints the longest time that a poster has waited for an acknowledgement since then.
+# longest_pause SINCE [N] prints the longest time that a poster, or poster N, has waited for an acknowledgement since then.
 longest_pause() {
-	awk -v since="$1" 'FNR > 1 && $1 > since && $1 - last > max { max = $1 - last } { last = $1 } END { print max + 0 }' "$tmp"/acknowledged-*
+	awk -v since="$1" 'FNR > 1 && $1 > since && $1 - last > max { max = $1 - last } { last = $1 } END { print max + 0 }' "$tmp"/acknowledged-*"${2:-}"
 }
 
 # write_without MACHINE writes much once Patroni has dropped the slot that kept the log for that replica.
@@ -252,9 +252,9 @@ check_posts() {
 	task "all $(cat "$tmp"/acknowledged-* | wc -l) acknowledged posts are stored"
 }
 
-board() {
-	local name n board posting=()
-	[ -z "$(block 9)" ] || fail "$recipe has commands that this test does not run"
+# start_board sets up the machines and the database, and sets board to the site's address.
+start_board() {
+	local name
 	dpkg-query --show --showformat '${Package}\n' >"$tmp/result/installed"
 	start_world
 	on east add_tunnel
@@ -284,6 +284,12 @@ board() {
 	if grep -q SECOND "$tmp/plan" "$tmp/result/nodes"; then fail "the plan or the log shows the database's password"; fi
 	board=$(on east address_of board)
 	tolerates_a_failure west
+}
+
+board() {
+	local n board posting=()
+	[ -z "$(block 9)" ] || fail "$recipe has commands that this test does not run"
+	start_board
 	add_proxies
 	for n in "${posters[@]}"; do
 		touch "$tmp/acknowledged-$n"

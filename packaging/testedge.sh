@@ -26,11 +26,16 @@ set -euo pipefail
 . "$(dirname "$0")/testmove.sh"
 # shellcheck source=/dev/null
 . "$(dirname "$0")/testservers.sh"
+# shellcheck source=/dev/null
+. "$(dirname "$0")/testreplicas.sh"
+# shellcheck source=/dev/null
+. "$(dirname "$0")/testtakeover.sh"
 
 peers=(1 2 3 4 5 6 7 8)
 machines=(east west north)
 declare -A init   # the process of each machine's systemd
 declare -A wiring # each machine's number in the VPN, and its network
+make_disk=memory_disk
 
 # These flags keep an i2pd in the test's network. With a reseed file, it does not wait for reseed servers.
 private=(--netid=99 --reseed.threshold=0 --reseed.file=/nonexistent --reseed.urls=http://127.0.0.1:1/ --addressbook.enabled=false --http.enabled=false
@@ -287,10 +292,12 @@ on() (
 		env -i -C /srv PATH=/usr/bin:/usr/sbin bash /packaging/testedge.sh call "${@:2}"
 )
 
+memory_disk() { mount -t tmpfs tmpfs "$tmp/disk-$1"; }
+
 # start_machine NAME NUMBER ADDRESS [FLAG...] boots a machine at ADDRESS.2, whose i2pd gets the flags.
 start_machine() {
 	mkdir "$tmp/disk-$1"
-	mount -t tmpfs tmpfs "$tmp/disk-$1"
+	"$make_disk" "$1"
 	wiring[$1]="$2 $3"
 	boot_machine "$1"
 	on "$1" prepare "${@:4}"
@@ -523,7 +530,7 @@ case ${1:-} in
 boot) boot ;;
 inside) inside ;;
 call) "${@:2}" ;;
-world | month | changeover | board | restore | move | servers) "$1" >>"$tmp/result/log" 2>&1 ;;
+world | month | changeover | board | restore | move | servers | replicas | takeover) "$1" >>"$tmp/result/log" 2>&1 ;;
 *)
 	# The cache may also have builds without Debian's unit and settings.
 	i2pd=$(printf '%s\n' "${XDG_CACHE_HOME:-$HOME/.cache}"/onelease/routers/i2pd-*/etc/default/i2pd | sort -V | tail -n 1)
@@ -534,12 +541,19 @@ world | month | changeover | board | restore | move | servers) "$1" >>"$tmp/resu
 	if [ "$first" = restore ]; then build_counter; fi
 	if [ "$first" = move ]; then build_notes; fi
 	if [ "$first" = servers ]; then require_servers; fi
+	if [ "$first" = replicas ]; then require_gitea; fi
 	if [ "$first" = world ]; then
 		# shellcheck disable=SC2317 # outside calls it
 		build_extras() { install_browser_scripts; }
 	fi
 	versions=(1.0)
 	if [ "$first" = changeover ]; then versions+=(release-0.6 release-0.7); fi
-	outside 1200 "${versions[@]}"
+	seconds=1200
+	if [ "$first" = takeover ]; then
+		build_board
+		build_notes
+		seconds=3600
+	fi
+	outside "$seconds" "${versions[@]}"
 	;;
 esac

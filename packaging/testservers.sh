@@ -57,11 +57,12 @@ fpm_exits() { grep -ac 'NOTICE: exiting, bye-bye' /result/nodes || true; }
 
 # The functions below run in the world.
 
-# follow_section MACHINE HEADING saves the files of a section, and types its commands. The file "screen" gets the
-# output of the last one.
-follow_section() {
-	local section file line lines
-	section=$(sed -n "/^## $2\$/,/^## /p" "$here/../docs/servers.md")
+section_of() { sed -n "/^## $1\$/,/^## /p" "$here/../docs/servers.md"; }
+
+# save_section MACHINE HEADING saves the files of a section.
+save_section() {
+	local section file
+	section=$(section_of "$2")
 	on "$1" check_out
 
 	# shellcheck disable=SC2016 # the backquotes are Markdown
@@ -69,8 +70,14 @@ follow_section() {
 		awk -v title="Save this as \`$file\`:" 'index($0, title) { found = 1 } found && /^```/ { if (inside++) exit; next } inside' <<<"$section" |
 			on "$1" save "$file"
 	done
+}
 
-	mapfile -t lines < <(awk '/^```/ { inside = !inside } !inside && sub(/^    /, "")' <<<"$section")
+# follow_section MACHINE HEADING also types its commands. The file "screen" gets the output of the last one.
+follow_section() {
+	local line lines
+	save_section "$1" "$2"
+
+	mapfile -t lines < <(awk '/^```/ { inside = !inside } !inside && sub(/^    /, "")' <(section_of "$2"))
 	[ "${#lines[@]}" -gt 0 ] || fail "docs/servers.md has no commands under \"$2\""
 	for line in "${lines[@]}"; do
 		task "on $1: $line"
@@ -78,13 +85,13 @@ follow_section() {
 	done
 }
 
-# request URL [FLAG...] is a visitor's request.
-request() { curl -sSf --max-time 60 --noproxy '' --proxy http://127.0.0.1:4444 "$@"; }
+# ask_site URL [FLAG...] is a visitor's request.
+ask_site() { curl -sSf --max-time 60 --noproxy '' --proxy http://127.0.0.1:4444 "$@"; }
 
 # page_has URL TEXT waits for a page that contains the text.
 page_has() {
 	local end=$((SECONDS + 240))
-	until request "$1" >"$tmp/fetched" 2>&1 && grep -qF "$2" "$tmp/fetched"; do
+	until ask_site "$1" >"$tmp/fetched" 2>&1 && grep -qF "$2" "$tmp/fetched"; do
 		[ "$SECONDS" -lt "$end" ] || fail "$1 lacks \"$2\": $(head -c 2000 "$tmp/fetched")"
 		sleep 1
 	done
@@ -129,7 +136,7 @@ follow_gitea() {
 	site=http://$(on west address_of code)
 	account=http://admin:$(grep -oP "password is '\K[^']+" "$tmp/screen")@${site#http://}
 	page_has "$site/" Gitea
-	request "$account/api/v1/user/repos" --json '{"name": "notes"}' | grep -F "\"clone_url\":\"$site/admin/notes.git\"" >/dev/null ||
+	ask_site "$account/api/v1/user/repos" --json '{"name": "notes"}' | grep -F "\"clone_url\":\"$site/admin/notes.git\"" >/dev/null ||
 		fail "Gitea has created no repository at the site's address"
 	visitor_git init --quiet --initial-branch main "$tmp/notes"
 	push_and_clone "$account" deployed
@@ -183,7 +190,7 @@ follow_php() {
 	follow_section north 'A PHP application'
 	site=http://$(on north address_of wiki)
 	page_has "$site/doku.php" DokuWiki
-	request "$site/doku.php" --location --cookie '' --data 'do=login&u=admin&p=change-me' | grep 'do=admin' >/dev/null ||
+	ask_site "$site/doku.php" --location --cookie '' --data 'do=login&u=admin&p=change-me' | grep 'do=admin' >/dev/null ||
 		fail "the wiki's administrator cannot log in"
 
 	task make a release, and stop the unit

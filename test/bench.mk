@@ -21,6 +21,10 @@ bench-backup: ## The pause and the memory of a plugin's backup with 100 MB, 1 GB
 bench-move: ## The pause of a move with a database of 1 GB and with 100,000 files, beside rsync; needs root, sqlite3 and rsync
 	ONELEASE_SOAK=1 $(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 1h -parallel 1 -v -run '^TestSoakMove$$/$(RUN)' -exec 'unshare --net' ./cmd/onelease
 
+.PHONY: bench-takeover
+bench-takeover: routers ## The pauses of replicate-data with 1 GB of SQLite after a power cut, a stop and a drain, beside PostgreSQL: 20 minutes; needs root and 20 GB
+	SCENARIO=takeover packaging/testedge.sh
+
 .PHONY: bench-i2pd
 bench-i2pd: routers ## Packets per second and round trips through real i2pd routers; flags of go test in ARGS
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -run '^$$' -bench . -timeout 30m $(ARGS) \

@@ -170,8 +170,8 @@ test-units: ## The package's units under a systemd of their own; a cluster of th
 	packaging/testownunit.sh
 
 .PHONY: test-edge-units test-setup test-changeover
-test-edge-units: ## test-setup, test-changeover, test-month, test-board, test-restore, test-move and test-servers, on machines with systemd and Debian's i2pd; needs root
-	$(MAKE) -k -j2 -O test-board test-move test-servers test-setup test-month test-changeover test-restore
+test-edge-units: ## test-setup, test-changeover, test-month, test-board, test-restore, test-move, test-servers and test-replicas, on machines with systemd and Debian's i2pd; needs root
+	$(MAKE) -k -j2 -O test-board test-replicas test-move test-servers test-setup test-month test-changeover test-restore
 
 test-setup: routers ## The commands of docs/setup.md on three machines, and their status page; needs root, chromium, node and npm
 	packaging/testedge.sh
@@ -198,6 +198,10 @@ test-move: routers ## A plugin with SQLite on those machines, each drained and r
 .PHONY: test-servers
 test-servers: routers ## Gitea and the PHP application of docs/servers.md on those machines: pushes, a release, a drain and a restore; needs root
 	SCENARIO=servers packaging/testedge.sh
+
+.PHONY: test-replicas
+test-replicas: routers ## Gitea with replicate-data on those machines, each of which loses power under pushes and comments; needs root
+	SCENARIO=replicas packaging/testedge.sh
 
 .PHONY: test-package
 test-package: ## The package, built twice and installed into a root of its own, and test-units; needs root
