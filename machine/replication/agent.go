@@ -96,7 +96,7 @@ func (a *Agent) Follow(f Facts) (Verdict, *controlpb.GroupReport) {
 
 	a.facts = f
 	a.followGroupLocked(f.Group)
-	a.retireLocked(copies)
+	a.retireLocked()
 	verdict := a.verdictLocked(copies)
 	a.hasStopped = f.HasStopped && verdict == Stop
 	return verdict, a.reportLocked(f, copies)

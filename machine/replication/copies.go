@@ -5,15 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/raftstate/replica"
 )
 
@@ -45,12 +48,21 @@ func (c copyDir) config(machine string, log *slog.Logger) replica.Config {
 }
 
 // findCopies returns those in a site's directory, the oldest first.
-func findCopies(siteDir string) (copies []copyDir) {
+func findCopies(siteDir string) []copyDir { return findWithSuffixes(siteDir, "") }
+
+// findRemains also returns the copies that were set aside, or that a crash has left in part.
+func findRemains(siteDir string) []copyDir {
+	return findWithSuffixes(siteDir, "", damagedSuffix, replica.PartialSuffix)
+}
+
+func findWithSuffixes(siteDir string, suffixes ...string) (copies []copyDir) {
 	for _, store := range plugindata.AllIn(siteDir) {
 		entries, _ := os.ReadDir(filepath.Join(store.Dir(), copiesName)) // most services have none
 		for _, entry := range entries {
 			c := copyDir{store: store}
-			if _, err := fmt.Sscanf(entry.Name(), nameFormat, &c.number, &c.id); err == nil && c.name() == entry.Name() {
+			_, err := fmt.Sscanf(entry.Name(), nameFormat, &c.number, &c.id)
+			suffix, hasName := strings.CutPrefix(entry.Name(), c.name())
+			if err == nil && hasName && slices.Contains(suffixes, suffix) {
 				copies = append(copies, c)
 			}
 		}
@@ -75,12 +87,12 @@ func (c copyDir) isObsolete(g *controlpb.Group) bool {
 	return false
 }
 
-// remove deletes the directory, which no crash leaves in part under its name.
+// remove deletes the directory and its remains. No crash leaves it in part under its name.
 func (c copyDir) remove() error {
-	if err := c.setAside(); err != nil {
+	if err := c.setAside(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	err := os.RemoveAll(c.path() + damagedSuffix)
+	err := errors.Join(os.RemoveAll(c.path()+damagedSuffix), os.RemoveAll(c.path()+replica.PartialSuffix))
 	_ = os.Remove(filepath.Dir(c.path())) // it may have another group's
 	return err
 }
@@ -115,8 +127,13 @@ func (c copyDir) keep(ctx context.Context, machine string, log *slog.Logger) err
 const retireDelay = time.Minute
 
 // retireLocked begins to remove an obsolete copy, if there is one that no session has open.
-func (a *Agent) retireLocked(copies []copyDir) {
+func (a *Agent) retireLocked() {
 	f := a.facts
+	if f.Group == nil {
+		return
+	}
+
+	copies := findRemains(a.config.Dir)
 	at := slices.IndexFunc(copies, func(c copyDir) bool { return c.isObsolete(f.Group) })
 	isEnding := a.session != nil && a.session.ctx.Err() != nil
 	if at < 0 || isEnding || a.isRetiring || time.Now().Before(a.retireAt) || a.ctx.Err() != nil {
@@ -139,7 +156,7 @@ func (a *Agent) retireLocked(copies []copyDir) {
 }
 
 func (a *Agent) retire(c copyDir, f Facts) error {
-	if wasDissolved := c.id == f.Group.GetId(); !wasDissolved {
+	if wasDissolved := c.id == f.Group.GetId(); !wasDissolved && userfile.Exists(c.path()) {
 		if err := c.keep(a.ctx, f.Self, a.config.Logger); err != nil {
 			return err
 		}

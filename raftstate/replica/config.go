@@ -43,6 +43,9 @@ const (
 	MaxNames = 50_000
 )
 
+// PartialSuffix follows the name of a member's directory while that is being created.
+const PartialSuffix = ".new"
+
 // Config describes one member. Only Open needs Listener and Dial.
 type Config struct {
 	// Dir holds the member's files, and nothing else. It must lie outside the replicated directory.

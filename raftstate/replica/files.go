@@ -45,7 +45,7 @@ func createFiles(c *Config, fill func(*files) error) error {
 		return &fs.PathError{Op: "create member", Path: c.Dir, Err: fs.ErrExist}
 	}
 
-	dir := filepath.Clean(c.Dir) + ".new"
+	dir := filepath.Clean(c.Dir) + PartialSuffix
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
