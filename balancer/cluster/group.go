@@ -158,16 +158,18 @@ func (o *owners) exposureLocked(e *election.Election, g *controlpb.Group) string
 		return "it has no holder at the moment"
 	}
 
-	members := o.groupReportLocked(g.GetHolder()).GetMembers()
+	holder := o.groupReportLocked(g.GetHolder())
 	hasSuccessor := false
 	var behind []string
-	for _, m := range members {
+	for _, m := range holder.GetMembers() {
 		if !m.GetCurrent() {
 			behind = append(behind, m.GetName())
 		}
 		hasSuccessor = hasSuccessor || (m.GetName() != g.GetHolder() && slices.Contains(g.GetEligible(), m.GetName()))
 	}
 	switch {
+	case holder.GetBlocked():
+		return "its latest changes cannot be copied"
 	case len(behind) > 0:
 		return "there is no current copy on " + strings.Join(behind, " and ")
 	case !e.Choice.Group.HasFailover:

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -357,4 +358,35 @@ func TestApplyRefusesWhatReplicationCannotCover(t *testing.T) {
 	}
 	expectRefusal("env = { RELEASE = '1' }", "exceeds 2 GiB or 50,000 names")
 	s.awaitDissolution()
+}
+
+// A file that Onelease may not read has the same effect as this foreign writer, but root may read any.
+func TestStatusKnowsThatRepliesAreHeld(t *testing.T) {
+	s, holder := newReplicaSite(t)
+	file := testkit.Must(os.Create(filepath.Join(s.dataOf(holder), "foreign")))
+	testkit.Check(t, file.Truncate(64<<20)) // so that a cut takes longer than a write
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for i := 0; ; i++ {
+			if _, err := file.WriteAt([]byte{byte(i)}, 0); err != nil {
+				return
+			}
+		}
+	})
+	stopWriter := func() {
+		file.Close()
+		writer.Wait()
+	}
+	defer stopWriter()
+
+	s.awaitReplicas("would not survive the loss of " + holder + ", since its latest changes cannot be copied")
+	s.await("the site is unreachable", func() bool {
+		return strings.Contains(s.machines[holder].checks()["reachable"].Text, holder+" holds all replies back")
+	})
+	if s.countLogged("no reply leaves meanwhile") == 0 {
+		t.Error("the log does not say why no reply leaves")
+	}
+
+	stopWriter()
+	s.expectHolder(holder)
 }

@@ -75,7 +75,9 @@ func (s *session) describeMemberLocked(r *controlpb.GroupReport) error {
 	for _, m := range status.Members {
 		r.Members = append(r.Members, &controlpb.GroupMember{Name: m.Machine, Voter: m.IsVoter, Current: m.IsCurrent})
 	}
-	return t.holder.Stats().Err
+	err := t.holder.Stats().Err
+	r.Blocked = err != nil
+	return err
 }
 
 func (s *session) measureLocked(status replica.Status) figures {

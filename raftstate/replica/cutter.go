@@ -83,7 +83,7 @@ func (c *cutter) tick() bool {
 		return false
 	}
 	if now.Before(c.auditAt) {
-		return c.tracker.Changed()
+		return c.tracker.Changed() || c.Stats().Err != nil // only a success clears the error
 	}
 
 	c.auditAt = now.Add(auditInterval)
@@ -108,6 +108,9 @@ func (c *cutter) beginRound(isDue bool) (r *round, label string) {
 
 func (c *cutter) endRound(r *round) {
 	comparesContent := c.tracker.ComparesContent()
+	if r.err != nil && c.Stats().Err == nil && c.Err() == nil {
+		c.m.config.Logger.Error("cannot copy the replicated data; no reply leaves meanwhile", "err", r.err)
+	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
