@@ -16,12 +16,14 @@ type pathChange struct {
 	size          int
 	firstLost     uint32 // from this packet on, everything is lost for one round trip
 	before, after time.Duration
+	seed          uint64 // decides the order in which a burst arrives
 }
 
 // duration returns how long the visitor waits for the end of the response.
 func (c pathChange) duration(t *testing.T) (took time.Duration) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newUniformWire(1)
+		w := newUniformWire(c.seed)
+		w.jitter = 10 * time.Microsecond // the scheduler would order simultaneous packets
 		w.delay = c.before / 2
 		site := w.add(t, Config{})
 		dialled, accepted := connect(t, w.add(t, Config{}), site)
@@ -79,6 +81,14 @@ func TestFasterPathStallsNoPage(t *testing.T) {
 	pathChange{size: 30_000, firstLost: 4, before: 4 * time.Second, after: 1600 * time.Millisecond}.check(t, 1)
 }
 
+// TestShortTimeoutStallsNoPage covers a timeout that is shorter than the wait for older segments. That needs a certain order
+// of the packets.
+func TestShortTimeoutStallsNoPage(t *testing.T) {
+	for seed := range uint64(50) {
+		pathChange{size: 78_200, firstLost: 21, before: 304 * time.Millisecond, after: 123 * time.Millisecond, seed: seed}.check(t, 2)
+	}
+}
+
 // TestAnyChangeOfPath checks that a response takes at most twice as long as on the slower path, whatever the
 // round trips before and after a loss.
 func TestAnyChangeOfPath(t *testing.T) {
@@ -96,6 +106,7 @@ func TestAnyChangeOfPath(t *testing.T) {
 			firstLost: 1 + random.Uint32N(uint32(packets)),
 			before:    roundTrip(),
 			after:     roundTrip(),
+			seed:      seed,
 		}
 		worst = max(worst, c.check(t, 2))
 	}
