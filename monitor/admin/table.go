@@ -87,6 +87,9 @@ var balancerMetrics = []Metric{
 var leaderMetrics = []Metric{
 	gauge("onelease_balancer_reachable", "1 while new visitors can be served."),
 	gauge("onelease_balancer_own_routers", "1 on Onelease routers."),
+	gauge("onelease_data_survives_holder", "With replicate-data: 1 if the site would survive the loss of the machine that holds its data."),
+	gauge("onelease_data_too_large", "1 if the replicated data has outgrown the tested limits."),
+	gauge("onelease_data_daily_bytes", "The changes that each copy of the replicated data receives in a day, on average since its holder took over."),
 	gauge("onelease_balancer_frontend_usable", "1 while frontend and router can carry traffic.", "frontend"),
 	counter("onelease_balancer_publishes_total", "LeaseSets this leader sent for publication."),
 	gauge("onelease_balancer_leaseset_leases", "Leases in the published LeaseSet."),

@@ -104,7 +104,9 @@ func balancerOf(s cluster.Status) *admin.Snapshot {
 
 func TestBalancer(t *testing.T) {
 	snapshot := balancerOf(leading())
-	admintest.Complete(t, snapshot)
+	replicated := &admin.Snapshot{Role: snapshot.Role}
+	MeasureLeader(replicated, &controlpb.Status{Group: &controlpb.Group{State: controlpb.Group_STATE_FORMED}})
+	admintest.Complete(t, snapshot, replicated)
 	if got, want := snapshot.Line(), "ready: leads, 6 leases of 2 routers, LeaseSet 5s old; frontends: 1 of 2 are connected"; !strings.HasPrefix(got, want) {
 		t.Errorf("Line() = %q, want prefix %q", got, want)
 	}
