@@ -33,7 +33,7 @@ var settingClasses = map[string]struct{ guarded, unguarded string }{
 	// A plugin's limits protect the machine from the operator's own program, and a plan shows each change.
 	"service": {
 		unguarded: `name path command files builtin settings-file settings start-limit unmanaged-data unconfined env
-			memory-mib open-files processes streams no-tls allow-network`,
+			memory-mib open-files processes streams no-tls allow-network replicate-data`,
 	},
 	"site": {unguarded: "root port index list hidden not-found max-age content-security-policy no-gzip min-to-gzip"},
 }

@@ -95,7 +95,7 @@ func testOrphan(t *testing.T, release, program string) {
 	starts := data.starts()
 	keepLog, logs := logTo()
 	runSites(t, dir, false, serveNotes, keepLog)
-	awaitLog(t, logs, fmt.Sprintf("groups=[%d]", orphan.Process.Pid))
+	awaitLog(t, logs, fmt.Sprintf("pids=[%d]", orphan.Process.Pid))
 	if got := data.starts(); got != starts {
 		t.Errorf("starts beside the orphan = %q, want only the recorded %q", got, starts)
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/onelease/onelease/internal/family"
 	"github.com/onelease/onelease/test/testkit"
+	"github.com/onelease/onelease/test/testkit/panictest"
 )
 
 // writerVariable makes the test program run one of the writers instead.
@@ -31,7 +32,7 @@ func TestMain(m *testing.M) {
 		ask("end")
 		return
 	}
-	m.Run()
+	os.Exit(panictest.Run(m))
 }
 
 // ask makes a request of the test, and waits until it is done.

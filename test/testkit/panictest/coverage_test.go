@@ -32,7 +32,7 @@ var (
 )
 
 // expectPanics are the files in which a library's panic is no bug of Onelease, and becomes an error.
-var expectPanics = []string{"raftstate/files.go", "operator/samvisit/samvisit.go"}
+var expectPanics = []string{"raftstate/files.go", "raftstate/replica/cutfile/file.go", "operator/samvisit/samvisit.go"}
 
 // TestEveryPackageIsWatched checks that no package can recover from a panic without failing its tests, and that
 // neither the product nor its users' tests link package panictest.
