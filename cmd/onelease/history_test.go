@@ -145,7 +145,8 @@ func (h *journalHistory) visit(ctx context.Context, client *http.Client, method 
 	if response, err := client.Do(testkit.Must(http.NewRequestWithContext(ctx, method, h.url+v.entry, nil))); err == nil {
 		body, err := io.ReadAll(response.Body)
 		response.Body.Close()
-		if v.isAnswered = err == nil && response.StatusCode == http.StatusOK; v.isAnswered {
+		v.isAnswered = err == nil && response.StatusCode == http.StatusOK
+		if v.isAnswered {
 			v.page = string(body)
 		}
 	}

@@ -96,13 +96,15 @@ func openFiles(c *Config, dir string) (*files, error) {
 }
 
 func (f *files) open(c *Config) (err error) {
-	if f.log, err = openLog(filepath.Join(f.dir, logName)); err != nil {
+	f.log, err = openLog(filepath.Join(f.dir, logName))
+	if err != nil {
 		return err
 	}
 	if err := f.readIdentity(c); err != nil {
 		return err
 	}
-	if f.tree, err = cutfile.Open(filepath.Join(f.dir, treeName)); err != nil {
+	f.tree, err = cutfile.Open(filepath.Join(f.dir, treeName))
+	if err != nil {
 		return err
 	}
 

@@ -85,7 +85,8 @@ func (l *logFile) verify() error {
 
 func (l *logFile) loadBoundsLocked() error {
 	return cutfile.Guard(func() (err error) {
-		if l.first, err = l.db.FirstIndex(); err != nil {
+		l.first, err = l.db.FirstIndex()
+		if err != nil {
 			return err
 		}
 		l.last, err = l.db.LastIndex()

@@ -84,7 +84,8 @@ func (s *sink) Write(b []byte) (n int, err error) {
 	}
 
 	if s.file == nil {
-		if s.file, err = os.OpenFile(m.files.tempPath(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
+		s.file, err = os.OpenFile(m.files.tempPath(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err != nil {
 			return 0, err
 		}
 	}

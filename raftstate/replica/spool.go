@@ -33,7 +33,8 @@ func (s *spool) write(entry []byte) (err error) {
 		return err
 	}
 	if s.file == nil {
-		if s.file, err = atomicfile.Scratch(s.files.tempPath()); err != nil {
+		s.file, err = atomicfile.Scratch(s.files.tempPath())
+		if err != nil {
 			return err
 		}
 	}

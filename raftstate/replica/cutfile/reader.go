@@ -129,7 +129,8 @@ func (c *blockCursor) load(key, sealed []byte) (err error) {
 		return nil
 	}
 
-	if c.data, err = Unseal(key, sealed); err != nil {
+	c.data, err = Unseal(key, sealed)
+	if err != nil {
 		return err
 	}
 	c.number = binary.BigEndian.Uint64(number)
