@@ -4,7 +4,7 @@ import "context"
 
 type hostChecksKey struct{}
 
-// WithHostChecks tells a service in a plugin to admit its host's requests for a page, whatever its access lists say.
+// WithHostChecks makes a service in a plugin accept its host's health checks, regardless of its access lists.
 // They arrive as streams from the site's own Destination.
 func WithHostChecks(ctx context.Context) context.Context {
 	return context.WithValue(ctx, hostChecksKey{}, true)

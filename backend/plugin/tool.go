@@ -19,8 +19,8 @@ import (
 var errToolStopped = errors.New("the command was ended, since the plugin has stopped")
 
 // StartTool runs a program with the variables, limits and confinement of the running process, in its state directory.
-// It gets SIGTERM when ctx is canceled, or the process stops. wait returns its exit code, which is 128 and the number
-// of a signal that has ended it. Only the site's judge can reach this method.
+// It gets SIGTERM when ctx is canceled, or the process stops. wait returns its exit code, or 128 plus the number
+// of the signal that terminated it. Only the site's judge can reach this method.
 func (s servingInstance) StartTool(ctx context.Context, args []string, stdio [3]*os.File) (wait func() (code int, err error), err error) {
 	i := s.running()
 	if i == nil || !i.beginTool() {
@@ -107,7 +107,7 @@ func (i *instance) resolveTool(args []string) (path string, expanded []string, e
 	return setting.Resolve(args)
 }
 
-// superviseTool waits until a tool has exited, and reports whether the instance's stop has ended it.
+// superviseTool waits until a tool has exited, and reports whether it was terminated because the instance stopped.
 func (i *instance) superviseTool(ctx context.Context, c *child) (wasStopped bool) {
 	defer c.mark.Remove()
 

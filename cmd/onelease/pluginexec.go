@@ -32,7 +32,7 @@ Run it on the machine that has the site's data; any other names that one. It is 
 a release, a move or a backup. When the plugin stops, as for one of those, the command gets
 SIGTERM, and 10 s to exit. So it does when you press Ctrl-C.
 
-Exit codes: that of the command; 1 if it was refused, or the plugin's stop has ended it; 2
+Exit codes: that of the command; 1 if it was refused, or terminated because the plugin stopped; 2
 invalid usage.`,
 		Example: `  onelease plugin exec git -- gitea admin user list
   onelease plugin exec blog -- python3 '${FILES}/manage.py' createsuperuser`,

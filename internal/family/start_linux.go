@@ -43,7 +43,7 @@ func start(terms, path string, args []string) error {
 	err := syscall.Exec(path, args, env)
 	switch {
 	case errors.Is(err, syscall.ENOEXEC):
-		return fmt.Errorf("%w: it is no program for this machine, nor a script with a #! line", err)
+		return fmt.Errorf("%w: it is neither a program for this machine nor a script with a #! line", err)
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%w: the program or its interpreter is missing, or the script has Windows line endings", err)
 	}
