@@ -12,12 +12,13 @@
 //
 // # Start here
 //
-// Most programs need only these fifteen names:
+// Most programs need only these names:
 //
 //   - [HTTP] makes a [Service] of an http.Handler, [Listener] of a function that accepts streams, and
 //     [Packets] of one that exchanges datagrams of a [Kind].
 //   - [Services] combines several, and [ServiceFunc] makes one of any function.
 //   - [Node] is a Service's view of its Destination: it listens, dials and looks up names.
+//   - [HTTPClient] makes requests to other I2P sites.
 //   - [RemoteOf] returns the visitor of an HTTP request, as an [Addr].
 //   - [Draining] signals a live feed or a WebSocket to end, and [Reset] aborts a stream.
 //   - [ReportHealth] sends visitors to other machines while this one cannot serve.

@@ -10,7 +10,7 @@ import (
 // from the end of the request's header to the response's header. A Service from HTTP calls it for
 // each response; other HTTP servers can do the same. It is safe for concurrent use.
 func CountRequest(node Node, status int, latency time.Duration) {
-	if counter, ok := node.(interface{ CountRequest(int, time.Duration) }); ok {
+	if counter, ok := as[interface{ CountRequest(int, time.Duration) }](node); ok {
 		counter.CountRequest(status, latency)
 	}
 }

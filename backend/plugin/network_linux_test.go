@@ -55,8 +55,11 @@ func TestNetworkNeedsConsent(t *testing.T) {
 		if got := strings.Count(r.logs.String(), networkKey); got > 1 || (got == 0) != test.connects {
 			t.Errorf("%s: the log names the key %d times, want that once after a denial, and otherwise never", name, got)
 		}
-		if dial, key := strings.Index(r.logs.String(), "node.DialContext"), strings.Index(r.logs.String(), networkKey); key >= 0 && (dial < 0 || dial > key) {
-			t.Errorf("%s: the log names the key without first naming node.DialContext for I2P addresses:\n%s", name, r.logs.String())
+		before, _, hinted := strings.Cut(r.logs.String(), networkKey)
+		for _, remedy := range []string{"backend.HTTPClient", "node.DialContext"} {
+			if hinted && !strings.Contains(before, remedy) {
+				t.Errorf("%s: the log names the key without first naming %s for I2P addresses:\n%s", name, remedy, r.logs.String())
+			}
 		}
 		r.stop()
 	}

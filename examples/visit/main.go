@@ -10,10 +10,10 @@ package main
 import (
 	"io"
 	"log"
-	"net/http"
 	"os"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/backend"
 )
 
 func main() {
@@ -32,8 +32,7 @@ func visit(url string) error {
 	}
 	defer node.Close()
 
-	client := http.Client{Transport: &http.Transport{DialContext: node.DialContext}}
-	page, err := client.Get(url)
+	page, err := backend.HTTPClient(node).Get(url)
 	if err != nil {
 		return err
 	}

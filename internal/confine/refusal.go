@@ -15,7 +15,7 @@ const (
 
 // NetworkHint is for a plugin that may have failed because it is offline.
 // Onelease sees only that a socket was denied, and not its address, so the hint must suit both kinds.
-const NetworkHint = "the plugin has no network: it reaches an I2P address only through node.DialContext, which needs no setting and no DNS; " +
+const NetworkHint = "the plugin has no network: it reaches an I2P address only through backend.HTTPClient or node.DialContext, which need no setting and no DNS; " +
 	"if it needs any other address, which can reveal the machine's own, " + allowNetwork
 
 // Works reports whether this machine can confine a plugin that has the default settings.
