@@ -26,7 +26,7 @@ func TestImports(t *testing.T) {
 		{"the root package", []string{"."}, []string{"onelease/operator", "onelease/machine", "onelease/monitor"}},
 		// These packages register handlers that a program's http.DefaultServeMux would show to visitors.
 		{"package machine", []string{"./machine"}, []string{"net/http/pprof", "expvar", "spf13/cobra", "prometheus", "onelease/cmd"}},
-		{"package balancer/cluster", []string{"./balancer/cluster"},
+		{"package balancer/controlplane", []string{"./balancer/controlplane"},
 			[]string{"onelease/frontend", "onelease/backend", "sam3", "i2pkeys", "spf13/cobra", "onelease/cmd"}},
 	} {
 		out, err := exec.Command("go", append([]string{"list", "-buildvcs=false", "-deps"}, test.packages...)...).Output()

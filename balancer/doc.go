@@ -22,7 +22,7 @@
 //
 // examples/assembly connects three such balancers to frontends and a backend by hand.
 //
-// The runnable example of [github.com/onelease/onelease/balancer/cluster] starts three balancers, and
+// The runnable example of [github.com/onelease/onelease/balancer/controlplane] starts three balancers, and
 // kills the leader. The script examples/ha-cluster/run.sh does that with whole machines.
 //
 // # Leadership

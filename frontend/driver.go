@@ -123,7 +123,7 @@ func (r *drivenRouter) Pending() []*controlpb.FrontendMessage { return nil }
 // Describe implements router.
 func (r *drivenRouter) Describe(s *Status) {
 	driverStatus := r.driver.Status()
-	s.Mode = ModeOwnRouter
+	s.Mode = ModeOneleaseRouter
 	s.Owner = driverStatus.Owner
 	s.Outbound = driverStatus.Sends
 	s.RouterUp = driverStatus.Err == nil

@@ -108,7 +108,7 @@ func (r *stockRouter) Welcome(_ i2p.Destination, idKey []byte) (leave func()) {
 
 // Describe implements router.
 func (r *stockRouter) Describe(s *Status) {
-	s.Mode = ModeOneLease
+	s.Mode = ModeI2CP
 	if upstream := r.cfg.Router.SAM; upstream != nil {
 		s.Mode = ModeUpstreamSAM
 		s.Destination = upstream.Keys.Destination.Base32()

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/ownership"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
@@ -34,13 +34,13 @@ type member struct {
 	conns       []net.Conn
 }
 
-func join(ctx context.Context, t *testing.T, balancers *cluster.Local, name string) *member {
+func join(ctx context.Context, t *testing.T, balancers *controlplane.Local, name string) *member {
 	t.Helper()
 	return joinWith(ctx, t, balancers, name, func(conn net.Conn, err error) (net.Conn, error) { return conn, err })
 }
 
 // joinWith is like join, but passes the backend's connections through wrap.
-func joinWith(ctx context.Context, t *testing.T, balancers *cluster.Local, name string, wrap func(net.Conn, error) (net.Conn, error)) *member {
+func joinWith(ctx context.Context, t *testing.T, balancers *controlplane.Local, name string, wrap func(net.Conn, error) (net.Conn, error)) *member {
 	t.Helper()
 	creds, err := balancers.Join(ctx, pki.Backend, name)
 	if err != nil {
@@ -129,7 +129,7 @@ func (m *member) checkPlanner(want bool) {
 }
 
 // startCluster starts n balancers.
-func startCluster(t *testing.T, n int) (context.Context, *cluster.Local) {
+func startCluster(t *testing.T, n int) (context.Context, *controlplane.Local) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), testkit.HangLimit)
 	t.Cleanup(cancel)
@@ -139,7 +139,7 @@ func startCluster(t *testing.T, n int) (context.Context, *cluster.Local) {
 	}
 	// Slower than the default, so that a busy machine does not lose its leader.
 	relaxed := raftstate.Preset{Heartbeat: 500 * time.Millisecond, LeaderLease: 500 * time.Millisecond, Commit: 50 * time.Millisecond}
-	balancers, err := cluster.StartLocal(ctx, cluster.LocalConfig{
+	balancers, err := controlplane.StartLocal(ctx, controlplane.LocalConfig{
 		Dir: t.TempDir(), Balancers: n, Keys: keys, Preset: relaxed, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/ownership"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/cluster/nodepb"
@@ -42,7 +42,7 @@ type permits struct {
 const stopDuration = 4 * time.Second
 
 // startPermitHolder starts a backend, and gives it the time to be chosen.
-func startPermitHolder(t *testing.T, balancers *cluster.Local, name string, roundTrip time.Duration) *permitHolder {
+func startPermitHolder(t *testing.T, balancers *controlplane.Local, name string, roundTrip time.Duration) *permitHolder {
 	ctx, stop := context.WithCancel(t.Context())
 	h := &permitHolder{stop: stop, path: &tcptest.Path{RoundTrip: roundTrip}}
 	client := ownership.New(ownership.Config{
@@ -86,10 +86,10 @@ func (h *permitHolder) received() permits {
 }
 
 // withBalancers runs test in virtual time, with a leader that takes two seconds to miss its majority.
-func withBalancers(t *testing.T, n int, test func(*testing.T, *cluster.Local)) {
+func withBalancers(t *testing.T, n int, test func(*testing.T, *controlplane.Local)) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := raftstate.Preset{Heartbeat: 2 * time.Second, LeaderLease: 2 * time.Second, Commit: 50 * time.Millisecond}
-		balancers := testkit.Must(cluster.StartLocal(t.Context(), cluster.LocalConfig{
+		balancers := testkit.Must(controlplane.StartLocal(t.Context(), controlplane.LocalConfig{
 			Dir: t.TempDir(), Balancers: n, Keys: testkit.Keys(t), Preset: slow, Logger: slog.New(slog.DiscardHandler),
 		}))
 		t.Cleanup(func() {
@@ -101,7 +101,7 @@ func withBalancers(t *testing.T, n int, test func(*testing.T, *cluster.Local)) {
 }
 
 func TestPermitCountsFromItsRequest(t *testing.T) {
-	withBalancers(t, 1, func(t *testing.T, balancers *cluster.Local) {
+	withBalancers(t, 1, func(t *testing.T, balancers *controlplane.Local) {
 		const roundTrip = 300 * time.Millisecond
 		got := startPermitHolder(t, balancers, "a", roundTrip).received().longest
 		if want := ctlwire.PermitLifetime - roundTrip; got <= 0 || got > want {
@@ -111,7 +111,7 @@ func TestPermitCountsFromItsRequest(t *testing.T) {
 }
 
 func TestPermitNeedsAMajority(t *testing.T) {
-	withBalancers(t, 3, func(t *testing.T, balancers *cluster.Local) {
+	withBalancers(t, 3, func(t *testing.T, balancers *controlplane.Local) {
 		a, leader := startPermitHolder(t, balancers, "a", time.Millisecond), balancers.Leader()
 		for _, n := range balancers.Nodes() {
 			if n != leader {
@@ -129,22 +129,22 @@ func TestPermitNeedsAMajority(t *testing.T) {
 func TestPermitsNeverOverlap(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	for name, test := range map[string]struct {
-		move func(*testing.T, *cluster.Local, *permitHolder)
+		move func(*testing.T, *controlplane.Local, *permitHolder)
 		gap  time.Duration
 	}{
-		"owner lost": {move: func(_ *testing.T, _ *cluster.Local, a *permitHolder) { a.stop() }},
-		"owner and leader lost": {move: func(_ *testing.T, balancers *cluster.Local, a *permitHolder) {
+		"owner lost": {move: func(_ *testing.T, _ *controlplane.Local, a *permitHolder) { a.stop() }},
+		"owner and leader lost": {move: func(_ *testing.T, balancers *controlplane.Local, a *permitHolder) {
 			a.stop()
 			balancers.Leader().Kill()
 		}},
-		"planned": {gap: stopDuration, move: func(t *testing.T, balancers *cluster.Local, _ *permitHolder) {
+		"planned": {gap: stopDuration, move: func(t *testing.T, balancers *controlplane.Local, _ *permitHolder) {
 			conn := testkit.Must(balancers.Operate(t.Context()))
 			defer conn.Close()
 			testkit.Must(conn.Nodes().Choose(t.Context(), &nodepb.ChooseRequest{Backend: "b"}))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withBalancers(t, 3, func(t *testing.T, balancers *cluster.Local) {
+			withBalancers(t, 3, func(t *testing.T, balancers *controlplane.Local) {
 				a := startPermitHolder(t, balancers, "a", time.Millisecond)
 				b := startPermitHolder(t, balancers, "b", time.Millisecond)
 				test.move(t, balancers, a)
@@ -158,7 +158,7 @@ func TestPermitsNeverOverlap(t *testing.T) {
 }
 
 func TestBrokenLinkToTheLeaderMovesNothing(t *testing.T) {
-	withBalancers(t, 3, func(t *testing.T, balancers *cluster.Local) {
+	withBalancers(t, 3, func(t *testing.T, balancers *controlplane.Local) {
 		a := startPermitHolder(t, balancers, "a", time.Millisecond)
 		b := startPermitHolder(t, balancers, "b", time.Millisecond)
 		a.blocked.Store(balancers.Leader().Address())

@@ -11,7 +11,7 @@ import (
 // Config specifies how to reach the balancers.
 type Config struct {
 	// Balancers are the balancers' control addresses, in any order. A follower redirects to the
-	// leader's Raft address, which is dialed in the same way. Package balancer/cluster serves both
+	// leader's Raft address, which is dialed in the same way. Package balancer/controlplane serves both
 	// protocols at one address. If your own balancers use two, Dial must translate the Raft address.
 	Balancers []string
 	// Discover, if set, returns the addresses of balancers that have joined the cluster later. It

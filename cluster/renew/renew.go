@@ -1,5 +1,5 @@
 // Package renew keeps the certificate and the balancers' addresses in a node's directory up to
-// date. Unlike balancer/cluster it does not link Raft, so programs that embed a backend can use it.
+// date. Unlike balancer/controlplane it does not link Raft, so programs that embed a backend can use it.
 //
 // This package is unsupported: any release may change, move or delete it.
 package renew

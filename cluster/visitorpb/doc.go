@@ -1,6 +1,6 @@
 // Package visitorpb is generated from visitors.proto: the service through which an operator lists and
 // blocks the visitors of a cluster's backends. Package visitors is the backends' side, and
-// balancer/cluster the leader's.
+// balancer/controlplane the leader's.
 //
 // This package is unsupported: any release may change, move or delete it.
 package visitorpb

@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/backend/plugindata"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/internal/atomicfile"
@@ -142,7 +142,7 @@ func (f *backupFlags) collect(cmd *cobra.Command, secret *keystore.Secret) (draf
 		draft, err = backupfile.CollectBalancers(state, secret)
 	}
 
-	isStopped := errors.Is(err, backendprocess.ErrNotRunning) || errors.Is(err, cluster.ErrNotRunning)
+	isStopped := errors.Is(err, backendprocess.ErrNotRunning) || errors.Is(err, controlplane.ErrNotRunning)
 	if isMachine && isStopped {
 		return nil, fmt.Errorf("onelease up is not running in %s, and only a running one makes a backup: start it, or give the --dir that it uses", f.access.dir)
 	}
@@ -166,7 +166,7 @@ func (f *backupFlags) askState(cmd *cobra.Command, isSingle bool) ([]byte, error
 	}
 
 	var state bytes.Buffer
-	err := f.access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+	err := f.access.commandLeader(cmd, func(ctx context.Context, leader *controlplane.Conn) error {
 		state.Reset()
 		_, err := leader.BackupTo(ctx, &state)
 		return err

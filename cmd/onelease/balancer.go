@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/machine/balancerprocess"
@@ -92,7 +92,7 @@ func balancerSecret(cmd *cobra.Command, file *balancerprocess.Config, flags secr
 	if secret == nil && err == nil {
 		secret, err = file.Secret()
 	}
-	stored := cluster.HasKeys(file.Dir)
+	stored := controlplane.HasKeys(file.Dir)
 	switch {
 	case secret != nil || err != nil:
 		return secret, err

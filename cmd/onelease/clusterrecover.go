@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/clustermember"
@@ -57,7 +57,7 @@ for some minutes.`,
 			if len(members) == 0 {
 				members = []raftstate.Member{{ID: before.Name, Addr: before.Address, Voter: true}}
 			}
-			if err := cluster.Recover(dir, members); err != nil {
+			if err := controlplane.Recover(dir, members); err != nil {
 				return err
 			}
 			return printRecovered(cmd.OutOrStdout(), dir, before, members)

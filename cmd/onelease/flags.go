@@ -17,7 +17,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/cluster/pki"
@@ -133,7 +133,7 @@ var fileErrors = []error{
 	userfile.ErrMistake, userfile.ErrPermissions, fs.ErrNotExist, fs.ErrPermission, syscall.EISDIR, syscall.ENOTDIR, syscall.EBADF,
 	i2p.ErrInvalid, i2p.ErrTruncated, i2p.ErrUnsupported,
 	keystore.ErrInvalid, keystore.ErrWrongSecret, keystore.ErrDamaged, keystore.ErrDestination,
-	cluster.ErrInvalid, pki.ErrInvalid, pki.ErrNoIdentity, pki.ErrCluster, pki.ErrUntrusted,
+	controlplane.ErrInvalid, pki.ErrInvalid, pki.ErrNoIdentity, pki.ErrCluster, pki.ErrUntrusted,
 }
 
 // startError classifies an error that occurred while a role was starting. Errors that an operator

@@ -15,7 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/dialer"
 	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/i2p/i2cp"
@@ -101,7 +101,7 @@ func (f *lookupFlags) run(cmd *cobra.Command, name string) error {
 	v.QueryConsoles(ctx, f.consoles)
 
 	if f.access.dir != "" && !doctorconfig.IsSite(f.access.dir) {
-		err := f.access.queryLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+		err := f.access.queryLeader(cmd, func(ctx context.Context, leader *controlplane.Conn) error {
 			ours, err := lookup.AskTunnels(ctx, leader, v.Address)
 			v.MatchTunnels(ours)
 			return err

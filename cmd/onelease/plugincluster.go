@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/cluster/reload"
@@ -56,7 +56,7 @@ func reloadCluster(cmd *cobra.Command, access *accessFlags, asJSON jsonFlag, ver
 		destination, service = "", name
 	}
 	v := rolloutView{Service: service, verb: verb}
-	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+	err := access.commandLeader(cmd, func(ctx context.Context, leader *controlplane.Conn) error {
 		list, err := leader.Nodes().List(ctx, &nodepb.ListRequest{})
 		if err == nil {
 			v.Backends, err = planRollout(list, destination)
@@ -95,7 +95,7 @@ func (v rolloutView) spareUnreached(cmd *cobra.Command, access *accessFlags) err
 		}
 		running[i].destination = step.Destination
 		earlier[i].destination = step.Destination
-		err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+		err := access.commandLeader(cmd, func(ctx context.Context, leader *controlplane.Conn) (err error) {
 			running[i].sum, earlier[i].sum, err = leader.PluginPrograms(ctx, step.Destination, step.Name, v.Service)
 			return err
 		})
@@ -120,7 +120,7 @@ func planRollout(list *nodepb.NodeList, destination string) (steps []rolloutStep
 	switch {
 	case destination == "" || slices.ContainsFunc(list.GetDestinations(), named):
 	case destination == upprocess.MainSite || slices.ContainsFunc(list.GetDestinations(), isFirstSite):
-		destination = cluster.FirstDestination
+		destination = controlplane.FirstDestination
 	default:
 		return nil, fmt.Errorf("the cluster does not serve Destination %.80q: see \"onelease cluster destination list\"", destination)
 	}
@@ -146,8 +146,8 @@ func planRollout(list *nodepb.NodeList, destination string) (steps []rolloutStep
 // run reloads the service on the step's backend. Each step finds the leader again, and has its own
 // timeout.
 func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service string) {
-	var r cluster.ReloadResult
-	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+	var r controlplane.ReloadResult
+	err := access.commandLeader(cmd, func(ctx context.Context, leader *controlplane.Conn) (err error) {
 		defer announce(ctx, cmd.ErrOrStderr(), func(ctx context.Context) []string { return s.pauses(ctx, leader) })()
 		r, err = leader.ReloadPlugin(ctx, s.Destination, s.Name, service)
 		return err
@@ -172,7 +172,7 @@ func (s *rolloutStep) run(cmd *cobra.Command, access *accessFlags, service strin
 }
 
 // pauses returns what the step's backend is waiting for while its visitors wait.
-func (s *rolloutStep) pauses(ctx context.Context, leader *cluster.Conn) (lines []string) {
+func (s *rolloutStep) pauses(ctx context.Context, leader *controlplane.Conn) (lines []string) {
 	list, _ := leader.Nodes().List(ctx, &nodepb.ListRequest{}) // the step's own request reports errors
 	isPaused := slices.ContainsFunc(list.GetDestinations(), func(d *nodepb.Destination) bool {
 		return d.GetName() == s.Destination && slices.Contains(d.GetPausedBackends(), s.Name)
@@ -187,7 +187,7 @@ func (s *rolloutStep) pauses(ctx context.Context, leader *cluster.Conn) (lines [
 }
 
 func (s rolloutStep) label() string {
-	return s.Name + either(s.Destination == cluster.FirstDestination, "", " of "+s.Destination)
+	return s.Name + either(s.Destination == controlplane.FirstDestination, "", " of "+s.Destination)
 }
 
 func (s rolloutStep) text(w io.Writer, service string) {

@@ -18,7 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/statedir"
@@ -273,7 +273,7 @@ func (r *pluginRestore) choose() error {
 	var reply *nodepb.ChooseReply
 	err := errors.New("only --dir identifies this machine")
 	if access.dir != "" {
-		err = access.commandLeader(r.cmd, func(ctx context.Context, leader *cluster.Conn) (err error) {
+		err = access.commandLeader(r.cmd, func(ctx context.Context, leader *controlplane.Conn) (err error) {
 			for {
 				reply, err = leader.Nodes().Choose(ctx, request)
 				if err == nil || !retry.Sleep(ctx, time.Second) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/i2p"
@@ -189,7 +189,7 @@ func readBackupSecrets(cmd *cobra.Command, file *backupfile.File, keyFile string
 const restoredFormat = "Restored the backup that balancer %s made at %s.\n"
 
 func restore(cmd *cobra.Command, access *accessFlags, state []byte, backup *raftstate.Backup) error {
-	err := access.commandLeader(cmd, func(ctx context.Context, leader *cluster.Conn) error {
+	err := access.commandLeader(cmd, func(ctx context.Context, leader *controlplane.Conn) error {
 		_, err := leader.RestoreFrom(ctx, state)
 		return err
 	})
@@ -204,10 +204,10 @@ func restoreOffline(cmd *cobra.Command, dir string, backup *raftstate.Backup) er
 	if _, err := raftstate.HasState(filepath.Join(dir, sitestate.RaftName)); err != nil { // such as a balancer that still runs there
 		return err
 	}
-	if err := cluster.CheckLost(dir, backup, nil); err != nil {
+	if err := controlplane.CheckLost(dir, backup, nil); err != nil {
 		return err
 	}
-	if err := cluster.RestoreDir(dir, backup); err != nil {
+	if err := controlplane.RestoreDir(dir, backup); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), restoredFormat+"Next:\n  onelease balancer --dir %s\n",

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/internal/tomlconf"
@@ -64,7 +64,7 @@ func (f *Config) Secret() (*keystore.Secret, error) {
 
 // A Process is a running balancer with its admin address.
 type Process struct {
-	*cluster.Node
+	*controlplane.Node
 	dir   string
 	admin *admin.Endpoint
 	log   *slog.Logger
@@ -77,7 +77,7 @@ func Start(f *Config, secret *keystore.Secret, log *slog.Logger) (*Process, erro
 		return nil, err
 	}
 
-	cfg := cluster.Config{
+	cfg := controlplane.Config{
 		Dir:       f.Dir,
 		Listen:    f.Listen,
 		LookEvery: balancer.LookEvery,
@@ -88,7 +88,7 @@ func Start(f *Config, secret *keystore.Secret, log *slog.Logger) (*Process, erro
 	if f.Preset == "lan" {
 		cfg.Preset = raftstate.LAN()
 	}
-	node, err := cluster.Start(cfg)
+	node, err := controlplane.Start(cfg)
 	if err != nil {
 		endpoint.Close()
 		return nil, err

@@ -12,7 +12,7 @@ import (
 
 	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/assembly/caretaker"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/controlpb"
@@ -222,7 +222,7 @@ func (m *Machine) register(ctx context.Context, s Site, candidate *i2p.Keys) (ha
 	defer leader.Close()
 	all, err := leader.Destinations(ctx)
 	if err != nil {
-		return hash, cluster.Plain(err)
+		return hash, controlplane.Plain(err)
 	}
 	if i := slices.IndexFunc(all, func(d *clusterpb.Destination) bool { return d.GetName() == s.Name }); i > 0 {
 		return i2p.ParseBase32(all[i].GetAddress())

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/balancer/solo"
@@ -74,7 +74,7 @@ func WithRetired(dir string, served []Site) []Site {
 	all := slices.Clone(served)
 	for _, s := range candidates {
 		keys, err := s.localKeys()
-		if err != nil || keys == nil || cluster.CheckDestination(s.Name, keys) != nil {
+		if err != nil || keys == nil || controlplane.CheckDestination(s.Name, keys) != nil {
 			continue
 		}
 		isIncluded := func(other Site) bool {
@@ -103,7 +103,7 @@ type Restoration struct {
 	// balancer that wrote the backup.
 	Name, Address string
 	// Dial connects to the backup's machines, none of which may be running. If it is nil, they are not asked.
-	Dial cluster.DialFunc
+	Dial controlplane.DialFunc
 	// HasData has the sites that had data, by name. It is true if Fill restores all of that, and the new machine is then
 	// chosen. Otherwise a cluster waits for the operator's choice.
 	HasData map[string]bool
@@ -130,7 +130,7 @@ func (r *Restoration) Run() error {
 	}
 	err := r.stageCluster(staging)
 	if err == nil && r.Dial != nil && !r.NewCA { // without the CA no machine would answer
-		err = cluster.CheckLost(staging, r.Backup, r.Dial)
+		err = controlplane.CheckLost(staging, r.Backup, r.Dial)
 	}
 	if err == nil {
 		err = r.fill()
@@ -225,7 +225,7 @@ func (r *Restoration) stageCluster(staging string) error {
 	r.undrain()
 	r.placeData()
 	origin := r.Backup.Origin
-	init := cluster.InitConfig{Dir: staging, ID: r.Name, Address: r.Address, Keys: r.Keys, Secret: r.Secret}
+	init := controlplane.InitConfig{Dir: staging, ID: r.Name, Address: r.Address, Keys: r.Keys, Secret: r.Secret}
 	if err := init.Check(); err != nil {
 		return userfile.Mistake(err)
 	}
@@ -283,7 +283,7 @@ func (r *Restoration) findCA(staging string) (*pki.CA, error) {
 }
 
 // recreate is like create, but continues the cluster of an existing CA.
-func recreate(init cluster.InitConfig, ca *pki.CA, backup *raftstate.Backup) error {
+func recreate(init controlplane.InitConfig, ca *pki.CA, backup *raftstate.Backup) error {
 	id := pki.Identity{Cluster: ca.Cluster(), Role: pki.Balancer, Name: init.ID}
 	if err := ca.SaveCredentials(id, init.Dir); err != nil {
 		return err
@@ -306,7 +306,7 @@ func recreate(init cluster.InitConfig, ca *pki.CA, backup *raftstate.Backup) err
 	if err != nil {
 		return err
 	}
-	return cluster.RestoreDir(init.Dir, backup)
+	return controlplane.RestoreDir(init.Dir, backup)
 }
 
 // forgetLostNodes removes the frontends and backends from a state that is restored on new machines,

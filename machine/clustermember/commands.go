@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/pki"
@@ -16,7 +16,7 @@ import (
 // This file has the operator's commands that a machine's own process sends to the leader.
 
 // dialLeader connects to the leader as an operator.
-func (m *Machine) dialLeader(ctx context.Context) (*cluster.Conn, error) {
+func (m *Machine) dialLeader(ctx context.Context) (*controlplane.Conn, error) {
 	client, err := m.node.Client().Commander(ctx)
 	if err != nil {
 		return nil, err
@@ -25,19 +25,19 @@ func (m *Machine) dialLeader(ctx context.Context) (*cluster.Conn, error) {
 }
 
 // command sends one request to the leader.
-func (m *Machine) command(ctx context.Context, request func(*cluster.Conn) error) error {
+func (m *Machine) command(ctx context.Context, request func(*controlplane.Conn) error) error {
 	leader, err := m.dialLeader(ctx)
 	if err != nil {
 		return err
 	}
 	defer leader.Close()
-	return cluster.Plain(request(leader))
+	return controlplane.Plain(request(leader))
 }
 
 // Drain takes a router out of service for all Destinations, or returns it to service. The router is
 // one of this machine's, or any frontend of the cluster. fast is as in clusterpb.DrainRequest.
 func (m *Machine) Drain(ctx context.Context, router string, on, fast bool) error {
-	return m.command(ctx, func(leader *cluster.Conn) error {
+	return m.command(ctx, func(leader *controlplane.Conn) error {
 		_, err := leader.Drain(ctx, &clusterpb.DrainRequest{
 			Frontend: FrontendName(m.cfg.Dir, router),
 			Off:      !on,
@@ -49,7 +49,7 @@ func (m *Machine) Drain(ctx context.Context, router string, on, fast bool) error
 
 // Invite returns a token that admits that many machines within an hour.
 func (m *Machine) Invite(ctx context.Context, machines uint32) (token string, err error) {
-	err = m.command(ctx, func(leader *cluster.Conn) error {
+	err = m.command(ctx, func(leader *controlplane.Conn) error {
 		reply, err := leader.Invite(ctx, &clusterpb.InviteRequest{Role: string(pki.Machine), Uses: machines})
 		token = reply.GetToken()
 		return err
@@ -86,7 +86,7 @@ func (b *Backend) changeBlocks(ctx context.Context, change *visitorpb.Change) er
 		Backends:    []string{b.machine.Name()},
 		Change:      change,
 	}
-	return b.machine.command(ctx, func(leader *cluster.Conn) error {
+	return b.machine.command(ctx, func(leader *controlplane.Conn) error {
 		_, err := leader.Visitors().Survey(ctx, request)
 		return err
 	})

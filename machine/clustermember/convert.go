@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/cluster/ctlwire"
@@ -43,7 +43,7 @@ func (m *Machine) stageConversion(_ context.Context, staging string) error {
 		}
 		single, err := m.readSingle(s)
 		if err == nil && len(sites) > 0 {
-			err = cluster.CheckDestination(s.Name, single.keys)
+			err = controlplane.CheckDestination(s.Name, single.keys)
 		}
 		if err == nil {
 			stored := privacy.AuthOf(single.state, single.keys.Destination.Hash())
@@ -57,7 +57,7 @@ func (m *Machine) stageConversion(_ context.Context, staging string) error {
 		}
 		sites = append(sites, single)
 	}
-	init := cluster.InitConfig{
+	init := controlplane.InitConfig{
 		Dir:     staging,
 		ID:      cmp.Or(m.cfg.Name, newName()),
 		Address: m.cfg.Address,
@@ -199,8 +199,8 @@ func backupOf(sites []singleSite) (*raftstate.Backup, error) {
 }
 
 // create makes a balancer's directory for a new cluster, which begins with the state in backup.
-func create(init cluster.InitConfig, backup *raftstate.Backup, firstSite string) error {
-	if err := cluster.Init(init); err != nil {
+func create(init controlplane.InitConfig, backup *raftstate.Backup, firstSite string) error {
+	if err := controlplane.Init(init); err != nil {
 		return err
 	}
 	info, err := nodedir.Read(init.Dir)
@@ -212,5 +212,5 @@ func create(init cluster.InitConfig, backup *raftstate.Backup, firstSite string)
 	if err := info.Write(init.Dir); err != nil {
 		return err
 	}
-	return cluster.RestoreDir(init.Dir, backup)
+	return controlplane.RestoreDir(init.Dir, backup)
 }

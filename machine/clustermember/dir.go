@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/nodedir"
@@ -205,7 +205,7 @@ func (m *Machine) stageJoin(ctx context.Context, staging string) error {
 	m.joined = true
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	err = cluster.Join(ctx, cluster.JoinConfig{
+	err = controlplane.Join(ctx, controlplane.JoinConfig{
 		Dir:     staging,
 		Token:   token,
 		Address: m.cfg.Address,
@@ -219,7 +219,7 @@ func (m *Machine) stageJoin(ctx context.Context, staging string) error {
 			return i2p.WriteKeyFile(filepath.Join(staging, assembly.KeysFile), keys, i2p.KeyBinary)
 		},
 	})
-	if errors.Is(err, cluster.ErrRefused) || errors.Is(err, cluster.ErrInvalid) {
+	if errors.Is(err, controlplane.ErrRefused) || errors.Is(err, controlplane.ErrInvalid) {
 		return userfile.Mistake(err)
 	}
 	return err

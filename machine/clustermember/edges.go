@@ -41,7 +41,7 @@ func (m *Machine) refuseClonedEdges() {
 	}
 }
 
-// problem implements cluster.Config.Problem.
+// problem implements controlplane.Config.Problem.
 func (m *Machine) problem() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/nodedir"
@@ -59,7 +59,7 @@ func (e Export) Keys(name string) (*i2p.Keys, error) {
 }
 
 func (e Export) find(info nodedir.Info, first i2p.Hash, name string) (i2p.Hash, error) {
-	if name == cluster.FirstDestination || name == first.Base32() {
+	if name == controlplane.FirstDestination || name == first.Base32() {
 		return first, nil
 	}
 	state, err := raftstate.ReadState(filepath.Join(e.Dir, raftName))
@@ -81,7 +81,7 @@ func (e Export) find(info nodedir.Info, first i2p.Hash, name string) (i2p.Hash, 
 }
 
 func (e Export) firstKeys(info nodedir.Info, hash i2p.Hash) (*i2p.Keys, error) {
-	if cluster.HasKeys(e.Dir) {
+	if controlplane.HasKeys(e.Dir) {
 		secret, err := e.Secret()
 		if err != nil {
 			return nil, err
@@ -97,7 +97,7 @@ func (e Export) firstKeys(info nodedir.Info, hash i2p.Hash) (*i2p.Keys, error) {
 			return keys, nil
 		}
 	}
-	if cluster.HasKeys(e.Dir) {
+	if controlplane.HasKeys(e.Dir) {
 		return nil, userfile.Mistake(fmt.Errorf("the keys in %s are encrypted: give --passphrase-file", e.Dir))
 	}
 	return nil, userfile.Mistake(fmt.Errorf("the keys of the first site, %s, encrypt all others, and are not in %s: start the process whose configuration names their file", hash.Base32(), e.Dir))

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/userfile"
 )
@@ -28,7 +28,7 @@ func TestInsist(t *testing.T) {
 		{"the leader is lost during the request", []reply{lost, {}}, nil},
 		{"the leader is slow", []reply{slow, slow}, nil},
 		{"a mistake is not repeated", []reply{{err: mistake}}, mistake},
-		{"timeouts do not hide the reason", []reply{{err: cluster.ErrNoLeader}, lost, lost, lost}, cluster.ErrNoLeader},
+		{"timeouts do not hide the reason", []reply{{err: controlplane.ErrNoLeader}, lost, lost, lost}, controlplane.ErrNoLeader},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

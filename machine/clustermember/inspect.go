@@ -9,7 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/accesslist"
@@ -34,7 +34,7 @@ func Inspect(dir string) error {
 
 // inspectAuthority checks the CA and the first Destination's keys, as far as that needs no passphrase.
 func inspectAuthority(dir string, info nodedir.Info) error {
-	if cluster.HasKeys(dir) {
+	if controlplane.HasKeys(dir) {
 		if _, err := keystore.ReadSealed(filepath.Join(dir, sealedkeys.FirstFile)); err != nil {
 			return explainKeys(err, info.Name)
 		}

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
@@ -110,7 +110,7 @@ func (m *Machine) tendKeyCopies(ctx context.Context) (err error) {
 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	return errors.Join(err, m.command(ctx, func(leader *cluster.Conn) error {
+	return errors.Join(err, m.command(ctx, func(leader *controlplane.Conn) error {
 		served, err := leader.Destinations(ctx)
 		if err != nil {
 			return err

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/pki"
@@ -60,7 +60,7 @@ func (m *Machine) keepGenerated(s Site, keys *i2p.Keys) error {
 func (m *Machine) firstKeys(sites []Site) (*i2p.Keys, error) {
 	dir := m.cfg.Dir
 	sealedPath := filepath.Join(m.cfg.Dir, sealedkeys.FirstFile)
-	if m.cfg.Secret != nil && cluster.HasKeys(dir) {
+	if m.cfg.Secret != nil && controlplane.HasKeys(dir) {
 		keys, err := keystore.Open(sealedPath, m.cfg.Secret)
 		if errors.Is(err, keystore.ErrWrongSecret) { // its own advice is for balancers, which share a passphrase
 			return nil, fmt.Errorf("%w: the %v does not open %s: give the one that this machine first used; if that is lost or the file is damaged, replace the machine",
@@ -85,7 +85,7 @@ func (m *Machine) firstKeys(sites []Site) (*i2p.Keys, error) {
 			return keys, nil
 		}
 	}
-	if cluster.HasKeys(dir) {
+	if controlplane.HasKeys(dir) {
 		return nil, userfile.Mistake(fmt.Errorf("the keys in %s are encrypted: give --passphrase-file", dir))
 	}
 	return nil, userfile.Mistake(fmt.Errorf("the keys of the cluster's first site, %s, are missing, and they encrypt all others: name their file with --keys or keys, or copy it from another machine to %s",
@@ -183,7 +183,7 @@ func (m *Machine) keysOf(hash i2p.Hash) (*i2p.Keys, error) {
 
 // checkNew returns an error if the site cannot be added to a cluster with those keys.
 func (s Site) checkNew(keys *i2p.Keys) error {
-	if err := cluster.CheckDestination(s.Name, keys); err != nil {
+	if err := controlplane.CheckDestination(s.Name, keys); err != nil {
 		return err
 	}
 	if userfile.Exists(filepath.Join(s.Dir, ledger.SoloFile)) { // it was served without a cluster

@@ -25,7 +25,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/accesslist"
@@ -55,7 +55,7 @@ type Config struct {
 	Token func() (*pki.Token, error)
 	// Secret, if set, encrypts the keys that the machine stores.
 	Secret *keystore.Secret
-	// Preset is as in cluster.Config.
+	// Preset is as in controlplane.Config.
 	Preset raftstate.Preset
 	// Sites are the configured sites. The first one becomes a new cluster's first Destination.
 	Sites []Site
@@ -65,7 +65,7 @@ type Config struct {
 	Logger     *slog.Logger
 	// Network connects the machines; the operating system's TCP if nil.
 	Network sockets.Network
-	// Now is as in cluster.Config.
+	// Now is as in controlplane.Config.
 	Now func() time.Time
 	// WallClock is as in driver.Config.
 	WallClock func() time.Time
@@ -102,7 +102,7 @@ type Machine struct {
 	ca     atomic.Pointer[pki.CA] // replaced under membersMu
 	port   *port
 	joined bool // this start has used the token
-	node   *cluster.Node
+	node   *controlplane.Node
 
 	startedAt   time.Time // when the balancer began to answer calls
 	mustDiscard bool      // ConfirmFounding has refused the provisional cluster
@@ -178,7 +178,7 @@ func Start(ctx context.Context, cfg Config) (_ *Machine, err error) {
 			return nil, err
 		}
 	}
-	m.node, err = cluster.Start(cluster.Config{
+	m.node, err = controlplane.Start(controlplane.Config{
 		Dir:       cfg.Dir,
 		Listener:  m.port.balancer,
 		Dial:      m.port.dial,
@@ -262,7 +262,7 @@ func (m *Machine) Name() string { return m.info.Name }
 func (m *Machine) Recovered() time.Time { return time.Unix(m.info.Recovered, 0) }
 
 // Node returns the balancer.
-func (m *Machine) Node() *cluster.Node { return m.node }
+func (m *Machine) Node() *controlplane.Node { return m.node }
 
 // Generated reports whether this process has created the key file of the named site.
 func (m *Machine) Generated(site string) bool {

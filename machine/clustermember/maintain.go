@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/nodedir"
@@ -113,7 +113,7 @@ func (m *Machine) obsoleteMembers() (dirs []string) {
 
 // removeMember removes a member from the cluster, so that it is not reported as lost, and then
 // deletes its directory. A backend's Destination and its keys stay in the cluster.
-func (m *Machine) removeMember(ctx context.Context, leader *cluster.Conn, dir string) error {
+func (m *Machine) removeMember(ctx context.Context, leader *controlplane.Conn, dir string) error {
 	if info, err := nodedir.Read(dir); err == nil {
 		request := &clusterpb.ChangeRequest{
 			Kind:  clusterpb.ChangeRequest_KIND_REMOVE_FRONTEND,
@@ -126,7 +126,7 @@ func (m *Machine) removeMember(ctx context.Context, leader *cluster.Conn, dir st
 			request.DropData = true // the operator has removed the site
 		}
 		if _, err := leader.Change(ctx, request); err != nil && status.Code(err) != codes.NotFound {
-			return fmt.Errorf("remove %s %s: %w", info.Role, info.Name, cluster.Plain(err))
+			return fmt.Errorf("remove %s %s: %w", info.Role, info.Name, controlplane.Plain(err))
 		}
 		m.log.Info("member removed from the cluster", "member", filepath.Base(dir))
 		retry.Sleep(ctx, revocationDelay)
@@ -136,7 +136,7 @@ func (m *Machine) removeMember(ctx context.Context, leader *cluster.Conn, dir st
 
 // pollLeader fetches the leader's status for each backend, until ctx is canceled.
 func (m *Machine) pollLeader(ctx context.Context) {
-	var conn *cluster.Conn
+	var conn *controlplane.Conn
 	var connAddr string
 	disconnect := func() {
 		if conn != nil {
@@ -162,7 +162,7 @@ func (m *Machine) pollLeader(ctx context.Context) {
 }
 
 // askLeader returns the leader's status of the site, or nil. conn may be nil.
-func (b *Backend) askLeader(ctx context.Context, conn *cluster.Conn) *controlpb.Status {
+func (b *Backend) askLeader(ctx context.Context, conn *controlplane.Conn) *controlpb.Status {
 	if conn == nil {
 		return nil
 	}

@@ -56,7 +56,7 @@ func (m *Machine) driversOf(destination i2p.Hash) map[string]*driver.Driver {
 	return drivers
 }
 
-// describeCaretakers implements cluster.Config.AmendList.
+// describeCaretakers implements controlplane.Config.AmendList.
 func (m *Machine) describeCaretakers(list *nodepb.NodeList) {
 	for _, b := range m.runningBackends() {
 		i := slices.IndexFunc(list.GetDestinations(), func(d *nodepb.Destination) bool { return d.GetAddress() == b.dest.Base32() })

@@ -125,7 +125,7 @@ type remoteListener struct{ net.Listener }
 
 func (remoteListener) Addr() net.Addr { return new(net.TCPAddr) }
 
-// forward implements cluster.Config.Forward. A backend reaches only the backend of its own
+// forward implements controlplane.Config.Forward. A backend reaches only the backend of its own
 // Destination.
 func (p *port) forward(conn net.Conn, client tls.ConnectionState) {
 	ctx, cancel := context.WithTimeout(context.Background(), forwardTimeout)

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/blind"
@@ -57,7 +57,7 @@ func (m *Machine) applyPrivacy(ctx context.Context, change privacy.Change, desti
 	return nil
 }
 
-func changePrivacy(ctx context.Context, leader *cluster.Conn, change privacy.Change, destination i2p.Destination) error {
+func changePrivacy(ctx context.Context, leader *controlplane.Conn, change privacy.Change, destination i2p.Destination) error {
 	if change.Auth == "" {
 		return nil
 	}
@@ -71,7 +71,7 @@ func privacyError(err error) error {
 	case codes.InvalidArgument:
 		return userfile.Mistake(errors.New(status.Convert(err).Message()))
 	}
-	return cluster.Plain(err)
+	return controlplane.Plain(err)
 }
 
 // Address returns the address that visitors use.

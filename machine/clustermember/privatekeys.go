@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/privacy"
@@ -75,7 +75,7 @@ func (m *Machine) markNamedKeys(s Site) error {
 func (m *Machine) markEncryptedKeys() error {
 	auth := string(privacy.AuthOf(m.state(), m.first.Destination.Hash()))
 	isMarked := auth == "" || auth == cmp.Or(m.encryptedPrivacy, m.first.Privacy())
-	if isMarked || m.cfg.Secret == nil || !cluster.HasKeys(m.cfg.Dir) {
+	if isMarked || m.cfg.Secret == nil || !controlplane.HasKeys(m.cfg.Dir) {
 		return nil
 	}
 

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/mimic"
@@ -114,7 +114,7 @@ func (b *Backend) policyTunnels() Tunnels {
 func (b *Backend) tunnelsPending() bool { return b.tunnelsChanged() || b.policyTunnels() == Tunnels{} }
 
 // applyTunnels makes the site's settings its policy, if they are pending.
-func (b *Backend) applyTunnels(ctx context.Context, leader *cluster.Conn) error {
+func (b *Backend) applyTunnels(ctx context.Context, leader *controlplane.Conn) error {
 	if err := setTunnels(ctx, leader, b.dest, b.config.Tunnels, b.tunnelsChanged()); err != nil {
 		return fmt.Errorf("apply the tunnel settings of site %s: %w", b.config.Name, err)
 	}
@@ -123,10 +123,10 @@ func (b *Backend) applyTunnels(ctx context.Context, leader *cluster.Conn) error 
 
 // setTunnels changes the tunnel settings of a Destination's policy, and keeps the rest of it. Unless
 // replace is set, it changes only a policy that has no tunnel settings.
-func setTunnels(ctx context.Context, leader *cluster.Conn, dest i2p.Destination, t Tunnels, replace bool) error {
+func setTunnels(ctx context.Context, leader *controlplane.Conn, dest i2p.Destination, t Tunnels, replace bool) error {
 	reply, err := leader.GetPolicy(ctx, &clusterpb.GetPolicyRequest{Destination: dest.Base32()})
 	if err != nil {
-		return cluster.Plain(err)
+		return controlplane.Plain(err)
 	}
 	p := reply.GetPolicy()
 	current := Tunnels{p.GetTunnels(), p.GetHops(), p.GetLeases(), p.GetSelectHops(), p.GetGateways()}
@@ -142,7 +142,7 @@ func setTunnels(ctx context.Context, leader *cluster.Conn, dest i2p.Destination,
 	p.SelectHops = t.SelectHops
 	p.Gateways = t.Gateways
 	_, err = leader.SetPolicy(ctx, &clusterpb.SetPolicyRequest{Destination: dest.Base32(), Policy: p})
-	return cluster.Plain(err)
+	return controlplane.Plain(err)
 }
 
 // Tunnels returns the settings with which this machine's routers build the site's tunnels. It

@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/routerprocess"
@@ -33,8 +33,8 @@ type Bridge struct {
 	edges   edgeRouters
 	bridge  *sambridge.Bridge
 	port    *samport.Port
-	cluster *cluster.Client // nil without Config.Frontends
-	admin   *admin.Endpoint // nil without Config.Admin
+	cluster *controlplane.Client // nil without Config.Frontends
+	admin   *admin.Endpoint      // nil without Config.Admin
 }
 
 // New checks everything that does not need the network, and opens the sockets. It returns

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/cluster/visitorpb"
 	"github.com/onelease/onelease/i2p"
@@ -13,7 +13,7 @@ import (
 
 // Reserve makes a private Destination private in a cluster that does not have it yet, so that it is never
 // public there. The errors are those of gRPC.
-func (s Stored) Reserve(ctx context.Context, leader *cluster.Conn, destination i2p.Hash) error {
+func (s Stored) Reserve(ctx context.Context, leader *controlplane.Conn, destination i2p.Hash) error {
 	if !s.Private() {
 		return nil
 	}
@@ -23,7 +23,7 @@ func (s Stored) Reserve(ctx context.Context, leader *cluster.Conn, destination i
 
 // AddTo gives one of a cluster's Destinations the stored protections. It can be repeated, and leaves a list
 // of clients that the cluster has already. The cluster's errors are those of gRPC.
-func (s Stored) AddTo(ctx context.Context, leader *cluster.Conn, keys *i2p.Keys) error {
+func (s Stored) AddTo(ctx context.Context, leader *controlplane.Conn, keys *i2p.Keys) error {
 	address := keys.Destination.Base32()
 	settings, err := s.Settings(keys)
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/stock"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/roster"
@@ -30,7 +30,7 @@ type BalancerStatus struct {
 }
 
 // BalancerNode returns the checks, metrics and status of a running balancer and of its cluster.
-func BalancerNode(node *cluster.Node, now time.Time) *admin.Snapshot {
+func BalancerNode(node *controlplane.Node, now time.Time) *admin.Snapshot {
 	snap := Balancer(withoutRetired(node.Status(), roster.Retired(node.Nodes())), node.Destination(), now)
 	status := snap.Status.(BalancerStatus)
 	add := AddCluster
@@ -47,9 +47,9 @@ func BalancerNode(node *cluster.Node, now time.Time) *admin.Snapshot {
 
 // withoutRetired removes the retired Destinations from a status. Without the first it is like a follower's, whose
 // node list has the state of the others.
-func withoutRetired(s cluster.Status, retired map[string]bool) cluster.Status {
-	s.Added = slices.DeleteFunc(slices.Clone(s.Added), func(d cluster.DestinationStatus) bool { return retired[d.Name] })
-	if retired[cluster.FirstDestination] {
+func withoutRetired(s controlplane.Status, retired map[string]bool) controlplane.Status {
+	s.Added = slices.DeleteFunc(slices.Clone(s.Added), func(d controlplane.DestinationStatus) bool { return retired[d.Name] })
+	if retired[controlplane.FirstDestination] {
 		s.Working = nil
 	}
 	return s
@@ -69,7 +69,7 @@ func excuseWitness(snap *admin.Snapshot, l nodeList, name string) {
 }
 
 // Balancer returns the checks, metrics and status of a balancer, without the node list.
-func Balancer(s cluster.Status, destination string, now time.Time) *admin.Snapshot {
+func Balancer(s controlplane.Status, destination string, now time.Time) *admin.Snapshot {
 	status := BalancerStatus{
 		Name:        s.Name,
 		Address:     s.Address,
@@ -107,13 +107,13 @@ func Brief(m *controlpb.LeaseSetStatus, now time.Time) string {
 	return fmt.Sprintf(", %d leases of %d routers, LeaseSet %v old", m.GetLeases(), m.GetRouters(), age)
 }
 
-func checkBalancer(snap *admin.Snapshot, s cluster.Status) {
+func checkBalancer(snap *admin.Snapshot, s controlplane.Status) {
 	snap.Need("member", s.Member, "of the cluster", "not a member of the cluster")
 	snap.Need("keys", s.Able, "unlocked; this balancer can lead", s.Office)
 	snap.Need("leader", s.Leader != "", s.Leader, "none is known: a majority of the voters cannot be reached")
 }
 
-func measureBalancer(snap *admin.Snapshot, s cluster.Status) {
+func measureBalancer(snap *admin.Snapshot, s controlplane.Status) {
 	admin.MeasureIf(snap, "onelease_balancer_able", s.Able)
 	admin.MeasureIf(snap, "onelease_balancer_leads", s.Leads)
 	admin.MeasureIf(snap, "onelease_balancer_leader_known", s.Leader != "")
@@ -129,10 +129,10 @@ func measureBalancer(snap *admin.Snapshot, s cluster.Status) {
 // MeasureLeader adds the metrics of the leader.
 func MeasureLeader(snap *admin.Snapshot, s *controlpb.Status) { measureLeader(snap, s, nil) }
 
-func measureLeader(snap *admin.Snapshot, s *controlpb.Status, added []cluster.DestinationStatus) {
+func measureLeader(snap *admin.Snapshot, s *controlpb.Status, added []controlplane.DestinationStatus) {
 	// onelease_balancer_reachable covers all Destinations, so that alerts written for a single
 	// Destination also fire for added ones.
-	unreachable := slices.ContainsFunc(added, func(d cluster.DestinationStatus) bool { return d.Working.GetUnreachable() != "" })
+	unreachable := slices.ContainsFunc(added, func(d controlplane.DestinationStatus) bool { return d.Working.GetUnreachable() != "" })
 	admin.Measure(snap, "onelease_balancer_publishes_total", s.GetPublishes())
 	admin.MeasureUp(snap, "onelease_balancer_reachable", s.GetUnreachable() == "" && !unreachable, s.GetPaused() && !unreachable)
 	admin.MeasureIf(snap, "onelease_balancer_own_routers", s.GetOwnRouters())

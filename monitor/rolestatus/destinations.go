@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/monitor/admin"
@@ -38,11 +38,11 @@ func (v ClusterStatus) summary(name string) DestinationSummary {
 
 // All returns a summary of each Destination, starting with the first.
 func (v ClusterStatus) All() []DestinationSummary {
-	return append([]DestinationSummary{v.summary(cluster.FirstDestination)}, v.Destinations...)
+	return append([]DestinationSummary{v.summary(controlplane.FirstDestination)}, v.Destinations...)
 }
 
 // AskCluster asks the leader for the status of all Destinations that the caller may see.
-func AskCluster(ctx context.Context, leader *cluster.Conn) (all ClusterStatus, err error) {
+func AskCluster(ctx context.Context, leader *controlplane.Conn) (all ClusterStatus, err error) {
 	destinations, err := leader.Destinations(ctx)
 	if err != nil {
 		return all, err
@@ -96,10 +96,10 @@ func summarize(name string, checks []admin.Check, okText string) admin.Check {
 
 // addDestinations adds the checks and metrics of a balancer's Destinations. The leader argument is
 // nil unless the balancer leads.
-func addDestinations(snap *admin.Snapshot, leader *ClusterStatus, s cluster.Status, now time.Time) {
-	first := cluster.DestinationStatus{Name: cluster.FirstDestination, HasKeys: s.Able, Working: s.Working}
+func addDestinations(snap *admin.Snapshot, leader *ClusterStatus, s controlplane.Status, now time.Time) {
+	first := controlplane.DestinationStatus{Name: controlplane.FirstDestination, HasKeys: s.Able, Working: s.Working}
 	var missing []string
-	for i, d := range slices.Concat([]cluster.DestinationStatus{first}, s.Added) {
+	for i, d := range slices.Concat([]controlplane.DestinationStatus{first}, s.Added) {
 		admin.MeasureIf(snap, "onelease_balancer_destination_keys", d.HasKeys, d.Name)
 		if i > 0 && !d.HasKeys {
 			missing = append(missing, d.Name)
@@ -142,7 +142,7 @@ type AddedFrontend struct {
 // Frontend.
 func AddFrontendDestinations(snap *admin.Snapshot, first frontend.Status, added []frontend.AddedStatus, now time.Time) {
 	status := snap.Status.(FrontendStatus)
-	for i, d := range slices.Concat([]frontend.AddedStatus{{DestinationName: cluster.FirstDestination, Status: first}}, added) {
+	for i, d := range slices.Concat([]frontend.AddedStatus{{DestinationName: controlplane.FirstDestination, Status: first}}, added) {
 		var destSnap admin.Snapshot
 		checkFrontend(&destSnap, d.Status, now)
 		name := d.DestinationName

@@ -110,7 +110,7 @@ func frontendStatus(s frontend.Status, guests *guest.Status) FrontendStatus {
 		Dropped:     s.Dropped,
 		Orphaned:    s.Orphaned,
 		Unserved:    s.Unserved,
-		OwnRouter:   s.Mode == frontend.ModeOwnRouter,
+		OwnRouter:   s.Mode == frontend.ModeOneleaseRouter,
 		Owner:       s.Owner,
 	}
 	for _, l := range s.Pool {
@@ -145,7 +145,7 @@ func OutOfService(end time.Time) string {
 // a balancer.
 func checkFrontend(snap *admin.Snapshot, s frontend.Status, now time.Time) {
 	snap.Need("router", s.RouterUp, "session held", "no session: "+cmp.Or(s.RouterError, "still connecting"))
-	if s.Mode == frontend.ModeOwnRouter {
+	if s.Mode == frontend.ModeOneleaseRouter {
 		snap.Need("owner", s.Backends > 0, "backend "+s.Owner+" is attached", "no backend is attached: see the leader's status")
 	}
 	problem := missingLeaseSet(s)
@@ -175,7 +175,7 @@ func missingLeaseSet(s frontend.Status) string {
 		return ""
 	case s.Seq == 0:
 		return "none yet: the balancers send one once the router has tunnels"
-	case s.Mode != frontend.ModeOwnRouter: // a stock router needs it again after each reconnection
+	case s.Mode != frontend.ModeOneleaseRouter: // a stock router needs it again after each reconnection
 		return "the router has none in this session yet"
 	}
 	return ""

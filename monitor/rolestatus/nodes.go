@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/roster"
@@ -205,7 +205,7 @@ func measureCluster(snap *admin.Snapshot, o *Overview) {
 // AskNodes adds the leader's node list, and its checks, to the status of the Destinations. It
 // covers only the backends of the Destinations that are in v. A backend may not read the list;
 // the result then covers only the balancers.
-func (v *ClusterStatus) AskNodes(ctx context.Context, leader *cluster.Conn) error {
+func (v *ClusterStatus) AskNodes(ctx context.Context, leader *controlplane.Conn) error {
 	var snap admin.Snapshot
 	list, err := leader.Nodes().List(ctx, &nodepb.ListRequest{})
 	switch {
@@ -234,7 +234,7 @@ func (v *ClusterStatus) excuseRetired(retired map[string]bool) {
 	v.Checks = slices.DeleteFunc(v.Checks, func(c CheckResult) bool {
 		name, isAdded := strings.CutPrefix(c.Name, addedCheckPrefix)
 		if !isAdded {
-			name = cluster.FirstDestination
+			name = controlplane.FirstDestination
 		}
 		return retired[name]
 	})
@@ -267,11 +267,11 @@ func listOf(r *clusterpb.MembersReply) *nodepb.NodeList {
 // expiryTimeout limits the question of WithExpiry, which follows a wait for a leader.
 const expiryTimeout = 2 * time.Second
 
-// WithExpiry adds to cluster.ErrNoLeader when the site expires, if a balancer knows that. It
+// WithExpiry adds to controlplane.ErrNoLeader when the site expires, if a balancer knows that. It
 // returns other errors unchanged. It ignores the deadline of ctx, which the wait for a leader may
 // have used up.
-func WithExpiry(ctx context.Context, client *cluster.Client, err error) error {
-	if !errors.Is(err, cluster.ErrNoLeader) {
+func WithExpiry(ctx context.Context, client *controlplane.Client, err error) error {
+	if !errors.Is(err, controlplane.ErrNoLeader) {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), expiryTimeout)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/stock/guest"
@@ -80,8 +80,8 @@ func TestFrontendMetrics(t *testing.T) {
 }
 
 // leading returns the status of a leading balancer.
-func leading() cluster.Status {
-	return cluster.Status{
+func leading() controlplane.Status {
+	return controlplane.Status{
 		Name: "b1", Office: "leads", Able: true, Leads: true, Leader: "b1", Member: true, Voters: 3, Generation: 1,
 		Issued:  ledger.Destination{LastSeq: 9, LastTerm: 4, Epoch: 1},
 		Working: working(),
@@ -98,7 +98,7 @@ func working() *controlpb.Status {
 	return s
 }
 
-func balancerOf(s cluster.Status) *admin.Snapshot {
+func balancerOf(s controlplane.Status) *admin.Snapshot {
 	return Balancer(s, "x.b32.i2p", now)
 }
 
@@ -115,18 +115,18 @@ func TestBalancer(t *testing.T) {
 		t.Errorf("leader's readiness: status %d, want 200 with a LeaseSet and a frontend warning:\n%s", code, text)
 	}
 	for name, c := range map[string]struct {
-		edit func(s *cluster.Status)
+		edit func(s *controlplane.Status)
 		code int
 		line string
 	}{
-		"follows":       {func(s *cluster.Status) { s.Leads, s.Working, s.Leader = false, nil, "b2" }, 200, "[+] leader: b2\n"},
-		"locked":        {func(s *cluster.Status) { s.Able, s.Office, s.Working = false, "locked: no keys", nil }, 503, "[-] keys: locked: no keys\n"},
-		"no leader":     {func(s *cluster.Status) { s.Leader, s.Working = "", nil }, 503, "[-] leader: none is known"},
-		"no member":     {func(s *cluster.Status) { s.Member, s.Working = false, nil }, 503, "[-] member: not a member of the cluster"},
-		"signed none":   {func(s *cluster.Status) { s.Working.Merged = nil }, 200, "[!] leaseset: none signed"},
-		"expired":       {func(s *cluster.Status) { s.Working.Merged.Expires = now.Unix() }, 200, "[!] leaseset: the published LeaseSet has expired"},
-		"no frontends":  {func(s *cluster.Status) { s.Working.Frontends = nil }, 200, "[!] frontends: 0 of 0"},
-		"all frontends": {func(s *cluster.Status) { s.Working.Frontends[1].Up = true }, 200, "[+] frontends: 2 of 2"},
+		"follows":       {func(s *controlplane.Status) { s.Leads, s.Working, s.Leader = false, nil, "b2" }, 200, "[+] leader: b2\n"},
+		"locked":        {func(s *controlplane.Status) { s.Able, s.Office, s.Working = false, "locked: no keys", nil }, 503, "[-] keys: locked: no keys\n"},
+		"no leader":     {func(s *controlplane.Status) { s.Leader, s.Working = "", nil }, 503, "[-] leader: none is known"},
+		"no member":     {func(s *controlplane.Status) { s.Member, s.Working = false, nil }, 503, "[-] member: not a member of the cluster"},
+		"signed none":   {func(s *controlplane.Status) { s.Working.Merged = nil }, 200, "[!] leaseset: none signed"},
+		"expired":       {func(s *controlplane.Status) { s.Working.Merged.Expires = now.Unix() }, 200, "[!] leaseset: the published LeaseSet has expired"},
+		"no frontends":  {func(s *controlplane.Status) { s.Working.Frontends = nil }, 200, "[!] frontends: 0 of 0"},
+		"all frontends": {func(s *controlplane.Status) { s.Working.Frontends[1].Up = true }, 200, "[+] frontends: 2 of 2"},
 	} {
 		s := leading()
 		c.edit(&s)

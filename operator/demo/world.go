@@ -11,7 +11,7 @@ import (
 	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/simnet"
@@ -24,7 +24,7 @@ import (
 type world struct {
 	network *simnet.Network
 	node    *onelease.Node
-	local   *cluster.Local // the balancers, if there are several
+	local   *controlplane.Local // the balancers, if there are several
 	dir     *tempdir.Dir
 	dest    i2p.Destination
 	tally   *tally.Tally
@@ -97,7 +97,7 @@ func (w *world) start(cfg Config, keys *i2p.Keys, discardLog *slog.Logger) (err 
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
-	w.local, err = cluster.StartLocal(ctx, cluster.LocalConfig{
+	w.local, err = controlplane.StartLocal(ctx, controlplane.LocalConfig{
 		Dir:       w.dir.Path(),
 		Balancers: cfg.Balancers,
 		Keys:      keys,

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
@@ -130,7 +130,7 @@ func (f *Request) addVisit(cfg *doctor.Config) error {
 // queryLeaderStatus returns the leader's status, using the node credentials in dir. All nodes
 // except guests may request it.
 func queryLeaderStatus(ctx context.Context, dir string, balancers []string) (zero rolestatus.ClusterStatus, err error) {
-	client, err := cluster.NewClient(dir, balancers...)
+	client, err := controlplane.NewClient(dir, balancers...)
 	if err != nil {
 		return zero, err
 	}
@@ -146,7 +146,7 @@ func queryLeaderStatus(ctx context.Context, dir string, balancers []string) (zer
 	if err == nil {
 		err = status.AskNodes(ctx, leader)
 	}
-	return status, cluster.Plain(err)
+	return status, controlplane.Plain(err)
 }
 
 // isRouter reports whether a directory with an access file belongs to "onelease router", rather

@@ -18,7 +18,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/blind"
@@ -232,7 +232,7 @@ type ClusterTunnels struct {
 
 // AskTunnels asks the leader for the tunnels of an address, or of the first Destination if the cluster
 // does not serve that address.
-func AskTunnels(ctx context.Context, leader *cluster.Conn, address string) (*ClusterTunnels, error) {
+func AskTunnels(ctx context.Context, leader *controlplane.Conn, address string) (*ClusterTunnels, error) {
 	reply, err := leader.Control.GetStatus(ctx, &controlpb.StatusRequest{Destination: address})
 	if err != nil {
 		reply, err = leader.Control.GetStatus(ctx, &controlpb.StatusRequest{})

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/cluster/pki"
@@ -76,7 +76,7 @@ func choosing(chosen string) func(*machine) {
 		testkit.Check(m.t, os.MkdirAll(m.path(stateDir), 0o700))
 		info := nodedir.Info{Cluster: id, Role: "balancer", Name: "east", Address: "10.0.0.1:7660", Destination: m.keys.Destination.Base64()}
 		testkit.Check(m.t, info.Write(m.path(stateDir)))
-		testkit.Check(m.t, cluster.RestoreDir(m.path(stateDir), backup))
+		testkit.Check(m.t, controlplane.RestoreDir(m.path(stateDir), backup))
 		time.Sleep(time.Second) // snapshots are named after the time
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/pki"
@@ -23,7 +23,7 @@ func (w *world) formCluster(identity string) {
 		w.t.Fatal(err)
 	}
 	first := w.balancers[0]
-	err = cluster.Init(cluster.InitConfig{
+	err = controlplane.Init(controlplane.InitConfig{
 		Dir: first.cfg.Dir, ID: first.name, Address: w.addresses()[0], Keys: w.keys, Secret: secret,
 	})
 	if err != nil {
@@ -95,7 +95,7 @@ func (w *world) isVoter(name string) bool {
 
 // listMembers requests the list of balancers from the leader.
 func (w *world) listMembers() (reply *clusterpb.MembersReply, err error) {
-	err = w.withLeader(func(ctx context.Context, leader *cluster.Conn) (err error) {
+	err = w.withLeader(func(ctx context.Context, leader *controlplane.Conn) (err error) {
 		reply, err = leader.Members(ctx, &clusterpb.MembersRequest{})
 		return err
 	})
@@ -103,15 +103,15 @@ func (w *world) listMembers() (reply *clusterpb.MembersReply, err error) {
 }
 
 // withLeader connects to the leader as an operator and calls do. It does not retry.
-func (w *world) withLeader(do func(ctx context.Context, leader *cluster.Conn) error) error {
+func (w *world) withLeader(do func(ctx context.Context, leader *controlplane.Conn) error) error {
 	leader := w.currentLeader()
 	if leader == nil {
-		return cluster.ErrNoLeader
+		return controlplane.ErrNoLeader
 	}
 	return w.withBalancer(leader, do)
 }
 
-func (w *world) withBalancer(p *process, do func(ctx context.Context, b *cluster.Conn) error) error {
+func (w *world) withBalancer(p *process, do func(ctx context.Context, b *controlplane.Conn) error) error {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 5*time.Second)
 	defer cancel()
 	client, err := w.client(ctx)
@@ -128,11 +128,11 @@ func (w *world) withBalancer(p *process, do func(ctx context.Context, b *cluster
 
 // client returns a client with the operator's certificate. Until the operator has joined, it uses
 // the credentials that the first balancer grants to local users.
-func (w *world) client(ctx context.Context) (*cluster.Client, error) {
-	if client, err := cluster.NewClient(w.dirOf(operator), w.addresses()...); err == nil {
+func (w *world) client(ctx context.Context) (*controlplane.Client, error) {
+	if client, err := controlplane.NewClient(w.dirOf(operator), w.addresses()...); err == nil {
 		return client, nil
 	}
-	client, err := cluster.NewClient(w.balancers[0].cfg.Dir, w.addresses()...)
+	client, err := controlplane.NewClient(w.balancers[0].cfg.Dir, w.addresses()...)
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func (w *world) join(role pki.Role, name string) {
 
 func (w *world) tryJoin(role pki.Role, name string) error {
 	var token *pki.Token
-	err := w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
+	err := w.withLeader(func(ctx context.Context, leader *controlplane.Conn) error {
 		reply, err := leader.Invite(ctx, &clusterpb.InviteRequest{Role: string(role), Name: name})
 		if err != nil {
 			return err
@@ -163,7 +163,7 @@ func (w *world) tryJoin(role pki.Role, name string) error {
 	if err != nil {
 		return err
 	}
-	c := cluster.JoinConfig{Dir: w.dirOf(name), Token: token}
+	c := controlplane.JoinConfig{Dir: w.dirOf(name), Token: token}
 	for _, p := range w.balancers {
 		if role == pki.Balancer && p.name == name {
 			c.Address = p.network.address(p.number)
@@ -171,5 +171,5 @@ func (w *world) tryJoin(role pki.Role, name string) error {
 	}
 	ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
 	defer cancel()
-	return cluster.Join(ctx, c)
+	return controlplane.Join(ctx, c)
 }

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/test/switches"
 )
@@ -81,7 +81,7 @@ func (w *world) killLeader(leader *process) time.Time {
 func (w *world) transfer(leader *process) time.Time {
 	w.t.Helper()
 	at := time.Now()
-	err := w.withBalancer(leader, func(ctx context.Context, b *cluster.Conn) error {
+	err := w.withBalancer(leader, func(ctx context.Context, b *controlplane.Conn) error {
 		at = time.Now()
 		_, err := b.Change(ctx, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER})
 		return err
@@ -96,7 +96,7 @@ func (w *world) transfer(leader *process) time.Time {
 
 // handOver transfers leadership to the given balancer.
 func (w *world) handOver(to *process) error {
-	return w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
+	return w.withLeader(func(ctx context.Context, leader *controlplane.Conn) error {
 		_, err := leader.Change(ctx, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER, Id: to.name})
 		return err
 	})

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/pki"
 )
@@ -56,7 +56,7 @@ func (o *operators) invite() {
 	o.inviteAttempts++
 	name := fmt.Sprintf("guest-%d", o.inviteAttempts)
 	o.mu.Unlock()
-	_ = o.w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
+	_ = o.w.withLeader(func(ctx context.Context, leader *controlplane.Conn) error {
 		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
 		reply, err := leader.Invite(ctx, &clusterpb.InviteRequest{Role: string(pki.Frontend), Name: name})
@@ -79,7 +79,7 @@ func (o *operators) invite() {
 func (o *operators) setPolicy() {
 	o.policy++
 	o.w.history.recordOperation(write{"policy", o.policy}, func() any {
-		err := o.w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
+		err := o.w.withLeader(func(ctx context.Context, leader *controlplane.Conn) error {
 			limit := policyBase + time.Duration(o.policy)*time.Millisecond
 			_, err := leader.SetPolicy(ctx, &clusterpb.SetPolicyRequest{Policy: &clusterpb.Policy{DrainLimitMs: limit.Milliseconds()}})
 			return err
@@ -98,7 +98,7 @@ func (o *operators) drain(frontend string, on bool) {
 		value = 1
 	}
 	o.w.history.recordOperation(write{"drain of " + frontend, value}, func() any {
-		err := o.w.withLeader(func(ctx context.Context, leader *cluster.Conn) error {
+		err := o.w.withLeader(func(ctx context.Context, leader *controlplane.Conn) error {
 			_, err := leader.Drain(ctx, &clusterpb.DrainRequest{Frontend: frontend, Off: !on})
 			return err
 		})
@@ -115,7 +115,7 @@ func (o *operators) joinOnce(token *pki.Token) {
 	join := func(dir string) error {
 		ctx, cancel := context.WithTimeout(o.w.t.Context(), 10*time.Second)
 		defer cancel()
-		return cluster.Join(ctx, cluster.JoinConfig{Dir: o.w.dirOf(dir), Token: token})
+		return controlplane.Join(ctx, controlplane.JoinConfig{Dir: o.w.dirOf(dir), Token: token})
 	}
 	if err := join(token.Node.Name); err != nil {
 		o.w.t.Errorf("node %s cannot join: %v", token.Node.Name, err)
@@ -124,7 +124,7 @@ func (o *operators) joinOnce(token *pki.Token) {
 	o.mu.Lock()
 	o.usedInvites = append(o.usedInvites, token.Invite)
 	o.mu.Unlock()
-	if err := join(token.Node.Name + "-again"); !errors.Is(err, cluster.ErrRefused) {
+	if err := join(token.Node.Name + "-again"); !errors.Is(err, controlplane.ErrRefused) {
 		o.w.t.Errorf("Join with a used token = %v, want ErrRefused", err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
@@ -129,7 +129,7 @@ func deployCluster(separate bool) func(*testing.T, *testNetwork) *deployment {
 		c := ct.New(t, 1, nil)
 		c.SetClock("b1", 5*time.Minute)
 		policy := &clusterpb.Policy{Hops: hops, Tunnels: tunnels, Leases: leases, HandOverKeys: true}
-		ct.Check(ct.Command(c, (*cluster.Conn).SetPolicy, &clusterpb.SetPolicyRequest{Policy: policy}))
+		ct.Check(ct.Command(c, (*controlplane.Conn).SetPolicy, &clusterpb.SetPolicyRequest{Policy: policy}))
 		dir := c.Dir(pki.Backend, "web")
 		c.ShortenCertificate(dir)
 		config := onelease.Config{Logger: c.Log, Cluster: &onelease.Cluster{Dir: dir, Dial: func(ctx context.Context, address string) (net.Conn, error) {
@@ -145,7 +145,7 @@ func deployCluster(separate bool) func(*testing.T, *testNetwork) *deployment {
 		}
 		_, d := startNode(t, config)
 		d.certDir, d.drain = dir, func(router string, on bool) error {
-			return ct.Command(c, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router, Off: !on, Fast: true})
+			return ct.Command(c, (*controlplane.Conn).Drain, &clusterpb.DrainRequest{Frontend: router, Off: !on, Fast: true})
 		}
 		return d.useStatus(func() rolestatus.ClusterStatus { return rolestatus.ClusterStatusOf(c.Status(), time.Now()) })
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p/blind"
 	"github.com/onelease/onelease/internal/memconn"
@@ -24,7 +24,7 @@ import (
 type monitoredCluster struct {
 	*mt.World
 	t       *testing.T
-	witness *cluster.Node // may be nil
+	witness *controlplane.Node // may be nil
 }
 
 // record builds a cluster in virtual time, and then records its metrics for the given time.
@@ -63,10 +63,10 @@ func (c *monitoredCluster) addLockedBalancer() {
 	dir := filepath.Join(c.t.TempDir(), name)
 	dial := func(ctx context.Context, to string) (net.Conn, error) { return c.LAN.Dial(ctx, name, to) }
 	token := testkit.Must(pki.ParseToken(testkit.Must(c.Invite(pki.Balancer, name))))
-	testkit.Check(c.t, cluster.Join(c.t.Context(), cluster.JoinConfig{Dir: dir, Token: token, Address: address, Dial: dial}))
+	testkit.Check(c.t, controlplane.Join(c.t.Context(), controlplane.JoinConfig{Dir: dir, Token: token, Address: address, Dial: dial}))
 
 	c.t.Cleanup(unixsock.Mount(dir, unusedSockets{}))
-	c.witness = testkit.Must(cluster.Start(cluster.Config{Dir: dir, Listener: c.LAN.ListenAt(address), Dial: dial, Logger: clustertest.Quiet}))
+	c.witness = testkit.Must(controlplane.Start(controlplane.Config{Dir: dir, Listener: c.LAN.ListenAt(address), Dial: dial, Logger: clustertest.Quiet}))
 	c.t.Cleanup(c.witness.Kill)
 }
 

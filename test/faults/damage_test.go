@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/machine/clustermember"
 	"github.com/onelease/onelease/raftstate"
@@ -120,7 +120,7 @@ func TestRestoreWaitsForTheLastMachine(t *testing.T) {
 			restore := r.restoration(m1)
 			err := restore.Run()
 			expectError(t, "a restore", err, remedy)
-			if files := testkit.Files(restore.Dir); !errors.Is(err, cluster.ErrMajorityRuns) || len(files) > 0 {
+			if files := testkit.Files(restore.Dir); !errors.Is(err, controlplane.ErrMajorityRuns) || len(files) > 0 {
 				t.Errorf("restore = %v, leaving %q; want ErrMajorityRuns and no files", err, files)
 			}
 		}

@@ -99,7 +99,7 @@ func TestNoElectionsAtAnyDistance(t *testing.T) {
 }
 
 // TestLeadingMachineIsLost loses the machine that is both the leader and the owner. It logs the
-// figures of balancer/cluster/DESIGN.md.
+// figures of balancer/controlplane/DESIGN.md.
 func TestLeadingMachineIsLost(t *testing.T) {
 	for _, roundTrip := range roundTrips() {
 		for _, fault := range []string{"killed", "hangs"} {

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/machine/clustermember"
 	"github.com/onelease/onelease/test/testkit"
@@ -317,13 +317,13 @@ func (r *trial) dialFromLaptop(ctx context.Context, address string) (net.Conn, e
 // joinConcurrently lets several operators join at the same moment. The other faults may make that
 // fail, but not for an invalid signature.
 func (r *trial) joinConcurrently(*mt.Machine) {
-	var configs []cluster.JoinConfig
+	var configs []controlplane.JoinConfig
 	for range 4 {
 		token, err := r.Invite(pki.Operator, fmt.Sprint("operator-", r.random.Uint32()))
 		if err != nil {
 			break
 		}
-		configs = append(configs, cluster.JoinConfig{Dir: r.t.TempDir(), Token: testkit.Must(pki.ParseToken(token)), Dial: r.dialFromLaptop})
+		configs = append(configs, controlplane.JoinConfig{Dir: r.t.TempDir(), Token: testkit.Must(pki.ParseToken(token)), Dial: r.dialFromLaptop})
 	}
 
 	ctx, cancel := context.WithTimeout(r.t.Context(), 10*time.Second)
@@ -331,7 +331,7 @@ func (r *trial) joinConcurrently(*mt.Machine) {
 	var joins sync.WaitGroup
 	for _, config := range configs {
 		joins.Go(func() {
-			if err := cluster.Join(ctx, config); err != nil && strings.Contains(err.Error(), "signature") {
+			if err := controlplane.Join(ctx, config); err != nil && strings.Contains(err.Error(), "signature") {
 				r.t.Errorf("join: %v", err)
 			}
 		})

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/blind"
@@ -47,7 +47,7 @@ func (c *webCluster) expectNoStoreFor(duration time.Duration) {
 
 // unlistRouterOf drains the router of a machine, but not its backend.
 func (c *webCluster) unlistRouterOf(m *mt.Machine) {
-	testkit.Check(c.t, c.Command("drain the router of "+m.Name, func(ctx context.Context, conn *cluster.Conn) error {
+	testkit.Check(c.t, c.Command("drain the router of "+m.Name, func(ctx context.Context, conn *controlplane.Conn) error {
 		_, err := conn.Drain(ctx, &clusterpb.DrainRequest{Frontend: m.Name + "." + m.File.Router, Fast: true})
 		return err
 	}))

@@ -14,7 +14,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugindata"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/internal/tomlconf"
 	"github.com/onelease/onelease/machine"
@@ -56,7 +56,7 @@ var ways = []way{
 
 func startNode(t *testing.T, s *scene, limit time.Duration) {
 	if s.stop == nil {
-		testkit.Check(t, cluster.Join(t.Context(), cluster.JoinConfig{Dir: s.dir, Token: testkit.Must(pki.ParseToken(s.token))}))
+		testkit.Check(t, controlplane.Join(t.Context(), controlplane.JoinConfig{Dir: s.dir, Token: testkit.Must(pki.ParseToken(s.token))}))
 	}
 	config := onelease.Config{
 		Cluster: &onelease.Cluster{Dir: s.dir, SAM: s.addr(clusterPort), OneAtATime: s.oneAtATime},

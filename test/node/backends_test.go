@@ -11,7 +11,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p"
@@ -326,7 +326,7 @@ func (w *testNetwork) loseRouterUnderTwo(before, maxStall time.Duration, fault f
 type site struct {
 	w         *testNetwork
 	dir       string
-	balancers *cluster.Local
+	balancers *controlplane.Local
 	sam       map[string]*memconn.Listener // by address
 	stops     []func()
 }
@@ -335,7 +335,7 @@ type site struct {
 func (w *testNetwork) startSite(service backend.Service) *site {
 	w.t.Helper()
 	dir, log := w.t.TempDir(), w.logger()
-	balancers, err := cluster.StartLocal(w.ctx, cluster.LocalConfig{Dir: dir, Balancers: 3, Keys: w.keys, Logger: log})
+	balancers, err := controlplane.StartLocal(w.ctx, controlplane.LocalConfig{Dir: dir, Balancers: 3, Keys: w.keys, Logger: log})
 	if err != nil {
 		w.t.Fatal(err)
 	}

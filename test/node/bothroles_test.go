@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
 	"github.com/onelease/onelease/test/switches"
@@ -57,7 +57,7 @@ func TestSpareTakesOver(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD259, func(w *testNetwork) {
-				balancers := testkit.Must(cluster.StartLocal(w.ctx, cluster.LocalConfig{Dir: w.t.TempDir(), Balancers: 3, Keys: w.keys, Logger: w.logger()}))
+				balancers := testkit.Must(controlplane.StartLocal(w.ctx, controlplane.LocalConfig{Dir: w.t.TempDir(), Balancers: 3, Keys: w.keys, Logger: w.logger()}))
 				defer balancers.Close()
 				cfg := w.loneRoutersConfig()
 				cfg.Dir, cfg.Balancers = "", balancers

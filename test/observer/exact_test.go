@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/blind"
@@ -164,11 +164,11 @@ func TestPlannedChangesInCluster(t *testing.T) {
 
 		c.AddFrontend("f3", ct.OnRouter(log.newRouter(network)))
 		log.watch(start.Add(4 * time.Minute))
-		ct.Check(ct.Command(c, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "f1"}))
+		ct.Check(ct.Command(c, (*controlplane.Conn).Drain, &clusterpb.DrainRequest{Frontend: "f1"}))
 		for _, at := range []time.Duration{5 * time.Minute, 14 * time.Minute} { // before and after the first renewals
 			log.watch(start.Add(at))
 			leader, owner := c.Leader().Name(), c.Status().GetOwner()
-			ct.Check(ct.Command(c, (*cluster.Conn).Change, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}))
+			ct.Check(ct.Command(c, (*controlplane.Conn).Change, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}))
 			log.watch(time.Now().Add(30 * time.Second))
 			c.Backends[owner].HandOver()
 			log.watch(time.Now().Add(30 * time.Second))

@@ -17,7 +17,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/link"
@@ -39,7 +39,7 @@ func TestBackends(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
 	defer cancel()
 	dir := t.TempDir()
-	balancers, err := cluster.StartLocal(ctx, cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: slog.New(slog.DiscardHandler)})
+	balancers, err := controlplane.StartLocal(ctx, controlplane.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func transferAcross(ctx context.Context, t *testing.T, visitors []visitor, kille
 
 // startBackend starts a backend on the routers. Its connections are tracked in conns, so that the
 // test can cut them.
-func (w *testNetwork) startBackend(ctx context.Context, balancers *cluster.Local, dir, name string, conns *connSet, sam string, h http.Handler) *onelease.Node {
+func (w *testNetwork) startBackend(ctx context.Context, balancers *controlplane.Local, dir, name string, conns *connSet, sam string, h http.Handler) *onelease.Node {
 	w.t.Helper()
 	if _, err := balancers.Join(ctx, pki.Backend, name); err != nil {
 		w.t.Fatal(err)

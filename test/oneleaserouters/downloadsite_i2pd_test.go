@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/test/programs"
 	"github.com/onelease/onelease/test/testkit"
@@ -150,7 +150,7 @@ func (c *fileCluster) status() (status rolestatus.ClusterStatus) {
 	c.t.Helper()
 	first := c.machines[0]
 	testkit.Until(c.t, "the leader names an owner", func() bool {
-		output, err := first.ns.Command(first.program, "status", "--json", "--dir", first.dir, "--destination", cluster.FirstDestination).Output()
+		output, err := first.ns.Command(first.program, "status", "--json", "--dir", first.dir, "--destination", controlplane.FirstDestination).Output()
 		return err == nil && json.Unmarshal(output, &status) == nil && status.Owner != ""
 	})
 	return status

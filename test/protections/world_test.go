@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
@@ -189,12 +189,12 @@ func (p *place) running() *upprocess.Site {
 	return sites[len(sites)-1]
 }
 
-func (p *place) node() *cluster.Node {
+func (p *place) node() *controlplane.Node {
 	m, _ := p.process.Member()
 	return m.Node()
 }
 
-func (p *place) leader() *cluster.Conn {
+func (p *place) leader() *controlplane.Conn {
 	client := testkit.Must(p.node().Client().Commander(p.Context()))
 	conn := testkit.Must(client.AwaitLeader(p.Context()))
 	p.Cleanup(func() { conn.Close() })

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/cluster/pki"
@@ -76,7 +76,7 @@ func TestAddedDestination(t *testing.T) {
 	shop := testkit.Must(i2p.ReadKeyFile(filepath.Join(dir, "shop.dat"))).Destination
 	fenceFile := filepath.Join(dir, "f1", "destinations", shop.Base32(), "fence.json")
 	fence := string(testkit.Must(os.ReadFile(fenceFile)))
-	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: siteKeys(t), Logger: quiet(t)})
+	local, err := controlplane.StartLocal(t.Context(), controlplane.LocalConfig{Dir: dir, Balancers: 1, Keys: siteKeys(t), Logger: quiet(t)})
 	testkit.Check(t, err)
 	defer local.Close()
 
@@ -136,7 +136,7 @@ func TestBackupsOfLaterVersions(t *testing.T) {
 		b1 := filepath.Join(dir, "b1")
 		testkit.Check(t, os.RemoveAll(filepath.Join(b1, "raft")))
 		testkit.Check(t, os.RemoveAll(filepath.Join(b1, "destinations")))
-		testkit.Check(t, cluster.RestoreDir(b1, backup))
+		testkit.Check(t, controlplane.RestoreDir(b1, backup))
 		checkLeads(t, b1, secret)
 		if keys, _ := filepath.Glob(filepath.Join(b1, "destinations", "*.sealed")); len(keys) != added {
 			t.Errorf("%s: restored keys %q, want %d", name, keys, added)

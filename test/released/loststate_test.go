@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/internal/memconn"
@@ -66,7 +66,7 @@ func openBalancer(t *testing.T, dir string) error {
 	closed := memconn.Listen("closed")
 	closed.Close()
 	dial := func(ctx context.Context, _ string) (net.Conn, error) { return closed.Dial(ctx) }
-	node, err := cluster.Start(cluster.Config{Dir: dir, Listener: memconn.Listen("b1:7660"), Dial: dial, Logger: quiet(t)})
+	node, err := controlplane.Start(controlplane.Config{Dir: dir, Listener: memconn.Listen("b1:7660"), Dial: dial, Logger: quiet(t)})
 	if err == nil {
 		node.Kill()
 	}

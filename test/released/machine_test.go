@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/machine/clustermember"
@@ -57,7 +57,7 @@ func runProcess(t *testing.T, cfg upprocess.Config) *upprocess.Process {
 
 // runMachine checks that the machine of release 0.4 serves its sites at their recorded addresses. It
 // returns a function that dials the machine.
-func runMachine(t *testing.T, dir string) cluster.DialFunc {
+func runMachine(t *testing.T, dir string) controlplane.DialFunc {
 	t.Helper()
 	process, listen := runSites(t, dir, true)
 	stored := readJSON[struct{ Status upprocess.Status }](t, "0.4/up-status.json").Status.Sites
@@ -76,11 +76,11 @@ func runMachine(t *testing.T, dir string) cluster.DialFunc {
 }
 
 // checkTokenJoins joins with the released token, which must yield the first site's keys.
-func checkTokenJoins(t *testing.T, dial cluster.DialFunc) {
+func checkTokenJoins(t *testing.T, dial controlplane.DialFunc) {
 	t.Helper()
 	token := testkit.Must(pki.ParseToken(goldenfiles.Read(t, "0.4/node.token")))
 	var got *i2p.Keys
-	testkit.Check(t, cluster.Join(t.Context(), cluster.JoinConfig{
+	testkit.Check(t, controlplane.Join(t.Context(), controlplane.JoinConfig{
 		Dir: testkit.SocketDir(t), Token: token, Address: "127.0.0.1:7661", Name: "two", Dial: dial,
 		StoreKeys: func(keys *i2p.Keys) error {
 			got = keys
@@ -105,7 +105,7 @@ func TestMachineDirectory(t *testing.T) {
 // TestStateWithNodeList opens state version 5 without the nodes that it lists.
 func TestStateWithNodeList(t *testing.T) {
 	t.Parallel()
-	node, err := cluster.Start(cluster.Config{Dir: copyOf(t, "0.4/machine"), Listen: "127.0.0.1:0", Logger: quiet(t)})
+	node, err := controlplane.Start(controlplane.Config{Dir: copyOf(t, "0.4/machine"), Listen: "127.0.0.1:0", Logger: quiet(t)})
 	testkit.Check(t, err)
 	defer node.Close()
 	testkit.Until(t, "the log is replayed", func() bool { return node.Store().Barrier(t.Context()) == nil })

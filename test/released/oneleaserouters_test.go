@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/netdb"
@@ -158,7 +158,7 @@ func TestClusterOnOwnRouters(t *testing.T) {
 func testClusterOnOneleaseRouters(t *testing.T, name string) {
 	t.Parallel()
 	dir, keys := copyOf(t, name), siteKeys(t)
-	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t)})
+	local, err := controlplane.StartLocal(t.Context(), controlplane.LocalConfig{Dir: dir, Balancers: 1, Keys: keys, Logger: quiet(t)})
 	testkit.Check(t, err)
 	defer local.Close()
 	var before uint64

@@ -18,8 +18,8 @@ replace() {
 build_programs() {
 	# The only change to the program: certificates last as long as their CA, and tokens 68 years, or the tests would expire.
 	replace cluster/pki/issue.go 'earlier\(now.Add\(lifetime\), ca.cert.NotAfter\)' 'ca.cert.NotAfter'
-	replace balancer/cluster/admission.go 'maxInviteLifetime = .*' 'maxInviteLifetime = 71 * 365 * 24 * time.Hour'
-	replace balancer/cluster/admission.go '\binviteLifetime += time.Hour' 'inviteLifetime = 600000 * time.Hour'
+	replace balancer/controlplane/admission.go 'maxInviteLifetime = .*' 'maxInviteLifetime = 71 * 365 * 24 * time.Hour'
+	replace balancer/controlplane/admission.go '\binviteLifetime += time.Hour' 'inviteLifetime = 600000 * time.Hour'
 
 	cp "$here/testdata/record-setup.go.txt" operator/setup/record_test.go
 	replace operator/setup/setup_linux_test.go 'root: t.TempDir\(\)' 'root: os.Getenv("ROOT")'

@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin/catalog"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/cluster/clusterpb"
@@ -137,7 +137,7 @@ func TestCluster(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
 	dir, keys := copyOf(t, "0.1/cluster"), siteKeys(t)
-	local, err := cluster.StartLocal(t.Context(), cluster.LocalConfig{Dir: dir, Balancers: 3, Keys: keys, Logger: quiet(t)})
+	local, err := controlplane.StartLocal(t.Context(), controlplane.LocalConfig{Dir: dir, Balancers: 3, Keys: keys, Logger: quiet(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -205,7 +205,7 @@ func TestBackup(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(b2, "raft")); err != nil {
 		t.Fatal(err)
 	}
-	if err := cluster.RestoreDir(b2, backup); err != nil {
+	if err := controlplane.RestoreDir(b2, backup); err != nil {
 		t.Fatal(err)
 	}
 	secret, err := keystore.IdentityFile(filepath.Join(dir, "identity"))
@@ -231,7 +231,7 @@ func TestBalancerAlone(t *testing.T) {
 // policy.
 func checkLeads(t *testing.T, dir string, secret *keystore.Secret) {
 	t.Helper()
-	node, err := cluster.Start(cluster.Config{Dir: dir, Listen: "127.0.0.1:0", Secret: secret, Logger: quiet(t)})
+	node, err := controlplane.Start(controlplane.Config{Dir: dir, Listen: "127.0.0.1:0", Secret: secret, Logger: quiet(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -322,7 +322,7 @@ func TestLaterFormats(t *testing.T) {
 		t.Fatal(err)
 	}
 	start := func() error {
-		node, err := cluster.Start(cluster.Config{Dir: b1, Listen: "127.0.0.1:0", Secret: secret, Logger: quiet(t)})
+		node, err := controlplane.Start(controlplane.Config{Dir: b1, Listen: "127.0.0.1:0", Secret: secret, Logger: quiet(t)})
 		if err == nil {
 			node.Kill()
 		}

@@ -38,7 +38,7 @@ var sampleVariables = map[string]string{
 	"backend/host":                   `myService backend.Service`,
 	"backend/ownership":              `addrs []string; tls = mutual; begin func(ownership.Ownership); end func()`,
 	"balancer":                       `store *raftstate.Store; grpcServer *grpc.Server`,
-	"balancer/cluster":               `secret *keystore.Secret; token = cluster.JoinConfig{}.Token`,
+	"balancer/controlplane":          `secret *keystore.Secret; token = controlplane.JoinConfig{}.Token`,
 	"balancer/keystore":              ``,
 	"balancer/solo":                  ``,
 	"docs/go-api.md":                 `node *onelease.Node; app http.Handler; t *testing.T; home http.HandlerFunc`,

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/test/testkit"
@@ -20,7 +20,7 @@ import (
 func TestDrainWaitsForANewOwner(t *testing.T) {
 	runCluster(t, 3, 2, 1, func(t *testing.T, w *testCluster) {
 		drain := func(router string) error {
-			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router})
+			return ct.Command(w.Cluster, (*controlplane.Conn).Drain, &clusterpb.DrainRequest{Frontend: router})
 		}
 		w.AddBackend("w2", func(spec *assembly.Spec) { delayDialsToFrontends(spec.Cluster, 1500*time.Millisecond) })
 		w.awaitReady("w2")
@@ -53,7 +53,7 @@ func TestDrainWaitsAfterAnElection(t *testing.T) {
 		time.Sleep(3 * time.Second) // the other nodes reach it
 
 		start := time.Now()
-		w.expectRefusal(ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: "typo"}), "unknown frontend")
+		w.expectRefusal(ct.Command(w.Cluster, (*controlplane.Conn).Drain, &clusterpb.DrainRequest{Frontend: "typo"}), "unknown frontend")
 		if took := time.Since(start); took > 2*time.Second {
 			t.Errorf("the refusal of an unknown router took %v, want at most 2s", took)
 		}
@@ -100,7 +100,7 @@ func TestDrainOfAnAbsentRouter(t *testing.T) {
 func TestAbsentRouterIsNotDrainedLast(t *testing.T) {
 	runCluster(t, 3, 2, 1, func(t *testing.T, w *testCluster) {
 		drain := func(router string) error {
-			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: router})
+			return ct.Command(w.Cluster, (*controlplane.Conn).Drain, &clusterpb.DrainRequest{Frontend: router})
 		}
 		time.Sleep(time.Minute)
 		testkit.Check(t, drain("f1"))

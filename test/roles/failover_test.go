@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/frontend"
@@ -198,7 +198,7 @@ func TestNextLeaderSignsPromptly(t *testing.T) {
 			}
 		}
 		expectLeaseSets("a transfer", func() {
-			ct.Check(ct.Command(c.Cluster, (*cluster.Conn).Change, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}))
+			ct.Check(ct.Command(c.Cluster, (*controlplane.Conn).Change, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER}))
 		})
 		expectLeaseSets("the leader's death", func() { c.Kill(c.Leader().Name()) })
 	})

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
@@ -29,7 +29,7 @@ func TestRoutersAtRunTime(t *testing.T) {
 			await(published)
 		}
 		drain := func(name string, off bool) error {
-			return ct.Command(w.Cluster, (*cluster.Conn).Drain, &clusterpb.DrainRequest{Frontend: name, Off: off, Fast: true})
+			return ct.Command(w.Cluster, (*controlplane.Conn).Drain, &clusterpb.DrainRequest{Frontend: name, Off: off, Fast: true})
 		}
 		step(w.awaitPublished, "f1:5")
 		if drain("f1", false) == nil {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/privacy"
@@ -21,7 +21,7 @@ import (
 func (w *testCluster) changePrivacy(change privacy.Change) (*nodepb.PrivacyReply, error) {
 	conn := ct.Must(w.Operate(w.t.Context()))
 	defer conn.Close()
-	return conn.Nodes().ChangePrivacy(w.t.Context(), change.Request(cluster.FirstDestination))
+	return conn.Nodes().ChangePrivacy(w.t.Context(), change.Request(controlplane.FirstDestination))
 }
 
 // addClient authorises a new X25519 key, and returns it.
@@ -103,7 +103,7 @@ func TestPrivateCluster(t *testing.T) {
 		expect(w.newVisitorWithKey(bob), "", 10*time.Second)
 
 		request := &clusterpb.SetPolicyRequest{Policy: &clusterpb.Policy{HandOverKeys: true}}
-		if err := ct.Command(w.Cluster, (*cluster.Conn).SetPolicy, request); err == nil || !strings.Contains(err.Error(), "private site") {
+		if err := ct.Command(w.Cluster, (*controlplane.Conn).SetPolicy, request); err == nil || !strings.Contains(err.Error(), "private site") {
 			t.Errorf("setting hand_over_keys: %v, want a refusal", err)
 		}
 	})

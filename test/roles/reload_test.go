@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/onelease/onelease/assembly"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/dialer"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/cluster/reloadpb"
@@ -27,24 +27,24 @@ func TestReloadThroughLeader(t *testing.T) {
 				return &reloadpb.Result{Version: service + "\x1b2"}
 			}
 		})
-		reload := func(backend string) (cluster.ReloadResult, error) {
+		reload := func(backend string) (controlplane.ReloadResult, error) {
 			conn := ct.Must(w.Operate(t.Context()))
 			defer conn.Close()
 			return conn.ReloadPlugin(t.Context(), "", backend, "app")
 		}
-		expect := func(backend string, want cluster.ReloadResult) {
+		expect := func(backend string, want controlplane.ReloadResult) {
 			t.Helper()
 			if got, err := reload(backend); got != want || err != nil {
 				t.Errorf("reload on %s = %+v, %v; want %+v", backend, got, err, want)
 			}
 		}
-		expect("w1", cluster.ReloadResult{Absent: true})
-		expect("w2", cluster.ReloadResult{Version: "app 2"})
+		expect("w1", controlplane.ReloadResult{Absent: true})
+		expect("w2", controlplane.ReloadResult{Version: "app 2"})
 
 		hung := w.Leader()
 		w.LAN.Hang(hung.Name())
 		ct.Await(t, "another leader", func() bool { return w.Leader() != nil && w.Leader() != hung })
-		expect("w2", cluster.ReloadResult{Version: "app 2"})
+		expect("w2", controlplane.ReloadResult{Version: "app 2"})
 		w.LAN.Heal()
 
 		w.Kill("w2")

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/monitor/admin"
@@ -55,7 +55,7 @@ func TestBalancerMoves(t *testing.T) {
 func TestJoinWaitsForSlowMachine(t *testing.T) {
 	runBalancers(t, 1, func(t *testing.T, c *ct.Cluster) {
 		var token *pki.Token
-		invite := func(conn *cluster.Conn, ctx context.Context, r *clusterpb.InviteRequest, _ ...grpc.CallOption) (*clusterpb.InviteReply, error) {
+		invite := func(conn *controlplane.Conn, ctx context.Context, r *clusterpb.InviteRequest, _ ...grpc.CallOption) (*clusterpb.InviteReply, error) {
 			reply, err := conn.Invite(ctx, r)
 			if err == nil {
 				token, err = pki.ParseToken(reply.GetToken())
@@ -67,7 +67,7 @@ func TestJoinWaitsForSlowMachine(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			return c.Dial(ctx, addr)
 		}
-		if err := cluster.Join(t.Context(), cluster.JoinConfig{Dir: filepath.Join(t.TempDir(), "late"), Token: token, Dial: slowDial}); err != nil {
+		if err := controlplane.Join(t.Context(), controlplane.JoinConfig{Dir: filepath.Join(t.TempDir(), "late"), Token: token, Dial: slowDial}); err != nil {
 			t.Errorf("Join = %v, want it to wait", err)
 		}
 	})

@@ -15,7 +15,7 @@ import (
 
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/leaseplan"
@@ -92,11 +92,11 @@ func (w *testCluster) expectPage(v *onelease.Hosted, backend string, timeout tim
 }
 
 func (w *testCluster) setPolicy(p *clusterpb.Policy) {
-	ct.Check(ct.Command(w.Cluster, (*cluster.Conn).SetPolicy, &clusterpb.SetPolicyRequest{Policy: p}))
+	ct.Check(ct.Command(w.Cluster, (*controlplane.Conn).SetPolicy, &clusterpb.SetPolicyRequest{Policy: p}))
 }
 
 func (w *testCluster) change(kind clusterpb.ChangeRequest_Kind, name string) error {
-	return ct.Command(w.Cluster, (*cluster.Conn).Change, &clusterpb.ChangeRequest{Kind: kind, Id: name})
+	return ct.Command(w.Cluster, (*controlplane.Conn).Change, &clusterpb.ChangeRequest{Kind: kind, Id: name})
 }
 
 // publishedLeases describes the LeaseSet in the netDB, as in "f1:3 f2:2". Leases that belong to no

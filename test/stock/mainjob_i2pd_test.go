@@ -18,7 +18,7 @@ import (
 	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/operator/demo/tally"
 	"github.com/onelease/onelease/plugins/echo"
@@ -99,7 +99,7 @@ type siteFixture struct {
 	net       *i2pd.Network
 	keys      *i2p.Keys
 	node      *onelease.Node
-	balancers *cluster.Local
+	balancers *controlplane.Local
 	tally     *tally.Tally
 	remotes   []*samclient.Remote
 	server    *streamservice.Server
@@ -117,7 +117,7 @@ func startJob(t *testing.T, policy balancer.Policy) *siteFixture {
 	j := &siteFixture{t: t, ctx: ctx, net: net, keys: keys, server: streamservice.NewServer()}
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelInfo}))
 	// With the LAN timing, a pause of 125 ms among dozens of routers would depose the leader.
-	j.balancers, err = cluster.StartLocal(ctx, cluster.LocalConfig{
+	j.balancers, err = controlplane.StartLocal(ctx, controlplane.LocalConfig{
 		Dir: t.TempDir(), Balancers: 3, Keys: keys, Policy: policy, Preset: raftstate.WAN(), LookEvery: balancer.LookEvery, Logger: log,
 	})
 	if err != nil {

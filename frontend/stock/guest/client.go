@@ -425,7 +425,7 @@ func (g *Guest) Open() (bool, error) {
 func (g *Guest) Status() frontend.Status {
 	s := frontend.Status{
 		Name:      g.client.cfg.Name,
-		Mode:      frontend.ModeOneLease,
+		Mode:      frontend.ModeI2CP,
 		Member:    g.cfg.Member || g.cfg.Refuge,
 		Publisher: g.cfg.Publisher,
 		Refuge:    g.cfg.Refuge,

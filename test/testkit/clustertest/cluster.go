@@ -24,7 +24,7 @@ import (
 
 	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/cluster/nodedir"
@@ -69,7 +69,7 @@ func Await(t testing.TB, what string, done func() bool) time.Duration {
 // A Cluster has balancers named b1, b2 and so on. Each node is a machine on the cluster's LAN. Its
 // methods are not safe for concurrent use.
 type Cluster struct {
-	*cluster.Local
+	*controlplane.Local
 	LAN  LAN
 	Keys *i2p.Keys
 	Log  *slog.Logger
@@ -110,7 +110,7 @@ func newCluster(t testing.TB, keys *i2p.Keys, balancers int, preset raftstate.Pr
 		Frontends: map[string]*frontend.Frontend{}, Backends: map[string]*assembly.Site{}, start: map[string]func(){}, kill: map[string]func(){},
 	}
 	c.LAN.RoundTrip = roundTrip
-	c.Local = Must(cluster.StartLocal(t.Context(), cluster.LocalConfig{
+	c.Local = Must(controlplane.StartLocal(t.Context(), controlplane.LocalConfig{
 		Dir: c.dir, Balancers: balancers, Keys: c.Keys, Preset: preset, LookEvery: balancer.LookEvery, Logger: c.Log,
 		Configure: c.configureBalancer,
 	}))
@@ -127,7 +127,7 @@ func newCluster(t testing.TB, keys *i2p.Keys, balancers int, preset raftstate.Pr
 	return c
 }
 
-func (c *Cluster) configureBalancer(name string, config *cluster.Config) {
+func (c *Cluster) configureBalancer(name string, config *controlplane.Config) {
 	dial := config.Dial
 	c.LAN.Serve(name, func(ctx context.Context) (net.Conn, error) { return dial(ctx, name+":7660") })
 	config.Now = func() time.Time {
@@ -142,9 +142,9 @@ func (c *Cluster) configureBalancer(name string, config *cluster.Config) {
 }
 
 // Node returns the balancer with the given name.
-func (c *Cluster) Node(name string) *cluster.Node {
+func (c *Cluster) Node(name string) *controlplane.Node {
 	nodes := c.Nodes()
-	return nodes[slices.IndexFunc(nodes, func(n *cluster.Node) bool { return n.Name() == name })]
+	return nodes[slices.IndexFunc(nodes, func(n *controlplane.Node) bool { return n.Name() == name })]
 }
 
 // boot registers a running node, and returns its dialer.
@@ -269,7 +269,7 @@ func (external) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)
 
 // AddBackend starts a backend that serves its own name as a page. configure may be nil.
 func (c *Cluster) AddBackend(name string, configure func(*assembly.Spec)) {
-	c.AddBackendOf(cluster.FirstDestination, name, configure)
+	c.AddBackendOf(controlplane.FirstDestination, name, configure)
 }
 
 // AddDestination adds a Destination with new keys.
@@ -330,9 +330,9 @@ func (c *Cluster) Router(name string) *controlpb.FrontendStatus {
 	return nil
 }
 
-// Command sends an operator command to the leader, as in Command(c, (*cluster.Conn).Drain,
+// Command sends an operator command to the leader, as in Command(c, (*controlplane.Conn).Drain,
 // request).
-func Command[Q, R any](c *Cluster, method func(*cluster.Conn, context.Context, Q, ...grpc.CallOption) (R, error), request Q) error {
+func Command[Q, R any](c *Cluster, method func(*controlplane.Conn, context.Context, Q, ...grpc.CallOption) (R, error), request Q) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	conn, err := c.Operate(ctx)

@@ -14,7 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/sealedkeys"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
@@ -233,7 +233,7 @@ func (m *Machine) AgeCertificates(age time.Duration) {
 }
 
 // Node returns the machine's balancer, or nil if it does not run.
-func (m *Machine) Node() *cluster.Node {
+func (m *Machine) Node() *controlplane.Node {
 	if p := m.process.Load(); p != nil {
 		return p.machine.Node()
 	}

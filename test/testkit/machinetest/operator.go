@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/onelease/onelease/balancer/cluster"
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/pki"
@@ -22,12 +22,12 @@ import (
 const commandTimeout = 30 * time.Second
 
 // Command sends a request as a command does that is given the --dir of the leader.
-func (w *World) Command(name string, request func(context.Context, *cluster.Conn) error) (err error) {
+func (w *World) Command(name string, request func(context.Context, *controlplane.Conn) error) (err error) {
 	w.Logf("command %s", name)
 	defer func() { w.Logf("command %s returned %v", name, err) }()
 	leader := w.Leader()
 	if leader == nil {
-		return cluster.ErrNoLeader
+		return controlplane.ErrNoLeader
 	}
 
 	ctx, cancel := context.WithTimeout(w.t.Context(), commandTimeout)
@@ -41,12 +41,12 @@ func (w *World) Command(name string, request func(context.Context, *cluster.Conn
 		return err
 	}
 	defer conn.Close()
-	return cluster.Plain(request(ctx, conn))
+	return controlplane.Plain(request(ctx, conn))
 }
 
 // Invite is "onelease cluster invite".
 func (w *World) Invite(role pki.Role, name string) (token string, err error) {
-	err = w.Command("invite", func(ctx context.Context, conn *cluster.Conn) error {
+	err = w.Command("invite", func(ctx context.Context, conn *controlplane.Conn) error {
 		reply, err := conn.Invite(ctx, &clusterpb.InviteRequest{Role: string(role), Name: name})
 		token = reply.GetToken()
 		return err
@@ -90,7 +90,7 @@ func (m *Machine) JoinWith(dir string) error {
 
 // Remove is "onelease cluster remove". A running machine keeps running.
 func (m *Machine) Remove() error {
-	return m.w.Command("remove "+m.Name, func(ctx context.Context, conn *cluster.Conn) error {
+	return m.w.Command("remove "+m.Name, func(ctx context.Context, conn *controlplane.Conn) error {
 		m.update(func() { m.removing = true })
 		_, err := conn.Nodes().RemoveMachine(ctx, &nodepb.RemoveMachineRequest{Name: m.Name})
 		if err == nil {
@@ -108,7 +108,7 @@ func (m *Machine) Listed() bool {
 
 // Drain is "onelease drain" for the machine.
 func (m *Machine) Drain() error {
-	return m.w.Command("drain "+m.Name, func(ctx context.Context, conn *cluster.Conn) error {
+	return m.w.Command("drain "+m.Name, func(ctx context.Context, conn *controlplane.Conn) error {
 		m.update(func() { m.draining = true })
 		_, err := conn.Nodes().DrainMachine(ctx, &nodepb.DrainMachineRequest{Name: m.Name})
 		return err
@@ -117,7 +117,7 @@ func (m *Machine) Drain() error {
 
 // Undrain is "onelease undrain" for the machine.
 func (m *Machine) Undrain() error {
-	return m.w.Command("undrain "+m.Name, func(ctx context.Context, conn *cluster.Conn) error {
+	return m.w.Command("undrain "+m.Name, func(ctx context.Context, conn *controlplane.Conn) error {
 		_, err := conn.Nodes().DrainMachine(ctx, &nodepb.DrainMachineRequest{Name: m.Name, Off: true})
 		if err == nil {
 			m.update(func() { m.draining = false })
@@ -128,7 +128,7 @@ func (m *Machine) Undrain() error {
 
 // Choose is "onelease cluster choose".
 func (m *Machine) Choose(s *Site) error {
-	return m.w.Command("choose "+m.Name, func(ctx context.Context, conn *cluster.Conn) error {
+	return m.w.Command("choose "+m.Name, func(ctx context.Context, conn *controlplane.Conn) error {
 		m.update(func() { s.live.requested = m })
 		defer m.update(func() {
 			m.w.noteReasonsLocked(s)
@@ -141,7 +141,7 @@ func (m *Machine) Choose(s *Site) error {
 
 // Lead transfers the leadership to the machine.
 func (m *Machine) Lead() error {
-	return m.w.Command("transfer "+m.Name, func(ctx context.Context, conn *cluster.Conn) error {
+	return m.w.Command("transfer "+m.Name, func(ctx context.Context, conn *controlplane.Conn) error {
 		_, err := conn.Change(ctx, &clusterpb.ChangeRequest{Kind: clusterpb.ChangeRequest_KIND_TRANSFER, Id: m.Name})
 		return err
 	})
@@ -149,7 +149,7 @@ func (m *Machine) Lead() error {
 
 // RemoveDestination is "onelease cluster destination remove", with --yes if isConfirmed.
 func (w *World) RemoveDestination(s *Site, isConfirmed bool) error {
-	return w.Command("destination remove", func(ctx context.Context, conn *cluster.Conn) error {
+	return w.Command("destination remove", func(ctx context.Context, conn *controlplane.Conn) error {
 		_, err := conn.RemoveDestination(ctx, &clusterpb.RemoveDestinationRequest{Destination: s.Keys.Destination.Base32(), DeleteKeyFiles: isConfirmed})
 		return err
 	})
@@ -159,7 +159,7 @@ func (w *World) RemoveDestination(s *Site, isConfirmed bool) error {
 func (w *World) Backup() []byte {
 	w.t.Helper()
 	var file bytes.Buffer
-	testkit.Check(w.t, w.Command("backup", func(ctx context.Context, conn *cluster.Conn) error {
+	testkit.Check(w.t, w.Command("backup", func(ctx context.Context, conn *controlplane.Conn) error {
 		_, err := conn.BackupTo(ctx, &file)
 		return err
 	}))
@@ -168,7 +168,7 @@ func (w *World) Backup() []byte {
 
 // Restore is "onelease restore" for the running cluster.
 func (w *World) Restore(backup []byte) error {
-	return w.Command("restore", func(ctx context.Context, conn *cluster.Conn) error {
+	return w.Command("restore", func(ctx context.Context, conn *controlplane.Conn) error {
 		_, err := conn.RestoreFrom(ctx, backup)
 		return err
 	})
@@ -189,7 +189,7 @@ func (w *World) Revoke(s *Site, client string) error {
 }
 
 func (w *World) changePrivacy(s *Site, change privacy.Change) error {
-	return w.Command("client", func(ctx context.Context, conn *cluster.Conn) error {
+	return w.Command("client", func(ctx context.Context, conn *controlplane.Conn) error {
 		_, err := conn.Nodes().ChangePrivacy(ctx, change.Request(s.Keys.Destination.Base32()))
 		return err
 	})
@@ -198,7 +198,7 @@ func (w *World) changePrivacy(s *Site, change privacy.Change) error {
 // Block blocks a visitor of a site on all machines, for good.
 func (w *World) Block(s *Site, v *Visitor) error {
 	hash := v.host.Destination().Hash()
-	return w.Command("block", func(ctx context.Context, conn *cluster.Conn) error {
+	return w.Command("block", func(ctx context.Context, conn *controlplane.Conn) error {
 		_, err := conn.Visitors().Survey(ctx, &visitorpb.SurveyRequest{Destination: s.Keys.Destination.Base32(), Change: &visitorpb.Change{Visitor: hash[:]}})
 		return err
 	})

@@ -1,5 +1,0 @@
-package cluster
-
-import "github.com/onelease/onelease/test/testkit"
-
-func init() { testkit.OverlapWaits() }
