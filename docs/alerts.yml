@@ -205,7 +205,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} lost streams with a router"
-          description: Their visitors did not respond after the failover. See docs/other-modes/i2cp-failover.md.
+          description: Their visitors did not respond after the failover. See docs/other-modes/i2cp.md#failover.
 
       - alert: OneleaseSAMPasswords
         expr: increase(onelease_sam_wrong_passwords_total[5m]) > 20

@@ -86,7 +86,7 @@ var defaultTiming = Timing{
 	// their remaining tunnels.
 	HeadStart: 10 * time.Second,
 	// A silent visitor keeps its session for 90 s, and OwnRefresh is added to that. A longer
-	// lifetime would keep visitors on a lost router for longer (see docs/other-modes/i2cp-failover.md).
+	// lifetime would keep visitors on a lost router for longer (see docs/other-modes/i2cp.md#failover).
 	OwnLife: 100 * time.Second,
 	// Not every message carries the LeaseSet, so it is renewed several times during the
 	// lifetime of a lease.

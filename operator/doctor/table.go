@@ -235,7 +235,7 @@ var Table = []Check{
 		{"own-router-down", Fail, "The Onelease router is down or cannot serve",
 			"Start it, or fix the first problem it reports. A new router needs about a minute"},
 		{"own-router-degraded", Warn, "The Onelease router reports a problem",
-			"Follow its advice; see docs/edges.md, or docs/other-modes/direct.md for a router without an edge"},
+			"Follow its advice; see docs/edges.md, or docs/other-modes/README.md#direct-connections for a router without an edge"},
 	}},
 	{checkPorts, "No port is exposed unnecessarily", 10 * time.Second, []Fault{
 		{"i2cp-open", Warn, "I2CP is exposed to the network",

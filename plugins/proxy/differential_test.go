@@ -128,8 +128,8 @@ func TestDifferencesAreDocumented(t *testing.T) {
 	for _, d := range allowedDifferences {
 		table += "| " + d.what + " | " + d.why + " |\n"
 	}
-	if !strings.Contains(string(testkit.Must(os.ReadFile("DESIGN.md"))), table+"\n") {
-		t.Errorf("DESIGN.md lacks this table:\n%s", table)
+	if !strings.Contains(string(testkit.Must(os.ReadFile("../../docs/services.md"))), table+"\n") {
+		t.Errorf("docs/services.md lacks this table:\n%s", table)
 	}
 }
 

@@ -39,7 +39,7 @@ var diaryRules = []diaryRule{
 		name:      "a test",
 		pattern:   regexp.MustCompile(testName.String() + `|\bmake test-[a-z0-9-]+|\bpackaging/test\w*\.sh`),
 		remedy:    "move it to the package's DESIGN.md",
-		allowedIn: []string{"docs/security.md", "docs/other-modes/risks.md", measurements}, // the threat model and the methods
+		allowedIn: []string{"docs/security.md", "docs/other-modes/README.md", measurements}, // the threat model and the methods
 		examples:  []string{"`TestMoveData` runs these commands.", "`make test-scale` simulates a hundred."},
 	},
 }

@@ -5,10 +5,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // referencePages have generated tables, which cover all modes and grow with the program.
 var referencePages = []string{
+	"docs/commands.md",
 	"docs/configuration.md",
 	"docs/metrics.md",
 	"docs/sam.md",
@@ -85,6 +88,43 @@ func TestIndexListsEveryPage(t *testing.T) {
 		}
 		if !strings.Contains(index.Text, "]("+name+")") {
 			t.Errorf("%s does not link to %s", index.Path, name)
+		}
+	}
+}
+
+// designLinks lists the only links from the manual into designs. No task depends on them.
+var designLinks = map[string][]string{
+	"README.md": {"DESIGN.md"}, // for contributors
+
+	// The benchmarks' methods.
+	measurements: {
+		"../balancer/fleet/DESIGN.md#recognition",
+		"../test/crowd/DESIGN.md",
+		"../test/wan/DESIGN.md#failover",
+		"../test/wan/DESIGN.md#many-visitors",
+	},
+
+	// The evidence for the threat model: lists of defences, with their tests.
+	"docs/security.md": {
+		"../backend/DESIGN.md#defences-against-visitors",
+		"../i2p/ratchet/DESIGN.md#guarantees",
+		"../i2p/router/DESIGN.md#defences-against-floodfills-and-neighbours",
+		"../i2p/router/DESIGN.md#how-the-identity-behind-an-edge-stays-secret",
+	},
+}
+
+// designMention matches the path of a design, with or without a link.
+var designMention = regexp.MustCompile(`[\w./-]*DESIGN\.md(#[\w-]+)?`)
+
+// TestManualStandsAlone checks that neither the manual nor a message sends its reader to a design.
+func TestManualStandsAlone(t *testing.T) {
+	pages := testkit.Must(Pages("../.."))
+	messages := testkit.Must(Messages("../.."))
+	for _, page := range slices.Concat(pages, messages) {
+		for _, found := range designMention.FindAllString(page.Text, -1) {
+			if !slices.Contains(designLinks[page.Path], found) {
+				t.Errorf("%s leads to %s: put what its reader needs into docs/", page.Path, found)
+			}
 		}
 	}
 }

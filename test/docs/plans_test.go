@@ -204,7 +204,6 @@ var plans = map[string]Plan{
 			{Of: "sudo nft", Not: "packaging/testedge.sh runs it"},
 		},
 	},
-	"docs/other-modes/separate-routers.md": {Given: concat(edge, []string{"mkdir -p /var/lib/onelease"})},
 	"docs/private-sites.md": {Given: edge, Web: "127.0.0.1:8080", Notes: []Note{
 		{Of: "onelease up --router a=/var/lib/i2pd --dir site-2", Stop: []string{"onelease up"}, Before: []string{
 			"onelease key export --site main --dir site-1 --output copy.dat",
@@ -226,12 +225,7 @@ var plans = map[string]Plan{
 		{Of: "onelease drain", Not: drainWaits},
 		{Of: "onelease undrain", Not: "it follows the drain; docs/quickstart.md runs it"},
 	}},
-	"docs/other-modes/moving.md": {Notes: []Note{{Of: "onelease up", Not: "it needs a live site to replace, as in TestUpReplaces"}}},
-	"docs/web-server.md":         {Web: "127.0.0.1:8080"},
-	"docs/other-modes/direct.md": {Notes: []Note{
-		{Of: "onelease up", Each: true, Not: joinsPublic},
-		{Of: "onelease router", Each: true, Not: joinsPublic},
-	}},
+	"docs/web-server.md": {Web: "127.0.0.1:8080"},
 	"docs/packaging.md": {Notes: []Note{
 		{Of: "make ", Each: true, Not: "one of these targets runs packaging/test.sh"},
 		{Of: "onelease config example", Each: true, Not: "packaging/testunits.sh runs the units"},
@@ -289,8 +283,8 @@ var plans = map[string]Plan{
 		{Of: "ok    visit main", Not: "output of a skipped command"},
 		{Of: `"round_trip_seconds"`, Not: "a part of the report, which needs 50 visitors"},
 	}},
-	"docs/other-modes/doctor.md": {
-		Given: concat(cluster, joinCommands("frontend", "router-1", "/var/lib/onelease/router-1"), joinCommands("frontend", "router-2", "given/router-2"),
+	"docs/other-modes/README.md": {
+		Given: concat(edge, cluster, joinCommands("frontend", "router-1", "/var/lib/onelease/router-1"), joinCommands("frontend", "router-2", "given/router-2"),
 			joinCommands("frontend", "router-3", "given/router-3"), joinCommands("backend", "web", "given/web"), []string{
 				"onelease frontend --dir /var/lib/onelease/router-1 --member --sam 127.0.0.1:7670",
 				"onelease backend --dir given/web --frontend router-1=127.0.0.1:7670 --builtin echo",
@@ -300,6 +294,9 @@ var plans = map[string]Plan{
 				"onelease config example frontend > /etc/onelease/frontend.toml",
 			}),
 		Notes: []Note{
+			{Of: "onelease up --router", Each: true, Not: joinsPublic},
+			{Of: "onelease router --allow-direct", Not: joinsPublic},
+			{Of: "onelease up --dir site-2", Not: "it needs a live site to replace, as in TestUpReplaces"},
 			{Of: "warn  roles", Not: "output of a faulty setup, covered by TestEveryFaultIsFound"},
 			{Of: "onelease doctor --dir /var/lib/onelease/b1", Not: "embedded routers have no webconsole; TestOperator covers i2pd's"},
 			{Of: "onelease lookup zzz.i2p --console", Not: "embedded routers have no webconsole; TestOperator covers i2pd's"},

@@ -73,7 +73,7 @@ func TestOwnerWithoutRouters(t *testing.T) {
 		}
 		w.awaitOwner("w2", 10*time.Second)
 		w.expectPage(v, "w2", 10*time.Second)
-		w.expectPage(interruptedVisitor, "w2", 30*time.Second) // this visitor has missed replies, and may need a new session: see docs/other-modes/i2cp-failover.md
+		w.expectPage(interruptedVisitor, "w2", 30*time.Second) // this visitor has missed replies, and may need a new session: see docs/other-modes/i2cp.md#failover
 		time.Sleep(10 * time.Second)
 		if w.Backends["w1"].Status().Own.Unfit == nil {
 			t.Error("standby without routers has Unfit = nil, want an error")
