@@ -4,7 +4,7 @@
 #
 #   east    has a public address, and serves the site through a server tunnel
 #   west    is behind a NAT
-#   north   has a public address and a metered line, and its unit is confined
+#   north   has a public address and a metered connection, and its unit is confined
 #
 # They are joined by the "world", a network namespace with the rest of a private I2P network.
 # Needs root, cgroup v2, nftables, python3, Chromium, Node, npm and "make routers".
@@ -237,8 +237,8 @@ for _ in range(20000):
         s.sendto(bytes(1000), ("45.102.0.1", 9))'
 	bytes=$(($(sent) - before))
 	limit=$(($1 * 1024 * (SECONDS - began + 3))) # the bucket holds a second's worth, and SECONDS is rounded down
-	echo "of 20 MB, the metered line carried $bytes bytes"
-	[ "$bytes" -le "$limit" ] || fail "the metered line carried $bytes bytes, want at most $limit"
+	echo "of 20 MB, the metered connection carried $bytes bytes"
+	[ "$bytes" -le "$limit" ] || fail "the metered connection carried $bytes bytes, want at most $limit"
 }
 
 # The functions below run in the world.

@@ -24,7 +24,7 @@ const i2pdSettings = `# Settings for i2pd 2.54 or later as an edge of Onelease. 
 # With the Debian package, "onelease setup" makes these changes for you.
 #
 # To i2pd, Onelease's tunnels are transit tunnels, which it refuses when it nears a limit.
-# Strangers' transit is then unlimited too, so on a metered line set bandwidth to a number
+# Strangers' transit is then unlimited too, so on a metered connection set bandwidth to a number
 # of KB/s instead. i2pd also needs a high limit on open files, and 8 GB of memory for this many
 # tunnels; with less, allow 125000 for each GB. See docs/edges.md.
 bandwidth = X

@@ -237,7 +237,7 @@ func TestDataMovesWithItsSite(t *testing.T) {
 		t.Errorf("drain of another machine = %q, want no move", out)
 	}
 	fails(t, exitFailed, []string{standby + " is drained"}, "", c.choosing(standby, "north")...)
-	wantInOutput(t, do(t, "drain", first, "--wait", "--dir", operator), "has moved to "+successor+"; 8.0 MiB were sent", "can be stopped")
+	wantInOutput(t, do(t, "drain", first, "--wait", "--dir", operator), "has moved to "+successor+"; sent 8.0 MiB", "can be stopped")
 	fails(t, exitFailed, []string{"no other machine can take its data"}, "", "drain", successor, "--dir", operator)
 	c.awaitWrites()
 	c.machines[first].process.kill()
@@ -249,7 +249,7 @@ func TestDataMovesWithItsSite(t *testing.T) {
 	}
 	c.expectStandsBy(first, successor)
 	out := do(t, c.choosing(first, "north")...)
-	if !regexp.MustCompile(`; \d+ (B|bytes) were sent`).MatchString(out) {
+	if !regexp.MustCompile(`; sent \d+ (B|bytes)`).MatchString(out) {
 		t.Errorf("output of the way back = %q, want less than a KiB sent", out)
 	}
 	c.awaitWrites()

@@ -37,7 +37,7 @@ func (l *shedLog) warn(log *slog.Logger) {
 	fullLine, backlog := l.take()
 	var reasons []string
 	if fullLine > 0 {
-		reasons = append(reasons, "the owner's line seemed full")
+		reasons = append(reasons, "the owner's uplink seemed full")
 	}
 	if backlog > 0 {
 		reasons = append(reasons, "their pages would have waited too long")

@@ -23,7 +23,7 @@ func TestRefusalsAreLogged(t *testing.T) {
 				t.Fatalf("warnings %s = %q, want %d", when, got, len(want))
 			}
 			for i := range want {
-				if !strings.Contains(got[i], want[i]+` reason="the owner's line seemed full"`) {
+				if !strings.Contains(got[i], want[i]+` reason="the owner's uplink seemed full"`) {
 					t.Errorf("warning %s = %q, want %s and the full line", when, got[i], want[i])
 				}
 			}
@@ -72,7 +72,7 @@ func TestShedLogNamesEachReason(t *testing.T) {
 		time.Sleep(shedLogInterval + time.Second)
 		for _, want := range []string{
 			`streams=1 reason="their pages would have waited too long"`,
-			`streams=2 reason="the owner's line seemed full, or their pages would have waited too long"`,
+			`streams=2 reason="the owner's uplink seemed full, or their pages would have waited too long"`,
 		} {
 			if !strings.Contains(logs.String(), want) {
 				t.Errorf("log = %q, want it to contain %s", logs.String(), want)

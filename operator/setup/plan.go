@@ -187,7 +187,7 @@ func (p *Plan) planEdge() (target netip.AddrPort, err error) {
 		p.restartI2pd = true
 	}
 	if text != old && prepared.BandwidthLimit() == 0 {
-		p.notef("i2pd will carry unlimited transit traffic. On a metered line, first set bandwidth to a number, which setup keeps: see docs/edges.md")
+		p.notef("i2pd will carry unlimited transit traffic. On a metered connection, first set bandwidth to a number, which setup keeps: see docs/edges.md")
 	}
 	local, err := p.host.addresses()
 	if err != nil {

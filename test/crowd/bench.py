@@ -207,7 +207,7 @@ def measure_load(
 
 def measure(site: Site, crowd: Crowd, options: argparse.Namespace) -> list[tuple[float, float]]:
     shape = Shape(options.files, 1000 * options.page, options.patience)
-    lines = len(site.machines) if options.private_link else 1  # otherwise the owner's line carries all pages
+    lines = len(site.machines) if options.private_link else 1  # otherwise the owner's uplink carries all pages
     capacity = lines * options.line * 1000 / OVERHEAD / shape.size
     print(f"{site.name}, on lines of {options.line} kB/s; a load of 1 is {capacity:.2f} pages per second")
     # With so many, no visitor returns while its previous page may still be loading.

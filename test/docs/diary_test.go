@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,6 +16,8 @@ type diaryRule struct {
 	remedy string
 	// allowedIn lists the pages that may have such text.
 	allowedIn []string
+	// inDesigns means that the rule also applies to each DESIGN.md.
+	inDesigns bool
 	// examples must match the pattern.
 	examples []string
 }
@@ -24,10 +27,11 @@ const measurements = "docs/performance.md"
 
 var diaryRules = []diaryRule{
 	{
-		name:     "an internal target",
-		pattern:  regexp.MustCompile(`(?i)\b(miss|misses|missed|meet|meets|met) \[?(the|its|our) targets?\b|\btargets? (is|are|of) (at (most|least) )?\d+(\.\d+)?([ ,]|\.( |$))`),
-		remedy:   "state the figure alone",
-		examples: []string{"Onelease misses its targets", "it misses [its targets]", "The target is 15 s.", "the target is at most 1.5."},
+		name:      "an internal target",
+		pattern:   regexp.MustCompile(`(?i)\b(miss|misses|missed|meet|meets|met) \[?(the|its|our) targets?\b|\btargets? (is|are|of) (at (most|least) )?\d+(\.\d+)?([ ,]|\.( |$))|\| score \| target \|`),
+		remedy:    "state the figure alone",
+		inDesigns: true,
+		examples:  []string{"Onelease misses its targets", "it misses [its targets]", "The target is 15 s.", "the target is at most 1.5."},
 	},
 	{
 		name:     "a past release",
@@ -42,25 +46,62 @@ var diaryRules = []diaryRule{
 		allowedIn: []string{"docs/security.md", "docs/other-modes/README.md", measurements}, // the threat model and the methods
 		examples:  []string{"`TestMoveData` runs these commands.", "`make test-scale` simulates a hundred."},
 	},
+	{
+		name:      "a single run",
+		pattern:   regexp.MustCompile(`(?i)\b(in|from) (one|two|three|a single|one such) runs?\b|\bsums? of \w+ runs\b|\bload average\b|\bbeside other work\b|\bwith (release|version) 0\.\d+`),
+		remedy:    "state what holds in every run, or give the figure with its method in " + measurements,
+		allowedIn: []string{measurements},
+		inDesigns: true,
+		examples: []string{
+			"At a load average of 10, one changed file took 33 s.",
+			"The figures are from one run without downloads of the file.",
+			"In one such run, a site had no outbound tunnel.",
+			"The table has the sums of three runs.",
+			"measured with release 0.10",
+		},
+	},
+	{
+		name:      "a single request",
+		pattern:   regexp.MustCompile(`\b(One was|(Two|Three|The other \w+) were) of (a |new )*visitors?\b`),
+		remedy:    "state which kind of visitor waits",
+		inDesigns: true,
+		examples:  []string{"One was of a new visitor on Java I2P.", "The other ten were of visitors that had been idle."},
+	},
+	{
+		name:      "a section for operators",
+		pattern:   regexp.MustCompile(`# (Details for operators|What an operator sees)`),
+		remedy:    "put each fact where the manual describes its task",
+		inDesigns: true,
+		examples:  []string{"## Details for operators"},
+	},
 }
 
 // generatedBlock matches a table that repeats the program's own messages.
 var generatedBlock = regexp.MustCompile(`(?s)<!-- generated: .*?<!-- end -->`)
 
-// TestManualIsNoDiary checks that the manual describes only today's product.
+// isDesign reports whether a page is the design of a package.
+func isDesign(page Page) bool { return filepath.Base(page.Path) == "DESIGN.md" }
+
+// appliesTo reports whether a page must follow the rule. The README need not, since it also addresses contributors.
+func (r diaryRule) appliesTo(page Page) bool {
+	if isDesign(page) {
+		return r.inDesigns
+	}
+	return strings.HasPrefix(page.Path, "docs/") && !slices.Contains(r.allowedIn, page.Path)
+}
+
+// TestManualIsNoDiary checks that the manual and the designs describe only today's product.
 func TestManualIsNoDiary(t *testing.T) {
-	pages, err := Pages("../..")
+	pages, err := AllPages("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, page := range pages {
-		if !strings.HasPrefix(page.Path, "docs/") {
-			continue // the README also addresses contributors
-		}
+
 		handwritten := generatedBlock.ReplaceAllString(page.Text, "")
 		unwrapped := strings.Join(strings.Fields(handwritten), " ")
 		for _, rule := range diaryRules {
-			if slices.Contains(rule.allowedIn, page.Path) {
+			if !rule.appliesTo(page) {
 				continue
 			}
 			for _, found := range rule.pattern.FindAllString(unwrapped, -1) {

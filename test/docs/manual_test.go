@@ -57,10 +57,17 @@ func TestOtherModesStayApart(t *testing.T) {
 	}
 }
 
-// secondMeaning matches "release" for a version of Onelease, and "live copy" for a running application.
-var secondMeaning = regexp.MustCompile(`(?i)\breleases? (before )?0\.\d+|\b(mixed|each|latest|your) releases?\b|\blive copy (moves|waits|serves|to serve)\b`)
+// secondMeaning matches terms in a meaning that the glossary does not give them.
+var secondMeaning = regexp.MustCompile(`(?i)` + strings.Join([]string{
+	`\breleases? (before |up to )?0\.\d+|\b(mixed|each|latest|your|patch|old) releases?\b`, // a version
+	`\breleas(es|ed|ing) (a|the|its) download\b`,                                           // handing it back
+	`\blive copy (moves|waits|serves|to serve)\b`,                                          // a running application
+	`\b(owner's|machine's|full|slow|slower|faster|metered) lines?\b`,                       // an uplink
+	`\bwitnesses\b|\bthe only witness\b`,                                                   // other backends, or evidence
+	`\bno permit if\b`,                                                                     // the clearance of a stream's first data
+}, "|"))
 
-// TestTermsHaveOneMeaning checks that the pages for operators use two terms as the glossary defines them.
+// TestTermsHaveOneMeaning checks that the pages for operators and the designs use terms as the glossary defines them.
 func TestTermsHaveOneMeaning(t *testing.T) {
 	readme, manual := readManual(t)
 	others, err := read("../..", []string{"../../CHANGELOG.md", "../../SECURITY.md"})
@@ -68,7 +75,8 @@ func TestTermsHaveOneMeaning(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, page := range slices.Concat(manual, others, []Page{readme}) {
+	designs := slices.DeleteFunc(testkit.Must(AllPages("../..")), func(page Page) bool { return !isDesign(page) })
+	for _, page := range slices.Concat(manual, others, designs, []Page{readme}) {
 		for _, found := range secondMeaning.FindAllString(strings.Join(strings.Fields(page.Text), " "), -1) {
 			t.Errorf("%s has %q: use the term as the glossary in docs/concepts.md does", page.Path, found)
 		}

@@ -49,7 +49,7 @@ func TestFullLineFinishesItsPages(t *testing.T) {
 		namesLine := false
 		for range 16 {
 			got.add(c.offer(5, 5*time.Second))
-			namesLine = namesLine || anyStatusHas(w, "owner's line")
+			namesLine = namesLine || anyStatusHas(w, "owner's uplink")
 			if anyStatusHas(w, "delivery") {
 				t.Errorf("the check delivery warns after %+v, want no warning for refusals", got)
 			}
@@ -61,7 +61,7 @@ func TestFullLineFinishesItsPages(t *testing.T) {
 			t.Errorf("got %+v, want at least 90 pages, and few failures", got)
 		}
 		if !namesLine {
-			t.Error("no status has named the owner's line")
+			t.Error("no status has named the owner's uplink")
 		}
 		if n := strings.Count(w.Warnings(), refusalLog); n == 0 || n > len(w.Machines) {
 			t.Errorf("warnings of refusals = %d, want some, and at most one on each machine", n)
@@ -71,7 +71,7 @@ func TestFullLineFinishesItsPages(t *testing.T) {
 	})
 }
 
-// A busySite is a cluster whose visitors take about a third of the owner's line.
+// A busySite is a cluster whose visitors take about a third of the owner's uplink.
 type busySite struct {
 	*deployer
 	ctx   context.Context // ends the disturbance
@@ -84,7 +84,7 @@ const (
 	detour   = 200 * time.Millisecond
 )
 
-// download fills the owner's line with six downloads at a time. Each fits into its stream's buffer, because
+// download fills the owner's uplink with six downloads at a time. Each fits into its stream's buffer, because
 // the virtual clock stops while the proxy blocks in a write.
 func (s *busySite) download() {
 	for seed := range uint64(6) {
@@ -97,7 +97,7 @@ func (s *busySite) download() {
 	}
 }
 
-// upload is another program, which takes half of the owner's line and keeps the modem's queue full.
+// upload is another program, which takes half of the owner's uplink and keeps the modem's queue full.
 func (s *busySite) upload() {
 	s.Machines[0].Edge.Line.SetRate(busyLine / 2)
 	s.lengthenRoutesOf("m1", 300*time.Millisecond)
@@ -154,7 +154,7 @@ func TestLineIsNotBlamed(t *testing.T) {
 				got, blamedFor := serveDespite(t, w, test.disturb)
 				t.Logf("%+v; the line was blamed for %v", got, blamedFor)
 				if blamedFor > test.maxBlame {
-					t.Errorf("the status named the owner's line for %v, want at most %v", blamedFor, test.maxBlame)
+					t.Errorf("the status named the owner's uplink for %v, want at most %v", blamedFor, test.maxBlame)
 				}
 
 				lost := got.refused + got.failed
@@ -197,7 +197,7 @@ func TestNewSiteServesBehindUpload(t *testing.T) {
 }
 
 // serveDespite returns the outcomes of the pages that follow a disturbance. It also returns the time from the
-// first to the last status that has named the owner's line.
+// first to the last status that has named the owner's uplink.
 func serveDespite(t *testing.T, w *mt.World, disturb func(*busySite)) (got crowdCounts, blamedFor time.Duration) {
 	ctx, cancel := context.WithCancel(t.Context())
 	s := &busySite{deployer: newDeployer(t, w), ctx: ctx}
@@ -216,7 +216,7 @@ func serveDespite(t *testing.T, w *mt.World, disturb func(*busySite)) (got crowd
 	var firstBlame time.Duration
 	for elapsed := step; elapsed <= 90*time.Second; elapsed += step {
 		got.add(c.offer(busyRate, step))
-		if anyStatusHas(w, "owner's line") {
+		if anyStatusHas(w, "owner's uplink") {
 			firstBlame = cmp.Or(firstBlame, elapsed)
 			blamedFor = elapsed - firstBlame + step
 		}

@@ -120,7 +120,7 @@ func meetVisitors(w *mt.World, site *mt.Site, n int) (visitors []*mt.Visitor) {
 	return visitors
 }
 
-// pageCost returns the bytes that the owner's line sends for a page.
+// pageCost returns the bytes that the owner's uplink sends for a page.
 func pageCost(w *mt.World, site *mt.Site, visitors []*mt.Visitor) int {
 	line := &w.Owner(site).Edge.Line
 	before := line.Sent()

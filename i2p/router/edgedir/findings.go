@@ -58,7 +58,7 @@ const (
 	// tunnels and 100 %, and it begins to refuse tunnels at 70 % of either limit.
 	minTransitTunnels = 1000
 	minShare          = 50
-	// minBandwidth is the lowest limit in KB/s that counts as a deliberate one, for a metered line.
+	// minBandwidth is the lowest limit in KB/s that counts as a deliberate one, for a metered connection.
 	minBandwidth = 128
 	// testedVersion is the API version of i2pd 3.0, the newest release with which the tests have run.
 	testedVersion = 71
@@ -113,7 +113,7 @@ func (e *Edge) Findings(now time.Time) (all []*Finding) {
 		"the edge is hidden, so the last hop of an inbound tunnel may not find it", "set hidden = false under [trust]"+restart)
 	add(!strings.Contains(caps, "X") && e.BandwidthLimit() < minBandwidth, LowBandwidth, false,
 		"the edge's bandwidth class is below X, so it refuses our tunnels whenever it is busy",
-		fmt.Sprintf("set bandwidth = X, or on a metered line a number of at least %d, and share = 100%s", minBandwidth, restart))
+		fmt.Sprintf("set bandwidth = X, or on a metered connection a number of at least %d, and share = 100%s", minBandwidth, restart))
 	add(strings.ContainsAny(caps, "DE"), Congested, false,
 		"the edge reports congestion, and refuses some of our tunnels", e.CongestionFix())
 	add(e.config.isBelow("limits.transittunnels", minTransitTunnels), TransitLimit, false,

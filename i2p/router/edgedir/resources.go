@@ -35,11 +35,11 @@ func (e *Edge) MemoryAdvice() *Finding {
 		fmt.Sprintf("set transittunnels = %d under [limits] in i2pd.conf, and restart i2pd", affordable)}
 }
 
-// CongestionFix is the advice for an edge that refuses tunnels at a limit. It keeps a metered line limited.
+// CongestionFix is the advice for an edge that refuses tunnels at a limit. It keeps a metered connection limited.
 func (e *Edge) CongestionFix() string {
 	if limit := e.BandwidthLimit(); limit > 0 {
 		return fmt.Sprintf("i2pd.conf limits it to %d KB/s, which ordinary transit can exceed until its tunnels expire after ten minutes; "+
-			"raise bandwidth as far as the line's quota allows and restart i2pd, or add an edge on an unmetered line", limit)
+			"raise bandwidth as far as the traffic quota allows and restart i2pd, or add an edge on an unmetered connection", limit)
 	}
 	return fmt.Sprintf("set bandwidth = X, share = 100, and transittunnels = %d under [limits] in i2pd.conf, and restart i2pd", e.affordableTunnels())
 }

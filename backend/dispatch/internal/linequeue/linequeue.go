@@ -2,7 +2,7 @@
 //
 // A queue on that line delays the owner's pings to all other machines. But so do longer routes, downloads
 // and other programs, against which refusing visits does not help. The line therefore counts as full only if the
-// pages also exceed what it has carried without a delay. "The owner's line" in i2p/streaming/DESIGN.md has the reasons.
+// pages also exceed what it has carried without a delay. "The owner's uplink" in i2p/streaming/DESIGN.md has the reasons.
 //
 //	var d linequeue.Detector
 //	d.Sent(packet)            // for each packet of a stream
@@ -34,7 +34,7 @@ const (
 	pagePackets = 60
 )
 
-// A Detector watches one site's use of its owner's line. The zero value is ready to use. Only one goroutine
+// A Detector watches one site's use of its owner's uplink. The zero value is ready to use. Only one goroutine
 // may call Update; the other methods are safe for concurrent use.
 type Detector struct {
 	pageBytes, downloadBytes atomic.Int64 // since the last Update

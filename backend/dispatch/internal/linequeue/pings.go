@@ -14,7 +14,7 @@ const (
 	pingMemoryInCrowd = 10 * time.Minute
 	// A machine within nearRoundTrip is the owner itself, or is not reached through its line.
 	nearRoundTrip = 5 * time.Millisecond
-	// minMachines is the number of distant machines that can distinguish the owner's line from one of theirs.
+	// minMachines is the number of distant machines that can distinguish the owner's uplink from one of theirs.
 	minMachines = 2
 )
 
