@@ -124,11 +124,12 @@ var designLinks = map[string][]string{
 // designMention matches the path of a design, with or without a link.
 var designMention = regexp.MustCompile(`[\w./-]*DESIGN\.md(#[\w-]+)?`)
 
-// TestManualStandsAlone checks that neither the manual nor a message sends its reader to a design.
+// TestManualStandsAlone checks that no page of the manual, upgrade step or message sends its reader to a design.
 func TestManualStandsAlone(t *testing.T) {
 	pages := testkit.Must(Pages("../.."))
 	messages := testkit.Must(Messages("../.."))
-	for _, page := range slices.Concat(pages, messages) {
+	changelog := testkit.Must(read("../..", []string{"../../CHANGELOG.md"}))
+	for _, page := range slices.Concat(pages, changelog, messages) {
 		for _, found := range designMention.FindAllString(page.Text, -1) {
 			if !slices.Contains(designLinks[page.Path], found) {
 				t.Errorf("%s leads to %s: put what its reader needs into docs/", page.Path, found)
