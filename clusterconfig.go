@@ -4,10 +4,6 @@ import (
 	"context"
 	"net"
 	"time"
-
-	"github.com/onelease/onelease/backend"
-	"github.com/onelease/onelease/balancer"
-	"github.com/onelease/onelease/frontend"
 )
 
 // A Cluster is a group of balancers that run elsewhere.
@@ -37,32 +33,11 @@ type Cluster struct {
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// OneAtATime, on Onelease routers, lets only one backend serve, even in a partition. It names the
 	// backends that may be chosen, the preferred one first; give all backends the same list. The choice
-	// moves only if the chosen backend fails, or by command. Node.Duty reports it.
+	// moves only if the chosen backend fails, or by command. backend.DutyOf reports it.
 	OneAtATime []string
 	// FailoverDelay is how long the chosen backend's Service may be unhealthy before another is chosen: a
 	// minute if 0, and at least 20 s. A restart may take as long, and a minute in any case.
 	FailoverDelay time.Duration
-}
-
-// Balancers are several balancers in this process, which outlive the Node. They are for demonstrations
-// and tests only. The interface keeps Raft and its database out of programs that do not use them.
-type Balancers interface {
-	// Control returns the configuration with which a router's frontend reaches the balancers.
-	Control(ctx context.Context, router string) (frontend.ControlConfig, error)
-	// Balancer returns the working leader, or nil.
-	Balancer() *balancer.Balancer
-}
-
-// A Backend is one of several backends that serve the Destination concurrently. Each new visitor
-// goes to one backend, and the loss of a backend affects only its own streams. It is for
-// demonstrations and tests only, since the backends share one process: see package machine.
-type Backend struct {
-	// Name, Weight and Standby are as in host.Config.
-	Name    string
-	Weight  int
-	Standby bool
-	// Service is the service that the backend runs.
-	Service backend.Service
 }
 
 // A Predecessor is a program that publishes a Destination until another one replaces it; see

@@ -11,13 +11,14 @@
 //
 // # Start here
 //
-// Most programs need only these fifteen names:
+// Most programs need only these names:
 //
 //   - [Start] starts a Destination, and [Run] serves one until a context is canceled.
 //   - [Config] describes it. Set Dir, which keeps the address across restarts, Routers and Service.
 //   - [Router] names an i2pd by its Edge. The site survives the loss of one of several.
 //   - [Node.Destination] is the address, and [Node.Ready] waits until visitors can find it.
-//   - [Node.Listen] returns a net.Listener, and [Node.DialContext] fits an http.Transport.
+//   - [Node.Listen] returns a net.Listener, and [Node.DialContext] a net.Conn.
+//   - [backend.HTTPClient] makes requests to other I2P sites.
 //   - [Node.Close] lets open requests finish, and stops.
 //   - [backend.HTTP] turns an http.Handler into a [backend.Service]. Unlike http.Serve, it hides the
 //     machine's clock.
@@ -65,7 +66,4 @@
 // Packages balancer, frontend and backend implement these parts of I2P's proposal 140. They can also run
 // in separate processes, and [Config.Cluster] makes a Node a backend of such a cluster.
 // This package does not link Raft.
-//
-// [Balancers], [Backend], the fields of Config that take them, and the methods AddBackend, Backend, Frontend,
-// KillBackend and KillFrontend exist only to demonstrate and test failures within one process.
 package onelease

@@ -1,22 +1,29 @@
 package onelease
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
-	"slices"
 
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/router"
 )
 
 // A Router describes one of the routers that a Node uses. The recommended setup needs only Name and
-// Edge. The fields from Addr to DontPublish are for stock routers, over I2CP.
+// Edge. The fields from Addr on are for stock routers, over I2CP.
 type Router struct {
 	// Name is unique among the routers: 1 to 64 of a-z, 0-9, ".", "_" and "-".
 	Name string
+	// Edge, instead of Addr, is the data directory of an i2pd on this machine, such as /var/lib/i2pd.
+	// The Node embeds an Onelease router whose only peer is that i2pd, so the network sees only
+	// i2pd. This is the recommended kind of router. It is short for Own.Config.Edge; Own may hold
+	// further settings, such as Config.EdgeAddress. An i2pd that has never run is awaited, provided
+	// that another Edge has run.
+	Edge string
+	// Own makes it an Onelease router, and replaces all fields but Name. All Routers must be of one
+	// kind.
+	Own *OwnRouter
+
 	// Addr is its I2CP address, "host:port".
 	Addr string
 	// Dial, if set, replaces the TCP connection to Addr.
@@ -36,22 +43,13 @@ type Router struct {
 	// DontPublish is how the router interprets i2cp.dontPublishLeaseSet: frontend.Normal if empty,
 	// or frontend.Auto to detect it.
 	DontPublish frontend.Quirk
-	// Own makes it an Onelease router, and replaces all fields but Name. All Routers must be of one
-	// kind.
-	Own *OwnRouter
 	// Dir stores the fencing token across restarts: see frontend.Config. With a Cluster it is
 	// required, and is the directory that "onelease cluster join" created for a frontend with this
 	// Name.
 	Dir string
-	// Embedded means that the router is simulated and exits with the program. Package test/embedded
-	// sets it. If all Routers are Embedded, Config.Dir is optional.
-	Embedded bool
-	// Edge, instead of Addr, is the data directory of an i2pd on this machine, such as /var/lib/i2pd.
-	// The Node embeds an Onelease router whose only peer is that i2pd, so the network sees only
-	// i2pd. This is the recommended kind of router. It is short for Own.Config.Edge; Own may hold
-	// further settings, such as Config.EdgeAddress. An i2pd that has never run is awaited, provided
-	// that another Edge has run.
-	Edge string
+	// Simulated means that the router exits with the program, like those of package test/embedded. If all
+	// Routers are Simulated, Config.Dir is optional.
+	Simulated bool
 }
 
 // An OwnRouter is an Onelease router. The Node, not the router, holds the Destination's encrypted
@@ -80,41 +78,4 @@ type OwnRouter struct {
 	// other routers of the Destination are behind edges. It then exposes the site. Without confirmation it is refused:
 	// with ErrConfig if that is evident from the Config, and otherwise it is reported as down.
 	AllowDirect bool
-}
-
-// expandRouters replaces the short forms OwnRouter, Network, AllowDirect and Router.Edge by Router.Own.
-func (c *Config) expandRouters() (err error) {
-	if c.OwnRouter && len(c.Routers) == 0 {
-		settings := &OwnRouter{AllowDirect: c.AllowDirect}
-		if c.Network != "" {
-			settings.Config.Network, err = router.ReadNetwork(c.Network)
-			if err != nil {
-				return fmt.Errorf("%w: %w", ErrConfig, err)
-			}
-		}
-		c.OwnRouter = false
-		c.Network = ""
-		c.AllowDirect = false
-		c.Routers = []Router{{Name: "own", Own: settings}}
-	}
-	c.Routers, err = withEdges(c.Routers)
-	return err
-}
-
-// withEdges returns a copy of routers in which Own has replaced Edge.
-func withEdges(routers []Router) ([]Router, error) {
-	routers = slices.Clone(routers)
-	for i, r := range routers {
-		if r.Edge == "" {
-			continue
-		}
-		settings := *cmp.Or(r.Own, new(OwnRouter))
-		if r.Addr != "" || r.Dial != nil || settings.Dial != nil || settings.Running != nil || settings.Config.Edge != "" {
-			return nil, fmt.Errorf("%w: Router %q combines Edge with Addr, Dial, Running or Own.Config.Edge: choose one", ErrConfig, r.Name)
-		}
-		settings.Config.Edge = r.Edge
-		routers[i].Own = &settings
-		routers[i].Edge = ""
-	}
-	return routers, nil
 }

@@ -47,7 +47,8 @@ func (d *Hosted) checkAlreadyPublished(ctx context.Context) {
 	}
 }
 
-// Duplicates implements onelease.Hosting.Duplicates.
+// Duplicates returns the number of Destinations for which the netDB has recently had a newer LeaseSet
+// from another program with the same keys. It is 0 on stock routers, which do not show LeaseSets.
 func (h *Hosting) Duplicates() (n int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -13,14 +13,16 @@ func (h *Hosting) Destinations() int {
 	return len(h.hosted)
 }
 
-// RouterStatus mirrors onelease.RouterStatus.
+// RouterStatus is the status of one of a Hosting's routers.
 type RouterStatus struct {
-	Name         string
-	Up           bool
+	Name string
+	// Up reports whether the router is reachable.
+	Up bool
+	// Destinations is the number of Destinations assigned to the router.
 	Destinations int
 }
 
-// Routers implements onelease.Hosting.Routers.
+// Routers returns a snapshot in the order of HostingConfig, remote routers first.
 func (h *Hosting) Routers() []RouterStatus {
 	routers := cmp.Or(h.OwnRouters(), &OwnStatus{})
 	h.mu.Lock()
@@ -35,7 +37,10 @@ func (h *Hosting) Routers() []RouterStatus {
 	return all
 }
 
-// OwnRouters implements onelease.Hosting.OwnRouters.
+// OwnRouters returns the status of the Hosting's Onelease routers, or nil on stock routers. The
+// Drops field covers all Destinations, including closed ones. The other fields describe the
+// unpublished Destination that the Hosting keeps for lookups, which shares each router's connection
+// with the other Destinations.
 func (h *Hosting) OwnRouters() *OwnStatus {
 	if h.visitor == nil {
 		return nil

@@ -6,13 +6,13 @@ import (
 	"github.com/onelease/onelease/internal/tomlconf"
 )
 
-// Visitors mirrors onelease.Visitors.
+// Visitors mirrors onelease.Visitors. Its tags define the keys and flags of the commands.
 type Visitors struct {
-	MaxStreams      int
-	MaxSessions     int
-	MaxHandshakes   int
-	NoPathSelection bool
-	NoLoadShedding  bool
+	MaxStreams      int  `toml:"max-streams" example:"40000" comment:"limit of open streams; 20000 by default"`
+	MaxSessions     int  `toml:"max-sessions" example:"100000" comment:"on Onelease routers, limit of encrypted sessions; 50000 by default"`
+	MaxHandshakes   int  `toml:"max-handshakes" example:"4000" comment:"on Onelease routers, limit of key exchanges per second; 1000 by default"`
+	NoPathSelection bool `toml:"no-path-selection" default:"false" comment:"on Onelease routers, keep each visitor on one path instead of trying more and faster tunnels"`
+	NoLoadShedding  bool `toml:"no-load-shedding" default:"false" comment:"accept new streams even while the site is overloaded, so that all pages wait longer"`
 }
 
 // Validate returns an error for the first setting that is invalid, or that has no effect on the

@@ -249,6 +249,41 @@ func TestStockRouters(t *testing.T) {
 	})
 }
 
+// TestMachineIsANode gives a Machine to the functions of package backend.
+func TestMachineIsANode(t *testing.T) {
+	switches.SkipUnlessLong(t) // waits for an election
+	t.Parallel()
+	network := embedded.Start(embedded.Config{})
+	t.Cleanup(func() { network.Close() })
+	p := newProgram(t, "east", network.Routers()...)
+	p.start()
+	p.awaitReady()
+	var node backend.Node = p.Machine
+
+	peer := testkit.Must(onelease.Start(onelease.Config{Routers: network.Routers(), Service: ct.Page("peer"), Logger: node.Logger()}))
+	defer peer.Close()
+	client := backend.HTTPClient(node)
+	defer client.CloseIdleConnections()
+	command(t, "the peer's page", func() error {
+		response, err := client.Get("http://" + peer.Address())
+		if err != nil {
+			return err
+		}
+		return response.Body.Close()
+	})
+
+	if got, err := node.Lookup(t.Context(), peer.Address()); got != peer.Destination() {
+		t.Errorf("Lookup = %s, %v; want the peer", got.Base32(), err)
+	}
+	testkit.Check(t, testkit.Must(node.ListenPacket(backend.Datagram2, 7)).Close())
+
+	errDatabase := errors.New("the database is down")
+	backend.ReportHealth(node, errDatabase)
+	if got := p.Host().Health(); !errors.Is(got, errDatabase) {
+		t.Errorf("health after ReportHealth = %v, want %v", got, errDatabase)
+	}
+}
+
 // TestRunReturnsServiceError checks that a failed service stops the machine, and releases its
 // directory and its port.
 func TestRunReturnsServiceError(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/cluster/dialer"
@@ -35,7 +36,7 @@ type Options struct {
 	Site string
 
 	// OneAtATime lets only one machine serve, even in a partition. It names the machines that may be
-	// chosen, the preferred one first; give all machines the same list. Host().Duty() reports the
+	// chosen, the preferred one first; give all machines the same list. backend.DutyOf reports the
 	// choice. It needs Onelease routers, such as those behind edges.
 	OneAtATime []string
 	// FailoverDelay is how long the chosen machine's Service may be unhealthy before another is chosen: a
@@ -68,13 +69,14 @@ func translate(config onelease.Config, o Options) (upprocess.Linked, error) {
 		return upprocess.Linked{}, err
 	}
 
-	spec, err := onelease.SpecOf(config)
+	spec, err := assembly.SpecOf(&config)
 	if err == nil && spec.OwnRouters() && shortensTunnels(&config) {
 		err = configError("Policy.Hops is %d: confirm fewer than %d hops with AllowShorterTunnels", config.Policy.Hops, defaultHops)
 	}
 
 	return upprocess.Linked{
 		Spec:          spec,
+		Routers:       config.Routers,
 		Site:          o.Site,
 		Token:         o.Token,
 		UnmanagedData: o.UnmanagedData,
@@ -125,12 +127,8 @@ func check(c *onelease.Config, o *Options) error {
 		return configError("Routers is empty: name this machine's i2pd as a Router's Edge")
 	case slices.ContainsFunc(c.Routers, func(r onelease.Router) bool { return r.Dir != "" }):
 		return configError("Router.Dir does not apply to a machine, which keeps the directories of its routers in Dir")
-	case c.Cluster != nil || c.Balancers != nil || len(c.Frontends) > 0:
-		return configError("Cluster, Balancers and Frontends do not apply to a machine, which runs its own balancer and frontends: see Options")
-	case len(c.Backends) > 0:
-		return configError("Backends do not apply to a machine, which is one backend: set Service")
-	case c.Credentials != nil:
-		return configError("Credentials do not apply to a machine, which signs with the site's keys")
+	case c.Cluster != nil || len(c.Frontends) > 0:
+		return configError("Cluster and Frontends do not apply to a machine, which runs its own balancer and frontends: see Options")
 	case c.Replaces != nil:
 		return configError("Replaces does not apply to a machine: move the site with onelease.Start, and then start a machine in its Dir")
 	case c.Tunnels != nil:

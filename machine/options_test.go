@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
-	"github.com/onelease/onelease/backend/backendtest"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/machine"
 	"github.com/onelease/onelease/test/testkit"
@@ -57,10 +56,8 @@ func TestSettingsRefused(t *testing.T) {
 		"start i2pd once":                 func(s *site, _ *options) { s.Routers[0].Edge = t.TempDir() },
 		"Router.Dir":                      func(s *site, _ *options) { s.Routers[0].Dir = "a" },
 		"Network requires OwnRouter":      func(s *site, _ *options) { s.Network = "network.toml" },
-		"Cluster, Balancers":              func(s *site, _ *options) { s.Cluster = new(onelease.Cluster) },
+		"Cluster and":                     func(s *site, _ *options) { s.Cluster = new(onelease.Cluster) },
 		"and Frontends":                   func(s *site, _ *options) { s.Frontends = []string{"127.0.0.1:1"} },
-		"Backends":                        func(s *site, _ *options) { s.Backends = make([]onelease.Backend, 1) },
-		"Credentials":                     func(s *site, _ *options) { s.Credentials = backendtest.NewCredentials(t, testkit.Keys(t)) },
 		"Replaces":                        func(s *site, _ *options) { s.Replaces = new(onelease.Node) },
 		"Tunnels does not apply":          func(s *site, _ *options) { s.Tunnels = new(i2p.TunnelSpec) },
 		"Policy may set only":             func(s *site, _ *options) { s.Policy.LostAfter = time.Minute },
@@ -85,7 +82,7 @@ func TestSettingsRefused(t *testing.T) {
 // TestEverySettingIsKnown fails when onelease.Config gains a field, which a machine must not ignore.
 func TestEverySettingIsKnown(t *testing.T) {
 	applied := []string{"Keys", "Dir", "Routers", "OwnRouter", "Network", "AllowDirect", "Policy", "AllowShorterTunnels", "Visitors", "Names", "Service", "Patience", "Logger", "Private", "Clients", "ClientKeys"}
-	refused := []string{"Balancers", "Cluster", "Frontends", "Replaces", "Tunnels", "Backends", "Credentials"}
+	refused := []string{"Cluster", "Frontends", "Replaces", "Tunnels"}
 	for field := range reflect.TypeFor[onelease.Config]().Fields() {
 		if !slices.Contains(applied, field.Name) && !slices.Contains(refused, field.Name) {
 			t.Errorf("Config.%s is new: it reaches the backend's assembly.Spec; make sure that this applies it to the cluster, or refuse it in check, and list it here", field.Name)

@@ -26,6 +26,8 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
+	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/internal/syncs"
 	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/monitor/backendstatus"
@@ -69,7 +71,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) { h.guarded.
 func (h *Handler) Close() { h.watcher.Close() }
 
 func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
-	parts := node.Status()
+	parts := assembly.SiteOf(node).Status()
 	status := backendstatus.StatusOf(parts.Backend, since)
 	status.Destination = node.Destination().Base32()
 	if own := parts.Own; own != nil {
@@ -81,7 +83,7 @@ func snapshot(node *onelease.Node, since time.Time) *admin.Snapshot {
 	}
 	s := &admin.Snapshot{Role: admin.RoleBackend, Name: status.Name, Status: status}
 	s.Need("running", !syncs.IsClosed(node.Done()), "no part has failed", "a part has failed: see the program's log")
-	s.SetChosen(node.Duty().Chosen)
+	s.SetChosen(backend.DutyOf(node).Chosen)
 	health := node.Host().Health()
 	s.Need("service", health == nil, "healthy", fmt.Sprint(health))
 	backendstatus.Check(s, parts)

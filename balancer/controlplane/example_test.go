@@ -10,6 +10,7 @@ import (
 	"os"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/i2p"
@@ -39,13 +40,16 @@ func Example() {
 	network := embedded.Start(embedded.Config{})
 	defer network.Close()
 	hello := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "hello") })
-	node, err := onelease.Start(onelease.Config{
-		Keys: keys, Balancers: balancers, Routers: network.Routers(), Service: backend.HTTP(0, hello), Logger: quiet,
-	})
+	spec, err := assembly.SpecOf(&onelease.Config{Keys: keys, Routers: network.Routers(), Service: backend.HTTP(0, hello), Logger: quiet})
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer node.Close()
+	spec.Balancers = balancers
+	site, err := assembly.Start(spec)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer site.Close()
 
 	visitor := network.Remote().Client()
 	visit := func() {

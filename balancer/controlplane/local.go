@@ -44,7 +44,7 @@ type LocalConfig struct {
 }
 
 // A Local is a whole cluster in one process, with in-memory connections, for tests and failover
-// demonstrations. It can serve as onelease.Config.Balancers.
+// demonstrations. It can serve as assembly.Spec.Balancers.
 type Local struct {
 	cfg LocalConfig
 

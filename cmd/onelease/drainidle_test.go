@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/monitor/backendstatus"
@@ -39,8 +40,8 @@ func TestDrainWaitsForIdleVisitors(t *testing.T) {
 				time.Sleep(2 * time.Minute)
 
 				var needed time.Time // when the last published lease of router a expires
-				leases := node.Status().Own.Routers[0].Leases
-				published, _, err := i2p.ParseLeaseSet2(node.Status().Leader.GetMerged().GetLeaseSet())
+				leases := assembly.SiteOf(node).Status().Own.Routers[0].Leases
+				published, _, err := i2p.ParseLeaseSet2(assembly.SiteOf(node).Status().Leader.GetMerged().GetLeaseSet())
 				ct.Check(err)
 				for _, l := range published.Leases {
 					if slices.ContainsFunc(leases, l.SameTunnel) && l.End.After(needed) {
@@ -61,7 +62,7 @@ func TestDrainWaitsForIdleVisitors(t *testing.T) {
 				cmd.SetOut(io.Discard)
 				cmd.SetErr(io.Discard)
 				ct.Check(awaitDrained(cmd, "a", func(context.Context) (drainProgress, error) {
-					status := node.Status()
+					status := assembly.SiteOf(node).Status()
 					parts := upprocess.Parts{Balancer: rolestatus.ClusterStatusOf(status.Leader, time.Now())}
 					parts.Backend.Frontends = []backendstatus.FrontendStatus{{Name: "a"}} // it has no known visitors
 					return upDrain(upprocess.Status{Parts: parts}, "a"), nil

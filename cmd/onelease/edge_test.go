@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/statemark"
 	"github.com/onelease/onelease/machine/upprocess"
@@ -335,7 +336,7 @@ func TestSAMAndNodeBehindEdges(t *testing.T) {
 		t.Error("ChangeRouters accepted the same edge twice")
 	}
 	testkit.Check(t, node.ChangeRouters([]onelease.Router{{Name: "b", Edge: w.b.Dir}}))
-	if got := node.Status().Own.Routers[1].Embedded.Hash(); got != w.b.Router().Hash() {
+	if got := assembly.SiteOf(node).Status().Own.Routers[1].Embedded.Hash(); got != w.b.Router().Hash() {
 		t.Errorf("hash of router b = %v, want its edge's", got)
 	}
 }
@@ -356,8 +357,8 @@ func TestEdgeThatHasNeverRun(t *testing.T) {
 
 	testkit.Check(t, os.Symlink(w.b.Dir, late))
 	m.awaitPassed("router late")
-	ct.Await(t, "the Node to have tunnels through the late edge", func() bool { return len(node.Status().Own.Routers[0].Leases) > 0 })
-	if got, want := node.Status().Own.Routers[0].Embedded.Hash(), w.b.Router().Hash(); got != want {
+	ct.Await(t, "the Node to have tunnels through the late edge", func() bool { return len(assembly.SiteOf(node).Status().Own.Routers[0].Leases) > 0 })
+	if got, want := assembly.SiteOf(node).Status().Own.Routers[0].Embedded.Hash(), w.b.Router().Hash(); got != want {
 		t.Errorf("hash of the late router = %v, want its edge's, %v", got, want)
 	}
 }

@@ -24,13 +24,14 @@ import (
 )
 
 // Names lists the sources of host names. The zero value has none. It mirrors onelease.Names.
+// Its tags define the keys and flags of the commands.
 type Names struct {
 	// Hosts are hosts.txt files, which are read again when they change. The first entry for a name wins.
-	Hosts []string
+	Hosts []string `toml:"hosts" value:"file" example:"/etc/onelease/hosts.txt" comment:"hosts.txt file that resolves host names"`
 	// Subscriptions are URLs of hosts.txt feeds in I2P, for names that Hosts lack.
-	Subscriptions []string
+	Subscriptions []string `toml:"subscriptions" flag:"subscription" value:"URL" example:"http://reg.i2p/hosts.txt" comment:"URL of a hosts.txt feed to fetch over I2P twice a day"`
 	// HostsCache is the file that keeps the names from Subscriptions across restarts.
-	HostsCache string
+	HostsCache string `toml:"hosts-cache" value:"file" example:"/var/lib/onelease/subscribed.txt" comment:"file that keeps subscribed names across restarts"`
 }
 
 // Empty reports whether c has no source.

@@ -12,7 +12,6 @@ import (
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/edgedir"
-	"github.com/onelease/onelease/internal/mirror"
 )
 
 // ErrAllowDirect is returned for the key allow-direct in a setup without Onelease routers.
@@ -77,7 +76,7 @@ func ParseEdgeAddress(text string) (netip.AddrPort, error) {
 // routers without the operator's confirmation. It configures each router to avoid the edges of the
 // other routers.
 func JoinEdges(all []onelease.Router) error {
-	routers := mirror.Copy[[]assembly.Router](all)
+	routers := assembly.RoutersOf(all)
 	if _, _, err := assembly.CheckRouters(routers, balancer.Policy{}); err != nil {
 		return errors.New(strings.TrimPrefix(err.Error(), assembly.ErrConfig.Error()+": "))
 	}

@@ -47,7 +47,7 @@ func (s *Service) Watch(snap *admin.Snapshot) {
 
 // CheckDuplicates adds a warning if other programs publish the Destinations of sessions.
 func CheckDuplicates(snap *admin.Snapshot, hosting *onelease.Hosting) {
-	if n := hosting.Duplicates(); n > 0 {
+	if n := assembly.HostingOf(hosting).Duplicates(); n > 0 {
 		snap.Advise("shared keys", false, "", fmt.Sprintf("another program publishes %d of the sessions' Destinations: %s", n, assembly.SharedKeysHint))
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/internal/userfile"
@@ -76,7 +77,7 @@ func (b *Bridge) prepare() error {
 		Max:                 b.cfg.MaxSessions,
 		MaxPerOwner:         b.cfg.MaxSessionsPerUser,
 		Logger:              b.cfg.Logger,
-		Names:               b.cfg.Names,
+		Names:               onelease.Names(b.cfg.Names),
 	})
 	if err != nil {
 		return userfile.Mark(err, ErrConfig)
@@ -155,7 +156,7 @@ type RouterStatus struct {
 	Destinations int      `json:"destinations"`
 }
 
-func (b *Bridge) statusOf(bridge sambridge.Status, hosts []onelease.RouterStatus) Status {
+func (b *Bridge) statusOf(bridge sambridge.Status, hosts []assembly.RouterStatus) Status {
 	s := Status{
 		SAM:          b.Addrs(),
 		UDP:          b.UDPAddr(),
@@ -174,10 +175,10 @@ func (b *Bridge) statusOf(bridge sambridge.Status, hosts []onelease.RouterStatus
 // Watch returns the bridge's checks, metrics and status.
 func (b *Bridge) Watch() *admin.Snapshot {
 	bridge := b.bridge.Status()
-	hosts := b.hosting.Routers()
+	hosts := assembly.HostingOf(b.hosting).Routers()
 	s := &admin.Snapshot{Role: admin.RoleSAM, Status: b.statusOf(bridge, hosts)}
 	s.Brief = fmt.Sprintf("%d Destinations, %d connections, %d streams", b.hosting.Destinations(), bridge.Conns, bridge.Streams)
-	if routers := b.hosting.OwnRouters(); routers != nil {
+	if routers := assembly.HostingOf(b.hosting).OwnRouters(); routers != nil {
 		watchOneleaseRouters(s, routers)
 	}
 	b.checkRouters(s, hosts)
@@ -195,7 +196,7 @@ func (b *Bridge) Watch() *admin.Snapshot {
 }
 
 // watchOneleaseRouters adds the checks and metrics that a bridge has only on Onelease routers.
-func watchOneleaseRouters(s *admin.Snapshot, routers *onelease.OwnStatus) {
+func watchOneleaseRouters(s *admin.Snapshot, routers *assembly.OwnStatus) {
 	backendstatus.CheckReachable(s, routers)
 	for _, r := range routers.Routers {
 		admin.Measure(s, "onelease_sam_router_suspicions_total", r.Suspicions, r.Name)
@@ -206,11 +207,11 @@ func watchOneleaseRouters(s *admin.Snapshot, routers *onelease.OwnStatus) {
 
 // checkRouters adds the checks of the routers: the bridge is ready while a new session could be
 // served and found.
-func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []onelease.RouterStatus) {
+func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []assembly.RouterStatus) {
 	upByRole := map[string]int{}
 	downHint := "unreachable: check that it is running with I2CP enabled"
 	reasons := map[string]string{}
-	if status := b.hosting.OwnRouters(); status != nil {
+	if status := assembly.HostingOf(b.hosting).OwnRouters(); status != nil {
 		downHint = "unreachable: check that it is running and its access file is current"
 		for _, r := range status.Routers {
 			if errors.Is(r.Err, ctlwire.ErrDirect) || (r.Err != nil && r.Embedded != nil) {

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/machine/routers"
 	"github.com/onelease/onelease/machine/samport"
 	"github.com/onelease/onelease/monitor/admin"
@@ -149,7 +149,7 @@ func TestWatch(t *testing.T) {
 		"b":  {503, "[-] members: none is up: no visitor can be served\n[+] publishers: 1 up\n"},
 	} {
 		s := &admin.Snapshot{Role: admin.RoleSAM}
-		b.checkRouters(s, []onelease.RouterStatus{{Name: "a", Up: strings.Contains(up, "a")}, {Name: "b", Up: strings.Contains(up, "b")}})
+		b.checkRouters(s, []assembly.RouterStatus{{Name: "a", Up: strings.Contains(up, "a")}, {Name: "b", Up: strings.Contains(up, "b")}})
 		if code, text := admintest.Readiness(s); code != c.code || !strings.HasSuffix(text, c.line) {
 			t.Errorf("with routers %s up: status %d, want %d with %q:\n%s", up, code, c.code, c.line, text)
 		}
@@ -160,6 +160,6 @@ func TestWatchMetrics(t *testing.T) {
 	s := newBridge(t).Watch()
 	measured := &admin.Snapshot{Role: admin.RoleSAM}
 	samport.Measure(measured, sambridge.Status{Sessions: map[string]int{"STREAM": 2}})
-	watchOneleaseRouters(measured, &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
+	watchOneleaseRouters(measured, &assembly.OwnStatus{Routers: []assembly.OwnRouterStatus{{Name: "a"}}, Drops: map[string]uint64{"no_tunnel": 1}})
 	admintest.Complete(t, s, measured)
 }

@@ -19,7 +19,6 @@ import (
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/i2p/mimic"
-	"github.com/onelease/onelease/internal/mirror"
 	"github.com/onelease/onelease/internal/tomlconf"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/clustermember"
@@ -241,8 +240,8 @@ func (p *Process) changeFrontends(change *routerChange) (err error) {
 	for _, r := range change.remove {
 		err = errors.Join(err, p.machine.StopFrontend(r.Name))
 	}
-	for _, r := range change.add {
-		err = errors.Join(err, p.machine.StartFrontend(mirror.Copy[assembly.Router](r.Router)))
+	for _, r := range assembly.RoutersOf(routersOf(change.add)) {
+		err = errors.Join(err, p.machine.StartFrontend(r))
 	}
 	return err
 }
@@ -274,7 +273,7 @@ func (p *Process) startInCluster(ctx context.Context, s *Site) (err error) {
 		Weight:        s.cfg.Weight,
 		Standby:       s.cfg.Standby,
 	}
-	spec.SharedRouters = func() []assembly.Router { return mirror.Copy[[]assembly.Router](routersOf(p.routers.current())) }
+	spec.SharedRouters = func() []assembly.Router { return assembly.RoutersOf(routersOf(p.routers.current())) }
 	s.member, err = p.machine.StartBackend(ctx, config, spec)
 	if err != nil {
 		return s.wrap(err)

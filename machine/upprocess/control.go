@@ -11,6 +11,7 @@ import (
 	"path"
 	"strings"
 
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/machine/serviceset"
@@ -184,7 +185,7 @@ func (p *Process) unlist(router string) (err error) {
 	defer p.changeMu.Unlock()
 	for _, s := range p.Sites() {
 		if !s.stopped() {
-			err = errors.Join(err, s.wrap(s.node.DrainFast(router)))
+			err = errors.Join(err, s.wrap(assembly.SiteOf(s.node).DrainFast(router)))
 		}
 	}
 	return err
@@ -196,7 +197,7 @@ func (s *Site) drained() map[string]bool {
 	if s.node == nil { // a cluster applies drains to new sites itself
 		return all
 	}
-	if b := s.node.Balancer(); b != nil {
+	if b := assembly.SiteOf(s.node).Balancer(); b != nil {
 		for _, f := range b.Status().GetFrontends() {
 			if f.GetDraining() {
 				all[f.GetName()] = true

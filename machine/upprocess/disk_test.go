@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/internal/disk"
 	"github.com/onelease/onelease/internal/syncs"
@@ -31,7 +32,7 @@ func TestDiskFailure(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer node.Close()
-		view := View{Node: node}
+		view := View{Site: assembly.SiteOf(node)}
 		time.Sleep(time.Minute)
 		if err := os.Rename(dir, dir+".away"); err != nil {
 			t.Fatal(err)
@@ -59,9 +60,9 @@ func TestDiskFailure(t *testing.T) {
 func TestUnreachableIsNotServed(t *testing.T) {
 	log := new(logtest.Buffer)
 	p := progress{site: &Site{log: slog.New(slog.NewTextHandler(log, nil))}, routers: map[string]routerProgress{}}
-	routers := &onelease.OwnStatus{Routers: []onelease.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}
+	routers := &assembly.OwnStatus{Routers: []assembly.OwnRouterStatus{{Name: "a", Up: true, Serving: true}}}
 	for _, routers.Unreachable = range []error{os.ErrPermission, nil} {
-		l := &state{Status: onelease.Status{Own: routers, Leader: &controlpb.Status{Merged: &controlpb.LeaseSetStatus{Routers: 1}}}}
+		l := &state{Status: assembly.Status{Own: routers, Leader: &controlpb.Status{Merged: &controlpb.LeaseSetStatus{Routers: 1}}}}
 		if p.log(l); strings.Contains(log.String(), "the site is served") != (routers.Unreachable == nil) {
 			t.Errorf("Unreachable = %v; want the site logged as served only if that is nil:\n%s", routers.Unreachable, log)
 		}
@@ -79,7 +80,7 @@ func TestHungDiskOfASingleSite(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer node.Close()
-		view := View{Node: node}
+		view := View{Site: assembly.SiteOf(node)}
 		time.Sleep(time.Minute)
 
 		stalled, repaired := make(chan struct{}, 1), make(chan struct{})

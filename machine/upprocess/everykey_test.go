@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/solo"
 	"github.com/onelease/onelease/cluster/privacy"
 	"github.com/onelease/onelease/i2p"
@@ -217,15 +218,16 @@ func TestEveryKeyOfALinkedProgram(t *testing.T) {
 	var s SiteConfig
 	testkit.Check(t, tomlconf.Decode([]byte(writeKeys(keys)), &s))
 	client := testkit.Must(s.read(false)).Initial[0]
-	spec, err := onelease.SpecOf(onelease.Config{
+	config := onelease.Config{
 		Dir: testkit.SocketDir(t), Keys: testkit.Must(i2p.ReadKeyFile(s.Keys)), Service: clustertest.Page(""), Logger: slog.New(slog.DiscardHandler),
 		Routers: []onelease.Router{{Name: "a", Own: &onelease.OwnRouter{Running: testkit.Must(network.Join(t.Context(), "a", router.Config{}))}}},
-		Policy:  s.policy(), AllowShorterTunnels: true, Visitors: s.Visitors, Names: s.Names,
+		Policy:  s.policy(), AllowShorterTunnels: true, Visitors: onelease.Visitors(s.Visitors), Names: onelease.Names(s.Names),
 		Private: s.Private, Clients: []onelease.Client{{Name: client.Name, Key: client.Key.Base64()}},
-	})
+	}
+	spec, err := assembly.SpecOf(&config)
 	testkit.Check(t, err)
 	cluster := ClusterSettings{Cluster: testkit.ReserveAddr(t), Preset: "lan"}
-	p, err := StartLinked(t.Context(), Linked{Spec: spec, ClusterSettings: cluster, ServingSettings: s.ServingSettings})
+	p, err := StartLinked(t.Context(), Linked{Spec: spec, Routers: config.Routers, ClusterSettings: cluster, ServingSettings: s.ServingSettings})
 	testkit.Check(t, err)
 	t.Cleanup(func() { p.Close() })
 	findKeys(t, p, MainSite, keys)
@@ -251,7 +253,7 @@ func (k siteKey) probe(inCluster bool) probe {
 
 // isNotInherited reports whether a key at the top level applies only to the main site.
 func isNotInherited(key siteKey) bool {
-	inherited := slices.Concat(tomlkeys.Keys(TunnelSettings{}), tomlkeys.Keys(onelease.Visitors{}))
+	inherited := slices.Concat(tomlkeys.Keys(TunnelSettings{}), tomlkeys.Keys(assembly.Visitors{}))
 	return !slices.ContainsFunc(inherited, func(k tomlkeys.Key) bool { return k.Name == key.name })
 }
 

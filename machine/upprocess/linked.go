@@ -15,7 +15,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router/redact"
 	"github.com/onelease/onelease/internal/disk"
-	"github.com/onelease/onelease/internal/mirror"
 	"github.com/onelease/onelease/internal/sockets"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/backendprocess"
@@ -28,8 +27,9 @@ import (
 // Linked describes a machine whose only site is served by the program that links Onelease. Errors
 // name its settings by the flags of "onelease up".
 type Linked struct {
-	// Spec is the program's whole onelease.Config, from onelease.SpecOf.
-	Spec assembly.Spec
+	// Spec is the program's whole onelease.Config, from assembly.SpecOf. Routers are those that it leaves in the Config.
+	Spec    assembly.Spec
+	Routers []onelease.Router
 	// Site is the site's name in the cluster. Token is the content that ClusterSettings.Join would have.
 	Site, Token string
 	// UnmanagedData is as in serviceset.Service.
@@ -60,7 +60,7 @@ func (l *Linked) config() Config {
 	c.Address = l.Address
 	c.Dir = l.Spec.Dir
 	c.Control = backendprocess.ControlPath(l.Spec.Dir)
-	c.Embedded = mirror.Copy[[]onelease.Router](l.Spec.Routers)
+	c.Embedded = l.Routers
 	c.Logger = redact.Logger(cmp.Or(l.Spec.Logger, assembly.DefaultLog()))
 	c.DrainLimit = backend.Duration(l.Spec.Limits().Drain)
 	c.TunnelSettings = TunnelSettings{

@@ -175,7 +175,7 @@ func (s *Site) changeClients(ctx context.Context, request *nodepb.PrivacyRequest
 	case s.retirement.status() != nil:
 		return nil, errors.New("another process has taken the site over: give its --dir")
 	}
-	b := s.node.Balancer()
+	b := assembly.SiteOf(s.node).Balancer()
 	settings, err := b.ChangePrivacy(ctx, change)
 	return settings.Reply(b.Status().GetPrivateAddress()), err
 }
@@ -213,7 +213,7 @@ func (h *adopter) makePrivate(ctx context.Context, next *Config) error {
 		case s.member != nil:
 			_, err = s.member.ChangeClients(ctx, change)
 		default:
-			_, err = s.node.Balancer().ChangePrivacy(ctx, change)
+			_, err = assembly.SiteOf(s.node).Balancer().ChangePrivacy(ctx, change)
 			s.markKeyFiles(s.storedAuth())
 		}
 		if err != nil {

@@ -218,8 +218,8 @@ func (r *run) killParts(ctx context.Context) error {
 func (r *run) watch(ctx context.Context, until time.Time) error {
 	for now := time.Now(); now.Before(until); now = time.Now() {
 		select {
-		case <-r.world.node.Done():
-			return r.world.node.Close() // Close returns the cause
+		case <-r.world.site.Done():
+			return r.world.site.Close() // Close returns the cause
 		default:
 		}
 		if err := r.world.probes.check(); err != nil {

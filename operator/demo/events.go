@@ -43,13 +43,13 @@ func (r *run) killNext(part string) error {
 	r.noteLosses(e)
 	if part == killDrain {
 		r.print(e.at, "draining "+name)
-		return r.world.node.Drain(name, true)
+		return r.world.site.Drain(name, true)
 	}
 	r.world.tally.Kill(e.at)
 	if part == killRouter {
 		r.world.network.Router(name).Kill()
 	} else {
-		r.world.node.KillFrontend(name)
+		r.world.site.KillFrontend(name)
 	}
 	r.print(e.at, fmt.Sprintf("killed %s of %s", part, name))
 	return nil

@@ -23,7 +23,7 @@ import (
 // A world is the embedded network with the Destination and its visitors.
 type world struct {
 	network *simnet.Network
-	node    *onelease.Node
+	site    *assembly.Site
 	local   *controlplane.Local // the balancers, if there are several
 	dir     *tempdir.Dir
 	dest    i2p.Destination
@@ -41,7 +41,7 @@ type world struct {
 
 // balancers returns the leader's status, or the last one while no balancer leads.
 func (w *world) balancers() *controlpb.Status {
-	if b := w.node.Balancer(); b != nil {
+	if b := w.site.Balancer(); b != nil {
 		w.status = b.Status()
 	}
 	if m := w.status.GetMerged(); m != nil && m.GetSeq() != w.merged.GetSeq() {
@@ -82,19 +82,26 @@ func newWorld(cfg Config) (*world, error) {
 	return w, nil
 }
 
-// start starts the node, and the balancers before it if there are several.
+// start starts the site, and the balancers before it if there are several.
 func (w *world) start(cfg Config, keys *i2p.Keys, discardLog *slog.Logger) (err error) {
 	policy := balancer.Policy{Tunnels: cfg.Tunnels}
-	node := onelease.Config{Keys: keys, Routers: w.routers(cfg), Logger: discardLog}
-	if err := w.configureBackends(cfg, &node); err != nil {
+	spec, err := assembly.SpecOf(&onelease.Config{Keys: keys, Routers: w.routers(cfg), Logger: discardLog})
+	if err != nil {
 		return err
 	}
+	spec.Unpublished = false
+	spec.Backends, err = w.newBackends(cfg)
+	if err != nil {
+		return err
+	}
+
 	if cfg.Balancers == 1 {
-		node.Dir = w.dir.Path()
-		node.Policy = policy
-		w.node, err = onelease.Start(node)
+		spec.Dir = w.dir.Path()
+		spec.Balancer.Policy = policy
+		w.site, err = assembly.Start(spec)
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
 	w.local, err = controlplane.StartLocal(ctx, controlplane.LocalConfig{
@@ -107,8 +114,8 @@ func (w *world) start(cfg Config, keys *i2p.Keys, discardLog *slog.Logger) (err 
 	if err != nil {
 		return err
 	}
-	node.Balancers = w.local
-	w.node, err = onelease.Start(node)
+	spec.Balancers = w.local
+	w.site, err = assembly.Start(spec)
 	return err
 }
 
@@ -135,7 +142,7 @@ func (w *world) routers(cfg Config) []onelease.Router {
 
 // view returns a status view of the node, like the one that "onelease up" uses.
 func (w *world) view() *upprocess.View {
-	return &upprocess.View{Node: w.node, Name: "demo", Destination: w.dest.Base32(), Since: time.Now()}
+	return &upprocess.View{Site: w.site, Name: "demo", Destination: w.dest.Base32(), Since: time.Now()}
 }
 
 func (w *world) addClients(cfg Config) {
@@ -153,8 +160,8 @@ func (w *world) addClients(cfg Config) {
 // close stops everything and removes the temporary directory. It may be called only once.
 func (w *world) close() error {
 	var err error
-	if w.node != nil {
-		err = assembly.IgnoreCuts(w.node.Close())
+	if w.site != nil {
+		err = w.site.Close()
 	}
 	if w.local != nil {
 		err = errors.Join(err, w.local.Close())
@@ -199,8 +206,8 @@ func (w *world) waitReady(ctx context.Context, cfg Config, progress func(*contro
 			return nil
 		}
 		select {
-		case <-w.node.Done():
-			return w.node.Close() // Close returns the cause
+		case <-w.site.Done():
+			return w.site.Close() // Close returns the cause
 		case <-ctx.Done():
 			if errors.Is(context.Cause(ctx), errNotReady) {
 				return errNotReady

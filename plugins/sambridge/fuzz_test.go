@@ -68,7 +68,7 @@ func offlineBridge(t *testing.T) *Bridge {
 	dial := func(context.Context) (net.Conn, error) { return nil, errors.New("the router is unreachable") }
 	logger := slog.New(slog.DiscardHandler)
 	hosting, err := onelease.NewHosting(onelease.HostingConfig{
-		Routers: []onelease.Router{{Name: "r", Dial: dial, Member: true, Publisher: true, Embedded: true}}, Logger: logger,
+		Routers: []onelease.Router{{Name: "r", Dial: dial, Member: true, Publisher: true, Simulated: true}}, Logger: logger,
 	})
 	if err != nil {
 		t.Fatal(err)

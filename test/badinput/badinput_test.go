@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -78,7 +79,7 @@ func manyOptions(n int) string {
 // line of the reply.
 func (v *target) sam(input string) string {
 	v.t.Helper()
-	conn, err := v.node.Frontend("a").DialSAM(context.Background())
+	conn, err := assembly.SiteOf(v.node).Frontend("a").DialSAM(context.Background())
 	if err != nil {
 		v.t.Fatal(err)
 	}
@@ -106,7 +107,7 @@ func TestManyConnections(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	whileServing(t, func(v *target) {
 		for range 300 {
-			conn, err := v.node.Frontend("a").DialSAM(context.Background())
+			conn, err := assembly.SiteOf(v.node).Frontend("a").DialSAM(context.Background())
 			if err != nil {
 				t.Fatal(err)
 			}

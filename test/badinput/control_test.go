@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/cluster/controlpb"
 )
 
@@ -73,7 +74,7 @@ func TestBadFrontends(t *testing.T) {
 			v.expect(test.name, err.Error(), test.want...)
 		}
 		v.until("the bad frontend is detached", func() bool {
-			for _, f := range v.node.Balancer().Status().GetFrontends() {
+			for _, f := range assembly.SiteOf(v.node).Balancer().Status().GetFrontends() {
 				if f.GetName() == "bad" && (f.GetUp() || f.GetAttached()) {
 					return false
 				}

@@ -90,7 +90,7 @@ func (v *target) start() (stop func()) {
 	}
 	v.node = node
 	server := grpc.NewServer()
-	node.Balancer().Register(server)
+	assembly.SiteOf(node).Balancer().Register(server)
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Serve(v.control) })
 	return func() {
@@ -119,7 +119,7 @@ func (v *target) listedLeases() int {
 	}
 	n := 0
 	for _, name := range []string{"a", "b"} {
-		for _, own := range v.node.Frontend(name).Status().Pool {
+		for _, own := range assembly.SiteOf(v.node).Frontend(name).Status().Pool {
 			for _, l := range ls.Leases {
 				if l.SameTunnel(own) {
 					n++

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/test/switches"
@@ -125,7 +126,7 @@ func (w *world) allBalancersFollow(leader *process) bool {
 
 func (w *world) allFrontendsAttached(leader *process) bool {
 	for _, name := range w.frontendNames() {
-		if w.node.Frontend(name).Status().Balancer != leader.network.address(leader.number) {
+		if assembly.SiteOf(w.node).Frontend(name).Status().Balancer != leader.network.address(leader.number) {
 			return false
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 )
 
@@ -98,7 +99,7 @@ func (w *chaosWorld) killRouterAndLeader() {
 	w.t.Helper()
 	w.settle()
 	lost := w.frontendNames()[0]
-	pool := w.node.Frontend(lost).Status().Pool
+	pool := assembly.SiteOf(w.node).Frontend(lost).Status().Pool
 	owns := func(l i2p.Lease) bool {
 		for _, own := range pool {
 			if own.SameTunnel(l) {

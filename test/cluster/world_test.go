@@ -137,7 +137,7 @@ func (w *world) published() bool {
 		w.t.Fatal(err)
 	}
 	for _, name := range w.frontendNames() {
-		pool := w.node.Frontend(name).Status().Pool
+		pool := assembly.SiteOf(w.node).Frontend(name).Status().Pool
 		if name != publisher && (len(pool) == 0 || !listsAll(ls, pool)) {
 			return false
 		}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer"
 	"github.com/onelease/onelease/balancer/controlplane"
@@ -79,11 +80,11 @@ func startNode(t *testing.T, config onelease.Config) (*onelease.Node, *deploymen
 	t.Cleanup(func() { node.Close() })
 	drain := func(router string, on bool) error {
 		if on {
-			return node.DrainFast(router)
+			return assembly.SiteOf(node).DrainFast(router)
 		}
 		return node.Drain(router, false)
 	}
-	return node, &deployment{dest: node.Destination(), hasSubscription: !config.Names.Empty(), node: node, drain: drain, resolve: func(name string) error {
+	return node, &deployment{dest: node.Destination(), hasSubscription: len(config.Names.Subscriptions) > 0, node: node, drain: drain, resolve: func(name string) error {
 		_, err := node.Lookup(t.Context(), name)
 		return err
 	}}
@@ -92,7 +93,9 @@ func startNode(t *testing.T, config onelease.Config) (*onelease.Node, *deploymen
 // deployWithStart deploys a site with onelease.Start.
 func deployWithStart(t *testing.T, k *testNetwork) *deployment {
 	node, d := startNode(t, onelease.Config{Dir: t.TempDir(), Routers: k.routers, Names: k.names, Policy: balancer.Policy{Hops: hops, Tunnels: tunnels, Leases: leases}})
-	return d.useStatus(func() rolestatus.ClusterStatus { return rolestatus.ClusterStatusOf(node.Status().Leader, time.Now()) })
+	return d.useStatus(func() rolestatus.ClusterStatus {
+		return rolestatus.ClusterStatusOf(assembly.SiteOf(node).Status().Leader, time.Now())
+	})
 }
 
 // runInBackground runs a daemon until the test ends.
@@ -153,7 +156,7 @@ func deployCluster(separate bool) func(*testing.T, *testNetwork) *deployment {
 
 // deployWithSAM deploys a site as a session on the SAM bridge.
 func deployWithSAM(t *testing.T, k *testNetwork) *deployment {
-	bridge := ct.Must(samprocess.New(samprocess.Config{Listen: []string{"127.0.0.1:0"}, UDP: samprocess.NoUDP, Embedded: k.routers, Names: k.names, Logger: ct.Quiet}))
+	bridge := ct.Must(samprocess.New(samprocess.Config{Listen: []string{"127.0.0.1:0"}, UDP: samprocess.NoUDP, Embedded: k.routers, Names: assembly.Names(k.names), Logger: ct.Quiet}))
 	runInBackground(t, bridge.Run)
 	d := &deployment{hasSubscription: true, options: i2p.Mapping{"_smtp._tcp": "0 86400 25"}, routersUp: func() map[string]bool {
 		up := map[string]bool{}

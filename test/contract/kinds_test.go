@@ -72,7 +72,7 @@ func newStockNetwork(t *testing.T) *testNetwork {
 	}
 	router := network.NewRouter(simnet.RouterConfig{Name: "visitor", Profile: simnet.I2PD258})
 	visitor := ct.Must(onelease.Start(onelease.Config{Logger: ct.Quiet, Routers: []onelease.Router{
-		{Name: "visitor", Dial: router.DialI2CP, Member: true, Publisher: true, Embedded: true},
+		{Name: "visitor", Dial: router.DialI2CP, Member: true, Publisher: true, Simulated: true},
 	}}))
 	t.Cleanup(func() { visitor.Close() })
 	k.visitor = visitor

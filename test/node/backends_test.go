@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/pki"
@@ -30,7 +31,7 @@ const (
 
 // startBackends starts a node with three serving routers and the given backends, which share one
 // list of streams. It also adds the given number of visitors.
-func (w *testNetwork) startBackends(remotes int, backends ...onelease.Backend) (s *streamRuns, stop func()) {
+func (w *testNetwork) startBackends(remotes int, backends ...assembly.Backend) (s *streamRuns, stop func()) {
 	w.t.Helper()
 	s = &streamRuns{w: w}
 	cfg := w.config()
@@ -42,8 +43,7 @@ func (w *testNetwork) startBackends(remotes int, backends ...onelease.Backend) (
 	for i := range backends {
 		backends[i].Service = s.serviceFor(backends[i].Name)
 	}
-	cfg.Service, cfg.Backends = nil, backends
-	stop = w.start(cfg)
+	stop = w.startSpec(cfg, func(spec *assembly.Spec) { spec.Backends = backends })
 	w.untilPublished(memberA, memberB, memberC)
 	for i := range remotes {
 		w.addStreamRemote(w.profile, true, keysFor(w.t, i%2 == 0))
@@ -119,7 +119,7 @@ func TestBackendKilled(t *testing.T) {
 	for _, profile := range profiles {
 		t.Run(profile.Name, func(t *testing.T) {
 			inWorld(t, simnet.Config{Seed: 1}, profile, func(w *testNetwork) {
-				s, stop := w.startBackends(12, onelease.Backend{Name: webOne}, onelease.Backend{Name: webTwo})
+				s, stop := w.startBackends(12, assembly.Backend{Name: webOne}, assembly.Backend{Name: webTwo})
 				defer stop()
 				runs := s.addEach(300, 200*time.Millisecond)
 				time.Sleep(20 * time.Second)
@@ -130,7 +130,7 @@ func TestBackendKilled(t *testing.T) {
 				}
 				baseline := longestStall(others, time.Now().Add(-10*time.Second))
 				lost := time.Now()
-				w.node.KillBackend(webOne)
+				w.site.KillBackend(webOne)
 				newer := s.addEach(1, 0)
 				time.Sleep(20 * time.Second) // after this, some streams start to close, which is slow
 				stall := longestStall(others, lost)
@@ -184,7 +184,7 @@ func anyDone(runs []*streamRun) bool {
 
 func (w *testNetwork) orphanedCount() (n uint64) {
 	for _, name := range []string{memberA, memberB, memberC} {
-		n += w.node.Frontend(name).Status().Orphaned
+		n += w.site.Frontend(name).Status().Orphaned
 	}
 	return n
 }
@@ -193,12 +193,12 @@ func (w *testNetwork) orphanedCount() (n uint64) {
 // gets the new ones, and that Drain returns when no streams remain.
 func TestBackendDrained(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
-		s, stop := w.startBackends(8, onelease.Backend{Name: webOne}, onelease.Backend{Name: webTwo})
+		s, stop := w.startBackends(8, assembly.Backend{Name: webOne}, assembly.Backend{Name: webTwo})
 		defer stop()
 		runs := s.addEach(200, 200*time.Millisecond)
 		time.Sleep(10 * time.Second)
 		s.untilServed(runs)
-		host := w.node.Backend(webOne)
+		host := w.site.Backend(webOne)
 		ctx, cancel := context.WithTimeout(w.ctx, time.Second)
 		if err := host.Drain(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Drain with %d open streams = %v, want DeadlineExceeded", len(servedBy(webOne, runs)), err)
@@ -227,16 +227,16 @@ func TestBackendDrained(t *testing.T) {
 // TestStandbyBackend checks that a standby backend serves only while no primary backend does.
 func TestStandbyBackend(t *testing.T) {
 	inWorld(t, simnet.Config{Seed: 1}, simnet.I2PD245, func(w *testNetwork) {
-		s, stop := w.startBackends(6, onelease.Backend{Name: webOne}, onelease.Backend{Name: webTwo, Standby: true})
+		s, stop := w.startBackends(6, assembly.Backend{Name: webOne}, assembly.Backend{Name: webTwo, Standby: true})
 		defer stop()
 		for _, step := range []struct {
 			wantBackend string
 			before      func()
 		}{
 			{webOne, func() {}},
-			{webTwo, func() { w.node.KillBackend(webOne) }},
+			{webTwo, func() { w.site.KillBackend(webOne) }},
 			{webOne, func() {
-				if err := w.node.AddBackend(onelease.Backend{Name: webOne, Service: s.serviceFor(webOne)}); err != nil {
+				if err := w.site.AddBackend(assembly.Backend{Name: webOne, Service: s.serviceFor(webOne)}); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Second)
@@ -269,7 +269,7 @@ func TestRouterLostUnderTwoBackends(t *testing.T) {
 		{"kill", " late i2pd 2.45.1", time.Second, func(w *testNetwork) { w.network.Router(memberA).Kill() }},
 		{"hang", " i2pd 2.58", 3 * time.Second, func(w *testNetwork) { w.network.Router(memberA).Freeze() }},
 		{"drain", " late i2pd 2.58", time.Second, func(w *testNetwork) {
-			if err := w.node.Drain(memberA, true); err != nil {
+			if err := w.site.Drain(memberA, true); err != nil {
 				w.t.Fatal(err)
 			}
 		}},
@@ -295,12 +295,12 @@ func TestRouterLostUnderTwoBackends(t *testing.T) {
 func (w *testNetwork) loseRouterUnderTwo(before, maxStall time.Duration, fault func(*testNetwork)) {
 	w.t.Helper()
 	const sessionAge = 136 * time.Second // at the time of the fault
-	s, stop := w.startBackends(6, onelease.Backend{Name: webOne})
+	s, stop := w.startBackends(6, assembly.Backend{Name: webOne})
 	defer stop()
 	const interval, tail = 400 * time.Millisecond, 20 * time.Second // time between chunks, and how long streams outlast the fault
 	older := s.addEach(int((sessionAge+tail)/interval), interval)
 	time.Sleep(5 * time.Second)
-	if err := w.node.AddBackend(onelease.Backend{Name: webTwo, Service: s.serviceFor(webTwo)}); err != nil {
+	if err := w.site.AddBackend(assembly.Backend{Name: webTwo, Service: s.serviceFor(webTwo)}); err != nil {
 		w.t.Fatal(err)
 	}
 	time.Sleep(sessionAge - before - 5*time.Second)
@@ -438,7 +438,7 @@ func TestBackendWithoutKey(t *testing.T) {
 		w.until(time.Minute, "a balancer is the leader", func() bool { return s.balancers.Leader() != nil })
 		s.balancers.Leader().Kill()
 		runs.finish(5 * time.Minute)
-		if stats := w.node.Host().Stats(); stats.SignsUntil.IsZero() || time.Until(stats.SignsUntil) > 25*time.Hour {
+		if stats := w.site.Host().Stats(); stats.SignsUntil.IsZero() || time.Until(stats.SignsUntil) > 25*time.Hour {
 			t.Errorf("SignsUntil = %v, want a delegation valid for about a day", stats.SignsUntil)
 		}
 	})
@@ -452,7 +452,7 @@ func TestTwoBackendsOfACluster(t *testing.T) {
 		runs := &streamRuns{w: w}
 		s := w.startSite(runs.serviceFor(webOne))
 		defer s.stop()
-		first := w.node.Host() // its name, "web", differs from its service's
+		first := w.site.Host() // its name, "web", differs from its service's
 		second := s.startBackend(webTwo, runs.serviceFor(webTwo)).Host()
 		s.untilListed()
 		w.until(time.Minute, "both backends accept streams", func() bool { return first.Stats().Weight == 1 && second.Stats().Weight == 1 })

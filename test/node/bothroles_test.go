@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/i2p/streaming"
@@ -60,8 +61,8 @@ func TestSpareTakesOver(t *testing.T) {
 				balancers := testkit.Must(controlplane.StartLocal(w.ctx, controlplane.LocalConfig{Dir: w.t.TempDir(), Balancers: 3, Keys: w.keys, Logger: w.logger()}))
 				defer balancers.Close()
 				cfg := w.loneRoutersConfig()
-				cfg.Dir, cfg.Balancers = "", balancers
-				defer w.start(cfg)()
+				cfg.Dir = ""
+				defer w.startSpec(cfg, func(spec *assembly.Spec) { spec.Balancers = balancers })()
 				requests := w.startRequester(c.published)
 				requests.checkNoneLost("at first", 130*time.Second) // routers do not replace younger sessions
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/test/embedded"
@@ -46,7 +47,7 @@ func TestChangeRouters(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if n := node.Status().Leader.GetMerged().GetRouters(); n != 2 {
+		if n := assembly.SiteOf(node).Status().Leader.GetMerged().GetRouters(); n != 2 {
 			t.Errorf("the LeaseSet lists %d routers, want 2", n)
 		}
 		options, _ := network.Router("member-2").Session(node.Destination().Hash())
@@ -58,7 +59,7 @@ func TestChangeRouters(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		s := node.Status()
+		s := assembly.SiteOf(node).Status()
 		if len(s.Frontends) != 2 || len(s.Leader.GetFrontends()) != 2 || len(s.Backend.Frontends) != 1 || s.Leader.GetMerged().GetRouters() != 1 {
 			t.Errorf("status after removal = %+v, want 2 frontends, of which 1 serves", s)
 		}

@@ -167,7 +167,7 @@ func TestHostingEncryptionTypes(t *testing.T) {
 				defer network.Close()
 				routers := network.Routers()
 				for i := range routers {
-					routers[i].Embedded = false // so that they are probed
+					routers[i].Simulated = false // so that they are probed
 				}
 				hosting, err := onelease.NewHosting(onelease.HostingConfig{Routers: routers, Logger: slog.New(slog.DiscardHandler)})
 				if err != nil {

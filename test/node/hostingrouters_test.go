@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/frontend"
 	"github.com/onelease/onelease/frontend/stock/guest"
 	"github.com/onelease/onelease/frontend/stock/guest/guesttest"
@@ -104,7 +105,7 @@ func TestHostingSpreads(t *testing.T) {
 		for range 6 {
 			w.open(onelease.Opening{})
 		}
-		for _, r := range w.hosting.Routers() {
+		for _, r := range assembly.HostingOf(w.hosting).Routers() {
 			if want := 3; r.Name != "publisher" && (r.Destinations != want || !r.Up) {
 				t.Errorf("router = %+v, want up with %d Destinations", r, want)
 			}
@@ -115,7 +116,7 @@ func TestHostingSpreads(t *testing.T) {
 		for range 3 {
 			w.open(onelease.Opening{})
 		}
-		for _, r := range w.hosting.Routers() {
+		for _, r := range assembly.HostingOf(w.hosting).Routers() {
 			switch r.Name {
 			case "member-1", "member-2":
 				if r.Destinations != 3 || r.Up {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	echoservice "github.com/onelease/onelease/plugins/echo"
@@ -67,14 +68,18 @@ func TestRepliesOnStockRouters(t *testing.T) {
 		network := embedded.Start(embedded.Config{})
 		t.Cleanup(network.Close)
 		peer := startOnEmbedded(t, network, onelease.Config{Service: echoservice.Service{Port: 19}})
-		var backends []onelease.Backend
+		var backends []assembly.Backend
 		for _, name := range []string{"a", "b", "c"} {
-			backends = append(backends, onelease.Backend{Name: name, Service: backend.Listener(80, holdStreams)})
+			backends = append(backends, assembly.Backend{Name: name, Service: backend.Listener(80, holdStreams)})
 		}
-		node := startOnEmbedded(t, network, onelease.Config{Backends: backends})
+		spec := testkit.Must(assembly.SpecOf(&onelease.Config{Routers: network.Routers(), Service: backends[0].Service, Logger: slog.New(slog.DiscardHandler)}))
+		spec.Backends = backends
+		site := testkit.Must(assembly.Start(spec))
+		t.Cleanup(func() { site.Close() })
+		testkit.Check(t, site.Ready(t.Context()))
 
 		for i, b := range backends {
-			conn := testkit.Must(node.Backend(b.Name).ListenPacket(backend.Datagram2, uint16(7000+i)))
+			conn := testkit.Must(site.Backend(b.Name).ListenPacket(backend.Datagram2, uint16(7000+i)))
 			replies := 0
 			for range 10 {
 				conn.SetDeadline(time.Now().Add(10 * time.Second))

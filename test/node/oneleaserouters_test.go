@@ -133,7 +133,7 @@ func TestProgramOnStockRouters(t *testing.T) {
 func TestReadyEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node, stop := startProgram(t, onelease.Config{Routers: []onelease.Router{
-			{Name: "away", Dial: dialRefused, Member: true, Publisher: true, Embedded: true},
+			{Name: "away", Dial: dialRefused, Member: true, Publisher: true, Simulated: true},
 		}, Logger: slog.New(slog.DiscardHandler)})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
@@ -232,7 +233,7 @@ func TestOwnRoutersReplaced(t *testing.T) {
 	if publishes, _ := old.Publishes(ctx); publishes {
 		t.Error("old node's Publishes = true, want false")
 	}
-	if oldSet, newSet := old.Status().Own.LeaseSet, next.Status().Own.LeaseSet; !oldSet.Published.After(newSet.Published) {
+	if oldSet, newSet := assembly.SiteOf(old).Status().Own.LeaseSet, assembly.SiteOf(next).Status().Own.LeaseSet; !oldSet.Published.After(newSet.Published) {
 		t.Errorf("old node's LeaseSet is dated %v, want later than the new node's %v", oldSet.Published, newSet.Published)
 	}
 	if got := read(download); got != "old"+strings.Repeat("x", size) {

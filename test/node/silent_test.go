@@ -18,7 +18,7 @@ func TestLastRouterKeepsItsSession(t *testing.T) {
 		defer stop()
 		last, other := w.network.Router(memberA), w.network.Router(memberB)
 		status := func() frontend.Status {
-			all := w.node.Status().Frontends
+			all := w.site.Status().Frontends
 			return all[slices.IndexFunc(all, func(f frontend.Status) bool { return f.Name == memberA })]
 		}
 		other.Freeze()

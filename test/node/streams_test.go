@@ -86,7 +86,7 @@ func TestStreamsSurvive(t *testing.T) {
 	}{
 		{"kill", time.Second, func(w *testNetwork) { w.network.Router(memberA).Kill() }},
 		{"hang", 3 * time.Second, func(w *testNetwork) { w.network.Router(memberA).Freeze() }},
-		{"frontend", time.Second, func(w *testNetwork) { w.node.KillFrontend(memberA) }},
+		{"frontend", time.Second, func(w *testNetwork) { w.site.KillFrontend(memberA) }},
 	} {
 		for _, profile := range []simnet.Profile{simnet.I2PD245, simnet.I2PD258} {
 			t.Run(test.name+" "+profile.Name, func(t *testing.T) {
@@ -183,7 +183,7 @@ func inService(t *testing.T, test func(w *testNetwork, finish func() tally.Reque
 
 // remotesOf returns the number of visitors that a router serves.
 func (w *testNetwork) remotesOf(member string) int {
-	for _, f := range w.node.Host().Stats().Frontends {
+	for _, f := range w.site.Host().Stats().Frontends {
 		if f.Name == member {
 			return f.Remotes
 		}
@@ -200,7 +200,7 @@ func (w *testNetwork) failRouter(member string, do func()) (removed, recovered t
 		w.t.Fatalf("%s has no visitors, so the fault would have no effect", member)
 	}
 	began := time.Now()
-	before := w.node.Frontend(member).Status().Pool
+	before := w.site.Frontend(member).Status().Pool
 	w.tally.Kill(began)
 	do()
 	w.until(deadLimit+10*time.Second, "the leases have left the netDB", func() bool {
@@ -233,7 +233,7 @@ func TestRouterRestarts(t *testing.T) {
 		w.network.Router(memberA).Restart()
 		took := w.until(2*time.Minute, "the router's leases are back", func() bool { return w.listedTunnels(memberA) == 3 })
 		t.Logf("leases back after %v", took)
-		if s := w.node.Frontend(memberA).Status(); !s.RouterUp || !s.Serving || s.RouterError != "" {
+		if s := w.site.Frontend(memberA).Status(); !s.RouterUp || !s.Serving || s.RouterError != "" {
 			t.Errorf("status after restart = %+v, want up and serving", s)
 		}
 		time.Sleep(130 * time.Second) // let sessions age, so that the next key rotation may start
@@ -259,7 +259,7 @@ func TestRouterHangs(t *testing.T) {
 		if _, recovered := w.failRouter(memberA, w.network.Router(memberA).Freeze); recovered > 15*time.Second {
 			t.Errorf("recovery took %v, want at most 15s", recovered)
 		}
-		if s := w.node.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
+		if s := w.site.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
 			t.Errorf("status of the frozen router = %+v, want down with an error", s)
 		}
 		w.network.Router(memberA).Thaw()
@@ -299,7 +299,7 @@ func TestRoutersAway(t *testing.T) {
 		}
 		stop := w.start(w.config())
 		time.Sleep(time.Minute)
-		if s := w.node.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
+		if s := w.site.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
 			t.Errorf("status without a router = %+v, want down with an error", s)
 		}
 		for _, name := range []string{memberA, memberB, publish} {
@@ -325,7 +325,7 @@ func TestNothingThere(t *testing.T) {
 		cfg.Routers[2].DontPublish = frontend.Auto
 		stop := w.start(cfg)
 		time.Sleep(10 * time.Minute)
-		if s := w.node.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
+		if s := w.site.Frontend(memberA).Status(); s.RouterUp || s.RouterError == "" {
 			t.Errorf("status without a router = %+v, want down with an error", s)
 		}
 		began := time.Now()
@@ -710,7 +710,7 @@ func (w *testNetwork) watchNetDB(duration time.Duration) (longest time.Duration)
 func (w *testNetwork) deadLeases(ls *i2p.LeaseSet2) map[i2p.Hash]bool {
 	alive := map[i2p.Hash]bool{}
 	for _, m := range []string{memberA, memberB} {
-		for _, l := range w.node.Frontend(m).Status().Pool {
+		for _, l := range w.site.Frontend(m).Status().Pool {
 			alive[l.Gateway] = true
 		}
 	}

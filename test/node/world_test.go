@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/simnet"
 	"github.com/onelease/onelease/operator/demo/tally"
 	"github.com/onelease/onelease/plugins/echo"
+	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/logtest"
 )
 
@@ -39,6 +40,7 @@ type testNetwork struct {
 	keys    *i2p.Keys
 	profile simnet.Profile
 	node    *onelease.Node // most recently started
+	site    *assembly.Site // that of node, or of startSpec
 	log     logBuffer      // must not name any visitor above debug level
 	level   slog.Level     // log level
 
@@ -107,8 +109,24 @@ func (w *testNetwork) start(cfg onelease.Config) (stop func()) {
 		w.t.Fatal(err)
 	}
 	w.node = node
+	w.site = assembly.SiteOf(node)
 	return sync.OnceFunc(func() {
 		if err := assembly.IgnoreCuts(node.Close()); err != nil {
+			w.t.Errorf("Close: %v", err)
+		}
+	})
+}
+
+// startSpec is like start, for a site that a Config cannot describe.
+func (w *testNetwork) startSpec(cfg onelease.Config, change func(*assembly.Spec)) (stop func()) {
+	w.t.Helper()
+	spec := testkit.Must(assembly.SpecOf(&cfg))
+	change(&spec)
+	site := testkit.Must(assembly.Start(spec))
+	w.node = nil
+	w.site = site
+	return sync.OnceFunc(func() {
+		if err := site.Close(); err != nil {
 			w.t.Errorf("Close: %v", err)
 		}
 	})
@@ -153,7 +171,7 @@ func (w *testNetwork) leaseSet() *i2p.LeaseSet2 {
 func (w *testNetwork) listedTunnels(router string) int {
 	n := 0
 	if ls := w.leaseSet(); ls != nil {
-		for _, own := range w.node.Frontend(router).Status().Pool {
+		for _, own := range w.site.Frontend(router).Status().Pool {
 			if listsLease(ls, own) {
 				n++
 			}

@@ -61,7 +61,7 @@ func TestBackends(t *testing.T) {
 			}
 		}
 	}
-	for second.Status().Own.Copies < len(visitors) && ctx.Err() == nil {
+	for assembly.SiteOf(second).Status().Own.Copies < len(visitors) && ctx.Err() == nil {
 		time.Sleep(10 * time.Millisecond)
 	}
 	var transfersDone []<-chan struct{}
@@ -91,7 +91,7 @@ func TestBackends(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if own := second.Status().Own; own.StandsBy {
+	if own := assembly.SiteOf(second).Status().Own; own.StandsBy {
 		t.Errorf("the second backend is still a standby, want it to be the owner: %+v", own)
 	}
 
@@ -107,8 +107,8 @@ func TestBackends(t *testing.T) {
 		t.Fatal(err)
 	}
 	transferAcross(ctx, t, visitors, killed, func() {
-		if owner.Status().Own.StandsBy {
-			t.Errorf("owner = %s, want web-3", owner.Status().Own.Owner)
+		if assembly.SiteOf(owner).Status().Own.StandsBy {
+			t.Errorf("owner = %s, want web-3", assembly.SiteOf(owner).Status().Own.Owner)
 		}
 		ownerConns.cut()
 	})

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/test/i2pd"
@@ -151,7 +152,7 @@ func TestSoakLosses(t *testing.T) {
 }
 
 func withoutTunnels(node *onelease.Node) (n int) {
-	for _, r := range node.Status().Own.Routers {
+	for _, r := range assembly.SiteOf(node).Status().Own.Routers {
 		if !r.Serving {
 			n++
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p/router/link"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
@@ -74,9 +75,9 @@ func TestSoakHung(t *testing.T) {
 			for range rounds {
 				w.awaitTunnels(t.Context(), node)
 				var lost *oneleaseRouter
-				before := node.Status().Own
+				before := assembly.SiteOf(node).Status().Own
 				pause, err := v.download(t.Context(), size, func() {
-					lost = w.busiestRouter(before, node.Status().Own)
+					lost = w.busiestRouter(before, assembly.SiteOf(node).Status().Own)
 					act.lose(lost)
 				})
 				if err != nil || pause > maxPause {

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
@@ -239,7 +240,9 @@ func (n *scarceNetwork) startSite(name string, edge *i2pd.Router, network *route
 	return s
 }
 
-func (s *scarceSite) router() onelease.OwnRouterStatus { return s.Status().Own.Routers[0] }
+func (s *scarceSite) router() assembly.OwnRouterStatus {
+	return assembly.SiteOf(s.Node).Status().Own.Routers[0]
+}
 
 // builds returns how many builds have succeeded, were refused or have timed out.
 func (s *scarceSite) builds() int {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
@@ -112,9 +113,9 @@ func (w *testNetwork) checkVisitFailover(node *onelease.Node, v visitor) {
 		var pauses []time.Duration
 		for range rounds {
 			var lost *oneleaseRouter
-			before := node.Status().Own
+			before := assembly.SiteOf(node).Status().Own
 			pause, err := act.do(func() {
-				lost = w.busiestRouter(before, node.Status().Own)
+				lost = w.busiestRouter(before, assembly.SiteOf(node).Status().Own)
 				act.lose(lost)
 			})
 			if err != nil || pause > maxPause {
@@ -164,7 +165,7 @@ func (r *oneleaseRouter) hang() {
 }
 
 // busiestRouter returns the router that carried the most traffic between two status snapshots.
-func (w *testNetwork) busiestRouter(before, after *onelease.OwnStatus) *oneleaseRouter {
+func (w *testNetwork) busiestRouter(before, after *assembly.OwnStatus) *oneleaseRouter {
 	busiest, maxBytes := 0, uint64(0)
 	for i, r := range after.Routers {
 		if carried := r.Traffic.BytesOut + r.Traffic.BytesIn - before.Routers[i].Traffic.BytesOut - before.Routers[i].Traffic.BytesIn; carried > maxBytes {
@@ -176,7 +177,7 @@ func (w *testNetwork) busiestRouter(before, after *onelease.OwnStatus) *onelease
 
 // logTraffic logs what distinguishes a dead lease from unreadable messages.
 func (w *testNetwork) logTraffic(node *onelease.Node) {
-	status := node.Status().Own
+	status := assembly.SiteOf(node).Status().Own
 	w.t.Logf("dropped messages: %v", status.Drops)
 	for _, r := range status.Routers {
 		w.t.Logf("router %s: %d messages in, %d out, %d leases", r.Name, r.Traffic.MessagesIn, r.Traffic.MessagesOut, len(r.Leases))
@@ -188,7 +189,7 @@ func (w *testNetwork) awaitTunnels(ctx context.Context, node *onelease.Node) {
 	w.t.Helper()
 	for {
 		missing := ""
-		for _, r := range node.Status().Own.Routers {
+		for _, r := range assembly.SiteOf(node).Status().Own.Routers {
 			if !r.Serving {
 				missing += fmt.Sprintf(" %s (%v)", r.Name, r.Err)
 			}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
 	"github.com/onelease/onelease/i2p/router/link"
@@ -85,7 +86,7 @@ func testOverload(t *testing.T, upload bool) {
 	close(startLoad)
 	for minute := range loadMinutes {
 		time.Sleep(time.Minute)
-		rate, status := received.Swap(0)/60, site.Status().Own
+		rate, status := received.Swap(0)/60, assembly.SiteOf(site).Status().Own
 		t.Logf("minute %d: %d KiB/s, %d tunnels failed", minute+1, rate>>10, siteRouters[0].Status().Builds.Died)
 		streams := site.Host().Stats().Streams
 		t.Logf("%d of %d packets were duplicates or retransmissions", streams.Duplicates+streams.Retransmits, max(streams.PacketsIn, streams.PacketsOut))

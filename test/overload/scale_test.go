@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/monitor/backendstatus"
 	"github.com/onelease/onelease/test/switches"
@@ -120,7 +121,7 @@ func TestPageBesideDownloads(t *testing.T) {
 		}
 		idleLatency := slowestFetch()
 		s.download(20)
-		loadedLatency, load, retransmits := slowestFetch(), s.Status().Own.Routers[0].Traffic.LoadOut, s.Host().Stats().Streams.Retransmits
+		loadedLatency, load, retransmits := slowestFetch(), assembly.SiteOf(s.Node).Status().Own.Routers[0].Traffic.LoadOut, s.Host().Stats().Streams.Retransmits
 		t.Logf("slowest of ten pages: %v idle, %v at a load of %.2f; %d retransmissions", idleLatency, loadedLatency, load, retransmits)
 		if loadedLatency > 2*idleLatency || load < 0.9 {
 			t.Errorf("slowest page took %v at a load of %.2f, want at most %v at a load of at least 0.9", loadedLatency, load, 2*idleLatency)
@@ -137,7 +138,7 @@ func TestLimits(t *testing.T) {
 			time.Sleep(time.Second)
 			_, err := s.dial()
 			var snapshot admin.Snapshot
-			backendstatus.CheckReachable(&snapshot, s.Status().Own)
+			backendstatus.CheckReachable(&snapshot, assembly.SiteOf(s.Node).Status().Own)
 			sessionLimitReported := slices.ContainsFunc(snapshot.Checks, func(c admin.Check) bool { return c.Name == "visitor-limit" })
 			if streamLimitReported := s.Host().Stats().Streams.Full; err == nil || streamLimitReported != (limits.MaxStreams > 0) || sessionLimitReported == streamLimitReported {
 				t.Errorf("limits %+v: dial error %v, stream limit reported: %v, session limit reported: %v; want an error, and only the configured limit reported", limits, err, streamLimitReported, sessionLimitReported)

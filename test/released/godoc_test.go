@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,8 +44,30 @@ func TestRootTypesAreDeclared(t *testing.T) {
 			return true
 		})
 	}
-	if count < 19 {
-		t.Errorf("found %d types, want at least 19", count)
+	if count < 13 {
+		t.Errorf("found %d types, want at least 13", count)
+	}
+}
+
+// TestAPIHidesTheParts checks that no function or field of the root package or of package machine has a type
+// of an unsupported package that connects or runs the parts.
+func TestAPIHidesTheParts(t *testing.T) {
+	t.Parallel()
+	parts := regexp.MustCompile(`\b(assembly|clustermember|upprocess|controlpb)\.|\b(balancer\.Balancer|frontend\.Frontend)\b`)
+	files := slices.Concat(testkit.Must(filepath.Glob("../../*.go")), testkit.Must(filepath.Glob("../../machine/*.go")))
+	for _, file := range files {
+		if strings.HasSuffix(file, "_test.go") {
+			continue
+		}
+		syntax := testkit.Must(parser.ParseFile(token.NewFileSet(), file, nil, 0))
+		ast.FileExports(syntax)
+		ast.Inspect(syntax, func(n ast.Node) bool {
+			if field, ok := n.(*ast.Field); ok && parts.MatchString(types.ExprString(field.Type)) {
+				t.Errorf("%s exports the type %s, want it behind assembly/facade.go", filepath.Base(file), types.ExprString(field.Type))
+			}
+			_, isBody := n.(*ast.BlockStmt)
+			return !isBody
+		})
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/router"
@@ -121,7 +122,7 @@ func checkServesOnOneleaseRouter(t *testing.T, cfg onelease.Config, dest i2p.Des
 	site, err := onelease.Start(cfg)
 	testkit.Check(t, err)
 	defer site.Close()
-	for site.Status().Own.LeaseSet.Found.IsZero() {
+	for assembly.SiteOf(site).Status().Own.LeaseSet.Found.IsZero() {
 		testkit.Check(t, ctx.Err())
 		time.Sleep(20 * time.Millisecond)
 	}

@@ -10,10 +10,11 @@ import (
 	"time"
 
 	"github.com/onelease/onelease"
+	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/test/switches"
-)
 
-import ct "github.com/onelease/onelease/test/testkit/clustertest"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+)
 
 // A standaloneSite is a site without a cluster, whose routers, named a, b and so on, run on other
 // machines.
@@ -60,12 +61,12 @@ func (a *standaloneSite) awaitListed(want string) {
 	var got []string
 	defer func() {
 		if a.t.Failed() {
-			a.t.Logf("last lease counts: %v; status: %v", got, a.Status().Leader)
+			a.t.Logf("last lease counts: %v; status: %v", got, assembly.SiteOf(a.Node).Status().Leader)
 		}
 	}()
 	ct.Await(a.t, "the lease counts to be "+want, func() bool {
 		got = nil
-		for _, f := range a.Status().Leader.GetFrontends() {
+		for _, f := range assembly.SiteOf(a.Node).Status().Leader.GetFrontends() {
 			got = append(got, fmt.Sprint(f.GetName(), ":", f.GetListed()))
 		}
 		return strings.Join(got, " ") == want
@@ -76,7 +77,7 @@ func TestDrainIsKept(t *testing.T) {
 	runStandalone(t, 2, func(t *testing.T, a *standaloneSite) {
 		a.restart("a", "b")
 		a.awaitListed("a:3 b:2")
-		ct.Check(a.DrainFast("a"))
+		ct.Check(assembly.SiteOf(a.Node).DrainFast("a"))
 		a.awaitListed("a:0 b:5")
 		time.Sleep(time.Second) // the routers learn of it
 		a.restart("a", "b")
@@ -103,8 +104,8 @@ func TestHungRouter(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		a.awaitListed("a:5 b:0")
 		a.lan.Heal()
-		took := ct.Await(t, "router b to reconnect", func() bool { return a.Status().Own.Routers[1].Up })
-		if losses := a.Status().Own.Routers[1].Losses; losses != 1 || took > 15*time.Second {
+		took := ct.Await(t, "router b to reconnect", func() bool { return assembly.SiteOf(a.Node).Status().Own.Routers[1].Up })
+		if losses := assembly.SiteOf(a.Node).Status().Own.Routers[1].Losses; losses != 1 || took > 15*time.Second {
 			t.Errorf("router b has %d losses and reconnected after %v, want 1 loss and at most 15s", losses, took)
 		}
 	})
@@ -115,7 +116,7 @@ func TestDefaultLeases(t *testing.T) {
 	runStandalone(t, 6, func(t *testing.T, a *standaloneSite) {
 		a.restart("a", "b", "c", "d", "e", "f")
 		time.Sleep(3 * time.Minute) // a sixth lease would wait for its place in the schedule
-		if got := a.Status().Own.LeaseSet; got.Leases != 5 || got.Routers != 5 {
+		if got := assembly.SiteOf(a.Node).Status().Own.LeaseSet; got.Leases != 5 || got.Routers != 5 {
 			t.Errorf("LeaseSet status = %+v, want 5 leases and routers", got)
 		}
 	})

@@ -326,11 +326,13 @@ func TestBackendsShareBandwidth(t *testing.T) {
 func TestBackendsInOneProcess(t *testing.T) {
 	runCluster(t, 1, 0, 0, func(t *testing.T, w *testCluster) {
 		w.routers["r"] = w.network.NewRouter()
-		newBackend := func(name string) onelease.Backend { return onelease.Backend{Name: name, Service: pageAndEcho(name)} }
-		node := ct.Must(onelease.Start(onelease.Config{
-			Keys: w.Keys, Dir: t.TempDir(), Logger: w.Log, Backends: []onelease.Backend{newBackend("a"), newBackend("b")},
+		newBackend := func(name string) assembly.Backend { return assembly.Backend{Name: name, Service: pageAndEcho(name)} }
+		spec := ct.Must(assembly.SpecOf(&onelease.Config{
+			Keys: w.Keys, Dir: t.TempDir(), Logger: w.Log, Service: pageAndEcho("a"),
 			Routers: []onelease.Router{{Name: "r", Own: &onelease.OwnRouter{Dial: w.routers["r"].Dial}}},
 		}))
+		spec.Backends = []assembly.Backend{newBackend("a"), newBackend("b")}
+		node := ct.Must(assembly.Start(spec))
 		t.Cleanup(func() { node.Close() })
 		ct.Check(node.Ready(t.Context()))
 		v := w.visitorPreferring("c", "a", "b")

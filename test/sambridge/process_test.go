@@ -106,7 +106,7 @@ func (c processConfig) routers() (routers []onelease.Router, err error) {
 	}
 	for _, r := range c.Routers {
 		routers = append(routers, onelease.Router{
-			Name: r.Name, Addr: r.Addr, Member: r.Member, Publisher: r.Publisher, DontPublish: r.DontPublish, Embedded: true,
+			Name: r.Name, Addr: r.Addr, Member: r.Member, Publisher: r.Publisher, DontPublish: r.DontPublish, Simulated: true,
 		})
 	}
 	return routers, nil

@@ -26,6 +26,7 @@ import (
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/i2pd/samclient"
 	"github.com/onelease/onelease/test/streamservice"
+	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/tallytest"
 )
 
@@ -98,7 +99,7 @@ type siteFixture struct {
 	ctx       context.Context
 	net       *i2pd.Network
 	keys      *i2p.Keys
-	node      *onelease.Node
+	site      *assembly.Site
 	balancers *controlplane.Local
 	tally     *tally.Tally
 	remotes   []*samclient.Remote
@@ -128,14 +129,14 @@ func startJob(t *testing.T, policy balancer.Policy) *siteFixture {
 			t.Error(err)
 		}
 	})
-	j.node, err = onelease.Start(onelease.Config{
-		Keys: keys, Balancers: j.balancers, Routers: j.routers(), Service: backend.ServiceFunc(j.serve), Logger: log,
-	})
+	spec := testkit.Must(assembly.SpecOf(&onelease.Config{Keys: keys, Routers: j.routers(), Service: backend.ServiceFunc(j.serve), Logger: log}))
+	spec.Balancers = j.balancers
+	j.site, err = assembly.Start(spec)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := assembly.IgnoreCuts(j.node.Close()); err != nil {
+		if err := j.site.Close(); err != nil {
 			t.Error(err)
 		}
 	})
@@ -191,7 +192,7 @@ func (j *siteFixture) checkLeaseSet(routers []int) {
 func (j *siteFixture) leaseSetError(routers []int) error {
 	owner := map[tunnel]int{}
 	for _, i := range append(slices.Clone(members), publisher) {
-		for _, l := range j.node.Frontend(routerName(i)).Status().Pool {
+		for _, l := range j.site.Frontend(routerName(i)).Status().Pool {
 			owner[tunnel{l.Gateway, l.Tunnel}] = i
 		}
 	}
@@ -335,7 +336,7 @@ func (j *siteFixture) logGaps() {
 
 // busiestMember returns the serving router with the most visitors, and their number.
 func (j *siteFixture) busiestMember() (member, remotes int) {
-	for _, f := range j.node.Host().Stats().Frontends {
+	for _, f := range j.site.Host().Stats().Frontends {
 		for _, i := range members {
 			if f.Name == routerName(i) && f.Remotes > remotes {
 				member, remotes = i, f.Remotes

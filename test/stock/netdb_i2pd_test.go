@@ -40,7 +40,7 @@ func TestSoakNetDBIsLookedAt(t *testing.T) {
 	j := startJob(t, balancer.Policy{Tunnels: 3, Hops: 1})
 	j.checkLeaseSet(members)
 	j.checkLookedUp()
-	j.node.KillFrontend(routerName(publisher))
+	j.site.KillFrontend(routerName(publisher))
 	took := j.awaitNetDB(7*time.Minute, "missed", func(n *controlpb.NetDB) bool { return n.GetMisses() >= stock.MissesUntilGone })
 	t.Logf("lookups failed %.0f s after the publisher was killed", took.Seconds())
 }

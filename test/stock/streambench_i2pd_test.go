@@ -69,7 +69,7 @@ func (hosts streamHosts) benchTransfer(b *testing.B, client *samclient.Streams, 
 	}
 	for i, h := range hosts {
 		b.ReportMetric(median(rates[i])/1e6, h.name+"-MB/s")
-		if h.node != nil && hosts[0].node == nil {
+		if h.site != nil && hosts[0].site == nil {
 			b.ReportMetric(median(rates[i])/median(rates[0]), h.name+"/"+hosts[0].name)
 		}
 	}

@@ -92,7 +92,7 @@ func (x *interopFixture) checkRefused(t *testing.T) {
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		conn, err := x.ours.node.Host().DialContext(ctx, "i2p", closer.Destination())
+		conn, err := x.ours.site.Host().DialContext(ctx, "i2p", closer.Destination())
 		if err != nil {
 			t.Logf("i2pd refused after %.2f s: %v", time.Since(began).Seconds(), err)
 			return

@@ -23,7 +23,7 @@ type streamHost struct {
 	name   string
 	dest   string // I2P base64
 	server *streamservice.Server
-	node   *onelease.Node // nil if a stock router terminates the streams
+	site   *assembly.Site // nil if a stock router terminates the streams
 }
 
 // startStock runs the service on a SAM session of a stock router.
@@ -76,7 +76,7 @@ func startService(tb testing.TB, name string, routers []onelease.Router, service
 			tb.Error(err)
 		}
 	})
-	return &streamHost{name: name, dest: keys.Destination.Base64(), server: streamservice.NewServer(), node: node}
+	return &streamHost{name: name, dest: keys.Destination.Base64(), server: streamservice.NewServer(), site: assembly.SiteOf(node)}
 }
 
 // testPolicy is the default policy for networks with short tunnels. Set Rotation or OwnLife here to

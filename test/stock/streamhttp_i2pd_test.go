@@ -22,7 +22,7 @@ func (x *interopFixture) checkHTTPServer(t *testing.T) {
 // checkHTTPClient runs a net/http client on Onelease's dialer, with a server behind i2pd.
 func (x *interopFixture) checkHTTPClient(t *testing.T) {
 	checkHTTP(t, newChanListener(x.stockConns), func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return x.ours.node.Host().DialContext(ctx, "i2p", x.stock.Destination())
+		return x.ours.site.Host().DialContext(ctx, "i2p", x.stock.Destination())
 	})
 }
 

@@ -150,7 +150,7 @@ func (x *interopFixture) dialOurs(t *testing.T) net.Conn {
 func (x *interopFixture) dialStock(t *testing.T) net.Conn {
 	t.Helper()
 	return x.mustDial(t, func(ctx context.Context) (net.Conn, error) {
-		return x.ours.node.Host().DialContext(ctx, "i2p", x.stock.Destination())
+		return x.ours.site.Host().DialContext(ctx, "i2p", x.stock.Destination())
 	})
 }
 

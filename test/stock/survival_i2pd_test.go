@@ -38,13 +38,13 @@ var losses = []routerLoss{
 
 func drainOn(s *routerLossTest, victim int)        { s.drain(victim, true) }
 func drainOff(s *routerLossTest, victim int)       { s.drain(victim, false) }
-func killFrontend(s *routerLossTest, victim int)   { s.host.node.KillFrontend(routerName(victim)) }
+func killFrontend(s *routerLossTest, victim int)   { s.host.site.KillFrontend(routerName(victim)) }
 func killRouter(s *routerLossTest, victim int)     { s.net.Router(victim).Kill() }
 func stopRouter(s *routerLossTest, victim int)     { s.check(s.net.Router(victim).Stop()) }
 func continueRouter(s *routerLossTest, victim int) { s.check(s.net.Router(victim).Continue()) }
 
 func (s *routerLossTest) drain(victim int, on bool) {
-	s.check(s.host.node.Drain(routerName(victim), on))
+	s.check(s.host.site.Drain(routerName(victim), on))
 }
 
 func (s *routerLossTest) check(err error) {
@@ -161,7 +161,7 @@ func (s *routerLossTest) run(result *survivalResult) {
 
 // describeStalls describes the stalls that the backend observed.
 func (s *routerLossTest) describeStalls() string {
-	return fmt.Sprintf("stalls seen by the backend: %+v", s.host.node.Host().Stats().Stalls)
+	return fmt.Sprintf("stalls seen by the backend: %+v", s.host.site.Host().Stats().Stalls)
 }
 
 // startTransfers makes half of the clients download and the others upload.
@@ -177,7 +177,7 @@ func (s *routerLossTest) startTransfers() []*streamRun {
 
 // busiestRouter returns the serving router with the most visitors, and their number.
 func (s *routerLossTest) busiestRouter() (member, remotes int) {
-	for _, f := range s.host.node.Host().Stats().Frontends {
+	for _, f := range s.host.site.Host().Stats().Frontends {
 		for _, i := range s.loss.members {
 			if f.Name == routerName(i) && f.Remotes > remotes {
 				member, remotes = i, f.Remotes

@@ -66,7 +66,7 @@ func Start(cfg Config) *Network {
 func (n *Network) add(r onelease.Router) {
 	// Destinations on the same router communicate through tunnels, like those on different routers.
 	r.Dial = n.NewRouter(simnet.RouterConfig{Name: r.Name, Profile: n.profile, NoLoopback: true}).DialI2CP
-	r.Addr, r.Embedded, r.DontPublish = r.Name, true, frontend.Normal // the address is for logs
+	r.Addr, r.Simulated, r.DontPublish = r.Name, true, frontend.Normal // the address is for logs
 	if n.profile.I2CP.DontPublishInverted {
 		r.DontPublish = frontend.Inverted
 	}
