@@ -94,7 +94,7 @@ func parseOptions(options i2p.Mapping) (s sessionOptions, err error) {
 		case known || strings.HasPrefix(name, privacy.OptionClients):
 			return s, fmt.Errorf("%w %s: it would not protect the Destination: an encrypted LeaseSet takes i2cp.leaseSetType=5 and the clients of its i2cp.leaseSetAuthType, but no secret", ErrOption, name)
 		default:
-			err = cmp.Or(err, checkOption(name, value))
+			err = checkOption(name, value)
 			s.session[name] = value
 		}
 		if err != nil {

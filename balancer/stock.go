@@ -1,7 +1,6 @@
 package balancer
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -90,7 +89,10 @@ func (p *stockPlanner) Attach(ctx context.Context, hello *controlpb.Hello, s *co
 	b.rolesMu.Lock()
 	defer b.rolesMu.Unlock()
 
-	if err := cmp.Or(p.CheckRefuge(hello), b.claimForStock()); err != nil {
+	if err := p.CheckRefuge(hello); err != nil {
+		return nil, err
+	}
+	if err := b.claimForStock(); err != nil {
 		return nil, err
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 // refugeRouter is the standby router's number for report.
@@ -338,6 +339,20 @@ func TestRefugeNeedsTheOldKey(t *testing.T) {
 		_, err := w.tryAttach(&controlpb.Hello{Version: controlVersion, Name: "refuge", Refuge: true})
 		if status.Code(err) != codes.FailedPrecondition {
 			t.Errorf("attach with key rotation = %v, want FailedPrecondition", err)
+		}
+	})
+}
+
+// TestRefusedRefugeKeepsTheFleet checks that only a stock router that may attach displaces the Fleet.
+func TestRefusedRefugeKeepsTheFleet(t *testing.T) {
+	inBubble(t, Policy{Timing: Timing{Rotation: RotateAfterHello}}, func(w *fixture) {
+		before := testkit.Must(w.b.Fleet())
+
+		if _, err := w.tryAttach(&controlpb.Hello{Version: controlVersion, Name: "refuge", Refuge: true}); err == nil {
+			t.Fatal("attach with key rotation succeeded, want a refusal")
+		}
+		if after := w.b.fleet.Load(); after != before {
+			t.Errorf("Fleet after the refusal = %p, want the earlier one, %p", after, before)
 		}
 	})
 }

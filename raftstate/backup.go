@@ -2,7 +2,6 @@ package raftstate
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -192,7 +191,10 @@ func decodeBackup(body []byte) (*Backup, error) {
 
 	state, err := ledger.FromPB(pb.GetState())
 	if err == nil {
-		err = cmp.Or(ledger.ValidName("node", pb.GetNode()), validCluster(pb.GetCluster()))
+		err = ledger.ValidName("node", pb.GetNode())
+	}
+	if err == nil {
+		err = validCluster(pb.GetCluster())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ledger.ErrCorrupt, err)

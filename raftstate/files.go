@@ -1,7 +1,6 @@
 package raftstate
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -220,7 +219,13 @@ func checkEntry(db raft.LogStore, index uint64, maxVersion uint32) error {
 		return err
 	}
 	cmd, err := ledger.DecodeCommand(entry.Data)
-	return cmp.Or(err, ledger.Validate(cmd), checkVersion(cmd.GetVersion(), maxVersion))
+	if err != nil {
+		return err
+	}
+	if err := ledger.Validate(cmd); err != nil {
+		return err
+	}
+	return checkVersion(cmd.GetVersion(), maxVersion)
 }
 
 func checkVersion(version, maxVersion uint32) error {

@@ -2,7 +2,6 @@ package raftstate
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -176,7 +175,10 @@ func (h *hello) parseExtension(b []byte) {
 // validate checks the fields of h. The names must be valid as defined by ledger.ValidName, since
 // they are logged and compared.
 func (h hello) validate() error {
-	if err := cmp.Or(ledger.ValidName("node", h.ID), validCluster(h.Cluster)); err != nil {
+	if err := ledger.ValidName("node", h.ID); err != nil {
+		return fmt.Errorf("%w: %w", err, errHello)
+	}
+	if err := validCluster(h.Cluster); err != nil {
 		return fmt.Errorf("%w: %w", err, errHello)
 	}
 	if h.MaxVersion == 0 || !utf8.ValidString(h.Refusal) {

@@ -1,7 +1,6 @@
 package raftstate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -168,7 +167,10 @@ func validMembers(members []Member) error {
 	ids := map[string]bool{}
 	addrs := map[string]bool{}
 	for _, m := range members {
-		if err := cmp.Or(ledger.ValidName("node", m.ID), validAddr(m.Addr)); err != nil {
+		if err := ledger.ValidName("node", m.ID); err != nil {
+			return err
+		}
+		if err := validAddr(m.Addr); err != nil {
 			return err
 		}
 		if ids[m.ID] || addrs[m.Addr] {
@@ -196,7 +198,10 @@ const catchUpPollInterval = 2 * time.Millisecond
 // node with another ID, of another cluster, or with a conflicting state; and ErrVersion for a node
 // that cannot read the state.
 func (s *Store) AddMember(ctx context.Context, id, addr string, voter bool) error {
-	if err := cmp.Or(ledger.ValidName("node", id), validAddr(addr)); err != nil {
+	if err := ledger.ValidName("node", id); err != nil {
+		return fmt.Errorf("add member: %w", err)
+	}
+	if err := validAddr(addr); err != nil {
 		return fmt.Errorf("add member: %w", err)
 	}
 	members, err := s.leaderMembers()

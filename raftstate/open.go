@@ -110,7 +110,10 @@ func (c *Config) validate() error {
 	if c.MaxVersion > ledger.Version {
 		return fmt.Errorf("node %q: MaxVersion %d, this program knows up to %d: %w", c.ID, c.MaxVersion, ledger.Version, ledger.ErrInvalid)
 	}
-	if err := cmp.Or(validCluster(c.Cluster), c.checkTransport()); err != nil {
+	if err := validCluster(c.Cluster); err != nil {
+		return err
+	}
+	if err := c.checkTransport(); err != nil {
 		return err
 	}
 	if err := raft.ValidateConfig(c.raftConfig(nil)); err != nil {

@@ -1,7 +1,6 @@
 package plugin
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -66,7 +65,10 @@ func (i *instance) prepareConfinement() (*confinement, error) {
 	if c.view == nil {
 		return c, nil
 	}
-	if err := cmp.Or(c.check(), i.s.checkMissingDirs(i.spec, c)); err != nil {
+	if err := c.check(); err != nil {
+		return nil, err
+	}
+	if err := i.s.checkMissingDirs(i.spec, c); err != nil {
 		return nil, err
 	}
 

@@ -1,7 +1,6 @@
 package plugin
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 )
@@ -18,7 +17,13 @@ func (s *Supervisor) releaseSame(ctx context.Context, old *instance) (*instance,
 		return s.applySource(ctx, reload{inPlace: true}, old)
 	}
 
-	if err := cmp.Or(s.claimDir(), s.current.preserve(s.cfg.TempDir), s.current.check()); err != nil {
+	if err := s.claimDir(); err != nil {
+		return old, fmt.Errorf("the running version could not start again: %w", err)
+	}
+	if err := s.current.preserve(s.cfg.TempDir); err != nil {
+		return old, fmt.Errorf("the running version could not start again: %w", err)
+	}
+	if err := s.current.check(); err != nil {
 		return old, fmt.Errorf("the running version could not start again: %w", err)
 	}
 	i, err := s.replace(ctx, s.current.use(), s.newAttempt(ctx, old))

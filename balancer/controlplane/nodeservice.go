@@ -1,7 +1,6 @@
 package controlplane
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -247,7 +246,10 @@ func (s nodeService) RemoveMachine(ctx context.Context, r *nodepb.RemoveMachineR
 	list, _ := n.nodes.compile(true)
 	balancers := roster.Names(roster.OfRole(list, pki.Balancer))
 	if slices.Contains(balancers, name) && !r.GetForce() {
-		if err := cmp.Or(n.store.CheckRemove(name), n.checkWriters(name)); err != nil {
+		if err := n.store.CheckRemove(name); err != nil {
+			return nil, grpcError(err)
+		}
+		if err := n.checkWriters(name); err != nil {
 			return nil, grpcError(err)
 		}
 	}

@@ -86,16 +86,20 @@ type applyFlags struct {
 }
 
 func (f *applyFlags) checkArgs(cmd *cobra.Command, args []string) error {
-	err := atMostOne(cmd, "show", "list", "rollback", "revision")
+	if err := atMostOne(cmd, "show", "list", "rollback", "revision"); err != nil {
+		return err
+	}
 	for _, modifier := range []string{"drop", "dry-run"} {
-		err = cmp.Or(err, atMostOne(cmd, "show", "list", modifier))
+		if err := atMostOne(cmd, "show", "list", modifier); err != nil {
+			return err
+		}
 	}
 
 	returns := f.rollback || cmd.Flags().Changed("revision")
 	if f.show || f.list || returns {
-		return cmp.Or(err, noArgs(cmd, args))
+		return noArgs(cmd, args)
 	}
-	return cmp.Or(err, oneArg("file")(cmd, args))
+	return oneArg("file")(cmd, args)
 }
 
 // errChanges is the result of a dry run whose plan changes something.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"strings"
@@ -42,8 +41,10 @@ for some minutes.`,
   onelease cluster recover --dir b2 --member b2=10.0.0.2:7660 --member b4=10.0.0.4:7660,non-voter`,
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			err := cmp.Or(needDir(cmd), needMember(cmd, dir, given))
-			if err != nil {
+			if err := needDir(cmd); err != nil {
+				return err
+			}
+			if err := needMember(cmd, dir, given); err != nil {
 				return err
 			}
 			members, err := parseMembers(given)

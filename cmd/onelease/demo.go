@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"log/slog"
@@ -112,7 +111,10 @@ func demoCommand() *cobra.Command {
 			if err := sam.checkUnused(cmd); err != nil {
 				return err
 			}
-			if err := cmp.Or(cfg.Check(), confinement.check(cfg.Plugin != "")); err != nil {
+			if err := cfg.Check(); err != nil {
+				return wrongUse(cmd, err)
+			}
+			if err := confinement.check(cfg.Plugin != ""); err != nil {
 				return wrongUse(cmd, err)
 			}
 			cfg.AllowNetwork = confinement.allowNetwork

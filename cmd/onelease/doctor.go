@@ -203,7 +203,10 @@ func (f *doctorFlags) addRouters(cmd *cobra.Command, cfg *doctor.Config) error {
 		}
 		bridge.Routers = append(bridge.Routers, r)
 	}
-	if err := cmp.Or(f.edgeAddress.applyToSAM(bridge.OwnRouters), doctorconfig.AddOwnRouters(cfg, bridge.OwnRouters)); err != nil {
+	if err := f.edgeAddress.applyToSAM(bridge.OwnRouters); err != nil {
+		return wrongUse(cmd, err)
+	}
+	if err := doctorconfig.AddOwnRouters(cfg, bridge.OwnRouters); err != nil {
 		return wrongUse(cmd, err)
 	}
 	return asUsageError(cmd, doctorconfig.AddStockRouters(cfg, bridge), samprocess.ErrConfig)

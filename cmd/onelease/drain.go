@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -139,10 +138,13 @@ func (f *siteDrain) check(cmd *cobra.Command) error {
 	if f.control != "" {
 		return atMostOne(cmd, "dir", "control")
 	}
-	return cmp.Or(
-		requireFlag(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"),
-		f.access.check(cmd), needExistingDir(cmd, f.access.dir),
-	)
+	if err := requireFlag(cmd, "dir", "name the directory of onelease up, or of a cluster's operator or balancer"); err != nil {
+		return err
+	}
+	if err := f.access.check(cmd); err != nil {
+		return err
+	}
+	return needExistingDir(cmd, f.access.dir)
 }
 
 // socket returns the path of onelease up's control socket.

@@ -302,15 +302,22 @@ independent. An interrupted search writes nothing.`,
 }
 
 func (f *generateFlags) run(cmd *cobra.Command, path string) error {
-	kind, kindErr := f.kind.get(cmd)
-	format, formatErr := f.format.get(cmd)
-	var search *vanity.Search
-	var searchErr error
-	if cmd.Flags().Changed("vanity") {
-		search, searchErr = vanity.New(f.vanity)
-	}
-	err := cmp.Or(kindErr, formatErr, asUsageError(cmd, searchErr, vanity.ErrPrefix), checkCreatable(path))
+	kind, err := f.kind.get(cmd)
 	if err != nil {
+		return err
+	}
+	format, err := f.format.get(cmd)
+	if err != nil {
+		return err
+	}
+	var search *vanity.Search
+	if cmd.Flags().Changed("vanity") {
+		search, err = vanity.New(f.vanity)
+		if err != nil {
+			return asUsageError(cmd, err, vanity.ErrPrefix)
+		}
+	}
+	if err := checkCreatable(path); err != nil {
 		return err
 	}
 	keys, err := i2p.GenerateKeysOf(kind)
@@ -527,7 +534,10 @@ A private site's keys say that it is private, and Onelease refuses to serve them
 				format.name = i2p.KeyBinary.String()
 			}
 			form, err := format.get(cmd)
-			if err := cmp.Or(err, requireFlag(cmd, "output", "name a new file, or - for stdout")); err != nil {
+			if err != nil {
+				return err
+			}
+			if err := requireFlag(cmd, "output", "name a new file, or - for stdout"); err != nil {
 				return err
 			}
 			if drop != "" && drop != "private" {
@@ -607,9 +617,11 @@ func (f *transientFlags) add(cmd *cobra.Command) {
 
 // check returns the key's type and expiry.
 func (f *transientFlags) check(cmd *cobra.Command) (i2p.SigType, time.Time, error) {
-	kind, kindErr := f.kind.get(cmd)
-	err := cmp.Or(kindErr, requireFlag(cmd, "for", "give the validity of the transient key, such as 90d"))
+	kind, err := f.kind.get(cmd)
 	if err != nil {
+		return 0, time.Time{}, err
+	}
+	if err := requireFlag(cmd, "for", "give the validity of the transient key, such as 90d"); err != nil {
 		return 0, time.Time{}, err
 	}
 	d, err := parseLong(f.duration)
@@ -721,7 +733,10 @@ only after a loss, and only if its policy says so ("onelease cluster policy set
 		Args:    oneArg("file with a transient key"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			kind, expires, err := f.check(cmd)
-			if err := cmp.Or(err, requireFlag(cmd, "own", "name the file with the master key")); err != nil {
+			if err != nil {
+				return err
+			}
+			if err := requireFlag(cmd, "own", "name the file with the master key"); err != nil {
 				return err
 			}
 			old, form, err := readAnyKeys(cmd, args[0])

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -29,7 +28,10 @@ trips. In a cluster, each machine reports the visitors that it has served.`,
 		Example: "  onelease report --dir site-1 > report.json",
 		Args:    noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cmp.Or(requireFlag(cmd, "dir", "name the directory of the running process"), needExistingDir(cmd, dir)); err != nil {
+			if err := requireFlag(cmd, "dir", "name the directory of the running process"); err != nil {
+				return err
+			}
+			if err := needExistingDir(cmd, dir); err != nil {
 				return err
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), requestTimeout)

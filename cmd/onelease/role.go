@@ -55,7 +55,10 @@ var roles = []role{
 		func(c any) error {
 			cfg := *c.(*backendprocess.Config)
 			cfg.Plugins = cmp.Or(cfg.Plugins, defaultPlugins())
-			return cmp.Or(cfg.Check(), cfg.CheckConfinement())
+			if err := cfg.Check(); err != nil {
+				return err
+			}
+			return cfg.CheckConfinement()
 		},
 	},
 	{
@@ -69,7 +72,13 @@ var roles = []role{
 		func(c any) error {
 			cfg := *c.(*upprocess.Config)
 			cfg.Plugins = cmp.Or(cfg.Plugins, defaultPlugins())
-			return cmp.Or(cfg.Check(), cfg.CheckConfinement(), cfg.CheckKeyMarks())
+			if err := cfg.Check(); err != nil {
+				return err
+			}
+			if err := cfg.CheckConfinement(); err != nil {
+				return err
+			}
+			return cfg.CheckKeyMarks()
 		},
 	},
 	{

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -115,13 +114,26 @@ type setupFlags struct {
 	secret        secretFlags
 }
 
-func (f *setupFlags) check(cmd *cobra.Command) (err error) {
+// checkExclusive refuses flags that exclude each other.
+func (f *setupFlags) checkExclusive(cmd *cobra.Command) error {
+	var sets [][]string
 	for _, flag := range []string{"cluster", "listen", "name", "join", "proxy", "site", "skip", "share", "restore", "definition", "follow-revisions"} {
-		err = cmp.Or(err, atMostOne(cmd, "undo", "invite", flag))
+		sets = append(sets, []string{"undo", "invite", flag})
 	}
 	for _, flag := range []string{"join", "proxy", "site", "skip"} {
-		err = cmp.Or(err, atMostOne(cmd, "restore", "definition", flag))
+		sets = append(sets, []string{"restore", "definition", flag})
 	}
+	sets = append(sets, []string{"proxy", "site", "skip"}, []string{"proxy", "site", "drop"}, []string{"join", "skip"}, []string{"invite", "drop"})
+
+	for _, flags := range sets {
+		if err := atMostOne(cmd, flags...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (f *setupFlags) check(cmd *cobra.Command) error {
 	for _, flag := range []string{"keys", "passphrase-file", "passphrase-fd", "identity-file"} {
 		if cmd.Flags().Changed(flag) && f.restore == "" {
 			return wrongUse(cmd, fmt.Errorf("--%s requires --restore", flag))
@@ -131,7 +143,7 @@ func (f *setupFlags) check(cmd *cobra.Command) (err error) {
 		f.Follow = &f.follow
 	}
 
-	err = cmp.Or(err, atMostOne(cmd, "proxy", "site", "skip"), atMostOne(cmd, "proxy", "site", "drop"), atMostOne(cmd, "join", "skip"), atMostOne(cmd, "invite", "drop"))
+	err := f.checkExclusive(cmd)
 	switch {
 	case err != nil:
 		return err

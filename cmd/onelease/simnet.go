@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -101,7 +100,10 @@ losses and pauses. Use that to try your application's timeouts.
 
 func (f *simnetFlags) check(cmd *cobra.Command) error {
 	for _, flag := range []string{"i2cp", "slow", "seed"} {
-		if err := cmp.Or(atMostOne(cmd, "network", flag), atMostOne(cmd, "edge", flag)); err != nil {
+		if err := atMostOne(cmd, "network", flag); err != nil {
+			return err
+		}
+		if err := atMostOne(cmd, "edge", flag); err != nil {
 			return err
 		}
 	}

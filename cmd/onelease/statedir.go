@@ -129,7 +129,9 @@ func checkLinks(cmd *cobra.Command, args []string) (err error) {
 	}
 	if strings.Contains(cmd.Use, "FILE") {
 		for _, path := range args {
-			err = cmp.Or(err, statedir.CheckPath(path))
+			if err := statedir.CheckPath(path); err != nil {
+				return err
+			}
 		}
 	}
 	cmd.Flags().Visit(func(f *pflag.Flag) {
@@ -143,7 +145,9 @@ func checkLinks(cmd *cobra.Command, args []string) (err error) {
 				_, value, _ = strings.Cut(value, "=")
 			}
 			if path, isSocket := strings.CutPrefix(value, admin.Unix); isSocket || slices.Contains(pathValues, kind) {
-				err = cmp.Or(err, statedir.CheckPath(path))
+				if err == nil {
+					err = statedir.CheckPath(path)
+				}
 			}
 		}
 	})

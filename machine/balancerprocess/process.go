@@ -7,7 +7,6 @@
 package balancerprocess
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,7 +47,10 @@ func (f *Config) Check() error {
 	case f.PassphraseFile != "" && f.IdentityFile != "":
 		return tomlconf.At(errors.New("passphrase-file and identity-file: give one of them"), "identity-file")
 	}
-	return cmp.Or(tomlconf.CheckAddresses(f), f.Address.Check())
+	if err := tomlconf.CheckAddresses(f); err != nil {
+		return err
+	}
+	return f.Address.Check()
 }
 
 // Secret returns the secret that the file names, or nil if it names none.

@@ -206,9 +206,12 @@ func (m *Machine) findOrAdd(ctx context.Context, s Site, local *i2p.Keys) (keys 
 		return nil, fmt.Errorf("a new site needs the cluster's leader: %w", err)
 	}
 	if local == nil && keys.Destination.Hash() == candidate.Destination.Hash() {
-		err = cmp.Or(m.keepGenerated(s, keys), keyCopy{s.Dir, keys.Destination.Hash()}.mark())
+		if err := m.keepGenerated(s, keys); err != nil {
+			return nil, err
+		}
+		return keys, keyCopy{s.Dir, keys.Destination.Hash()}.mark()
 	}
-	return keys, err
+	return keys, nil
 }
 
 // register returns the hash of the Destination with the site's name, and first adds candidate under

@@ -1,7 +1,6 @@
 package clustermember
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,9 +26,23 @@ func Inspect(dir string) error {
 	}
 	if err == nil && info.Role == string(pki.Balancer) {
 		_, err = sitestate.ReadCluster(dir)
-		err = cmp.Or(err, inspectAuthority(dir, info))
+		if err == nil {
+			err = inspectAuthority(dir, info)
+		}
 	}
-	return cmp.Or(err, sitestate.Inspect(dir), accesslist.Check(dir, accesslist.Site{}), inspectFences(dir), inspectRouters(dir))
+	if err != nil {
+		return err
+	}
+	if err := sitestate.Inspect(dir); err != nil {
+		return err
+	}
+	if err := accesslist.Check(dir, accesslist.Site{}); err != nil {
+		return err
+	}
+	if err := inspectFences(dir); err != nil {
+		return err
+	}
+	return inspectRouters(dir)
 }
 
 // inspectAuthority checks the CA and the first Destination's keys, as far as that needs no passphrase.

@@ -1,7 +1,6 @@
 package serviceset
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -73,7 +72,10 @@ func (c *Config) CheckConfinement(secrets []string, forOtherUser bool) error {
 			unsavable = slices.DeleteFunc(unsavable, confine.IsOwn)
 		}
 
-		if err := cmp.Or(view.CheckSupport(), confine.CheckUnsavable(unsavable)); err != nil {
+		if err := view.CheckSupport(); err != nil {
+			return userfile.Mark(fmt.Errorf("service %s: %w", s.Called(), err), ErrConfig)
+		}
+		if err := confine.CheckUnsavable(unsavable); err != nil {
 			return userfile.Mark(fmt.Errorf("service %s: %w", s.Called(), err), ErrConfig)
 		}
 	}

@@ -150,7 +150,13 @@ func Inspect(dir string) error {
 		if errors.Is(keysErr, fs.ErrNotExist) { // the configuration may name another file
 			keysErr = nil
 		}
-		if err := cmp.Or(stateErr, blocksErr, assembly.ExplainKeys(keysErr)); err != nil {
+		if stateErr != nil {
+			return stateErr
+		}
+		if blocksErr != nil {
+			return blocksErr
+		}
+		if err := assembly.ExplainKeys(keysErr); err != nil {
 			return err
 		}
 	}

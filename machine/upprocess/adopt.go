@@ -1,7 +1,6 @@
 package upprocess
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,7 +31,10 @@ func (h *adopter) Adopt(ctx context.Context, r *revision.Installed, how rollout.
 		return err
 	}
 	next, err := h.config.Load().with(r)
-	if err = cmp.Or(err, next.checkHops()); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := next.checkHops(); err != nil {
 		return err
 	}
 

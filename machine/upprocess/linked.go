@@ -43,11 +43,27 @@ type Linked struct {
 func StartLinked(ctx context.Context, l Linked) (*Process, error) {
 	c := l.config()
 	c.Environment.TCP = sockets.FromContext(ctx)
-	servingErr := l.ServingSettings.check(c.hasOneleaseRouters(), l.Spec.Privacy.Auth != "")
-	if err := cmp.Or(l.checkSite(), c.TunnelSettings.check(c.hasOneleaseRouters()), c.checkCluster(), servingErr, c.Address.Check()); err != nil {
+	if err := l.check(&c); err != nil {
 		return nil, userfile.Mark(err, ErrConfig)
 	}
 	return open(ctx, c)
+}
+
+// check validates l, whose Config is c.
+func (l *Linked) check(c *Config) error {
+	if err := l.checkSite(); err != nil {
+		return err
+	}
+	if err := c.TunnelSettings.check(c.hasOneleaseRouters()); err != nil {
+		return err
+	}
+	if err := c.checkCluster(); err != nil {
+		return err
+	}
+	if err := l.ServingSettings.check(c.hasOneleaseRouters(), l.Spec.Privacy.Auth != ""); err != nil {
+		return err
+	}
+	return c.Address.Check()
 }
 
 // config returns the Config with which "onelease up" would be the same machine. It has the command's

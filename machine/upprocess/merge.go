@@ -130,10 +130,7 @@ func (c Config) readRevision(r *revision.Installed) (*Definition, []SiteConfig, 
 	d.Dir = c.Dir
 	d.Cluster = c.Cluster
 	d.OwnRouters = c.OwnRouters
-	oneleaseRouters := len(c.OwnRouters) > 0
-	err = cmp.Or(d.check(), d.TunnelSettings.check(oneleaseRouters), d.Visitors.Validate(oneleaseRouters), d.Names.Validate(),
-		d.checkSites(), d.checkCluster(), d.checkServing(), d.checkServingAlone(), d.checkPrivacy())
-	if err != nil {
+	if err := d.checkDefinition(); err != nil {
 		return nil, nil, err
 	}
 
@@ -204,6 +201,30 @@ func (c *Config) checkHops() error {
 	for _, s := range c.sites() {
 		if s.Shortest() < s.minHops {
 			return fmt.Errorf("site %s: the revision has tunnels of %d hops, but this machine's own file demands %d: lower hops there first", s.Called(), s.Shortest(), s.minHops)
+		}
+	}
+	return nil
+}
+
+// checkDefinition is like checkAll, for the settings that a definition can have.
+func (c *Config) checkDefinition() error {
+	oneleaseRouters := len(c.OwnRouters) > 0
+	if err := c.check(); err != nil {
+		return err
+	}
+	if err := c.TunnelSettings.check(oneleaseRouters); err != nil {
+		return err
+	}
+	if err := c.Visitors.Validate(oneleaseRouters); err != nil {
+		return err
+	}
+	if err := c.Names.Validate(); err != nil {
+		return err
+	}
+
+	for _, check := range []func() error{c.checkSites, c.checkCluster, c.checkServing, c.checkServingAlone, c.checkPrivacy} {
+		if err := check(); err != nil {
+			return err
 		}
 	}
 	return nil

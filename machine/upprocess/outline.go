@@ -1,7 +1,6 @@
 package upprocess
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -74,7 +73,10 @@ func HasSites(ownFile string) bool {
 func WithoutSites(ownFile string, m *revision.Manifest, share func(site string) bool, omit ...string) (string, error) {
 	c := Default()
 	table, err := tomlconf.ParseTable(ownFile)
-	if err = cmp.Or(err, tomlconf.Decode([]byte(ownFile), &c)); err != nil {
+	if err != nil {
+		return "", err
+	}
+	if err := tomlconf.Decode([]byte(ownFile), &c); err != nil {
 		return "", err
 	}
 	d, sites, err := c.outline(m)

@@ -171,7 +171,10 @@ func (h *adopter) planReleases(e *rollout.Effects, cfg SiteConfig) error {
 	if h.hasLiveCopy(s) && h.releasesData(cfg) {
 		e.PausesLiveCopy = true
 	}
-	return s.wrap(cmp.Or(err, h.planPlacement(e, s, cfg)))
+	if err != nil {
+		return s.wrap(err)
+	}
+	return s.wrap(h.planPlacement(e, s, cfg))
 }
 
 // planPlacement adds what the trial of a revision needs of the machine with a site's data.

@@ -14,7 +14,6 @@
 package upprocess
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,7 +69,10 @@ type Process struct {
 // or ledger.ErrLocked if a directory is in use.
 func Start(c Config) (*Process, error) {
 	c, err := c.complete()
-	if err = cmp.Or(err, c.checkServingAlone()); err != nil {
+	if err != nil {
+		return nil, err
+	}
+	if err := c.checkServingAlone(); err != nil {
 		return nil, err
 	}
 	c, err = c.InForce()
@@ -101,7 +103,13 @@ func open(ctx context.Context, c Config) (*Process, error) {
 // possible, so that a mistyped flag does not leave a directory behind.
 func (p *Process) open(ctx context.Context) error {
 	c := &p.cfg
-	if err := cmp.Or(c.checkDir(), c.checkNewNames(), c.checkLinkedData()); err != nil {
+	if err := c.checkDir(); err != nil {
+		return err
+	}
+	if err := c.checkNewNames(); err != nil {
+		return err
+	}
+	if err := c.checkLinkedData(); err != nil {
 		return err
 	}
 	for _, cfg := range c.sites() {

@@ -1,7 +1,6 @@
 package upprocess
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,7 +50,10 @@ type keptSite struct {
 func (p *Process) Reload(ctx context.Context, next Config) (err error) {
 	defer func() { err = p.warnOfRestart(err) }()
 	next, err = next.complete()
-	if err = cmp.Or(err, next.checkServingAlone()); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := next.checkServingAlone(); err != nil {
 		return err
 	}
 	select {
@@ -70,7 +72,22 @@ func (p *Process) Reload(ctx context.Context, next Config) (err error) {
 		return errors.New("the machine is adopting a revision: try again when onelease status shows that in force, or restart the process")
 	}
 	next, err = next.with(h.config.Load().revision())
-	if err = cmp.Or(err, h.checkOwnPrivacy(&next, nil), h.checkOwnEdits(), h.checkListedNames(&next), next.checkLinkedData(), p.checkClients(ctx, &next)); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := h.checkOwnPrivacy(&next, nil); err != nil {
+		return err
+	}
+	if err := h.checkOwnEdits(); err != nil {
+		return err
+	}
+	if err := h.checkListedNames(&next); err != nil {
+		return err
+	}
+	if err := next.checkLinkedData(); err != nil {
+		return err
+	}
+	if err := p.checkClients(ctx, &next); err != nil {
 		return err
 	}
 	if len(next.sites()) == 0 && len(p.Sites()) > 0 {

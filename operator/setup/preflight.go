@@ -126,7 +126,10 @@ func (p *Plan) checkKeys(ctx context.Context, s upprocess.SiteConfig) error {
 	}
 	_, err := i2p.ReadKeyFile(s.Keys)
 	if err == nil {
-		err = cmp.Or(i2p.CheckKeyFile(s.Keys), p.checkPath(ctx, s.Keys, "-r"))
+		err = i2p.CheckKeyFile(s.Keys)
+		if err == nil {
+			err = p.checkPath(ctx, s.Keys, "-r")
+		}
 	} else if content, planErr := p.readPlanned(s.Keys); errors.Is(err, fs.ErrNotExist) && planErr == nil {
 		_, err = i2p.ParseKeys([]byte(content))
 	}
@@ -155,7 +158,10 @@ func (p *Plan) checkServices(ctx context.Context, s upprocess.SiteConfig) (errs 
 }
 
 func (p *Plan) checkRoot(ctx context.Context, root string) error {
-	if err := cmp.Or(p.checkPath(ctx, root, "-r"), p.checkPath(ctx, root, "-x")); err != nil {
+	if err := p.checkPath(ctx, root, "-r"); err != nil {
+		return err
+	}
+	if err := p.checkPath(ctx, root, "-x"); err != nil {
 		return err
 	}
 	if entries, err := os.ReadDir(root); err == nil && len(entries) == 0 {

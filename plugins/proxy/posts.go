@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -24,8 +23,10 @@ const maxPosters = 8192
 
 // checkPosts validates the limits on POST requests. The defaults must have been set.
 func (s *Service) checkPosts() error {
-	if err := cmp.Or(s.PostWindow.Check(), s.PostBan.Check(), s.TotalPostBan.Check()); err != nil {
-		return fmt.Errorf("setting post-window, post-ban or total-post-ban: %w", err)
+	for _, d := range []backend.Duration{s.PostWindow, s.PostBan, s.TotalPostBan} {
+		if err := d.Check(); err != nil {
+			return fmt.Errorf("setting post-window, post-ban or total-post-ban: %w", err)
+		}
 	}
 	switch {
 	case s.MaxPosts < 0 || s.MaxTotalPosts < 0:

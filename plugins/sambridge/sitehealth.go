@@ -66,7 +66,10 @@ func (b *Bridge) SiteStatus() SiteStatus {
 func (s *session) portHealth() (serves bool, err error) {
 	if s.Style == styleStream {
 		serves, err = s.backlog.health()
-		return serves, cmp.Or(err, s.pages.health())
+		if err != nil {
+			return serves, err
+		}
+		return serves, s.pages.health()
 	}
 	return s.Style.isDatagram(), nil
 }

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -59,7 +58,10 @@ func (s *State) setBlock(cmd *statepb.SetBlock) error {
 	if len(blocks) > 0 {
 		d.Blocks = blocks
 	}
-	return cmp.Or(s.setDestination(hash, d), s.checkBlockCount())
+	if err := s.setDestination(hash, d); err != nil {
+		return err
+	}
+	return s.checkBlockCount()
 }
 
 // keepBlocks adds the blocks of the state that a restore replaces. If they and the backup's together exceed

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"bytes"
-	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -138,18 +137,29 @@ func FromPB(pb *statepb.Snapshot) (*State, error) {
 	if err := s.restoreDrains(pb.GetDrainedBackends()); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(s.restoreInvites(pb.GetInvites()), s.restoreNodes(pb.GetNodes()), s.restoreDeployment(pb.GetDeployment())); err != nil {
+	if err := s.restoreInvites(pb.GetInvites()); err != nil {
+		return nil, err
+	}
+	if err := s.restoreNodes(pb.GetNodes()); err != nil {
+		return nil, err
+	}
+	if err := s.restoreDeployment(pb.GetDeployment()); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
 func (s *State) restoreFrontend(pb *statepb.Frontend) error {
-	err := cmp.Or(ValidName("frontend", pb.GetName()),
-		validHash("Destination", pb.GetDestinationHash()),
-		validRoles(s.Version, pb.GetRoles()),
-		validLeases(pb.GetLeases()))
-	if err != nil {
+	if err := ValidName("frontend", pb.GetName()); err != nil {
+		return err
+	}
+	if err := validHash("Destination", pb.GetDestinationHash()); err != nil {
+		return err
+	}
+	if err := validRoles(s.Version, pb.GetRoles()); err != nil {
+		return err
+	}
+	if err := validLeases(pb.GetLeases()); err != nil {
 		return err
 	}
 	s.Frontends[pb.GetName()] = Frontend{
@@ -162,7 +172,10 @@ func (s *State) restoreFrontend(pb *statepb.Frontend) error {
 }
 
 func (s *State) restoreDestination(pb *statepb.Destination) error {
-	if err := cmp.Or(validHash("Destination", pb.GetHash()), validReason(pb.GetEpochReason())); err != nil {
+	if err := validHash("Destination", pb.GetHash()); err != nil {
+		return err
+	}
+	if err := validReason(pb.GetEpochReason()); err != nil {
 		return err
 	}
 	hash := i2p.Hash(pb.GetHash())
@@ -186,8 +199,16 @@ func (s *State) restoreDestination(pb *statepb.Destination) error {
 		}
 		d.setRecord(recordFromPB(r.GetRecord(), r.GetTerm()))
 	}
-	if err := cmp.Or(d.restoreVersion2(s.Version, pb), d.restoreBlocks(s.Version, pb.GetBlocks()), d.restorePrivacy(s.Version, pb.GetPrivacy()),
-		d.restoreChoice(s.Version, pb.GetChoice())); err != nil {
+	if err := d.restoreVersion2(s.Version, pb); err != nil {
+		return fmt.Errorf("Destination %v: %w", hash, err)
+	}
+	if err := d.restoreBlocks(s.Version, pb.GetBlocks()); err != nil {
+		return fmt.Errorf("Destination %v: %w", hash, err)
+	}
+	if err := d.restorePrivacy(s.Version, pb.GetPrivacy()); err != nil {
+		return fmt.Errorf("Destination %v: %w", hash, err)
+	}
+	if err := d.restoreChoice(s.Version, pb.GetChoice()); err != nil {
 		return fmt.Errorf("Destination %v: %w", hash, err)
 	}
 	s.Destinations[hash] = d

@@ -125,7 +125,13 @@ func validNode(version uint32, n *statepb.Node) error {
 	case len(hash) > 0 && (role != RoleBackend || len(hash) != i2p.HashSize):
 		return fmt.Errorf("%s with a Destination hash of %d bytes: want a backend and %d bytes: %w", role, len(hash), i2p.HashSize, ErrInvalid)
 	}
-	return cmp.Or(ValidName(role, n.GetName()), validWord("address", n.GetAddress(), maxAddressLength), validWord("version", n.GetVersion(), MaxNameLength))
+	if err := ValidName(role, n.GetName()); err != nil {
+		return err
+	}
+	if err := validWord("address", n.GetAddress(), maxAddressLength); err != nil {
+		return err
+	}
+	return validWord("version", n.GetVersion(), MaxNameLength)
 }
 
 func validWord(field, text string, limit int) error {

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"cmp"
 	"fmt"
 
 	"github.com/onelease/onelease/i2p"
@@ -63,7 +62,10 @@ func validPrivacy(version uint32, p *statepb.Privacy) error {
 }
 
 func validPutPrivacy(version uint32, cmd *statepb.PutPrivacy) error {
-	return cmp.Or(validHash("Destination", cmd.GetDestinationHash()), validPrivacy(version, cmd.GetPrivacy()))
+	if err := validHash("Destination", cmd.GetDestinationHash()); err != nil {
+		return err
+	}
+	return validPrivacy(version, cmd.GetPrivacy())
 }
 
 func (d *Destination) restorePrivacy(version uint32, pb *statepb.Privacy) error {

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"strings"
@@ -58,32 +57,51 @@ func Validate(cmd *statepb.Command) error {
 	}
 	switch op := cmd.GetOp().(type) {
 	case *statepb.Command_PutFrontend:
-		return cmp.Or(ValidName("frontend", op.PutFrontend.GetName()),
-			validHash("Destination", op.PutFrontend.GetDestinationHash()),
-			validRoles(cmd.GetVersion(), op.PutFrontend.GetRoles()))
+		if err := ValidName("frontend", op.PutFrontend.GetName()); err != nil {
+			return err
+		}
+		if err := validHash("Destination", op.PutFrontend.GetDestinationHash()); err != nil {
+			return err
+		}
+		return validRoles(cmd.GetVersion(), op.PutFrontend.GetRoles())
 	case *statepb.Command_RemoveFrontend:
 		return ValidName("frontend", op.RemoveFrontend.GetName())
 	case *statepb.Command_ReportPool:
-		return cmp.Or(ValidName("frontend", op.ReportPool.GetFrontend()),
-			validLeases(op.ReportPool.GetLeases()))
+		if err := ValidName("frontend", op.ReportPool.GetFrontend()); err != nil {
+			return err
+		}
+		return validLeases(op.ReportPool.GetLeases())
 	case *statepb.Command_SetEpoch:
-		return cmp.Or(validHash("Destination", op.SetEpoch.GetDestinationHash()),
-			validReason(op.SetEpoch.GetReason()))
+		if err := validHash("Destination", op.SetEpoch.GetDestinationHash()); err != nil {
+			return err
+		}
+		return validReason(op.SetEpoch.GetReason())
 	case *statepb.Command_Issue:
-		return cmp.Or(validHash("Destination", op.Issue.GetDestinationHash()),
-			validRecords(op.Issue.GetRecords()))
+		if err := validHash("Destination", op.Issue.GetDestinationHash()); err != nil {
+			return err
+		}
+		return validRecords(op.Issue.GetRecords())
 	case *statepb.Command_SetBlock:
-		return cmp.Or(validHash("Destination", op.SetBlock.GetDestinationHash()), validBlock(cmd.GetVersion(), op.SetBlock.GetBlock()))
+		if err := validHash("Destination", op.SetBlock.GetDestinationHash()); err != nil {
+			return err
+		}
+		return validBlock(cmd.GetVersion(), op.SetBlock.GetBlock())
 	case *statepb.Command_PutPrivacy:
 		return validPutPrivacy(cmd.GetVersion(), op.PutPrivacy)
 	case *statepb.Command_PutChoice:
-		return cmp.Or(validHash("Destination", op.PutChoice.GetDestinationHash()), validChoice(cmd.GetVersion(), op.PutChoice.GetChoice()))
+		if err := validHash("Destination", op.PutChoice.GetDestinationHash()); err != nil {
+			return err
+		}
+		return validChoice(cmd.GetVersion(), op.PutChoice.GetChoice())
 	case *statepb.Command_PutDeployment:
 		return validDeployment(cmd.GetVersion(), op.PutDeployment)
 	case *statepb.Command_RewindDate:
 		return validRewind(cmd.GetVersion(), op.RewindDate)
 	case *statepb.Command_AddDestination:
-		return cmp.Or(validAddedDestination(cmd.GetVersion(), op.AddDestination.GetDestinationHash()), ValidName("Destination", op.AddDestination.GetName()))
+		if err := validAddedDestination(cmd.GetVersion(), op.AddDestination.GetDestinationHash()); err != nil {
+			return err
+		}
+		return ValidName("Destination", op.AddDestination.GetName())
 	case *statepb.Command_RemoveDestination:
 		return validAddedDestination(cmd.GetVersion(), op.RemoveDestination.GetDestinationHash())
 	case *statepb.Command_DrainBackend:
@@ -105,12 +123,20 @@ func validateVersion2(cmd *statepb.Command) error {
 	case *statepb.Command_SetGeneration:
 		return nil
 	case *statepb.Command_PutPolicy:
-		return cmp.Or(validHash("Destination", op.PutPolicy.GetDestinationHash()), validPolicy(cmd.GetVersion(), op.PutPolicy.GetPolicy()))
+		if err := validHash("Destination", op.PutPolicy.GetDestinationHash()); err != nil {
+			return err
+		}
+		return validPolicy(cmd.GetVersion(), op.PutPolicy.GetPolicy())
 	case *statepb.Command_Delegate:
-		return cmp.Or(validHash("Destination", op.Delegate.GetDestinationHash()), validDelegation(op.Delegate.GetDelegation()))
+		if err := validHash("Destination", op.Delegate.GetDestinationHash()); err != nil {
+			return err
+		}
+		return validDelegation(op.Delegate.GetDelegation())
 	case *statepb.Command_RemoveDelegation:
-		return cmp.Or(validHash("Destination", op.RemoveDelegation.GetDestinationHash()),
-			ValidName("backend", op.RemoveDelegation.GetBackend()))
+		if err := validHash("Destination", op.RemoveDelegation.GetDestinationHash()); err != nil {
+			return err
+		}
+		return ValidName("backend", op.RemoveDelegation.GetBackend())
 	case *statepb.Command_PutInvite:
 		return validInvite(cmd.GetVersion(), op.PutInvite.GetInvite())
 	case *statepb.Command_UseInvite:
@@ -217,13 +243,22 @@ func validPolicy(version uint32, p *statepb.Policy) error {
 	if p.GetRotation() != "" && (len(p.GetRotation()) > MaxRotationLength || ValidName("", p.GetRotation()) != nil) {
 		return fmt.Errorf("rotation %.80q: want up to %d characters of a-z 0-9 . - _: %w", p.GetRotation(), MaxRotationLength, ErrInvalid)
 	}
-	return cmp.Or(
-		validDuration("lifetime of merged LeaseSets", p.GetMergedLifeMs(), i2p.MaxLeaseSetLife),
-		validDuration("refresh interval of merged LeaseSets", p.GetMergedRefreshMs(), i2p.MaxLeaseSetLife),
-		validDuration("lifetime of per-router LeaseSets", p.GetOwnLifeMs(), i2p.MaxLeaseSetLife),
-		validDuration("refresh interval of per-router LeaseSets", p.GetOwnRefreshMs(), i2p.MaxLeaseSetLife),
-		validDuration("drain limit", p.GetDrainLimitMs(), maxPolicyDuration),
-		validDuration("lifetime of delegations", p.GetDelegationLifeMs(), maxPolicyDuration))
+	if err := validDuration("lifetime of merged LeaseSets", p.GetMergedLifeMs(), i2p.MaxLeaseSetLife); err != nil {
+		return err
+	}
+	if err := validDuration("refresh interval of merged LeaseSets", p.GetMergedRefreshMs(), i2p.MaxLeaseSetLife); err != nil {
+		return err
+	}
+	if err := validDuration("lifetime of per-router LeaseSets", p.GetOwnLifeMs(), i2p.MaxLeaseSetLife); err != nil {
+		return err
+	}
+	if err := validDuration("refresh interval of per-router LeaseSets", p.GetOwnRefreshMs(), i2p.MaxLeaseSetLife); err != nil {
+		return err
+	}
+	if err := validDuration("drain limit", p.GetDrainLimitMs(), maxPolicyDuration); err != nil {
+		return err
+	}
+	return validDuration("lifetime of delegations", p.GetDelegationLifeMs(), maxPolicyDuration)
 }
 
 func validDuration(field string, ms uint64, limit time.Duration) error {

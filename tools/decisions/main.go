@@ -1,9 +1,10 @@
-// Command decisions reports two habits that hide a decision from the reader of Go code.
+// Command decisions reports three habits that hide a decision from the reader of Go code.
 //
 //	decisions FILE...
 //
 // An assignment to a field in the header of an if or switch statement hides a change of state in a
-// condition. A mix of && and || without parentheses makes the reader apply their precedence.
+// condition. A mix of && and || without parentheses makes the reader apply their precedence. A call of
+// cmp.Or looks as if it stopped at the first error, but all of its arguments run.
 // Generated files are skipped. The exit status is 1 if anything was reported.
 package main
 
@@ -12,14 +13,17 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"log"
 	"os"
 	"slices"
+	"strings"
 )
 
 const (
 	fieldInHeader = "field assigned in the header of if or switch: assign it on a line of its own"
 	mixedLogic    = "&& mixed with ||: name the conditions, or add parentheses"
+	stepsInOr     = "cmp.Or runs every argument, even after an error: check each error before the next step"
 )
 
 func main() {
@@ -64,6 +68,13 @@ func check(name string, source []byte) ([]string, error) {
 			findings = append(findings, fmt.Sprintf("%v: %s", positions.Position(node.Pos()), mixedLogic))
 		}
 	}
+
+	ast.PreorderStack(file, nil, func(node ast.Node, parents []ast.Node) bool {
+		if call, ok := node.(*ast.CallExpr); ok && sequencesSteps(call, parents) {
+			findings = append(findings, fmt.Sprintf("%v: %s", positions.Position(call.Pos()), stepsInOr))
+		}
+		return true
+	})
 	return findings, nil
 }
 
@@ -113,4 +124,53 @@ func mixesLogic(node ast.Node) bool {
 func isAnd(operand ast.Expr) bool {
 	and, ok := operand.(*ast.BinaryExpr)
 	return ok && and.Op == token.LAND
+}
+
+// sequencesSteps reports whether call is a cmp.Or of errors in which a step follows another argument.
+// Without types, errors are recognized by a variable's name or by the enclosing function's result.
+func sequencesSteps(call *ast.CallExpr, parents []ast.Node) bool {
+	if types.ExprString(call.Fun) != "cmp.Or" || len(call.Args) < 2 || !slices.ContainsFunc(call.Args[1:], isStep) {
+		return false
+	}
+	if slices.ContainsFunc(call.Args, isErrorName) {
+		return true
+	}
+
+	switch parent := parents[len(parents)-1].(type) {
+	case *ast.AssignStmt:
+		return len(parent.Lhs) == 1 && isErrorName(parent.Lhs[0])
+	case *ast.ReturnStmt:
+		return parent.Results[len(parent.Results)-1] == call && returnsError(parents)
+	}
+	return false
+}
+
+// isStep reports whether an argument is a call that does more than create or read an error.
+func isStep(arg ast.Expr) bool {
+	call, ok := arg.(*ast.CallExpr)
+	if !ok {
+		return false
+	}
+	name := types.ExprString(call.Fun)
+	onlyGetsError := slices.Contains([]string{"error", "errors.New", "fmt.Errorf", "context.Cause"}, name) || strings.HasSuffix(name, ".Err")
+	return !onlyGetsError
+}
+
+func isErrorName(expr ast.Expr) bool {
+	ident, ok := expr.(*ast.Ident)
+	return ok && (ident.Name == "err" || strings.HasSuffix(ident.Name, "Err"))
+}
+
+// returnsError reports whether the last result of the innermost function among parents is an error.
+func returnsError(parents []ast.Node) bool {
+	var results *ast.FieldList
+	for _, parent := range parents {
+		switch parent := parent.(type) {
+		case *ast.FuncDecl:
+			results = parent.Type.Results
+		case *ast.FuncLit:
+			results = parent.Type.Results
+		}
+	}
+	return results.NumFields() > 0 && types.ExprString(results.List[len(results.List)-1].Type) == "error"
 }

@@ -22,13 +22,22 @@ func TestCheck(t *testing.T) {
 		"_ = a || b || c && d":                     mixedLogic,
 		"_ = !(a || b && c)":                       mixedLogic,
 
-		"if err := s.f(); err != nil {}": "",
-		"if err = s.f(); err != nil {}":  "",
-		"if seen[s.k] = true; done {}":   "",
-		"for s.n = 0; s.n < 3; s.n++ {}": "",
-		"_ = (a && b) || c":              "",
-		"_ = a && (b || c)":              "",
-		"_ = a || f(b && c)":             "",
+		"err := cmp.Or(a(), b())":                                stepsInOr,
+		"if err = cmp.Or(a(), s.b()); err != nil {}":             stepsInOr,
+		"f(cmp.Or(readErr, b()))":                                stepsInOr,
+		"_ = func() (int, error) { return 0, cmp.Or(a(), b()) }": stepsInOr,
+
+		"err := cmp.Or(a(), closeErr)":                                          "",
+		"err = cmp.Or(err, ctx.Err(), errors.New(text))":                        "",
+		"_ = func() string { return cmp.Or(name, randomName()) }":               "",
+		"_ = func() (string, error) { return cmp.Or(name, randomName()), nil }": "",
+		"if err := s.f(); err != nil {}":                                        "",
+		"if err = s.f(); err != nil {}":                                         "",
+		"if seen[s.k] = true; done {}":                                          "",
+		"for s.n = 0; s.n < 3; s.n++ {}":                                        "",
+		"_ = (a && b) || c":                                                     "",
+		"_ = a && (b || c)":                                                     "",
+		"_ = a || f(b && c)":                                                    "",
 	} {
 		got, err := check("p.go", []byte("package p\nfunc _() {\n"+statement+"\n}"))
 		if err != nil {

@@ -132,7 +132,8 @@ func (out *Outbound) send(to target, ms []i2np.Message) error {
 			break
 		}
 	}
-	return cmp.Or(err, out.packer.flush()) // sends the messages added before an error
+	flushErr := out.packer.flush() // sends the messages added before an error
+	return cmp.Or(err, flushErr)
 }
 
 func (out *Outbound) emit(b []byte) error {
