@@ -89,7 +89,10 @@ func GuardOpen(path string, open func(*bolt.Options) error) error {
 		return fmt.Errorf("%s is missing or empty: %w", path, ErrDamaged)
 	}
 
-	err = Guard(func() error { return open(&bolt.Options{Timeout: lockTimeout, FreelistType: bolt.FreelistMapType}) })
+	err = checkPages(path)
+	if err == nil {
+		err = Guard(func() error { return open(&bolt.Options{Timeout: lockTimeout, FreelistType: bolt.FreelistMapType}) })
+	}
 	if err == nil {
 		return nil
 	}

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	bolt "go.etcd.io/bbolt"
+
 	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/treetest"
@@ -259,4 +261,63 @@ func TestRandomDamage(t *testing.T) {
 	if refused == 0 {
 		t.Error("no damage was noticed, want some")
 	}
+}
+
+// TestDamagedStructure has the damages that would make bbolt overflow the stack, exhaust the memory, or overwrite a page.
+func TestDamagedStructure(t *testing.T) {
+	f := newFixture(t)
+	f.commit("a", 1, string(bytes.Repeat([]byte("0123456789"), 20_000)))
+	f.commit("b", 2, "x")
+	var root uint64
+	testkit.Check(t, f.file.View(func(r *Reader) error {
+		root = uint64(r.blocks.Root())
+		return nil
+	}))
+	content := testkit.Must(os.ReadFile(f.file.path))
+	freelist := testkit.Must(newestMeta(bytes.NewReader(content))).Freelist
+
+	for name, damage := range map[string]func(branch, free []byte){
+		"a branch that is its own child": func(branch, _ []byte) { native.PutUint64(branch[headerSize+8:], root) },
+		"a used page that is also free":  func(_, free []byte) { native.PutUint64(free[headerSize:], root) },
+		"an endless overflow":            func(branch, _ []byte) { native.PutUint32(branch[12:], 1<<32-1) },
+		"a huge freelist": func(_, free []byte) {
+			native.PutUint16(free[10:], longFreelist)
+			native.PutUint64(free[headerSize:], 1<<40)
+		},
+	} {
+		damaged := bytes.Clone(content)
+		damage(damaged[root*pageSize:], damaged[freelist*pageSize:])
+		if _, err := Open(testkit.TempFile(t, "damaged", string(damaged), 0o600)); !errors.Is(err, ErrDamaged) {
+			t.Errorf("error of Open with %s = %v, want ErrDamaged", name, err)
+		}
+	}
+
+	for page := range 2 { // as after a torn write
+		damaged := bytes.Clone(content)
+		damaged[page*pageSize+headerSize] ^= 1
+		if err := checkPages(testkit.TempFile(t, "torn", string(damaged), 0o600)); err != nil {
+			t.Errorf("error without meta page %d = %v, want the other one to serve", page, err)
+		}
+	}
+}
+
+func FuzzPages(f *testing.F) {
+	path := filepath.Join(f.TempDir(), "small")
+	db := testkit.Must(bolt.Open(path, 0o600, &bolt.Options{PageSize: 1 << 10, NoSync: true}))
+	db.AllocSize = 1 << 10
+	testkit.Check(f, db.Update(func(tx *bolt.Tx) error {
+		b := testkit.Must(tx.CreateBucket(blocksBucket))
+		for i := range uint64(4) {
+			testkit.Must(b.CreateBucket(numberKey(i))).Put(headKey, make([]byte, 200*i+1))
+		}
+		return nil
+	}))
+	testkit.Check(f, errors.Join(db.Close(), checkPages(path)))
+	f.Add(testkit.Must(os.ReadFile(path)))
+
+	f.Fuzz(func(t *testing.T, content []byte) {
+		if err := checkPages(testkit.TempFile(t, "file", string(content), 0o600)); err != nil && !errors.Is(err, ErrDamaged) {
+			t.Errorf("error = %v, want none or ErrDamaged", err)
+		}
+	})
 }
