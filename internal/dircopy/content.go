@@ -19,12 +19,17 @@ const BlockSize = 16 << 10
 // ReadBlocks calls use for each block of a file that has anything but zeros, up to size. It reads no holes. The length
 // of buffer must be a multiple of BlockSize.
 func ReadBlocks(f *os.File, size int64, buffer []byte, use func(offset int64, block []byte) error) error {
-	for offset := int64(0); offset < size; {
+	return ReadBlocksFrom(f, 0, size, buffer, use)
+}
+
+// ReadBlocksFrom is like ReadBlocks, but begins at a multiple of BlockSize.
+func ReadBlocksFrom(f *os.File, offset, size int64, buffer []byte, use func(offset int64, block []byte) error) error {
+	for offset < size {
 		start, length := offset, size-offset
 		if size > BlockSize {
 			start, length = findData(f, offset, size)
 		}
-		if length == 0 {
+		if length == 0 || start >= size {
 			return nil
 		}
 		offset = start - start%BlockSize

@@ -84,14 +84,26 @@ func (c *cut) compare(f *file, actual *os.File, info fs.FileInfo) error {
 	if f.id == 0 {
 		return content.emitAsNew()
 	}
-	changed, err := content.findChanged(cutfile.MaxInPlace - c.inPlace)
-	if err == errTooMany {
+
+	versions := cutfile.Versions{File: f.id, Actual: actual, Size: info.Size()}
+	if !c.todo.isAudit {
+		versions.Before = f.hashes
+	}
+	versions.Now, err = cutfile.Hash(actual, info.Size())
+	if err != nil {
+		return err
+	}
+	f.hashes = versions.Now
+
+	difference, err := c.reader.Diff(versions, cutfile.MaxInPlace-c.inPlace)
+	if errors.Is(err, cutfile.ErrTooMany) {
 		return content.emitAsNew()
 	}
 	if err != nil {
 		return err
 	}
-	return content.emitInPlace(changed)
+	content.inode.Blocks = difference.Blocks
+	return content.emitInPlace(difference.Changed)
 }
 
 // A content is the comparison of one file.
@@ -102,50 +114,17 @@ type content struct {
 	inode  cutfile.Inode // of actual
 }
 
-// each compares the blocks, and counts those of the actual file.
-func (c *content) each(stored uint64, visit func(number uint64, stored, actual []byte) error) error {
-	c.inode.Blocks = 0
-	return c.cut.reader.Compare(stored, c.actual, c.inode.Size, func(number uint64, stored, actual []byte) error {
-		if actual != nil {
-			c.inode.Blocks++
-		}
-		return visit(number, stored, actual)
-	})
-}
-
-// A changedBlock has a length of 0 if it has become a hole.
-type changedBlock struct {
-	number uint64
-	length int
-}
-
-var errTooMany = errors.New("too many changed blocks")
-
-func (c *content) findChanged(limit int) (changed []changedBlock, err error) {
-	err = c.each(c.file.id, func(number uint64, stored, actual []byte) error {
-		if bytes.Equal(stored, actual) {
-			return nil
-		}
-		if len(changed) == limit {
-			return errTooMany
-		}
-		changed = append(changed, changedBlock{number, len(actual)})
-		return nil
-	})
-	return changed, err
-}
-
-func (c *content) emitInPlace(changed []changedBlock) error {
+func (c *content) emitInPlace(changed []cutfile.ChangedBlock) error {
 	c.cut.inPlace += len(changed)
 	c.noteTraffic(len(changed))
 
 	buffer := make([]byte, cutfile.BlockSize)
 	for _, block := range changed {
-		data := buffer[:block.length]
-		if _, err := c.actual.ReadAt(data, int64(block.number)*cutfile.BlockSize); err != nil {
+		data := buffer[:block.Length]
+		if _, err := c.actual.ReadAt(data, int64(block.Number)*cutfile.BlockSize); err != nil {
 			return fmt.Errorf("read %s again: %w", c.actual.Name(), err)
 		}
-		if err := c.cut.emit(cutfile.PutBlock{File: c.file.id, Number: block.number, Data: data}); err != nil {
+		if err := c.cut.emit(cutfile.PutBlock{File: c.file.id, Number: block.Number, Data: data}); err != nil {
 			return err
 		}
 	}
@@ -174,10 +153,11 @@ func (c *content) emitAsNew() error {
 	}
 
 	sent := 0
-	err := c.each(oldID, func(number uint64, stored, actual []byte) error {
+	err := c.cut.reader.Compare(oldID, c.actual, c.inode.Size, func(number uint64, stored, actual []byte) error {
 		if actual == nil {
 			return nil
 		}
+		c.inode.Blocks++
 		if !bytes.Equal(stored, actual) {
 			sent++
 			return c.cut.emit(cutfile.PutBlock{File: c.file.id, Number: number, Data: actual})

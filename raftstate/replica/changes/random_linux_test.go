@@ -1,6 +1,7 @@
 package changes
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -9,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/treetest"
@@ -129,4 +131,42 @@ func (p *randomProgram) restart() {
 	}
 	p.checkout(p.dir)
 	p.tracker = testkit.Must(WatchCheckout(p.dir, p.store))
+}
+
+// TestRandomChangesOfALargeFile works near the borders of the chunks that are hashed, and of the processors' shares.
+func TestRandomChangesOfALargeFile(t *testing.T) {
+	const chunk, chunks = 256 << 10, 36
+	s := newSite(t, treetest.Dir)
+	r := rand.New(rand.NewPCG(1, 0))
+	f := testkit.Must(os.Create(s.path("large")))
+	defer f.Close()
+	near := func(border int) int64 { return max(0, int64(border*chunk+r.IntN(40_000)-20_000)) }
+	somewhere := func() int64 { return near([]int{0, 1, 18, 19, 20, chunks}[r.IntN(6)]) }
+	change := func() {
+		switch r.IntN(6) {
+		case 0:
+			testkit.Check(t, f.Truncate(near([]int{15, chunks - 1, chunks, chunks + 1}[r.IntN(4)])))
+		case 1:
+			testkit.Must(f.WriteAt(make([]byte, r.IntN(2*chunk)), somewhere()))
+		case 2:
+			dircopy.PunchHole(f, somewhere(), 2*chunk)
+		default:
+			testkit.Must(f.WriteAt(bytes.Repeat([]byte{byte(r.IntN(3))}, 1+r.IntN(30_000)), somewhere()))
+		}
+	}
+
+	testkit.Check(t, f.Truncate(chunks*chunk))
+	for round := range 60 {
+		change()
+		if round%7 == 0 {
+			s.failCut(0)
+		}
+		change()
+		s.pass()
+		s.checkout(s.copy)
+		if got, want := testkit.Must(os.ReadFile(s.copy+"/large")), testkit.Must(os.ReadFile(f.Name())); !bytes.Equal(got, want) {
+			t.Fatalf("round %d: the checkout differs from the file", round)
+		}
+	}
+	s.wantStored()
 }

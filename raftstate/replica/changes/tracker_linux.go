@@ -40,6 +40,8 @@ type file struct {
 	// stamp is as of the last comparison. isProven means that any change since then has changed it.
 	stamp    stamp
 	isProven bool
+	// hashes are those of the stored content. A cut replaces them, and never changes them.
+	hashes cutfile.Hashes
 }
 
 // Watch follows a directory with any content. Its first cut compares all of that with the store.
