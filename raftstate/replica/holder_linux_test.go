@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -271,5 +272,35 @@ func TestUnfinishedCutIsDiscarded(t *testing.T) {
 		next.want("g", "")
 		next.confirm("h", "x")
 		next.wantCopyOf(next)
+	})
+}
+
+// TestOrdinaryDayCausesNoTakeover has a visitor every second, of whom one in 20 writes, and a pause every minute.
+func TestOrdinaryDayCausesNoTakeover(t *testing.T) {
+	switches.SkipUnlessLong(t)
+	inGroup(t, 3, func(t *testing.T, g *group, a, b, c *machine) {
+		g.network.set(func() { g.network.delay = 150 * time.Millisecond })
+		random := rand.New(rand.NewPCG(1, 0))
+		term := a.member.Status().Term
+		upTo := func(limit time.Duration) time.Duration { return time.Duration(random.Int64N(int64(limit))) }
+
+		pauseAt := time.Now()
+		for end := time.Now().Add(24 * time.Hour); time.Now().Before(end); time.Sleep(upTo(2 * time.Second)) {
+			if time.Now().After(pauseAt) {
+				g.network.pause(g.machines[random.IntN(3)].name, 5*time.Second)
+				pauseAt = time.Now().Add(10*time.Second + upTo(100*time.Second))
+			}
+			if random.IntN(20) == 0 {
+				a.write("f", time.Now().String())
+			}
+			testkit.Check(t, a.sync())
+		}
+
+		for _, m := range []*machine{a, b, c} {
+			if got := m.member.Status().Term; got != term {
+				t.Errorf("term of %s = %d, want still %d", m.name, got, term)
+			}
+			m.wantCopyOf(a)
+		}
 	})
 }
