@@ -55,6 +55,17 @@ func (g *gate) await() error {
 	return nil
 }
 
+// lost returns an error once the process's uncommitted writes are gone, since another checkout has begun.
+func (g *gate) lost() error {
+	if g == nil {
+		return nil
+	}
+	if err := g.keeper.Err(); err != nil {
+		return fmt.Errorf("this machine has lost the replicated data during the trial: %w", err)
+	}
+	return nil
+}
+
 // shut refuses all further output.
 func (g *gate) shut() {
 	if g != nil {

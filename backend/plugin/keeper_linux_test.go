@@ -55,6 +55,12 @@ func (k *fakeKeeper) Suspend(context.Context) error        { return k.note("susp
 func (k *fakeKeeper) Revert() error                        { return k.note("revert") }
 func (k *fakeKeeper) Export(context.Context, string) error { return k.note("export") }
 
+func (k *fakeKeeper) Err() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.err
+}
+
 func (k *fakeKeeper) Resume(program string) {
 	_ = k.note("resume")
 	k.mu.Lock()

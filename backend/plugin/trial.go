@@ -209,10 +209,10 @@ func (a attempt) isMetBy(opened []portKey) bool {
 	return !slices.ContainsFunc(a.ports, func(key portKey) bool { return !slices.Contains(opened, key) })
 }
 
-// Exited implements trial.Service.
+// Exited implements trial.Service. A process whose data has gone to another machine can never serve, and counts too.
 func (i *instance) Exited() error {
 	if !syncs.IsClosed(i.closing) && i.ctx.Err() == nil {
-		return nil
+		return i.gate.lost()
 	}
 	<-i.done
 	return fmt.Errorf("new process exited: %w", cmp.Or(i.err, errServiceDone))

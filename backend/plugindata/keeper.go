@@ -13,6 +13,8 @@ import (
 type Keeper interface {
 	// Await returns nil once all earlier writes are committed. After an error, nothing may leave the process.
 	Await(ctx context.Context) error
+	// Err returns why this machine no longer holds the data, or nil.
+	Err() error
 	// Suspend commits the data, which no process may be using, and then nothing until Resume.
 	Suspend(ctx context.Context) error
 	// Revert is called after Restore has replaced the files.

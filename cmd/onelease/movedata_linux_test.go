@@ -18,6 +18,7 @@ import (
 
 // A dataCluster has machines whose main site gets a plugin, with no further setting.
 type dataCluster struct {
+	firewalls map[string]*firewall // nil unless each machine is to have one
 	*edgeWorld
 	machines    map[string]*upMachine
 	awaitWrites func() // see keepJournal
@@ -25,7 +26,11 @@ type dataCluster struct {
 
 // newDataCluster starts a cluster that serves no plugin yet.
 func newDataCluster(t *testing.T, names ...string) *dataCluster {
-	c := &dataCluster{edgeWorld: newEdgeWorld(t), machines: map[string]*upMachine{}}
+	return (&dataCluster{edgeWorld: newEdgeWorld(t)}).found(names)
+}
+
+func (c *dataCluster) found(names []string) *dataCluster {
+	c.machines = map[string]*upMachine{}
 	c.add(names[0])
 	for _, name := range names[1:] {
 		c.add(name, "--join", c.machines[names[0]].invite(1))
@@ -37,12 +42,19 @@ func newDataCluster(t *testing.T, names ...string) *dataCluster {
 func (c *dataCluster) add(name string, args ...string) {
 	m := newUpMachine(c.T, edgeTable("edge", edgetest.Start(c.T, c.network.Network, "edge-"+name)), "")
 	c.machines[name] = m
+	if c.firewalls != nil {
+		c.firewalls[name] = startFirewall(c.T, m.address)
+	}
 	c.start(name, args...)
 }
 
 func (c *dataCluster) start(name string, args ...string) {
 	m := c.machines[name]
-	m.follow("", append(args, "--echo", "--cluster", m.address, "--name", name)...)
+	addresses := []string{"--cluster", m.address}
+	if wall := c.firewalls[name]; wall != nil {
+		addresses = []string{"--cluster", wall.address, "--listen", m.address}
+	}
+	m.follow("", slices.Concat(args, addresses, []string{"--echo", "--name", name})...)
 }
 
 func (c *dataCluster) awaitWhole() {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease/test/testkit"
 	ct "github.com/onelease/onelease/test/testkit/clustertest"
@@ -20,7 +21,11 @@ import (
 type firewall struct {
 	address string
 	refused atomic.Int64 // a process ID
+	// silenced is a process ID or everybody. Those connections carry nothing, as if the network were down.
+	silenced atomic.Int64
 }
+
+const everybody = -1
 
 func startFirewall(t *testing.T, target string) *firewall {
 	ln := ct.Must(net.Listen("tcp", "127.0.0.1:0"))
@@ -36,7 +41,7 @@ func startFirewall(t *testing.T, target string) *firewall {
 
 func (f *firewall) forward(conn net.Conn, target string) {
 	defer conn.Close()
-	if isCaller(f.refused.Load(), conn) {
+	if pid := f.refused.Load(); pid != 0 && isCaller(pid, conn) {
 		return
 	}
 
@@ -46,9 +51,27 @@ func (f *firewall) forward(conn net.Conn, target string) {
 	}
 	go func() {
 		defer far.Close()
-		io.Copy(far, conn)
+		io.Copy(far, silenceable{conn, f, conn})
 	}()
-	io.Copy(conn, far)
+	io.Copy(conn, silenceable{far, f, conn})
+}
+
+// A silenceable is one direction of an accepted connection.
+type silenceable struct {
+	from     io.Reader
+	firewall *firewall
+	accepted net.Conn
+}
+
+func (s silenceable) Read(b []byte) (int, error) {
+	n, err := s.from.Read(b)
+	silenced := s.firewall.silenced.Load()
+	if silenced == everybody || (silenced != 0 && isCaller(silenced, s.accepted)) {
+		for s.firewall.silenced.Load() == silenced {
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	return n, err
 }
 
 // isCaller reports whether a process has the other end of an accepted connection on the loopback.

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -197,6 +199,90 @@ func TestReplicatedReleases(t *testing.T) {
 	expectRelease("2")
 }
 
+// interruptAt starts a command, and causes a fault as soon as a machine logs a text. It returns the command's result.
+func (s *replicaSite) interruptAt(machine, text string, args []string, fault func()) error {
+	s.Helper()
+	process := s.machines[machine].process
+	logged := len(process.log())
+	command := start(s.T, args...)
+	for deadline := time.Now().Add(testkit.HangLimit); !strings.Contains(process.log()[logged:], text); time.Sleep(2 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			s.Fatalf("%s has not logged %q; the command has printed:\n%s", machine, text, command.log())
+		}
+	}
+
+	fault()
+	err := waitOrKill(command.cmd)
+	s.Logf("the interrupted command has printed:\n%s", command.log())
+	return err
+}
+
+// TestLossInATrialReverts has a holder that returns before the deployment would miss it, and one that does not.
+func TestLossInATrialReverts(t *testing.T) {
+	s, holder := newReplicaSite(t)
+	do(t, s.releasing("west", "2", true)...)
+	awaitSuccessor := func() {
+		before := s.countLogged("this machine holds")
+		s.await("another machine holds the data", func() bool { return s.countLogged("this machine holds") > before })
+	}
+	pause := func() {
+		process := s.machines[holder].process.cmd.Process
+		process.Signal(syscall.SIGSTOP)
+		awaitSuccessor()
+		process.Signal(syscall.SIGCONT)
+	}
+
+	for _, loss := range []struct {
+		name       string
+		isRollback bool
+		fault      func()
+	}{
+		{"pause in a release", false, pause},
+		{"cut in a release", false, func() { s.cutOff(holder, awaitSuccessor) }},
+		{"power cut in a rollback", true, func() { s.machines[holder].process.kill() }},
+	} {
+		via := s.others(holder)[0]
+		args := s.releasing(via, "3", true)
+		if loss.isRollback {
+			args = s.via(via, "apply", "--rollback", "--yes")
+		}
+		s.history.measure(loss.name, func() {
+			if s.interruptAt(holder, "the new version is starting", args, loss.fault) == nil {
+				t.Errorf("%s: apply has succeeded, want a revert", loss.name)
+			}
+		})
+
+		s.startAll()
+		s.awaitWhole()
+		holder = s.awaitProtection()
+		s.await("release 2 runs after the "+loss.name, func() bool { return s.fileOn(holder, "release") == "2" })
+	}
+	s.expectNoUnmerged()
+}
+
+// TestLossInARestore expects all of the data from before the restore, or all of the archive's.
+func TestLossInARestore(t *testing.T) {
+	s, holder := newReplicaSite(t)
+	saved := s.endVisits()
+	archive := filepath.Join(t.TempDir(), "notes.tar")
+	do(t, s.via(holder, "plugin", "backup", "notes", archive)...)
+
+	for _, step := range []string{"draining plugin", "the new version is starting", "the new version is on trial", "release committed"} {
+		s.post(strings.ReplaceAll(step, " ", "-"))
+		before := s.entries()
+		err := s.interruptAt(holder, step, s.via(holder, "plugin", "restore", "notes", archive), s.machines[holder].process.kill)
+
+		after := s.entries()
+		isUndone := err != nil && slices.Equal(after, before)
+		if !isUndone && !slices.Equal(after, saved) {
+			t.Errorf("entries after a loss at %q = %q, and the command's error is %v; want the archive's %q, or %q after an error", step, after, err, saved, before)
+		}
+		s.start(holder)
+		holder = s.awaitProtection()
+		s.expectExactly(after)
+	}
+}
+
 func TestReplicatedBackupsAndRestores(t *testing.T) {
 	s, holder := newReplicaSite(t)
 	archive := filepath.Join(t.TempDir(), "notes.tar")
@@ -352,6 +438,14 @@ func TestApplyRefusesWhatReplicationCannotCover(t *testing.T) {
 	database := testkit.TempFile(t, "notes.db", "data", 0o600)
 	expectRefusal(fmt.Sprintf("env = { RELEASE = '1', DATABASE = %q }", database), "replicate-data cannot cover", database)
 	expectRefusal(fmt.Sprintf("[[service]]\nname = 'other'\npath = %q", s.program), "the files of service other would stay behind")
+
+	large := testkit.Must(os.Create(filepath.Join(s.dataOf(holder), "large")))
+	ones := bytes.Repeat([]byte{1}, 1<<20)
+	for range replica.MaxBytes>>20 + 1 {
+		testkit.Must(large.Write(ones))
+	}
+	expectRefusal("env = { RELEASE = '1' }", "has 2049 MiB", "exceeds 2 GiB")
+	testkit.Check(t, errors.Join(large.Close(), os.Remove(large.Name())))
 
 	for i := range replica.MaxNames {
 		testkit.Check(t, os.WriteFile(filepath.Join(s.dataOf(holder), fmt.Sprint(i)), nil, 0o600))

@@ -25,7 +25,9 @@ import (
 type faultySite struct {
 	*replicaSite
 	random *rand.Rand
-	deck   []replicaFault // those that come next
+	// The decks have what comes next, so that nothing repeats before all else has come.
+	faults []replicaFault
+	steps  map[string][]replicaStep // by the kind of operation
 
 	// These describe the round.
 	from    string         // has the data at its beginning
@@ -46,6 +48,7 @@ var replicaFaults = []replicaFault{
 	{name: "power cut", cause: func(s *faultySite, victim string) { s.reboot(victim, func() { s.linger() }) }},
 	{name: "orphan", cause: (*faultySite).crashAlone},
 	{name: "pause", cause: (*faultySite).pause},
+	{name: "network cut", cause: func(s *faultySite, victim string) { s.cutOff(victim, s.lingerLong) }},
 	{name: "power cut of all", cause: (*faultySite).rebootAll},
 	{name: "full disk", cause: (*faultySite).fillDisk},
 	{name: "deleted replica", losesFiles: true, cause: (*faultySite).deleteReplica},
@@ -56,6 +59,12 @@ var replicaFaults = []replicaFault{
 // linger waits for less than an election, or for more than a permit.
 func (s *faultySite) linger() {
 	time.Sleep([]time.Duration{0, 3, 9, 15}[s.random.IntN(4)] * time.Second)
+}
+
+// lingerLong is like linger for a fault that nobody notices at once.
+func (s *faultySite) lingerLong() {
+	time.Sleep(5 * time.Second)
+	s.linger()
 }
 
 func (s *faultySite) reboot(victim string, meanwhile func()) {
@@ -76,8 +85,7 @@ func (s *faultySite) crashAlone(victim string) {
 func (s *faultySite) pause(victim string) {
 	process := s.machines[victim].process.cmd.Process
 	process.Signal(syscall.SIGSTOP)
-	time.Sleep(5 * time.Second)
-	s.linger()
+	s.lingerLong()
 	process.Signal(syscall.SIGCONT)
 }
 
@@ -97,8 +105,7 @@ func (s *faultySite) fillDisk(victim string) {
 	var usual unix.Rlimit
 	testkit.Check(s.T, unix.Prlimit(pid, unix.RLIMIT_FSIZE, nil, &usual))
 	testkit.Check(s.T, unix.Prlimit(pid, unix.RLIMIT_FSIZE, &unix.Rlimit{Max: usual.Max}, nil))
-	time.Sleep(5 * time.Second)
-	s.linger()
+	s.lingerLong()
 
 	testkit.Check(s.T, unix.Prlimit(pid, unix.RLIMIT_FSIZE, &usual, nil))
 	for _, child := range childrenOf(pid) {
@@ -194,14 +201,13 @@ type replicaOperation struct {
 
 func pickFrom[T any](random *rand.Rand, all []T) T { return all[random.IntN(len(all))] }
 
-// drawFault returns each fault once, before it repeats any.
-func (s *faultySite) drawFault() (fault replicaFault) {
-	if len(s.deck) == 0 {
-		s.deck = slices.Clone(replicaFaults)
-		s.random.Shuffle(len(s.deck), func(i, j int) { s.deck[i], s.deck[j] = s.deck[j], s.deck[i] })
+// draw takes the next card of a deck, which it refills with all cards when it is empty.
+func draw[T any](random *rand.Rand, deck, all []T) (card T, rest []T) {
+	if len(deck) == 0 {
+		deck = slices.Clone(all)
+		random.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
 	}
-	fault, s.deck = s.deck[0], s.deck[1:]
-	return fault
+	return deck[0], deck[1:]
 }
 
 func (s *faultySite) anyMachine() string {
@@ -212,7 +218,10 @@ func (s *faultySite) anyMachine() string {
 func (s *faultySite) interrupt(op replicaOperation) {
 	s.Helper()
 	defer s.logStatuses()
-	fault, step := s.drawFault(), pickFrom(s.random, op.steps)
+	var fault replicaFault
+	var step replicaStep
+	fault, s.faults = draw(s.random, s.faults, replicaFaults)
+	step, s.steps[op.name] = draw(s.random, s.steps[op.name], op.steps)
 	victim := s.from
 	if s.random.IntN(3) == 0 || (fault.losesFiles && op.hasOneCopy) {
 		victim = pickFrom(s.random, s.others(s.from))
@@ -279,17 +288,17 @@ func (s *faultySite) dissolveAndFound(int) {
 
 // release alternates between releases that pass, and ones that damage the data.
 func (s *faultySite) release(round int) {
-	release := fmt.Sprint(round + 2)
+	name, release := "release", fmt.Sprint(round+2)
 	steps := []replicaStep{logStep("plugin may not overlap"), logStep("copying the data"), logStep("the new version is starting")}
 	if round%2 == 0 {
 		steps = append(steps, logStep("the new version is on trial"), logStep("release committed"))
 	} else {
-		release = refusedRelease
+		name, release = "refused release", refusedRelease
 		steps = append(steps, logStep("restoring the data"), logStep("the old version is starting again"))
 	}
 
 	args := s.releasing(s.anyMachine(), release, true)
-	s.interrupt(replicaOperation{name: "release " + release, args: args, steps: steps})
+	s.interrupt(replicaOperation{name: name, args: args, steps: steps})
 	if release == refusedRelease {
 		release = fmt.Sprint(round + 1)
 	} else {
@@ -304,7 +313,7 @@ func (s *faultySite) drain(int) {
 	s.complete(s.via(s.from, "undrain", s.from))
 }
 
-// TestReplicatedSiteLosesNothing causes seeded faults in seeded steps of each operation, while visitors write and read.
+// TestReplicatedSiteLosesNothing causes a seeded fault in every step of each operation, while visitors write and read.
 func TestReplicatedSiteLosesNothing(t *testing.T) {
 	switches.SkipUnlessLong(t)
 	t.Parallel()
@@ -314,13 +323,19 @@ func TestReplicatedSiteLosesNothing(t *testing.T) {
 		run    func(s *faultySite, round int)
 	}{
 		"serving":  {len(replicaFaults), (*faultySite).serve},
-		"founding": {3, (*faultySite).dissolveAndFound},
-		"release":  {4, (*faultySite).release},
-		"drain":    {6, (*faultySite).drain},
+		"founding": {6, (*faultySite).dissolveAndFound},
+		"release":  {10, (*faultySite).release},
+		"drain":    {len(replicaFaults), (*faultySite).drain},
 	} {
 		t.Run(name, func(t *testing.T) {
 			site, holder := newReplicaSite(t)
-			s := &faultySite{replicaSite: site, random: rand.New(rand.NewPCG(seed, uint64(kind.rounds))), from: holder, logged: map[string]int{}}
+			s := &faultySite{
+				replicaSite: site,
+				random:      rand.New(rand.NewPCG(seed, uint64(kind.rounds)<<8|uint64(name[0]))),
+				steps:       map[string][]replicaStep{},
+				from:        holder,
+				logged:      map[string]int{},
+			}
 			for round := range kind.rounds {
 				s.changeBallast()
 				kind.run(s, round)

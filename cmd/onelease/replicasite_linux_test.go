@@ -25,7 +25,12 @@ const refusedRelease = "refused"
 
 // newJournalSite starts a site without replicate-data.
 func newJournalSite(t *testing.T, names ...string) *replicaSite {
-	s := &replicaSite{dataCluster: newDataCluster(t, names...)}
+	return startJournalSite(newDataCluster(t, names...))
+}
+
+func startJournalSite(c *dataCluster) *replicaSite {
+	t := c.T
+	s := &replicaSite{dataCluster: c}
 	s.program = eagerJournal(t, `echo $RELEASE >release; [ $RELEASE != `+refusedRelease+` ] || { echo damage >>journal; sleep 3; exit 1; }`)
 	t.Cleanup(s.logStatuses)
 	do(t, s.releasing("east", "1", false)...)
@@ -38,7 +43,8 @@ func newJournalSite(t *testing.T, names ...string) *replicaSite {
 
 // newReplicaSite starts a site that would survive the loss of its holder, and returns that.
 func newReplicaSite(t *testing.T) (s *replicaSite, holder string) {
-	s = newJournalSite(t, "east", "west", "north")
+	c := &dataCluster{edgeWorld: newEdgeWorld(t), firewalls: map[string]*firewall{}}
+	s = startJournalSite(c.found([]string{"east", "west", "north"}))
 	do(t, s.releasing("east", "1", true)...)
 	return s, s.awaitProtection()
 }
@@ -131,6 +137,19 @@ func (s *replicaSite) countLogged(text string) (count int) {
 		count += strings.Count(m.process.log(), text)
 	}
 	return count
+}
+
+// cutOff silences the connections between a machine and the others for a while. Visitors still reach it.
+func (s *replicaSite) cutOff(victim string, meanwhile func()) {
+	for name, wall := range s.firewalls {
+		if name == victim {
+			wall.silenced.Store(everybody)
+		} else {
+			wall.silenced.Store(int64(s.machines[victim].process.cmd.Process.Pid))
+		}
+		defer wall.silenced.Store(0)
+	}
+	meanwhile()
 }
 
 // startAll starts the machines that have exited.

@@ -60,7 +60,7 @@ func newSession(a *Agent, g *controlpb.Group) *session {
 	return s
 }
 
-func (s *session) mayRunLocked() bool { return s.tenure != nil && !s.mustStop && s.tenure.isOpen() }
+func (s *session) mayRunLocked() bool { return s.tenure != nil && !s.mustStop && s.tenure.Err() == nil }
 
 func (s *session) run() {
 	for s.ctx.Err() == nil {

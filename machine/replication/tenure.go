@@ -28,8 +28,13 @@ type tenure struct {
 	isDissolved atomic.Bool
 }
 
-// isOpen reports whether the plugin's replies can leave.
-func (t *tenure) isOpen() bool { return t.isDissolved.Load() || t.holder.Err() == nil }
+// Err implements plugindata.Keeper.
+func (t *tenure) Err() error {
+	if t.isDissolved.Load() {
+		return nil
+	}
+	return t.holder.Err()
+}
 
 // Await implements plugindata.Keeper.
 func (t *tenure) Await(ctx context.Context) error {

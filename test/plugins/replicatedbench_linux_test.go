@@ -95,5 +95,6 @@ func (k readKeeper) Await(ctx context.Context) error {
 	return err
 }
 
+func (k readKeeper) Err() error            { return k.holder.Err() }
 func (k readKeeper) Resume(program string) { k.holder.Resume(program) }
 func (k readKeeper) Program() string       { return "" }
