@@ -3,6 +3,7 @@ package plugin
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"iter"
@@ -55,13 +56,15 @@ func (g *gate) await() error {
 	return nil
 }
 
+var errDataLost = errors.New("this machine has lost the replicated data during the trial")
+
 // lost returns an error once the process's uncommitted writes are gone, since another checkout has begun.
 func (g *gate) lost() error {
 	if g == nil {
 		return nil
 	}
 	if err := g.keeper.Err(); err != nil {
-		return fmt.Errorf("this machine has lost the replicated data during the trial: %w", err)
+		return fmt.Errorf("%w: %w", errDataLost, err)
 	}
 	return nil
 }

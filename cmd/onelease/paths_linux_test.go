@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -49,29 +50,42 @@ func (f *firewall) forward(conn net.Conn, target string) {
 	if err != nil {
 		return
 	}
+	p := &passage{firewall: f, accepted: conn}
 	go func() {
 		defer far.Close()
-		io.Copy(far, silenceable{conn, f, conn})
+		p.copy(far, conn)
 	}()
-	io.Copy(conn, silenceable{far, f, conn})
+	p.copy(conn, far)
 }
 
-// A silenceable is one direction of an accepted connection.
-type silenceable struct {
-	from     io.Reader
+// A passage is a connection that a firewall has accepted.
+type passage struct {
 	firewall *firewall
 	accepted net.Conn
+	callers  sync.Map // a func() bool for each process ID, since isCaller is slow
 }
 
-func (s silenceable) Read(b []byte) (int, error) {
-	n, err := s.from.Read(b)
-	silenced := s.firewall.silenced.Load()
-	if silenced == everybody || (silenced != 0 && isCaller(silenced, s.accepted)) {
-		for s.firewall.silenced.Load() == silenced {
-			time.Sleep(20 * time.Millisecond)
+// copy is like io.Copy, but waits while the passage is silenced.
+func (p *passage) copy(to io.Writer, from io.Reader) {
+	buffer := make([]byte, 32<<10)
+	for {
+		n, readErr := from.Read(buffer)
+		for p.isSilenced() {
+			time.Sleep(100 * time.Millisecond)
+		}
+		if _, err := to.Write(buffer[:n]); err != nil || readErr != nil {
+			return
 		}
 	}
-	return n, err
+}
+
+func (p *passage) isSilenced() bool {
+	pid := p.firewall.silenced.Load()
+	if pid == 0 || pid == everybody {
+		return pid == everybody
+	}
+	isOfProcess, _ := p.callers.LoadOrStore(pid, sync.OnceValue(func() bool { return isCaller(pid, p.accepted) }))
+	return isOfProcess.(func() bool)()
 }
 
 // isCaller reports whether a process has the other end of an accepted connection on the loopback.

@@ -200,7 +200,7 @@ func TestReplicatedReleases(t *testing.T) {
 }
 
 // interruptAt starts a command, and causes a fault as soon as a machine logs a text. It returns the command's result.
-func (s *replicaSite) interruptAt(machine, text string, args []string, fault func()) error {
+func (s *replicaSite) interruptAt(machine, text string, args []string, fault func()) (output string, err error) {
 	s.Helper()
 	process := s.machines[machine].process
 	logged := len(process.log())
@@ -212,9 +212,8 @@ func (s *replicaSite) interruptAt(machine, text string, args []string, fault fun
 	}
 
 	fault()
-	err := waitOrKill(command.cmd)
-	s.Logf("the interrupted command has printed:\n%s", command.log())
-	return err
+	err = waitOrKill(command.cmd)
+	return command.log(), err
 }
 
 // TestLossInATrialReverts has a holder that returns before the deployment would miss it, and one that does not.
@@ -247,8 +246,9 @@ func TestLossInATrialReverts(t *testing.T) {
 			args = s.via(via, "apply", "--rollback", "--yes")
 		}
 		s.history.measure(loss.name, func() {
-			if s.interruptAt(holder, "the new version is starting", args, loss.fault) == nil {
-				t.Errorf("%s: apply has succeeded, want a revert", loss.name)
+			output, err := s.interruptAt(holder, "the new version is starting", args, loss.fault)
+			if err == nil || !strings.Contains(output, "the replicated data") { // rather than the timeout for an absent machine
+				t.Errorf("%s: apply = %v, %q; want a revert because of the takeover", loss.name, err, output)
 			}
 		})
 
@@ -267,10 +267,10 @@ func TestLossInARestore(t *testing.T) {
 	archive := filepath.Join(t.TempDir(), "notes.tar")
 	do(t, s.via(holder, "plugin", "backup", "notes", archive)...)
 
-	for _, step := range []string{"draining plugin", "the new version is starting", "the new version is on trial", "release committed"} {
+	for _, step := range []string{"plugin may not overlap", "the new version is starting", "the new version is on trial", "release committed"} {
 		s.post(strings.ReplaceAll(step, " ", "-"))
 		before := s.entries()
-		err := s.interruptAt(holder, step, s.via(holder, "plugin", "restore", "notes", archive), s.machines[holder].process.kill)
+		_, err := s.interruptAt(holder, step, s.via(holder, "plugin", "restore", "notes", archive), s.machines[holder].process.kill)
 
 		after := s.entries()
 		isUndone := err != nil && slices.Equal(after, before)

@@ -112,7 +112,12 @@ func (c *Change) Prepare(ctx context.Context) error {
 func (c *Change) IsOnTrial() bool { return c.promoted }
 
 // Check returns why a service that is on trial has failed since Prepare, or nil.
-func (c *Change) Check() error { return c.trial.Check() }
+func (c *Change) Check() error {
+	if c.set.replicator.isTakingOver.Load() {
+		return errTakeover
+	}
+	return c.trial.Check()
+}
 
 // without returns the units that are not among others.
 func without(units, others []*unit) []*unit {

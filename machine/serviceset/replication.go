@@ -43,8 +43,13 @@ type replicator struct {
 	agent *replication.Agent // nil unless the process is a machine of a cluster
 	// isAwaited means that this machine is chosen, and that its group keeps the plugin from running.
 	isAwaited atomic.Bool
-	wanted    string // see wantedService; only Follow uses it
+	// isTakingOver means that this machine has become the holder, and that a Change keeps the plugin from starting.
+	isTakingOver atomic.Bool
+	wanted       string // see wantedService; only Follow uses it
 }
+
+// errTakeover ends a trial at once, so that visitors need not wait until the deployment misses the previous holder.
+var errTakeover = errors.New("this machine has taken the replicated data over during the trial")
 
 // SetReplicaDialer lets the Set replicate its data. dial connects to AcceptReplica of the same site on another machine. It
 // must be called before GuardData.
@@ -139,6 +144,7 @@ func (g *dataGuard) followAgent(report *fence.DataReport, live fence.LiveCopy, h
 	if isGrouped(live) {
 		report.Move = r.agent.MoveReport()
 	}
+	r.isTakingOver.Store(verdict == replication.Run && isChanging && !g.last.IsLive)
 	if live.Place != fence.Unknown {
 		g.setAwaited(verdict == replication.Stop && live.Place == fence.Here)
 	}
