@@ -215,6 +215,7 @@ var upgrades = map[string]func(t *testing.T, old string){
 	"machines":         testUpgradeMachines,
 	"plugin-data":      testUpgradePluginData,
 	"writes":           testUpgradeLosesNoWrite,
+	"replication":      testUpgradeThenReplicate,
 	"without-majority": testReleaseLeadsAfterOutage,
 	"stock": func(t *testing.T, old string) {
 		testUpgrade(t, old, "stock", "b1 b2 b3 publisher member-1 member-2 w1 w2")

@@ -132,6 +132,37 @@ func testUpgradeUnderWrites(t *testing.T, old, config string, order []string) {
 	moveTo("m1") // it still has the copy from before the first move
 }
 
+// testUpgradeThenReplicate asks for replicate-data after each machine's upgrade, under writes. Only the last time may
+// that succeed, whichever machine leads.
+func testUpgradeThenReplicate(t *testing.T, old string) {
+	r := newMachineUpgrade(t, old)
+	t.Cleanup(r.logIfFailed)
+	service := fmt.Sprintf("[[service]]\nname = 'notes'\npath = %q\n", buildNotes(t, old))
+	config := testkit.TempFile(t, "up.toml", "follow-revisions = true\n"+service, 0o644)
+	machines := []string{"m1", "m2", "m3"}
+	r.startMachines(machines, "--keys", r.path("site.dat"), "--config", config)
+	awaitStatus(t, r.path("m1"), "3 of 3 up", "m1"+hasTheData)
+	apply := []string{"apply", testkit.TempFile(t, "sites.toml", service+"replicate-data = true\n", 0o644), "--dir", r.path("m2"), "--yes"}
+
+	var isPaused atomic.Bool
+	defer r.writeNotes(&isPaused)()
+	for _, name := range []string{"m2", "m3"} {
+		r.upgrade(name)
+		for _, leader := range machines {
+			r.makeLeader(leader)
+			fails(t, exitFailed, []string{"m1 does not run Onelease", "upgrade all machines"}, "", apply...)
+		}
+	}
+
+	isPaused.Store(true)
+	r.upgrade("m1")
+	awaitCommand(t, 0, nil, apply...)
+	awaitCommand(t, 0, []string{"would survive the loss of m1"}, "status", "--all", "--dir", r.path("m2"))
+	r.awaitTenPages()
+	r.running["m1"].kill()
+	r.awaitTenPages()
+}
+
 // hasTheData follows the name of the chosen machine in the status.
 const hasTheData = " serves alone, since it has the site's data"
 

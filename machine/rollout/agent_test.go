@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/internal/release"
 	"github.com/onelease/onelease/machine/revision"
 	"github.com/onelease/onelease/test/testkit"
 )
@@ -94,5 +96,14 @@ func TestDataDecidesWhoBegins(t *testing.T) {
 	p.orderMachines()
 	if want := []string{"d", "c", "b", "a"}; !slices.Equal(p.Trial.Machines, want) {
 		t.Errorf("order = %q, want %q", p.Trial.Machines, want)
+	}
+}
+
+func TestRefusalNamesAnotherRelease(t *testing.T) {
+	reports := []Report{{Name: "east", Release: release.Number}, {Name: "west"}}
+	for name, want := range map[string]bool{"east": false, "west": true} {
+		if err := blame(name, errors.New("unknown key"), reports); strings.Contains(err.Error(), "upgrade all machines") != want {
+			t.Errorf("refusal of %s = %q, want advice to upgrade: %t", name, err, want)
+		}
 	}
 }

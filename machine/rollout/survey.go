@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/internal/beat"
 	"github.com/onelease/onelease/internal/quietlog"
+	"github.com/onelease/onelease/internal/release"
 	"github.com/onelease/onelease/machine/revision"
 )
 
@@ -27,8 +28,10 @@ type Report struct {
 	Name string `json:"name"`
 	// Unreachable is why the member has sent no report.
 	Unreachable string `json:"unreachable,omitempty"`
-	Follows     bool   `json:"follows"`
-	Leads       bool   `json:"leads"`
+	// Release is the member's release.Number. 0.13 sends none.
+	Release string `json:"release,omitempty"`
+	Follows bool   `json:"follows"`
+	Leads   bool   `json:"leads"`
 
 	Record Record   `json:"record"`
 	Serves Revision `json:"serves"`
@@ -55,6 +58,7 @@ func (m Report) isCatchingUp(r Record) bool { return m.Follows && m.Problem == "
 func (a *Agent) report() Report {
 	m := Report{
 		Name:     a.name,
+		Release:  release.Number,
 		Follows:  a.Follows,
 		Leads:    a.leads(),
 		Record:   a.record(),
