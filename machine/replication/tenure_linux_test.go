@@ -29,8 +29,8 @@ func (c distantConn) Write(b []byte) (int, error) {
 }
 
 // startGroup runs the agents of some machines in virtual time, with a stand-in for the balancers that keeps the first chosen.
-// It returns that machine's Store once all have their votes.
-func startGroup(t *testing.T, roundTrip time.Duration, names ...string) *plugindata.Store {
+// It returns that machine's Agent once all have their votes.
+func startGroup(t *testing.T, roundTrip time.Duration, names ...string) *Agent {
 	agents := map[string]*Agent{}
 	dial := func(_ context.Context, machine string) (net.Conn, error) {
 		near, far := net.Pipe()
@@ -58,7 +58,7 @@ func startGroup(t *testing.T, roundTrip time.Duration, names ...string) *plugind
 			}
 			members := report.GetMembers()
 			if verdict == Run && len(members) == len(names) && !slices.ContainsFunc(members, func(m *controlpb.GroupMember) bool { return !isVoter(m) }) {
-				return plugindata.Of(agents[name].config.Dir, "app")
+				return agents[name]
 			}
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -79,7 +79,7 @@ func TestReplyHidesTheDistance(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				store := startGroup(t, c.roundTrip, c.machines...)
+				store := plugindata.Of(startGroup(t, c.roundTrip, c.machines...).config.Dir, "app")
 				timeReply := func() time.Duration {
 					began := time.Now()
 					testkit.Check(t, store.Keeper().Await(t.Context()))
@@ -98,4 +98,23 @@ func TestReplyHidesTheDistance(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The key may return before the group is dissolved. An earlier sync then lacks the writes since.
+func TestEachDissolutionSyncsAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := startGroup(t, 0, "east")
+		facts := a.currentFacts()
+		for _, wanted := range []string{"app", "", "app", ""} {
+			facts.Wanted = wanted
+			if _, report := a.Follow(facts); wanted == "" && report.GetSynced() {
+				t.Error("the checkout counts as synced before any sync, want false")
+			}
+
+			time.Sleep(time.Second)
+			if _, report := a.Follow(facts); report.GetSynced() != (wanted == "") {
+				t.Errorf("synced = %t while %q is wanted, want the opposite", report.GetSynced(), wanted)
+			}
+		}
+	})
 }
