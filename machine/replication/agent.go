@@ -188,6 +188,11 @@ func (a *Agent) SetRestored(service string) error {
 	return plugindata.Of(a.config.Dir, service).SetRestored(nameOfNumber(g.GetNumber()))
 }
 
+// IsRestored reports whether SetRestored has been called for the present group.
+func (a *Agent) IsRestored(service string) bool {
+	return plugindata.Of(a.config.Dir, service).IsRestored(nameOfNumber(a.currentFacts().Group.GetNumber()))
+}
+
 // choiceTimeout is how long a machine that leaves waits for the choice of its successor. It must confirm the end of its permit.
 const choiceTimeout = 5 * time.Second
 
