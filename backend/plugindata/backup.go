@@ -41,6 +41,7 @@ type Backup struct {
 	inventory      Inventory
 	secretKind     func(io.ReaderAt, fs.FileInfo) string
 	data           string         // absolute, and without links
+	origin         string         // what data was before CopyFrom has replaced it by a copy
 	inodes         dircopy.Inodes // of the secrets
 	gaps, warnings remarks
 
@@ -112,6 +113,7 @@ func (b *Backup) archive(ctx context.Context, out io.Writer, gaps, warnings *rem
 
 	a := dircopy.Archiver{
 		To:          tarstream.NewWriter(out),
+		Origin:      b.origin,
 		Secrets:     b.inodes,
 		Linked:      contents.Folders,
 		LeadsToData: leadsToData,
@@ -152,7 +154,12 @@ func (b *Backup) CopyFrom(ctx context.Context, k Keeper, progress func(bytes int
 		return fmt.Errorf(format, (2*b.Bytes+backupReserve)>>20, b.dir.Data(), free>>20)
 	}
 
-	b.data = b.dir.newPath(partialPrefix)
+	parent, err := filepath.EvalSymlinks(b.dir.dir)
+	if err != nil {
+		return err
+	}
+	b.origin = b.data
+	b.data = filepath.Join(parent, filepath.Base(b.dir.newPath(partialPrefix)))
 	defer dircopy.Remove(b.data)
 	if err := k.Export(ctx, b.data); err != nil {
 		return fmt.Errorf("copy the data: %w", err)

@@ -22,6 +22,9 @@ import (
 type Archiver struct {
 	// To receives the entries. The caller closes it.
 	To *tarstream.Writer
+	// Origin, if set, is the directory of which the archived one is a temporary copy. Messages name its paths, and a link
+	// that leads there leads into the archive. It must be absolute, and have no links.
+	Origin string
 	// Secrets make Archive fail if the directory has one of them.
 	Secrets Inodes
 	// Linked are the folders elsewhere that take the place of their links. They must not overlap.
@@ -111,6 +114,14 @@ func at(path string, err error) error {
 	return err
 }
 
+// original returns the path that the operator knows.
+func (a *Archiver) original(path string) string {
+	if a.Origin == "" || !IsWithin(path, a.dir) {
+		return path
+	}
+	return a.Origin + strings.TrimPrefix(path, a.dir)
+}
+
 // inspect describes an open file, and fails if that is a secret.
 func (a *Archiver) inspect(f *os.File, path string) (fs.FileInfo, error) {
 	info, err := f.Stat()
@@ -118,7 +129,7 @@ func (a *Archiver) inspect(f *os.File, path string) (fs.FileInfo, error) {
 		return nil, err
 	}
 	if secret := a.Secrets.find(info); secret != "" {
-		return nil, fmt.Errorf("%q is Onelease's own %s: remove that link or mount from the data", path, secret)
+		return nil, fmt.Errorf("%q is Onelease's own %s: remove that link or mount from the data", a.original(path), secret)
 	}
 	return info, nil
 }
@@ -131,7 +142,7 @@ func (a *Archiver) addEntry(e entry) error {
 	case NoData, Foreign:
 		return nil
 	case Unreadable:
-		a.Lack(fmt.Sprintf("the archive lacks %q, which Onelease's user may not read: give it to that user, make it readable, or remove it", e.path))
+		a.Lack(fmt.Sprintf("the archive lacks %q, which Onelease's user may not read: give it to that user, make it readable, or remove it", a.original(e.path)))
 		return nil
 	}
 
@@ -201,6 +212,9 @@ func (a *Archiver) addLink(e entry) error {
 	}
 
 	target, err := filepath.EvalSymlinks(e.path)
+	if a.Origin != "" && IsWithin(target, a.Origin) {
+		target = a.dir + strings.TrimPrefix(target, a.Origin)
+	}
 	name := a.nameOf(target)
 	switch {
 	case err != nil && !filepath.IsAbs(text) && !a.LeadsToData[e.path]: // as some programs use for a lock
@@ -210,9 +224,9 @@ func (a *Archiver) addLink(e entry) error {
 	case name != "": // it must also work in another directory
 		text, _ = filepath.Rel(filepath.Dir(e.name), name) // both are below "."
 	case a.LeadsToData[e.path]:
-		a.Lack(fmt.Sprintf("the archive has the link %q, but not its target %q: move that into the data, or remove the link", e.path, text))
+		a.Lack(fmt.Sprintf("the archive has the link %q, but not its target %q: move that into the data, or remove the link", a.original(e.path), text))
 	default:
-		a.Warn(fmt.Sprintf("the archive has the link %q, but not its target %q", e.path, text))
+		a.Warn(fmt.Sprintf("the archive has the link %q, but not its target %q", a.original(e.path), text))
 	}
 	return a.addHeader(headerOf(e, e.name, text))
 }
@@ -283,7 +297,7 @@ func (a *Archiver) addFile(e entry) error {
 	a.Files++
 	err = a.To.Add(h, f, extentsOf(f, h.Size))
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%q has shrunk during the copy: stop other programs that write to it", e.path)
+		return fmt.Errorf("%q has shrunk during the copy: stop other programs that write to it", a.original(e.path))
 	}
 	if after, statErr := f.Stat(); statErr == nil && !after.ModTime().Equal(info.ModTime()) {
 		a.reportChange(e.path)
@@ -292,7 +306,7 @@ func (a *Archiver) addFile(e entry) error {
 }
 
 func (a *Archiver) reportChange(path string) {
-	a.Lack(fmt.Sprintf("another program has changed %q during the copy: stop it first", path))
+	a.Lack(fmt.Sprintf("another program has changed %q during the copy: stop it first", a.original(path)))
 }
 
 // minHole is the size below which a hole is archived as zeros, so that any tar can extract ordinary files.

@@ -60,6 +60,22 @@ func TestUnpackUndoesArchive(t *testing.T) {
 	}
 }
 
+// A temporary copy is gone when the operator reads of it.
+func TestArchiveOfACopyNamesTheOrigin(t *testing.T) {
+	origin, copied := testkit.Must(filepath.EvalSymlinks(t.TempDir())), testkit.Must(filepath.EvalSymlinks(t.TempDir()))
+	for _, dir := range []string{origin, copied} {
+		testkit.WriteFile(t, dir+"/file", "", 0o600)
+		testkit.Check(t, errors.Join(os.Symlink(origin+"/file", dir+"/inside"), os.Symlink(os.DevNull, dir+"/outside")))
+	}
+
+	var warnings []string
+	a := Archiver{To: tarstream.NewWriter(nil), Origin: origin, Warn: func(text string) { warnings = append(warnings, text) }}
+	testkit.Check(t, a.Archive(t.Context(), copied))
+	if len(warnings) != 1 || !strings.Contains(warnings[0], origin+"/outside") {
+		t.Errorf("warnings = %q, want one about %s/outside", warnings, origin)
+	}
+}
+
 // wantRefusal checks that an archive is refused, and leaves nothing in or beside its directory.
 func wantRefusal(t *testing.T, name string, archive []byte) {
 	t.Helper()
