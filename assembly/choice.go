@@ -1,7 +1,6 @@
 package assembly
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/fence"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/internal/nodename"
 	"github.com/onelease/onelease/internal/retry"
@@ -143,6 +143,12 @@ func (c *candidate) setPaused(paused bool) {
 	}
 }
 
+func (c *candidate) isPaused() bool {
+	c.tenure.mu.Lock()
+	defer c.tenure.mu.Unlock()
+	return c.tenure.paused
+}
+
 // awaitStop waits until the services have stopped working, after the backend has given up its permit.
 func (c *candidate) awaitStop() {
 	c.tenure.mu.Lock()
@@ -187,14 +193,22 @@ func (c *candidate) stopAlone() {
 
 // permitErr returns why an exclusive owner does not serve, or nil.
 func (c *candidate) permitErr() error {
-	status := c.client.Status()
-	switch {
+	isPaused := c.isPaused()
+	because := func(cause controlpb.Cause, text string) error { return ctlwire.WithCause(cause, errors.New(text)) }
+
+	switch status := c.client.Status(); {
 	case c.site.Host().Duty().Chosen:
 		return nil
 	case status.Err != nil:
-		return errors.New("one machine serves at a time, and no leader confirms that it is still this one")
+		return because(controlpb.Cause_CAUSE_NO_LEADER, "one machine serves at a time, and no leader confirms that it is still this one")
 	case status.Site != nil && !status.Site.GetExclusive():
-		return errors.New("one machine serves at a time, but the leader does not apply that setting: upgrade all machines")
+		return because(controlpb.Cause_CAUSE_NO_CHOICE, "one machine serves at a time, but the leader does not apply that setting: upgrade all machines")
+	case status.Site.GetUnreachable() != "":
+		return outageOf(status.Site)
+	case isPaused && status.Site.GetChoice().GetMove() != nil:
+		return because(controlpb.Cause_CAUSE_MOVE, "visitors wait while the last changes are copied")
+	case isPaused:
+		return because(controlpb.Cause_CAUSE_RESTART, "visitors wait until the plugins have started")
 	}
-	return errors.New(cmp.Or(status.Site.GetUnreachable(), "one machine serves at a time, and this one has no permit from the leader"))
+	return because(controlpb.Cause_CAUSE_NO_PERMIT, "one machine serves at a time, and this one has no permit from the leader")
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/onelease/onelease/backend/fence"
 	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/internal/beat"
 	"github.com/onelease/onelease/internal/plaintext"
 )
@@ -44,6 +45,9 @@ func (c *candidate) liveCopy() fence.LiveCopy {
 		Group:     status.Site.GetGroup(),
 		Self:      self.Name,
 		HasPermit: status.Exclusive && status.Owns && c.hasPermit(),
+	}
+	if unix := roster.LastBackup(status.Site, time.Now()); unix != nil && *unix != 0 {
+		live.LastBackup = time.Unix(*unix, 0)
 	}
 	for _, b := range status.Site.GetBackends() {
 		live.Backends = append(live.Backends, b.GetName())
@@ -126,17 +130,20 @@ func (c *candidate) addDataReport(h *controlpb.Health) {
 	}
 
 	h.Placement = &controlpb.Placement{
-		Services:  report.Services,
-		Starting:  report.Starting,
-		Live:      report.IsLive,
-		Files:     report.HasFiles,
-		Fresh:     report.IsFresh,
-		Copy:      &report.Copy,
-		Missing:   report.IsMissing,
-		MaySave:   report.MaySave,
-		Unmerged:  report.HasUnmerged,
-		FirstFile: plaintext.Line(report.FirstFile),
-		Group:     report.Group,
+		Services:    report.Services,
+		Starting:    report.Starting,
+		Live:        report.IsLive,
+		Files:       report.HasFiles,
+		Fresh:       report.IsFresh,
+		Copy:        &report.Copy,
+		Missing:     report.IsMissing,
+		MaySave:     report.MaySave,
+		Unmerged:    report.HasUnmerged,
+		FirstFile:   plaintext.Line(report.FirstFile),
+		Group:       report.Group,
+		BackupUnix:  report.BackupUnix,
+		Paused:      c.isPaused(),
+		WrittenUnix: report.WrittenUnix,
 	}
 	if move := report.Move; move.ID != 0 {
 		h.Placement.Move = &controlpb.MoveReport{

@@ -13,6 +13,7 @@ import (
 	"github.com/onelease/onelease/backend/owner"
 	"github.com/onelease/onelease/backend/ownership"
 	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 )
 
 // serveWithoutLeader runs Spec.Caretaker, if there is one, until the owner has a leader or the ownership ends.
@@ -52,7 +53,7 @@ func (c *candidate) isOwnerSilent() bool {
 func withPlan(last, plan *controlpb.Status, owner string) *controlpb.Status {
 	s := proto.CloneOf(cmp.Or(last, plan))
 	s.Owner = owner
-	s.Unreachable = plan.GetUnreachable()
+	ctlwire.SetOutage(s, plan.GetCause(), plan.GetUnreachable())
 	s.Unpublished = plan.GetUnpublished()
 	s.Merged = plan.GetMerged()
 	s.Publication = plan.GetPublication()

@@ -10,6 +10,7 @@ import (
 	"github.com/onelease/onelease/backend/owner"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
+	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/internal/liveness"
 )
@@ -65,20 +66,30 @@ func (o *oneleasePath) status() *OwnStatus {
 	routes := withoutBriefSuspicions(own.Routes())
 	s.LeaseSet = leaseSetStatus(leader)
 	s.Routers = o.routerStatus(routes, leader)
-	s.Unreachable = routesErr(routes)
+	s.Unreachable = ctlwire.WithCause(controlpb.Cause_CAUSE_ROUTERS, routesErr(routes))
 	if s.Unreachable == nil && o.cluster != nil {
 		s.Unreachable = o.cluster.permitErr()
 	}
 	switch {
 	case s.Unreachable != nil:
 	case leader == nil || leader.GetOwner() != s.Owner || (published && leader.GetUnpublished()):
-		s.Unreachable = errors.New("the leader has not published a LeaseSet for this backend yet")
+		s.Unreachable = errUnpublished
 	case leader.GetUnreachable() != "":
-		s.Unreachable = errors.New(leader.GetUnreachable())
+		s.Unreachable = outageOf(leader)
 	case leader.GetMerged() != nil && time.Now().After(s.LeaseSet.Expires):
-		s.Unreachable = errors.New("this machine knows of no valid LeaseSet, and no leader has sent it another")
+		s.Unreachable = errNoLeaseSet
 	}
 	return s
+}
+
+var (
+	errUnpublished = ctlwire.WithCause(controlpb.Cause_CAUSE_NO_OWNER, errors.New("the leader has not published a LeaseSet for this backend yet"))
+	errNoLeaseSet  = ctlwire.WithCause(controlpb.Cause_CAUSE_LEASE_SET, errors.New("this machine knows of no valid LeaseSet, and no leader has sent it another"))
+)
+
+// outageOf returns the reason of a leader that counts a site as unreachable.
+func outageOf(leader *controlpb.Status) error {
+	return ctlwire.WithCause(roster.CauseOf(leader), errors.New(leader.GetUnreachable()))
 }
 
 // withoutBriefSuspicions clears the suspicions that are too young for an alarm. It modifies routes.

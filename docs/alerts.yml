@@ -43,6 +43,14 @@ groups:
           summary: "{{ $labels.instance }}: a site with replicate-data would not survive the loss of its machine"
           description: The check replicas of onelease status says why.
 
+      - alert: OneleaseBackupOverdue
+        expr: time() - onelease_data_last_backup_timestamp_seconds > 2 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the data of site {{ or $labels.site \"main\" }} has had no backup for two days, or none at all"
+          description: Run onelease backup on any machine, and look at your nightly job. A backup with a gap does not count.
+
       - alert: OneleaseDataTooLarge
         expr: onelease_data_too_large == 1
         for: 5m

@@ -160,7 +160,7 @@ test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node,
 
 .PHONY: test-page
 test-page: ## The admin pages, and a login through the proxy, in a headless Chromium: needs chromium, node and npm
-	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 12m -p 1 -v $$($(TESTLOG) select page .)
+	ONELEASE_TEST=long,page $(PROGRAM) go test -vet=off -count=1 -timeout 20m -p 1 -v $$($(TESTLOG) select page .)
 
 .PHONY: test-units
 test-units: ## The package's units under a systemd of their own; a cluster of the last release upgraded while visitors fetch; a failover after a month; the manual's own unit; needs root and the git history

@@ -2,6 +2,7 @@ package fence
 
 import (
 	"errors"
+	"time"
 
 	"github.com/onelease/onelease/cluster/controlpb"
 )
@@ -56,6 +57,8 @@ type LiveCopy struct {
 	Backends []string
 	// HasPermit means that this backend may serve alone at the moment.
 	HasPermit bool
+	// LastBackup is the latest that any backend has reported, or zero.
+	LastBackup time.Time
 }
 
 // A Move is the leader's order to carry the live copy to another backend.
@@ -87,6 +90,8 @@ type DataReport struct {
 	IsMissing, MaySave bool
 	HasUnmerged        bool
 	FirstFile          string
+	BackupUnix         *int64
+	WrittenUnix        int64
 	// IsLive means that they have acted on the place Here.
 	IsLive bool
 	// Prepared means that they have acted on the place Lost or Unsettled. LacksData means that they must get no visitors.

@@ -51,8 +51,6 @@ var (
 	// ErrBusy matches a failure that visitors' requests can explain. That is enough to send visitors to an
 	// equal machine, but not to move a site's one live copy.
 	ErrBusy = errors.New("the application may only be busy")
-	// ErrPaused means that the operator's release or backup has stopped the application. It matches ErrBusy.
-	ErrPaused = MarkBusy(errors.New("paused for a release"))
 )
 
 // MarkBusy returns an error that has err's text, and also matches ErrBusy.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/dispatch"
+	"github.com/onelease/onelease/backend/fence"
 	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/endpoint"
@@ -115,8 +116,12 @@ func TestHealthDoesNotFlap(t *testing.T) {
 		}
 		report(nil, 6*time.Second, true)
 
-		// A release needs no such proof, but an application that was only busy does.
-		report(fmt.Errorf("service: %w", healthcheck.ErrPaused), time.Second, false)
+		// Neither a release nor a wait for data needs such proof, but an application that was only busy does.
+		report(fmt.Errorf("service: %w", healthcheck.Pause{}), time.Second, false)
+		report(nil, time.Second, true)
+		report(fence.ErrDataAwaited, time.Second, false)
+		report(nil, time.Second, true)
+		report(errors.New("starting"), time.Second, false) // the wait was no recovery, so this is no relapse
 		report(nil, time.Second, true)
 		report(healthcheck.MarkBusy(errors.New("slow")), time.Second, false)
 		report(nil, time.Second, false)

@@ -48,7 +48,7 @@ func TestBackupPausesTheSameVersion(t *testing.T) {
 		if running := len(n.sup.Stats().Instances); running != 0 {
 			t.Errorf("processes during the copy = %d, want 0", running)
 		}
-		if err := n.sup.Health(); !errors.Is(err, healthcheck.ErrBusy) || !errors.Is(err, healthcheck.ErrPaused) {
+		if err := n.sup.Health(); !errors.Is(err, healthcheck.ErrBusy) || !errors.Is(err, errPausedForBackup) {
 			t.Errorf("Health during the copy = %v, want a pause that moves no live copy", err)
 		}
 		page := make(chan string)

@@ -2,7 +2,6 @@ package plugin
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -12,13 +11,12 @@ import (
 	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/backend/pluginwire"
-	"github.com/onelease/onelease/internal/userfile"
 )
 
 // When Onelease dies, a plugin gets SIGTERM, and may save. The next Onelease waits for it. A process that cannot be
 // marked for that is killed instead.
 
-var errPausedForOrphans = userfile.Mark(healthcheck.MarkBusy(errors.New("waiting until the process from before the crash has saved and exited")), healthcheck.ErrPaused)
+var errPausedForOrphans = healthcheck.Pause{Step: healthcheck.Restart, Text: "waiting until the process from before the crash has saved and exited"}
 
 // A survival has the files with which a process can outlive this one.
 type survival struct {

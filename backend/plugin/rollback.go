@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/backend/trial"
 	"github.com/onelease/onelease/cluster/accesslist"
@@ -213,7 +212,7 @@ func (s *Supervisor) replicatedProgram() string {
 
 // tryAtStart runs the trial of a version that was put in place while no process ran. confirmed may be nil.
 func (s *Supervisor) tryAtStart(ctx context.Context, next, confirmed *spec) (i *instance, err error) {
-	defer s.beginPause(healthcheck.ErrPaused)()
+	defer s.beginPause(errPausedForRelease)()
 	var plan *plugindata.Plan
 	if s.needsCopy(next) {
 		plan, err = s.planCopy(next)

@@ -8,7 +8,6 @@ import (
 	"github.com/onelease/onelease/internal/graceful"
 	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/syncs"
-	"github.com/onelease/onelease/internal/userfile"
 )
 
 // A service manager may signal a plugin together with its host, in any order, and before the host has canceled Serve.
@@ -16,7 +15,7 @@ import (
 var (
 	errTerminated = errors.New("plugin got SIGTERM")
 	// errPausedForSignal keeps a slow save from moving the live copy.
-	errPausedForSignal = userfile.Mark(healthcheck.MarkBusy(errors.New("paused for a restart after SIGTERM")), healthcheck.ErrPaused)
+	errPausedForSignal = healthcheck.Pause{Step: healthcheck.Restart, Text: "paused for a restart after SIGTERM"}
 )
 
 // stopsToo reports whether the Supervisor's own stop has begun, or does so in a moment.

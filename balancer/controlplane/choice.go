@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlplane/internal/election"
 	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/raftstate/ledger"
 )
@@ -127,9 +128,12 @@ func (o *owners) describeChoiceLocked(s *controlpb.Status, last ownership) {
 	}
 	e := o.factsLocked(last, time.Now())
 	c := e.Choice
+	s.Data = o.describeDataLocked(s, e)
 	if c.IsUnsettled() {
 		s.Unsettled = &controlpb.UnsettledData{Holders: e.Holders(), Unreported: e.Unreported()}
-		s.Unreachable = cmp.Or(whyUnsettledIsDown(e), s.Unreachable)
+		if reason := whyUnsettledIsDown(e); reason != "" {
+			ctlwire.SetOutage(s, controlpb.Cause_CAUSE_DATA, reason)
+		}
 	}
 	if !c.Exclusive() {
 		return
@@ -156,35 +160,54 @@ func (o *owners) describeChoiceLocked(s *controlpb.Status, last ownership) {
 	}
 
 	p := o.permitLocked()
-	permitted := p.granted == last && p.recall == 0 && e.Now.Before(p.endsAt)
-	switch {
-	case c.IsUnsettled():
-	case c.Group.IsActive() && !hasServingHolder(e):
-		s.Unreachable, s.Paused = o.whyGroupWaitsLocked(e)
-	case c.Group.IsActive() && o.groupReportLocked(c.Chosen).GetBlocked():
-		s.Unreachable = fmt.Sprintf("%s holds all replies back: %s", c.Chosen, o.groupReportLocked(c.Chosen).GetProblem())
-	case c.Missing:
-		const format = `waiting for the data that %s had, and cannot show: mount its volume or put its directory back, and restart it; ` +
-			`to give that data up, run "onelease plugin restore" on one machine, or "onelease cluster choose MACHINE --drop data"`
-		s.Unreachable = fmt.Sprintf(format, c.Chosen)
-	case e.AwaitsData():
-		s.Unreachable = fmt.Sprintf("waiting for the data that %s had: %s", c.Chosen, restoreAdvice)
-	case c.Lost:
-		s.Unreachable = fmt.Sprintf("%s had the live copy, and has left the cluster: put any data that it had on a machine, and run \"onelease cluster choose\" for that one", c.Chosen)
-	case permitted && !c.Awaited:
-	case c.HasData() && (c.Awaited || chosen == nil):
-		s.Unreachable = fmt.Sprintf("waiting for %s, which has the site's data: start it; only if it is lost for good, run \"onelease cluster remove %[1]s\", and then \"onelease plugin restore\"", c.Chosen)
-	case c.HasData() && slices.Contains(e.Drained, c.Chosen):
-		s.Unreachable = fmt.Sprintf("%s has the site's data, but is drained: run \"onelease undrain %[1]s\"", c.Chosen)
-	case e.Best() == nil && !c.HasData():
-		s.Unreachable = fmt.Sprintf("one-at-a-time lists %s, but none of them is connected and in service", cmp.Or(strings.Join(c.Machines, ", "), c.Chosen))
-	case c.Awaited:
-		s.Unreachable = fmt.Sprintf("waiting for %s, which has the live copy, to return: start it, or run \"onelease cluster choose\"", c.Chosen)
-	default:
-		s.Unreachable = cmp.Or(s.Unreachable, "one machine serves at a time, and none has the leader's permit yet")
+	isPermitted := p.granted == last && p.recall == 0 && e.Now.Before(p.endsAt)
+	cause, reason := o.whyChosenWaitsLocked(e, isPermitted)
+	isConsequence := cause == controlpb.Cause_CAUSE_NO_PERMIT && s.Unreachable != ""
+	if reason != "" && !isConsequence {
+		ctlwire.SetOutage(s, cause, reason)
 	}
 	o.describeMoveLocked(s)
 }
+
+// whyChosenWaitsLocked returns why the chosen backend does not serve. The reason is empty if it does.
+func (o *owners) whyChosenWaitsLocked(e *election.Election, isPermitted bool) (_ controlpb.Cause, reason string) {
+	const awaitsData, awaitsChoice = controlpb.Cause_CAUSE_DATA, controlpb.Cause_CAUSE_NO_CHOICE
+
+	switch c := e.Choice; {
+	case c.IsUnsettled():
+	case c.Group.IsActive() && !hasServingHolder(e):
+		return o.whyGroupWaitsLocked(e)
+	case c.Group.IsActive() && o.groupReportLocked(c.Chosen).GetBlocked():
+		return controlpb.Cause_CAUSE_REPLICAS, fmt.Sprintf("%s holds all replies back: %s", c.Chosen, o.groupReportLocked(c.Chosen).GetProblem())
+	case c.Missing:
+		const format = `waiting for the data that %s had, and cannot show: mount its volume or put its directory back, and restart it; ` +
+			`to give that data up, run "onelease plugin restore" on one machine, or "onelease cluster choose MACHINE --drop data"`
+		return awaitsData, fmt.Sprintf(format, c.Chosen)
+	case e.AwaitsData():
+		return awaitsData, fmt.Sprintf("waiting for the data that %s had: %s", c.Chosen, restoreAdvice)
+	case c.Lost:
+		const format = `%s had the live copy, and has left the cluster: put any data that it had on a machine, and run "onelease cluster choose" for that one`
+		return awaitsData, fmt.Sprintf(format, c.Chosen)
+	case isPermitted && !c.Awaited:
+		if l := o.conns[c.Chosen]; l != nil && l.health.GetPlacement().GetPaused() {
+			return controlpb.Cause_CAUSE_RESTART, "visitors wait until the plugins on " + c.Chosen + " have started"
+		}
+	case c.HasData() && (c.Awaited || e.Find(c.Chosen) == nil):
+		return awaitsData, fmt.Sprintf("waiting for %s, which has the site's data: start it; %s", c.Chosen, lossAdvice)
+	case c.HasData() && slices.Contains(e.Drained, c.Chosen):
+		return awaitsData, fmt.Sprintf(`%s has the site's data, but is drained: run "onelease undrain %[1]s"`, c.Chosen)
+	case e.Best() == nil && !c.HasData():
+		return awaitsChoice, fmt.Sprintf("one-at-a-time lists %s, but none of them is connected and in service", cmp.Or(strings.Join(c.Machines, ", "), c.Chosen))
+	case c.Awaited:
+		return awaitsChoice, fmt.Sprintf(`waiting for %s, which has the live copy, to return: start it, or run "onelease cluster choose"`, c.Chosen)
+	default:
+		return controlpb.Cause_CAUSE_NO_PERMIT, "one machine serves at a time, and none has the leader's permit yet"
+	}
+	return controlpb.Cause_CAUSE_UNSPECIFIED, ""
+}
+
+// lossAdvice names no command, since the first step of that recipe gives the data up.
+const lossAdvice = "only if it is lost for good, see docs/troubleshooting.md#the-machine-with-the-data-is-lost"
 
 // restoreAdvice is for a site whose data no member has.
 const restoreAdvice = `run "onelease plugin restore" on one machine, or "onelease cluster choose" to serve the files that it has`

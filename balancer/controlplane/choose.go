@@ -38,6 +38,7 @@ func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*node
 		return &nodepb.ChooseReply{Chosen: d.issued().Choice.Chosen}, err
 	}
 
+	files := d.dateOwnFiles(ctx, r) // before its plugins start, and write
 	if err := d.owners.chooseInGroup(r); err != nil {
 		return nil, err
 	}
@@ -54,6 +55,8 @@ func (s nodeService) Choose(ctx context.Context, r *nodepb.ChooseRequest) (*node
 		}
 		appointedAt = trueSince(reply != nil, appointedAt, time.Now())
 		if reply != nil && (!isResuming || time.Since(appointedAt) >= resumeTimeout) {
+			reply.WrittenUnix = files.GetWrittenUnix()
+			reply.Empty = files.GetEmpty()
 			return reply, nil
 		}
 		if !retry.Sleep(ctx, recheckInterval) {

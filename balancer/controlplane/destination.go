@@ -223,7 +223,7 @@ func (n *Node) statusOf(hash i2p.Hash) *controlpb.Status {
 		d = n.first
 	}
 	if d == nil {
-		return &controlpb.Status{Destination: hash.Base32(), Unreachable: n.missingKeysMessage()}
+		return &controlpb.Status{Destination: hash.Base32(), Cause: controlpb.Cause_CAUSE_BALANCER, Unreachable: n.missingKeysMessage()}
 	}
 	if s := d.leaderStatus(); s != nil {
 		return s
@@ -231,7 +231,8 @@ func (n *Node) statusOf(hash i2p.Hash) *controlpb.Status {
 	if b := d.balancer.Load(); b != nil {
 		return b.Status()
 	}
-	return &controlpb.Status{Destination: hash.Base32(), Unreachable: fmt.Sprintf("balancer %s is not running for this Destination", n.info.Name)}
+	reason := fmt.Sprintf("balancer %s is not running for this Destination", n.info.Name)
+	return &controlpb.Status{Destination: hash.Base32(), Cause: controlpb.Cause_CAUSE_BALANCER, Unreachable: reason}
 }
 
 // backendIdentity returns the identity of one of d's backends.

@@ -1,7 +1,6 @@
 package controlplane
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -204,23 +203,51 @@ func hasServingHolder(e *election.Election) bool {
 	return leader != nil && leader.Name == e.Choice.Chosen && leader.IsLive
 }
 
-// whyGroupWaitsLocked explains why hasServingHolder is false. isPause means that this is a step which ends by itself.
-func (o *owners) whyGroupWaitsLocked(e *election.Election) (reason string, isPause bool) {
-	const remedy = `run "onelease cluster choose MACHINE --drop data", or "onelease plugin restore" after "onelease cluster remove"`
+// takeoverTimeout is how long replicated data may lack a holder that serves, until that is no longer a pause.
+const takeoverTimeout = time.Minute
 
+// whyGroupWaitsLocked explains why hasServingHolder is false.
+func (o *owners) whyGroupWaitsLocked(e *election.Election) (_ controlpb.Cause, reason string) {
+	const (
+		failed   = controlpb.Cause_CAUSE_REPLICAS
+		noHolder = "the replicated data has no holder until most of its machines have elected one"
+	)
 	chosen, leader := e.Choice.Chosen, e.GroupLeader()
 	problem := o.groupReportLocked(chosen).GetProblem()
+	isOverdue := !o.unheldSince.IsZero() && e.Now.Sub(o.unheldSince) > takeoverTimeout
+
 	switch state := e.Choice.Group.State; {
 	case state == ledger.Unknown:
-		return `the machines have a later copy of the replicated data than the cluster knows of: run "onelease cluster choose MACHINE --drop data"`, false
+		return failed, `the machines have a later copy of the replicated data than the cluster knows of: run "onelease cluster choose MACHINE --drop data"`
 	case state == ledger.Founding && e.Find(chosen) != nil && !e.Choice.Lost:
-		return fmt.Sprintf("%s is making the first copy of the replicated data: %s", chosen, cmp.Or(problem, "visitors wait")), problem == ""
+		reason = chosen + " is making the first copy of the replicated data: "
+		if problem != "" {
+			return failed, reason + problem
+		}
+		return controlpb.Cause_CAUSE_FIRST_COPY, reason + "visitors wait"
 	case leader != nil && e.Objection(leader) != "":
-		return fmt.Sprintf("%s holds the replicated data, but may not serve: %s", leader.Name, e.Objection(leader)), false
+		return failed, fmt.Sprintf("%s holds the replicated data, but may not serve: %s", leader.Name, e.Objection(leader))
+	case leader != nil && isOverdue:
+		return failed, fmt.Sprintf("the takeover by %s has not succeeded within %v: see its status", leader.Name, takeoverTimeout)
 	case leader != nil:
-		return leader.Name + " is taking the replicated data over: visitors wait", true
+		return o.causeOfNewHolderLocked(leader.Name, e.Now), leader.Name + " is taking the replicated data over: visitors wait"
 	case problem != "":
-		return fmt.Sprintf("the replicated data has no holder: %s: %s", chosen, problem), false
+		return failed, fmt.Sprintf("the replicated data has no holder: %s: %s", chosen, problem)
+	case o.move != nil:
+		return controlpb.Cause_CAUSE_MOVE, noHolder + ": visitors wait"
+	case canElect(e) && !isOverdue:
+		return controlpb.Cause_CAUSE_TAKEOVER, noHolder + ": visitors wait"
 	}
-	return "the replicated data has no holder until most of its machines have elected one; only if they are lost for good, " + remedy, false
+	return failed, noHolder + `: start them; only if they are lost for good, run "onelease cluster choose MACHINE --drop data", or see docs/replication.md`
+}
+
+// canElect reports whether two of the group's three voters are connected.
+func canElect(e *election.Election) bool {
+	members := 0
+	for _, c := range e.Candidates {
+		if c.Group != nil && c.Group.ID == e.Choice.Group.ID {
+			members++
+		}
+	}
+	return e.Choice.Group.HasFailover && members >= 2
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlplane/internal/election"
 	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 )
 
 // A move carries a site's data from the chosen backend to another. It exists only in the leader's memory:
@@ -31,8 +32,9 @@ type move struct {
 	orderedAt time.Time
 	report    *controlpb.MoveReport // the last one; nil before the first
 	// err is the result once done is closed.
-	err  error
-	done chan struct{}
+	err     error
+	endedAt time.Time
+	done    chan struct{}
 }
 
 var errLeaderLost = errors.New("the leader has changed: see onelease status for the machine that serves the site, and repeat the command")
@@ -146,7 +148,9 @@ func (o *owners) endMoveLocked(err error) {
 		o.dest.log.Warn("move ended without a change", "to", m.to.name, "err", err)
 	}
 	o.move = nil
+	o.lastMove = m
 	m.err = err
+	m.endedAt = time.Now()
 	close(m.done)
 }
 
@@ -180,7 +184,7 @@ func (o *owners) describeMoveLocked(s *controlpb.Status) {
 	}
 	s.Choice.Move = &controlpb.Move{Id: m.id, To: m.to.name}
 	if m.report.GetPaused() {
-		s.Unreachable = fmt.Sprintf("the site is moving from %s to %s: %s", m.from.name, m.to.name, cmp.Or(m.report.GetStep(), "visitors wait"))
-		s.Paused = true
+		reason := fmt.Sprintf("the site is moving from %s to %s: %s", m.from.name, m.to.name, cmp.Or(m.report.GetStep(), "visitors wait"))
+		ctlwire.SetOutage(s, controlpb.Cause_CAUSE_MOVE, reason)
 	}
 }

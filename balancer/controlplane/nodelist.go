@@ -42,6 +42,8 @@ type nodeList struct {
 	hadLeader bool
 	// leadsSince is when this balancer first compiled the list in its current leadership, or zero.
 	leadsSince time.Time
+	// leaderlessSince is zero while this balancer knows a leader.
+	leaderlessSince time.Time
 }
 
 // A contact holds what a leader knows about a node, beyond the replicated state.
@@ -128,6 +130,10 @@ func (l *nodeList) run() {
 	for n.ctx.Err() == nil {
 		changed := n.store.LeaderChanged()
 		leader := n.store.Leader()
+		l.mu.Lock()
+		l.leaderlessSince = trueSince(leader.ID == "", l.leaderlessSince, time.Now())
+		l.mu.Unlock()
+
 		delay := checkInterval
 		switch {
 		case leader.Self:

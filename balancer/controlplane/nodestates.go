@@ -66,14 +66,19 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 	for _, scope := range append([]i2p.Hash{{}}, s.state.Added()...) {
 		hash := cmp.Or(scope, n.first.hash)
 		d := &nodepb.Destination{Name: s.destinationName(scope), Address: hash.Base32(), Expires: s.expiry(scope, hash)}
+		choice := s.state.Destination(hash).Choice
+		d.Exclusive = choice.Exclusive()
+		d.Data = storedData(choice)
 		if leads {
 			status := n.statusOf(hash)
 			s.statuses[scope] = status
 			d.Unreachable = status.GetUnreachable()
+			d.Cause = status.GetCause()
+			d.Data = cmp.Or(status.GetData(), d.Data)
 			d.Owner = status.GetOwner()
 			d.Leases = status.GetMerged().GetLeases()
 			d.PrivateAddress = status.GetPrivateAddress()
-			d.OneAtATime = s.state.Destination(hash).Choice.Servers()
+			d.OneAtATime = choice.Servers()
 			d.Paused = status.GetPaused()
 			d.PausedBackends = roster.PausedBackends(status)
 			s.heldTunnels[scope] = n.heldTunnels(hash, status)
@@ -99,7 +104,12 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 	if !leads && !l.hadLeader {
 		for _, d := range list.Destinations {
 			d.Expires = 0
+			d.Data = nil
 		}
+	}
+	if list.Leader == "" {
+		list.LeaderlessMs = s.now.Sub(cmp.Or(l.leaderlessSince, s.now)).Milliseconds()
+		list.NeverLed = !l.hadLeader
 	}
 	own := l.contactLocked(self, s.state, s.now)
 	own.Version = release.Current.String()
@@ -338,6 +348,7 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 			m.Problem = cmp.Or(c.problem, m.Problem)
 		}
 		if s.state.IsDrained(id.Name) {
+			m.Fault = new(m.Problem)
 			m.Problem = roster.DrainedProblem(id.Name, m.Problem)
 			m.DrainDone = c.drainDone
 		}
@@ -347,6 +358,9 @@ func (s *survey) addState(m *nodepb.Node, id ledger.NodeID, c *contact, attached
 	}
 	if err := c.refusal(s.now); err != nil {
 		m.Problem = err.Error()
+		if m.Fault != nil {
+			m.Fault = new(m.Problem)
+		}
 	}
 }
 

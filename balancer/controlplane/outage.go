@@ -33,13 +33,19 @@ func (o *outageLog) continues(log *slog.Logger, list func() *nodepb.NodeList, no
 	o.logged = true
 	l := list()
 	logCaretakers(log, l)
+	for _, d := range l.GetDestinations() {
+		if roster.NeedsMajority(l, d) {
+			log.Warn("no majority of the balancers; one machine serves the site, so it is down unless the others have a majority",
+				"destination", d.GetName(), "hint", roster.RecoveryHint)
+		}
+	}
 
 	first := roster.FirstToExpire(l)
 	if c := first.GetCaretaker(); c != nil && !c.GetEnabled() {
 		log = log.With("note", roster.CaretakerNote(l, first))
 	}
 	switch expires := time.Unix(first.GetExpires(), 0).UTC(); {
-	case first == nil && roster.HasOutlook(l): // logCaretakers has covered all
+	case first == nil && roster.HasOutlook(l): // all are covered above
 	case first == nil:
 		log.Warn("no majority of the balancers; no LeaseSet can be signed unless the others have a majority", "hint", roster.RecoveryHint)
 	case expires.After(now):

@@ -19,6 +19,7 @@ import (
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
+	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/i2p/endpoint"
 	"github.com/onelease/onelease/internal/liveness"
 	"github.com/onelease/onelease/internal/rtt"
@@ -104,6 +105,10 @@ type owners struct {
 	copied      ownership // the last one whose sessions have all been passed to the standbys
 	requested   string    // the backend that Choose waits for, or ""
 	move        *move     // nil unless one is in progress
+	lastMove    *move     // the last one that has ended, or nil
+	// unheldSince is since when the replicated data has had no holder that serves, or zero.
+	unheldSince time.Time
+	lastCuts    map[string]int64 // see noteCutsLocked
 	permit      permit
 	// allInDoubt is as in fleet.Fleet.AllInDoubt.
 	allInDoubt bool
@@ -186,7 +191,9 @@ func (o *owners) step(now time.Time) time.Duration {
 	o.dropSilentLocked()
 	last := o.dest.ownership()
 	e := o.factsLocked(last, now)
+	o.noteCutsLocked()
 	o.followMoveLocked(e)
+	o.unheldSince = trueSince(e.Choice.Group.IsActive() && !hasServingHolder(e), o.unheldSince, now)
 	inForce := e.Choice
 	e.Choice = e.Replicated()
 	e.Choice = e.Placed()
@@ -366,6 +373,9 @@ func (o *owners) reset() {
 		o.dropLocked(l)
 	}
 	o.endMoveLocked(errLeaderLost)
+	o.lastMove = nil
+	o.lastCuts = nil
+	o.unheldSince = time.Time{}
 	o.leaderSince = time.Time{}
 	o.lostAt = time.Time{}
 	o.absentSince = time.Time{}
@@ -459,20 +469,31 @@ func (o *owners) describe(s *controlpb.Status) {
 	o.describeChoiceLocked(s, last)
 	l := o.conns[last.backend]
 	if l == nil && o.mayServeAloneLocked() {
-		s.Unreachable = fmt.Sprintf("the leader waits up to %v for %s, which may be serving the site alone", loneOwnerTimeout, last.backend)
+		const format = "the leader waits up to %v for %s, which may be serving the site alone"
+		ctlwire.SetOutage(s, controlpb.Cause_CAUSE_NO_OWNER, fmt.Sprintf(format, loneOwnerTimeout, last.backend))
 	}
 	if l == nil || l.heldOwnership != last {
 		return
 	}
 	s.Owner = l.name
 	if problem := l.describeShares(s); problem != "" && s.Unreachable == "" {
-		s.Unreachable = fmt.Sprintf("backend %s: %s", l.name, problem)
-		s.Paused = l.health.GetPaused()
+		ctlwire.SetOutage(s, l.causeOfOutage(), fmt.Sprintf("backend %s: %s", l.name, problem))
 	}
 	if l.refusesVisitors() {
-		s.Unreachable = "the owner cannot serve new visitors, because " + l.clockProblem()
-		s.Paused = false
+		ctlwire.SetOutage(s, controlpb.Cause_CAUSE_CLOCK, "the owner cannot serve new visitors, because "+l.clockProblem())
 	}
+}
+
+// causeOfOutage returns why no healthy backend gets visitors from this owner.
+func (l *backendConn) causeOfOutage() controlpb.Cause {
+	failures := roster.FailuresOf(l.health)
+	switch {
+	case len(failures) == 0:
+		return controlpb.Cause_CAUSE_NO_BACKEND
+	case l.health.GetPaused():
+		return failures[0].GetPause()
+	}
+	return controlpb.Cause_CAUSE_SERVICES
 }
 
 // describeShares adds the owner's view of which backends get new visitors. It returns the reason

@@ -33,9 +33,11 @@ const (
 func (f *Fleet) Status() *controlpb.Status {
 	plan := f.plan.Status()
 	now := f.config.Now()
+	outage := f.check()
 	s := &controlpb.Status{
 		OwnRouters:  true,
-		Unreachable: ctlwire.Text(f.check()),
+		Unreachable: ctlwire.Text(outage),
+		Cause:       ctlwire.CauseOf(outage),
 		Unpublished: plan.Unpublished,
 		Publishes:   plan.Publications,
 	}
@@ -139,10 +141,16 @@ func (f *Fleet) check() error {
 	o := f.owner
 	err := f.checkLocked(planErr)
 	f.mu.Unlock()
-	if o == nil {
-		return errNoOwner
+
+	switch {
+	case o == nil:
+		return ctlwire.WithCause(controlpb.Cause_CAUSE_NO_OWNER, errNoOwner)
+	case errors.Is(err, leaseplan.ErrPending):
+		return ctlwire.WithCause(controlpb.Cause_CAUSE_UNCONFIRMED, err)
+	case errors.Is(err, planErr):
+		return ctlwire.WithCause(controlpb.Cause_CAUSE_LEASE_SET, err)
 	}
-	return err
+	return ctlwire.WithCause(controlpb.Cause_CAUSE_ROUTERS, err)
 }
 
 func (f *Fleet) checkLocked(planErr error) error {

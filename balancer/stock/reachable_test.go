@@ -25,7 +25,7 @@ func TestUnreachable(t *testing.T) {
 		p, issued := &Planner{issuer: leasesigning.New(leasesigning.Config{Keys: testkit.Keys(t)}, now), frontends: map[string]*frontend{"a": f}}, ledger.Destination{}
 		issued.Merged.Expires = uint32(now.Unix() + 60)
 		edit(p, f, &issued)
-		if got := p.unreachableLocked(issued, now); !strings.HasPrefix(got, want) || (got == "") != (want == "") {
+		if _, got := p.unreachableLocked(issued, now); !strings.HasPrefix(got, want) || (got == "") != (want == "") {
 			t.Errorf("unreachableLocked = %q, want prefix %q", got, want)
 		}
 	}

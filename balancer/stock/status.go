@@ -13,11 +13,13 @@ func (p *Planner) Status() *controlpb.Status {
 	defer p.mu.Unlock()
 
 	now := p.cfg.Now()
+	cause, unreachable := p.unreachableLocked(issued, now)
 	s := &controlpb.Status{
 		Publishes:   p.publishes,
 		NetDb:       p.netDBStatusLocked(),
 		Backends:    p.backendsLocked(issued),
-		Unreachable: p.unreachableLocked(issued, now),
+		Unreachable: unreachable,
+		Cause:       cause,
 	}
 	if p.refugeUntil.After(now) {
 		s.RefugeUntilMs = p.issuer.Date(p.refugeUntil).UnixMilli()

@@ -27,6 +27,108 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Cause is why a site's new visitors are not served. A text for people accompanies it.
+type Cause int32
+
+const (
+	Cause_CAUSE_UNSPECIFIED Cause = 0
+	Cause_CAUSE_BALANCER    Cause = 1 // the leader is locked, or cannot write
+	Cause_CAUSE_ROUTERS     Cause = 2
+	Cause_CAUSE_LEASE_SET   Cause = 3
+	Cause_CAUSE_UNCONFIRMED Cause = 4 // the netDB has not confirmed the first LeaseSet, which visitors may find all the same
+	Cause_CAUSE_NO_OWNER    Cause = 5
+	Cause_CAUSE_CLOCK       Cause = 6  // the owner's is wrong
+	Cause_CAUSE_SERVICES    Cause = 7  // the owner's have failed, and no other backend is healthy
+	Cause_CAUSE_NO_BACKEND  Cause = 8  // none accepts visitors, although the owner reports no failure
+	Cause_CAUSE_NO_LEADER   Cause = 9  // the one backend that may serve needs a leader's permit
+	Cause_CAUSE_NO_PERMIT   Cause = 10 // there is a leader, but that backend has no permit yet
+	Cause_CAUSE_NO_CHOICE   Cause = 11 // no backend that may serve is there
+	Cause_CAUSE_DATA        Cause = 12 // the site waits for its data
+	Cause_CAUSE_REPLICAS    Cause = 13 // the replicated data has no holder that can serve
+	// These are pauses: visitors wait for a step that ends by itself.
+	Cause_CAUSE_RELEASE    Cause = 32
+	Cause_CAUSE_BACKUP     Cause = 33
+	Cause_CAUSE_RESTART    Cause = 34
+	Cause_CAUSE_MOVE       Cause = 35
+	Cause_CAUSE_TAKEOVER   Cause = 36
+	Cause_CAUSE_FIRST_COPY Cause = 37 // of replicated data
+)
+
+// Enum value maps for Cause.
+var (
+	Cause_name = map[int32]string{
+		0:  "CAUSE_UNSPECIFIED",
+		1:  "CAUSE_BALANCER",
+		2:  "CAUSE_ROUTERS",
+		3:  "CAUSE_LEASE_SET",
+		4:  "CAUSE_UNCONFIRMED",
+		5:  "CAUSE_NO_OWNER",
+		6:  "CAUSE_CLOCK",
+		7:  "CAUSE_SERVICES",
+		8:  "CAUSE_NO_BACKEND",
+		9:  "CAUSE_NO_LEADER",
+		10: "CAUSE_NO_PERMIT",
+		11: "CAUSE_NO_CHOICE",
+		12: "CAUSE_DATA",
+		13: "CAUSE_REPLICAS",
+		32: "CAUSE_RELEASE",
+		33: "CAUSE_BACKUP",
+		34: "CAUSE_RESTART",
+		35: "CAUSE_MOVE",
+		36: "CAUSE_TAKEOVER",
+		37: "CAUSE_FIRST_COPY",
+	}
+	Cause_value = map[string]int32{
+		"CAUSE_UNSPECIFIED": 0,
+		"CAUSE_BALANCER":    1,
+		"CAUSE_ROUTERS":     2,
+		"CAUSE_LEASE_SET":   3,
+		"CAUSE_UNCONFIRMED": 4,
+		"CAUSE_NO_OWNER":    5,
+		"CAUSE_CLOCK":       6,
+		"CAUSE_SERVICES":    7,
+		"CAUSE_NO_BACKEND":  8,
+		"CAUSE_NO_LEADER":   9,
+		"CAUSE_NO_PERMIT":   10,
+		"CAUSE_NO_CHOICE":   11,
+		"CAUSE_DATA":        12,
+		"CAUSE_REPLICAS":    13,
+		"CAUSE_RELEASE":     32,
+		"CAUSE_BACKUP":      33,
+		"CAUSE_RESTART":     34,
+		"CAUSE_MOVE":        35,
+		"CAUSE_TAKEOVER":    36,
+		"CAUSE_FIRST_COPY":  37,
+	}
+)
+
+func (x Cause) Enum() *Cause {
+	p := new(Cause)
+	*p = x
+	return p
+}
+
+func (x Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_controlpb_control_proto_enumTypes[0].Descriptor()
+}
+
+func (Cause) Type() protoreflect.EnumType {
+	return &file_cluster_controlpb_control_proto_enumTypes[0]
+}
+
+func (x Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Cause.Descriptor instead.
+func (Cause) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{0}
+}
+
 type ConnState int32
 
 const (
@@ -60,11 +162,11 @@ func (x ConnState) String() string {
 }
 
 func (ConnState) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_controlpb_control_proto_enumTypes[0].Descriptor()
+	return file_cluster_controlpb_control_proto_enumTypes[1].Descriptor()
 }
 
 func (ConnState) Type() protoreflect.EnumType {
-	return &file_cluster_controlpb_control_proto_enumTypes[0]
+	return &file_cluster_controlpb_control_proto_enumTypes[1]
 }
 
 func (x ConnState) Number() protoreflect.EnumNumber {
@@ -73,7 +175,117 @@ func (x ConnState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConnState.Descriptor instead.
 func (ConnState) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{1}
+}
+
+type Data_State int32
+
+const (
+	Data_STATE_PLACED    Data_State = 0 // the chosen backend has it
+	Data_STATE_UNSETTLED Data_State = 1 // see UnsettledData
+	Data_STATE_LOST      Data_State = 2 // the chosen backend had it
+	Data_STATE_UNHELD    Data_State = 3 // it is replicated, and has no holder
+)
+
+// Enum value maps for Data_State.
+var (
+	Data_State_name = map[int32]string{
+		0: "STATE_PLACED",
+		1: "STATE_UNSETTLED",
+		2: "STATE_LOST",
+		3: "STATE_UNHELD",
+	}
+	Data_State_value = map[string]int32{
+		"STATE_PLACED":    0,
+		"STATE_UNSETTLED": 1,
+		"STATE_LOST":      2,
+		"STATE_UNHELD":    3,
+	}
+)
+
+func (x Data_State) Enum() *Data_State {
+	p := new(Data_State)
+	*p = x
+	return p
+}
+
+func (x Data_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Data_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_controlpb_control_proto_enumTypes[2].Descriptor()
+}
+
+func (Data_State) Type() protoreflect.EnumType {
+	return &file_cluster_controlpb_control_proto_enumTypes[2]
+}
+
+func (x Data_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Data_State.Descriptor instead.
+func (Data_State) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{25, 0}
+}
+
+type DataCopy_State int32
+
+const (
+	DataCopy_STATE_UNKNOWN  DataCopy_State = 0 // a replica, which no holder has compared with its own
+	DataCopy_STATE_CURRENT  DataCopy_State = 1 // a replica
+	DataCopy_STATE_BEHIND   DataCopy_State = 2 // a replica
+	DataCopy_STATE_OUTDATED DataCopy_State = 3 // files that the site has given up
+	DataCopy_STATE_UNMERGED DataCopy_State = 4 // likewise, but they may hold the only copy of a write
+	DataCopy_STATE_PART     DataCopy_State = 5 // of split data
+)
+
+// Enum value maps for DataCopy_State.
+var (
+	DataCopy_State_name = map[int32]string{
+		0: "STATE_UNKNOWN",
+		1: "STATE_CURRENT",
+		2: "STATE_BEHIND",
+		3: "STATE_OUTDATED",
+		4: "STATE_UNMERGED",
+		5: "STATE_PART",
+	}
+	DataCopy_State_value = map[string]int32{
+		"STATE_UNKNOWN":  0,
+		"STATE_CURRENT":  1,
+		"STATE_BEHIND":   2,
+		"STATE_OUTDATED": 3,
+		"STATE_UNMERGED": 4,
+		"STATE_PART":     5,
+	}
+)
+
+func (x DataCopy_State) Enum() *DataCopy_State {
+	p := new(DataCopy_State)
+	*p = x
+	return p
+}
+
+func (x DataCopy_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (DataCopy_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_cluster_controlpb_control_proto_enumTypes[3].Descriptor()
+}
+
+func (DataCopy_State) Type() protoreflect.EnumType {
+	return &file_cluster_controlpb_control_proto_enumTypes[3]
+}
+
+func (x DataCopy_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use DataCopy_State.Descriptor instead.
+func (DataCopy_State) EnumDescriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{26, 0}
 }
 
 // State has the values of ledger.GroupState.
@@ -113,11 +325,11 @@ func (x Group_State) String() string {
 }
 
 func (Group_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_controlpb_control_proto_enumTypes[1].Descriptor()
+	return file_cluster_controlpb_control_proto_enumTypes[4].Descriptor()
 }
 
 func (Group_State) Type() protoreflect.EnumType {
-	return &file_cluster_controlpb_control_proto_enumTypes[1]
+	return &file_cluster_controlpb_control_proto_enumTypes[4]
 }
 
 func (x Group_State) Number() protoreflect.EnumNumber {
@@ -126,7 +338,7 @@ func (x Group_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Group_State.Descriptor instead.
 func (Group_State) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{27, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{30, 0}
 }
 
 // Succession is a backend's reply to a live copy that is lost, or to UnsettledData.
@@ -166,11 +378,11 @@ func (x Health_Succession) String() string {
 }
 
 func (Health_Succession) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_controlpb_control_proto_enumTypes[2].Descriptor()
+	return file_cluster_controlpb_control_proto_enumTypes[5].Descriptor()
 }
 
 func (Health_Succession) Type() protoreflect.EnumType {
-	return &file_cluster_controlpb_control_proto_enumTypes[2]
+	return &file_cluster_controlpb_control_proto_enumTypes[5]
 }
 
 func (x Health_Succession) Number() protoreflect.EnumNumber {
@@ -179,7 +391,7 @@ func (x Health_Succession) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Health_Succession.Descriptor instead.
 func (Health_Succession) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{33, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{36, 0}
 }
 
 type RouterRequest_Method int32
@@ -230,11 +442,11 @@ func (x RouterRequest_Method) String() string {
 }
 
 func (RouterRequest_Method) Descriptor() protoreflect.EnumDescriptor {
-	return file_cluster_controlpb_control_proto_enumTypes[3].Descriptor()
+	return file_cluster_controlpb_control_proto_enumTypes[6].Descriptor()
 }
 
 func (RouterRequest_Method) Type() protoreflect.EnumType {
-	return &file_cluster_controlpb_control_proto_enumTypes[3]
+	return &file_cluster_controlpb_control_proto_enumTypes[6]
 }
 
 func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
@@ -243,7 +455,7 @@ func (x RouterRequest_Method) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RouterRequest_Method.Descriptor instead.
 func (RouterRequest_Method) EnumDescriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{49, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{53, 0}
 }
 
 // FrontendMessage is a message from a frontend. The first is a Hello.
@@ -2099,9 +2311,11 @@ type Status struct {
 	Preference     []string       `protobuf:"bytes,20,rep,name=preference,proto3" json:"preference,omitempty"`
 	PrivateAddress string         `protobuf:"bytes,21,opt,name=private_address,json=privateAddress,proto3" json:"private_address,omitempty"` // the b33 address of a private Destination; empty if it is public
 	Choice         *Choice        `protobuf:"bytes,22,opt,name=choice,proto3" json:"choice,omitempty"`                                       // unset unless exclusive
-	Paused         bool           `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because the owner's services are paused for a release
+	Paused         bool           `protobuf:"varint,23,opt,name=paused,proto3" json:"paused,omitempty"`                                      // its cause is a pause
 	Unsettled      *UnsettledData `protobuf:"bytes,24,opt,name=unsettled,proto3" json:"unsettled,omitempty"`                                 // unset unless the services have data, and no backend is chosen
 	Group          *Group         `protobuf:"bytes,25,opt,name=group,proto3" json:"group,omitempty"`                                         // unset if the data has never been replicated
+	Cause          Cause          `protobuf:"varint,26,opt,name=cause,proto3,enum=onelease.control.v1.Cause" json:"cause,omitempty"`         // of unreachable; read it with roster.CauseOf
+	Data           *Data          `protobuf:"bytes,27,opt,name=data,proto3" json:"data,omitempty"`                                           // unset unless the services have data
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2311,6 +2525,308 @@ func (x *Status) GetGroup() *Group {
 	return nil
 }
 
+func (x *Status) GetCause() Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return Cause_CAUSE_UNSPECIFIED
+}
+
+func (x *Status) GetData() *Data {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+// Data says where a site's data is. It is for the status: no backend acts on it.
+type Data struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	State         Data_State             `protobuf:"varint,1,opt,name=state,proto3,enum=onelease.control.v1.Data_State" json:"state,omitempty"`
+	Chosen        string                 `protobuf:"bytes,2,opt,name=chosen,proto3" json:"chosen,omitempty"`
+	Copies        []*DataCopy            `protobuf:"bytes,3,rep,name=copies,proto3" json:"copies,omitempty"` // all but the live one, sorted by backend
+	Replicated    bool                   `protobuf:"varint,4,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	WantsReplicas bool                   `protobuf:"varint,5,opt,name=wants_replicas,json=wantsReplicas,proto3" json:"wants_replicas,omitempty"` // it is replicated, or a backend has replicate-data
+	Exposure      string                 `protobuf:"bytes,6,opt,name=exposure,proto3" json:"exposure,omitempty"`                                 // as in Group
+	Move          *DataMove              `protobuf:"bytes,7,opt,name=move,proto3" json:"move,omitempty"`                                         // the one in progress
+	EndedMove     *DataMove              `protobuf:"bytes,8,opt,name=ended_move,json=endedMove,proto3" json:"ended_move,omitempty"`              // for a few seconds after its end
+	MoveReason    string                 `protobuf:"bytes,9,opt,name=move_reason,json=moveReason,proto3" json:"move_reason,omitempty"`           // as in Choice
+	// A move or a takeover, for a few seconds after its end. The chosen backend may not serve yet.
+	Handover      Cause  `protobuf:"varint,10,opt,name=handover,proto3,enum=onelease.control.v1.Cause" json:"handover,omitempty"`
+	BackupUnix    *int64 `protobuf:"varint,11,opt,name=backup_unix,json=backupUnix,proto3,oneof" json:"backup_unix,omitempty"` // as in Placement, of all backends
+	Stored        bool   `protobuf:"varint,12,opt,name=stored,proto3" json:"stored,omitempty"`                                 // it is from a balancer's own state, and has only the first two fields and replicated
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Data) Reset() {
+	*x = Data{}
+	mi := &file_cluster_controlpb_control_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Data) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Data) ProtoMessage() {}
+
+func (x *Data) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_controlpb_control_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Data.ProtoReflect.Descriptor instead.
+func (*Data) Descriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Data) GetState() Data_State {
+	if x != nil {
+		return x.State
+	}
+	return Data_STATE_PLACED
+}
+
+func (x *Data) GetChosen() string {
+	if x != nil {
+		return x.Chosen
+	}
+	return ""
+}
+
+func (x *Data) GetCopies() []*DataCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *Data) GetReplicated() bool {
+	if x != nil {
+		return x.Replicated
+	}
+	return false
+}
+
+func (x *Data) GetWantsReplicas() bool {
+	if x != nil {
+		return x.WantsReplicas
+	}
+	return false
+}
+
+func (x *Data) GetExposure() string {
+	if x != nil {
+		return x.Exposure
+	}
+	return ""
+}
+
+func (x *Data) GetMove() *DataMove {
+	if x != nil {
+		return x.Move
+	}
+	return nil
+}
+
+func (x *Data) GetEndedMove() *DataMove {
+	if x != nil {
+		return x.EndedMove
+	}
+	return nil
+}
+
+func (x *Data) GetMoveReason() string {
+	if x != nil {
+		return x.MoveReason
+	}
+	return ""
+}
+
+func (x *Data) GetHandover() Cause {
+	if x != nil {
+		return x.Handover
+	}
+	return Cause_CAUSE_UNSPECIFIED
+}
+
+func (x *Data) GetBackupUnix() int64 {
+	if x != nil && x.BackupUnix != nil {
+		return *x.BackupUnix
+	}
+	return 0
+}
+
+func (x *Data) GetStored() bool {
+	if x != nil {
+		return x.Stored
+	}
+	return false
+}
+
+// DataCopy is what one backend has of a site's data.
+type DataCopy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Backend       string                 `protobuf:"bytes,1,opt,name=backend,proto3" json:"backend,omitempty"`
+	State         DataCopy_State         `protobuf:"varint,2,opt,name=state,proto3,enum=onelease.control.v1.DataCopy_State" json:"state,omitempty"`
+	Voter         bool                   `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`                                // as in GroupMember
+	WrittenUnix   int64                  `protobuf:"varint,4,opt,name=written_unix,json=writtenUnix,proto3" json:"written_unix,omitempty"` // the time of its last write; 0 if that is unknown, or it is current
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataCopy) Reset() {
+	*x = DataCopy{}
+	mi := &file_cluster_controlpb_control_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataCopy) ProtoMessage() {}
+
+func (x *DataCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_controlpb_control_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataCopy.ProtoReflect.Descriptor instead.
+func (*DataCopy) Descriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *DataCopy) GetBackend() string {
+	if x != nil {
+		return x.Backend
+	}
+	return ""
+}
+
+func (x *DataCopy) GetState() DataCopy_State {
+	if x != nil {
+		return x.State
+	}
+	return DataCopy_STATE_UNKNOWN
+}
+
+func (x *DataCopy) GetVoter() bool {
+	if x != nil {
+		return x.Voter
+	}
+	return false
+}
+
+func (x *DataCopy) GetWrittenUnix() int64 {
+	if x != nil {
+		return x.WrittenUnix
+	}
+	return 0
+}
+
+// DataMove describes a Move.
+type DataMove struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	From          string                 `protobuf:"bytes,2,opt,name=from,proto3" json:"from,omitempty"`
+	To            string                 `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	Step          string                 `protobuf:"bytes,4,opt,name=step,proto3" json:"step,omitempty"`      // as in MoveReport
+	Paused        bool                   `protobuf:"varint,5,opt,name=paused,proto3" json:"paused,omitempty"` // likewise
+	Error         string                 `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`    // why it has failed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataMove) Reset() {
+	*x = DataMove{}
+	mi := &file_cluster_controlpb_control_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataMove) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataMove) ProtoMessage() {}
+
+func (x *DataMove) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_controlpb_control_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataMove.ProtoReflect.Descriptor instead.
+func (*DataMove) Descriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *DataMove) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *DataMove) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+func (x *DataMove) GetTo() string {
+	if x != nil {
+		return x.To
+	}
+	return ""
+}
+
+func (x *DataMove) GetStep() string {
+	if x != nil {
+		return x.Step
+	}
+	return ""
+}
+
+func (x *DataMove) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
+func (x *DataMove) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 // UnsettledData describes data that has no live copy. It is split if several backends hold some.
 type UnsettledData struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2322,7 +2838,7 @@ type UnsettledData struct {
 
 func (x *UnsettledData) Reset() {
 	*x = UnsettledData{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[25]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2334,7 +2850,7 @@ func (x *UnsettledData) String() string {
 func (*UnsettledData) ProtoMessage() {}
 
 func (x *UnsettledData) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[25]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2863,7 @@ func (x *UnsettledData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsettledData.ProtoReflect.Descriptor instead.
 func (*UnsettledData) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{25}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UnsettledData) GetHolders() []string {
@@ -2387,7 +2903,7 @@ type Choice struct {
 
 func (x *Choice) Reset() {
 	*x = Choice{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[26]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2399,7 +2915,7 @@ func (x *Choice) String() string {
 func (*Choice) ProtoMessage() {}
 
 func (x *Choice) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[26]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2412,7 +2928,7 @@ func (x *Choice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Choice.ProtoReflect.Descriptor instead.
 func (*Choice) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{26}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Choice) GetChosen() string {
@@ -2526,7 +3042,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[27]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2538,7 +3054,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[27]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2551,7 +3067,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{27}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Group) GetNumber() uint64 {
@@ -2650,7 +3166,7 @@ type GroupReport struct {
 
 func (x *GroupReport) Reset() {
 	*x = GroupReport{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[28]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +3178,7 @@ func (x *GroupReport) String() string {
 func (*GroupReport) ProtoMessage() {}
 
 func (x *GroupReport) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[28]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +3191,7 @@ func (x *GroupReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupReport.ProtoReflect.Descriptor instead.
 func (*GroupReport) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{28}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GroupReport) GetWanted() string {
@@ -2795,7 +3311,7 @@ type GroupMember struct {
 
 func (x *GroupMember) Reset() {
 	*x = GroupMember{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[29]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2807,7 +3323,7 @@ func (x *GroupMember) String() string {
 func (*GroupMember) ProtoMessage() {}
 
 func (x *GroupMember) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[29]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2820,7 +3336,7 @@ func (x *GroupMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMember.ProtoReflect.Descriptor instead.
 func (*GroupMember) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{29}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GroupMember) GetName() string {
@@ -2855,7 +3371,7 @@ type Move struct {
 
 func (x *Move) Reset() {
 	*x = Move{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[30]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2867,7 +3383,7 @@ func (x *Move) String() string {
 func (*Move) ProtoMessage() {}
 
 func (x *Move) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[30]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2880,7 +3396,7 @@ func (x *Move) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Move.ProtoReflect.Descriptor instead.
 func (*Move) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{30}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Move) GetId() uint64 {
@@ -2914,7 +3430,7 @@ type MoveReport struct {
 
 func (x *MoveReport) Reset() {
 	*x = MoveReport{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[31]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2926,7 +3442,7 @@ func (x *MoveReport) String() string {
 func (*MoveReport) ProtoMessage() {}
 
 func (x *MoveReport) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[31]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2939,7 +3455,7 @@ func (x *MoveReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveReport.ProtoReflect.Descriptor instead.
 func (*MoveReport) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{31}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MoveReport) GetId() uint64 {
@@ -3007,7 +3523,7 @@ type BackendStatus struct {
 
 func (x *BackendStatus) Reset() {
 	*x = BackendStatus{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[32]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3019,7 +3535,7 @@ func (x *BackendStatus) String() string {
 func (*BackendStatus) ProtoMessage() {}
 
 func (x *BackendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[32]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3032,7 +3548,7 @@ func (x *BackendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackendStatus.ProtoReflect.Descriptor instead.
 func (*BackendStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{32}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *BackendStatus) GetName() string {
@@ -3102,13 +3618,14 @@ type Health struct {
 	ServesWithoutMajority bool                   `protobuf:"varint,14,opt,name=serves_without_majority,json=servesWithoutMajority,proto3" json:"serves_without_majority,omitempty"` // it has that setting
 	OwnerIsSilent         bool                   `protobuf:"varint,15,opt,name=owner_is_silent,json=ownerIsSilent,proto3" json:"owner_is_silent,omitempty"`                         // with that setting: the owner's machine neither accepts nor refuses its connections
 	Placement             *Placement             `protobuf:"bytes,16,opt,name=placement,proto3" json:"placement,omitempty"`
+	Failures              []*Failure             `protobuf:"bytes,17,rep,name=failures,proto3" json:"failures,omitempty"` // those in service_error; read them with roster.FailuresOf
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
 
 func (x *Health) Reset() {
 	*x = Health{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[33]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3120,7 +3637,7 @@ func (x *Health) String() string {
 func (*Health) ProtoMessage() {}
 
 func (x *Health) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[33]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3133,7 +3650,7 @@ func (x *Health) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Health.ProtoReflect.Descriptor instead.
 func (*Health) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{33}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Health) GetRoutersError() string {
@@ -3241,28 +3758,101 @@ func (x *Health) GetPlacement() *Placement {
 	return nil
 }
 
+func (x *Health) GetFailures() []*Failure {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
+}
+
+// Failure is one reason why a backend is not healthy.
+type Failure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Service       string                 `protobuf:"bytes,1,opt,name=service,proto3" json:"service,omitempty"`                             // empty if it concerns all
+	Recovered     bool                   `protobuf:"varint,2,opt,name=recovered,proto3" json:"recovered,omitempty"`                        // the service works again, but does not count as healthy yet
+	Pause         Cause                  `protobuf:"varint,3,opt,name=pause,proto3,enum=onelease.control.v1.Cause" json:"pause,omitempty"` // unspecified unless it is only paused
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Failure) Reset() {
+	*x = Failure{}
+	mi := &file_cluster_controlpb_control_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Failure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Failure) ProtoMessage() {}
+
+func (x *Failure) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_controlpb_control_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Failure.ProtoReflect.Descriptor instead.
+func (*Failure) Descriptor() ([]byte, []int) {
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *Failure) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
+func (x *Failure) GetRecovered() bool {
+	if x != nil {
+		return x.Recovered
+	}
+	return false
+}
+
+func (x *Failure) GetPause() Cause {
+	if x != nil {
+		return x.Pause
+	}
+	return Cause_CAUSE_UNSPECIFIED
+}
+
 // Placement is a backend's report on the services that can have data.
 type Placement struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Services      []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`                     // their names, sorted
-	Starting      bool                   `protobuf:"varint,2,opt,name=starting,proto3" json:"starting,omitempty"`                    // one of them is not running yet, so it may be about to create data
-	Live          bool                   `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"`                            // the backend knows that it is chosen
-	Move          *MoveReport            `protobuf:"bytes,4,opt,name=move,proto3" json:"move,omitempty"`                             // of the last Move
-	Files         bool                   `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`                          // its data has files on which replies to visitors may rest
-	Fresh         bool                   `protobuf:"varint,6,opt,name=fresh,proto3" json:"fresh,omitempty"`                          // all of its data is so new that no reply rests on it
-	Copy          *uint64                `protobuf:"fixed64,7,opt,name=copy,proto3,oneof" json:"copy,omitempty"`                     // identifies the copy that it can show, or is 0; unset if it records none
-	Missing       bool                   `protobuf:"varint,8,opt,name=missing,proto3" json:"missing,omitempty"`                      // it is chosen, but cannot show the live copy
-	MaySave       bool                   `protobuf:"varint,9,opt,name=may_save,json=maySave,proto3" json:"may_save,omitempty"`       // a running plugin without data may save some at its stop
-	Unmerged      bool                   `protobuf:"varint,10,opt,name=unmerged,proto3" json:"unmerged,omitempty"`                   // it has files that may hold the only copy of a write
-	FirstFile     string                 `protobuf:"bytes,11,opt,name=first_file,json=firstFile,proto3" json:"first_file,omitempty"` // the file that has tied the site to it unexpectedly, until a backup has that
-	Group         *GroupReport           `protobuf:"bytes,12,opt,name=group,proto3" json:"group,omitempty"`                          // unset if it cannot replicate
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Services  []string               `protobuf:"bytes,1,rep,name=services,proto3" json:"services,omitempty"`                     // their names, sorted
+	Starting  bool                   `protobuf:"varint,2,opt,name=starting,proto3" json:"starting,omitempty"`                    // one of them is not running yet, so it may be about to create data
+	Live      bool                   `protobuf:"varint,3,opt,name=live,proto3" json:"live,omitempty"`                            // the backend knows that it is chosen
+	Move      *MoveReport            `protobuf:"bytes,4,opt,name=move,proto3" json:"move,omitempty"`                             // of the last Move
+	Files     bool                   `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`                          // its data has files on which replies to visitors may rest
+	Fresh     bool                   `protobuf:"varint,6,opt,name=fresh,proto3" json:"fresh,omitempty"`                          // all of its data is so new that no reply rests on it
+	Copy      *uint64                `protobuf:"fixed64,7,opt,name=copy,proto3,oneof" json:"copy,omitempty"`                     // identifies the copy that it can show, or is 0; unset if it records none
+	Missing   bool                   `protobuf:"varint,8,opt,name=missing,proto3" json:"missing,omitempty"`                      // it is chosen, but cannot show the live copy
+	MaySave   bool                   `protobuf:"varint,9,opt,name=may_save,json=maySave,proto3" json:"may_save,omitempty"`       // a running plugin without data may save some at its stop
+	Unmerged  bool                   `protobuf:"varint,10,opt,name=unmerged,proto3" json:"unmerged,omitempty"`                   // it has files that may hold the only copy of a write
+	FirstFile string                 `protobuf:"bytes,11,opt,name=first_file,json=firstFile,proto3" json:"first_file,omitempty"` // the file that has tied the site to it unexpectedly, until a backup has that
+	Group     *GroupReport           `protobuf:"bytes,12,opt,name=group,proto3" json:"group,omitempty"`                          // unset if it cannot replicate
+	// When the last complete backup of the site's data began, as far as it knows; 0 if none has. It is unset if the
+	// backend makes no backups.
+	BackupUnix    *int64 `protobuf:"varint,13,opt,name=backup_unix,json=backupUnix,proto3,oneof" json:"backup_unix,omitempty"`
+	WrittenUnix   int64  `protobuf:"varint,14,opt,name=written_unix,json=writtenUnix,proto3" json:"written_unix,omitempty"` // the last change of its files, if they are not the live copy; otherwise 0
+	Paused        bool   `protobuf:"varint,15,opt,name=paused,proto3" json:"paused,omitempty"`                              // it uses no permit until its plugins have started, or a move has ended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[34]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3864,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[34]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3877,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{34}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Placement) GetServices() []string {
@@ -3374,6 +3964,27 @@ func (x *Placement) GetGroup() *GroupReport {
 	return nil
 }
 
+func (x *Placement) GetBackupUnix() int64 {
+	if x != nil && x.BackupUnix != nil {
+		return *x.BackupUnix
+	}
+	return 0
+}
+
+func (x *Placement) GetWrittenUnix() int64 {
+	if x != nil {
+		return x.WrittenUnix
+	}
+	return 0
+}
+
+func (x *Placement) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
+}
+
 // Share is a backend as the owner sees it.
 type Share struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3389,7 +4000,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[35]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3401,7 +4012,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[35]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3414,7 +4025,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{35}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Share) GetName() string {
@@ -3472,7 +4083,7 @@ type Publication struct {
 
 func (x *Publication) Reset() {
 	*x = Publication{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[36]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3484,7 +4095,7 @@ func (x *Publication) String() string {
 func (*Publication) ProtoMessage() {}
 
 func (x *Publication) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[36]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3497,7 +4108,7 @@ func (x *Publication) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publication.ProtoReflect.Descriptor instead.
 func (*Publication) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{36}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Publication) GetAtMs() int64 {
@@ -3545,7 +4156,7 @@ type NetDB struct {
 
 func (x *NetDB) Reset() {
 	*x = NetDB{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[37]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3557,7 +4168,7 @@ func (x *NetDB) String() string {
 func (*NetDB) ProtoMessage() {}
 
 func (x *NetDB) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[37]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3570,7 +4181,7 @@ func (x *NetDB) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetDB.ProtoReflect.Descriptor instead.
 func (*NetDB) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{37}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NetDB) GetAtMs() int64 {
@@ -3651,7 +4262,7 @@ type FrontendStatus struct {
 
 func (x *FrontendStatus) Reset() {
 	*x = FrontendStatus{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[38]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +4274,7 @@ func (x *FrontendStatus) String() string {
 func (*FrontendStatus) ProtoMessage() {}
 
 func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[38]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +4287,7 @@ func (x *FrontendStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FrontendStatus.ProtoReflect.Descriptor instead.
 func (*FrontendStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{38}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *FrontendStatus) GetName() string {
@@ -3863,7 +4474,7 @@ type LeaseSetStatus struct {
 
 func (x *LeaseSetStatus) Reset() {
 	*x = LeaseSetStatus{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[39]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3875,7 +4486,7 @@ func (x *LeaseSetStatus) String() string {
 func (*LeaseSetStatus) ProtoMessage() {}
 
 func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[39]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3888,7 +4499,7 @@ func (x *LeaseSetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseSetStatus.ProtoReflect.Descriptor instead.
 func (*LeaseSetStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{39}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LeaseSetStatus) GetTerm() uint64 {
@@ -3950,7 +4561,7 @@ type Revocations struct {
 
 func (x *Revocations) Reset() {
 	*x = Revocations{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[40]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3962,7 +4573,7 @@ func (x *Revocations) String() string {
 func (*Revocations) ProtoMessage() {}
 
 func (x *Revocations) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[40]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3975,7 +4586,7 @@ func (x *Revocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocations.ProtoReflect.Descriptor instead.
 func (*Revocations) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{40}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Revocations) GetNodes() []*Revocation {
@@ -3997,7 +4608,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[41]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4009,7 +4620,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[41]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4022,7 +4633,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{41}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Revocation) GetRole() string {
@@ -4058,7 +4669,7 @@ type FromRouter struct {
 
 func (x *FromRouter) Reset() {
 	*x = FromRouter{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[42]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4070,7 +4681,7 @@ func (x *FromRouter) String() string {
 func (*FromRouter) ProtoMessage() {}
 
 func (x *FromRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[42]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4083,7 +4694,7 @@ func (x *FromRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromRouter.ProtoReflect.Descriptor instead.
 func (*FromRouter) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{42}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FromRouter) GetName() string {
@@ -4119,7 +4730,7 @@ type ToRouter struct {
 
 func (x *ToRouter) Reset() {
 	*x = ToRouter{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[43]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4131,7 +4742,7 @@ func (x *ToRouter) String() string {
 func (*ToRouter) ProtoMessage() {}
 
 func (x *ToRouter) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[43]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4144,7 +4755,7 @@ func (x *ToRouter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToRouter.ProtoReflect.Descriptor instead.
 func (*ToRouter) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{43}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ToRouter) GetName() string {
@@ -4195,7 +4806,7 @@ type RouterOrders struct {
 
 func (x *RouterOrders) Reset() {
 	*x = RouterOrders{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[44]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4207,7 +4818,7 @@ func (x *RouterOrders) String() string {
 func (*RouterOrders) ProtoMessage() {}
 
 func (x *RouterOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[44]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4220,7 +4831,7 @@ func (x *RouterOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterOrders.ProtoReflect.Descriptor instead.
 func (*RouterOrders) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{44}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RouterOrders) GetKey() []byte {
@@ -4345,7 +4956,7 @@ type TunnelOrders struct {
 
 func (x *TunnelOrders) Reset() {
 	*x = TunnelOrders{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[45]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4357,7 +4968,7 @@ func (x *TunnelOrders) String() string {
 func (*TunnelOrders) ProtoMessage() {}
 
 func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[45]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4370,7 +4981,7 @@ func (x *TunnelOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelOrders.ProtoReflect.Descriptor instead.
 func (*TunnelOrders) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{45}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TunnelOrders) GetOrders() []*TunnelOrders_Order {
@@ -4391,7 +5002,7 @@ type SuppliedTunnel struct {
 
 func (x *SuppliedTunnel) Reset() {
 	*x = SuppliedTunnel{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[46]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4403,7 +5014,7 @@ func (x *SuppliedTunnel) String() string {
 func (*SuppliedTunnel) ProtoMessage() {}
 
 func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[46]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4416,7 +5027,7 @@ func (x *SuppliedTunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SuppliedTunnel.ProtoReflect.Descriptor instead.
 func (*SuppliedTunnel) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{46}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SuppliedTunnel) GetOrder() uint64 {
@@ -4455,7 +5066,7 @@ type RouterReport struct {
 
 func (x *RouterReport) Reset() {
 	*x = RouterReport{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[47]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4467,7 +5078,7 @@ func (x *RouterReport) String() string {
 func (*RouterReport) ProtoMessage() {}
 
 func (x *RouterReport) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[47]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4480,7 +5091,7 @@ func (x *RouterReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReport.ProtoReflect.Descriptor instead.
 func (*RouterReport) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{47}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RouterReport) GetState() ConnState {
@@ -4584,7 +5195,7 @@ type TunnelSpec struct {
 
 func (x *TunnelSpec) Reset() {
 	*x = TunnelSpec{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[48]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4596,7 +5207,7 @@ func (x *TunnelSpec) String() string {
 func (*TunnelSpec) ProtoMessage() {}
 
 func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[48]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4609,7 +5220,7 @@ func (x *TunnelSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec.ProtoReflect.Descriptor instead.
 func (*TunnelSpec) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{48}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TunnelSpec) GetInbound() *TunnelSpec_Side {
@@ -4640,7 +5251,7 @@ type RouterRequest struct {
 
 func (x *RouterRequest) Reset() {
 	*x = RouterRequest{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[49]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4652,7 +5263,7 @@ func (x *RouterRequest) String() string {
 func (*RouterRequest) ProtoMessage() {}
 
 func (x *RouterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[49]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4665,7 +5276,7 @@ func (x *RouterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterRequest.ProtoReflect.Descriptor instead.
 func (*RouterRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{49}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RouterRequest) GetId() uint64 {
@@ -4727,7 +5338,7 @@ type RouterReply struct {
 
 func (x *RouterReply) Reset() {
 	*x = RouterReply{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[50]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +5350,7 @@ func (x *RouterReply) String() string {
 func (*RouterReply) ProtoMessage() {}
 
 func (x *RouterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[50]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +5363,7 @@ func (x *RouterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply.ProtoReflect.Descriptor instead.
 func (*RouterReply) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{50}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RouterReply) GetId() uint64 {
@@ -4824,7 +5435,7 @@ type FromOwner struct {
 
 func (x *FromOwner) Reset() {
 	*x = FromOwner{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[51]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4836,7 +5447,7 @@ func (x *FromOwner) String() string {
 func (*FromOwner) ProtoMessage() {}
 
 func (x *FromOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[51]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4849,7 +5460,7 @@ func (x *FromOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromOwner.ProtoReflect.Descriptor instead.
 func (*FromOwner) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{51}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *FromOwner) GetAttach() bool {
@@ -4893,7 +5504,7 @@ type ToOwner struct {
 
 func (x *ToOwner) Reset() {
 	*x = ToOwner{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[52]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4905,7 +5516,7 @@ func (x *ToOwner) String() string {
 func (*ToOwner) ProtoMessage() {}
 
 func (x *ToOwner) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[52]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4918,7 +5529,7 @@ func (x *ToOwner) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToOwner.ProtoReflect.Descriptor instead.
 func (*ToOwner) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{52}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ToOwner) GetDetached() bool {
@@ -4961,7 +5572,7 @@ type OwnerReport struct {
 
 func (x *OwnerReport) Reset() {
 	*x = OwnerReport{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[53]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4973,7 +5584,7 @@ func (x *OwnerReport) String() string {
 func (*OwnerReport) ProtoMessage() {}
 
 func (x *OwnerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[53]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +5597,7 @@ func (x *OwnerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport.ProtoReflect.Descriptor instead.
 func (*OwnerReport) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{53}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *OwnerReport) GetRoutes() []*OwnerReport_Route {
@@ -5031,7 +5642,7 @@ type OwnerOrders struct {
 
 func (x *OwnerOrders) Reset() {
 	*x = OwnerOrders{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[54]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5043,7 +5654,7 @@ func (x *OwnerOrders) String() string {
 func (*OwnerOrders) ProtoMessage() {}
 
 func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[54]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5056,7 +5667,7 @@ func (x *OwnerOrders) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders.ProtoReflect.Descriptor instead.
 func (*OwnerOrders) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{54}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *OwnerOrders) GetRoutes() []*OwnerOrders_Route {
@@ -5100,7 +5711,7 @@ type Audience struct {
 
 func (x *Audience) Reset() {
 	*x = Audience{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[55]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5112,7 +5723,7 @@ func (x *Audience) String() string {
 func (*Audience) ProtoMessage() {}
 
 func (x *Audience) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[55]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5125,7 +5736,7 @@ func (x *Audience) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Audience.ProtoReflect.Descriptor instead.
 func (*Audience) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{55}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Audience) GetRevision() uint64 {
@@ -5167,7 +5778,7 @@ type Renew struct {
 
 func (x *Renew) Reset() {
 	*x = Renew{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[56]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5179,7 +5790,7 @@ func (x *Renew) String() string {
 func (*Renew) ProtoMessage() {}
 
 func (x *Renew) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[56]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5192,7 +5803,7 @@ func (x *Renew) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renew.ProtoReflect.Descriptor instead.
 func (*Renew) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{56}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Renew) GetId() uint64 {
@@ -5221,7 +5832,7 @@ type Renewed struct {
 
 func (x *Renewed) Reset() {
 	*x = Renewed{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[57]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5233,7 +5844,7 @@ func (x *Renewed) String() string {
 func (*Renewed) ProtoMessage() {}
 
 func (x *Renewed) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[57]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5246,7 +5857,7 @@ func (x *Renewed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Renewed.ProtoReflect.Descriptor instead.
 func (*Renewed) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{57}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Renewed) GetId() uint64 {
@@ -5280,7 +5891,7 @@ type Destinations_Entry struct {
 
 func (x *Destinations_Entry) Reset() {
 	*x = Destinations_Entry{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[58]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5292,7 +5903,7 @@ func (x *Destinations_Entry) String() string {
 func (*Destinations_Entry) ProtoMessage() {}
 
 func (x *Destinations_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[58]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5333,7 +5944,7 @@ type TunnelOrders_Order struct {
 
 func (x *TunnelOrders_Order) Reset() {
 	*x = TunnelOrders_Order{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[59]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5345,7 +5956,7 @@ func (x *TunnelOrders_Order) String() string {
 func (*TunnelOrders_Order) ProtoMessage() {}
 
 func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[59]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5358,7 +5969,7 @@ func (x *TunnelOrders_Order) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelOrders_Order.ProtoReflect.Descriptor instead.
 func (*TunnelOrders_Order) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{45, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{49, 0}
 }
 
 func (x *TunnelOrders_Order) GetId() uint64 {
@@ -5393,7 +6004,7 @@ type TunnelSpec_Side struct {
 
 func (x *TunnelSpec_Side) Reset() {
 	*x = TunnelSpec_Side{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[60]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5405,7 +6016,7 @@ func (x *TunnelSpec_Side) String() string {
 func (*TunnelSpec_Side) ProtoMessage() {}
 
 func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[60]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5418,7 +6029,7 @@ func (x *TunnelSpec_Side) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelSpec_Side.ProtoReflect.Descriptor instead.
 func (*TunnelSpec_Side) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{48, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{52, 0}
 }
 
 func (x *TunnelSpec_Side) GetLength() int32 {
@@ -5452,7 +6063,7 @@ type RouterReply_Tunnel struct {
 
 func (x *RouterReply_Tunnel) Reset() {
 	*x = RouterReply_Tunnel{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[61]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +6075,7 @@ func (x *RouterReply_Tunnel) String() string {
 func (*RouterReply_Tunnel) ProtoMessage() {}
 
 func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[61]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +6088,7 @@ func (x *RouterReply_Tunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouterReply_Tunnel.ProtoReflect.Descriptor instead.
 func (*RouterReply_Tunnel) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{50, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{54, 0}
 }
 
 func (x *RouterReply_Tunnel) GetHops() [][]byte {
@@ -5511,7 +6122,7 @@ type OwnerReport_Route struct {
 
 func (x *OwnerReport_Route) Reset() {
 	*x = OwnerReport_Route{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[62]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5523,7 +6134,7 @@ func (x *OwnerReport_Route) String() string {
 func (*OwnerReport_Route) ProtoMessage() {}
 
 func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[62]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5536,7 +6147,7 @@ func (x *OwnerReport_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerReport_Route.ProtoReflect.Descriptor instead.
 func (*OwnerReport_Route) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{53, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{57, 0}
 }
 
 func (x *OwnerReport_Route) GetName() string {
@@ -5607,7 +6218,7 @@ type OwnerOrders_Route struct {
 
 func (x *OwnerOrders_Route) Reset() {
 	*x = OwnerOrders_Route{}
-	mi := &file_cluster_controlpb_control_proto_msgTypes[63]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5619,7 +6230,7 @@ func (x *OwnerOrders_Route) String() string {
 func (*OwnerOrders_Route) ProtoMessage() {}
 
 func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_controlpb_control_proto_msgTypes[63]
+	mi := &file_cluster_controlpb_control_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5632,7 +6243,7 @@ func (x *OwnerOrders_Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerOrders_Route.ProtoReflect.Descriptor instead.
 func (*OwnerOrders_Route) Descriptor() ([]byte, []int) {
-	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{54, 0}
+	return file_cluster_controlpb_control_proto_rawDescGZIP(), []int{58, 0}
 }
 
 func (x *OwnerOrders_Route) GetName() string {
@@ -5796,7 +6407,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\bR\x05found\x12\x14\n" +
 	"\x05error\x18\x03 \x01(\tR\x05error\"1\n" +
 	"\rStatusRequest\x12 \n" +
-	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xfe\a\n" +
+	"\vdestination\x18\x01 \x01(\tR\vdestination\"\xdf\b\n" +
 	"\x06Status\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\bR\x06leader\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12 \n" +
@@ -5827,7 +6438,55 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x06choice\x18\x16 \x01(\v2\x1b.onelease.control.v1.ChoiceR\x06choice\x12\x16\n" +
 	"\x06paused\x18\x17 \x01(\bR\x06paused\x12@\n" +
 	"\tunsettled\x18\x18 \x01(\v2\".onelease.control.v1.UnsettledDataR\tunsettled\x120\n" +
-	"\x05group\x18\x19 \x01(\v2\x1a.onelease.control.v1.GroupR\x05group\"I\n" +
+	"\x05group\x18\x19 \x01(\v2\x1a.onelease.control.v1.GroupR\x05group\x120\n" +
+	"\x05cause\x18\x1a \x01(\x0e2\x1a.onelease.control.v1.CauseR\x05cause\x12-\n" +
+	"\x04data\x18\x1b \x01(\v2\x19.onelease.control.v1.DataR\x04data\"\xd9\x04\n" +
+	"\x04Data\x125\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1f.onelease.control.v1.Data.StateR\x05state\x12\x16\n" +
+	"\x06chosen\x18\x02 \x01(\tR\x06chosen\x125\n" +
+	"\x06copies\x18\x03 \x03(\v2\x1d.onelease.control.v1.DataCopyR\x06copies\x12\x1e\n" +
+	"\n" +
+	"replicated\x18\x04 \x01(\bR\n" +
+	"replicated\x12%\n" +
+	"\x0ewants_replicas\x18\x05 \x01(\bR\rwantsReplicas\x12\x1a\n" +
+	"\bexposure\x18\x06 \x01(\tR\bexposure\x121\n" +
+	"\x04move\x18\a \x01(\v2\x1d.onelease.control.v1.DataMoveR\x04move\x12<\n" +
+	"\n" +
+	"ended_move\x18\b \x01(\v2\x1d.onelease.control.v1.DataMoveR\tendedMove\x12\x1f\n" +
+	"\vmove_reason\x18\t \x01(\tR\n" +
+	"moveReason\x126\n" +
+	"\bhandover\x18\n" +
+	" \x01(\x0e2\x1a.onelease.control.v1.CauseR\bhandover\x12$\n" +
+	"\vbackup_unix\x18\v \x01(\x03H\x00R\n" +
+	"backupUnix\x88\x01\x01\x12\x16\n" +
+	"\x06stored\x18\f \x01(\bR\x06stored\"P\n" +
+	"\x05State\x12\x10\n" +
+	"\fSTATE_PLACED\x10\x00\x12\x13\n" +
+	"\x0fSTATE_UNSETTLED\x10\x01\x12\x0e\n" +
+	"\n" +
+	"STATE_LOST\x10\x02\x12\x10\n" +
+	"\fSTATE_UNHELD\x10\x03B\x0e\n" +
+	"\f_backup_unix\"\x91\x02\n" +
+	"\bDataCopy\x12\x18\n" +
+	"\abackend\x18\x01 \x01(\tR\abackend\x129\n" +
+	"\x05state\x18\x02 \x01(\x0e2#.onelease.control.v1.DataCopy.StateR\x05state\x12\x14\n" +
+	"\x05voter\x18\x03 \x01(\bR\x05voter\x12!\n" +
+	"\fwritten_unix\x18\x04 \x01(\x03R\vwrittenUnix\"w\n" +
+	"\x05State\x12\x11\n" +
+	"\rSTATE_UNKNOWN\x10\x00\x12\x11\n" +
+	"\rSTATE_CURRENT\x10\x01\x12\x10\n" +
+	"\fSTATE_BEHIND\x10\x02\x12\x12\n" +
+	"\x0eSTATE_OUTDATED\x10\x03\x12\x12\n" +
+	"\x0eSTATE_UNMERGED\x10\x04\x12\x0e\n" +
+	"\n" +
+	"STATE_PART\x10\x05\"\x80\x01\n" +
+	"\bDataMove\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
+	"\x04from\x18\x02 \x01(\tR\x04from\x12\x0e\n" +
+	"\x02to\x18\x03 \x01(\tR\x02to\x12\x12\n" +
+	"\x04step\x18\x04 \x01(\tR\x04step\x12\x16\n" +
+	"\x06paused\x18\x05 \x01(\bR\x06paused\x12\x14\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\"I\n" +
 	"\rUnsettledData\x12\x18\n" +
 	"\aholders\x18\x01 \x03(\tR\aholders\x12\x1e\n" +
 	"\n" +
@@ -5910,7 +6569,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x06health\x18\x04 \x01(\v2\x1b.onelease.control.v1.HealthR\x06health\x12\x16\n" +
 	"\x06weight\x18\x05 \x01(\rR\x06weight\x12\x18\n" +
 	"\aserving\x18\x06 \x01(\bR\aserving\x12\x18\n" +
-	"\aforeign\x18\a \x01(\bR\aforeign\"\x8e\x06\n" +
+	"\aforeign\x18\a \x01(\bR\aforeign\"\xc8\x06\n" +
 	"\x06Health\x12#\n" +
 	"\rrouters_error\x18\x01 \x01(\tR\froutersError\x12#\n" +
 	"\rservice_error\x18\x02 \x01(\tR\fserviceError\x12\x1a\n" +
@@ -5931,14 +6590,19 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x10data_directories\x18\r \x01(\rH\x00R\x0fdataDirectories\x88\x01\x01\x126\n" +
 	"\x17serves_without_majority\x18\x0e \x01(\bR\x15servesWithoutMajority\x12&\n" +
 	"\x0fowner_is_silent\x18\x0f \x01(\bR\rownerIsSilent\x12<\n" +
-	"\tplacement\x18\x10 \x01(\v2\x1e.onelease.control.v1.PlacementR\tplacement\"u\n" +
+	"\tplacement\x18\x10 \x01(\v2\x1e.onelease.control.v1.PlacementR\tplacement\x128\n" +
+	"\bfailures\x18\x11 \x03(\v2\x1c.onelease.control.v1.FailureR\bfailures\"u\n" +
 	"\n" +
 	"Succession\x12\x1a\n" +
 	"\x16SUCCESSION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12SUCCESSION_PENDING\x10\x01\x12\x19\n" +
 	"\x15SUCCESSION_BY_COMMAND\x10\x02\x12\x18\n" +
 	"\x14SUCCESSION_AUTOMATIC\x10\x03B\x13\n" +
-	"\x11_data_directoriesJ\x04\b\a\x10\b\"\x82\x03\n" +
+	"\x11_data_directoriesJ\x04\b\a\x10\b\"s\n" +
+	"\aFailure\x12\x18\n" +
+	"\aservice\x18\x01 \x01(\tR\aservice\x12\x1c\n" +
+	"\trecovered\x18\x02 \x01(\bR\trecovered\x120\n" +
+	"\x05pause\x18\x03 \x01(\x0e2\x1a.onelease.control.v1.CauseR\x05pause\"\xf3\x03\n" +
 	"\tPlacement\x12\x1a\n" +
 	"\bservices\x18\x01 \x03(\tR\bservices\x12\x1a\n" +
 	"\bstarting\x18\x02 \x01(\bR\bstarting\x12\x12\n" +
@@ -5953,8 +6617,13 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	" \x01(\bR\bunmerged\x12\x1d\n" +
 	"\n" +
 	"first_file\x18\v \x01(\tR\tfirstFile\x126\n" +
-	"\x05group\x18\f \x01(\v2 .onelease.control.v1.GroupReportR\x05groupB\a\n" +
-	"\x05_copy\"\x9b\x01\n" +
+	"\x05group\x18\f \x01(\v2 .onelease.control.v1.GroupReportR\x05group\x12$\n" +
+	"\vbackup_unix\x18\r \x01(\x03H\x01R\n" +
+	"backupUnix\x88\x01\x01\x12!\n" +
+	"\fwritten_unix\x18\x0e \x01(\x03R\vwrittenUnix\x12\x16\n" +
+	"\x06paused\x18\x0f \x01(\bR\x06pausedB\a\n" +
+	"\x05_copyB\x0e\n" +
+	"\f_backup_unix\"\x9b\x01\n" +
 	"\x05Share\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\rR\x06weight\x12\x18\n" +
@@ -6161,7 +6830,31 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\aRenewed\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06detour\x18\x02 \x01(\fR\x06detour\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error*N\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error*\x95\x03\n" +
+	"\x05Cause\x12\x15\n" +
+	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eCAUSE_BALANCER\x10\x01\x12\x11\n" +
+	"\rCAUSE_ROUTERS\x10\x02\x12\x13\n" +
+	"\x0fCAUSE_LEASE_SET\x10\x03\x12\x15\n" +
+	"\x11CAUSE_UNCONFIRMED\x10\x04\x12\x12\n" +
+	"\x0eCAUSE_NO_OWNER\x10\x05\x12\x0f\n" +
+	"\vCAUSE_CLOCK\x10\x06\x12\x12\n" +
+	"\x0eCAUSE_SERVICES\x10\a\x12\x14\n" +
+	"\x10CAUSE_NO_BACKEND\x10\b\x12\x13\n" +
+	"\x0fCAUSE_NO_LEADER\x10\t\x12\x13\n" +
+	"\x0fCAUSE_NO_PERMIT\x10\n" +
+	"\x12\x13\n" +
+	"\x0fCAUSE_NO_CHOICE\x10\v\x12\x0e\n" +
+	"\n" +
+	"CAUSE_DATA\x10\f\x12\x12\n" +
+	"\x0eCAUSE_REPLICAS\x10\r\x12\x11\n" +
+	"\rCAUSE_RELEASE\x10 \x12\x10\n" +
+	"\fCAUSE_BACKUP\x10!\x12\x11\n" +
+	"\rCAUSE_RESTART\x10\"\x12\x0e\n" +
+	"\n" +
+	"CAUSE_MOVE\x10#\x12\x12\n" +
+	"\x0eCAUSE_TAKEOVER\x10$\x12\x14\n" +
+	"\x10CAUSE_FIRST_COPY\x10%*N\n" +
 	"\tConnState\x12\x19\n" +
 	"\x15CONN_STATE_CONNECTING\x10\x00\x12\x11\n" +
 	"\rCONN_STATE_UP\x10\x01\x12\x13\n" +
@@ -6183,165 +6876,182 @@ func file_cluster_controlpb_control_proto_rawDescGZIP() []byte {
 	return file_cluster_controlpb_control_proto_rawDescData
 }
 
-var file_cluster_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_cluster_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 64)
+var file_cluster_controlpb_control_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
+var file_cluster_controlpb_control_proto_msgTypes = make([]protoimpl.MessageInfo, 68)
 var file_cluster_controlpb_control_proto_goTypes = []any{
-	(ConnState)(0),             // 0: onelease.control.v1.ConnState
-	(Group_State)(0),           // 1: onelease.control.v1.Group.State
-	(Health_Succession)(0),     // 2: onelease.control.v1.Health.Succession
-	(RouterRequest_Method)(0),  // 3: onelease.control.v1.RouterRequest.Method
-	(*FrontendMessage)(nil),    // 4: onelease.control.v1.FrontendMessage
-	(*BalancerMessage)(nil),    // 5: onelease.control.v1.BalancerMessage
-	(*Destinations)(nil),       // 6: onelease.control.v1.Destinations
-	(*Hello)(nil),              // 7: onelease.control.v1.Hello
-	(*Welcome)(nil),            // 8: onelease.control.v1.Welcome
-	(*Redirect)(nil),           // 9: onelease.control.v1.Redirect
-	(*SessionRequest)(nil),     // 10: onelease.control.v1.SessionRequest
-	(*Drain)(nil),              // 11: onelease.control.v1.Drain
-	(*Session)(nil),            // 12: onelease.control.v1.Session
-	(*Pool)(nil),               // 13: onelease.control.v1.Pool
-	(*Lease)(nil),              // 14: onelease.control.v1.Lease
-	(*Install)(nil),            // 15: onelease.control.v1.Install
-	(*Reserve)(nil),            // 16: onelease.control.v1.Reserve
-	(*PrivateKey)(nil),         // 17: onelease.control.v1.PrivateKey
-	(*Installed)(nil),          // 18: onelease.control.v1.Installed
-	(*Heartbeat)(nil),          // 19: onelease.control.v1.Heartbeat
-	(*AttachedBackends)(nil),   // 20: onelease.control.v1.AttachedBackends
-	(*DelegateRequest)(nil),    // 21: onelease.control.v1.DelegateRequest
-	(*DelegateReply)(nil),      // 22: onelease.control.v1.DelegateReply
-	(*Probe)(nil),              // 23: onelease.control.v1.Probe
-	(*ProbeReply)(nil),         // 24: onelease.control.v1.ProbeReply
-	(*Look)(nil),               // 25: onelease.control.v1.Look
-	(*LookReply)(nil),          // 26: onelease.control.v1.LookReply
-	(*StatusRequest)(nil),      // 27: onelease.control.v1.StatusRequest
-	(*Status)(nil),             // 28: onelease.control.v1.Status
-	(*UnsettledData)(nil),      // 29: onelease.control.v1.UnsettledData
-	(*Choice)(nil),             // 30: onelease.control.v1.Choice
-	(*Group)(nil),              // 31: onelease.control.v1.Group
-	(*GroupReport)(nil),        // 32: onelease.control.v1.GroupReport
-	(*GroupMember)(nil),        // 33: onelease.control.v1.GroupMember
-	(*Move)(nil),               // 34: onelease.control.v1.Move
-	(*MoveReport)(nil),         // 35: onelease.control.v1.MoveReport
-	(*BackendStatus)(nil),      // 36: onelease.control.v1.BackendStatus
-	(*Health)(nil),             // 37: onelease.control.v1.Health
-	(*Placement)(nil),          // 38: onelease.control.v1.Placement
-	(*Share)(nil),              // 39: onelease.control.v1.Share
-	(*Publication)(nil),        // 40: onelease.control.v1.Publication
-	(*NetDB)(nil),              // 41: onelease.control.v1.NetDB
-	(*FrontendStatus)(nil),     // 42: onelease.control.v1.FrontendStatus
-	(*LeaseSetStatus)(nil),     // 43: onelease.control.v1.LeaseSetStatus
-	(*Revocations)(nil),        // 44: onelease.control.v1.Revocations
-	(*Revocation)(nil),         // 45: onelease.control.v1.Revocation
-	(*FromRouter)(nil),         // 46: onelease.control.v1.FromRouter
-	(*ToRouter)(nil),           // 47: onelease.control.v1.ToRouter
-	(*RouterOrders)(nil),       // 48: onelease.control.v1.RouterOrders
-	(*TunnelOrders)(nil),       // 49: onelease.control.v1.TunnelOrders
-	(*SuppliedTunnel)(nil),     // 50: onelease.control.v1.SuppliedTunnel
-	(*RouterReport)(nil),       // 51: onelease.control.v1.RouterReport
-	(*TunnelSpec)(nil),         // 52: onelease.control.v1.TunnelSpec
-	(*RouterRequest)(nil),      // 53: onelease.control.v1.RouterRequest
-	(*RouterReply)(nil),        // 54: onelease.control.v1.RouterReply
-	(*FromOwner)(nil),          // 55: onelease.control.v1.FromOwner
-	(*ToOwner)(nil),            // 56: onelease.control.v1.ToOwner
-	(*OwnerReport)(nil),        // 57: onelease.control.v1.OwnerReport
-	(*OwnerOrders)(nil),        // 58: onelease.control.v1.OwnerOrders
-	(*Audience)(nil),           // 59: onelease.control.v1.Audience
-	(*Renew)(nil),              // 60: onelease.control.v1.Renew
-	(*Renewed)(nil),            // 61: onelease.control.v1.Renewed
-	(*Destinations_Entry)(nil), // 62: onelease.control.v1.Destinations.Entry
-	(*TunnelOrders_Order)(nil), // 63: onelease.control.v1.TunnelOrders.Order
-	(*TunnelSpec_Side)(nil),    // 64: onelease.control.v1.TunnelSpec.Side
-	(*RouterReply_Tunnel)(nil), // 65: onelease.control.v1.RouterReply.Tunnel
-	(*OwnerReport_Route)(nil),  // 66: onelease.control.v1.OwnerReport.Route
-	(*OwnerOrders_Route)(nil),  // 67: onelease.control.v1.OwnerOrders.Route
+	(Cause)(0),                 // 0: onelease.control.v1.Cause
+	(ConnState)(0),             // 1: onelease.control.v1.ConnState
+	(Data_State)(0),            // 2: onelease.control.v1.Data.State
+	(DataCopy_State)(0),        // 3: onelease.control.v1.DataCopy.State
+	(Group_State)(0),           // 4: onelease.control.v1.Group.State
+	(Health_Succession)(0),     // 5: onelease.control.v1.Health.Succession
+	(RouterRequest_Method)(0),  // 6: onelease.control.v1.RouterRequest.Method
+	(*FrontendMessage)(nil),    // 7: onelease.control.v1.FrontendMessage
+	(*BalancerMessage)(nil),    // 8: onelease.control.v1.BalancerMessage
+	(*Destinations)(nil),       // 9: onelease.control.v1.Destinations
+	(*Hello)(nil),              // 10: onelease.control.v1.Hello
+	(*Welcome)(nil),            // 11: onelease.control.v1.Welcome
+	(*Redirect)(nil),           // 12: onelease.control.v1.Redirect
+	(*SessionRequest)(nil),     // 13: onelease.control.v1.SessionRequest
+	(*Drain)(nil),              // 14: onelease.control.v1.Drain
+	(*Session)(nil),            // 15: onelease.control.v1.Session
+	(*Pool)(nil),               // 16: onelease.control.v1.Pool
+	(*Lease)(nil),              // 17: onelease.control.v1.Lease
+	(*Install)(nil),            // 18: onelease.control.v1.Install
+	(*Reserve)(nil),            // 19: onelease.control.v1.Reserve
+	(*PrivateKey)(nil),         // 20: onelease.control.v1.PrivateKey
+	(*Installed)(nil),          // 21: onelease.control.v1.Installed
+	(*Heartbeat)(nil),          // 22: onelease.control.v1.Heartbeat
+	(*AttachedBackends)(nil),   // 23: onelease.control.v1.AttachedBackends
+	(*DelegateRequest)(nil),    // 24: onelease.control.v1.DelegateRequest
+	(*DelegateReply)(nil),      // 25: onelease.control.v1.DelegateReply
+	(*Probe)(nil),              // 26: onelease.control.v1.Probe
+	(*ProbeReply)(nil),         // 27: onelease.control.v1.ProbeReply
+	(*Look)(nil),               // 28: onelease.control.v1.Look
+	(*LookReply)(nil),          // 29: onelease.control.v1.LookReply
+	(*StatusRequest)(nil),      // 30: onelease.control.v1.StatusRequest
+	(*Status)(nil),             // 31: onelease.control.v1.Status
+	(*Data)(nil),               // 32: onelease.control.v1.Data
+	(*DataCopy)(nil),           // 33: onelease.control.v1.DataCopy
+	(*DataMove)(nil),           // 34: onelease.control.v1.DataMove
+	(*UnsettledData)(nil),      // 35: onelease.control.v1.UnsettledData
+	(*Choice)(nil),             // 36: onelease.control.v1.Choice
+	(*Group)(nil),              // 37: onelease.control.v1.Group
+	(*GroupReport)(nil),        // 38: onelease.control.v1.GroupReport
+	(*GroupMember)(nil),        // 39: onelease.control.v1.GroupMember
+	(*Move)(nil),               // 40: onelease.control.v1.Move
+	(*MoveReport)(nil),         // 41: onelease.control.v1.MoveReport
+	(*BackendStatus)(nil),      // 42: onelease.control.v1.BackendStatus
+	(*Health)(nil),             // 43: onelease.control.v1.Health
+	(*Failure)(nil),            // 44: onelease.control.v1.Failure
+	(*Placement)(nil),          // 45: onelease.control.v1.Placement
+	(*Share)(nil),              // 46: onelease.control.v1.Share
+	(*Publication)(nil),        // 47: onelease.control.v1.Publication
+	(*NetDB)(nil),              // 48: onelease.control.v1.NetDB
+	(*FrontendStatus)(nil),     // 49: onelease.control.v1.FrontendStatus
+	(*LeaseSetStatus)(nil),     // 50: onelease.control.v1.LeaseSetStatus
+	(*Revocations)(nil),        // 51: onelease.control.v1.Revocations
+	(*Revocation)(nil),         // 52: onelease.control.v1.Revocation
+	(*FromRouter)(nil),         // 53: onelease.control.v1.FromRouter
+	(*ToRouter)(nil),           // 54: onelease.control.v1.ToRouter
+	(*RouterOrders)(nil),       // 55: onelease.control.v1.RouterOrders
+	(*TunnelOrders)(nil),       // 56: onelease.control.v1.TunnelOrders
+	(*SuppliedTunnel)(nil),     // 57: onelease.control.v1.SuppliedTunnel
+	(*RouterReport)(nil),       // 58: onelease.control.v1.RouterReport
+	(*TunnelSpec)(nil),         // 59: onelease.control.v1.TunnelSpec
+	(*RouterRequest)(nil),      // 60: onelease.control.v1.RouterRequest
+	(*RouterReply)(nil),        // 61: onelease.control.v1.RouterReply
+	(*FromOwner)(nil),          // 62: onelease.control.v1.FromOwner
+	(*ToOwner)(nil),            // 63: onelease.control.v1.ToOwner
+	(*OwnerReport)(nil),        // 64: onelease.control.v1.OwnerReport
+	(*OwnerOrders)(nil),        // 65: onelease.control.v1.OwnerOrders
+	(*Audience)(nil),           // 66: onelease.control.v1.Audience
+	(*Renew)(nil),              // 67: onelease.control.v1.Renew
+	(*Renewed)(nil),            // 68: onelease.control.v1.Renewed
+	(*Destinations_Entry)(nil), // 69: onelease.control.v1.Destinations.Entry
+	(*TunnelOrders_Order)(nil), // 70: onelease.control.v1.TunnelOrders.Order
+	(*TunnelSpec_Side)(nil),    // 71: onelease.control.v1.TunnelSpec.Side
+	(*RouterReply_Tunnel)(nil), // 72: onelease.control.v1.RouterReply.Tunnel
+	(*OwnerReport_Route)(nil),  // 73: onelease.control.v1.OwnerReport.Route
+	(*OwnerOrders_Route)(nil),  // 74: onelease.control.v1.OwnerOrders.Route
 }
 var file_cluster_controlpb_control_proto_depIdxs = []int32{
-	7,  // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
-	10, // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
-	13, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
-	18, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
-	19, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	24, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
-	26, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
-	46, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
-	8,  // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
-	9,  // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
-	12, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
-	15, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
-	23, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
-	11, // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
-	19, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
-	25, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
-	47, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
-	44, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
-	6,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
-	62, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
-	14, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
-	17, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
-	16, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
-	20, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
-	36, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
-	9,  // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
-	42, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
-	43, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
-	40, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
-	41, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
-	36, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
-	30, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
-	29, // 32: onelease.control.v1.Status.unsettled:type_name -> onelease.control.v1.UnsettledData
-	31, // 33: onelease.control.v1.Status.group:type_name -> onelease.control.v1.Group
-	34, // 34: onelease.control.v1.Choice.move:type_name -> onelease.control.v1.Move
-	1,  // 35: onelease.control.v1.Group.state:type_name -> onelease.control.v1.Group.State
-	33, // 36: onelease.control.v1.GroupReport.members:type_name -> onelease.control.v1.GroupMember
-	37, // 37: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
-	39, // 38: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
-	2,  // 39: onelease.control.v1.Health.succession:type_name -> onelease.control.v1.Health.Succession
-	38, // 40: onelease.control.v1.Health.placement:type_name -> onelease.control.v1.Placement
-	35, // 41: onelease.control.v1.Placement.move:type_name -> onelease.control.v1.MoveReport
-	32, // 42: onelease.control.v1.Placement.group:type_name -> onelease.control.v1.GroupReport
-	14, // 43: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
-	43, // 44: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
-	52, // 45: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
-	45, // 46: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
-	51, // 47: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
-	54, // 48: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
-	48, // 49: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
-	53, // 50: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
-	43, // 51: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
-	49, // 52: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
-	63, // 53: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
-	14, // 54: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
-	0,  // 55: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
-	14, // 56: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
-	52, // 57: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
-	50, // 58: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
-	64, // 59: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	64, // 60: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
-	3,  // 61: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
-	15, // 62: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
-	65, // 63: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	65, // 64: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
-	57, // 65: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
-	46, // 66: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
-	60, // 67: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
-	58, // 68: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
-	47, // 69: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
-	61, // 70: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
-	66, // 71: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
-	67, // 72: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
-	59, // 73: onelease.control.v1.OwnerOrders.audience:type_name -> onelease.control.v1.Audience
-	0,  // 74: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
-	4,  // 75: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
-	21, // 76: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
-	27, // 77: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
-	5,  // 78: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
-	22, // 79: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
-	28, // 80: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
-	78, // [78:81] is the sub-list for method output_type
-	75, // [75:78] is the sub-list for method input_type
-	75, // [75:75] is the sub-list for extension type_name
-	75, // [75:75] is the sub-list for extension extendee
-	0,  // [0:75] is the sub-list for field type_name
+	10, // 0: onelease.control.v1.FrontendMessage.hello:type_name -> onelease.control.v1.Hello
+	13, // 1: onelease.control.v1.FrontendMessage.session_request:type_name -> onelease.control.v1.SessionRequest
+	16, // 2: onelease.control.v1.FrontendMessage.pool:type_name -> onelease.control.v1.Pool
+	21, // 3: onelease.control.v1.FrontendMessage.installed:type_name -> onelease.control.v1.Installed
+	22, // 4: onelease.control.v1.FrontendMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	27, // 5: onelease.control.v1.FrontendMessage.probe_reply:type_name -> onelease.control.v1.ProbeReply
+	29, // 6: onelease.control.v1.FrontendMessage.look_reply:type_name -> onelease.control.v1.LookReply
+	53, // 7: onelease.control.v1.FrontendMessage.router:type_name -> onelease.control.v1.FromRouter
+	11, // 8: onelease.control.v1.BalancerMessage.welcome:type_name -> onelease.control.v1.Welcome
+	12, // 9: onelease.control.v1.BalancerMessage.redirect:type_name -> onelease.control.v1.Redirect
+	15, // 10: onelease.control.v1.BalancerMessage.session:type_name -> onelease.control.v1.Session
+	18, // 11: onelease.control.v1.BalancerMessage.install:type_name -> onelease.control.v1.Install
+	26, // 12: onelease.control.v1.BalancerMessage.probe:type_name -> onelease.control.v1.Probe
+	14, // 13: onelease.control.v1.BalancerMessage.drain:type_name -> onelease.control.v1.Drain
+	22, // 14: onelease.control.v1.BalancerMessage.heartbeat:type_name -> onelease.control.v1.Heartbeat
+	28, // 15: onelease.control.v1.BalancerMessage.look:type_name -> onelease.control.v1.Look
+	54, // 16: onelease.control.v1.BalancerMessage.router:type_name -> onelease.control.v1.ToRouter
+	51, // 17: onelease.control.v1.BalancerMessage.revocations:type_name -> onelease.control.v1.Revocations
+	9,  // 18: onelease.control.v1.BalancerMessage.destinations:type_name -> onelease.control.v1.Destinations
+	69, // 19: onelease.control.v1.Destinations.added:type_name -> onelease.control.v1.Destinations.Entry
+	17, // 20: onelease.control.v1.Pool.leases:type_name -> onelease.control.v1.Lease
+	20, // 21: onelease.control.v1.Install.keys:type_name -> onelease.control.v1.PrivateKey
+	19, // 22: onelease.control.v1.Install.reserve:type_name -> onelease.control.v1.Reserve
+	23, // 23: onelease.control.v1.Heartbeat.backends:type_name -> onelease.control.v1.AttachedBackends
+	42, // 24: onelease.control.v1.AttachedBackends.named:type_name -> onelease.control.v1.BackendStatus
+	12, // 25: onelease.control.v1.DelegateReply.redirect:type_name -> onelease.control.v1.Redirect
+	49, // 26: onelease.control.v1.Status.frontends:type_name -> onelease.control.v1.FrontendStatus
+	50, // 27: onelease.control.v1.Status.merged:type_name -> onelease.control.v1.LeaseSetStatus
+	47, // 28: onelease.control.v1.Status.publication:type_name -> onelease.control.v1.Publication
+	48, // 29: onelease.control.v1.Status.net_db:type_name -> onelease.control.v1.NetDB
+	42, // 30: onelease.control.v1.Status.backends:type_name -> onelease.control.v1.BackendStatus
+	36, // 31: onelease.control.v1.Status.choice:type_name -> onelease.control.v1.Choice
+	35, // 32: onelease.control.v1.Status.unsettled:type_name -> onelease.control.v1.UnsettledData
+	37, // 33: onelease.control.v1.Status.group:type_name -> onelease.control.v1.Group
+	0,  // 34: onelease.control.v1.Status.cause:type_name -> onelease.control.v1.Cause
+	32, // 35: onelease.control.v1.Status.data:type_name -> onelease.control.v1.Data
+	2,  // 36: onelease.control.v1.Data.state:type_name -> onelease.control.v1.Data.State
+	33, // 37: onelease.control.v1.Data.copies:type_name -> onelease.control.v1.DataCopy
+	34, // 38: onelease.control.v1.Data.move:type_name -> onelease.control.v1.DataMove
+	34, // 39: onelease.control.v1.Data.ended_move:type_name -> onelease.control.v1.DataMove
+	0,  // 40: onelease.control.v1.Data.handover:type_name -> onelease.control.v1.Cause
+	3,  // 41: onelease.control.v1.DataCopy.state:type_name -> onelease.control.v1.DataCopy.State
+	40, // 42: onelease.control.v1.Choice.move:type_name -> onelease.control.v1.Move
+	4,  // 43: onelease.control.v1.Group.state:type_name -> onelease.control.v1.Group.State
+	39, // 44: onelease.control.v1.GroupReport.members:type_name -> onelease.control.v1.GroupMember
+	43, // 45: onelease.control.v1.BackendStatus.health:type_name -> onelease.control.v1.Health
+	46, // 46: onelease.control.v1.Health.shares:type_name -> onelease.control.v1.Share
+	5,  // 47: onelease.control.v1.Health.succession:type_name -> onelease.control.v1.Health.Succession
+	45, // 48: onelease.control.v1.Health.placement:type_name -> onelease.control.v1.Placement
+	44, // 49: onelease.control.v1.Health.failures:type_name -> onelease.control.v1.Failure
+	0,  // 50: onelease.control.v1.Failure.pause:type_name -> onelease.control.v1.Cause
+	41, // 51: onelease.control.v1.Placement.move:type_name -> onelease.control.v1.MoveReport
+	38, // 52: onelease.control.v1.Placement.group:type_name -> onelease.control.v1.GroupReport
+	17, // 53: onelease.control.v1.FrontendStatus.leases:type_name -> onelease.control.v1.Lease
+	50, // 54: onelease.control.v1.FrontendStatus.own:type_name -> onelease.control.v1.LeaseSetStatus
+	59, // 55: onelease.control.v1.FrontendStatus.spec:type_name -> onelease.control.v1.TunnelSpec
+	52, // 56: onelease.control.v1.Revocations.nodes:type_name -> onelease.control.v1.Revocation
+	58, // 57: onelease.control.v1.FromRouter.report:type_name -> onelease.control.v1.RouterReport
+	61, // 58: onelease.control.v1.FromRouter.reply:type_name -> onelease.control.v1.RouterReply
+	55, // 59: onelease.control.v1.ToRouter.orders:type_name -> onelease.control.v1.RouterOrders
+	60, // 60: onelease.control.v1.ToRouter.request:type_name -> onelease.control.v1.RouterRequest
+	50, // 61: onelease.control.v1.RouterOrders.lease_set:type_name -> onelease.control.v1.LeaseSetStatus
+	56, // 62: onelease.control.v1.RouterOrders.tunnel_orders:type_name -> onelease.control.v1.TunnelOrders
+	70, // 63: onelease.control.v1.TunnelOrders.orders:type_name -> onelease.control.v1.TunnelOrders.Order
+	17, // 64: onelease.control.v1.SuppliedTunnel.lease:type_name -> onelease.control.v1.Lease
+	1,  // 65: onelease.control.v1.RouterReport.state:type_name -> onelease.control.v1.ConnState
+	17, // 66: onelease.control.v1.RouterReport.leases:type_name -> onelease.control.v1.Lease
+	59, // 67: onelease.control.v1.RouterReport.spec:type_name -> onelease.control.v1.TunnelSpec
+	57, // 68: onelease.control.v1.RouterReport.supplied:type_name -> onelease.control.v1.SuppliedTunnel
+	71, // 69: onelease.control.v1.TunnelSpec.inbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	71, // 70: onelease.control.v1.TunnelSpec.outbound:type_name -> onelease.control.v1.TunnelSpec.Side
+	6,  // 71: onelease.control.v1.RouterRequest.method:type_name -> onelease.control.v1.RouterRequest.Method
+	18, // 72: onelease.control.v1.RouterRequest.install:type_name -> onelease.control.v1.Install
+	72, // 73: onelease.control.v1.RouterReply.inbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	72, // 74: onelease.control.v1.RouterReply.outbound:type_name -> onelease.control.v1.RouterReply.Tunnel
+	64, // 75: onelease.control.v1.FromOwner.report:type_name -> onelease.control.v1.OwnerReport
+	53, // 76: onelease.control.v1.FromOwner.router:type_name -> onelease.control.v1.FromRouter
+	67, // 77: onelease.control.v1.FromOwner.renew:type_name -> onelease.control.v1.Renew
+	65, // 78: onelease.control.v1.ToOwner.orders:type_name -> onelease.control.v1.OwnerOrders
+	54, // 79: onelease.control.v1.ToOwner.router:type_name -> onelease.control.v1.ToRouter
+	68, // 80: onelease.control.v1.ToOwner.renewed:type_name -> onelease.control.v1.Renewed
+	73, // 81: onelease.control.v1.OwnerReport.routes:type_name -> onelease.control.v1.OwnerReport.Route
+	74, // 82: onelease.control.v1.OwnerOrders.routes:type_name -> onelease.control.v1.OwnerOrders.Route
+	66, // 83: onelease.control.v1.OwnerOrders.audience:type_name -> onelease.control.v1.Audience
+	1,  // 84: onelease.control.v1.OwnerReport.Route.state:type_name -> onelease.control.v1.ConnState
+	7,  // 85: onelease.control.v1.Control.Attach:input_type -> onelease.control.v1.FrontendMessage
+	24, // 86: onelease.control.v1.Control.Delegate:input_type -> onelease.control.v1.DelegateRequest
+	30, // 87: onelease.control.v1.Control.GetStatus:input_type -> onelease.control.v1.StatusRequest
+	8,  // 88: onelease.control.v1.Control.Attach:output_type -> onelease.control.v1.BalancerMessage
+	25, // 89: onelease.control.v1.Control.Delegate:output_type -> onelease.control.v1.DelegateReply
+	31, // 90: onelease.control.v1.Control.GetStatus:output_type -> onelease.control.v1.Status
+	88, // [88:91] is the sub-list for method output_type
+	85, // [85:88] is the sub-list for method input_type
+	85, // [85:85] is the sub-list for extension type_name
+	85, // [85:85] is the sub-list for extension extendee
+	0,  // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_cluster_controlpb_control_proto_init() }
@@ -6372,17 +7082,18 @@ func file_cluster_controlpb_control_proto_init() {
 		(*BalancerMessage_Revocations)(nil),
 		(*BalancerMessage_Destinations)(nil),
 	}
-	file_cluster_controlpb_control_proto_msgTypes[26].OneofWrappers = []any{}
-	file_cluster_controlpb_control_proto_msgTypes[33].OneofWrappers = []any{}
-	file_cluster_controlpb_control_proto_msgTypes[34].OneofWrappers = []any{}
-	file_cluster_controlpb_control_proto_msgTypes[54].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[25].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[29].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[36].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[38].OneofWrappers = []any{}
+	file_cluster_controlpb_control_proto_msgTypes[58].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_controlpb_control_proto_rawDesc), len(file_cluster_controlpb_control_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   64,
+			NumEnums:      7,
+			NumMessages:   68,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -9,6 +9,7 @@
 package nodepb
 
 import (
+	controlpb "github.com/onelease/onelease/cluster/controlpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -564,6 +565,9 @@ type NodeList struct {
 	CutOff        string   `protobuf:"bytes,8,opt,name=cut_off,json=cutOff,proto3" json:"cut_off,omitempty"`
 	Drained       []string `protobuf:"bytes,9,rep,name=drained,proto3" json:"drained,omitempty"`   // the names of the drained backends, sorted
 	Removed       bool     `protobuf:"varint,10,opt,name=removed,proto3" json:"removed,omitempty"` // the other balancers refuse the source, because it was removed
+	// These are set only without a leader.
+	LeaderlessMs  int64 `protobuf:"varint,11,opt,name=leaderless_ms,json=leaderlessMs,proto3" json:"leaderless_ms,omitempty"` // for how long the source has had none
+	NeverLed      bool  `protobuf:"varint,12,opt,name=never_led,json=neverLed,proto3" json:"never_led,omitempty"`             // it has had none since its start
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -668,6 +672,20 @@ func (x *NodeList) GetRemoved() bool {
 	return false
 }
 
+func (x *NodeList) GetLeaderlessMs() int64 {
+	if x != nil {
+		return x.LeaderlessMs
+	}
+	return 0
+}
+
+func (x *NodeList) GetNeverLed() bool {
+	if x != nil {
+		return x.NeverLed
+	}
+	return false
+}
+
 type Node struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Role        string                 `protobuf:"bytes,1,opt,name=role,proto3" json:"role,omitempty"` // balancer, frontend or backend
@@ -697,7 +715,9 @@ type Node struct {
 	DrainDone         bool   `protobuf:"varint,20,opt,name=drain_done,json=drainDone,proto3" json:"drain_done,omitempty"`       // as in Report
 	AwaitsVote        bool   `protobuf:"varint,30,opt,name=awaits_vote,json=awaitsVote,proto3" json:"awaits_vote,omitempty"`    // as in Report, or the leader has taken its vote for the time being
 	// Of a balancer that is up. It is empty until that has reported.
-	Paths         *Paths `protobuf:"bytes,31,opt,name=paths,proto3" json:"paths,omitempty"`
+	Paths *Paths `protobuf:"bytes,31,opt,name=paths,proto3" json:"paths,omitempty"`
+	// Set for a drained backend: the part of problem that is not the drain. Read it with roster.FaultOf.
+	Fault         *string `protobuf:"bytes,32,opt,name=fault,proto3,oneof" json:"fault,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -886,6 +906,13 @@ func (x *Node) GetPaths() *Paths {
 	return nil
 }
 
+func (x *Node) GetFault() string {
+	if x != nil && x.Fault != nil {
+		return *x.Fault
+	}
+	return ""
+}
+
 type Destination struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Name        string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -901,10 +928,13 @@ type Destination struct {
 	Site           string        `protobuf:"bytes,31,opt,name=site,proto3" json:"site,omitempty"`                                          // the first Destination's name in the machines' files; empty for separate processes
 	// These are known only to a leader.
 	OneAtATime     []string `protobuf:"bytes,32,rep,name=one_at_a_time,json=oneAtATime,proto3" json:"one_at_a_time,omitempty"`         // the only backends that may serve it; empty if all may
-	Paused         bool     `protobuf:"varint,33,opt,name=paused,proto3" json:"paused,omitempty"`                                      // it is unreachable only because of a release
-	PausedBackends []string `protobuf:"bytes,34,rep,name=paused_backends,json=pausedBackends,proto3" json:"paused_backends,omitempty"` // those whose only problem is a release
+	Paused         bool     `protobuf:"varint,33,opt,name=paused,proto3" json:"paused,omitempty"`                                      // its cause is a pause
+	PausedBackends []string `protobuf:"bytes,34,rep,name=paused_backends,json=pausedBackends,proto3" json:"paused_backends,omitempty"` // those whose only problem is a pause
 	// Only in the list of a machine without a leader, for a site that could have serve-without-majority there.
-	Caretaker     *Caretaker `protobuf:"bytes,35,opt,name=caretaker,proto3" json:"caretaker,omitempty"`
+	Caretaker     *Caretaker      `protobuf:"bytes,35,opt,name=caretaker,proto3" json:"caretaker,omitempty"`
+	Cause         controlpb.Cause `protobuf:"varint,36,opt,name=cause,proto3,enum=onelease.control.v1.Cause" json:"cause,omitempty"` // of unreachable; read it with roster.CauseOf
+	Data          *controlpb.Data `protobuf:"bytes,37,opt,name=data,proto3" json:"data,omitempty"`                                   // unset unless its services have data
+	Exclusive     bool            `protobuf:"varint,38,opt,name=exclusive,proto3" json:"exclusive,omitempty"`                        // one backend serves it, and only with a leader's permit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1028,6 +1058,27 @@ func (x *Destination) GetCaretaker() *Caretaker {
 		return x.Caretaker
 	}
 	return nil
+}
+
+func (x *Destination) GetCause() controlpb.Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return controlpb.Cause(0)
+}
+
+func (x *Destination) GetData() *controlpb.Data {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *Destination) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
+	}
+	return false
 }
 
 // Caretaker describes what serve-without-majority does for a site on the list's source.
@@ -1441,6 +1492,8 @@ type ChooseReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ServiceError  string                 `protobuf:"bytes,1,opt,name=service_error,json=serviceError,proto3" json:"service_error,omitempty"` // as the backend last reported
 	Chosen        string                 `protobuf:"bytes,2,opt,name=chosen,proto3" json:"chosen,omitempty"`                                 // after all: the backend that stays chosen, because it has data
+	WrittenUnix   int64                  `protobuf:"varint,3,opt,name=written_unix,json=writtenUnix,proto3" json:"written_unix,omitempty"`   // if the backend serves its own files instead of the live copy: their last change, or 0
+	Empty         bool                   `protobuf:"varint,4,opt,name=empty,proto3" json:"empty,omitempty"`                                  // in that case: it has no files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1487,6 +1540,20 @@ func (x *ChooseReply) GetChosen() string {
 		return x.Chosen
 	}
 	return ""
+}
+
+func (x *ChooseReply) GetWrittenUnix() int64 {
+	if x != nil {
+		return x.WrittenUnix
+	}
+	return 0
+}
+
+func (x *ChooseReply) GetEmpty() bool {
+	if x != nil {
+		return x.Empty
+	}
+	return false
 }
 
 // CarryRequest has either from, or destination and to.
@@ -1878,7 +1945,7 @@ var File_cluster_nodepb_nodes_proto protoreflect.FileDescriptor
 
 const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\n" +
-	"\x1acluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\"\xfd\x02\n" +
+	"\x1acluster/nodepb/nodes.proto\x12\x11onelease.nodes.v1\x1a\x1fcluster/controlpb/control.proto\"\xfd\x02\n" +
 	"\x06Report\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
@@ -1909,7 +1976,7 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\x04list\x18\x03 \x01(\v2\x1b.onelease.nodes.v1.NodeListR\x04list\x12\x1f\n" +
 	"\vlist_change\x18\x04 \x01(\fR\n" +
 	"listChange\"\r\n" +
-	"\vListRequest\"\xf7\x02\n" +
+	"\vListRequest\"\xb9\x03\n" +
 	"\bNodeList\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x12\x1e\n" +
@@ -1923,7 +1990,9 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\acut_off\x18\b \x01(\tR\x06cutOff\x12\x18\n" +
 	"\adrained\x18\t \x03(\tR\adrained\x12\x18\n" +
 	"\aremoved\x18\n" +
-	" \x01(\bR\aremoved\"\xf1\x05\n" +
+	" \x01(\bR\aremoved\x12#\n" +
+	"\rleaderless_ms\x18\v \x01(\x03R\fleaderlessMs\x12\x1b\n" +
+	"\tnever_led\x18\f \x01(\bR\bneverLed\"\x96\x06\n" +
 	"\x04Node\x12\x12\n" +
 	"\x04role\x18\x01 \x01(\tR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -1951,12 +2020,14 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"drain_done\x18\x14 \x01(\bR\tdrainDone\x12\x1f\n" +
 	"\vawaits_vote\x18\x1e \x01(\bR\n" +
 	"awaitsVote\x12.\n" +
-	"\x05paths\x18\x1f \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\"8\n" +
+	"\x05paths\x18\x1f \x01(\v2\x18.onelease.nodes.v1.PathsR\x05paths\x12\x19\n" +
+	"\x05fault\x18  \x01(\tH\x00R\x05fault\x88\x01\x01\"8\n" +
 	"\x05State\x12\x11\n" +
 	"\rSTATE_UNKNOWN\x10\x00\x12\f\n" +
 	"\bSTATE_UP\x10\x01\x12\x0e\n" +
 	"\n" +
-	"STATE_DOWN\x10\x02\"\xc8\x03\n" +
+	"STATE_DOWN\x10\x02B\b\n" +
+	"\x06_fault\"\xc7\x04\n" +
 	"\vDestination\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12 \n" +
@@ -1971,7 +2042,10 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"oneAtATime\x12\x16\n" +
 	"\x06paused\x18! \x01(\bR\x06paused\x12'\n" +
 	"\x0fpaused_backends\x18\" \x03(\tR\x0epausedBackends\x12:\n" +
-	"\tcaretaker\x18# \x01(\v2\x1c.onelease.nodes.v1.CaretakerR\tcaretaker\"W\n" +
+	"\tcaretaker\x18# \x01(\v2\x1c.onelease.nodes.v1.CaretakerR\tcaretaker\x120\n" +
+	"\x05cause\x18$ \x01(\x0e2\x1a.onelease.control.v1.CauseR\x05cause\x12-\n" +
+	"\x04data\x18% \x01(\v2\x19.onelease.control.v1.DataR\x04data\x12\x1c\n" +
+	"\texclusive\x18& \x01(\bR\texclusive\"W\n" +
 	"\tCaretaker\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x03R\x05since\x12\x1a\n" +
@@ -2002,10 +2076,12 @@ const file_cluster_nodepb_nodes_proto_rawDesc = "" +
 	"\abackend\x18\x01 \x01(\tR\abackend\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03all\x12\x1b\n" +
-	"\tdrop_data\x18\x04 \x01(\bR\bdropData\"J\n" +
+	"\tdrop_data\x18\x04 \x01(\bR\bdropData\"\x83\x01\n" +
 	"\vChooseReply\x12#\n" +
 	"\rservice_error\x18\x01 \x01(\tR\fserviceError\x12\x16\n" +
-	"\x06chosen\x18\x02 \x01(\tR\x06chosen\"q\n" +
+	"\x06chosen\x18\x02 \x01(\tR\x06chosen\x12!\n" +
+	"\fwritten_unix\x18\x03 \x01(\x03R\vwrittenUnix\x12\x14\n" +
+	"\x05empty\x18\x04 \x01(\bR\x05empty\"q\n" +
 	"\fCarryRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12 \n" +
 	"\vdestination\x18\x02 \x01(\tR\vdestination\x12\x0e\n" +
@@ -2090,6 +2166,8 @@ var file_cluster_nodepb_nodes_proto_goTypes = []any{
 	(*PrivacyRequest)(nil),       // 22: onelease.nodes.v1.PrivacyRequest
 	(*PrivacyReply)(nil),         // 23: onelease.nodes.v1.PrivacyReply
 	(*LeaseHistory_Router)(nil),  // 24: onelease.nodes.v1.LeaseHistory.Router
+	(controlpb.Cause)(0),         // 25: onelease.control.v1.Cause
+	(*controlpb.Data)(nil),       // 26: onelease.control.v1.Data
 }
 var file_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	0,  // 0: onelease.nodes.v1.Report.exposure:type_name -> onelease.nodes.v1.Exposure
@@ -2102,29 +2180,31 @@ var file_cluster_nodepb_nodes_proto_depIdxs = []int32{
 	4,  // 7: onelease.nodes.v1.Node.paths:type_name -> onelease.nodes.v1.Paths
 	13, // 8: onelease.nodes.v1.Destination.lease_history:type_name -> onelease.nodes.v1.LeaseHistory
 	12, // 9: onelease.nodes.v1.Destination.caretaker:type_name -> onelease.nodes.v1.Caretaker
-	24, // 10: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
-	10, // 11: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
-	3,  // 12: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
-	8,  // 13: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
-	14, // 14: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
-	16, // 15: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
-	18, // 16: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
-	20, // 17: onelease.nodes.v1.Nodes.Carry:input_type -> onelease.nodes.v1.CarryRequest
-	22, // 18: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
-	5,  // 19: onelease.nodes.v1.Nodes.Probe:input_type -> onelease.nodes.v1.ProbeRequest
-	7,  // 20: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
-	9,  // 21: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
-	15, // 22: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
-	17, // 23: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
-	19, // 24: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
-	21, // 25: onelease.nodes.v1.Nodes.Carry:output_type -> onelease.nodes.v1.CarryProgress
-	23, // 26: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
-	6,  // 27: onelease.nodes.v1.Nodes.Probe:output_type -> onelease.nodes.v1.ProbeReply
-	20, // [20:28] is the sub-list for method output_type
-	12, // [12:20] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	25, // 10: onelease.nodes.v1.Destination.cause:type_name -> onelease.control.v1.Cause
+	26, // 11: onelease.nodes.v1.Destination.data:type_name -> onelease.control.v1.Data
+	24, // 12: onelease.nodes.v1.LeaseHistory.routers:type_name -> onelease.nodes.v1.LeaseHistory.Router
+	10, // 13: onelease.nodes.v1.RemoveMachineReply.removed:type_name -> onelease.nodes.v1.Node
+	3,  // 14: onelease.nodes.v1.Nodes.Follow:input_type -> onelease.nodes.v1.Report
+	8,  // 15: onelease.nodes.v1.Nodes.List:input_type -> onelease.nodes.v1.ListRequest
+	14, // 16: onelease.nodes.v1.Nodes.RemoveMachine:input_type -> onelease.nodes.v1.RemoveMachineRequest
+	16, // 17: onelease.nodes.v1.Nodes.DrainMachine:input_type -> onelease.nodes.v1.DrainMachineRequest
+	18, // 18: onelease.nodes.v1.Nodes.Choose:input_type -> onelease.nodes.v1.ChooseRequest
+	20, // 19: onelease.nodes.v1.Nodes.Carry:input_type -> onelease.nodes.v1.CarryRequest
+	22, // 20: onelease.nodes.v1.Nodes.ChangePrivacy:input_type -> onelease.nodes.v1.PrivacyRequest
+	5,  // 21: onelease.nodes.v1.Nodes.Probe:input_type -> onelease.nodes.v1.ProbeRequest
+	7,  // 22: onelease.nodes.v1.Nodes.Follow:output_type -> onelease.nodes.v1.Update
+	9,  // 23: onelease.nodes.v1.Nodes.List:output_type -> onelease.nodes.v1.NodeList
+	15, // 24: onelease.nodes.v1.Nodes.RemoveMachine:output_type -> onelease.nodes.v1.RemoveMachineReply
+	17, // 25: onelease.nodes.v1.Nodes.DrainMachine:output_type -> onelease.nodes.v1.DrainMachineReply
+	19, // 26: onelease.nodes.v1.Nodes.Choose:output_type -> onelease.nodes.v1.ChooseReply
+	21, // 27: onelease.nodes.v1.Nodes.Carry:output_type -> onelease.nodes.v1.CarryProgress
+	23, // 28: onelease.nodes.v1.Nodes.ChangePrivacy:output_type -> onelease.nodes.v1.PrivacyReply
+	6,  // 29: onelease.nodes.v1.Nodes.Probe:output_type -> onelease.nodes.v1.ProbeReply
+	22, // [22:30] is the sub-list for method output_type
+	14, // [14:22] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_cluster_nodepb_nodes_proto_init() }
@@ -2132,6 +2212,7 @@ func file_cluster_nodepb_nodes_proto_init() {
 	if File_cluster_nodepb_nodes_proto != nil {
 		return
 	}
+	file_cluster_nodepb_nodes_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -31,12 +31,14 @@ type Verb string
 
 // The verbs. Inspect and CheckMove change nothing. CheckMove names no service, and fails if the site's data cannot be carried.
 // Flush names none either, and restarts the plugins that may have data only in their memory.
+// Date names none, changes nothing, and reports how old the backend's own files are.
 const (
 	Reload    Verb = ""
 	Rollback  Verb = "rollback:"
 	Inspect   Verb = "inspect:"
 	CheckMove Verb = "check-move:"
 	Flush     Verb = "flush:"
+	Date      Verb = "date:"
 )
 
 // Order returns the order that applies v to a service.
@@ -44,7 +46,7 @@ func (v Verb) Order(service string) string { return string(v) + service }
 
 // ParseOrder is the inverse of Verb.Order.
 func ParseOrder(order string) (v Verb, service string) {
-	for _, v := range []Verb{Rollback, Inspect, CheckMove, Flush} {
+	for _, v := range []Verb{Rollback, Inspect, CheckMove, Flush, Date} {
 		if service, ok := strings.CutPrefix(order, string(v)); ok {
 			return v, service
 		}

@@ -198,6 +198,8 @@ type Result struct {
 	RollbackSha256 string                 `protobuf:"bytes,6,opt,name=rollback_sha256,json=rollbackSha256,proto3" json:"rollback_sha256,omitempty"` // for reload.Inspect: of the program that a rollback would run
 	Copies         string                 `protobuf:"bytes,7,opt,name=copies,proto3" json:"copies,omitempty"`                                       // names the copies of the plugin's data, if the order has changed those
 	StandsBy       string                 `protobuf:"bytes,8,opt,name=stands_by,json=standsBy,proto3" json:"stands_by,omitempty"`                   // why the plugin stays stopped; sha256 is then that of the configured program
+	WrittenUnix    *int64                 `protobuf:"varint,9,opt,name=written_unix,json=writtenUnix,proto3,oneof" json:"written_unix,omitempty"`   // for reload.Date: the last change of the plugins' files; 0 if there are none
+	Restored       bool                   `protobuf:"varint,10,opt,name=restored,proto3" json:"restored,omitempty"`                                 // for reload.Date: they are from a restore, and so precede a replica
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -288,6 +290,20 @@ func (x *Result) GetStandsBy() string {
 	return ""
 }
 
+func (x *Result) GetWrittenUnix() int64 {
+	if x != nil && x.WrittenUnix != nil {
+		return *x.WrittenUnix
+	}
+	return 0
+}
+
+func (x *Result) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
+}
+
 type FinishReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -338,7 +354,7 @@ const file_cluster_reloadpb_reload_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aservice\x18\x02 \x01(\tR\aservice\x12\x14\n" +
 	"\x05leads\x18\x03 \x01(\bR\x05leads\x12%\n" +
-	"\x0eleader_address\x18\x04 \x01(\tR\rleaderAddress\"\xd6\x01\n" +
+	"\x0eleader_address\x18\x04 \x01(\tR\rleaderAddress\"\xab\x02\n" +
 	"\x06Result\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06absent\x18\x02 \x01(\bR\x06absent\x12\x14\n" +
@@ -347,7 +363,11 @@ const file_cluster_reloadpb_reload_proto_rawDesc = "" +
 	"\x06sha256\x18\x05 \x01(\tR\x06sha256\x12'\n" +
 	"\x0frollback_sha256\x18\x06 \x01(\tR\x0erollbackSha256\x12\x16\n" +
 	"\x06copies\x18\a \x01(\tR\x06copies\x12\x1b\n" +
-	"\tstands_by\x18\b \x01(\tR\bstandsBy\"\r\n" +
+	"\tstands_by\x18\b \x01(\tR\bstandsBy\x12&\n" +
+	"\fwritten_unix\x18\t \x01(\x03H\x00R\vwrittenUnix\x88\x01\x01\x12\x1a\n" +
+	"\brestored\x18\n" +
+	" \x01(\bR\brestoredB\x0f\n" +
+	"\r_written_unix\"\r\n" +
 	"\vFinishReply2\xdd\x01\n" +
 	"\aReloads\x12G\n" +
 	"\x06Reload\x12!.onelease.reload.v1.ReloadRequest\x1a\x1a.onelease.reload.v1.Result\x12B\n" +
@@ -393,6 +413,7 @@ func file_cluster_reloadpb_reload_proto_init() {
 	if File_cluster_reloadpb_reload_proto != nil {
 		return
 	}
+	file_cluster_reloadpb_reload_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -25,9 +25,15 @@ func MayOutlive(list *nodepb.NodeList, d *nodepb.Destination) bool {
 	return isServedAlone(d) || mayBeServedElsewhere(list, d)
 }
 
+// NeedsMajority reports whether a Destination is down without a majority, whenever its LeaseSet expires.
+func NeedsMajority(list *nodepb.NodeList, d *nodepb.Destination) bool {
+	return d.GetExclusive() && !MayOutlive(list, d)
+}
+
 // HasOutlook reports whether the list says what becomes of any Destination.
 func HasOutlook(list *nodepb.NodeList) bool {
-	return FirstToExpire(list) != nil || slices.ContainsFunc(list.GetDestinations(), func(d *nodepb.Destination) bool { return MayOutlive(list, d) })
+	ignoresExpiry := func(d *nodepb.Destination) bool { return MayOutlive(list, d) || NeedsMajority(list, d) }
+	return FirstToExpire(list) != nil || slices.ContainsFunc(list.GetDestinations(), ignoresExpiry)
 }
 
 // CaretakerNote says what the setting means for a Destination. It is empty if the Destination cannot have

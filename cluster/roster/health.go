@@ -47,7 +47,7 @@ func BackendProblem(s *controlpb.Status, b *controlpb.BackendStatus) string {
 	return ""
 }
 
-// PausedBackends returns the backends whose only problem is that a release has paused their services.
+// PausedBackends returns the backends whose only problem is that their services are paused.
 func PausedBackends(s *controlpb.Status) (names []string) {
 	for _, b := range s.GetBackends() {
 		if b.GetHealth().GetPaused() && b.GetHealth().GetRoutersError() == "" {
@@ -77,11 +77,11 @@ func DrainedProblem(name, other string) string {
 }
 
 // FirstToExpire returns the Destination that becomes unreachable first if no leader signs again, or
-// nil if no expiry is known. It skips those that a machine may be serving alone.
+// nil if no expiry is known. It skips those that a machine may be serving alone, and those that are down before.
 func FirstToExpire(list *nodepb.NodeList) (first *nodepb.Destination) {
 	retired := Retired(list)
 	for _, d := range list.GetDestinations() {
-		if retired[d.GetName()] || MayOutlive(list, d) {
+		if retired[d.GetName()] || MayOutlive(list, d) || NeedsMajority(list, d) {
 			continue
 		}
 		if d.GetExpires() != 0 && (first == nil || d.GetExpires() < first.GetExpires()) {

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -75,6 +76,7 @@ func (f *backupFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	began := time.Now()
 	draft, err := f.collect(cmd, secret)
 	if err != nil {
 		return err
@@ -99,9 +101,24 @@ func (f *backupFlags) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
+	for _, site := range draft.Data {
+		if !site.HasGap && len(site.Saved) > 0 {
+			recordBackup(cmd, f.controlPath(), cmp.Or(site.Name, upprocess.MainSite)+"/"+site.Saved[0], began, true)
+		}
+	}
 	warnIfReadable(cmd, path)
 	describeBackup(cmd.OutOrStdout(), draft)
 	return reportGaps(cmd, path, draft.Gaps, draft.Warnings)
+}
+
+// recordBackup lets the status show a backup that is stored, as in backendprocess.RecordBackup. A failure does not harm
+// the backup.
+func recordBackup(cmd *cobra.Command, control, service string, began time.Time, isWhole bool) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), requestTimeout)
+	defer cancel()
+	if err := backendprocess.RecordBackup(ctx, control, service, began, isWhole); err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: onelease status will not show this backup of %s: %v.\n", service, err)
+	}
 }
 
 func (f *backupFlags) readSecret(cmd *cobra.Command) (*keystore.Secret, error) {

@@ -80,6 +80,7 @@ func printRecovered(w io.Writer, dir string, before nodedir.Info, members []raft
 		if m.ID == before.Name && clustermember.Is(dir) {
 			next = fmt.Sprintf("onelease up --dir %s --cluster %s    (with its other flags, as before)\n", userfile.Quote(dir), m.Addr) +
 				"Then remove each lost machine with \"onelease cluster remove NAME\", and invite new ones.\n" +
+				"If onelease status says that one has a site's data, its removal gives that up.\n" +
 				"If one of them had a site's live copy, \"onelease status\" then says where to put its data.\n" +
 				"Visitors who were here before may need up to 11 minutes to find the site again."
 		}

@@ -40,6 +40,7 @@ type pluginRestore struct {
 	cmd     *cobra.Command
 	control string
 	target  backendprocess.RestoreTarget
+	created time.Time // of the backup; zero for another source
 }
 
 func pluginRestoreCommand() *cobra.Command {
@@ -167,6 +168,7 @@ func (r *pluginRestore) restoreBackup(ctx context.Context, path string) error {
 		return startError(r.cmd, fmt.Errorf("%s: %w", path, err))
 	}
 
+	r.created = file.Backup.Created
 	services := []string{r.target.Service}
 	gaps := site.Gaps(r.target.Service)
 	if r.target.Waits {
@@ -222,8 +224,10 @@ func (r *pluginRestore) restore(ctx context.Context, service string, from servic
 	defer cancel(nil)
 	out := r.cmd.OutOrStdout()
 	mode := r.mode()
-	ready := func() error {
+	name := path.Join(r.target.Site, service)
+	ready := func(written time.Time) error {
 		progressLine{r.cmd.ErrOrStderr()}.show("")
+		fmt.Fprintf(out, "The data for %s %s.\n", name, describeAge(r.created, written))
 		if mode != backendprocess.RestoreWithDeployment {
 			return nil
 		}
@@ -233,7 +237,6 @@ func (r *pluginRestore) restore(ctx context.Context, service string, from servic
 		return err
 	}
 
-	name := path.Join(r.target.Site, service)
 	nameCopies := nameNewCopies(ctx, out, r.control)
 	stopNotices := announceSlowStops(ctx, r.cmd.ErrOrStderr(), r.control)
 	err := backendprocess.RestoreData(ctx, r.control, name, from, mode, ready)

@@ -90,9 +90,9 @@ func TestPluginRestoreOnASuccessor(t *testing.T) {
 	awaitStatus(t, west.dir, "data is awaited")
 	testkit.WriteFile(t, pageOf(west, "empty"), "outdated", 0o600)
 
-	awaitCommand(t, 0, []string{"The site still waits", "notes"}, "plugin", "restore", "wiki", backup+".tar", "--dir", west.dir)
+	awaitCommand(t, 0, []string{"The data for app/wiki was last written at 20", "The site still waits", "notes"}, "plugin", "restore", "wiki", backup+".tar", "--dir", west.dir)
 	testkit.Check(t, os.Remove(pageOf(west, "wiki")))
-	wantInOutput(t, do(t, restoring...), "Machine west is chosen.")
+	wantInOutput(t, do(t, restoring...), "The data for app/notes is from the backup of 20", "Machine west is chosen.")
 	c.awaitPages(app, "saved notes")
 	if wiki := string(testkit.Must(os.ReadFile(pageOf(west, "wiki")))); wiki != "saved wiki" || userfile.Exists(pageOf(west, "empty")) {
 		t.Errorf("wiki has %q, and the outdated file exists: %v; want the saved page, and no such file", wiki, userfile.Exists(pageOf(west, "empty")))

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/onelease/onelease/machine/backendprocess"
@@ -28,11 +29,20 @@ func (m *upMachine) report() upReport {
 	return decode[upReport](m.t, try(m.t, "", "status", "--dir", m.dir, "--json").stdout)
 }
 
+func (m *upMachine) events() (events []admin.Incident) {
+	testkit.Check(m.t, backendprocess.Command(m.t.Context(), backendprocess.ControlPath(m.dir), http.MethodGet, "/events.json", &events))
+	return events
+}
+
+// hasEvent reports whether an event begins with a text.
+func (m *upMachine) hasEvent(prefix string) bool {
+	return slices.ContainsFunc(m.events(), func(e admin.Incident) bool { return strings.HasPrefix(e.Text, prefix) })
+}
+
 // wantEvents checks that the machine has had these events, and no outage since the last of them.
 func (m *upMachine) wantEvents(texts ...string) {
 	m.t.Helper()
-	var events []admin.Incident
-	testkit.Check(m.t, backendprocess.Command(m.t.Context(), backendprocess.ControlPath(m.dir), http.MethodGet, "/events.json", &events))
+	events := m.events()
 	for _, text := range texts {
 		if !slices.ContainsFunc(events, func(e admin.Incident) bool { return e.Text == text }) {
 			m.t.Fatalf("events = %+v, want %q", events, text)
@@ -63,13 +73,13 @@ func TestReleaseIsNoOutage(t *testing.T) {
 		site := r.Status.Overview.Destinations[0]
 		return site.Paused && r.Status.Overview.Machines[0].Paused && !r.hasFault()
 	})
-	awaitCommand(t, exitFailed, []string{"Verdict      Paused for a release or a backup\n", "the new version is starting"}, "status", "--dir", m.dir)
+	awaitCommand(t, exitFailed, []string{"Verdict      Paused for a release\n", "the new version is starting"}, "status", "--dir", m.dir)
 	testkit.WriteFile(t, filepath.Join(m.dir, "services/notes/data/proceed"), "", 0o600)
 	awaitStatus(t, m.dir, "up is ready", "revision 2 is in force")
 	if s := m.report().Status.Backend.Services[0]; !s.LastExit.Planned || s.Reloads != 1 {
 		t.Errorf("after a release: last exit = %+v, reloads = %d; want a planned exit and 1", s.LastExit, s.Reloads)
 	}
-	m.wantEvents("Revision 2 was deployed", "Plugin notes was released", "Paused for a release or a backup")
+	m.wantEvents("Revision 2 was deployed", "Plugin notes was released", "Paused for a release")
 
 	try(t, "", m.applying(definition(converting(t, 3, `case $PWD in `+m.dir+`/services/*) exit 1;; esac`)))...)
 	var got []string
@@ -82,6 +92,7 @@ func TestReleaseIsNoOutage(t *testing.T) {
 	if exit := m.report().Status.Backend.Services[0].LastExit; exit.Planned {
 		t.Errorf("the failure %+v counts as planned", exit)
 	}
+	testkit.Until(t, "the events name the failed release", func() bool { return m.hasEvent("The release of notes failed") })
 }
 
 func TestSingleMachineStartsWithoutAWarning(t *testing.T) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/cluster/nodedir"
@@ -19,6 +21,7 @@ import (
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/clustermember"
 	"github.com/onelease/onelease/machine/sitestate"
+	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/operator/backupfile"
 	"github.com/onelease/onelease/raftstate"
 )
@@ -135,6 +138,12 @@ func (f *restoreFlags) restoreNew(cmd *cobra.Command, file *backupfile.File) (er
 	out := cmd.OutOrStdout()
 	dir := userfile.Quote(r.Dir)
 	created := backup.Created.UTC().Format("2006-01-02 15:04:05 MST")
+	for _, site := range file.Data {
+		for _, service := range site.Saved {
+			written := plugindata.LastWrite(file.PlaceOf(site, r.Dir, service))
+			fmt.Fprintf(out, "The data for %s/%s %s.\n", cmp.Or(site.Name, upprocess.MainSite), service, describeAge(backup.Created, written))
+		}
+	}
 	needs := "your routers and services"
 	secretArgs := either(r.Secret != nil, f.secret.args(), "")
 	if file.Manifest != nil {

@@ -31,6 +31,7 @@ func (v briefView) text(w io.Writer) {
 
 	nodeView(v).writeState(w)
 	room := briefLines - 7 // the state, the verdict, the tolerance, the sites' heading, the last line, and two blank ones
+	room -= len(dataLines(v.Data, v.At))
 	for _, c := range v.Checks {
 		if !c.OK {
 			fmt.Fprintln(w, c.Line(v.At))

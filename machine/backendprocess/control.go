@@ -84,12 +84,13 @@ func (c *Control) Serve(handler http.Handler, log *slog.Logger) (stop func()) {
 func needsCookie(r *http.Request) bool { return !admin.IsOpen(r) }
 
 // controlHandler returns the handler for the control socket: GET /services, POST
-// /visitors, /backup/NAME, /restore/NAME, /exec/NAME, /reload/NAME and /rollback/NAME, and all routes of package admin.
+// /visitors, /backup/NAME, /backed-up/NAME, /restore/NAME, /exec/NAME, /reload/NAME and /rollback/NAME, and all routes of package admin.
 func (d *Daemon) controlHandler(watcher *admin.Watcher) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /services", func(w http.ResponseWriter, _ *http.Request) { Answer(w, d.set.Describe(), nil) })
 	mux.HandleFunc("POST /visitors", VisitorHandler(d.visitors))
 	mux.HandleFunc("POST /backup/{name}", BackupHandler(d.log, d.backUpData))
+	mux.HandleFunc("POST /backed-up/{name}", RecordHandler(d.locate))
 	HandleRestores(mux, d.log, d.locate)
 	mux.HandleFunc("POST /exec/{name}", ExecHandler(d.locate))
 	mux.HandleFunc("POST /reload/{name}", PluginHandler(d.set.ReloadNamed))

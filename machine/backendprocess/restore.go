@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"time"
 
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/plaintext"
@@ -33,6 +34,8 @@ const (
 
 type restoreLine struct {
 	Error string `json:"error,omitempty"`
+	// Written is in the first line. It is the last change of the data's files, or zero if it has none.
+	Written time.Time `json:"written,omitzero"`
 }
 
 // A RestoreTarget describes a plugin, and where it runs.
@@ -89,7 +92,7 @@ func serveRestore(w http.ResponseWriter, r *http.Request, at Located) error {
 		return err
 	}
 	defer pending.Close()
-	sendRestoreLine(w, restoreLine{})
+	sendRestoreLine(w, restoreLine{Written: pending.LastWrite()})
 
 	mode := RestoreMode(r.URL.Query().Get("mode"))
 	if mode == RestoreWithDeployment {
@@ -122,8 +125,9 @@ func AskRestoreTarget(ctx context.Context, control, service string) (target Rest
 }
 
 // RestoreData restores a plugin's data, and returns once that is committed. It calls ready, unless that is nil, when the
-// process has the data. If ready fails, or ctx is canceled before the commit, the data stays as it was.
-func RestoreData(ctx context.Context, control, service string, from serviceset.RestoreSource, mode RestoreMode, ready func() error) error {
+// process has the data, with the last change of its files or zero. If ready fails, or ctx is canceled before the commit,
+// the data stays as it was.
+func RestoreData(ctx context.Context, control, service string, from serviceset.RestoreSource, mode RestoreMode, ready func(written time.Time) error) error {
 	query := url.Values{"copy": {from.Copy}, "mode": {string(mode)}}
 	address := "http://backend/restore/" + url.PathEscape(service) + "?" + query.Encode()
 	var body io.Reader
@@ -144,24 +148,25 @@ func RestoreData(ctx context.Context, control, service string, from serviceset.R
 	}
 
 	lines := json.NewDecoder(io.LimitReader(response.Body, maxResponse))
-	if err := readRestoreLine(lines); err != nil {
+	first, err := readRestoreLine(lines)
+	if err != nil {
 		return err
 	}
 	if ready != nil {
-		if err := ready(); err != nil {
+		if err := ready(first.Written); err != nil {
 			return err
 		}
 	}
-	return readRestoreLine(lines)
+	_, err = readRestoreLine(lines)
+	return err
 }
 
-func readRestoreLine(lines *json.Decoder) error {
-	var line restoreLine
+func readRestoreLine(lines *json.Decoder) (line restoreLine, _ error) {
 	if err := lines.Decode(&line); err != nil {
-		return fmt.Errorf("lost the process during the restore, so see onelease status: %w", err)
+		return line, fmt.Errorf("lost the process during the restore, so see onelease status: %w", err)
 	}
 	if line.Error != "" {
-		return errors.New(line.Error)
+		return line, errors.New(line.Error)
 	}
-	return nil
+	return line, nil
 }

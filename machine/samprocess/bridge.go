@@ -188,6 +188,7 @@ func (b *Bridge) Watch() *admin.Snapshot {
 	}
 	for _, r := range hosts {
 		admin.MeasureIf(s, "onelease_sam_router_up", r.Up, r.Name)
+		s.AddRouter(r.Name, r.Up)
 		admin.Measure(s, "onelease_sam_router_destinations", r.Destinations, r.Name)
 	}
 	admin.Measure(s, "onelease_sam_destinations", b.hosting.Destinations())

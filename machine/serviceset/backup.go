@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/plugin"
@@ -111,7 +112,12 @@ func (u *unit) backUp(ctx context.Context, order BackupOrder) (*plugindata.Backu
 	if err := u.checkLive(order); err != nil {
 		return nil, err
 	}
-	return u.copyData(ctx, order.Progress)
+
+	b, err := u.copyData(ctx, order.Progress)
+	if err != nil {
+		set.ages.failedBackup.Store(&failedBackup{time.Now(), "The backup of " + u.Name + " failed: " + err.Error()})
+	}
+	return b, err
 }
 
 // checkManaged returns an error unless Onelease can stop all writes to the service's data.
@@ -167,9 +173,16 @@ func (u *unit) checkChosen(order BackupOrder) error {
 	case backend.DutyOf(g.node).Chosen:
 		return nil
 	case order.Chosen != "" && order.Chosen != order.Machine:
-		return fmt.Errorf(`machine %s has the live copy: run the command there; if it is lost for good, first run "onelease cluster remove %[1]s"`, order.Chosen)
+		return elsewhereError{order.Chosen}
 	}
 	return errUnconfirmed
+}
+
+// An elsewhereError names the machine that has the live copy.
+type elsewhereError struct{ machine string }
+
+func (e elsewhereError) Error() string {
+	return "machine " + e.machine + " has the live copy: run the command there"
 }
 
 var errUnconfirmed = errors.New("no leader confirms that this machine has the live copy: see onelease status --all")

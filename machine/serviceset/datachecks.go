@@ -137,6 +137,7 @@ func (set *Set) surveyData(ctx context.Context) {
 			}
 			u.surveyReplication()
 		}
+		set.surveyUnusedFiles()
 		interval = max(minSurveyInterval, surveyRestFactor*time.Since(began))
 	}
 }

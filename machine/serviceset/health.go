@@ -3,11 +3,11 @@ package serviceset
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net"
 	"time"
 
 	"github.com/onelease/onelease/backend"
+	"github.com/onelease/onelease/backend/healthcheck"
 	"github.com/onelease/onelease/internal/beat"
 )
 
@@ -55,11 +55,14 @@ func (set *Set) health() (ports map[uint16]error, portless error) {
 			continue
 		}
 		err := u.Health()
+		if err != nil && u.isResuming() {
+			err = errResuming
+		}
 		if u.isManaged() && set.mover.isRestarting.Load() {
 			err = nil
 		}
 		if err != nil {
-			err = fmt.Errorf("service %s: %w", u.Name, err)
+			err = healthcheck.ServiceError{Service: u.Name, Err: err}
 		}
 		numbers := u.portNumbers()
 		if len(numbers) == 0 {

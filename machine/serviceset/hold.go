@@ -12,6 +12,8 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/fence"
+	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/plugin"
 	"github.com/onelease/onelease/internal/retry"
 )
 
@@ -37,11 +39,12 @@ type holding struct {
 
 // A holder stops and resumes the managed services of a Set.
 type holder struct {
-	mu       sync.Mutex
-	holding  holding
-	frozen   bool                         // a Change is in progress, whose trial must see one state
-	released chan struct{}                // closed when the holding ends; nil without one
-	running  map[*unit]context.CancelFunc // the plugins that are not held
+	mu         sync.Mutex
+	holding    holding
+	frozen     bool                         // a Change is in progress, whose trial must see one state
+	released   chan struct{}                // closed when the holding ends; nil without one
+	releasedAt time.Time                    // when the last holding has ended
+	running    map[*unit]context.CancelFunc // the plugins that are not held
 }
 
 // hold begins to stop the managed plugins, unless a Change is in progress.
@@ -72,6 +75,7 @@ func (h *holder) release() {
 	}
 	close(h.released)
 	h.released = nil
+	h.releasedAt = time.Now()
 	h.holding = holding{}
 }
 
@@ -209,6 +213,27 @@ func (u *unit) holding() holding {
 }
 
 func (u *unit) isHeld() bool { return u.holding() != holding{} }
+
+var errResuming = healthcheck.Pause{Step: healthcheck.Restart, Text: "starting, since this machine is to serve"}
+
+// isResuming reports whether a plugin that was held is on its first start since. That is no failure.
+func (u *unit) isResuming() bool {
+	if u.plugin == nil || !u.isManaged() || u.isHeld() || u.startErr.Load() != nil {
+		return false
+	}
+
+	h := &u.set.holder
+	h.mu.Lock()
+	releasedAt := h.releasedAt
+	h.mu.Unlock()
+	if time.Since(releasedAt) >= resumeTimeout {
+		return false
+	}
+
+	stats := u.plugin.Stats()
+	isRunning := func(i plugin.InstanceStats) bool { return i.State == plugin.Running }
+	return stats.LastExit.At.Before(releasedAt) && !slices.ContainsFunc(stats.Instances, isRunning)
+}
 
 // wouldHold reports whether a Change would only install s.
 func (set *Set) wouldHold(s Service) bool {

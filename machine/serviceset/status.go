@@ -2,13 +2,14 @@ package serviceset
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"strings"
 	"time"
 
-	"github.com/onelease/onelease/backend/healthcheck"
+	"github.com/onelease/onelease/backend/host"
 	"github.com/onelease/onelease/backend/plugin"
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/monitor/admin"
 )
 
@@ -32,7 +33,7 @@ type ServiceStatus struct {
 	Traffic    Traffic `json:"traffic"` // of all processes
 	// Error is the problem that the service reports; empty if it is healthy.
 	Error string `json:"error"`
-	// Paused means that a release or a backup has stopped the service, and that its visitors wait.
+	// Paused means that a release, a backup or a restart has stopped the service, and that its visitors wait.
 	Paused bool `json:"paused,omitempty"`
 	// AwaitsData means that the site's live copy is lost. Error then says where to put its data.
 	AwaitsData bool `json:"awaits_data,omitempty"`
@@ -40,7 +41,11 @@ type ServiceStatus struct {
 	StandsBy string `json:"stands_by,omitempty"`
 
 	builtin string // which built-in service it is
+	pause   controlpb.Cause
 }
+
+// PauseCause returns why the service is Paused. It is unspecified in a decoded status.
+func (s ServiceStatus) PauseCause() controlpb.Cause { return s.pause }
 
 // An InstanceStatus is one process of a plugin.
 type InstanceStatus struct {
@@ -99,7 +104,12 @@ func (u *unit) status() ServiceStatus {
 		s.LastExit = &ExitStatus{At: last.At.UTC(), Reason: last.Reason, Lines: last.Lines, Planned: last.Planned}
 	}
 	s.Error = u.pause()
-	s.Paused = errors.Is(u.plugin.Health(), healthcheck.ErrPaused)
+	s.pause = host.PauseOf(u.plugin.Health())
+	if u.isResuming() {
+		s.pause = host.PauseOf(errResuming)
+		s.Error = errResuming.Error()
+	}
+	s.Paused = ctlwire.IsPause(s.pause)
 	for _, i := range stats.Instances {
 		s.Instances = append(s.Instances, statusOfInstance(i))
 		if i.State == plugin.Running {
@@ -168,7 +178,7 @@ func checkService(s *admin.Snapshot, service ServiceStatus) {
 	}
 	s.NeedService(service.Name, cmp.Or(service.builtin, service.Kind), healthy, okText, failText)
 	if service.Paused {
-		s.MarkPaused("service " + service.Name)
+		s.MarkPaused(service.pause, "service "+service.Name)
 	}
 	reason := ""
 	if !healthy {
@@ -233,9 +243,13 @@ func (set *Set) Watch(s *admin.Snapshot, services []ServiceStatus) {
 			stats := u.plugin.Stats()
 			MeasureService(s, u.Name, stats)
 			u.checkVersion(s)
+			if stats.RolledBack != "" {
+				s.NoteLatest(stats.Refusals, admin.Warn, "The release of "+u.Name+" failed: "+stats.RolledBack)
+			}
 		}
 	}
 	set.checkStops(s)
 	set.checkData(s)
+	set.watchBackups(s)
 	set.checkAlone(s)
 }

@@ -90,6 +90,8 @@ func (set *Set) ReloadPlugin(ctx context.Context, order string) *reloadpb.Result
 	switch verb {
 	case reload.CheckMove:
 		return resultOf(set.checkSendable())
+	case reload.Date:
+		return set.date()
 	case reload.Flush:
 		return resultOf(set.Flush(ctx))
 	}

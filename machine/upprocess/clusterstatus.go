@@ -149,7 +149,7 @@ func dropConsequences(snap *admin.Snapshot, overview *rolestatus.Overview) {
 // leader, that is so until the LeaseSets of this machine's frontends expire.
 func checkStockReachable(snap *admin.Snapshot, st *state, leaderKnown bool) {
 	if leaderKnown {
-		snap.NeedReachable(st.Leader.GetUnreachable())
+		snap.NeedReachable(roster.CauseOf(st.Leader), st.Leader.GetUnreachable())
 		return
 	}
 	var until time.Time

@@ -33,6 +33,7 @@ func (p *Process) handler(watcher *admin.Watcher) http.Handler {
 	})
 	mux.HandleFunc("GET /backup", p.serveBackup)
 	mux.HandleFunc("POST /backup/{name}", backendprocess.BackupHandler(p.log, p.revisions.backUpWholeData))
+	mux.HandleFunc("POST /backed-up/{name}", backendprocess.RecordHandler(p.revisions.locate))
 	mux.HandleFunc("POST /machines/{machine}/backup/{name}", p.revisions.relayBackup)
 	mux.HandleFunc("POST /flush", func(w http.ResponseWriter, r *http.Request) {
 		backendprocess.Answer(w, p.flushAll(r.Context()), nil)

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/rollout"
@@ -118,7 +119,7 @@ func (h *adopter) watch(snap *admin.Snapshot, overview *rolestatus.Overview) rol
 	case status.Record.Seq > 0:
 		snap.Advise("revision", ok, text, text)
 		if status.Record.Trial.ID != 0 {
-			snap.MarkPaused("revision", "settings", "sites") // the machines adopt it one after another
+			snap.MarkPaused(controlpb.Cause_CAUSE_RELEASE, "revision", "settings", "sites") // the machines adopt it one after another
 		}
 	}
 	if known := h.knownExposures(); len(known) > 0 {

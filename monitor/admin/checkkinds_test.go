@@ -96,7 +96,7 @@ func (f *useFinder) visitCall(call *ast.CallExpr) {
 	case "Need", "Advise":
 		f.note(true, call.Args[0])
 	case "MarkPaused":
-		f.note(false, call.Args...)
+		f.note(false, call.Args[1:]...)
 	}
 }
 
@@ -215,7 +215,7 @@ func TestFindUses(t *testing.T) {
 			name := prefix + subject
 			s.Need(name, true, "", "")
 			s.Advise(subject+"/c", true, "", "")
-			s.MarkPaused("d")
+			s.MarkPaused(cause, "d")
 			s.Checks = append([]admin.Check{{Name: "e"}}, admin.Check{Name: "f"}, Check{Name: "unrelated"})
 		}
 		func g(s *admin.Snapshot, name string) { s.Need(name, true, "", "") }`

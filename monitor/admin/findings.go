@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/internal/quantity"
 )
 
@@ -18,11 +19,12 @@ type findingKind int
 const (
 	noMajority findingKind = iota
 	outage
-	expiry // of the last known LeaseSet, without a leader
+	expiry // of the last known LeaseSet or permit, without a leader
 	partialOutage
 	unready // the node cannot work, and knows of no others that do its work
-	lostMachine
 	pause
+	lostMachine
+	moving       // the data is copied to another machine, while visitors are served
 	starting     // the netDB has not confirmed a site yet
 	localFailure // this machine cannot serve a site
 	machineProblem
@@ -60,7 +62,7 @@ type failure struct {
 	kind, subject string
 }
 
-func (f failure) isUnconfirmed() bool { return f.kind == "reachable" && IsUnconfirmed(f.Text) }
+func (f failure) isUnconfirmed() bool { return f.Cause == controlpb.Cause_CAUSE_UNCONFIRMED }
 
 var (
 	// causeChecks can explain why a site or node is not ready. The earlier ones make the later ones fail.
@@ -69,15 +71,13 @@ var (
 	outageChecks = []string{"reachable", "leaseset", "publication", "netdb", "owner", "share", "chosen", "backends"}
 	// leaderChecks fail whenever there is no leader.
 	leaderChecks = []string{"majority", "leader", "reachable", "owner", "takeover", "share", "signing", "routers", "all-routers", "all-frontends"}
+	// handoverChecks may fail on any machine while a site passes from one to another.
+	handoverChecks = []string{"service", "takeover", "routers", "all-routers", "serving", "replicas"}
 	// machineChecks fail whenever a machine is down or has a problem.
 	machineChecks = []string{"machines", "balancers", "backends"}
 	// routerChecks fail whenever a router is down.
 	routerChecks = []string{"router", "frontends", "all-frontends", "all-routers"}
 )
-
-// routerUpMetrics are 0 for each router that is down. Their first label is its name. The first metric
-// covers only the routers of this process.
-var routerUpMetrics = []string{"onelease_frontend_router_up", "onelease_backend_frontend_up", "onelease_sam_router_up"}
 
 // A judgement holds the findings of one Snapshot.
 type judgement struct {
@@ -89,7 +89,7 @@ type judgement struct {
 	hidden   []finding // they hold, but the fault of their site says more
 
 	unexplained []failure
-	paused      []failure // they fail only because of a release
+	paused      []failure // they fail only because of a pause
 }
 
 func judge(s *Snapshot) *judgement {
@@ -199,7 +199,7 @@ func findingOf(kind findingKind, site string, failures []failure) finding {
 	if slices.Contains([]string{"reachable", "revision", "disk"}, cause.kind) { // these kinds have many different causes
 		f.clause = shorten(cause.Text)
 	}
-	f.cause = gist(f.clause)
+	f.cause = cause.kind + " " + cause.subject + " " + cause.Cause.String()
 
 	if cause.kind == "service" {
 		f.nameServices(failures)
@@ -237,8 +237,12 @@ func (j *judgement) findMajority() {
 	if len(f.details) == 0 {
 		f.details = []string{j.unexplained[i].Text}
 	}
-	if j.cluster.CutOff {
+	switch {
+	case j.cluster.CutOff:
 		f.clause = "this machine is cut off from the others"
+	case j.cluster.IsStarting:
+		f.kind = starting
+		f.clause = "this machine is looking for the leader"
 	}
 	j.add(f)
 	j.take(ofKinds(leaderChecks...))
@@ -250,7 +254,7 @@ func (j *judgement) findUnready() {
 	if len(failures) == 0 {
 		isRequired := func(f failure) bool { return !f.Advisory && f.site == "" }
 		if i := slices.IndexFunc(j.paused, isRequired); i >= 0 {
-			j.add(finding{kind: pause, clause: pauseClause, details: []string{j.paused[i].Text}})
+			j.add(pauseOf(Site{}, j.paused[i].Cause, j.paused[i].Text))
 		}
 		return
 	}
@@ -329,27 +333,24 @@ func (j *judgement) findMachineProblem(m Machine, p Problem) {
 	}
 }
 
-// listRouters takes the routers from the cluster, or else from the metrics.
+// listRouters takes the routers from the cluster, or else from the node.
 func (j *judgement) listRouters() {
 	j.routers = j.cluster.Routers
 	if len(j.routers) > 0 || !slices.ContainsFunc(j.unexplained, ofKinds(routerChecks...)) {
 		return
 	}
 
-	metrics := routerUpMetrics
-	if j.snapshot.Cluster != nil { // without a leader, the links to other machines say nothing about their routers
-		metrics = metrics[:1]
+	known := j.snapshot.routers
+	if j.snapshot.Cluster == nil { // without a leader, the links to other machines say nothing about their routers
+		known = slices.Concat(known, j.snapshot.links)
 	}
-	for _, m := range j.snapshot.samples {
-		if len(m.labels) == 0 || !slices.Contains(metrics, m.metric) {
-			continue
-		}
-		i := slices.IndexFunc(j.routers, func(r Router) bool { return r.Name == m.labels[0] })
+	for _, router := range known { // each site lists them
+		i := slices.IndexFunc(j.routers, func(r Router) bool { return r.Name == router.Name })
 		if i < 0 {
-			i = len(j.routers)
-			j.routers = append(j.routers, Router{Name: m.labels[0]})
+			j.routers = append(j.routers, router)
+		} else if router.Down {
+			j.routers[i].Down = true
 		}
-		j.routers[i].Down = j.routers[i].Down || m.value == 0
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/onelease/onelease/cluster/controlpb"
 )
 
 // A jsonHistory is the decoded form of /history.json.
@@ -247,7 +249,7 @@ func TestReleaseLeavesAGap(t *testing.T) {
 		var s Snapshot
 		s.Need("service", step.service, "", "")
 		s.Need("disk", step.disk, "", "")
-		s.MarkPaused("service")
+		s.MarkPaused(controlpb.Cause_CAUSE_RELEASE, "service")
 		h.add(now, s.common())
 		now = now.Add(fineStep)
 	}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,6 +19,8 @@ type Incident struct {
 	// A fault is Ongoing, or has Ended. A change has neither.
 	Ongoing bool       `json:"ongoing,omitempty"`
 	Ended   *time.Time `json:"ended,omitempty"`
+
+	number uint64 // see NoteLatest
 }
 
 const (
@@ -64,28 +67,35 @@ type siteRecord struct {
 	startedAt  time.Time
 	isStarting bool // its state is SiteStarting
 	isOwn      bool // see judgement.isOwn
+	data       dataRecord
 }
 
 // An incidentLog derives Incidents from successive Snapshots. It runs in the node, since a page that is opened
 // after a fault has not seen it.
 type incidentLog struct {
+	start     time.Time   // of the process
 	incidents []*Incident // in the order of their discovery
 	episodes  map[findingKey]*episode
 
 	hasWorked bool
 	leader    string
 	sites     map[string]siteRecord // nil before the first Snapshot
+	joinedAt  map[string]time.Time  // of all machines; zero for those of the first list, and nil before that
 	notes     []Incident            // of the last Snapshot
 	counters  map[counterKey]*counterRecord
 }
 
 func newIncidentLog(now time.Time) *incidentLog {
-	l := &incidentLog{episodes: map[findingKey]*episode{}}
-	l.add(Incident{At: now.UTC().Truncate(time.Millisecond), Text: "Onelease started"})
+	l := &incidentLog{start: now.UTC().Truncate(time.Millisecond), episodes: map[findingKey]*episode{}}
+	l.add(Incident{At: l.start, Text: "Onelease started"})
 	return l
 }
 
+// add dates nothing before the start, since the node has not seen what its stored state or a peer says of that time.
 func (l *incidentLog) add(i Incident) *Incident {
+	if i.At.Before(l.start) {
+		i.At = l.start
+	}
 	l.incidents = append(l.incidents, &i)
 	return &i
 }
@@ -93,6 +103,7 @@ func (l *incidentLog) add(i Incident) *Incident {
 // record notes what has changed, and sets the start of each finding.
 func (l *incidentLog) record(j *judgement) {
 	l.recordSites(j)
+	l.recordMachines(j)
 	l.recordFaults(j)
 	l.recordLeader(j)
 	l.recordNotes(j.snapshot)
@@ -119,11 +130,12 @@ func (l *incidentLog) recordSites(j *judgement) {
 		}
 		record.isStarting = site.State == SiteStarting
 		if site.Owner != "" && site.Owner != record.owner {
-			if record.owner != "" {
+			if record.owner != "" && site.Data == nil { // for data, an owner need not be the machine that serves
 				l.add(Incident{At: now, Site: site.Name, Text: site.Owner + " became the owner"})
 			}
 			record.owner = site.Owner
 		}
+		l.recordData(site, &record.data, now)
 		l.sites[site.Name] = record
 	}
 
@@ -145,6 +157,36 @@ func (j *judgement) isOwn(site string) bool {
 	return j.snapshot.Role != RoleUp || slices.ContainsFunc(j.snapshot.sites, func(s localSite) bool { return s.name == site })
 }
 
+// recordMachines notes the machines that have joined.
+func (l *incidentLog) recordMachines(j *judgement) {
+	machines := j.cluster.Machines
+	if j.cluster.Leader == "" || slices.ContainsFunc(machines, func(m Machine) bool { return m.Unknown }) {
+		return
+	}
+
+	before := l.joinedAt
+	l.joinedAt = map[string]time.Time{}
+	for _, m := range machines {
+		at, isKnown := before[m.Name]
+		if !isKnown && before != nil {
+			at = j.snapshot.at
+			l.add(Incident{At: at, Text: "Machine " + m.Name + " joined"})
+		}
+		l.joinedAt[m.Name] = at
+	}
+}
+
+// isOfJoin reports whether a fault is that of a machine which has only just joined, or of its router.
+func (l *incidentLog) isOfJoin(j *judgement, f finding) bool {
+	machine := f.subject
+	if i := slices.IndexFunc(j.routers, func(r Router) bool { return r.Name == f.subject }); i >= 0 && f.kind == lostRouter {
+		machine = j.routers[i].Machine
+	} else if f.kind != machineProblem {
+		return false
+	}
+	return j.snapshot.at.Sub(l.joinedAt[machine]) < startTimeout
+}
+
 // forget drops an episode with its Incident.
 func (l *incidentLog) forget(key findingKey) {
 	l.incidents = slices.DeleteFunc(l.incidents, func(i *Incident) bool { return i == l.episodes[key].incident })
@@ -155,7 +197,14 @@ func (l *incidentLog) recordFaults(j *judgement) {
 	now := j.snapshot.at
 	current := map[findingKey]bool{}
 	for i, f := range j.findings {
-		j.findings[i].since = l.follow(f, now)
+		isNew := l.episodes[f.key()] == nil
+		since := l.follow(f, now)
+		if isNew && l.isOfJoin(j, f) {
+			l.episodes[f.key()].isOfStart = true
+		}
+		if f.kind != lostMachine || f.since.IsZero() { // the leader knows of the time before this process
+			j.findings[i].since = since
+		}
 		current[f.key()] = true
 	}
 
@@ -241,6 +290,8 @@ func (f finding) incidentText() string {
 		return "Router " + f.subject + " is down"
 	case drainedMachine:
 		return "Machine " + f.subject + " is drained"
+	case machineProblem:
+		return capitalize(f.clause) + ": " + shorten(strings.Join(f.details, "; "))
 	}
 	return capitalize(f.describe(nil))
 }
@@ -272,9 +323,11 @@ func (l *incidentLog) recordLeader(j *judgement) {
 
 func (l *incidentLog) recordNotes(s *Snapshot) {
 	for _, note := range s.notes {
-		if !slices.Contains(l.notes, note) {
-			l.add(note)
+		if slices.Contains(l.notes, note) {
+			continue
 		}
+		note.At = cmp.Or(note.At, s.at)
+		l.add(note)
 	}
 	l.notes = s.notes
 }

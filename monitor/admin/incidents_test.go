@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/cluster/controlpb"
 )
 
 // A timeline feeds Snapshots to a Watcher at chosen times.
@@ -47,7 +49,7 @@ func (l *timeline) want(want ...string) {
 func healthy(sites ...string) *Snapshot { return singleMachine(only("none", nil), sites...) }
 
 func unreachable(site string, sites ...string) *Snapshot {
-	return singleMachine(only(site, func(s *Snapshot) { s.NeedReachable("no tunnels") }), sites...)
+	return singleMachine(only(site, func(s *Snapshot) { s.NeedReachable(controlpb.Cause_CAUSE_ROUTERS, "no tunnels") }), sites...)
 }
 
 func TestEventsOfSites(t *testing.T) {
@@ -161,7 +163,9 @@ func TestOutageOfAPartlyServedSite(t *testing.T) {
 
 func TestNewCauseHasItsOwnStart(t *testing.T) {
 	l := newTimeline(t)
-	unreachable := func(reason string) *Snapshot { return shopIn(SiteDown, func(s *Snapshot) { s.NeedReachable(reason) }) }
+	unreachable := func(reason string) *Snapshot {
+		return shopIn(SiteDown, func(s *Snapshot) { s.NeedReachable(controlpb.Cause_CAUSE_ROUTERS, reason) })
+	}
 	l.at(1, shopIn(SiteServing, failing()))
 	l.during(10, 20, shopIn(SiteServing, func(s *Snapshot) { s.Need("takeover", false, "", "") }))
 	l.during(20, 30, unreachable("no tunnels for 1s"))

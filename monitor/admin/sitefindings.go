@@ -3,15 +3,14 @@ package admin
 import (
 	"cmp"
 	"slices"
-	"strings"
 
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p/leaseplan"
 )
 
 // This file decides whether the visitors of each site are served.
 
 const (
-	pauseClause    = "paused for a release or a backup"
 	notReadyClause = "this machine is not ready"
 	startingDetail = "Visitors may reach the site already. This usually takes less than a minute."
 )
@@ -26,20 +25,27 @@ func (j *judgement) listSites() {
 			others = slices.Delete(others, i, i+1)
 		}
 		site.Name = local.name
+		j.addLocalData(&site, local.reach.Data, local.data)
 
 		if j.snapshot.Cluster == nil {
 			site.State = j.stateAlone(site.Name)
 		} else {
 			j.refine(&site, local.reach)
+			j.applyOwnServices(&site)
+			applyHandover(&site)
+			j.applyMajority(&site)
 		}
 		j.sites = append(j.sites, site)
 	}
 
 	for _, site := range others {
 		isRemoved := slices.ContainsFunc(j.unexplained, func(f failure) bool { return f.kind == "removed" && f.site == site.Name })
-		if site.State == SiteDown && IsUnconfirmed(site.Reason) {
+		if site.State == SiteDown && site.Cause == controlpb.Cause_CAUSE_UNCONFIRMED {
 			site.State = SiteStarting
 		}
+		j.addLocalData(&site, nil, nil)
+		applyHandover(&site)
+		j.applyMajority(&site)
 		if !isRemoved {
 			j.sites = append(j.sites, site)
 		}
@@ -80,13 +86,33 @@ func (j *judgement) refine(site *Site, reach Reach) {
 
 	// The cluster's list may still have a reason that the leader has withdrawn or replaced.
 	reachable, _ := j.reachable(site.Name)
-	isExplained := reach.State != "" && (reachable.OK || reachable.Text == reach.Explains)
+	isExplained := reach.State != "" && (reachable.OK || reachable.Cause == reach.Explains)
 	switch {
 	case isExplained:
 		site.State = reach.State
 		site.hasRecovered = reach.HasRecovered
-	case IsUnconfirmed(site.Reason):
+	case site.Cause == controlpb.Cause_CAUSE_UNCONFIRMED:
 		site.State = SiteStarting
+	}
+}
+
+// servesAlone reports whether no other machine gets the site's visitors.
+func (j *judgement) servesAlone(site Site) bool {
+	return site.NeedsPermit && site.Owner == j.cluster.Self
+}
+
+// applyOwnServices does not wait for the leader to notice that the services of the only serving machine have stopped.
+func (j *judgement) applyOwnServices(site *Site) {
+	isService := func(f failure) bool { return f.site == site.Name && f.IsService() }
+	hasStopped := slices.ContainsFunc(j.unexplained, isService) || slices.ContainsFunc(j.paused, isService)
+	if site.State != SiteServing || !j.servesAlone(*site) || !hasStopped {
+		return
+	}
+
+	site.State = j.stateAlone(site.Name)
+	site.hasRecovered = false
+	if site.State == SiteDown && site.Data.GetMove() != nil { // a move stops them before the leader knows
+		site.Cause = controlpb.Cause_CAUSE_NO_PERMIT
 	}
 }
 
@@ -110,8 +136,10 @@ func (j *judgement) applyReachable(site *Site) {
 	case reachable.Paused:
 		site.State = SitePaused
 		site.Reason = reachable.Text
+		site.Cause = reachable.Cause
 	case !reachable.OK:
 		site.State = SiteDown
+		site.Cause = reachable.Cause
 		if reachable.Text != site.LeaderReason {
 			site.Reason = reachable.Text
 		}
@@ -123,6 +151,19 @@ func (j *judgement) applyReachable(site *Site) {
 func (j *judgement) findSite(site Site) {
 	if !site.Expired.IsZero() && site.State == SiteUnknown {
 		j.add(finding{kind: expiry, site: site.Name, clause: "the last LeaseSet that this machine knows has expired", since: site.Expired})
+	}
+
+	if site.awaitsMajority {
+		const clause = "not served until a majority returns, unless this machine is only cut off"
+		j.add(finding{kind: expiry, site: site.Name, clause: clause})
+	}
+	if move := site.Data.GetMove(); move != nil && site.State == SiteServing {
+		const detail = "The data is being copied. Visitors will wait only for the last changes."
+		j.add(finding{kind: moving, site: site.Name, subject: move.GetTo(), clause: "moving" + describeRoute(move), details: []string{detail}})
+	}
+	if isHandover(site) {
+		j.takeConsequences(site)
+		j.take(func(f failure) bool { return f.site == site.Name && slices.Contains(handoverChecks, f.kind) })
 	}
 
 	failures := j.take(requiredBy(site.Name))
@@ -144,18 +185,25 @@ func (j *judgement) findSite(site Site) {
 	}
 
 	if site.State == SitePaused {
-		reason := site.Reason
-		if i := slices.IndexFunc(j.paused, requiredBy(site.Name)); i >= 0 {
+		cause, reason := site.Cause, site.Reason
+		if i := slices.IndexFunc(j.paused, requiredBy(site.Name)); i >= 0 && !isHandover(site) {
+			cause = j.paused[i].Cause
 			reason = j.paused[i].Text
 		}
-		j.add(finding{kind: pause, site: site.Name, clause: pauseClause, details: []string{reason}})
+		j.add(pauseOf(site, cause, reason))
 	}
+}
+
+// isHandover reports whether a site is paused while its data passes to another machine, or to its replicas.
+func isHandover(site Site) bool {
+	causes := []controlpb.Cause{controlpb.Cause_CAUSE_MOVE, controlpb.Cause_CAUSE_TAKEOVER, controlpb.Cause_CAUSE_FIRST_COPY}
+	return site.State == SitePaused && slices.Contains(causes, site.Cause)
 }
 
 // findOutage prefers the cluster's reason, because this machine's own failures need not be the cause.
 func (j *judgement) findOutage(kind findingKind, site Site, failures []failure) {
 	f := finding{kind: kind, site: site.Name, clause: shorten(site.Reason), details: []string{site.Reason}, vagueness: len(causeChecks)}
-	f.cause = gist(f.clause)
+	f.cause = site.Cause.String()
 	if len(failures) > 0 {
 		local := findingOf(kind, site.Name, failures)
 		f.details = append(f.details, slices.DeleteFunc(local.details, func(d string) bool { return d == site.LeaderReason })...)
@@ -211,16 +259,10 @@ func (j *judgement) localFailures(site Site, failures []failure) (all []finding)
 		all = append(all, f)
 	}
 
-	if site.State == SiteServing && !site.hasRecovered && j.cluster.Leader != "" {
+	if site.State == SiteServing && !site.hasRecovered && j.cluster.Leader != "" && !j.servesAlone(site) {
 		for i := range all {
 			all[i].details = append(all[i].details, "Other machines serve the visitors.")
 		}
 	}
 	return all
-}
-
-// gist returns a reason without its times and counts, which change while the cause stays the same.
-func gist(reason string) string {
-	words := slices.DeleteFunc(strings.Fields(reason), func(word string) bool { return strings.ContainsAny(word, "0123456789") })
-	return strings.Join(words, " ")
 }

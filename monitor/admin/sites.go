@@ -18,11 +18,15 @@ func (s *Snapshot) JoinSite(name string, part *Snapshot) {
 		s.Cluster = part.Cluster
 	}
 
+	s.routers = append(s.routers, part.routers...)
+	s.links = append(s.links, part.links...)
+
 	var site localSite
 	if len(part.sites) > 0 {
 		site = part.sites[0]
 		site.label = name
 		site.reach = part.reach
+		site.data = part.data
 		s.sites = append(s.sites, site)
 	}
 	for _, note := range part.notes {

@@ -1,11 +1,13 @@
 package admin
 
 import (
-	"cmp"
 	"fmt"
 	"path"
+	"strings"
 	"time"
 
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/i2p/streaming/roundtrips"
 	"github.com/onelease/onelease/internal/plaintext"
 	"github.com/onelease/onelease/internal/release"
@@ -26,11 +28,13 @@ type Snapshot struct {
 	// Cluster is nil unless the node has a cluster's list of nodes.
 	Cluster *Cluster
 
-	sites   []localSite
-	reach   Reach // see SetReach
-	notes   []Incident
-	samples []sample
-	chosen  map[string]bool // by site; see SetChosen
+	sites          []localSite
+	reach          Reach      // see SetReach
+	data           *LocalData // see SetData
+	routers, links []Router   // see AddRouter
+	notes          []Incident
+	samples        []sample
+	chosen         map[string]bool // by site; see SetChosen
 	// at is when the Snapshot was taken, and notReadySince is when the node stopped being ready.
 	// The Watcher sets both.
 	at            time.Time
@@ -45,8 +49,10 @@ type Check struct {
 	OK   bool   `json:"ok"`
 	// Advisory means that the node is ready even if the check fails.
 	Advisory bool `json:"advisory"`
-	// Paused means that the check fails only because a release is in progress.
+	// Paused means that the check fails only because of a step that ends by itself, such as a release.
 	Paused bool `json:"paused,omitempty"`
+	// Cause is set for a failed check of whether visitors are served, and for one that is Paused, if it is known.
+	Cause controlpb.Cause `json:"-"`
 	// Text describes the result. If the check failed, it includes a suggested fix where one is
 	// known.
 	Text string `json:"text"`
@@ -111,17 +117,28 @@ func (s *Snapshot) NeedService(name, kind string, ok bool, good, bad string) {
 // IsService reports whether the check is from NeedService.
 func (c Check) IsService() bool { return c.service != "" }
 
+// Subject returns the part of the check's name after its kind, such as the name of a service.
+func (c Check) Subject() string {
+	_, subject, _ := strings.Cut(c.Name, " ")
+	return subject
+}
+
 // Advise adds an Advisory check: the node is ready even if it fails.
 func (s *Snapshot) Advise(name string, ok bool, good, bad string) { s.check(name, ok, true, good, bad) }
 
 // Reachable returns the check of whether new visitors can be served. problem says why not, or is
 // empty.
-func Reachable(problem string) Check {
-	return Check{Name: "reachable", OK: problem == "", Text: cmp.Or(problem, "new visitors can be served")}
+func Reachable(cause controlpb.Cause, problem string) Check {
+	if problem == "" {
+		return Check{Name: "reachable", OK: true, Text: "new visitors can be served"}
+	}
+	return Check{Name: "reachable", Text: problem, Cause: cause, Paused: ctlwire.IsPause(cause)}
 }
 
 // NeedReachable adds the check that Reachable returns.
-func (s *Snapshot) NeedReachable(problem string) { s.Checks = append(s.Checks, Reachable(problem)) }
+func (s *Snapshot) NeedReachable(cause controlpb.Cause, problem string) {
+	s.Checks = append(s.Checks, Reachable(cause, problem))
+}
 
 // NeedRoles adds the checks that at least one member and one publisher are up.
 func (s *Snapshot) NeedRoles(members, publishers int) {
@@ -189,6 +206,8 @@ type Report struct {
 	Commit  string `json:"commit,omitempty"`
 	// Verdict is nil in the report of a single site.
 	Verdict *Verdict `json:"verdict,omitempty"`
+	// Data is that of the Verdict, of which the report of a single site has only its own.
+	Data []SiteData `json:"data,omitempty"`
 	// Page is nil unless the node serves its status page on a port.
 	Page *Page `json:"page,omitempty"`
 }
@@ -201,6 +220,7 @@ type Page struct {
 
 // Report returns the JSON form of s.
 func (s *Snapshot) Report() Report {
+	verdict := s.Verdict()
 	return Report{
 		Role:          s.Role,
 		Name:          s.Name,
@@ -211,7 +231,8 @@ func (s *Snapshot) Report() Report {
 		Status:        s.Status,
 		Version:       release.Current.Version,
 		Commit:        release.Current.Commit,
-		Verdict:       new(s.Verdict()),
+		Verdict:       &verdict,
+		Data:          verdict.Data,
 	}
 }
 

@@ -64,6 +64,7 @@ var backendMetrics = []Metric{
 	counter("onelease_http_latency_seconds_total", "Sum of the times from a request's header to its response's."),
 	gauge("onelease_http_latency_median_seconds", "Median of those times in the last minute."),
 	gauge("onelease_http_latency_p95_seconds", "Their 95th percentile."),
+	gauge("onelease_data_last_backup_timestamp_seconds", "For a site with data: when its last complete backup began, on any machine, or 0 if there is none."),
 	gauge("onelease_service_failing", "1 while the service is unhealthy, with the beginning of the reason.", "service", "reason"),
 	gauge("onelease_service_processes", "Running plugin processes.", "service"),
 	counter("onelease_service_restarts_total", "Restarts, excluding reloads.", "service"),

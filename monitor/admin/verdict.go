@@ -31,9 +31,11 @@ type Verdict struct {
 	Headline string `json:"headline"`
 	// Faults are ordered with the worst first.
 	Faults []Fault `json:"faults"`
-	// Note says what the cluster tolerates, or else describes a node without faults.
+	// Note says what the sites with data and the cluster tolerate, or else describes a node without faults.
 	Note  string `json:"note,omitempty"`
 	Sites []Site `json:"sites,omitempty"`
+	// Data has the sites with data. The JSON forms that include a Verdict show it beside that.
+	Data []SiteData `json:"-"`
 }
 
 // A Fault is one cause, with all checks that fail because of it.
@@ -52,7 +54,9 @@ func (s *Snapshot) Verdict() Verdict {
 		j = judge(s)
 	}
 
-	v := Verdict{Severity: Good, Faults: []Fault{}, Sites: j.sites, Note: j.note()}
+	v := Verdict{Severity: Good, Faults: []Fault{}, Sites: j.sites, Data: j.listData()}
+	v.Note = strings.TrimSpace(strings.Join(append(describeTolerances(v.Data), j.note()), " "))
+
 	groups := groupFindings(j.findings)
 	for _, group := range groups {
 		v.Faults = append(v.Faults, j.faultOf(group))
@@ -64,7 +68,11 @@ func (s *Snapshot) Verdict() Verdict {
 
 	v.Severity = v.Faults[0].Severity
 	v.Headline = v.Faults[0].Text
-	if worst := groups[0][0]; worst.severity() == Warn && worst.kind != pause && worst.kind != starting && j.isAnythingServed() {
+	switch worst := groups[0][0]; {
+	case worst.severity() == Bad, worst.kind == pause, worst.kind == starting, !j.isAnythingServed():
+	case worst.kind == moving:
+		v.Headline = "Serving, and " + j.describe(groups[0])
+	default:
 		v.Headline = either(j.servesVisitors(), "Serving", "Working") + ", but " + j.describe(groups[0])
 	}
 	if others := len(groups) - 1; others > 0 {
@@ -187,7 +195,8 @@ func (j *judgement) isAnythingServed() bool {
 func (j *judgement) healthyHeadline() string {
 	switch {
 	case len(j.paused) > 0:
-		return "Serving; a release or a backup is in progress"
+		known := slices.MaxFunc(j.paused, func(a, b failure) int { return cmp.Compare(a.Cause, b.Cause) })
+		return "Serving; " + pauseName(known.Cause) + " is in progress"
 	case !j.isAnythingServed():
 		return "This node is healthy; the leader has not reported the sites yet"
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p/leaseplan"
 )
 
@@ -24,7 +25,9 @@ func failService(s *Snapshot, name string) {
 	s.NeedService(name, "proxy", false, "", "the target does not answer")
 }
 
-func awaitNetDB(s *Snapshot) { s.NeedReachable(leaseplan.ErrPending.Error()) }
+func awaitNetDB(s *Snapshot) {
+	s.NeedReachable(controlpb.Cause_CAUSE_UNCONFIRMED, leaseplan.ErrPending.Error())
+}
 
 func only(want string, plant func(*Snapshot)) func(string, *Snapshot) {
 	return func(site string, part *Snapshot) {
@@ -38,8 +41,8 @@ func TestVerdictOfASingleMachine(t *testing.T) {
 	loseRouter := func(s *Snapshot) {
 		s.Advise("router a", false, "", "no session")
 		s.Advise("all-frontends", false, "", "1 of 2 up")
-		MeasureIf(s, "onelease_frontend_router_up", false, "a")
-		MeasureIf(s, "onelease_frontend_router_up", true, "b")
+		s.AddRouter("a", false)
+		s.AddRouter("b", true)
 	}
 	for _, test := range []struct {
 		site     string
@@ -51,7 +54,7 @@ func TestVerdictOfASingleMachine(t *testing.T) {
 		{"main", func(s *Snapshot) { failService(s, "web") }, Bad, "Not serving main: service web has a problem"},
 		{"shop", func(s *Snapshot) { failService(s, "web") }, Bad, "Not serving shop: service web has a problem"},
 		{"all", func(s *Snapshot) {
-			s.NeedReachable("no router responds; see the log")
+			s.NeedReachable(controlpb.Cause_CAUSE_ROUTERS, "no router responds; see the log")
 			s.Need("leaseset", false, "", "none")
 			s.Advise("netdb", false, "", "not found")
 		}, Bad, "Not serving main, shop: no router responds"},
@@ -74,12 +77,12 @@ func TestVerdictOfASingleMachine(t *testing.T) {
 		{"shop", func(s *Snapshot) { s.Advise("overload", false, "", "") }, Warn, "Serving, but the site is overloaded (site shop)"},
 		{"shop", func(s *Snapshot) {
 			failService(s, "web")
-			s.MarkPaused("service web")
-		}, Warn, "Paused for a release or a backup (site shop)"},
+			s.MarkPaused(controlpb.Cause_CAUSE_BACKUP, "service web")
+		}, Warn, "Paused for a backup (site shop)"},
 		{"shop", func(s *Snapshot) {
 			s.Advise("replication", false, "", "")
-			s.MarkPaused("replication")
-		}, Good, "Serving; a release or a backup is in progress"},
+			s.MarkPaused(controlpb.Cause_CAUSE_RELEASE, "replication")
+		}, Good, "Serving; a release is in progress"},
 	} {
 		v := singleMachine(only(test.site, test.plant), "main", "shop").Verdict()
 		if v.Headline != test.want || v.Severity != test.severity {

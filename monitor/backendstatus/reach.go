@@ -2,66 +2,79 @@ package backendstatus
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/onelease/onelease/backend/host"
 	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/monitor/admin"
 )
 
 // ReachOf returns how much of a site the services of all machines serve. self is this machine's backend, health is
 // its host's, and checks include those of its services.
 func ReachOf(leader *controlpb.Status, self string, health error, checks []admin.Check, now time.Time) admin.Reach {
-	reason := leader.GetUnreachable()
-	if reason == "" {
-		return admin.Reach{State: admin.SiteServing}
+	reach := admin.Reach{Data: leader.GetData()}
+	if leader.GetUnreachable() == "" {
+		reach.State = admin.SiteServing
+		return reach
 	}
 
 	services := slices.DeleteFunc(slices.Clone(checks), func(c admin.Check) bool { return !c.IsService() })
 	backends := inService(leader)
 	isHealthy := func(b *controlpb.BackendStatus) bool { return b.GetHealth().GetServiceError() == "" }
 	if len(services) == 0 || len(backends) == 0 || slices.ContainsFunc(backends, isHealthy) || !dependsOnServices(leader, now) {
-		return admin.Reach{}
+		return reach
 	}
 
-	var failures []int
+	var reports [][]*controlpb.Failure
 	for _, b := range backends {
-		switch reported := b.GetHealth(); {
-		case reported.GetFailedServices() > 0:
-			failures = append(failures, max(0, int(reported.GetFailedServices())-countRecovered(reported.GetServiceError())))
+		failures := roster.FailuresOf(b.GetHealth())
+		switch {
+		case len(failures) > 0:
 		case b.GetName() == self: // stock routers pass no details on
-			failures = append(failures, countFailed(services, health))
+			failures = ownFailures(services, health)
 		default:
-			failures = append(failures, len(services))
+			failures = allFailing(services)
+		}
+		reports = append(reports, slices.DeleteFunc(slices.Clone(failures), (*controlpb.Failure).GetRecovered))
+	}
+
+	working := 0
+	for _, service := range services { // each port's visitors go to where it works
+		if slices.ContainsFunc(reports, func(failures []*controlpb.Failure) bool { return isSpared(service, failures) }) {
+			working++
 		}
 	}
-	failsEverywhere := func(service admin.Check) bool {
-		return !slices.ContainsFunc(backends, func(b *controlpb.BackendStatus) bool { return isSpared(service, services, b.GetHealth()) })
-	}
 
-	hasRecovered := slices.Max(failures) == 0
-	allWork := hasRecovered || !slices.ContainsFunc(services, failsEverywhere) // each port's visitors go to where it works
+	cause := roster.CauseOf(leader)
 	switch {
-	case allWork && admin.IsUnconfirmed(reason):
-		return admin.Reach{}
-	case allWork:
-		return admin.Reach{State: admin.SiteServing, Explains: reason, HasRecovered: hasRecovered}
-	case slices.Min(failures) < len(services):
-		return admin.Reach{State: admin.SitePartial, Explains: reason}
+	case working == len(services) && cause == controlpb.Cause_CAUSE_UNCONFIRMED:
+		return reach
+	case working == len(services):
+		reach.State = admin.SiteServing
+		reach.HasRecovered = !slices.ContainsFunc(reports, func(failures []*controlpb.Failure) bool { return len(failures) > 0 })
+	case working > 0, slices.ContainsFunc(reports, func(failures []*controlpb.Failure) bool { return len(failures) < len(services) }):
+		reach.State = admin.SitePartial
+	default:
+		reach.State = admin.SiteDown
 	}
-	return admin.Reach{State: admin.SiteDown, Explains: reason}
+	reach.Explains = cause
+	return reach
 }
 
-// BlamesBackends reports whether a leader's reason is the owner's report that no healthy backend gets visitors.
-func BlamesBackends(reason, owner string) bool {
-	return strings.HasPrefix(reason, "backend "+owner+": ")
+// BlamesBackends reports whether a cause is the owner's report that no healthy backend gets visitors.
+func BlamesBackends(cause controlpb.Cause) bool {
+	return slices.Contains([]controlpb.Cause{
+		controlpb.Cause_CAUSE_SERVICES, controlpb.Cause_CAUSE_NO_BACKEND,
+		controlpb.Cause_CAUSE_RELEASE, controlpb.Cause_CAUSE_BACKUP, controlpb.Cause_CAUSE_RESTART,
+	}, cause)
 }
 
 // dependsOnServices reports whether nothing else is known to keep visitors from a site that counts as unreachable.
 func dependsOnServices(leader *controlpb.Status, now time.Time) bool {
 	if leader.GetOwnRouters() {
-		return BlamesBackends(leader.GetUnreachable(), leader.GetOwner()) || admin.IsUnconfirmed(leader.GetUnreachable())
+		cause := roster.CauseOf(leader)
+		return BlamesBackends(cause) || cause == controlpb.Cause_CAUSE_UNCONFIRMED
 	}
 
 	hasTunnels := func(f *controlpb.FrontendStatus) bool {
@@ -82,28 +95,24 @@ func inService(leader *controlpb.Status) (all []*controlpb.BackendStatus) {
 	return all
 }
 
-// countFailed returns how many of this machine's services fail their visitors. A failure of no service concerns all.
-func countFailed(services []admin.Check, health error) (n int) {
-	for _, c := range services {
-		if !c.OK {
-			n++
-		}
+// ownFailures returns the failures of this machine's services. A failure of no service concerns all.
+func ownFailures(services []admin.Check, health error) []*controlpb.Failure {
+	failed := slices.DeleteFunc(slices.Clone(services), func(c admin.Check) bool { return c.OK })
+	isRecovering := slices.ContainsFunc(host.Describe(health), (*controlpb.Failure).GetRecovered)
+	if len(failed) == 0 && health != nil && !isRecovering {
+		failed = services
 	}
-	if n == 0 && health != nil && countRecovered(health.Error()) == 0 {
-		return len(services)
-	}
-	return n
+	return allFailing(failed)
 }
 
-func countRecovered(report string) int { return strings.Count(report, host.ErrRecovered.Error()) }
-
-// isSpared reports whether a backend's report attributes all of its failures to other services.
-func isSpared(service admin.Check, services []admin.Check, health *controlpb.Health) bool {
-	var named []string
+func allFailing(services []admin.Check) (failures []*controlpb.Failure) {
 	for _, c := range services {
-		if strings.Contains(health.GetServiceError(), c.Name+": ") {
-			named = append(named, c.Name)
-		}
+		failures = append(failures, &controlpb.Failure{Service: c.Subject()})
 	}
-	return len(named) > 0 && len(named) == int(health.GetFailedServices()) && !slices.Contains(named, service.Name)
+	return failures
+}
+
+// isSpared reports whether all of a backend's failures are those of other services.
+func isSpared(service admin.Check, failures []*controlpb.Failure) bool {
+	return !slices.ContainsFunc(failures, func(f *controlpb.Failure) bool { return f.GetService() == "" || f.GetService() == service.Subject() })
 }

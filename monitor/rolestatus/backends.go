@@ -1,6 +1,7 @@
 package rolestatus
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +18,7 @@ type ClusterBackend struct {
 	Weight uint32 `json:"weight"`           // its share of new visitors; 0 if it does not share them
 	State  string `json:"state"`            // up, standby, stopping, unhealthy or down
 	Error  string `json:"error"`            // why it is unhealthy or down
-	Paused bool   `json:"paused,omitempty"` // it is unhealthy only because of a release
+	Paused bool   `json:"paused,omitempty"` // it is unhealthy only because of a pause
 }
 
 // Works reports whether the backend serves or is a standby.
@@ -38,7 +39,7 @@ func backendsOf(s *controlpb.Status) []ClusterBackend {
 		switch {
 		case !b.GetAttached():
 			v.State = "down"
-			v.Error = "not connected to the leader; if it is gone, run onelease cluster remove " + v.Name + ", with --role backend only for a separate backend"
+			v.Error = "not connected to the leader; " + adviseOnAbsent(s, v.Name)
 		case health.GetStopping():
 			v.State = "stopping"
 			v.Error = ""
@@ -51,6 +52,14 @@ func backendsOf(s *controlpb.Status) []ClusterBackend {
 		all = append(all, v)
 	}
 	return all
+}
+
+func adviseOnAbsent(s *controlpb.Status, backend string) string {
+	isChosenForData := s.GetChoice().GetChosen() == backend && s.GetChoice().GetDataDirectories() > 0
+	if isChosenForData || roster.MayHaveOnlyCopy(s.GetData(), backend) {
+		return "start it, since it may have the only copy of the site's data"
+	}
+	return "if it is gone, run onelease cluster remove " + backend + ", with --role backend only for a separate backend"
 }
 
 func checkBackends(snap *admin.Snapshot, s *controlpb.Status) {
@@ -70,8 +79,18 @@ func checkBackends(snap *admin.Snapshot, s *controlpb.Status) {
 	text := fmt.Sprintf("%d of %d up", len(all)-len(problems), len(all))
 	snap.Advise("backends", len(problems) == 0, text, text+"; "+strings.Join(problems, "; "))
 	if !slices.ContainsFunc(all, func(b ClusterBackend) bool { return !b.Works() && !b.Paused }) {
-		snap.MarkPaused("backends")
+		snap.MarkPaused(pauseOfBackends(s), "backends")
 	}
+}
+
+// pauseOfBackends returns the cause of any backend's pause.
+func pauseOfBackends(s *controlpb.Status) (cause controlpb.Cause) {
+	for _, b := range s.GetBackends() {
+		for _, f := range roster.FailuresOf(b.GetHealth()) {
+			cause = cmp.Or(cause, f.GetPause())
+		}
+	}
+	return cause
 }
 
 func measureBackends(snap *admin.Snapshot, s *controlpb.Status) {

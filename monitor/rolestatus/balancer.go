@@ -196,9 +196,8 @@ const (
 // LeaderChecks returns the checks of the Destination, based on its leader's status. All are
 // advisory, since none is about the leader itself.
 func LeaderChecks(s *controlpb.Status, now time.Time) []admin.Check {
-	reachable := admin.Reachable(s.GetUnreachable())
+	reachable := admin.Reachable(roster.CauseOf(s), s.GetUnreachable())
 	reachable.Advisory = true
-	reachable.Paused = s.GetPaused() && !reachable.OK
 	snap := admin.Snapshot{Checks: []admin.Check{reachable}}
 	checkChoice(&snap, s)
 	checkReplicas(&snap, s)

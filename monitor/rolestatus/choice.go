@@ -39,7 +39,7 @@ func describeUnsettled(u *controlpb.UnsettledData) string {
 			"; if the files are a cache, set unmanaged-data instead"
 	case len(u.GetUnreported()) > 0:
 		return "no machine is chosen for the site's data until " + strings.Join(u.GetUnreported(), ", ") +
-			" has reported its own: start that, or remove it if it is gone"
+			" has reported its own: start that, since it may have the only copy"
 	case holders != "":
 		return holders + " has the site's data, and is about to be chosen"
 	}

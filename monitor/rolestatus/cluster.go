@@ -32,6 +32,8 @@ type ClusterStatus struct {
 	Backends    []ClusterBackend  `json:"backends"`    // only backends with names
 	Owner       string            `json:"owner"`       // the backend with the sessions on Onelease routers, or empty
 	Unreachable string            `json:"unreachable"` // why new visitors cannot be served; empty if they can
+	// Unconfirmed means that Unreachable is only that the netDB has not confirmed a new LeaseSet.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
 	// Checks are the results of LeaderChecks. Unlike the leader's /readyz, they do not say when a
 	// failure began.
 	Checks []CheckResult `json:"checks"`
@@ -39,8 +41,9 @@ type ClusterStatus struct {
 	Destinations []DestinationSummary `json:"destinations,omitempty"`
 	// Overview is set by AskNodes.
 	Overview *Overview `json:"overview,omitempty"`
-	// Verdict is set by Judge.
-	Verdict *admin.Verdict `json:"verdict,omitempty"`
+	// Verdict and Data are set by Judge.
+	Verdict *admin.Verdict   `json:"verdict,omitempty"`
+	Data    []admin.SiteData `json:"data,omitempty"`
 }
 
 // A CheckResult is the result of one of the LeaderChecks.
@@ -50,9 +53,10 @@ type CheckResult struct {
 	Text string `json:"text"`
 
 	paused bool
+	cause  controlpb.Cause
 }
 
-func resultOf(c admin.Check) CheckResult { return CheckResult{c.Name, c.OK, c.Text, c.Paused} }
+func resultOf(c admin.Check) CheckResult { return CheckResult{c.Name, c.OK, c.Text, c.Paused, c.Cause} }
 
 // A LeaseSet describes the last published LeaseSet, or a per-router one. AgeMS is measured by this
 // machine's clock.
@@ -141,6 +145,7 @@ func ClusterStatusOf(s *controlpb.Status, now time.Time) ClusterStatus {
 		Backends:       backendsOf(s),
 		Owner:          s.GetOwner(),
 		Unreachable:    s.GetUnreachable(),
+		Unconfirmed:    roster.CauseOf(s) == controlpb.Cause_CAUSE_UNCONFIRMED,
 	}
 	for _, c := range LeaderChecks(s, now) {
 		v.Checks = append(v.Checks, resultOf(c))

@@ -1,6 +1,7 @@
 package rolestatus
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,10 +31,11 @@ type DestinationSummary struct {
 	Frontends      []ClusterFrontend `json:"frontends"`
 	Backends       []ClusterBackend  `json:"backends"`
 	Unreachable    string            `json:"unreachable"`
+	Unconfirmed    bool              `json:"unconfirmed,omitempty"`
 }
 
 func (v ClusterStatus) summary(name string) DestinationSummary {
-	return DestinationSummary{name, v.Destination, v.PrivateAddress, v.LeaseSet, v.Frontends, v.Backends, v.Unreachable}
+	return DestinationSummary{name, v.Destination, v.PrivateAddress, v.LeaseSet, v.Frontends, v.Backends, v.Unreachable, v.Unconfirmed}
 }
 
 // All returns a summary of each Destination, starting with the first.
@@ -84,6 +86,7 @@ func summarize(name string, checks []admin.Check, okText string) admin.Check {
 		if !c.OK {
 			problems = append(problems, c.Name+": "+c.Text)
 			summary.Advisory = summary.Advisory && c.Advisory
+			summary.Cause = cmp.Or(summary.Cause, c.Cause)
 		}
 	}
 	if len(problems) > 0 {

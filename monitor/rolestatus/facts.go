@@ -3,9 +3,8 @@ package rolestatus
 import (
 	"cmp"
 	"slices"
-	"strings"
-	"time"
 
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/cluster/roster"
@@ -15,10 +14,11 @@ import (
 
 // facts returns what the verdict needs to know about the cluster, given the list's overview.
 func (l nodeList) facts(o *Overview) *admin.Cluster {
-	c := &admin.Cluster{Leader: o.Leader, CutOff: o.CutOff}
+	c := &admin.Cluster{Leader: o.Leader, CutOff: o.CutOff, IsStarting: l.isStarting()}
+	c.HasNoPermits = !c.IsStarting && l.leaderless() >= ctlwire.PermitLifetime
 	for i, d := range l.GetDestinations() {
 		if o.Destinations[i].State != StateRetired {
-			c.Sites = append(c.Sites, l.siteFacts(d, o.Destinations[i], o.at))
+			c.Sites = append(c.Sites, l.siteFacts(d, o.Destinations[i], o))
 		}
 	}
 	for _, m := range o.Machines {
@@ -39,18 +39,23 @@ func (l nodeList) facts(o *Overview) *admin.Cluster {
 	return c
 }
 
-func (l nodeList) siteFacts(d *nodepb.Destination, row DestinationOverview, now time.Time) admin.Site {
+func (l nodeList) siteFacts(d *nodepb.Destination, row DestinationOverview, o *Overview) admin.Site {
 	site := admin.Site{
 		Name:    cmp.Or(row.Site, row.Name),
 		State:   admin.SiteUnknown,
 		Address: d.GetAddress(),
 		Reason:  row.Unreachable,
+		Cause:   roster.CauseOf(d),
 		Owner:   row.Owner,
+
+		NeedsPermit: roster.NeedsMajority(l.NodeList, d),
+		Data:        d.GetData(),
+		Losses:      l.lossesOf(d, o),
 
 		LeaderReason: d.GetUnreachable(),
 		HasNoBackend: row.BackendsUp == 0,
 	}
-	hasExpired := row.Expires != nil && !now.Before(*row.Expires)
+	hasExpired := row.Expires != nil && !o.at.Before(*row.Expires)
 
 	switch {
 	case row.Paused:
@@ -74,14 +79,14 @@ func (l nodeList) machineFacts(m Machine) admin.Machine {
 
 	switch {
 	case facts.Down:
-		facts.Problems = []admin.Problem{{Text: lostMachineText(m.Name)}}
+		facts.Problems = []admin.Problem{{Text: l.lostMachineText(m.Name)}}
 	case m.State == StateDegraded && l.hasStates():
 		facts.Problems = m.causes
 	}
 	return facts
 }
 
-// causeOf returns a node's problem for the verdict. It returns none for a router, a locked balancer, a release or a drain,
+// causeOf returns a node's problem for the verdict. It returns none for a router, a locked balancer, a pause or a drain,
 // which the verdict learns of otherwise.
 func (l nodeList) causeOf(n *nodepb.Node, text string) []admin.Problem {
 	isOnlyLocked := isUp(n) && l.isLockedOut(n)
@@ -89,11 +94,11 @@ func (l nodeList) causeOf(n *nodepb.Node, text string) []admin.Problem {
 		return nil
 	}
 
-	if other, isDrained := strings.CutPrefix(n.GetProblem(), roster.DrainedProblem(l.machineOf(n), "")); isDrained {
-		if other == "" {
+	if l.isDrained(n) {
+		if roster.FaultOf(n) == "" {
 			return nil
 		}
-		text = l.called(n) + ": " + strings.TrimPrefix(other, "; ")
+		text = l.called(n) + ": " + roster.FaultOf(n)
 	}
 
 	problem := admin.Problem{Text: text}
@@ -108,7 +113,7 @@ func (l nodeList) causeOf(n *nodepb.Node, text string) []admin.Problem {
 // whyDown returns the leader's reason why a Destination is unreachable. That blames the owner for all backends, so for a
 // drained owner it names one that should serve instead.
 func (l nodeList) whyDown(d *nodepb.Destination) string {
-	if !slices.Contains(l.GetDrained(), d.GetOwner()) || !backendstatus.BlamesBackends(d.GetUnreachable(), d.GetOwner()) {
+	if !slices.Contains(l.GetDrained(), d.GetOwner()) || !backendstatus.BlamesBackends(roster.CauseOf(d)) {
 		return d.GetUnreachable()
 	}
 
@@ -123,14 +128,22 @@ func (l nodeList) whyDown(d *nodepb.Destination) string {
 
 // Qualify sets the Condition of the Destinations, given the complete Snapshot that has o. It does nothing if o is nil.
 func (o *Overview) Qualify(snap *admin.Snapshot) {
-	if o == nil || !slices.ContainsFunc(o.Destinations, func(d DestinationOverview) bool { return d.State == StateDown }) {
+	isDoubtful := func(d DestinationOverview) bool { return d.State == StateDown || d.State == StateUnknown }
+	if o == nil || !slices.ContainsFunc(o.Destinations, isDoubtful) {
 		return
 	}
 
 	for _, site := range snap.Verdict().Sites {
-		i := slices.IndexFunc(o.Destinations, func(d DestinationOverview) bool { return d.b32 == site.Address && d.State == StateDown })
-		if i >= 0 && slices.Contains([]admin.SiteState{admin.SiteServing, admin.SitePartial, admin.SiteStarting}, site.State) {
-			o.Destinations[i].Condition = string(site.State)
+		i := slices.IndexFunc(o.Destinations, func(d DestinationOverview) bool { return d.b32 == site.Address })
+		if i < 0 {
+			continue
+		}
+
+		switch row := &o.Destinations[i]; {
+		case row.State == StateDown && site.State != admin.SiteDown && site.State != admin.SiteUnknown:
+			row.Condition = string(site.State)
+		case row.State == StateUnknown && site.State == admin.SiteDown:
+			row.Condition = string(site.State)
 		}
 	}
 }
@@ -153,9 +166,11 @@ func (v *ClusterStatus) Judge() {
 			OK:       c.OK,
 			Advisory: c.Name != "running",
 			Paused:   c.paused,
+			Cause:    c.cause,
 			Text:     c.Text,
 		})
 	}
 	v.Verdict = new(snap.Verdict())
+	v.Data = v.Verdict.Data
 	v.Overview.Qualify(&snap)
 }

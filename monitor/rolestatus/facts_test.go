@@ -6,9 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/roster"
-	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/monitor/admin"
 )
 
@@ -35,12 +36,14 @@ func (c plantedCluster) failService(machines ...string) {
 	}
 	if len(machines) == 3 {
 		c.list.Destinations[0].Unreachable = "backend b: service web: refused"
+		c.list.Destinations[0].Cause = controlpb.Cause_CAUSE_SERVICES
 	}
 }
 
 func (c plantedCluster) drain(machines ...string) {
 	c.list.Drained = machines
 	for _, m := range machines {
+		c.nodes["backend "+m].Fault = new(c.nodes["backend "+m].Problem)
 		c.nodes["backend "+m].Problem = roster.DrainedProblem(m, c.nodes["backend "+m].Problem)
 		if m == "a" {
 			c.local.Advise("drain a.r", false, "", "taken out of service")
@@ -48,14 +51,16 @@ func (c plantedCluster) drain(machines ...string) {
 	}
 }
 
-func (c plantedCluster) setUnreachable(reason string) {
+func (c plantedCluster) setUnreachable(cause controlpb.Cause, reason string) {
 	c.list.Destinations[0].Unreachable = reason
-	c.local.NeedReachable(reason)
+	c.list.Destinations[0].Cause = cause
+	c.list.Destinations[0].Paused = ctlwire.IsPause(cause)
+	c.local.NeedReachable(cause, reason)
 }
 
 func (c plantedCluster) setReach(r admin.Reach) {
-	r.Explains = c.list.Destinations[0].Unreachable
-	c.local.NeedReachable(r.Explains)
+	r.Explains = c.list.Destinations[0].Cause
+	c.local.NeedReachable(r.Explains, c.list.Destinations[0].Unreachable)
 	c.local.SetReach(r)
 }
 
@@ -121,12 +126,12 @@ func TestVerdictOfACluster(t *testing.T) {
 				c.drain("a", "c")
 				c.failService("b")
 				c.list.Destinations[0].Owner = "c"
-				c.setUnreachable("backend c: neither the owner nor an attached backend accepts new visitors")
+				c.setUnreachable(controlpb.Cause_CAUSE_NO_BACKEND, "backend c: neither the owner nor an attached backend accepts new visitors")
 			},
 			"Not serving: backend b: service web: refused; 1 more fault", admin.SiteDown, []string{"Machines a, c are drained"},
 		},
 		{
-			func(c plantedCluster) { c.setUnreachable(leaseplan.ErrPending.Error()) },
+			func(c plantedCluster) { c.setUnreachable(controlpb.Cause_CAUSE_UNCONFIRMED, "any words") },
 			"Starting: the netDB has not confirmed the current LeaseSet yet", admin.SiteStarting, nil,
 		},
 		{
@@ -154,7 +159,7 @@ func TestVerdictOfACluster(t *testing.T) {
 		{
 			func(c plantedCluster) { // the owner has a reason of its own
 				c.local.SetReach(admin.Reach{State: admin.SiteServing})
-				c.local.NeedReachable("no router responds")
+				c.local.NeedReachable(controlpb.Cause_CAUSE_ROUTERS, "no router responds")
 			},
 			"Not serving: no router responds", admin.SiteDown, nil,
 		},
@@ -181,6 +186,14 @@ func TestVerdictOfACluster(t *testing.T) {
 		{
 			func(c plantedCluster) { c.loseLeader(); c.list.Destinations[0].Expires = now.Unix() - 5 },
 			"The cluster has no majority; 1 more fault", admin.SiteUnknown, []string{"The last LeaseSet that this machine knows has expired"},
+		},
+		{
+			func(c plantedCluster) { c.loseLeader(); c.list.NeverLed = true },
+			"Starting: this machine is looking for the leader", admin.SiteUnknown, nil,
+		},
+		{
+			func(c plantedCluster) { c.loseLeader(); c.list.NeverLed = true; c.list.LeaderlessMs = 15_000 },
+			"The cluster has no majority", admin.SiteUnknown, []string{"cluster recover"},
 		},
 		{
 			func(c plantedCluster) { c.loseLeader(); c.list.DistantLeader = "b" },

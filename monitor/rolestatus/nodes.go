@@ -12,6 +12,7 @@ import (
 
 	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
+	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/roster"
 	"github.com/onelease/onelease/monitor/admin"
@@ -39,7 +40,7 @@ func addNodes(snap *admin.Snapshot, list *nodepb.NodeList, now time.Time) *Overv
 	if l.hasStates() {
 		l.checkBalancers(snap)
 		l.checkVoters(snap, o)
-		checkMachines(snap, o)
+		l.checkMachines(snap, o)
 		checkPaths(snap, o)
 		l.checkSites(snap)
 		l.checkSettings(snap)
@@ -57,6 +58,8 @@ func (l nodeList) checkMajority(snap *admin.Snapshot, o *Overview, now time.Time
 		problem = "this machine was removed from the cluster: stop it; it can join again with a new token and a new directory"
 	case l.GetDistantLeader() != "":
 		problem = fmt.Sprintf("the other machines have a majority, but their leader %s %s", l.GetDistantLeader(), l.GetCutOff())
+	case l.isStarting():
+		problem = "no majority of the voters has been reached since the start, which usually takes a few seconds"
 	case o.Leader == "":
 		steps := l.stepsWithoutLeader(now)
 		o.facts.Steps = strings.Split(steps, "; ")
@@ -65,6 +68,19 @@ func (l nodeList) checkMajority(snap *admin.Snapshot, o *Overview, now time.Time
 		problem = fmt.Sprintf("only %d of %d voters are up and can write: %s", l.writingVoters(), o.Voters, outlookText(l.NodeList, now))
 	}
 	snap.Advise("majority", problem == "", "balancer "+o.Leader+" leads", problem)
+}
+
+// leaderSearchTimeout is how long after its start a balancer may lack a leader without an alarm.
+const leaderSearchTimeout = 15 * time.Second
+
+// leaderless returns for how long the list's source has had no leader.
+func (l nodeList) leaderless() time.Duration {
+	return time.Duration(l.GetLeaderlessMs()) * time.Millisecond
+}
+
+// isStarting reports whether the list's source has had too little time to find a leader, and knows of no obstacle.
+func (l nodeList) isStarting() bool {
+	return l.GetNeverLed() && l.leaderless() < leaderSearchTimeout && l.GetCutOff() == "" && !l.GetRemoved()
 }
 
 // stepsWithoutLeader puts the first step first. On a machine that serves a site alone, that is to leave it running.
@@ -95,12 +111,12 @@ func (l nodeList) checkVoters(snap *admin.Snapshot, o *Overview) {
 	snap.Advise("voters", o.Voters != 2, fmt.Sprint(o.Voters), "with 2 voters the loss of either one ends the majority: add a third, or run onelease cluster demote for one")
 }
 
-func checkMachines(snap *admin.Snapshot, o *Overview) {
+func (l nodeList) checkMachines(snap *admin.Snapshot, o *Overview) {
 	var problems []string
 	up := 0
 	for _, m := range o.Machines {
 		if m.State == StateDown {
-			problems = append(problems, lostMachineText(m.Name))
+			problems = append(problems, l.lostMachineText(m.Name))
 			continue
 		}
 		up++
@@ -109,12 +125,8 @@ func checkMachines(snap *admin.Snapshot, o *Overview) {
 	text := fmt.Sprintf("%d of %d up", up, len(o.Machines))
 	snap.Advise("machines", len(problems) == 0, text, text+"; "+strings.Join(problems, "; "))
 	if !slices.ContainsFunc(o.Machines, func(m Machine) bool { return m.State != StateUp && !m.Paused }) {
-		snap.MarkPaused("machines")
+		snap.MarkPaused(controlpb.Cause_CAUSE_UNSPECIFIED, "machines")
 	}
-}
-
-func lostMachineText(name string) string {
-	return name + " is down or cut off: start it, or remove it with onelease cluster remove " + name
 }
 
 // checkSites checks that the machines that serve sites from a file all serve the same ones. Only
@@ -175,7 +187,7 @@ func checkDestinations(snap *admin.Snapshot, o *Overview) {
 	text := fmt.Sprintf("%d of %d can serve new visitors", len(served)-len(problems), len(served))
 	snap.Advise("destinations", len(problems) == 0, text, text+"; "+strings.Join(problems, "; "))
 	if !slices.ContainsFunc(served, func(d DestinationOverview) bool { return d.State == StateDown && !d.Paused }) {
-		snap.MarkPaused("destinations")
+		snap.MarkPaused(controlpb.Cause_CAUSE_UNSPECIFIED, "destinations")
 	}
 }
 

@@ -3,6 +3,7 @@ package rolestatus
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +17,10 @@ func outlookText(list *nodepb.NodeList, now time.Time) string {
 	if alone := roster.ServedAlone(list); len(alone) > 0 {
 		parts = append(parts, aloneText(list, alone))
 	}
+	outlasts := func(d *nodepb.Destination) bool { return !roster.NeedsMajority(list, d) }
+	if waiting := slices.DeleteFunc(slices.Clone(list.GetDestinations()), outlasts); len(waiting) > 0 {
+		parts = append(parts, permitText(list, waiting))
+	}
 	if first := roster.FirstToExpire(list); first != nil {
 		parts = append(parts, expiryText(list, first, now))
 	}
@@ -23,6 +28,11 @@ func outlookText(list *nodepb.NodeList, now time.Time) string {
 		parts = append(parts, "this balancer does not know when the site expires: see the status of a frontend")
 	}
 	return strings.Join(append(parts, caretakerNotes(list)...), "; ")
+}
+
+// permitText describes the Destinations that one machine serves, with a leader's permit.
+func permitText(list *nodepb.NodeList, all []*nodepb.Destination) string {
+	return subjectOf(list, all...) + plural(len(all), " is", " are") + " not served without a majority, which must confirm the one machine that may serve"
 }
 
 // aloneText describes the Destinations that the list's source keeps up without a majority.

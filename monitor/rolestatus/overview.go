@@ -64,7 +64,7 @@ type Machine struct {
 	Revision    uint64        `json:"revision,omitempty"` // of "onelease apply"; 0 if it serves none, or that is unknown
 	LastContact *time.Time    `json:"last_contact"`       // null unless it is down, and the time is known
 	Problems    []string      `json:"problems"`           // why it is degraded
-	Paused      bool          `json:"paused,omitempty"`   // it is degraded only because of a release
+	Paused      bool          `json:"paused,omitempty"`   // it is degraded only because of a pause
 	Nodes       []MachineNode `json:"nodes"`
 
 	causes []admin.Problem // its Problems, for the verdict
@@ -89,7 +89,7 @@ type DestinationOverview struct {
 	Address     string `json:"address"`        // b32
 	State       string `json:"state"`
 	Unreachable string `json:"unreachable"`      // why it is down
-	Paused      bool   `json:"paused,omitempty"` // it is down only because of a release
+	Paused      bool   `json:"paused,omitempty"` // it is down only because of a pause
 	Owner       string `json:"owner"`
 	Leases      uint32 `json:"leases"`
 	Backends    int    `json:"backends"`
@@ -99,7 +99,7 @@ type DestinationOverview struct {
 	Expires *time.Time `json:"expires"`
 	// DependsOn are the machines that can serve it, if there is only one, or Overview.Tolerates would allow all to fail.
 	DependsOn []string `json:"depends_on,omitempty"`
-	// Condition is its state in the verdict, if it counts as down although visitors may be served.
+	// Condition is its state in the verdict, if that knows better than State.
 	Condition string `json:"condition,omitempty"`
 
 	b32 string // Address differs for a private site
@@ -166,7 +166,12 @@ func works(n *nodepb.Node) bool {
 	return isUp(n) && n.GetProblem() == ""
 }
 
-// isPaused reports whether a node is a backend that would work but for a release.
+// isDrained reports whether a node is a drained backend that is up.
+func (l nodeList) isDrained(n *nodepb.Node) bool {
+	return isUp(n) && n.GetRole() == string(pki.Backend) && slices.Contains(l.GetDrained(), n.GetName())
+}
+
+// isPaused reports whether a node is a backend that would work but for a pause.
 func (l nodeList) isPaused(n *nodepb.Node) bool {
 	if !isUp(n) || slices.Contains(l.GetDrained(), n.GetName()) {
 		return false
@@ -176,7 +181,7 @@ func (l nodeList) isPaused(n *nodepb.Node) bool {
 	})
 }
 
-// hasFault reports whether a node has a problem other than a release.
+// hasFault reports whether a node has a problem other than a pause.
 func (l nodeList) hasFault(n *nodepb.Node) bool {
 	isWell := works(n) && n.GetProblem() == ""
 	return !isWell && !l.isPaused(n)
@@ -221,6 +226,7 @@ func (l nodeList) overview(now time.Time) *Overview {
 func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 	m := Machine{Name: name, State: StateUp, Roles: l.rolesText(nodes), Problems: []string{}}
 	var lastContact int64
+	var faults []string // the Problems that are not only a drain
 	for _, n := range nodes {
 		node := MachineNode{
 			Role:        n.GetRole(),
@@ -254,6 +260,9 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 			m.Problems = append(m.Problems, problem)
 			m.causes = append(m.causes, l.causeOf(n, problem)...)
 		}
+		if isOnlyDrained := l.isDrained(n) && roster.FaultOf(n) == ""; problem != "" && !isOnlyDrained {
+			faults = append(faults, problem)
+		}
 		m.Nodes = append(m.Nodes, node)
 	}
 	if l.whole[name] {
@@ -261,9 +270,7 @@ func (l nodeList) machine(name string, nodes []*nodepb.Node) Machine {
 			m.Problems = []string{cause}
 			m.causes = []admin.Problem{{Text: cause}}
 		} else if slices.Contains(l.GetDrained(), name) {
-			drained := roster.DrainedProblem(name, "")
-			others := slices.DeleteFunc(m.Problems, func(p string) bool { return strings.HasSuffix(p, drained) })
-			m.Problems = append([]string{name + " is " + drained}, others...)
+			m.Problems = append([]string{name + " is " + roster.DrainedProblem(name, "")}, faults...)
 		}
 	}
 
@@ -381,6 +388,9 @@ func (l nodeList) destination(d *nodepb.Destination) DestinationOverview {
 		v.Paused = d.GetPaused()
 	case l.GetDistantLeader() != "":
 		v.State, v.Expires = StateUnknown, nil // this copy of the state is outdated
+	case l.GetLeader() == "" && roster.NeedsMajority(l.NodeList, d):
+		v.State = StateUnknown
+		v.Expires = nil // its permit ends long before
 	case !l.hasStates(): // even after its expiry, since this machine may only be cut off
 		v.State = StateUnknown
 	}

@@ -91,7 +91,7 @@ func (f *File) Restore(ctx context.Context, r *clustermember.Restoration) error 
 			}
 		}
 		if len(f.Data) > 0 {
-			written = append(written, plugindata.ServicesDir(r.Dir), clustermember.SiteDir(r.Dir, ""))
+			written = append(written, plugindata.ServicesDir(r.Dir), plugindata.BackupTimesPath(r.Dir), clustermember.SiteDir(r.Dir, ""))
 		}
 		return f.restoreData(ctx, r.Dir)
 	}
@@ -131,8 +131,13 @@ func (f *File) restoreData(ctx context.Context, dir string) error {
 				return err
 			}
 			archive := fromStart(f.entries[dataEntry(site.Name, service)])
-			if err := dircopy.Unpack(ctx, f.placeOf(site, dir, service), archive); err != nil {
+			if err := dircopy.Unpack(ctx, f.PlaceOf(site, dir, service), archive); err != nil {
 				return fmt.Errorf("restore the data of service %s/%s: %w", called(site.Name), service, err)
+			}
+		}
+		if !site.HasGap && len(site.Saved) > 0 {
+			if err := (plugindata.BackupTimes{Site: f.Backup.Created}).Write(upprocess.SiteDir(dir, site.Name)); err != nil {
+				return err
 			}
 		}
 		if clustermember.IsSingle(f.Backup) { // in a cluster, the whole site waits for a choice
@@ -163,8 +168,8 @@ func (s SiteData) dirOf(dir, service string) *plugindata.Store {
 	return plugindata.Of(upprocess.SiteDir(dir, s.Name), service)
 }
 
-// placeOf returns where a service's archive is unpacked.
-func (f *File) placeOf(site SiteData, dir, service string) string {
+// PlaceOf returns where a service's archive is unpacked.
+func (f *File) PlaceOf(site SiteData, dir, service string) string {
 	if clustermember.IsSingle(f.Backup) && slices.Contains(site.Lacking, service) {
 		return filepath.Join(site.dirOf(dir, service).Dir(), partialName)
 	}

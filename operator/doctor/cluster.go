@@ -12,7 +12,6 @@ import (
 
 	"github.com/onelease/onelease/cluster/revoke"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/operator/webconsole"
 )
@@ -107,7 +106,7 @@ var clusterFaults = map[string]string{
 // evaluateSite checks the leader's status.
 func evaluateSite(target string, s rolestatus.ClusterStatus) (results []Result) {
 	if s.Unreachable != "" {
-		results = evaluateUnreachable(target, s.Unreachable)
+		results = evaluateUnreachable(target, s.Unreachable, s.Unconfirmed)
 	}
 	for _, b := range s.Backends {
 		if !b.Works() {
@@ -115,10 +114,12 @@ func evaluateSite(target string, s rolestatus.ClusterStatus) (results []Result) 
 		}
 	}
 	for _, c := range s.Checks {
-		switch name, added := strings.CutPrefix(c.Name, "destination "); {
+		name, added := strings.CutPrefix(c.Name, "destination ")
+		down := slices.IndexFunc(s.Destinations, func(d rolestatus.DestinationSummary) bool { return d.Name == name && d.Unreachable != "" })
+		switch {
 		case c.OK:
-		case added && slices.ContainsFunc(s.Destinations, func(d rolestatus.DestinationSummary) bool { return d.Name == name && d.Unreachable != "" }):
-			results = append(results, evaluateUnreachable(name, c.Text)...)
+		case added && down >= 0:
+			results = append(results, evaluateUnreachable(name, c.Text, s.Destinations[down].Unconfirmed)...)
 		case added:
 			results = append(results, faultResult("destination-problem", name, c.Text)...)
 		case clusterFaults[c.Name] != "":
@@ -132,8 +133,8 @@ func evaluateSite(target string, s rolestatus.ClusterStatus) (results []Result) 
 }
 
 // evaluateUnreachable judges the reason why a Destination does not count as reachable.
-func evaluateUnreachable(target, reason string) []Result {
-	if strings.Contains(reason, leaseplan.ErrPending.Error()) {
+func evaluateUnreachable(target, reason string, isUnconfirmed bool) []Result {
+	if isUnconfirmed {
 		return unknown(checkCluster, target, reason+": check again in a minute")
 	}
 	return faultResult("unreachable", target, reason)

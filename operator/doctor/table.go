@@ -125,7 +125,7 @@ var Table = []Check{
 		{"backend-down", Warn, "A backend, its service or its routers are down",
 			"Fix the reported reason, on the backend's machine. onelease status there has the details"},
 		{"balancer-down", Warn, "The leader gets no response from a balancer",
-			"Start it, or replace it with onelease cluster remove and invite"},
+			"Start it. If it is lost for good, onelease status says whether it has data, or may be replaced"},
 		{"balancer-locked", Warn, "A balancer is locked, so it cannot sign if the leader fails",
 			"Start it with its passphrase, or run onelease cluster unlock"},
 		{"two-voters", Warn, "The cluster has two voters, and loses its majority with either one",

@@ -2,6 +2,7 @@ package faults
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"path/filepath"
 	"testing"
@@ -162,4 +163,22 @@ func TestAlertsFireForALockedBalancer(t *testing.T) {
 		c.startMain(1)
 		c.addLockedBalancer()
 	}).ExpectFiring(t, "OneleaseBalancerLocked", "OneleaseNodeNotWorking")
+}
+
+// TestAlertsFireForAnOverdueBackup also has a nightly job that has missed one night.
+func TestAlertsFireForAnOverdueBackup(t *testing.T) {
+	backedUp := func(at func() int64) (r *admintest.Recording) {
+		runWorld(t, func(*testing.T, *mt.World) {
+			line := fmt.Sprint("onelease_data_last_backup_timestamp_seconds ", at())
+			r = admintest.Record(admintest.Targets{"east": func() []string { return []string{line} }}, 62*time.Minute)
+		})
+		return r
+	}
+	ago := func(age time.Duration) func() int64 {
+		return func() int64 { return time.Now().Add(-age).Unix() }
+	}
+
+	backedUp(func() int64 { return 0 }).ExpectFiring(t, "OneleaseBackupOverdue")
+	backedUp(ago(49*time.Hour)).ExpectFiring(t, "OneleaseBackupOverdue")
+	backedUp(ago(46*time.Hour)).ExpectNever(t, "OneleaseBackupOverdue")
 }

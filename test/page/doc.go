@@ -3,8 +3,9 @@
 //
 //   - page.mjs looks at the page of each role, before and after the loss of a router.
 //   - machine.mjs follows a single machine with several sites through its faults, and cluster.mjs three machines.
+//   - data.mjs compares the verdict on a site with data with what its visitors get.
 //   - setup.mjs opens the page after "onelease setup".
 //
-// The tests TestPage* in cmd/onelease start the nodes of the first three, and cause the faults that a script
+// The tests TestPage* in cmd/onelease start the nodes of all but the last, and cause the faults that a script
 // requests. Run them with "make test-page", and setup.mjs with "make test-setup".
 package page

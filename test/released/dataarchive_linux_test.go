@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/serviceset"
@@ -60,7 +61,7 @@ func testDataArchive(t *testing.T, release, program string) {
 	}
 
 	// The archive's link leads to the recording's program, so it is replaced before the release.
-	relink := func() error {
+	relink := func(time.Time) error {
 		link := filepath.Join(testkit.Must(filepath.Glob(string(data) + ".restoring-*"))[0], "program")
 		testkit.Check(t, errors.Join(os.Remove(link), os.Symlink(program, link)))
 		_, err := backendprocess.Reload(t.Context(), process.Control(), "notes")

@@ -62,7 +62,7 @@ var exceptions = []struct {
 	// The stage quick runs without root.
 	{"privileged", regexp.MustCompile(`/(statedir|plugindata|dirsync/root|replica/root|replica/changes/root)_linux_test\.go | Test(Tutorial|RootActsAsTheOwner|KeyFileOnReadOnlyMount)$`)},
 
-	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage(OfAMachine|OfACluster)?$| TestLoginInABrowser$`)},
+	{"page", regexp.MustCompile(`^cmd/onelease/.* TestPage(OfAMachine|OfACluster|OfASiteWithData|OfAReplicatedSite)?$| TestLoginInABrowser$`)},
 	{"samconform", regexp.MustCompile(`^test/samconform/.* Test(Onelease|Service)$`)},
 	{"scale", regexp.MustCompile(`^test/faults/.* TestScale`)},
 	// .ci/run has time for the seeded faults, and for some simulations of each other kind.

@@ -12,6 +12,7 @@ const recent = 6; // events that are shown without asking
 
 let token = ""; // also in sessionStorage, which survives a reload but not the tab
 let site; // the one that is shown, if the process has several
+let shownName; // its name, also while it is the only one
 let last = null; // the last answer
 let answeredAt = 0; // when it came, by the browser's clock
 let isStale = false; // the node has not answered since
@@ -69,12 +70,17 @@ const columns = [
   ["Inbound tunnels", tunnelsOf, (r) => r.tunnels],
 ];
 
-const backendColumns = [
-  ["Backend", (b) => make("div", {}, make("b", {}, b.name), make("span", { class: "soft" }, b.owner ? `${isStale ? "was the " : ""}owner` : ""))],
-  ["State", ({ state, error, paused }) => {
+// canTakeOver says whether a standby could serve the site's data, if that has any.
+const canTakeOver = (name, data) => !data || Boolean(data.copies?.some((c) => c.machine === name && c.state === "current"));
+
+const backendColumns = (data) => [
+  ["Backend", (b) => make("div", {}, make("span", {}, make("b", {}, b.name), ...dataBadges(b.name, data ? [data] : [])),
+    make("span", { class: "soft" }, b.owner ? `${isStale ? "was the " : ""}owner` : ""))],
+  ["State", ({ name, state, error, paused }) => {
     if (paused) return stateCell("paused", "", [error]);
+    if (state === "standby" && !canTakeOver(name, data)) return stateCell("standby, without the data", "", []);
     const kind = { up: "good", standby: "good", stopping: "warn", unknown: "" }[state] ?? "bad";
-    return make("div", {}, mark(kind, state), make("span", { class: "soft" }, error));
+    return make("div", {}, mark(kind, state), reasonLine(error));
   }],
 ];
 
@@ -91,27 +97,79 @@ function drawRouters(report, routers) {
   const none = cluster ? "No router has joined." : leader ? `Routers are listed on the leader, ${leader}.` : owner ? `Routers are listed on the owner, ${owner}.` : "Routers are unknown without a leader.";
   show(byId("router-table"), routers.length ? table(routers) : make("p", { class: "soft" }, none));
   byId("backends").hidden = !backends.length;
-  show(byId("backend-table"), ...(backends.length ? [table(backends, backendColumns)] : []));
+  show(byId("backend-table"), ...(backends.length ? [table(backends, backendColumns(dataOfShown(report)))] : []));
 }
 
 const stateKinds = {
-  up: "good", serving: "good", degraded: "warn", paused: "warn", starting: "warn",
+  up: "good", serving: "good", degraded: "warn", paused: "warn", starting: "warn", "waits for its data": "warn",
   unhealthy: "bad", down: "bad", "not serving": "bad", "partly serving": "bad",
 };
 
+// A reason that is longer than this is written out once. Its end identifies it, since each table puts its own subject first.
+const longReason = 60;
+let explained = []; // the texts above the one that is being drawn
+
+function reasonLine(reason) {
+  const isRepeated = reason.length > longReason && explained.some((text) => text.includes(reason.slice(-longReason)));
+  explained.push(reason);
+  return make("span", { class: "soft" }, isRepeated ? "for the reason above" : reason);
+}
+
 // stateCell is a state with its mark, and below it the reasons.
 const stateCell = (state, suffix, reasons) => make("div", {},
-  mark(stateKinds[state] ?? "", state + suffix), ...reasons.map((reason) => make("span", { class: "soft" }, reason)));
+  mark(stateKinds[state] ?? "", state + suffix), ...reasons.map(reasonLine));
 
 const badge = (text) => make("span", { class: "badge" }, text);
 
-function machineCell(m, leader) {
-  const badges = [...(m.self ? [badge("this machine")] : []), ...(m.name === leader && !isStale ? [badge("leader")] : [])];
+// dataOfShown describes the data of the site whose details are shown, if that has any.
+const dataOfShown = ({ data = [] }) => data.find((d) => d.site === shownName || !d.site);
+
+// dataBadges say what a machine has of the given sites' data. The table Data names the sites.
+function dataBadges(machine, data) {
+  if (isStale) return [];
+  const live = data.filter((d) => d.machine === machine), hasCopy = data.some((d) => canTakeOver(machine, d));
+  return [
+    ...(live.length ? [badge(live.length === data.length ? "has the data" : `has the data of ${counted(live.length, "site")}`)] : []),
+    ...(hasCopy ? [badge("has a copy")] : []),
+  ];
+}
+
+const dated = (time) => `${span(ago(time))} ago`;
+const copyKinds = { current: "good", behind: "warn", "may lag": "warn", unmerged: "warn", "a part": "warn" };
+
+function copiesCell({ copies }) {
+  if (!copies?.length) return copies ? "none" : "–";
+  return make("div", {}, ...copies.flatMap((c) => [
+    mark(copyKinds[c.state] ?? "", `${c.state} on ${c.machine}`),
+    ...(c.written ? [make("span", { class: "soft" }, `last written ${dated(c.written)}`)] : []),
+  ]));
+}
+
+function backupCell({ last_backup: time, knows_backups: isKnown }) {
+  if (time) return make("div", {}, make("span", {}, dated(time)), make("time", { class: "soft", datetime: time }, clock(time)));
+  return isKnown ? make("div", {}, make("span", {}, "none"), make("span", { class: "soft" }, "make one with onelease backup")) : "–";
+}
+
+const dataColumns = [
+  ["Site", (d) => make("b", {}, d.name), (d) => d.name],
+  ["Data", (d) => `${isStale ? "was " : ""}${d.place}`],
+  ["Copies", copiesCell, (d) => d.copies],
+  ["Tolerates", (d) => make("div", {}, make("span", {}, !isStale && d.tolerates || "–"), make("span", { class: "soft" }, d.advice ?? "")), (d) => d.tolerates || d.advice],
+  ["Last backup", backupCell],
+];
+
+function drawData(data) {
+  byId("data").hidden = !data.length;
+  show(byId("data-table"), ...(data.length ? [table(data.map((d) => ({ ...d, name: d.site })), dataColumns)] : []));
+}
+
+function machineCell(m, leader, data) {
+  const badges = [...(m.self ? [badge("this machine")] : []), ...(m.name === leader && !isStale ? [badge("leader")] : []), ...dataBadges(m.name, data)];
   return make("div", {}, make("span", {}, make("b", {}, m.name), ...badges), make("span", { class: "soft" }, isStale ? "" : m.roles));
 }
 
-const machineColumns = (leader) => [
-  ["Machine", (m) => machineCell(m, leader)],
+const machineColumns = (leader, data) => [
+  ["Machine", (m) => machineCell(m, leader, data)],
   ["State", (m) => stateCell(m.paused ? "paused" : m.state, m.last_contact ? ` for ${span(ago(m.last_contact))}` : "", m.problems)],
   ["Address", (m) => m.address || "–"],
   ["Version", (m) => m.version || "–"],
@@ -127,9 +185,9 @@ const destinationColumns = (known) => [
   ["LeaseSet", (d) => !d.expires ? "–" : left(d.expires) > 0 ? `${span(left(d.expires))} left` : known ? "expired" : "unknown"],
 ];
 
-function drawCluster(overview) {
+function drawCluster(overview, data) {
   byId("machines").hidden = byId("destinations").hidden = !overview;
-  show(byId("machine-table"), ...(overview ? [table(overview.machines, machineColumns(overview.leader))] : []));
+  show(byId("machine-table"), ...(overview ? [table(overview.machines, machineColumns(overview.leader, data))] : []));
   show(byId("destination-table"), ...(overview ? [table(overview.destinations, destinationColumns(overview.tolerates !== null))] : []));
 }
 
@@ -139,6 +197,8 @@ const runningOf = (plugin) => plugin.instances.find((i) => i.state === "running"
 function pluginState(plugin) {
   const reasons = plugin.error ? [plugin.error] : [], running = runningOf(plugin);
   if (plugin.paused) return stateCell("paused", "", reasons);
+  if (plugin.stands_by && !plugin.error) return stateCell("stands by", "", [`since ${plugin.stands_by}`]);
+  if (plugin.awaits_data) return stateCell("waits for its data", "", reasons);
   if (!running) return stateCell("down", "", reasons);
   return plugin.error ? stateCell("unhealthy", "", reasons) : stateCell("up", ` for ${span(ago(running.since))}`, []);
 }
@@ -183,13 +243,13 @@ function chooseSite(report) {
   const judged = report.verdict.sites ?? [];
   const sites = (report.role === "up" && report.status.sites || []).map((s) => ({ ...s, state: judged.find((one) => one.name === s.name)?.state }));
   const linked = new URLSearchParams(location.search).get("site"), before = site?.name;
-  site = sites.find((s) => s.name === linked) ?? sites.find((s) => s.name === before) ?? sites.find((s) => !s.ready) ?? sites[0];
+  site = sites.find((s) => s.name === linked) ?? sites.find((s) => s.name === shownName) ?? sites.find((s) => !s.ready) ?? sites[0];
   if (site?.name !== before) forgetHistory();
 
-  const shown = site?.name ?? judged[0]?.name;
-  const isMissing = Boolean(linked) && linked !== shown;
+  shownName = site?.name ?? judged[0]?.name;
+  const isMissing = Boolean(linked) && linked !== shownName;
   byId("no-site").hidden = !isMissing;
-  show(byId("no-site"), isMissing ? `There is no site “${linked}” here.${shown ? ` The details below are those of ${shown}.` : ""}` : "");
+  show(byId("no-site"), isMissing ? `There is no site “${linked}” here.${shownName ? ` The details below are those of ${shownName}.` : ""}` : "");
   show(byId("site"), site ? `Site ${site.name}` : "");
   byId("sites").hidden = !site;
   show(byId("site-table"), ...(site ? [table(sites, siteColumns)] : []));
@@ -218,7 +278,7 @@ function drawEvents(events) {
 }
 
 const check = (c) => {
-  const [kind, word] = c.ok ? ["good", "ok"] : c.paused ? ["warn", "release"] : c.advisory ? ["warn", "warning"] : ["bad", "not ready"];
+  const [kind, word] = c.ok ? ["good", "ok"] : c.paused ? ["warn", "paused"] : c.advisory ? ["warn", "warning"] : ["bad", "not ready"];
   return make("li", {}, make("span", { class: `mark-${kind}` }, make("b", {}, c.name), ` ${word}: ${c.text}`), ...(c.since ? [make("span", { class: "soft" }, ` since ${clock(c.since)}`)] : []));
 };
 
@@ -288,9 +348,11 @@ function draw(whole) {
   show(byId("outdated"), `Everything below is from ${clock(report.at)}, and may no longer be true.`);
   const figures = figuresOf(report, routers, traffic()).map((f) => isStale ? { label: f.label, value: "–", note: `was ${f.value}` } : f);
   show(byId("figures"), ...[...figures, eventFigure(events)].map(figure));
-  drawCluster(report.overview);
-  drawRouters(report, routers);
+  explained = isStale ? [] : report.verdict.faults.flatMap((fault) => fault.details ?? []);
+  drawData(report.data ?? []);
+  drawCluster(report.overview, report.data ?? []);
   drawPlugins(report);
+  drawRouters(report, routers);
   drawEvents(events);
   drawDetails(report);
 }
@@ -301,15 +363,35 @@ function markStale() {
   draw(last);
 }
 
+// dependents are the sites that no other machine serves while the reporting one is down.
+function dependents({ data = [], status: { overview } }) {
+  const self = overview?.machines.find((m) => m.self)?.name;
+  const isAlone = (d) => d.depends_on?.length === 1 && d.depends_on[0] === self;
+  const withData = data.filter((d) => d.machine === self && !d.replicated).map((d) => d.site);
+  return [...new Set([...withData, ...overview?.destinations.filter(isAlone).map(siteName) ?? []])];
+}
+
+// adviseOnOthers says what the other machines can do for the visitors of a silent one.
+function adviseOnOthers(report) {
+  const { machines = [], destinations = [] } = report.status.overview ?? {};
+  const others = machines.filter((m) => !m.self && m.state !== "down").map((m) => m.name), waiting = dependents(report);
+  if (!others.length) return [];
+
+  const open = `Open the page of ${others.join(" or ")}.`;
+  if (!waiting.length) return [`The other machines may still serve the visitors. ${open}`];
+  const subject = waiting.length === 1 ? `site ${waiting[0]} waits` : `the sites ${waiting.join(", ")} wait`;
+  const rest = waiting.length < destinations.length ? " The other machines may still serve the other sites." : "";
+  return [`If this machine is down, ${subject} for it, and no other machine serves ${waiting.length === 1 ? "that" : "those"}.${rest} ${open}`];
+}
+
 // drawSilence says what to do while the node does not answer. said is its own explanation, if it gave one.
 function drawSilence(said) {
   markStale();
-  const others = last?.status.overview?.machines.filter((m) => !m.self && m.state !== "down").map((m) => m.name) ?? [];
   const details = [
     ...(said ? [said] : []),
     "Run “onelease status” on its machine. Start Onelease if it has stopped, and restart it if it hangs.",
     "If it responds there, check your SSH tunnel or your connection to it.",
-    ...(others.length ? [`The other machines may still serve the visitors. Open the page of ${others.join(" or ")}.`] : []),
+    ...(last ? adviseOnOthers(last) : []),
     "This page keeps trying.",
   ];
   drawVerdict({ severity: "bad", headline: `${last ? titleOf(last) : "The node"} does not answer`, faults: [{ details, since: last?.at }] });
@@ -356,7 +438,7 @@ function lock() {
   document.body.classList.remove("stale");
   byId("ask").hidden = false;
   for (const id of ["report", "leader", "no-site"]) byId(id).hidden = true;
-  for (const id of ["age", "leader", "site", "address", "no-site", "version", "figures", "site-table", "machine-table", "destination-table", "router-table", "plugin-table", "backend-table", "events", "check-list", "value-list"]) show(byId(id));
+  for (const id of ["age", "leader", "site", "address", "no-site", "version", "figures", "data-table", "site-table", "machine-table", "destination-table", "router-table", "plugin-table", "backend-table", "events", "check-list", "value-list"]) show(byId(id));
   show(byId("title"), "Onelease");
   drawVerdict({ severity: "warn", headline: "Locked" });
   byId("token").focus();
