@@ -41,7 +41,7 @@ type Backup struct {
 	inventory      Inventory
 	secretKind     func(io.ReaderAt, fs.FileInfo) string
 	data           string         // absolute, and without links
-	origin         string         // what data was before CopyFrom has replaced it by a copy
+	origin         string         // the value of data before CopyFrom has replaced it by a copy
 	inodes         dircopy.Inodes // of the secrets
 	gaps, warnings remarks
 
