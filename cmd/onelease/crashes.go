@@ -1,24 +1,16 @@
 package main
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"io"
-	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/internal/dirlock"
 	"github.com/onelease/onelease/internal/disk"
-	"github.com/onelease/onelease/internal/retry"
-	"github.com/onelease/onelease/internal/tempdir"
+	"github.com/onelease/onelease/internal/userfile"
+	"github.com/onelease/onelease/machine/supervision"
 	"github.com/onelease/onelease/monitor/crashlog"
+	"github.com/onelease/onelease/operator/setup"
 )
-
-// dirPollInterval is how often a role at its first start is checked for having made its directory.
-const dirPollInterval = time.Second
 
 // recordCrashes makes each role keep its crashes in its directory, for onelease report. It also lets a signal end a
 // role whose disk hangs.
@@ -31,7 +23,7 @@ func recordCrashes(root *cobra.Command) {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error {
 			dir := stateDirOf(cmd)
 			return disk.AbandonIfHung(cmd.Context(), dir, func() error {
-				stop := onceInUse(dir, func() func() { return attendDir(dir, cmd.ErrOrStderr()) })
+				stop := supervision.AttendDir(dir, cmd.ErrOrStderr())
 				err := run(cmd, args)
 				stop() // not deferred, since a panic must not reach it
 				recordFailure(cmd, dir, err)
@@ -41,49 +33,49 @@ func recordCrashes(root *cobra.Command) {
 	}
 }
 
-// attendDir keeps the cleaner of /tmp out of a role's directory, and starts the crash log there.
-func attendDir(dir string, stderr io.Writer) (stop func()) {
-	release := tempdir.Keep(dir)
-	stopLog, err := crashlog.Start(dir)
-	if err == nil {
-		return func() {
-			stopLog()
-			release()
-		}
-	}
-	if !errors.Is(err, dirlock.ErrLocked) { // the role reports that
-		fmt.Fprintln(stderr, "onelease: warning: cannot record crashes for onelease report:", err)
-	}
-	return release
-}
+// startedKey is the annotation of a role that has started.
+const startedKey = "started"
 
-// onceInUse calls start once dir has files. It never makes or fills a directory itself, since
-// the role may refuse its settings, or need an empty one.
-func onceInUse(dir string, start func() (stop func())) (stop func()) {
-	if hasFiles(dir) {
-		return start()
+func markStarted(cmd *cobra.Command) {
+	if cmd.Annotations == nil {
+		cmd.Annotations = map[string]string{}
 	}
-
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for !hasFiles(dir) {
-			if !retry.Sleep(ctx, dirPollInterval) {
-				return
-			}
-		}
-		stop := start()
-		<-ctx.Done()
-		stop()
-	}()
-	return func() {
-		cancel()
-		<-done
+	cmd.Annotations[startedKey] = "yes"
+	if dir := stateDirOf(cmd); dir != "" {
+		crashlog.ForgetFailure(dir)
 	}
 }
 
-func hasFiles(dir string) bool {
-	entries, _ := os.ReadDir(dir)
-	return len(entries) > 0
+func recordFailure(cmd *cobra.Command, dir string, err error) {
+	dir = failureDir(cmd, dir)
+	if err == nil || dir == "" {
+		return
+	}
+
+	failure := supervision.Failure{Err: err, HasStarted: cmd.Annotations[startedKey] != ""}
+	if usage, ok := errors.AsType[usageError](err); ok {
+		failure.Err = usage.error
+		failure.IsMistake = true
+	}
+	failure.Record(dir)
+}
+
+// failureDir returns the role's directory, or "" if that may be mistyped, or may have to stay empty.
+func failureDir(cmd *cobra.Command, dir string) string {
+	config := cmd.Flags().Lookup("config")
+	hasConfig := config != nil && config.Changed
+	if hasConfig && dir == "" { // the file may have a mistake
+		if file, prepared, _ := setup.Prepared(); file == config.Value.String() {
+			dir = prepared
+		}
+	}
+
+	switch {
+	case dir == "":
+	case hasConfig && supervision.HasFiles(dir), hasConfig && cmd.Name() == "up" && userfile.Exists(dir):
+		return dir
+	case supervision.HasState(dir):
+		return dir
+	}
+	return ""
 }

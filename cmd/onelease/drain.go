@@ -1,19 +1,14 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/internal/quantity"
-	"github.com/onelease/onelease/machine/backendprocess"
-	"github.com/onelease/onelease/machine/clustermember"
-	"github.com/onelease/onelease/machine/upprocess"
-	"github.com/onelease/onelease/monitor/rolestatus"
+	"github.com/onelease/onelease/operator/manage"
 )
 
 func siteDrainCommand() *cobra.Command {
@@ -91,44 +86,77 @@ func (f *siteDrain) complete(cmd *cobra.Command) *cobra.Command {
 
 const fastDrainWarning = "A fast drain shows in the LeaseSet: an observer can infer that the site has several routers."
 
-// run sends the request to the process that runs with --dir or, if the directory belongs to a
-// cluster node, to the leader.
 func (f *siteDrain) run(cmd *cobra.Command, name string) error {
 	if err := f.check(cmd); err != nil {
 		return err
 	}
-	drain := f.drainSite
-	poll := func(ctx context.Context) (drainProgress, error) {
-		ctx, cancel := context.WithTimeout(ctx, f.access.timeout)
-		defer cancel()
-		return siteDrained(ctx, f.socket(), name)
-	}
-	_, err := nodedir.Read(f.access.dir)
-	if f.control == "" && errors.Is(err, nodedir.ErrInvalid) {
+	drain, err := f.access.target(f.control).NewDrain(cmd.Context(), name)
+	if err != nil {
 		return err
 	}
-	if f.control == "" && (err == nil || len(f.access.balancers) > 0) {
-		name = clustermember.FrontendName(f.access.dir, name)
-		list, err := f.access.listNodes(cmd)
-		if err != nil {
-			return err
-		}
-		if isMachine(list, name) {
-			return f.runOnMachine(cmd, name)
-		}
-		drain = func(cmd *cobra.Command, name string) error { return f.access.drain(cmd, name, f.undrain, f.fast) }
-		poll = func(context.Context) (drainProgress, error) { return f.access.clusterDrained(cmd, name) }
+
+	drain.Undo = f.undrain
+	drain.Fast = f.fast
+	drain.DropData = f.drop.isSet()
+	if drain.IsMachine {
+		return f.runOnMachine(cmd, drain)
 	}
-	if err := drain(cmd, name); err != nil {
+	return f.runOnRouter(cmd, drain)
+}
+
+func (f *siteDrain) runOnRouter(cmd *cobra.Command, drain *manage.Drain) error {
+	if err := drain.Router(cmd.Context()); err != nil {
 		return err
 	}
 	if f.fast {
 		fmt.Fprintln(cmd.ErrOrStderr(), fastDrainWarning)
 	}
-	if _, err := fmt.Fprintf(cmd.OutOrStdout(), f.successFormat+"\n", name); err != nil || !f.wait {
+	if _, err := fmt.Fprintf(cmd.OutOrStdout(), f.successFormat+"\n", drain.Name); err != nil || !f.wait {
 		return err
 	}
-	return awaitDrained(cmd, name, poll)
+
+	reason, err := drain.AwaitRouter(cmd.Context(), func(d manage.DrainProgress) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "%s is draining: %s\n", drain.Name, describeDrain(d))
+	})
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Router %s can be stopped: %s.\n", drain.Name, reason)
+	return err
+}
+
+func (f *siteDrain) runOnMachine(cmd *cobra.Command, drain *manage.Drain) error {
+	out, notes := cmd.OutOrStdout(), cmd.ErrOrStderr()
+	printer := movePrinter{cmd: cmd}
+	reply, err := drain.Machine(cmd.Context(), printer.print)
+	if err != nil {
+		return err
+	}
+
+	for _, site := range reply.GetMovedWithoutData() {
+		const format = "Site %s moves to another machine, and does not move back. No data goes with it: that of a server behind its proxy stays on %s.\n"
+		fmt.Fprintf(out, format, site, drain.Name)
+	}
+	if f.fast {
+		fmt.Fprintln(notes, fastDrainWarning)
+	}
+	if _, err := fmt.Fprintf(out, "Machine %s is %s.\n", drain.Name, either(f.undrain, "in service", "draining")); err != nil || !f.wait {
+		return err
+	}
+
+	err = drain.AwaitApplications(cmd.Context(), func(sites []string) {
+		fmt.Fprintf(notes, "%s is draining: streams of site %s may continue until the drain-limit\n", drain.Name, strings.Join(sites, ", "))
+	})
+	if err != nil {
+		return err
+	}
+	if _, err := fmt.Fprintf(out, "The applications of %s can be stopped: they have no visitors.\n", drain.Name); err != nil {
+		return err
+	}
+	for _, router := range reply.GetFrontends() {
+		fmt.Fprintf(notes, "Router %s may still carry visitors of other machines; before you stop it, run \"onelease drain %[1]s --wait\".\n", router)
+	}
+	return nil
 }
 
 func (f *siteDrain) check(cmd *cobra.Command) error {
@@ -147,173 +175,20 @@ func (f *siteDrain) check(cmd *cobra.Command) error {
 	return needExistingDir(cmd, f.access.dir)
 }
 
-// socket returns the path of onelease up's control socket.
-func (f *siteDrain) socket() string {
-	if f.control != "" {
-		return f.control
+// describeDrain says what a drain is waiting for.
+func describeDrain(d manage.DrainProgress) string {
+	if d.IsOneleaseRouter && d.Until != nil {
+		return "idle visitors may use its leases for another " + span(max(0, time.Until(*d.Until)))
 	}
-	return backendprocess.ControlPath(f.access.dir)
-}
-
-func (f *siteDrain) drainSite(cmd *cobra.Command, name string) error {
-	ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
-	defer cancel()
-	var err error
-	if f.fast {
-		_, err = upprocess.DrainFast(ctx, f.socket(), name)
-	} else {
-		_, err = upprocess.Drain(ctx, f.socket(), name, f.undrain)
-	}
-	if errors.Is(err, backendprocess.ErrNotRunning) && f.control == "" {
-		return fmt.Errorf("onelease up is not running with --dir %s: start it, or give the --dir that it uses: %w", f.access.dir, err)
-	}
-	return err
-}
-
-// drainProgress is the state of a drain.
-type drainProgress struct {
-	absent           bool // no Destination reports the router
-	draining         bool
-	isOneleaseRouter bool // the router is an Onelease router
-	// until is when a stock router's session will be closed, or when the last listed lease of an
-	// Onelease router expires. It is nil once that lease has expired.
-	until         *time.Time
-	sessionClosed bool
-	unlisted      bool // removed from the published LeaseSet, with its visitors moved; only on Onelease routers
-	visitors      int  // visitors that use the router, or -1 if unknown
-}
-
-// done reports whether the router can be stopped, and why.
-func (d drainProgress) done() (ok bool, reason string) {
-	switch {
-	case d.isOneleaseRouter && d.until != nil:
-	case d.sessionClosed:
-		return true, "its session is closed"
-	case d.unlisted:
-		return true, "all of its published leases have expired"
-	case d.visitors == 0:
-		return true, "it has no visitors"
-	}
-	return false, ""
-}
-
-func (d drainProgress) String() string {
-	if d.isOneleaseRouter && d.until != nil {
-		return "idle visitors may use its leases for another " + span(max(0, time.Until(*d.until)))
-	} else if d.isOneleaseRouter {
+	if d.IsOneleaseRouter {
 		return "waiting for a LeaseSet without it to be published"
 	}
 	text := "its session is still open"
-	if d.visitors > 0 {
-		text = quantity.Of(d.visitors, "visitor") + " left"
+	if d.Visitors > 0 {
+		text = quantity.Of(d.Visitors, "visitor") + " left"
 	}
-	if d.until != nil {
-		text += ", closing in " + span(max(0, time.Until(*d.until)))
+	if d.Until != nil {
+		text += ", closing in " + span(max(0, time.Until(*d.Until)))
 	}
 	return text
-}
-
-var (
-	errUndrained = errors.New("the drain was canceled while waiting")
-	errAbsent    = errors.New("the leader has no contact with it: it stays drained, but the drain's progress is unknown")
-)
-
-const (
-	// drainPollInterval is the time between progress requests, and drainReportInterval the time
-	// between progress lines.
-	drainPollInterval   = time.Second
-	drainReportInterval = 30 * time.Second
-	// propagationTimeout is how long the frontend may take to learn of the drain.
-	propagationTimeout = 10 * time.Second
-)
-
-// awaitDrained waits until a router can be stopped, and prints the progress meanwhile.
-func awaitDrained(cmd *cobra.Command, name string, poll func(context.Context) (drainProgress, error)) error {
-	var lastReport time.Time
-	drainSeen := false
-	start := time.Now()
-	routerSeenAt := start
-	for {
-		d, err := poll(cmd.Context())
-		drainSeen = drainSeen || d.draining
-		if !d.absent {
-			routerSeenAt = time.Now()
-		}
-
-		switch ok, reason := d.done(); {
-		case err != nil:
-			return err
-		case d.absent && time.Since(routerSeenAt) < propagationTimeout: // it may be looking for a new leader
-		case d.absent:
-			return fmt.Errorf("router %s: %w", name, errAbsent)
-		case !drainSeen && time.Since(start) < propagationTimeout:
-		case !d.draining:
-			return fmt.Errorf("router %s: %w", name, errUndrained)
-		case ok:
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "Router %s can be stopped: %s.\n", name, reason)
-			return err
-		case time.Since(lastReport) >= drainReportInterval:
-			lastReport = time.Now()
-			fmt.Fprintf(cmd.ErrOrStderr(), "%s is draining: %v\n", name, d)
-		}
-		select {
-		case <-time.After(drainPollInterval):
-		case <-cmd.Context().Done():
-			return errors.New("interrupted: the drain continues")
-		}
-	}
-}
-
-// slowestDrain returns the drain progress of the Destination that is furthest behind.
-func slowestDrain(all []rolestatus.DestinationSummary, name string) drainProgress {
-	d := drainProgress{absent: true, visitors: -1}
-	for _, s := range all {
-		progress, uses := drainProgressIn(s, name)
-		if done, _ := d.done(); uses && (d.absent || (d.draining && (done || !progress.draining))) {
-			d = progress
-		}
-	}
-	return d
-}
-
-// siteDrained queries onelease up for the progress of a router's drain across all of its sites.
-func siteDrained(ctx context.Context, socket, name string) (drainProgress, error) {
-	status, err := upprocess.Ask(ctx, socket)
-	return upDrain(status, name), err
-}
-
-// upDrain returns the progress of a drain according to the status of onelease up.
-func upDrain(status upprocess.Status, name string) drainProgress {
-	sites := status.Sites
-	if len(sites) == 0 {
-		sites = []upprocess.SiteStatus{{Parts: status.Parts}}
-	}
-	var summaries []rolestatus.DestinationSummary
-	for _, s := range sites {
-		summaries = append(summaries, s.Balancer.All()...)
-	}
-	if d := slowestDrain(summaries, name); d.isOneleaseRouter {
-		return d
-	}
-	d := drainProgress{visitors: -1}
-	open := false
-	for _, s := range sites {
-		for _, f := range s.Frontends {
-			if f.Name != name {
-				continue
-			}
-			d.draining = d.draining || f.Draining
-			d.sessionClosed = !open && !f.RouterUp
-			open = open || f.RouterUp
-			if f.DrainUntil != nil && (d.until == nil || f.DrainUntil.After(*d.until)) {
-				d.until = f.DrainUntil
-			}
-		}
-		for _, f := range s.Backend.Frontends {
-			if f.Name == name {
-				d.visitors = max(d.visitors, 0) + f.Remotes
-			}
-		}
-	}
-	return d
 }

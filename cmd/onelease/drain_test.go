@@ -16,49 +16,24 @@ import (
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/upprocess"
-	"github.com/onelease/onelease/monitor/backendstatus"
 	"github.com/onelease/onelease/monitor/rolestatus"
+	"github.com/onelease/onelease/operator/manage"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
-func TestDrainedOver(t *testing.T) {
+func TestDescribeDrain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		soon := time.Now().Add(90 * time.Second)
-		for _, c := range []struct {
-			drainProgress
-			why, text string
-		}{
-			{drainProgress{draining: true, visitors: 2, until: &soon}, "", "2 visitors left, closing in 90 s"},
-			{drainProgress{draining: true, visitors: -1, until: &soon}, "", "its session is still open, closing in 90 s"},
-			{drainProgress{draining: true}, "it has no visitors", ""},
-			{drainProgress{draining: true, sessionClosed: true, visitors: 2}, "its session is closed", ""},
+		for want, progress := range map[string]manage.DrainProgress{
+			"2 visitors left, closing in 90 s":           {Visitors: 2, Until: &soon},
+			"its session is still open, closing in 90 s": {Visitors: -1, Until: &soon},
 		} {
-			over, why := c.done()
-			if over != (c.why != "") || why != c.why || (c.text != "" && c.String() != c.text) {
-				t.Errorf("%+v: done() = %v, %q and String() = %q; want %q and %q", c.drainProgress, over, why, c.String(), c.why, c.text)
+			if got := describeDrain(progress); got != want {
+				t.Errorf("describeDrain(%+v) = %q, want %q", progress, got, want)
 			}
 		}
 	})
-}
-
-// TestDrainedOfSites checks that the drain progress counts the router's visitors across all sites.
-func TestDrainedOfSites(t *testing.T) {
-	socket := filepath.Join(testkit.SocketDir(t), "c")
-	control, err := backendprocess.OpenControl(socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var status upprocess.Status
-	for visitors, up := range []bool{false, true, true, false} {
-		var s upprocess.SiteStatus
-		s.Frontends, s.Backend.Frontends = []rolestatus.FrontendStatus{{Name: "a", RouterUp: up, Draining: true}}, []backendstatus.FrontendStatus{{Name: "a", Remotes: visitors}}
-		status.Sites = append(status.Sites, s)
-	}
-	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { backendprocess.Answer(w, status, nil) }), slog.Default())()
-	if d, err := siteDrained(t.Context(), socket, "a"); err != nil || d != (drainProgress{draining: true, visitors: 6}) {
-		t.Errorf("siteDrained = %#v, %v; want draining with 6 visitors", d, err)
-	}
 }
 
 // TestDrainWaitsForNoHungProcess checks that drain --wait times out if the process stops
@@ -114,7 +89,7 @@ func TestDrainCluster(t *testing.T) {
 	if got := do(t, "undrain", "member-1", "--dir", d.nodeDir("b1")); got != "Router member-1 is in service.\n" {
 		t.Errorf("undrain output = %s, want member-1 in service", got)
 	}
-	if got := code(t, waitOrKill(p.cmd)); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
+	if got := code(t, waitOrKill(p.cmd)); got != exitFailed || !strings.Contains(p.log(), manage.ErrUndrained.Error()) {
 		t.Errorf("exit code of drain --wait after undrain = %d, want a failure with errUndrained; log:\n%s", got, p.log())
 	}
 	d.followDrainAdvice("member-1")

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -24,6 +23,7 @@ import (
 	"github.com/onelease/onelease/internal/statedir"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/sitestate"
+	"github.com/onelease/onelease/operator/keyfile"
 )
 
 func keyCommand() *cobra.Command {
@@ -91,28 +91,6 @@ func twoArgs(first, second string) cobra.PositionalArgs {
 	}
 }
 
-// readMasterKeys reads a key file that holds a master key, which can sign transient keys.
-func readMasterKeys(path string) (*i2p.Keys, error) {
-	keys, err := readKeys(path)
-	if err == nil && keys.Offline != nil {
-		err = fmt.Errorf("key file %s has a transient key, which cannot sign another: give the file with the master key", path)
-	}
-	return keys, err
-}
-
-// checkCreatable returns an error if path exists or its directory is not writable. Callers use it
-// before slow work, whose result would be lost if the file could not be created.
-func checkCreatable(path string) error {
-	if userfile.Exists(path) {
-		return fmt.Errorf("%s already exists: choose another name, or move that file first", path)
-	}
-	probe, err := os.CreateTemp(dirOf(path), ".new-*")
-	if err != nil {
-		return fmt.Errorf("the directory is not writable: %w", err)
-	}
-	return errors.Join(probe.Close(), os.Remove(probe.Name()))
-}
-
 // readAnyKeys reads a key file regardless of its mode, or stdin if path is "-".
 func readAnyKeys(cmd *cobra.Command, path string) (*i2p.Keys, i2p.KeyFormat, error) {
 	var in io.Reader
@@ -131,11 +109,6 @@ func readAnyKeys(cmd *cobra.Command, path string) (*i2p.Keys, i2p.KeyFormat, err
 		return nil, 0, fmt.Errorf("key file %s: %w", path, err)
 	}
 	return keys, format, nil
-}
-
-// sameDestination reports whether a and b belong to the same Destination.
-func sameDestination(a, b *i2p.Keys) bool {
-	return bytes.Equal(a.Destination.Bytes(), b.Destination.Bytes())
 }
 
 // A keyView holds the public properties of a key file.
@@ -237,8 +210,6 @@ func formatDays(d time.Duration) string {
 	return fmt.Sprintf("%.0f days", d.Hours()/24)
 }
 
-func dirOf(path string) string { return filepath.Dir(path) }
-
 var _ view = keyView{}
 
 func keyShowCommand() *cobra.Command {
@@ -317,7 +288,7 @@ func (f *generateFlags) run(cmd *cobra.Command, path string) error {
 			return asUsageError(cmd, err, vanity.ErrPrefix)
 		}
 	}
-	if err := checkCreatable(path); err != nil {
+	if err := keyfile.CheckCreatable(path); err != nil {
 		return err
 	}
 	keys, err := i2p.GenerateKeysOf(kind)
@@ -546,7 +517,7 @@ A private site's keys say that it is private, and Onelease refuses to serve them
 
 			var keys *i2p.Keys
 			if stored.site == "" {
-				keys, err = readKeys(args[0])
+				keys, err = keyfile.Read(args[0])
 			} else {
 				keys, err = stored.read(cmd)
 				err = asUsageError(cmd, err, userfile.ErrMistake)
@@ -650,24 +621,6 @@ func parseLong(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// transientKeys generates transient keys and signs them with master.
-func transientKeys(master *i2p.Keys, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
-	transient, err := i2p.GenerateKeysOf(kind)
-	if err != nil {
-		return nil, err
-	}
-	offline, err := i2p.SignOffline(master, transient.Destination.SigningKey(), expires)
-	if err != nil {
-		return nil, err
-	}
-	return &i2p.Keys{
-		Destination: master.Destination,
-		Encryption:  master.Encryption,
-		Signing:     transient.Signing,
-		Offline:     offline,
-	}, nil
-}
-
 func keyOfflineCommand() *cobra.Command {
 	var (
 		f      transientFlags
@@ -694,11 +647,11 @@ automatically.`,
 			if err := cmp.Or(err, formatErr); err != nil {
 				return err
 			}
-			master, err := readMasterKeys(args[0])
+			master, err := keyfile.ReadMaster(args[0])
 			if err != nil {
 				return err
 			}
-			keys, err := transientKeys(master, kind, expires)
+			keys, err := keyfile.Transient(master, kind, expires)
 			if err != nil {
 				return err
 			}
@@ -743,7 +696,7 @@ only after a loss, and only if its policy says so ("onelease cluster policy set
 			if err != nil {
 				return err
 			}
-			keys, err := rotateKeys(args[0], old, masterFile, kind, expires)
+			keys, err := keyfile.Rotate(args[0], old, masterFile, kind, expires)
 			if err != nil {
 				return err
 			}
@@ -756,19 +709,4 @@ only after a loss, and only if its policy says so ("onelease cluster policy set
 	f.add(cmd)
 	cmd.Flags().StringVar(&masterFile, "own", "", "`file` with the master key")
 	return cmd
-}
-
-// rotateKeys generates the keys that replace the old ones in path.
-func rotateKeys(path string, old *i2p.Keys, masterFile string, kind i2p.SigType, expires time.Time) (*i2p.Keys, error) {
-	if old.Offline == nil {
-		return nil, fmt.Errorf("%s has a master key, which defines the address and cannot be replaced; create a transient key with onelease key offline", path)
-	}
-	master, err := readMasterKeys(masterFile)
-	if err != nil {
-		return nil, err
-	}
-	if !sameDestination(master, old) {
-		return nil, fmt.Errorf("%s belongs to %s, and %s to %s: give the master key of the same Destination", path, old, masterFile, master)
-	}
-	return transientKeys(master, kind, expires)
 }

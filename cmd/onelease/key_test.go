@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/operator/keyfile"
 )
 
 // golden is a key file that i2pd wrote.
@@ -211,7 +212,7 @@ func TestKeyExpired(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	keys, err := transientKeys(own, i2p.SigEd25519, time.Now().Add(-time.Hour))
+	keys, err := keyfile.Transient(own, i2p.SigEd25519, time.Now().Add(-time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}

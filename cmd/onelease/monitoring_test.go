@@ -14,9 +14,9 @@ import (
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
-)
 
-import ct "github.com/onelease/onelease/test/testkit/clustertest"
+	ct "github.com/onelease/onelease/test/testkit/clustertest"
+)
 
 // awaitCommand repeats a command until it has the exit code and prints all the words.
 func awaitCommand(t *testing.T, code int, words []string, args ...string) {

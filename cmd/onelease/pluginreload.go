@@ -14,6 +14,7 @@ import (
 	"github.com/onelease/onelease/internal/quantity"
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/serviceset"
+	"github.com/onelease/onelease/operator/manage"
 )
 
 // releaseTimeout lets a reload wait for a plugin that migrates its data.
@@ -83,7 +84,7 @@ func replaceCommand(verb reload.Verb, request func(ctx context.Context, control,
 				notes = cmd.ErrOrStderr()
 			}
 			defer nameNewCopies(ctx, notes, control)()
-			checkDrained := watchDrainedData(ctx, control)
+			checkDrained := manage.WatchDrainedData(ctx, control)
 			stopNotices := announceSlowStops(ctx, cmd.ErrOrStderr(), control)
 			status, err := request(ctx, control, args[0])
 			stopNotices()

@@ -8,7 +8,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
@@ -128,17 +127,6 @@ func TestReloadCluster(t *testing.T) {
 	wantVersions("2.0", "2.0", "2.0")
 	do(t, "plugin", "rollback", "site", "--dir", d.nodeDir("k2"))
 	wantVersions("2.0", "1.0", "2.0")
-}
-
-func TestRolloutReportsBackendsThatAreDown(t *testing.T) {
-	steps := testkit.Must(planRollout(&nodepb.NodeList{Nodes: []*nodepb.Node{
-		{Role: "backend", Name: "k2", Destination: "default", State: nodepb.Node_STATE_DOWN},
-		{Role: "backend", Name: "k1", Destination: "default", State: nodepb.Node_STATE_UP},
-	}}, ""))
-	steps[0].Result = stepReloaded
-	if err := (rolloutView{Service: "site", Backends: steps}).err(); err == nil || !strings.Contains(err.Error(), "backend k2 is down") {
-		t.Errorf("error = %v, want one that names k2 as down", err)
-	}
 }
 
 // TestHangupRefusesFailingPrograms checks that SIGHUP refuses a program that fails, whether it replaces a

@@ -12,9 +12,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/machine/backendprocess"
-	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/machine/supervision"
 	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/operator/manage"
 )
 
 func reloadCommand() *cobra.Command {
@@ -36,7 +36,7 @@ machine; 2 invalid usage.`,
 			reload := func(ctx context.Context, control string) error {
 				defer nameNewCopies(ctx, cmd.OutOrStdout(), control)()
 				defer announceSlowStops(ctx, cmd.ErrOrStderr(), control)()
-				checkDrained := watchDrainedData(ctx, control)
+				checkDrained := manage.WatchDrainedData(ctx, control)
 				if err := backendprocess.Command(ctx, control, http.MethodPost, admin.ReloadPath, new(struct{})); err != nil {
 					return err
 				}
@@ -69,25 +69,11 @@ machine; 2 invalid usage.`,
 	return cmd
 }
 
-// watchDrainedData returns a function that fails if a site has got data on a drained machine in the meantime.
-func watchDrainedData(ctx context.Context, control string) (check func() error) {
-	client := rollout.Client{Control: control}
-	before := client.Drained(ctx)
-	return func() error {
-		for _, line := range client.Drained(ctx) {
-			if !slices.Contains(before, line) {
-				return errors.New("the change is in force, but visitors do not get all data: " + line)
-			}
-		}
-		return nil
-	}
-}
-
 // nameNewCopies returns a function that prints the checks of plugins' data that have changed in the meantime.
 func nameNewCopies(ctx context.Context, out io.Writer, control string) (print func()) {
-	before := checksOfKind(ctx, control, "data")
+	before := manage.ChecksOfKind(ctx, control, "data")
 	return func() {
-		for _, c := range checksOfKind(ctx, control, "data") {
+		for _, c := range manage.ChecksOfKind(ctx, control, "data") {
 			if !slices.ContainsFunc(before, func(old admin.Check) bool { return old.Text == c.Text }) {
 				fmt.Fprintf(out, "%s: %s\n", c.Name, c.Text)
 			}

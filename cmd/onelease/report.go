@@ -3,14 +3,10 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
-	"net/http"
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/machine/backendprocess"
-	"github.com/onelease/onelease/monitor/admin"
-	"github.com/onelease/onelease/monitor/crashlog"
+	"github.com/onelease/onelease/operator/manage"
 )
 
 func reportCommand() *cobra.Command {
@@ -36,15 +32,9 @@ trips. In a cluster, each machine reports the visitors that it has served.`,
 			}
 			ctx, cancel := context.WithTimeout(cmd.Context(), requestTimeout)
 			defer cancel()
-			report := admin.NewBugReport()
-			err := backendprocess.Command(ctx, backendprocess.ControlPath(dir), http.MethodGet, "/report.json", &report)
-			if err != nil && !errors.Is(err, backendprocess.ErrNotRunning) {
+			report, err := manage.BugReport(ctx, dir)
+			if err != nil {
 				return err
-			}
-
-			report.AddCrashes(crashlog.Read(dir))
-			if !report.Running {
-				report.Failure = crashlog.ReadFailure(dir)
 			}
 
 			encoder := json.NewEncoder(unescaped(cmd.OutOrStdout()))

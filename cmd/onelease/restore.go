@@ -23,6 +23,7 @@ import (
 	"github.com/onelease/onelease/machine/sitestate"
 	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/operator/backupfile"
+	"github.com/onelease/onelease/operator/keyfile"
 	"github.com/onelease/onelease/raftstate"
 )
 
@@ -181,7 +182,7 @@ func printRestoreNotes(w io.Writer, notes []string) {
 // readBackupSecrets returns what the flags offer to open a backup, or else asks for its passphrase.
 func readBackupSecrets(cmd *cobra.Command, file *backupfile.File, keyFile string, flags *secretFlags) (keys *i2p.Keys, secret *keystore.Secret, err error) {
 	if keyFile != "" {
-		keys, err = readKeys(keyFile)
+		keys, err = keyfile.Read(keyFile)
 		if err != nil {
 			return nil, nil, err
 		}

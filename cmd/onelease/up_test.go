@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/machine/upprocess"
+	"github.com/onelease/onelease/operator/manage"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -213,7 +214,7 @@ func (w *upWorld) wantDrained(names ...string) {
 		p := start(w.t, "drain", name, "--dir", w.dir, "--wait")
 		p.awaitLog(name + " is draining: 1 visitor left, closing in ")
 		do(w.t, "undrain", name, "--dir", w.dir)
-		if got := code(w.t, waitOrKill(p.cmd)); got != exitFailed || !strings.Contains(p.log(), errUndrained.Error()) {
+		if got := code(w.t, waitOrKill(p.cmd)); got != exitFailed || !strings.Contains(p.log(), manage.ErrUndrained.Error()) {
 			w.t.Errorf("exit code of drain --wait after undrain = %d, want a failure with errUndrained; log:\n%s", got, p.log())
 		}
 	}

@@ -1,22 +1,20 @@
 package main
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/netip"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/cluster/nodedir"
-	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/cluster/visitors"
 	"github.com/onelease/onelease/i2p/admission"
 	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/operator/manage"
 )
 
 func visitorsCommand() *cobra.Command {
@@ -120,7 +118,10 @@ func (f *visitorFlags) add(cmd *cobra.Command) {
 // change blocks or unblocks a visitor, and prints the result.
 func (f *visitorFlags) change(cmd *cobra.Command, visitor, result string) (err error) {
 	if ip, parseErr := netip.ParseAddr(visitor); parseErr == nil {
-		visitor, err = f.findByStandIn(cmd, ip)
+		if err := f.access.checkWithControl(cmd, f.control); err != nil {
+			return err
+		}
+		visitor, err = f.access.target(f.control).FindVisitor(cmd.Context(), f.Site, ip)
 		if err != nil {
 			return err
 		}
@@ -140,29 +141,12 @@ func (f *visitorFlags) change(cmd *cobra.Command, visitor, result string) (err e
 	return v.checkBackends(cmd, "it applies the change once it reaches the leader")
 }
 
-// send sends the request to the process that runs with --dir or, if the directory can command a cluster,
-// to the leader.
+// send checks the flags, and sends the request.
 func (f *visitorFlags) send(cmd *cobra.Command) (v visitorsView, err error) {
 	if err := f.access.checkWithControl(cmd, f.control); err != nil {
 		return v, err
 	}
-	if f.control == "" {
-		info, err := nodedir.Read(f.access.dir)
-		if errors.Is(err, nodedir.ErrInvalid) {
-			return v, err
-		}
-		commandsCluster := err == nil && info.Role != string(pki.Backend)
-		if commandsCluster || len(f.access.balancers) > 0 {
-			v.Sites, err = f.surveyCluster(cmd, info.FirstSite)
-			return v, err
-		}
-	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
-	defer cancel()
-	v.Sites, err = backendprocess.AskVisitors(ctx, cmp.Or(f.control, backendprocess.ControlPath(f.access.dir)), f.VisitorRequest)
-	if errors.Is(err, backendprocess.ErrNotRunning) && f.control == "" {
-		err = fmt.Errorf("nothing is running with --dir %s: start onelease up, or give the --dir that it uses: %w", f.access.dir, err)
-	}
+	v.Sites, err = f.access.target(f.control).Visitors(cmd.Context(), f.VisitorRequest)
 	return v, err
 }
 
@@ -208,7 +192,7 @@ func writeBusiest(w io.Writer, busiest []backendprocess.VisitorUsage) {
 		if len(u.Backends) > 0 {
 			row = append(row, strings.Join(u.Backends, ","))
 		}
-		rows = append(rows, append(row, standIns(u.Visitor)...))
+		rows = append(rows, append(row, manage.StandIns(u.Visitor)...))
 	}
 	table(w, rows)
 }
@@ -227,3 +211,21 @@ func (v visitorsView) checkBackends(cmd *cobra.Command, consequence string) (err
 }
 
 var _ view = visitorsView{}
+
+// A blockTime is the value of --for: a duration, or a number of days.
+type blockTime time.Duration
+
+func (t *blockTime) Type() string { return "duration" }
+
+func (t *blockTime) String() string { return either(*t == 0, "0", time.Duration(*t).String()) }
+
+func (t *blockTime) Set(text string) error {
+	if number, ok := strings.CutSuffix(text, "d"); ok {
+		if days, err := strconv.ParseUint(number, 10, 16); err == nil {
+			text = fmt.Sprint(24*days, "h")
+		}
+	}
+	d, err := time.ParseDuration(text)
+	*t = blockTime(d)
+	return err
+}

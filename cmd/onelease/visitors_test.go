@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/machine/backendprocess"
+	"github.com/onelease/onelease/operator/manage"
 	"github.com/onelease/onelease/test/embedded"
 	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
@@ -93,8 +94,8 @@ func TestListAndBlockVisitors(t *testing.T) {
 	one.mustReload(w.tables + chat(fmt.Sprintf(", block = [%q], max-per-remote = 50", testkit.Keys(t).Destination.Base32())))
 	one.process.awaitLog("service settings applied")
 	fails(t, exitFailed, []string{"no recent or blocked visitor"}, "", "block", "2001:db8::1", "--dir", one.dir)
-	do(t, "block", standIns(name)[0], "--dir", one.dir, "--for", "7d")
-	do(t, "unblock", standIns(name)[1], "--dir", one.dir)
+	do(t, "block", manage.StandIns(name)[0], "--dir", one.dir, "--for", "7d")
+	do(t, "unblock", manage.StandIns(name)[1], "--dir", one.dir)
 	do(t, "block", name, "--dir", one.dir, "--for", "1h")
 	isRefused := func() bool {
 		_, err := getAs(abuser, site, "/")

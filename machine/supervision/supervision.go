@@ -1,5 +1,5 @@
 // Package supervision connects a running role to its operator and its service manager: reloads, the
-// notifications of systemd, and the status on the control socket.
+// notifications of systemd, the status on the control socket, and the record of crashes and failures.
 //
 //	defer supervision.Serve(ctx, process.Watch, &process.LastReload, "settings", reload, log, drainLimit)()
 //
@@ -123,4 +123,23 @@ func UnitSocket() string {
 		return ""
 	}
 	return filepath.Join(dirs[0], "reload.sock")
+}
+
+// OnSecondSignal returns a context that is canceled by the second SIGINT or SIGTERM.
+func OnSecondSignal() (abort context.Context, stop func()) {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	abort, cancel := context.WithCancel(context.Background())
+	go func() {
+		defer signal.Stop(signals)
+		for range 2 {
+			select {
+			case <-signals:
+			case <-abort.Done():
+				return
+			}
+		}
+		cancel()
+	}()
+	return abort, cancel
 }

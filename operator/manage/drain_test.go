@@ -1,25 +1,62 @@
-package main
+package manage
 
 import (
 	"context"
 	"errors"
-	"io"
+	"log/slog"
+	"net/http"
+	"path/filepath"
 	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/spf13/cobra"
-
 	"github.com/onelease/onelease"
 	"github.com/onelease/onelease/assembly"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/monitor/backendstatus"
 	"github.com/onelease/onelease/monitor/rolestatus"
 	"github.com/onelease/onelease/test/switches"
+	"github.com/onelease/onelease/test/testkit"
 	ct "github.com/onelease/onelease/test/testkit/clustertest"
 )
+
+func TestDrainedOver(t *testing.T) {
+	soon := time.Now().Add(90 * time.Second)
+	for progress, want := range map[DrainProgress]string{
+		{draining: true, Visitors: 2, Until: &soon}:  "",
+		{draining: true, Visitors: -1, Until: &soon}: "",
+		{draining: true}: "it has no visitors",
+		{draining: true, sessionClosed: true, Visitors: 2}: "its session is closed",
+	} {
+		if over, why := progress.done(); over != (want != "") || why != want {
+			t.Errorf("%+v: done() = %v, %q; want the reason %q", progress, over, why, want)
+		}
+	}
+}
+
+// TestDrainedOfSites checks that the drain progress counts the router's visitors across all sites.
+func TestDrainedOfSites(t *testing.T) {
+	socket := filepath.Join(testkit.SocketDir(t), "c")
+	control, err := backendprocess.OpenControl(socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var status upprocess.Status
+	for visitors, up := range []bool{false, true, true, false} {
+		var s upprocess.SiteStatus
+		s.Frontends, s.Backend.Frontends = []rolestatus.FrontendStatus{{Name: "a", RouterUp: up, Draining: true}}, []backendstatus.FrontendStatus{{Name: "a", Remotes: visitors}}
+		status.Sites = append(status.Sites, s)
+	}
+	defer control.Serve(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { backendprocess.Answer(w, status, nil) }), slog.Default())()
+
+	drain := testkit.Must(Target{Control: socket, Timeout: testkit.HangLimit}.NewDrain(t.Context(), "a"))
+	if d, err := drain.progress(t.Context()); err != nil || d != (DrainProgress{draining: true, Visitors: 6}) {
+		t.Errorf("progress = %#v, %v; want draining with 6 visitors", d, err)
+	}
+}
 
 // TestDrainWaitsForIdleVisitors checks that drain --wait returns soon after, but not before, the
 // expiry of the router's last lease in any LeaseSet that an idle visitor may have cached. It also
@@ -57,16 +94,12 @@ func TestDrainWaitsForIdleVisitors(t *testing.T) {
 					node = ct.Must(onelease.Start(config))
 				}
 
-				cmd := new(cobra.Command)
-				cmd.SetContext(t.Context())
-				cmd.SetOut(io.Discard)
-				cmd.SetErr(io.Discard)
-				ct.Check(awaitDrained(cmd, "a", func(context.Context) (drainProgress, error) {
+				ct.Must(awaitDrained(t.Context(), "a", func(context.Context) (DrainProgress, error) {
 					status := assembly.SiteOf(node).Status()
 					parts := upprocess.Parts{Balancer: rolestatus.ClusterStatusOf(status.Leader, time.Now())}
 					parts.Backend.Frontends = []backendstatus.FrontendStatus{{Name: "a"}} // it has no known visitors
 					return upDrain(upprocess.Status{Parts: parts}, "a"), nil
-				}))
+				}, func(DrainProgress) {}))
 				if late := time.Since(needed); late < 0 || late > 3*time.Minute {
 					t.Errorf("drain --wait returned %v after the router's last published lease expired, want 0 to 3m", late)
 				}
@@ -88,19 +121,15 @@ func TestDrainWaitsForAnAbsentRouter(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
-				poll := func(context.Context) (drainProgress, error) {
+				poll := func(context.Context) (DrainProgress, error) {
 					elapsed := time.Since(start)
 					if elapsed > 30*time.Second && elapsed < 30*time.Second+test.absence {
 						return slowestDrain(nil, "a"), nil
 					}
-					return drainProgress{draining: true, isOneleaseRouter: true, unlisted: elapsed >= 2*time.Minute, visitors: -1}, nil
+					return DrainProgress{draining: true, IsOneleaseRouter: true, unlisted: elapsed >= 2*time.Minute, Visitors: -1}, nil
 				}
 
-				cmd := new(cobra.Command)
-				cmd.SetContext(t.Context())
-				cmd.SetOut(io.Discard)
-				cmd.SetErr(io.Discard)
-				err := awaitDrained(cmd, "a", poll)
+				_, err := awaitDrained(t.Context(), "a", poll, func(DrainProgress) {})
 				if took := time.Since(start); !errors.Is(err, test.err) || took != test.want {
 					t.Errorf("awaitDrained = %v after %v, want %v after %v", err, took, test.err, test.want)
 				}
