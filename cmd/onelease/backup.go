@@ -1,13 +1,11 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,17 +14,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/onelease/onelease/backend/plugindata"
-	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/balancer/keystore"
-	"github.com/onelease/onelease/cluster/nodedir"
-	"github.com/onelease/onelease/internal/atomicfile"
 	"github.com/onelease/onelease/internal/quantity"
 	"github.com/onelease/onelease/internal/statedir"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/backendprocess"
-	"github.com/onelease/onelease/machine/clustermember"
 	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/operator/backupfile"
+	"github.com/onelease/onelease/operator/manage"
 )
 
 // backupFlags holds the flags of the backup command.
@@ -88,8 +83,8 @@ func (f *backupFlags) run(cmd *cobra.Command, args []string) error {
 		defer cancel()
 		return fetchData(copying, cmd, from, func(_ context.Context, archive *backendprocess.DataArchive) error { return read(archive) })
 	}
-	err = writeNew(path, func(w io.Writer) error {
-		return draft.Write(cmd.Context(), plugindata.SparingRoom(w, filepath.Dir(f.controlPath())), secret, fetch)
+	err = backupfile.WriteNew(path, func(w io.Writer) error {
+		return draft.Write(cmd.Context(), plugindata.SparingRoom(w, filepath.Dir(f.target().Socket())), secret, fetch)
 	})
 	if err != nil && cmd.Context().Err() != nil {
 		return errBackupInterrupted
@@ -97,13 +92,13 @@ func (f *backupFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := verifyBackup(path, secret); err != nil {
+	if err := backupfile.Verify(path, secret); err != nil {
 		return err
 	}
 
 	for _, site := range draft.Data {
 		if !site.HasGap && len(site.Saved) > 0 {
-			recordBackup(cmd, f.controlPath(), cmp.Or(site.Name, upprocess.MainSite)+"/"+site.Saved[0], began, true)
+			recordBackup(cmd, f.target().Socket(), cmp.Or(site.Name, upprocess.MainSite)+"/"+site.Saved[0], began, true)
 		}
 	}
 	warnIfReadable(cmd, path)
@@ -132,76 +127,18 @@ func (f *backupFlags) readSecret(cmd *cobra.Command) (*keystore.Secret, error) {
 	return nil, wrongUse(cmd, errors.New("a backup has the sites' keys, so it must be encrypted: put a passphrase in a file with the mode 0600, and add --passphrase-file FILE"))
 }
 
-func (f *backupFlags) controlPath() string {
-	return cmp.Or(f.control, backendprocess.ControlPath(f.access.dir))
-}
+func (f *backupFlags) target() manage.Target { return f.access.target(f.control) }
 
 // collect returns all of a backup but the plugins' data.
-func (f *backupFlags) collect(cmd *cobra.Command, secret *keystore.Secret) (draft *backupfile.Draft, _ error) {
-	_, err := nodedir.Read(f.access.dir)
-	isSingle := errors.Is(err, fs.ErrNotExist)
-	isMachine := isSingle || clustermember.Is(f.access.dir)
-	if f.control != "" && !isMachine {
+func (f *backupFlags) collect(cmd *cobra.Command, secret *keystore.Secret) (*backupfile.Draft, error) {
+	if f.control != "" && !backupfile.IsMachine(f.access.dir) {
 		return nil, wrongUse(cmd, errors.New("--control does not apply to a cluster: leave it out"))
 	}
-
-	var unsaved []string
-	if isMachine { // first, since the state records where the plugins have saved
-		unsaved = upprocess.Flush(cmd.Context(), f.controlPath())
-	}
-
-	state, err := f.askState(cmd, isSingle)
-	switch {
-	case err != nil:
-	case isMachine:
-		draft, err = backupfile.CollectMachine(cmd.Context(), state, f.access.dir, f.controlPath(), secret)
-	default:
-		draft, err = backupfile.CollectBalancers(state, secret)
-	}
-
-	isStopped := errors.Is(err, backendprocess.ErrNotRunning) || errors.Is(err, controlplane.ErrNotRunning)
-	if isMachine && isStopped {
-		return nil, fmt.Errorf("onelease up is not running in %s, and only a running one makes a backup: start it, or give the --dir that it uses", f.access.dir)
-	}
+	draft, err := backupfile.Collect(cmd.Context(), f.target(), secret)
 	if errors.Is(err, userfile.ErrMistake) {
 		return nil, usageError{err}
 	}
-	if err != nil {
-		return nil, err
-	}
-
-	draft.Gaps = append(draft.Gaps, unsaved...)
-	return draft, nil
-}
-
-// askState returns the state of a cluster, or of an "onelease up" without one.
-func (f *backupFlags) askState(cmd *cobra.Command, isSingle bool) ([]byte, error) {
-	if isSingle {
-		ctx, cancel := context.WithTimeout(cmd.Context(), f.access.timeout)
-		defer cancel()
-		return upprocess.Backup(ctx, f.controlPath())
-	}
-
-	var state bytes.Buffer
-	err := f.access.commandLeader(cmd, func(ctx context.Context, leader *controlplane.Conn) error {
-		state.Reset()
-		_, err := leader.BackupTo(ctx, &state)
-		return err
-	})
-	return state.Bytes(), err
-}
-
-// verifyBackup reads a backup as a restore would.
-func verifyBackup(path string, secret *keystore.Secret) error {
-	file, err := backupfile.Read(path)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	if _, err := file.Open(nil, secret); err != nil {
-		return fmt.Errorf("verify %s: %w", path, err)
-	}
-	return nil
+	return draft, err
 }
 
 func describeBackup(w io.Writer, draft *backupfile.Draft) {
@@ -237,31 +174,4 @@ func warnIfReadable(cmd *cobra.Command, path string) {
 	if err == nil && !userfile.IsPrivate(path, info) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Warning: other users may be able to read %s, since its file system keeps no permissions.\n", path)
 	}
-}
-
-// writeNew atomically creates a file that must not exist yet.
-func writeNew(path string, write func(io.Writer) error) error {
-	// Only the file itself gets the operator's rights, because write reads the state directory.
-	asOperator := func(do func() error) error {
-		_, err := statedir.Use(path, func(string) (any, error) { return nil, do() })
-		return err
-	}
-	f, err := statedir.Use(path, func(path string) (*atomicfile.Pending, error) {
-		if userfile.Exists(path) {
-			return nil, fmt.Errorf("%s already exists: give a new file", path)
-		}
-		return atomicfile.Begin(path)
-	})
-	if err != nil {
-		return err
-	}
-	defer asOperator(func() error {
-		f.Close()
-		return nil
-	})
-
-	if err := write(f); err != nil {
-		return err
-	}
-	return asOperator(f.Publish)
 }

@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/monitor/rolestatus"
+
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/test/switches"
@@ -354,4 +356,8 @@ func (s *site) checkWatch() {
 	if err := watch.Wait(); err != nil || times < 2 {
 		s.t.Errorf("status --watch printed the status %d times and exited with %v, want 2 times and success", times, err)
 	}
+}
+
+func statusOf(s *controlpb.Status, now time.Time) statusView {
+	return statusView(rolestatus.ClusterStatusOf(s, now))
 }

@@ -1,9 +1,7 @@
 package main
 
 import (
-	"archive/tar"
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,15 +16,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/onelease/onelease/balancer/controlplane"
-	"github.com/onelease/onelease/cluster/nodepb"
-	"github.com/onelease/onelease/internal/retry"
 	"github.com/onelease/onelease/internal/statedir"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/backendprocess"
 	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/machine/serviceset"
 	"github.com/onelease/onelease/operator/backupfile"
+	"github.com/onelease/onelease/operator/manage"
 )
 
 // pluginRestore is one run of "plugin restore".
@@ -169,25 +165,16 @@ func (r *pluginRestore) restoreBackup(ctx context.Context, path string) error {
 	}
 
 	r.created = file.Backup.Created
-	services := []string{r.target.Service}
-	gaps := site.Gaps(r.target.Service)
-	if r.target.Waits {
-		services = append(services, r.target.Others...)
-		gaps = site.Gaps("")
-	}
-	if archive, _ := site.Archive(r.target.Service); archive == nil {
+	archives, gaps := site.ArchivesFor(r.target)
+	if archives == nil {
 		return fmt.Errorf("%s has no data of service %s: give another backup", path, r.target.Service)
 	}
 	if len(gaps) > 0 && !slices.Contains(r.drop, "data") {
 		return usageError{fmt.Errorf("%s is incomplete:\n  %s\nPut back what it lacks, and add --drop data to restore the rest", path, strings.Join(gaps, "\n  "))}
 	}
 
-	for _, service := range services {
-		archive, size := site.Archive(service)
-		if archive == nil { // it had no data, so this machine's files are outdated
-			archive, size = emptyArchive()
-		}
-		if err := r.restore(ctx, service, r.showing(archive, size)); err != nil {
+	for _, a := range archives {
+		if err := r.restore(ctx, a.Service, r.showing(a.Content, a.Size)); err != nil {
 			return err
 		}
 	}
@@ -208,14 +195,6 @@ func (r *pluginRestore) openSite(file *backupfile.File) (backupfile.Site, error)
 		}
 	}
 	return file.Site(r.target.Address)
-}
-
-func emptyArchive() (io.Reader, int64) {
-	var archive bytes.Buffer
-	w := tar.NewWriter(&archive)
-	_ = w.WriteHeader(&tar.Header{Name: "./", Typeflag: tar.TypeDir, Mode: 0o700, ModTime: time.Now()}) // a Buffer cannot fail
-	_ = w.Close()
-	return &archive, int64(archive.Len())
 }
 
 // restore replaces the data of one of the site's plugins.
@@ -266,25 +245,9 @@ func (r *pluginRestore) mode() backendprocess.RestoreMode {
 	return backendprocess.RestoreWithDeployment
 }
 
-// chooseTimeout lets a new machine build its tunnels.
-const chooseTimeout = 2 * time.Minute
-
 // choose makes this machine serve the site.
 func (r *pluginRestore) choose() error {
-	access := accessFlags{dir: r.access.dir, timeout: chooseTimeout}
-	request := &nodepb.ChooseRequest{Destination: r.target.Address, Backend: r.target.Machine, DropData: true}
-	var reply *nodepb.ChooseReply
-	err := errors.New("only --dir identifies this machine")
-	if access.dir != "" {
-		err = access.commandLeader(r.cmd, func(ctx context.Context, leader *controlplane.Conn) (err error) {
-			for {
-				reply, err = leader.Nodes().Choose(ctx, request)
-				if err == nil || !retry.Sleep(ctx, time.Second) {
-					return err
-				}
-			}
-		})
-	}
+	reply, err := manage.ChooseRestored(r.cmd.Context(), r.access.dir, r.target)
 	if err != nil {
 		return fmt.Errorf("the data is in place, but the site still waits: %w; run: %s", err, r.chooseLine())
 	}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -20,7 +19,6 @@ import (
 	"github.com/onelease/onelease/internal/longhaul"
 	"github.com/onelease/onelease/internal/userfile"
 	"github.com/onelease/onelease/machine/clustermember"
-	"github.com/onelease/onelease/machine/sitestate"
 	"github.com/onelease/onelease/machine/upprocess"
 	"github.com/onelease/onelease/operator/backupfile"
 	"github.com/onelease/onelease/operator/keyfile"
@@ -211,13 +209,7 @@ func restore(cmd *cobra.Command, access *accessFlags, state []byte, backup *raft
 }
 
 func restoreOffline(cmd *cobra.Command, dir string, backup *raftstate.Backup) error {
-	if _, err := raftstate.HasState(filepath.Join(dir, sitestate.RaftName)); err != nil { // such as a balancer that still runs there
-		return err
-	}
-	if err := controlplane.CheckLost(dir, backup, nil); err != nil {
-		return err
-	}
-	if err := controlplane.RestoreDir(dir, backup); err != nil {
+	if err := backupfile.RestoreOffline(dir, backup); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), restoredFormat+"Next:\n  onelease balancer --dir %s\n",

@@ -1,11 +1,16 @@
 package backupfile
 
 import (
+	"archive/tar"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"time"
+
+	"github.com/onelease/onelease/machine/backendprocess"
 )
 
 // This file offers the data of one site to "onelease plugin restore".
@@ -59,4 +64,43 @@ func (s Site) Gaps(service string) []string {
 	}
 	prefix := describe(s.data.Name, "", "")
 	return slices.DeleteFunc(slices.Clone(s.file.Gaps), func(gap string) bool { return !strings.HasPrefix(gap, prefix) })
+}
+
+// A ServiceArchive is the data of one plugin, as a tar archive of Size bytes.
+type ServiceArchive struct {
+	Service string
+	Content io.Reader
+	Size    int64
+}
+
+// ArchivesFor returns what to restore for a plugin, and the gaps in that. If its site waits for its data, that is the data
+// of all of the site's plugins. ArchivesFor returns nil if the backup has no data of the plugin itself.
+func (s Site) ArchivesFor(target backendprocess.RestoreTarget) (archives []ServiceArchive, gaps []string) {
+	if content, _ := s.Archive(target.Service); content == nil {
+		return nil, nil
+	}
+
+	services := []string{target.Service}
+	gaps = s.Gaps(target.Service)
+	if target.Waits {
+		services = append(services, target.Others...)
+		gaps = s.Gaps("")
+	}
+
+	for _, service := range services {
+		content, size := s.Archive(service)
+		if content == nil { // it had no data, so this machine's files are outdated
+			content, size = emptyArchive()
+		}
+		archives = append(archives, ServiceArchive{service, content, size})
+	}
+	return archives, gaps
+}
+
+func emptyArchive() (io.Reader, int64) {
+	var archive bytes.Buffer
+	w := tar.NewWriter(&archive)
+	_ = w.WriteHeader(&tar.Header{Name: "./", Typeflag: tar.TypeDir, Mode: 0o700, ModTime: time.Now()}) // a Buffer cannot fail
+	_ = w.Close()
+	return &archive, int64(archive.Len())
 }

@@ -9,6 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/onelease/onelease/balancer/controlplane"
+	"github.com/onelease/onelease/machine/sitestate"
+	"github.com/onelease/onelease/raftstate"
+
 	"github.com/onelease/onelease/backend/plugindata"
 	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/internal/quantity"
@@ -174,4 +178,15 @@ func (f *File) PlaceOf(site SiteData, dir, service string) string {
 		return filepath.Join(site.dirOf(dir, service).Dir(), partialName)
 	}
 	return site.dirOf(dir, service).Data()
+}
+
+// RestoreOffline restores a backup's state into the directory of a stopped balancer that has lost its own.
+func RestoreOffline(dir string, backup *raftstate.Backup) error {
+	if _, err := raftstate.HasState(filepath.Join(dir, sitestate.RaftName)); err != nil { // such as a balancer that still runs there
+		return err
+	}
+	if err := controlplane.CheckLost(dir, backup, nil); err != nil {
+		return err
+	}
+	return controlplane.RestoreDir(dir, backup)
 }

@@ -135,7 +135,7 @@ func TestRestoreSparesExistingData(t *testing.T) {
 
 func TestMachinesAreNotBackedUpFromElsewhere(t *testing.T) {
 	state := newTestDraft(t).inCluster(t, ledger.Choice{}).State
-	if _, err := CollectBalancers(state, testSecret(t)); !errors.Is(err, userfile.ErrMistake) {
+	if _, err := collectBalancers(state, testSecret(t)); !errors.Is(err, userfile.ErrMistake) {
 		t.Errorf("backup of machines with an operator's directory = %v, want a refusal", err)
 	}
 }
@@ -146,7 +146,7 @@ func TestDataOfASeparateBackendIsAGap(t *testing.T) {
 		b.Origin.FirstSite = ""
 		var state bytes.Buffer
 		testkit.Check(t, b.Write(&state))
-		if d := testkit.Must(CollectBalancers(state.Bytes(), testSecret(t))); len(d.Gaps) != int(directories) {
+		if d := testkit.Must(collectBalancers(state.Bytes(), testSecret(t))); len(d.Gaps) != int(directories) {
 			t.Errorf("gaps with %d data directories = %q, want as many", directories, d.Gaps)
 		}
 	}

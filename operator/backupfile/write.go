@@ -10,6 +10,11 @@ import (
 	"io"
 	"time"
 
+	"github.com/onelease/onelease/internal/atomicfile"
+	"github.com/onelease/onelease/internal/statedir"
+	"github.com/onelease/onelease/internal/tarstream"
+	"github.com/onelease/onelease/internal/userfile"
+
 	"github.com/onelease/onelease/balancer/keystore"
 	"github.com/onelease/onelease/machine/backendprocess"
 )
@@ -140,4 +145,60 @@ type zeros struct{}
 func (zeros) Read(p []byte) (int, error) {
 	clear(p)
 	return len(p), nil
+}
+
+// Verify reads a backup as a restore would.
+func Verify(path string, secret *keystore.Secret) error {
+	file, err := Read(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	if _, err := file.Open(nil, secret); err != nil {
+		return fmt.Errorf("verify %s: %w", path, err)
+	}
+	return nil
+}
+
+// WriteNew atomically creates a file that must not exist yet.
+func WriteNew(path string, write func(io.Writer) error) error {
+	// Only the file itself gets the operator's rights, because write reads the state directory.
+	asOperator := func(do func() error) error {
+		_, err := statedir.Use(path, func(string) (any, error) { return nil, do() })
+		return err
+	}
+	f, err := statedir.Use(path, func(path string) (*atomicfile.Pending, error) {
+		if userfile.Exists(path) {
+			return nil, fmt.Errorf("%s already exists: give a new file", path)
+		}
+		return atomicfile.Begin(path)
+	})
+	if err != nil {
+		return err
+	}
+	defer asOperator(func() error {
+		f.Close()
+		return nil
+	})
+
+	if err := write(f); err != nil {
+		return err
+	}
+	return asOperator(f.Publish)
+}
+
+// CopyArchive copies a plugin's archive to w. It returns when ctx is canceled, even if w is a pipe that nobody reads.
+func CopyArchive(ctx context.Context, w io.Writer, archive *backendprocess.DataArchive) error {
+	done := make(chan error, 1)
+	go func() { done <- tarstream.Copy(w, archive.Content, archive.Bytes) }()
+
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case err := <-done:
+		if errors.Is(err, io.ErrUnexpectedEOF) {
+			return errors.New("the archive is incomplete, because Onelease has stopped or its disk is nearly full: see its log")
+		}
+		return err
+	}
 }

@@ -7,6 +7,9 @@ import (
 	"io"
 	"time"
 
+	"github.com/onelease/onelease/internal/retry"
+	"github.com/onelease/onelease/machine/backendprocess"
+
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -72,4 +75,25 @@ func (t Target) move(ctx context.Context, request *nodepb.CarryRequest, observe 
 		}
 		return err
 	})
+}
+
+// chooseTimeout lets a new machine build its tunnels.
+const chooseTimeout = 2 * time.Minute
+
+// ChooseRestored makes the machine in dir serve a site whose data has been restored there. It retries until the leader agrees.
+func ChooseRestored(ctx context.Context, dir string, restored backendprocess.RestoreTarget) (reply *nodepb.ChooseReply, err error) {
+	if dir == "" {
+		return nil, errors.New("only --dir identifies this machine")
+	}
+
+	request := &nodepb.ChooseRequest{Destination: restored.Address, Backend: restored.Machine, DropData: true}
+	err = Target{Dir: dir, Timeout: chooseTimeout}.Command(ctx, func(ctx context.Context, leader *controlplane.Conn) error {
+		for {
+			reply, err = leader.Nodes().Choose(ctx, request)
+			if err == nil || !retry.Sleep(ctx, time.Second) {
+				return err
+			}
+		}
+	})
+	return reply, err
 }
