@@ -24,7 +24,7 @@ type RouterStatus struct {
 
 // Routers returns a snapshot in the order of HostingConfig, remote routers first.
 func (h *Hosting) Routers() []RouterStatus {
-	routers := cmp.Or(h.OwnRouters(), &OwnStatus{})
+	routers := cmp.Or(h.OwnStatus(), &OwnStatus{})
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var all []RouterStatus
@@ -37,15 +37,15 @@ func (h *Hosting) Routers() []RouterStatus {
 	return all
 }
 
-// OwnRouters returns the status of the Hosting's Onelease routers, or nil on stock routers. The
+// OwnStatus returns the status of the Hosting's Onelease routers, or nil on stock routers. The
 // Drops field covers all Destinations, including closed ones. The other fields describe the
 // unpublished Destination that the Hosting keeps for lookups, which shares each router's connection
 // with the other Destinations.
-func (h *Hosting) OwnRouters() *OwnStatus {
+func (h *Hosting) OwnStatus() *OwnStatus {
 	if h.visitor == nil {
 		return nil
 	}
-	s := h.visitor.site.OwnRouters()
+	s := h.visitor.site.OwnStatus()
 	s.Drops = h.drops.sum()
 	return s
 }

@@ -178,7 +178,7 @@ func (b *Bridge) Watch() *admin.Snapshot {
 	hosts := assembly.HostingOf(b.hosting).Routers()
 	s := &admin.Snapshot{Role: admin.RoleSAM, Status: b.statusOf(bridge, hosts)}
 	s.Brief = fmt.Sprintf("%d Destinations, %d connections, %d streams", b.hosting.Destinations(), bridge.Conns, bridge.Streams)
-	if routers := assembly.HostingOf(b.hosting).OwnRouters(); routers != nil {
+	if routers := assembly.HostingOf(b.hosting).OwnStatus(); routers != nil {
 		watchOneleaseRouters(s, routers)
 	}
 	b.checkRouters(s, hosts)
@@ -212,7 +212,7 @@ func (b *Bridge) checkRouters(s *admin.Snapshot, hosts []assembly.RouterStatus) 
 	upByRole := map[string]int{}
 	downHint := "unreachable: check that it is running with I2CP enabled"
 	reasons := map[string]string{}
-	if status := assembly.HostingOf(b.hosting).OwnRouters(); status != nil {
+	if status := assembly.HostingOf(b.hosting).OwnStatus(); status != nil {
 		downHint = "unreachable: check that it is running and its access file is current"
 		for _, r := range status.Routers {
 			if errors.Is(r.Err, ctlwire.ErrDirect) || (r.Err != nil && r.Embedded != nil) {

@@ -121,7 +121,7 @@ func roles(w *mt.World, site *mt.Site) string {
 		return "no leader or no owner"
 	}
 	var losses uint64
-	for _, r := range owner.Backend(site).OwnRouters().Routers {
+	for _, r := range owner.Backend(site).OwnStatus().Routers {
 		losses += r.Losses
 	}
 	return fmt.Sprintf("leader %s, owner %s, %d lost routers, %d new connections", leader.Name, owner.Name, losses, w.Dials.Load())
@@ -205,7 +205,7 @@ func TestRefusedVisitorIsNotCopied(t *testing.T) {
 		w.StartCluster(3, site)
 		copies := func() int {
 			time.Sleep(15 * time.Second)
-			return w.Machines[1].Backend(site).OwnRouters().Copies
+			return w.Machines[1].Backend(site).OwnStatus().Copies
 		}
 		v, before := w.NewVisitor(), copies()
 		if _, err := v.Host().DialContext(t.Context(), "tcp", site.Address()+":81"); !errors.Is(err, syscall.ECONNREFUSED) {
@@ -321,7 +321,7 @@ func TestCrowdUsesAllRouters(t *testing.T) {
 		w.StartCluster(3, site)
 		shares := func() map[string]float64 {
 			shares, total := map[string]float64{}, 0.0
-			routers := w.Owner(site).Backend(site).OwnRouters().Routers
+			routers := w.Owner(site).Backend(site).OwnStatus().Routers
 			for _, r := range routers {
 				total += float64(r.Traffic.BytesOut)
 			}

@@ -101,7 +101,7 @@ func hungWatchTime() time.Duration {
 
 func hasOtherOwner(w *mt.World, site *mt.Site) bool {
 	for _, m := range w.Machines[1:] {
-		if !m.Backend(site).OwnRouters().StandsBy {
+		if !m.Backend(site).OwnStatus().StandsBy {
 			return true
 		}
 	}

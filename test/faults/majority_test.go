@@ -398,7 +398,7 @@ func TestLeaderAwaitsOnlyALoneOwner(t *testing.T) {
 	expectSuccessor := func(c *webCluster, lost *mt.Machine) {
 		c.Await("a leader", time.Minute, func() bool { return c.Leader() != nil })
 		c.Await("another owner", 10*time.Second, func() bool {
-			return slices.ContainsFunc(c.Machines, func(m *mt.Machine) bool { return m != lost && !m.Backend(c.site).OwnRouters().StandsBy })
+			return slices.ContainsFunc(c.Machines, func(m *mt.Machine) bool { return m != lost && !m.Backend(c.site).OwnStatus().StandsBy })
 		})
 	}
 	runOutliving(t, "the leading owner is lost", 1, func(c *webCluster) {

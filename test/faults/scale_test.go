@@ -92,7 +92,7 @@ const copyDelay = 12 * time.Second
 // sessionHolders returns the standbys that have copies of sessions.
 func sessionHolders(w *mt.World, site *mt.Site) []*mt.Machine {
 	return slices.DeleteFunc(slices.Clone(w.Machines), func(m *mt.Machine) bool {
-		return !m.Runs() || m.Backend(site).OwnRouters().Copies == 0
+		return !m.Runs() || m.Backend(site).OwnStatus().Copies == 0
 	})
 }
 
@@ -124,7 +124,7 @@ func TestSuccessorHasTheNewestSessions(t *testing.T) {
 	runWorld(t, func(t *testing.T, w *mt.World) {
 		site := w.NewSite("web")
 		w.StartCluster(3, site)
-		copies := func(m *mt.Machine) int { return m.Backend(site).OwnRouters().Copies }
+		copies := func(m *mt.Machine) int { return m.Backend(site).OwnStatus().Copies }
 		first, second := w.Machines[1], w.Machines[2]
 		w.Await("one standby to lag", time.Minute, func() bool {
 			w.NewVisitor().Await(site, "", time.Minute)

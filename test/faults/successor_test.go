@@ -12,7 +12,7 @@ import (
 
 // successors returns the standbys, ordered by how many of the sessions they have copied.
 func (c *webCluster) successors() []*mt.Machine {
-	copies := func(m *mt.Machine) int { return m.Backend(c.site).OwnRouters().Copies }
+	copies := func(m *mt.Machine) int { return m.Backend(c.site).OwnStatus().Copies }
 	standbys := slices.Clone(c.Machines[1:])
 	slices.SortFunc(standbys, func(a, b *mt.Machine) int { return cmp.Compare(copies(b), copies(a)) })
 
@@ -78,7 +78,7 @@ func (c *webCluster) cutOffFor(m *mt.Machine, d time.Duration) {
 
 // cutOffUntilReplaced holds back all traffic between the owner and the others until one of those has taken over.
 func (c *webCluster) cutOffUntilReplaced(owner *mt.Machine) {
-	isSuccessor := func(m *mt.Machine) bool { return m != owner && m.Runs() && !m.Backend(c.site).OwnRouters().StandsBy }
+	isSuccessor := func(m *mt.Machine) bool { return m != owner && m.Runs() && !m.Backend(c.site).OwnStatus().StandsBy }
 	c.LAN.Hang(owner.Name)
 	c.Await("a successor", time.Minute, func() bool { return slices.ContainsFunc(c.Machines, isSuccessor) })
 	c.LAN.Unblock(owner.Name, "")

@@ -122,7 +122,7 @@ func TestReturningBackendWaitsForBlocks(t *testing.T) {
 
 				w.Revive("w2")
 				returned.Store(w.Backends["w2"])
-				ct.Await(t, "w2 to take visitors", func() bool { return w.Backends["w2"].OwnRouters().Detached == nil })
+				ct.Await(t, "w2 to take visitors", func() bool { return w.Backends["w2"].OwnStatus().Detached == nil })
 				if _, hasBlock := w.Backends["w2"].Blocked()[abuser]; hasBlock != tt.wantsBlock {
 					t.Errorf("w2 takes visitors, and has the block: %v, want %v", hasBlock, tt.wantsBlock)
 				}
@@ -136,7 +136,7 @@ func (w *testCluster) delayLaterDials(c *assembly.Cluster, backend *atomic.Point
 	dial := c.Dial
 	c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		site := backend.Load()
-		if site != nil && site.OwnRouters().Owner != "" && slices.Contains(c.Balancers, address) {
+		if site != nil && site.OwnStatus().Owner != "" && slices.Contains(c.Balancers, address) {
 			retry.Sleep(ctx, delay)
 		}
 		return dial(ctx, address)

@@ -50,7 +50,7 @@ func (w *World) checkCaretakersLocked(s *Site) {
 			continue
 		}
 		s.history.aloneAt = time.Now()
-		if b := m.Backend(s); b != nil && b.OwnRouters().Owner != m.Name {
+		if b := m.Backend(s); b != nil && b.OwnStatus().Owner != m.Name {
 			w.violationLocked("%s serves %s alone, but is not its owner", m.Name, s.Name)
 		}
 	}

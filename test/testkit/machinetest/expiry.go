@@ -100,7 +100,7 @@ func (m *Machine) runsBesideLocked(leader *Machine, s *Site) bool {
 func (w *World) hasOwnerLocked(leader *Machine, s *Site) bool {
 	return slices.ContainsFunc(w.Machines, func(m *Machine) bool {
 		b := m.Backend(s)
-		return b != nil && m.runsBesideLocked(leader, s) && !b.OwnRouters().StandsBy
+		return b != nil && m.runsBesideLocked(leader, s) && !b.OwnStatus().StandsBy
 	})
 }
 

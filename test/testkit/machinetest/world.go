@@ -247,7 +247,7 @@ func (w *World) reachesMajorityLocked(m *Machine) bool {
 // Owner returns the first machine that regards itself as the owner of a site, or nil.
 func (w *World) Owner(s *Site) *Machine {
 	for _, m := range w.Machines {
-		if b := m.Backend(s); b != nil && !b.OwnRouters().StandsBy {
+		if b := m.Backend(s); b != nil && !b.OwnStatus().StandsBy {
 			return m
 		}
 	}
@@ -257,7 +257,7 @@ func (w *World) Owner(s *Site) *Machine {
 // Sessions returns the number of encrypted sessions that the Owner has.
 func (w *World) Sessions(s *Site) int {
 	if m := w.Owner(s); m != nil {
-		return m.Backend(s).OwnRouters().Usage.Sessions
+		return m.Backend(s).OwnStatus().Usage.Sessions
 	}
 	return 0
 }
