@@ -61,7 +61,7 @@ func (o *owners) describeDataLocked(s *controlpb.Status, e *election.Election) *
 	switch isNew := e.Now.Sub(time.Unix(int64(e.Choice.MovedAt), 0)) < handoverTimeout; {
 	case chosen == nil:
 	case isNew:
-		data.Handover = o.causeOfNewHolderLocked(data.Chosen, e.Now)
+		data.Handover = o.causeOfNewHolderLocked(e)
 	case data.EndedMove != nil:
 		data.Handover = controlpb.Cause_CAUSE_MOVE
 	}
@@ -78,9 +78,11 @@ func (o *owners) recentMoveLocked(now time.Time) *move {
 	return nil
 }
 
-// causeOfNewHolderLocked distinguishes the target of a move from a backend that takes over by itself.
-func (o *owners) causeOfNewHolderLocked(name string, now time.Time) controlpb.Cause {
-	if m := cmp.Or(o.move, o.recentMoveLocked(now)); m != nil && m.to.name == name {
+// causeOfNewHolderLocked distinguishes a move, which includes the first seconds of its target, from a takeover.
+func (o *owners) causeOfNewHolderLocked(e *election.Election) controlpb.Cause {
+	m := o.recentMoveLocked(e.Now)
+	hasJustMoved := m != nil && m.to.name == e.Choice.Chosen && e.Find(m.to.name) != nil
+	if o.move != nil || hasJustMoved {
 		return controlpb.Cause_CAUSE_MOVE
 	}
 	return controlpb.Cause_CAUSE_TAKEOVER

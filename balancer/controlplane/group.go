@@ -230,13 +230,11 @@ func (o *owners) whyGroupWaitsLocked(e *election.Election) (_ controlpb.Cause, r
 	case leader != nil && isOverdue:
 		return failed, fmt.Sprintf("the takeover by %s has not succeeded within %v: see its status", leader.Name, takeoverTimeout)
 	case leader != nil:
-		return o.causeOfNewHolderLocked(leader.Name, e.Now), leader.Name + " is taking the replicated data over: visitors wait"
+		return o.causeOfNewHolderLocked(e), leader.Name + " is taking the replicated data over: visitors wait"
 	case problem != "":
 		return failed, fmt.Sprintf("the replicated data has no holder: %s: %s", chosen, problem)
-	case o.move != nil:
-		return controlpb.Cause_CAUSE_MOVE, noHolder + ": visitors wait"
-	case canElect(e) && !isOverdue:
-		return controlpb.Cause_CAUSE_TAKEOVER, noHolder + ": visitors wait"
+	case (o.move != nil || canElect(e)) && !isOverdue:
+		return o.causeOfNewHolderLocked(e), noHolder + ": visitors wait"
 	}
 	return failed, noHolder + `: start them; only if they are lost for good, run "onelease cluster choose MACHINE --drop data", or see docs/replication.md`
 }

@@ -140,6 +140,8 @@ func (w *shopWorld) act(action string, args []string) any {
 		up.mustReload(up.tables + siteTable(longSite, w.content))
 	case "remove-site":
 		up.mustReload(up.tables)
+	case "keep-main":
+		up.mustReload(strings.TrimSuffix(up.tables, shopTable))
 	case "freeze":
 		testkit.Check(w.T, up.process.cmd.Process.Signal(syscall.SIGSTOP))
 	case "thaw":

@@ -50,6 +50,7 @@ async function reportsBothFaults(name, victim) {
   const page = pages[name];
   for (const each of names) await request('stop-target', each);
   await agree(page, name, /^Not serving shop: service proxy has a problem$/);
+  await shows(page, '#machine-table', /for the reason above/);
 
   const killed = await request('kill', victim);
   await shows(page, '#others', new RegExp(`1 of 3 machines is down: ${victim}[^]*start it, or remove it`));

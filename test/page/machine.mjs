@@ -73,6 +73,20 @@ async function followsSites(page) {
   assert.deepEqual(texts.filter((text) => /started|Not serving|is down/.test(text)).map((text) => text.split(':')[0]), ['shop', 'Onelease started']);
 }
 
+// A site that is added is not ready at first, which is no reason to show it instead.
+async function keepsItsSite(page) {
+  await request('keep-main', 'single');
+  await page.goto(single.url);
+  await agree(page, 'single', /^All is well$/);
+  assert.equal(await textOf(page, '#site'), '');
+
+  await request('add-site', 'single');
+  await shows(page, '#site-table', /shop/);
+  assert.equal(await textOf(page, '#site'), 'Site main');
+  await request('remove-site', 'single');
+  await agree(page, 'single', /^All is well$/);
+}
+
 async function reportsSilence(page, fault) {
   await request(fault, 'single');
   await shows(page, '#verdict', /^Single machine does not answer$/);
@@ -95,6 +109,7 @@ try {
   await staysSignedIn(page);
   await reportsTheOtherSite(page);
   await followsSites(page);
+  await keepsItsSite(page);
 
   await reportsSilence(page, 'freeze');
   await request('thaw', 'single');
