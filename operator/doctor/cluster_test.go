@@ -12,21 +12,21 @@ import (
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/nodedir"
 	"github.com/onelease/onelease/i2p"
-	"github.com/onelease/onelease/i2p/leaseplan"
 	"github.com/onelease/onelease/machine/visit"
 	"github.com/onelease/onelease/monitor/rolestatus"
 )
 
 func TestFirstPublicationIsNoFault(t *testing.T) {
-	for reason, want := range map[string]State{leaseplan.ErrPending.Error(): Unknown, "the netDB has no LeaseSet with a live tunnel": Fail} {
-		first := rolestatus.ClusterStatus{Unreachable: reason}
+	const reason = "any words"
+	for cause, want := range map[controlpb.Cause]State{controlpb.Cause_CAUSE_UNCONFIRMED: Unknown, controlpb.Cause_CAUSE_LEASE_SET: Fail} {
+		first := rolestatus.ClusterStatusOf(&controlpb.Status{Unreachable: reason, Cause: cause}, time.Now())
 		added := rolestatus.ClusterStatus{
-			Destinations: []rolestatus.DestinationSummary{{Name: "blog", Unreachable: reason}},
+			Destinations: []rolestatus.DestinationSummary{{Name: "blog", Unreachable: reason, Unconfirmed: first.Unconfirmed}},
 			Checks:       []rolestatus.CheckResult{{Name: "destination blog", Text: "reachable: " + reason}},
 		}
 		for _, s := range []rolestatus.ClusterStatus{first, added} {
 			if got := evaluateSite("b1", s)[0]; got.State != want {
-				t.Errorf("result for %q = %+v, want %s", reason, got, want)
+				t.Errorf("result for %v = %+v, want %s", cause, got, want)
 			}
 		}
 	}
