@@ -75,6 +75,9 @@ func (d *Store) EndCheckout() error {
 	if d.checkoutState() != inUse {
 		return nil
 	}
+	if err := d.AbortReceiving(); err != nil { // undoing a crashed release later would look like an edit
+		return err
+	}
 	return d.setCheckoutState(d.fingerprint())
 }
 

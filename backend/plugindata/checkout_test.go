@@ -33,6 +33,12 @@ func TestCheckoutKeepsWhatNoGroupHasHad(t *testing.T) {
 			testkit.Check(t, d.SetRecord(Record{GivenUp: time.Now(), IsUnmerged: true}))
 		}, true},
 		"a restore": {func(t *testing.T, d *Store) { testkit.Check(t, d.SetRestored("group 1")) }, true},
+		"after a crash in a trial": {func(t *testing.T, d *Store) {
+			testkit.Check(t, d.AdoptCheckout())
+			testkit.Check(t, os.CopyFS(d.path(undoName), os.DirFS(d.Data())))
+			write(t, d, "converted")
+			testkit.Check(t, d.EndCheckout())
+		}, false},
 		"an edit behind a link": {func(t *testing.T, d *Store) {
 			volume := filepath.Join(t.TempDir(), "volume")
 			testkit.Check(t, os.Rename(d.Data(), volume))

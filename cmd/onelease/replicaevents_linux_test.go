@@ -231,6 +231,7 @@ func TestLossInATrialReverts(t *testing.T) {
 		process.Signal(syscall.SIGCONT)
 	}
 
+	var lost string
 	for _, loss := range []struct {
 		name       string
 		isRollback bool
@@ -241,6 +242,7 @@ func TestLossInATrialReverts(t *testing.T) {
 		{"power cut in a rollback", true, func() { s.machines[holder].process.kill() }},
 	} {
 		via := s.others(holder)[0]
+		lost = holder
 		args := s.releasing(via, "3", true)
 		if loss.isRollback {
 			args = s.via(via, "apply", "--rollback", "--yes")
@@ -257,6 +259,9 @@ func TestLossInATrialReverts(t *testing.T) {
 		holder = s.awaitProtection()
 		s.await("release 2 runs after the "+loss.name, func() bool { return s.fileOn(holder, "release") == "2" })
 	}
+
+	do(t, s.choosing(lost, holder)...) // it has the remains of its trial
+	s.expectHolder(lost)
 	s.expectNoUnmerged()
 }
 
