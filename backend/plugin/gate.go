@@ -64,7 +64,7 @@ func (g *gate) lost() error {
 		return nil
 	}
 	if err := g.keeper.Err(); err != nil {
-		return fmt.Errorf("%w: %w", errDataLost, err)
+		return fmt.Errorf("%w (%w): apply again", errDataLost, err)
 	}
 	return nil
 }

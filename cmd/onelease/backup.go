@@ -38,7 +38,7 @@ func backupCommand() *cobra.Command {
 		Short: "Save the sites with their keys, files and data in one encrypted file",
 		Long: `Backup writes all that "onelease restore" needs to a new file, and verifies it: the keys and the
 state, the sites' definition, static files and plugins, and the plugins' data. Run it on any
-machine of a cluster. Each plugin with data pauses while its own machine copies that.
+machine of a cluster. A plugin pauses while its machine copies its data, unless that is replicated.
 
 The whole file is encrypted, so the command needs a passphrase or an identity. At a terminal it
 asks for one. If the machine's keys are encrypted, give the passphrase that it starts with.

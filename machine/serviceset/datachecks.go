@@ -94,7 +94,7 @@ func describeCopies(store *plugindata.Store) (texts []string) {
 	}
 
 	add("copies from before releases: ", store.Kept())
-	add("files that restores have displaced: ", store.Displaced())
+	add("files that a refused release or a restore has displaced: ", store.Displaced())
 	add("outdated copies from before the site moved away: ", store.Outdated())
 	add("a replaced process is still stopping, and any files that it leaves will be kept in ", store.ExpectedCopies())
 	return texts

@@ -49,7 +49,7 @@ type replicator struct {
 }
 
 // errTakeover ends a trial at once, so that visitors need not wait until the deployment misses the previous holder.
-var errTakeover = errors.New("this machine has taken the replicated data over during the trial")
+var errTakeover = errors.New("the machine with the replicated data was lost during the trial, and this one has taken over: apply again")
 
 // SetReplicaDialer lets the Set replicate its data. dial connects to AcceptReplica of the same site on another machine. It
 // must be called before GuardData.

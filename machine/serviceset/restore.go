@@ -64,7 +64,7 @@ func (set *Set) restorable(order BackupOrder) (*unit, error) {
 	case u.awaitedData() == nil:
 		err = u.checkChosen(order)
 	}
-	if elsewhere, ok := errors.AsType[elsewhereError](err); ok {
+	if elsewhere, ok := errors.AsType[elsewhereError](err); ok && !u.snapshot().ReplicateData {
 		err = fmt.Errorf(`%w; only if it is lost for good, give its data up with "onelease cluster remove %s"`, err, elsewhere.machine)
 	}
 	if err != nil {

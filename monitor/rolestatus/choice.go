@@ -79,9 +79,9 @@ func describeChoice(s *controlpb.Status) (text string) {
 	if move := c.GetMove(); move != nil {
 		text += "; it is moving to " + move.GetTo()
 	}
-	if c.GetMovedFrom() != "" {
+	if from := c.GetMovedFrom(); from != "" && from != chosen { // a restore chooses the same name again
 		at := time.Unix(c.GetMovedAt(), 0).UTC().Format(time.DateTime)
-		text += fmt.Sprintf("; last moved from %s to %s at %s UTC, because %s", c.GetMovedFrom(), chosen, at, c.GetMoveReason())
+		text += fmt.Sprintf("; last moved from %s to %s at %s UTC, because %s", from, chosen, at, c.GetMoveReason())
 	}
 	return text
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/onelease/onelease/internal/atomicfile"
@@ -168,6 +169,9 @@ func WriteNew(path string, write func(io.Writer) error) error {
 		return err
 	}
 	f, err := statedir.Use(path, func(path string) (*atomicfile.Pending, error) {
+		if info, err := os.Stat(path); err == nil && info.IsDir() {
+			return nil, fmt.Errorf("%s is a directory: name a new file in it", path)
+		}
 		if userfile.Exists(path) {
 			return nil, fmt.Errorf("%s already exists: give a new file", path)
 		}
