@@ -73,6 +73,7 @@ func TestReaderWaitsForARunningCut(t *testing.T) {
 func TestWaitersShareACut(t *testing.T) {
 	inGroup(t, 3, func(t *testing.T, g *group, a, b, c *machine) {
 		g.network.set(func() { g.network.delay = 75 * time.Millisecond })
+		a.holder.Suspend() // until all wait
 		a.write("f", "x")
 		var waiters sync.WaitGroup
 		for range 20 {
@@ -82,9 +83,11 @@ func TestWaitersShareACut(t *testing.T) {
 				}
 			})
 		}
+		synctest.Wait()
+		a.holder.Resume("v1")
 		waiters.Wait()
 
-		if stats := a.holder.Stats(); stats.Cuts != 1 || a.freezes.Load() > 2 || stats.Busiest != "f" {
+		if stats := a.holder.Stats(); stats.Cuts != 1 || a.freezes.Load() != 1 || stats.Busiest != "f" {
 			t.Errorf("stats = %+v after %d freezes, want one cut of f", stats, a.freezes.Load())
 		}
 	})
