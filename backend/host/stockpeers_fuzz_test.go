@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/sam"
 	"github.com/onelease/onelease/i2p/sam/affinity"
 	"github.com/onelease/onelease/i2p/streaming"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -27,6 +28,7 @@ import (
 //
 // Seeds with complete dialogues are below. Inputs that have failed are in testdata.
 func FuzzRemotes(f *testing.F) {
+	switches.SkipUnlessSlow(f)
 	for i, s := range dialogues {
 		for signMode := range byte(3) {
 			f.Add(append([]byte{signMode | byte(i%2)*named}, s...))

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit/tcptest"
 )
 
@@ -40,6 +41,7 @@ func TestDistantOwner(t *testing.T) {
 
 // TestSilentBalancer checks that the status names a balancer's silence, and not the canceled request.
 func TestSilentBalancer(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx, balancers := startCluster(t, 1)
 		path := &tcptest.Path{RoundTrip: 20 * time.Millisecond}

@@ -111,6 +111,7 @@ func TestPermitCountsFromItsRequest(t *testing.T) {
 }
 
 func TestPermitNeedsAMajority(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	withBalancers(t, 3, func(t *testing.T, balancers *controlplane.Local) {
 		a, leader := startPermitHolder(t, balancers, "a", time.Millisecond), balancers.Leader()
 		for _, n := range balancers.Nodes() {
@@ -158,6 +159,7 @@ func TestPermitsNeverOverlap(t *testing.T) {
 }
 
 func TestBrokenLinkToTheLeaderMovesNothing(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	withBalancers(t, 3, func(t *testing.T, balancers *controlplane.Local) {
 		a := startPermitHolder(t, balancers, "a", time.Millisecond)
 		b := startPermitHolder(t, balancers, "b", time.Millisecond)

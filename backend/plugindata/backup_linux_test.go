@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/dircopy"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -215,6 +216,7 @@ func TestBackupNoticesOtherWriters(t *testing.T) {
 }
 
 func TestBackupDisplacesNoCopy(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	site := t.TempDir()
 	mount(t, site, 100)
 	d := Of(site, "notes")

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/internal/dirsync"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -120,6 +121,7 @@ var kindsOfEntry = []kindOfEntry{
 }
 
 func TestEachEntryIsCarriedOrRefused(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for _, kind := range kindsOfEntry {
 		t.Run(kind.name, kind.check)
 	}

@@ -372,6 +372,7 @@ func TestLentDataIsACopy(t *testing.T) {
 }
 
 func TestWarningComesBeforeTheDiskIsTooFull(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	d := Open(t.TempDir())
 	mount(t, d.dir, backupReserve>>20+42)
 	for _, c := range []struct {

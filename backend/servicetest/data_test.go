@@ -11,6 +11,7 @@ import (
 
 	"github.com/onelease/onelease/backend"
 	"github.com/onelease/onelease/backend/servicetest"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // directoryPage returns a service whose page is its state directory. If it is lazy, only a visitor makes it ask for that.
@@ -53,6 +54,7 @@ func chosenOf(world *servicetest.World) (chosen []int) {
 }
 
 func TestOneBackendServesData(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, isLazy := range map[string]bool{"at the start": false, "for a visitor": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

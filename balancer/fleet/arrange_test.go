@@ -10,6 +10,7 @@ import (
 
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/cluster/ctlwire"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -82,6 +83,7 @@ func TestDrainNotCommitted(t *testing.T) {
 
 // TestRoutersInAnyOrder checks that after any sequence of events the leases all belong to routers that are in service.
 func TestRoutersInAnyOrder(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runWorld(t, 1, 7, func(w *world) {
 		random := rand.New(rand.NewPCG(1, 2))
 		down := map[string]bool{}

@@ -27,6 +27,7 @@ func (w *world) publishedSince(at time.Time) []publication {
 
 // TestReturnNeverShortensTheLeaseSet lets a router return with old leases, whose lanes were filled again meanwhile.
 func TestReturnNeverShortensTheLeaseSet(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, ret := range map[string]func(w *world, comeBack func()){
 		"to the same leader": func(_ *world, comeBack func()) { comeBack() },
 		"long after an election": func(w *world, comeBack func()) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 )
 
 // newLossRecorder returns an owner's side of its connection, which records the losses that it must announce.
@@ -49,6 +50,7 @@ func (w *world) tunnelsOf(i int) (leases []i2p.Lease) {
 }
 
 func TestLossesAreOrdered(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, test := range map[string]struct {
 		event func(*world)
 		want  int
@@ -143,6 +145,7 @@ func TestLossAfterTheEndOfALease(t *testing.T) {
 
 // TestPlannedChangesAreNoLoss checks that idle visitors are left alone while all their leases work.
 func TestPlannedChangesAreNoLoss(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, event := range map[string]func(*world){
 		"hours of renewals": func(*world) { time.Sleep(3 * time.Hour) },
 		"another owner":     (*world).replaceOwner,

@@ -12,6 +12,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/onelease/onelease/i2p"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -97,6 +98,7 @@ func TestWrongSecret(t *testing.T) {
 }
 
 func TestEveryTamperedByteIsRefused(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for kind, s := range kinds(t) {
 		path := createFile(t, newTestKeys(t), s)
 		sealed, err := ReadSealed(path)

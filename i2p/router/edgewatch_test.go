@@ -98,6 +98,7 @@ func TestEdgeFailures(t *testing.T) {
 // TestClosedConnectionKeepsTunnels checks that the router returns to the same i2pd process with the
 // identity that its leases lead to.
 func TestClosedConnectionKeepsTunnels(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runBehindEdge(t, func(w *edgeWorld) {
 		time.Sleep(time.Minute)
 		leases, identity := w.pool.Leases(), w.identity()
@@ -115,6 +116,7 @@ func TestClosedConnectionKeepsTunnels(t *testing.T) {
 // TestUnnoticedRestartGetsNewIdentity restarts the edge so quickly that no dial is refused, as it
 // appears to a router that was paused.
 func TestUnnoticedRestartGetsNewIdentity(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runBehindEdge(t, func(w *edgeWorld) {
 		time.Sleep(time.Minute)
 		identity := w.identity()

@@ -445,6 +445,7 @@ func TestAcceptedDelayStartsNoLimit(t *testing.T) {
 
 // TestNoLoadShedding also checks that the overload is still reported.
 func TestNoLoadShedding(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	runTown(t, townConfig{rate: 40_000, limits: Limits{NoLoadShedding: true}}, func(t *testing.T, tn *town) {
 		tn.settleIn()
 		start, stop := time.Now(), tn.watchOverload()

@@ -3,11 +3,14 @@ package streaming
 import (
 	"testing"
 	"time"
+
+	"github.com/onelease/onelease/test/switches"
 )
 
 // TestLimitRefusesInACrowd checks that the crowd ignores a stream that a limit has refused, and that
 // therefore has no bundle.
 func TestLimitRefusesInACrowd(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const seconds = 45
 	runTown(t, townConfig{rate: 40_000, limits: Limits{PerMinute: 5}}, func(t *testing.T, tn *town) {
 		tn.settleIn()

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -300,6 +301,7 @@ func TestSlowReader(t *testing.T) {
 // TestOverrunAtTheEnd checks that a reader gets the end of a response promptly after a long pause. If
 // its buffer drops the last segments, no later packet reveals that loss.
 func TestOverrunAtTheEnd(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const buffer, start = 512 << 10, 2 << 20
 	var longest time.Duration
 	for rest := buffer; rest < buffer+300<<10; rest += 10 << 10 {

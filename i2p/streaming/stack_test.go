@@ -14,6 +14,7 @@ import (
 
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/i2p/datagram"
+	"github.com/onelease/onelease/test/switches"
 )
 
 func TestConfigErrors(t *testing.T) {
@@ -126,6 +127,7 @@ func TestChokedRemote(t *testing.T) {
 
 // TestOutOfOrderFlood checks that buffered out-of-order packets are limited in number and size.
 func TestOutOfOrderFlood(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	synctest.Test(t, func(t *testing.T) {
 		_, e := listening(t, Config{})
 		f := newForger(t, e)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/onelease/onelease/internal/dircopy"
 	"github.com/onelease/onelease/internal/tarstream"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/treetest"
 )
@@ -49,6 +50,7 @@ func forEachCarrier(t *testing.T, test func(t *testing.T, to, from string, carry
 }
 
 func TestRandomTreesArriveEqual(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			forEachCarrier(t, func(t *testing.T, to, from string, carry func() error) {

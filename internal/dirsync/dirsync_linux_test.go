@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/internal/dircopy"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/treetest"
 )
@@ -39,6 +40,7 @@ func (p *pair) finish() { testkit.Check(p.t, p.sender.Finish(p.t.Context(), p.ap
 
 // TestReceiverEqualsSender begins with unrelated directories, and changes the source between and during the passes.
 func TestReceiverEqualsSender(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		from, to := treetest.Dir(t), treetest.Dir(t)

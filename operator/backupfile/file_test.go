@@ -157,6 +157,7 @@ func TestNothingIsReadable(t *testing.T) {
 }
 
 func TestAnyDamageIsDetected(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const size = 200_000 // several of age's chunks
 	large := func(_ backendprocess.DataSource, read func(*backendprocess.DataArchive) error) error {
 		return read(archiveWith("./db", zeros{}, size))

@@ -17,7 +17,10 @@ import (
 	"github.com/onelease/onelease/test/testkit"
 )
 
-func TestSeededFaults(t *testing.T) { testFaults(t, 0, 1) }
+func TestSeededFaults(t *testing.T) {
+	switches.SkipUnlessSlow(t)
+	testFaults(t, 0, 1)
+}
 
 func TestManySeededFaults(t *testing.T) {
 	switches.SkipUnlessLong(t)

@@ -170,6 +170,7 @@ func (m *machine) fillLog() {
 }
 
 func TestLongAbsenceNeedsASnapshot(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	inGroup(t, 3, func(t *testing.T, g *group, a, b, c *machine) {
 		c.kill()
 		missed, _ := a.member.files.log.bounds()

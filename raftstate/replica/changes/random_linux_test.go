@@ -17,6 +17,7 @@ import (
 )
 
 func TestRandomOperations(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	onEachPlace(t, func(t *testing.T, where place) { testSeeds(t, where, 0, 2) })
 }
 
@@ -135,6 +136,7 @@ func (p *randomProgram) restart() {
 
 // TestRandomChangesOfALargeFile works near the borders of the chunks that are hashed, and of the processors' shares.
 func TestRandomChangesOfALargeFile(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	const chunk, chunks = 256 << 10, 36
 	s := newSite(t, treetest.Dir)
 	r := rand.New(rand.NewPCG(1, 0))

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -45,6 +46,7 @@ func mount(t *testing.T, script string) string {
 }
 
 func TestOnEachFileSystem(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	for name, script := range fileSystems {
 		t.Run(name, func(t *testing.T) {
 			where := inDir(mount(t, script))

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/onelease/onelease/internal/family"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/panictest"
 )
@@ -334,6 +335,7 @@ var plainWriters = slices.Sorted(maps.Keys(writers))
 func init() { maps.Copy(writers, toolWriters) }
 
 func TestEveryWriterIsFound(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	onEachPlace(t, func(t *testing.T, where place) { testWriters(t, where, plainWriters) })
 }
 

@@ -13,6 +13,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/onelease/onelease/internal/dircopy"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 	"github.com/onelease/onelease/test/testkit/treetest"
 )
@@ -227,6 +228,7 @@ func TestLostRecordsAreNoticed(t *testing.T) {
 
 // TestRandomDamage changes bytes near the beginnings of pages, where bbolt keeps its own structure.
 func TestRandomDamage(t *testing.T) {
+	switches.SkipUnlessSlow(t)
 	f := newFixture(t)
 	f.commit("a", 1, string(bytes.Repeat([]byte("0123456789"), 20_000)))
 	f.commit("b", 2, "x")
