@@ -8,6 +8,7 @@ const (
 	Release Step = iota
 	Backup
 	Restart
+	Restore
 )
 
 // A Pause is the failure of an application that is stopped for a Step. It matches ErrBusy.

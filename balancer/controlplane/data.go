@@ -58,14 +58,18 @@ func (o *owners) describeDataLocked(s *controlpb.Status, e *election.Election) *
 	data.Move = o.move.describe()
 	data.EndedMove = o.recentMoveLocked(e.Now).describe()
 	data.MoveReason = e.Choice.MoveReason
-	switch isNew := e.Now.Sub(time.Unix(int64(e.Choice.MovedAt), 0)) < handoverTimeout; {
+	switch {
 	case chosen == nil:
-	case isNew:
+	case hasJustMoved(e):
 		data.Handover = o.causeOfNewHolderLocked(e)
 	case data.EndedMove != nil:
 		data.Handover = controlpb.Cause_CAUSE_MOVE
 	}
 	return data
+}
+
+func hasJustMoved(e *election.Election) bool {
+	return e.Now.Sub(time.Unix(int64(e.Choice.MovedAt), 0)) < handoverTimeout
 }
 
 func wantsReplicas(c *election.Candidate) bool { return c.Group != nil && c.Group.Wanted != "" }
@@ -81,8 +85,8 @@ func (o *owners) recentMoveLocked(now time.Time) *move {
 // causeOfNewHolderLocked distinguishes a move, which includes the first seconds of its target, from a takeover.
 func (o *owners) causeOfNewHolderLocked(e *election.Election) controlpb.Cause {
 	m := o.recentMoveLocked(e.Now)
-	hasJustMoved := m != nil && m.to.name == e.Choice.Chosen && e.Find(m.to.name) != nil
-	if o.move != nil || hasJustMoved {
+	isTarget := m != nil && m.to.name == e.Choice.Chosen && e.Find(m.to.name) != nil
+	if o.move != nil || isTarget {
 		return controlpb.Cause_CAUSE_MOVE
 	}
 	return controlpb.Cause_CAUSE_TAKEOVER
@@ -140,7 +144,7 @@ func (o *owners) replicasLocked(data *controlpb.Data, e *election.Election) (cop
 	if data.State != controlpb.Data_STATE_PLACED {
 		for name := range o.conns {
 			if cut := o.groupReportLocked(name).GetCutUnix(); cut != 0 {
-				copies = append(copies, &controlpb.DataCopy{Backend: name, WrittenUnix: cut})
+				copies = append(copies, &controlpb.DataCopy{Backend: name, WrittenUnix: cut, Voter: e.Choice.Group.HasFailover})
 			}
 		}
 		return copies

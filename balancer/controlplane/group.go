@@ -171,6 +171,8 @@ func (o *owners) exposureLocked(e *election.Election, g *controlpb.Group) string
 		return "its latest changes cannot be copied"
 	case len(behind) > 0:
 		return "there is no current copy on " + strings.Join(behind, " and ")
+	case !e.Choice.Group.HasFailover && len(holder.GetMembers()) >= roster.ReplicaCount:
+		return "its new copies have no votes yet"
 	case !e.Choice.Group.HasFailover:
 		return "a takeover needs three machines with a copy"
 	case !hasSuccessor:
@@ -229,6 +231,8 @@ func (o *owners) whyGroupWaitsLocked(e *election.Election) (_ controlpb.Cause, r
 		return failed, fmt.Sprintf("%s holds the replicated data, but may not serve: %s", leader.Name, e.Objection(leader))
 	case leader != nil && isOverdue:
 		return failed, fmt.Sprintf("the takeover by %s has not succeeded within %v: see its status", leader.Name, takeoverTimeout)
+	case leader != nil && leader.Name == chosen && o.move == nil && !hasJustMoved(e):
+		return controlpb.Cause_CAUSE_RESTART, "visitors wait until the plugin on " + chosen + " has started"
 	case leader != nil:
 		return o.causeOfNewHolderLocked(e), leader.Name + " is taking the replicated data over: visitors wait"
 	case problem != "":

@@ -52,6 +52,7 @@ const (
 	Cause_CAUSE_MOVE       Cause = 35
 	Cause_CAUSE_TAKEOVER   Cause = 36
 	Cause_CAUSE_FIRST_COPY Cause = 37 // of replicated data
+	Cause_CAUSE_RESTORE    Cause = 38
 )
 
 // Enum value maps for Cause.
@@ -77,6 +78,7 @@ var (
 		35: "CAUSE_MOVE",
 		36: "CAUSE_TAKEOVER",
 		37: "CAUSE_FIRST_COPY",
+		38: "CAUSE_RESTORE",
 	}
 	Cause_value = map[string]int32{
 		"CAUSE_UNSPECIFIED": 0,
@@ -99,6 +101,7 @@ var (
 		"CAUSE_MOVE":        35,
 		"CAUSE_TAKEOVER":    36,
 		"CAUSE_FIRST_COPY":  37,
+		"CAUSE_RESTORE":     38,
 	}
 )
 
@@ -6830,7 +6833,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\aRenewed\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06detour\x18\x02 \x01(\fR\x06detour\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error*\x95\x03\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error*\xa8\x03\n" +
 	"\x05Cause\x12\x15\n" +
 	"\x11CAUSE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eCAUSE_BALANCER\x10\x01\x12\x11\n" +
@@ -6854,7 +6857,8 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\n" +
 	"CAUSE_MOVE\x10#\x12\x12\n" +
 	"\x0eCAUSE_TAKEOVER\x10$\x12\x14\n" +
-	"\x10CAUSE_FIRST_COPY\x10%*N\n" +
+	"\x10CAUSE_FIRST_COPY\x10%\x12\x11\n" +
+	"\rCAUSE_RESTORE\x10&*N\n" +
 	"\tConnState\x12\x19\n" +
 	"\x15CONN_STATE_CONNECTING\x10\x00\x12\x11\n" +
 	"\rCONN_STATE_UP\x10\x01\x12\x13\n" +

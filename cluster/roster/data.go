@@ -28,6 +28,9 @@ func LastBackup(s *controlpb.Status, now time.Time) (unix *int64) {
 	return unix
 }
 
+// ReplicaCount is the number of machines with which replicate-data survives the loss of one.
+const ReplicaCount = 3
+
 // MayHaveOnlyCopy reports whether the removal of a backend could give up data that no other has. data may be nil.
 func MayHaveOnlyCopy(data *controlpb.Data, backend string) bool {
 	if data == nil {
@@ -35,8 +38,21 @@ func MayHaveOnlyCopy(data *controlpb.Data, backend string) bool {
 	}
 
 	switch data.GetState() {
-	case controlpb.Data_STATE_UNSETTLED, controlpb.Data_STATE_UNHELD:
+	case controlpb.Data_STATE_UNSETTLED:
 		return true
+	case controlpb.Data_STATE_UNHELD:
+		return !hasMajorityWithout(data.GetCopies(), backend)
 	}
 	return data.GetChosen() == backend
+}
+
+// hasMajorityWithout reports whether two other voters of a group are connected. One of those has each confirmed write.
+func hasMajorityWithout(copies []*controlpb.DataCopy, backend string) bool {
+	count := 0
+	for _, c := range copies {
+		if c.GetVoter() && c.GetBackend() != backend {
+			count++
+		}
+	}
+	return count > ReplicaCount/2
 }

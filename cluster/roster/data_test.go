@@ -45,3 +45,20 @@ func TestWordsCountOnlyWithoutFields(t *testing.T) {
 		t.Errorf("fault of %q from 0.13 = %q, want its second part", n.Problem, got)
 	}
 }
+
+func TestMajorityHasEveryWrite(t *testing.T) {
+	voter := func(name string) *controlpb.DataCopy { return &controlpb.DataCopy{Backend: name, Voter: true} }
+	for name, c := range map[string]struct {
+		copies []*controlpb.DataCopy
+		want   bool
+	}{
+		"a takeover":           {[]*controlpb.DataCopy{voter("b"), voter("c")}, false},
+		"one other voter":      {[]*controlpb.DataCopy{voter("a"), voter("b")}, true},
+		"copies without votes": {[]*controlpb.DataCopy{{Backend: "b"}, {Backend: "c"}}, true},
+	} {
+		data := &controlpb.Data{State: controlpb.Data_STATE_UNHELD, Chosen: "a", Copies: c.copies}
+		if got := MayHaveOnlyCopy(data, "a"); got != c.want {
+			t.Errorf("%s: MayHaveOnlyCopy = %t, want %t", name, got, c.want)
+		}
+	}
+}

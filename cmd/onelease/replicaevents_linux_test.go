@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/raftstate/replica"
 	"github.com/onelease/onelease/test/testkit"
 )
@@ -286,6 +287,34 @@ func TestLossInARestore(t *testing.T) {
 		holder = s.awaitProtection()
 		s.expectExactly(after)
 	}
+}
+
+// TestStatusOfAReplicatedSite follows the first copy, a restore, and the loss of the majority.
+func TestStatusOfAReplicatedSite(t *testing.T) {
+	s, holder := newReplicaSite(t)
+	s.endVisits()
+	archive := filepath.Join(t.TempDir(), "notes.tar")
+	do(t, s.via(holder, "plugin", "backup", "notes", archive)...)
+	do(t, s.via(holder, "plugin", "restore", "notes", archive)...)
+	if m := s.machines[holder]; !m.hasEvent("Paused for a restore") || m.hasEvent("Paused for a takeover") {
+		t.Errorf("events = %+v, want a restore, and no takeover", m.events())
+	}
+
+	posted := time.Now().Truncate(time.Second)
+	s.post("last")
+	time.Sleep(2 * time.Second) // each member gets the last write
+	name := s.others(holder)[0]
+	for _, other := range s.others(name) {
+		s.machines[other].process.kill()
+	}
+	s.await("the survivor shows its copy with the last write", func() bool {
+		data := decode[admin.Report](t, try(t, "", s.via(name, "status", "--json")...).stdout).Verdict.Data
+		if len(data) != 1 || len(data[0].Copies) != 1 {
+			return false
+		}
+		own := data[0].Copies[0]
+		return own.Machine == name && !own.Written.Before(posted)
+	})
 }
 
 func TestReplicatedBackupsAndRestores(t *testing.T) {

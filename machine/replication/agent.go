@@ -193,6 +193,16 @@ func (a *Agent) IsRestored(service string) bool {
 	return plugindata.Of(a.config.Dir, service).IsRestored(nameOfNumber(a.currentFacts().Group.GetNumber()))
 }
 
+// LastWrite returns the time of this machine's copy, or the zero value if that is not open.
+func (a *Agent) LastWrite() time.Time {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.session == nil || a.session.member == nil {
+		return time.Time{}
+	}
+	return a.session.member.Status().Cut.Time
+}
+
 // choiceTimeout is how long a machine that leaves waits for the choice of its successor. It must confirm the end of its permit.
 const choiceTimeout = 5 * time.Second
 

@@ -58,7 +58,7 @@ func (s *session) describeMemberLocked(r *controlpb.GroupReport) error {
 	if time.Since(s.figures.takenAt) >= figuresInterval || s.figures.cut.Time.IsZero() {
 		s.figures = s.measureLocked(status)
 	}
-	if cut := s.figures.cut; !cut.Time.IsZero() {
+	if cut := status.Cut; !cut.Time.IsZero() { // an operator chooses a copy by this time
 		r.CutUnix = cut.Time.Unix()
 	}
 

@@ -156,6 +156,10 @@ func (set *Set) watchBackups(s *admin.Snapshot) {
 		data.IsReplicated = isGrouped(*live)
 	}
 
+	if agent := set.replicator.agent; agent != nil {
+		data.ReplicaUnix = unixOf(agent.LastWrite())
+	}
+
 	s.SetData(data)
 	if data.BackupUnix != nil {
 		admin.Measure(s, "onelease_data_last_backup_timestamp_seconds", *data.BackupUnix)

@@ -222,6 +222,9 @@ func (set *Set) checkAlone(s *admin.Snapshot) {
 	}
 }
 
+// HasReplica reports whether this machine has the files of a member of the site's group.
+func (set *Set) HasReplica() bool { return set.replicator.hasCopy() }
+
 // holderTimeout is how long a Change waits for a group that is being founded, or is electing its holder.
 const holderTimeout = 30 * time.Second
 

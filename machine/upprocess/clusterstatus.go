@@ -45,6 +45,8 @@ func (s *Site) memberSnapshot(st *state) *admin.Snapshot {
 		}
 		rolestatus.MeasureLeader(snap, st.Leader)
 		rolestatus.MeasureOwner(snap, st.Leader)
+	} else if s.set.HasReplica() { // a takeover needs a leader
+		admin.MeasureIf(snap, "onelease_data_survives_holder", false)
 	}
 	checkRouters(snap, st.Frontends)
 	err := s.member.CheckTunnels()

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/onelease/onelease/cluster/controlpb"
 	"github.com/onelease/onelease/internal/quantity"
 )
@@ -20,6 +22,8 @@ type LocalData struct {
 	// NeedsPermit is as in Site.
 	NeedsPermit  bool
 	IsReplicated bool
+	// ReplicaUnix is the time of the last write in its own replica, or 0.
+	ReplicaUnix int64
 	// BackupUnix is as in controlpb.Placement.
 	BackupUnix *int64
 }
@@ -41,7 +45,7 @@ type SiteData struct {
 	Machine    string `json:"machine"`
 	Place      string `json:"place"`
 	Replicated bool   `json:"replicated"`
-	// Copies are all others. It is null if they are unknown.
+	// Copies are all others. Without a leader it has at most this machine's replica, and is otherwise null.
 	Copies []Copy `json:"copies"`
 	// Survives lists the machines of which any one may be lost, and Tolerates says that in words. Both are empty while
 	// the site is down, or there is no leader.
@@ -90,6 +94,10 @@ func (j *judgement) addLocalData(site *Site, leaders *controlpb.Data, local *Loc
 		default:
 			site.Data.State = controlpb.Data_STATE_UNSETTLED
 		}
+	}
+	if site.Data.GetStored() && local.ReplicaUnix != 0 && holderOf(site.Data) != j.cluster.Self { // only a leader knows the others
+		site.Data = proto.CloneOf(site.Data)
+		site.Data.Copies = []*controlpb.DataCopy{{Backend: j.cluster.Self, WrittenUnix: local.ReplicaUnix}}
 	}
 	if site.backupUnix == nil || (local.BackupUnix != nil && *local.BackupUnix > *site.backupUnix) {
 		site.backupUnix = local.BackupUnix

@@ -25,6 +25,7 @@ func (s *Snapshot) MarkPaused(cause controlpb.Cause, names ...string) {
 var pauseNames = map[controlpb.Cause]string{
 	controlpb.Cause_CAUSE_RELEASE:    "a release",
 	controlpb.Cause_CAUSE_BACKUP:     "a backup",
+	controlpb.Cause_CAUSE_RESTORE:    "a restore",
 	controlpb.Cause_CAUSE_RESTART:    "a restart",
 	controlpb.Cause_CAUSE_MOVE:       "a move",
 	controlpb.Cause_CAUSE_TAKEOVER:   "a takeover",

@@ -21,7 +21,7 @@ var siteKinds = []checkKind{
 	kind("inbound", "the inbound tunnels are the bottleneck"),
 	kind("visitor-limit", "new visitors were refused at a limit", "Raise `max-handshakes` or `max-sessions`."),
 	kind("stream-limit", "streams were refused or displaced at a limit", "Raise `max-streams`."),
-	kind("chosen", "the choice of the serving machine needs attention",
+	kind("chosen", "the data or the serving machine needs attention",
 		"No machine serves, the machines' lists of `one-at-a-time` differ, a plugin's [first file](plugin-data.md#the-first-file) has ended the failover, "+
 			"or a machine has [files that the site has given up](plugin-data.md#files-that-the-site-has-given-up).",
 		"The check also names the chosen machine, and the last move."),

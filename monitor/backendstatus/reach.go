@@ -66,7 +66,7 @@ func ReachOf(leader *controlpb.Status, self string, health error, checks []admin
 func BlamesBackends(cause controlpb.Cause) bool {
 	return slices.Contains([]controlpb.Cause{
 		controlpb.Cause_CAUSE_SERVICES, controlpb.Cause_CAUSE_NO_BACKEND,
-		controlpb.Cause_CAUSE_RELEASE, controlpb.Cause_CAUSE_BACKUP, controlpb.Cause_CAUSE_RESTART,
+		controlpb.Cause_CAUSE_RELEASE, controlpb.Cause_CAUSE_BACKUP, controlpb.Cause_CAUSE_RESTORE, controlpb.Cause_CAUSE_RESTART,
 	}, cause)
 }
 

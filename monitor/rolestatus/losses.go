@@ -14,9 +14,6 @@ import (
 
 // This file says what the loss of each machine would mean for a site with data.
 
-// replicaCount is the number of machines with which replicate-data survives the loss of one.
-const replicaCount = 3
-
 // lossesOf returns admin.Site.Losses.
 func (l nodeList) lossesOf(d *nodepb.Destination, o *Overview) (losses admin.Losses) {
 	data := d.GetData()
@@ -35,7 +32,7 @@ func (l nodeList) lossesOf(d *nodepb.Destination, o *Overview) (losses admin.Los
 	}
 
 	hosts := l.machinesWith(func(n *nodepb.Node) bool { return n.GetDestination() == d.GetName() && l.whole[n.GetName()] })
-	losses.CouldReplicate = !data.GetWantsReplicas() && len(hosts) >= replicaCount
+	losses.CouldReplicate = !data.GetWantsReplicas() && len(hosts) >= roster.ReplicaCount
 	return losses
 }
 

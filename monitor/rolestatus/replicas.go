@@ -51,6 +51,9 @@ func checkReplicas(snap *admin.Snapshot, s *controlpb.Status) {
 	}
 
 	machine := cmp.Or(s.GetGroup().GetHolder(), s.GetChoice().GetChosen(), "its machine")
+	if isReplicated(s) && s.GetGroup().GetHolder() == "" {
+		machine = "a further machine"
+	}
 	exposure := exposureOf(s)
 	parts := []string{"the site would survive the loss of " + machine}
 	if exposure != "" {
@@ -72,7 +75,7 @@ func replicaProblems(s *controlpb.Status) (problems []string) {
 		case b.GetAttached() && !b.GetForeign() && report == nil:
 			problems = append(problems, b.GetName()+" cannot replicate: run onelease up of 0.14 or later there")
 		case b.GetAttached() && report.GetWanted() == "" && report != nil:
-			problems = append(problems, b.GetName()+" lacks replicate-data, which stays in force until no machine has it")
+			problems = append(problems, "replicate-data is not in force on "+b.GetName()+", but the data is replicated while any machine has that key")
 		}
 		if report.GetTooLarge() {
 			problems = append(problems, "the data has outgrown 2 GiB or 50,000 names, so that a takeover may be slow: see docs/replication.md#limits")
