@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -99,7 +100,10 @@ func (s *faultySite) rebootAll(string) {
 	s.startAll()
 }
 
-// fillDisk lets each write of Onelease to a file fail for a while.
+var balancersTerm = regexp.MustCompile(`panic: failed to save current term: write \S+/raft/raft\.db`)
+
+// fillDisk lets each write of Onelease to a file fail for a while, as on a full disk that copies on write. An election of
+// the balancers then ends the process, which docs/limits.md names. Only after that is it started again.
 func (s *faultySite) fillDisk(victim string) {
 	pid := s.machines[victim].process.cmd.Process.Pid
 	var usual unix.Rlimit
@@ -108,6 +112,10 @@ func (s *faultySite) fillDisk(victim string) {
 	s.lingerLong()
 
 	testkit.Check(s.T, unix.Prlimit(pid, unix.RLIMIT_FSIZE, &usual, nil))
+	if balancersTerm.MatchString(s.machines[victim].process.log()) {
+		s.reboot(victim, func() {})
+		return
+	}
 	for _, child := range childrenOf(pid) {
 		_ = unix.Prlimit(child.Pid, unix.RLIMIT_FSIZE, &usual, nil) // it may have exited
 	}
