@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -13,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/onelease/onelease/monitor/admin"
 	"github.com/onelease/onelease/raftstate/replica"
 	"github.com/onelease/onelease/test/testkit"
 )
@@ -307,14 +307,15 @@ func TestStatusOfAReplicatedSite(t *testing.T) {
 	for _, other := range s.others(name) {
 		s.machines[other].process.kill()
 	}
-	s.await("the survivor shows its copy with the last write", func() bool {
-		data := decode[admin.Report](t, try(t, "", s.via(name, "status", "--json")...).stdout).Verdict.Data
-		if len(data) != 1 || len(data[0].Copies) != 1 {
-			return false
-		}
-		own := data[0].Copies[0]
-		return own.Machine == name && !own.Written.Before(posted)
+	ownCopy := regexp.MustCompile(name + ` \(may lag, last written (.+?) UTC`)
+	var match []string
+	s.await("the survivor shows its copy", func() bool {
+		match = ownCopy.FindStringSubmatch(try(t, "", s.via(name, "status")...).stdout)
+		return match != nil
 	})
+	if written := testkit.Must(time.Parse(time.DateTime, match[1])); written.Before(posted) {
+		t.Errorf("the survivor's copy is dated %v, want the last write's %v", written, posted)
+	}
 }
 
 func TestReplicatedBackupsAndRestores(t *testing.T) {
