@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # A benchmark on the machines of testedge.sh, which reads this file. Three visitors post to the board of testboard.sh,
 # and three to a plugin with 1 GB of SQLite and replicate-data. One machine has both the database's primary and the
-# plugin when it loses power. Run it with "make bench-takeover"; CUTS is the number of power cuts.
+# plugin when it loses power. Two drains before the replication are the control for later ones.
+# Run it with "make bench-takeover"; CUTS is the number of power cuts.
 #
 # shellcheck disable=SC2154,SC2034 # testboot.sh, testedge.sh and testboard.sh set and read variables
 
@@ -88,17 +89,20 @@ takeover() {
 	holder=$(on east data_holder app)
 	on "$holder" fill_notes
 
-	task turn replication on
-	on east append 'replicate-data = true'
-	on east deploy
-	await_safe app
-	sync_disks
-
 	for n in "${posters[@]}"; do
 		touch "$tmp/acknowledged-$n"
 		if [ "$n" -le 3 ]; then keep_posting "$n"; else keep_noting "$n" "$app"; fi &
 		posting+=($!)
 	done
+	for n in 1 2; do
+		time_drain 'a drain without replication' "$(on east data_holder app)"
+	done
+
+	task turn replication on
+	on east append 'replicate-data = true'
+	on east deploy
+	await_safe app
+	sync_disks
 	time_pauses 'no event' sleep 10
 	for ((n = 0; n < ${CUTS:-6}; n++)); do
 		time_power_cut
