@@ -161,7 +161,4 @@ func (set *Set) watchBackups(s *admin.Snapshot) {
 	}
 
 	s.SetData(data)
-	if data.BackupUnix != nil {
-		admin.Measure(s, "onelease_data_last_backup_timestamp_seconds", *data.BackupUnix)
-	}
 }

@@ -168,7 +168,7 @@ var exemptUses = []string{
 	// These pass on another check's name.
 	`admin/snapshot.go: name`,
 	`admin/watcher.go: name`,
-	`main/clusterstatus.go: c.Name`,
+	`manage/status.go: c.Name`,
 	`rolestatus/facts.go: c.Name`,
 	`routerprocess/embedded.go: c.Name + " " + name`,
 	// These are among router.ProblemKinds.

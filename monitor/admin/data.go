@@ -29,7 +29,12 @@ type LocalData struct {
 }
 
 // SetData records that the services of a node, or of the part that serves one site, have data.
-func (s *Snapshot) SetData(data LocalData) { s.data = &data }
+func (s *Snapshot) SetData(data LocalData) {
+	s.data = &data
+	if data.BackupUnix != nil {
+		Measure(s, "onelease_data_last_backup_timestamp_seconds", *data.BackupUnix)
+	}
+}
 
 // Losses says which single machines a site with data could lose. It is the zero value if that is unknown.
 type Losses struct {

@@ -55,6 +55,10 @@ func backendsOf(s *controlpb.Status) []ClusterBackend {
 }
 
 func adviseOnAbsent(s *controlpb.Status, backend string) string {
+	if s.GetData().GetState() == controlpb.Data_STATE_UNHELD && !roster.MayHaveOnlyCopy(s.GetData(), backend) {
+		return "start it"
+	}
+
 	isChosenForData := s.GetChoice().GetChosen() == backend && s.GetChoice().GetDataDirectories() > 0
 	if isChosenForData || roster.MayHaveOnlyCopy(s.GetData(), backend) {
 		return "start it, since it may have the only copy of the site's data"

@@ -91,6 +91,10 @@ func (l nodeList) lostMachineText(machine string) string {
 		}
 	}
 
+	isTakenOver := func(d *nodepb.Destination) bool { return d.GetData().GetState() == controlpb.Data_STATE_UNHELD }
+	if len(sites) == 0 && slices.ContainsFunc(l.served(), isTakenOver) { // a removal would be refused
+		return machine + " is down or cut off: start it"
+	}
 	if len(sites) > 0 {
 		return machine + " is down or cut off: start it, since it may have the only copy of the data of " + strings.Join(sites, ", ")
 	}

@@ -120,6 +120,14 @@ func TestVerdictOfASiteWithData(t *testing.T) {
 			},
 			"Paused for a takeover; 1 more fault", admin.SitePaused, "last held by b", "remove",
 		},
+		"a takeover needs no data of the lost machine": {
+			func(c plantedCluster) {
+				c.place("b", "a", "c").State = controlpb.Data_STATE_UNHELD
+				c.lose("b")
+				c.setUnreachable(controlpb.Cause_CAUSE_TAKEOVER, "any")
+			},
+			"Paused for a takeover; 1 more fault", admin.SitePaused, "start it", "only copy",
+		},
 		"an election": {
 			func(c plantedCluster) { c.place("a"); c.loseLeader() },
 			"The cluster has no majority", admin.SiteUnknown, "not served without a majority", "expires",
