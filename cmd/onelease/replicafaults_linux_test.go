@@ -62,7 +62,7 @@ func (s *faultySite) linger() {
 	time.Sleep([]time.Duration{0, 3, 9, 15}[s.random.IntN(4)] * time.Second)
 }
 
-// lingerLong is like linger for a fault that nobody notices at once.
+// lingerLong is like linger for a fault that nobody notices immediately.
 func (s *faultySite) lingerLong() {
 	time.Sleep(5 * time.Second)
 	s.linger()

@@ -150,7 +150,11 @@ func testUpgradeThenReplicate(t *testing.T, old string) {
 		r.upgrade(name)
 		for _, leader := range machines {
 			r.makeLeader(leader)
-			fails(t, exitFailed, []string{"m1 does not run Onelease", "upgrade all machines"}, "", apply...)
+			got := try(t, "", apply...)
+			if got.code != exitFailed {
+				t.Fatalf("apply = %+v, want a refusal", got)
+			}
+			wantInOutput(t, got.stderr, "nothing was changed", "m1 does not run Onelease", "upgrade all machines")
 		}
 	}
 
