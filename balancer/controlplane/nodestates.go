@@ -101,11 +101,8 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !leads && !l.hadLeader {
-		for _, d := range list.Destinations {
-			d.Expires = 0
-			d.Data = nil
-		}
+	if !leads {
+		l.dropOutdatedLocked(list)
 	}
 	if list.Leader == "" {
 		list.LeaderlessMs = s.now.Sub(cmp.Or(l.leaderlessSince, s.now)).Milliseconds()
@@ -143,6 +140,28 @@ func (l *nodeList) compile(leads bool) (list *nodepb.NodeList, uncommitted []led
 		l.addLeaseHistoryLocked(list, s)
 	}
 	return list, uncommitted
+}
+
+// dropOutdatedLocked replaces what list has from a replicated state that lags. After a restart, the leader's
+// list can precede its log by ten seconds, since Raft repeats failed appends ever more slowly.
+func (l *nodeList) dropOutdatedLocked(list *nodepb.NodeList) {
+	leaders := map[string]*nodepb.Destination{}
+	for _, d := range l.views.balancer.GetDestinations() {
+		leaders[d.GetAddress()] = d
+	}
+
+	for _, d := range list.Destinations {
+		switch last := leaders[d.GetAddress()]; {
+		case !l.hadLeader:
+			d.Expires = 0
+			d.Data = nil
+		case last.GetExpires() > d.GetExpires():
+			d.Expires = last.GetExpires()
+			d.Exclusive = last.GetExclusive()
+			d.Owner = last.GetOwner()
+			d.Data = nil // the machine's own knowledge replaces it
+		}
+	}
 }
 
 // observeLocked records a contact with the frontends and backends that are attached to a planner

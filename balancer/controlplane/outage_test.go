@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/onelease/onelease/cluster/nodepb"
 	"github.com/onelease/onelease/cluster/roster"
 )
@@ -34,6 +36,24 @@ func TestOutageLog(t *testing.T) {
 	for i, line := range lines {
 		if !strings.HasSuffix(line, want[i]) {
 			t.Errorf("line %d = %q, want the suffix %q", i, line, want[i])
+		}
+	}
+}
+
+func TestLeadersListReplacesALaggingState(t *testing.T) {
+	leaders := &nodepb.Destination{Address: "a", Expires: 200, Exclusive: true, Owner: "north"}
+	l := &nodeList{hadLeader: true, views: views{balancer: &nodepb.NodeList{Destinations: []*nodepb.Destination{leaders}}}}
+	current := &nodepb.Destination{Address: "a", Expires: 200, Owner: "west"}
+	unlisted := &nodepb.Destination{Address: "b", Expires: 100}
+
+	for stored, want := range map[*nodepb.Destination]*nodepb.Destination{
+		{Address: "a", Expires: 100, Owner: "east"}: leaders,
+		proto.CloneOf(current):                      current,
+		proto.CloneOf(unlisted):                     unlisted,
+	} {
+		l.dropOutdatedLocked(&nodepb.NodeList{Destinations: []*nodepb.Destination{stored}})
+		if !proto.Equal(stored, want) {
+			t.Errorf("Destination = %v, want %v", stored, want)
 		}
 	}
 }
