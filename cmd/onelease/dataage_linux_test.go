@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -100,4 +101,39 @@ func TestFailedMoveIsAnEvent(t *testing.T) {
 	for name, m := range c.machines {
 		testkit.Until(t, name+" lists the failed move", func() bool { return m.hasEvent("The move from " + from + " to " + to + " failed: ") })
 	}
+}
+
+// TestFailedBackupIsAnEvent has data that still awaits its restore after a failed release.
+func TestFailedBackupIsAnEvent(t *testing.T) {
+	c := newDataCluster(t, "east", "west")
+	do(t, c.deploying("east", scriptPlugin(t, "notes", writesNote), servesItsFiles)...)
+	holder := c.holder("east")
+	testkit.Check(t, os.Mkdir(c.dataOf(holder)+".undo", 0o700))
+
+	if got := try(t, "", encrypted(t, c.via(holder, "backup", filepath.Join(t.TempDir(), "backup"))...)...); got.code == 0 {
+		t.Fatalf("backup = %+v, want a failure", got)
+	}
+	m := c.machines[holder]
+	testkit.Until(t, holder+" lists the failed backup", func() bool { return m.hasEvent("The backup of notes failed: ") })
+	if last := m.data().LastBackup; last != nil {
+		t.Errorf("last backup = %v, want none", last)
+	}
+}
+
+// TestStalledTakeoverIsAnOutage has a plugin that does not begin to serve on the copies.
+func TestStalledTakeoverIsAnOutage(t *testing.T) {
+	switches.SkipUnlessLong(t) // waits for over a minute
+	c := newDataCluster(t, "east", "west", "north")
+	do(t, c.deploying("east", eagerJournal(t, startsOnceReleased), "replicate-data = true")...)
+	awaitStatus(t, c.machines["east"].dir, "tolerates the loss of any one machine")
+	holder := c.machines["east"].data().Machine
+	testkit.WriteFile(t, filepath.Join(c.dataOf(holder), "hold"), "", 0o600)
+	testkit.Until(t, "a reply shows that the copies have that file", func() bool { return c.isServed(15 * time.Second) })
+
+	c.machines[holder].process.kill()
+	m := c.machines[c.others(holder)[0]]
+	awaitStatus(t, m.dir, "Paused for a takeover")
+	time.Sleep(time.Minute)
+	awaitStatus(t, m.dir, "Not serving")
+	testkit.Until(t, "the events have the outage", func() bool { return m.hasEvent("Not serving") })
 }

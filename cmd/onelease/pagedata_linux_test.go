@@ -56,7 +56,7 @@ func followDataPages(t *testing.T, isReplicated bool) {
 }
 
 // isServed reports whether a new visitor gets a page in time.
-func (c *watchedDataCluster) isServed(timeout time.Duration) bool {
+func (c *dataCluster) isServed(timeout time.Duration) bool {
 	visitor := ct.Must(c.hosting.Open(c.Context(), onelease.Opening{}))
 	defer visitor.Close()
 	_, err := ct.GetByName(visitor.Host(), destinationIn(c.machines["east"].dir).Base32(), timeout)
