@@ -10,12 +10,15 @@ import (
 	"time"
 
 	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/cluster/pki"
+	"github.com/onelease/onelease/cluster/roster"
+	"github.com/onelease/onelease/internal/release"
 	"github.com/onelease/onelease/internal/unixsock"
 	"github.com/onelease/onelease/machine/rollout"
 	"github.com/onelease/onelease/machine/safeguard"
 	"github.com/onelease/onelease/machine/serviceset"
 	"github.com/onelease/onelease/monitor/admin"
-	"github.com/onelease/onelease/raftstate/ledger"
 )
 
 // dataLoss is the name with which an operator accepts that a plugin's data is no longer used.
@@ -137,11 +140,11 @@ func checkRelease(cfg SiteConfig) error {
 	return nil
 }
 
-// newKeysVersion is the state version of the first release that has the keys command and replicate-data.
-const newKeysVersion = ledger.CopyVersion
+// newKeysRelease is the first that has the keys command and replicate-data.
+const newKeysRelease = "0.14"
 
-// checkNewKeys refuses those keys while a machine, even one that is off, runs a release without them.
-func (h *adopter) checkNewKeys(cfg SiteConfig) error {
+// checkNewKeys refuses those keys while a listed machine, even one that is off, runs a release without them.
+func checkNewKeys(cfg SiteConfig, list *nodepb.NodeList) error {
 	key := ""
 	if slices.ContainsFunc(cfg.Services, func(s serviceset.Service) bool { return s.Command != nil }) {
 		key = "command"
@@ -150,9 +153,15 @@ func (h *adopter) checkNewKeys(cfg SiteConfig) error {
 		key = "replicate-data"
 	}
 
-	leads := h.machine != nil && h.machine.Store().Leader().ID == h.Machine() // no other machine hears from all
-	if key != "" && leads && h.machine.Store().CommonVersion() < newKeysVersion {
-		return fmt.Errorf("the key %s needs Onelease 0.14 on all machines: upgrade them first, and start any that is off", key)
+	if key == "" {
+		return nil
+	}
+
+	for _, b := range roster.OfRole(list, pki.Balancer) {
+		if b.GetVersion() != "" && release.Precedes(b.GetVersion(), newKeysRelease) { // a new member has not reported one yet
+			const format = "the key %s needs Onelease %s on all machines: first upgrade %s, and start it if it is off"
+			return fmt.Errorf(format, key, newKeysRelease, b.GetName())
+		}
 	}
 	return nil
 }

@@ -6,7 +6,11 @@ import (
 	"testing"
 
 	"github.com/onelease/onelease/backend/plugindata"
+	"github.com/onelease/onelease/cluster/nodepb"
+	"github.com/onelease/onelease/internal/release"
+	"github.com/onelease/onelease/machine/serviceset"
 	"github.com/onelease/onelease/monitor/admin"
+	"github.com/onelease/onelease/raftstate/ledger"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -36,6 +40,30 @@ func TestRemovedSiteNamesItsData(t *testing.T) {
 		}
 		if strings.Contains(text, data) != test.wantsName || strings.Contains(text, "move the data away") != test.wantsAdvice {
 			t.Errorf("check of a %s site = %q; want its data named: %v, and the advice to move it: %v", test.state, text, test.wantsName, test.wantsAdvice)
+		}
+	}
+}
+
+func TestNewKeysNeedAllMachines(t *testing.T) {
+	const current = release.Number + "+1a2b3c4d"
+	for _, test := range []struct {
+		service     serviceset.Service
+		version     string // of a machine that is off
+		wantRefused bool
+	}{
+		{serviceset.Service{ReplicateData: true}, "0.13+88b71341", true},
+		{serviceset.Service{Command: []string{"gitea"}}, "0.13+88b71341", true},
+		{serviceset.Service{Path: "notes"}, "0.13+88b71341", false},
+		{serviceset.Service{ReplicateData: true}, current, false},
+		{serviceset.Service{ReplicateData: true}, "", false},
+	} {
+		list := &nodepb.NodeList{Nodes: []*nodepb.Node{
+			{Role: ledger.RoleBalancer, Name: "east", Version: current, State: nodepb.Node_STATE_UP},
+			{Role: ledger.RoleBalancer, Name: "west", Version: test.version, State: nodepb.Node_STATE_DOWN},
+		}}
+		err := checkNewKeys(SiteConfig{Services: []serviceset.Service{test.service}}, list)
+		if isRefused := err != nil && strings.Contains(err.Error(), "first upgrade west"); isRefused != test.wantRefused {
+			t.Errorf("checkNewKeys of %+v beside %q = %v, want refused = %t", test.service, test.version, err, test.wantRefused)
 		}
 	}
 }
