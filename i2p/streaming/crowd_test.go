@@ -195,31 +195,37 @@ func TestCrowdKeepsTheLineBusy(t *testing.T) {
 			if test.rate > 40_000 {
 				switches.SkipUnlessLong(t) // thousands of pages
 			}
-			runTown(t, test.townConfig, func(t *testing.T, tn *town) {
-				regulars := tn.regulars(30)
-				tn.settleIn()
-				start := time.Now()
-				settled := settleTime
-				if test.load > 2 { // its first seconds bring a minute of work
-					settled += settleTime / 2
-				}
-				tn.offer(test.load*tn.capacity(), settled+test.measured, regulars, int(math.Ceil(test.load*2))|1)
-				end := time.Now()
-				if !tn.site.Stats().Overloaded {
-					t.Error("Overloaded = false during the crowd, want true")
-				}
-				time.Sleep(30 * time.Second)
-				tn.expectNoOverload(0.3*tn.capacity(), 20*time.Second)
-
-				t.Log("at first:", tn.summarize(start, start.Add(settled)))
-				o := tn.summarize(start.Add(settled), end)
-				t.Log("then:", o)
+			crowd := func(t *testing.T, tn *town) summary { return tn.endureCrowd(test.load, test.measured) }
+			runTowns(t, 3, test.townConfig, crowd, func(o summary) {
 				if o.use < test.minUse || o.failed > o.served/20 || o.knownRefused > o.refused/10 {
 					t.Errorf("got %v; want %.0f %%, and hardly any failures or refusals of known visitors", o, 100*test.minUse)
 				}
 			})
 		})
 	}
+}
+
+// endureCrowd offers a multiple of the capacity, and returns the summary of its last part. The overload must end with it.
+func (tn *town) endureCrowd(load float64, measured time.Duration) summary {
+	regulars := tn.regulars(30)
+	tn.settleIn()
+	start := time.Now()
+	settled := settleTime
+	if load > 2 { // its first seconds bring a minute of work
+		settled += settleTime / 2
+	}
+	tn.offer(load*tn.capacity(), settled+measured, regulars, int(math.Ceil(load*2))|1)
+	end := time.Now()
+	if !tn.site.Stats().Overloaded {
+		tn.t.Error("Overloaded = false during the crowd, want true")
+	}
+	time.Sleep(30 * time.Second)
+	tn.expectNoOverload(0.3*tn.capacity(), 20*time.Second)
+
+	tn.t.Log("at first:", tn.summarize(start, start.Add(settled)))
+	o := tn.summarize(start.Add(settled), end)
+	tn.t.Log("then:", o)
+	return o
 }
 
 // TestMachinesShareALine has a crowd that lasts. Each machine sees only a small and uneven part of the traffic, and
@@ -299,9 +305,9 @@ func TestStartInsideACrowd(t *testing.T) {
 
 // TestSlowerLineIsNoticed has a line that loses most of its bandwidth, as to another program's upload.
 func TestSlowerLineIsNoticed(t *testing.T) {
-	switches.SkipUnlessLong(t) // a thousand pages
+	switches.SkipUnlessLong(t) // thousands of pages
 	config := townConfig{rate: 2_000_000, queue: time.Minute, patience: 30 * time.Second}
-	runTown(t, config, func(t *testing.T, tn *town) {
+	slowDown := func(t *testing.T, tn *town) summary {
 		tn.settleIn()
 		tn.expectNoOverload(12, 20*time.Second)
 		tn.wire.set(func() { tn.wire.rate = 60_000 })
@@ -309,13 +315,16 @@ func TestSlowerLineIsNoticed(t *testing.T) {
 		tn.offer(6, 90*time.Second, nil, 0)
 		o := tn.summarize(start, time.Now())
 		t.Log(o)
-		if o.failed > o.served {
-			t.Errorf("got %v; want most accepted pages served", o)
-		}
 
 		tn.wire.set(func() { tn.wire.rate = config.rate })
 		tn.offer(6, 45*time.Second, nil, 0)
 		tn.expectNoOverload(6, 20*time.Second)
+		return o
+	}
+	runTowns(t, 8, config, slowDown, func(o summary) {
+		if o.failed > o.served/2 {
+			t.Errorf("got %v; want two thirds of the accepted pages served", o)
+		}
 	})
 }
 
@@ -476,31 +485,14 @@ func TestLongerPathsEndTheLimit(t *testing.T) {
 }
 
 // TestCrowdLeavesDownloadsRunning also checks that downloads alone make no page fail. They fill the line, so
-// pages that happen to arrive together can exceed the newcomers' limit. The order of concurrent goroutines moves
-// one town's median by a second, so the test judges three towns together.
+// pages that happen to arrive together can exceed the newcomers' limit.
 func TestCrowdLeavesDownloadsRunning(t *testing.T) {
 	switches.SkipUnlessSlow(t)
-	t.Parallel()
-	var towns [3]summary
-	t.Cleanup(func() { // after the parallel subtests
-		var served, refused int
-		var median time.Duration
-		for _, o := range towns {
-			served += o.served
-			refused += o.refused
-			median += o.median / time.Duration(len(towns))
-		}
-		if refused > served/20 || median > 8*time.Second {
-			t.Errorf("beside downloads: %v; want hardly any refused, and a mean median of at most 8 s", towns)
+	runTowns(t, 3, townConfig{rate: 150_000}, pagesBesideDownloads, func(o summary) {
+		if o.refused > o.served/20 || o.median > 8*time.Second {
+			t.Errorf("beside downloads: %v; want hardly any refused, and a mean median of at most 8 s", o)
 		}
 	})
-	for seed := range uint64(len(towns)) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			runTown(t, townConfig{rate: 150_000, seed: seed}, func(t *testing.T, tn *town) {
-				towns[seed] = pagesBesideDownloads(t, tn)
-			})
-		})
-	}
 }
 
 // pagesBesideDownloads offers a few pages during 30 downloads, and then a crowd. It returns the summary of those few.

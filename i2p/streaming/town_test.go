@@ -72,6 +72,26 @@ func runTown(t *testing.T, c townConfig, test func(*testing.T, *town)) {
 	})
 }
 
+// runTowns runs a town for each of the first seeds, and then judges them together. The order of concurrent
+// goroutines varies, so that even one seed has several outcomes.
+func runTowns(t *testing.T, seeds int, c townConfig, test func(*testing.T, *town) summary, judge func(summary)) {
+	t.Parallel()
+	all := make([]summary, seeds)
+	t.Cleanup(func() { // after the parallel subtests
+		o := combine(all)
+		t.Log("together:", o)
+		judge(o)
+	})
+
+	for seed := range seeds {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			c := c
+			c.seed = uint64(seed)
+			runTown(t, c, func(t *testing.T, tn *town) { all[seed] = test(t, tn) })
+		})
+	}
+}
+
 func (tn *town) addMachine(limits Limits) {
 	m := tn.wire.add(tn.t, Config{Limits: limits})
 	tn.machines = append(tn.machines, m)
@@ -218,6 +238,21 @@ func (tn *town) summarize(from, to time.Time) (o summary) {
 		o.median, o.longest = took[len(took)/2], took[len(took)-1]
 	}
 	return o
+}
+
+// combine adds the counts, and averages the use and the median.
+func combine(all []summary) (sum summary) {
+	for _, o := range all {
+		sum.use += o.use / float64(len(all))
+		sum.median += o.median / time.Duration(len(all))
+		sum.longest = max(sum.longest, o.longest)
+		sum.served += o.served
+		sum.refused += o.refused
+		sum.knownRefused += o.knownRefused
+		sum.failed += o.failed
+		sum.dropped += o.dropped
+	}
+	return sum
 }
 
 func (o summary) String() string {
