@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -107,14 +108,16 @@ func (r *rig) add(i int) {
 	r.enter(i, ln)
 }
 
-// enter starts a balancer that has joined, and returns once it is a voting member.
+// enter starts a balancer that has joined, and returns once all running balancers know it as a voter. The leader lists
+// a vote before it has replicated that, and its death in between leaves a cluster of two without a majority.
 func (r *rig) enter(i int, ln net.Listener) {
 	r.t.Helper()
 	r.start(i, ln)
-	r.until("the new balancer is a voter", func() bool {
-		reply, err := r.client().Members(r.t.Context())
-		return err == nil && len(reply.GetMembers()) == i+1 && reply.GetMembers()[i].GetVoter()
-	})
+	lacksVote := func(n *Node) bool {
+		members, _ := n.store.Members()
+		return n.ctx.Err() == nil && (len(members) != i+1 || !members[i].Voter)
+	}
+	r.until("the new balancer is a voter", func() bool { return !slices.ContainsFunc(r.nodes, lacksVote) })
 }
 
 func (r *rig) start(i int, ln net.Listener) *Node {
