@@ -132,19 +132,26 @@ func (y *tally) check() {
 }
 
 // expectRenewed checks for that long that the netDB has a LeaseSet which floodfills would keep, that its date only
-// rises, and that its expiry does not move back.
-func (c *webCluster) expectRenewed(duration time.Duration) {
+// rises, and that it never expires before one that has ended with a lease of the owner. The leader may withdraw a later
+// lease of a router that has only just returned.
+func (c *webCluster) expectRenewed(owner *mt.Machine, duration time.Duration) {
 	c.t.Helper()
 	last := c.Lookup(c.site)
+	floor := last.Expires
 	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(time.Second) {
 		ls := c.Lookup(c.site)
 		switch {
 		case ls == nil || time.Until(ls.Expires) <= 51*time.Second:
 			c.t.Fatalf("the netDB has %+v, want a LeaseSet with over 51 s left", ls)
-		case ls.Published.Before(last.Published) || ls.Expires.Before(last.Expires):
-			c.t.Fatalf("a LeaseSet from %v until %v has followed one from %v until %v", ls.Published, ls.Expires, last.Published, last.Expires)
+		case ls.Published.Before(last.Published) || ls.Expires.Before(floor):
+			c.t.Fatalf("the LeaseSet is from %v until %v, want at least %v and %v", ls.Published, ls.Expires, last.Published, floor)
 		}
+
 		last = ls
+		youngest := slices.MaxFunc(ls.Leases, func(a, b i2p.Lease) int { return a.End.Compare(b.End) })
+		if owner.Holds(c.site, youngest) {
+			floor = ls.Expires
+		}
 	}
 }
 
@@ -153,7 +160,7 @@ func (c *webCluster) expectHandover(owner *mt.Machine, repair func()) {
 	c.t.Helper()
 	var watch sync.WaitGroup
 	defer watch.Wait()
-	watch.Go(func() { c.expectRenewed(3 * time.Minute) })
+	watch.Go(func() { c.expectRenewed(owner, 3*time.Minute) })
 	alonesDate := c.Lookup(c.site).Published
 	repair()
 
@@ -185,7 +192,7 @@ func (c *webCluster) outliveOutage(duration time.Duration, lose, repair func()) 
 	lose()
 	c.awaitAlone(owner)
 	time.Sleep(20 * time.Second) // the other machines' leases are replaced
-	c.expectRenewed(duration - aloneLimit)
+	c.expectRenewed(owner, duration-aloneLimit)
 	c.expectHandover(owner, repair)
 	if err := <-fed; err != nil {
 		c.t.Errorf("the stream on the owner's machine ended with %v, want it complete", err)
@@ -212,7 +219,7 @@ func TestLoneOwnerSurvivesTheCorrectionOfItsClock(t *testing.T) {
 
 				c.Await(owner.Name+" to serve alone", time.Minute+aloneLimit, func() bool { return owner.ServesAlone(c.site) })
 				time.Sleep(20 * time.Second) // the other machines' leases are replaced
-				c.expectRenewed(i2p.MaxLeaseSetLife)
+				c.expectRenewed(owner, i2p.MaxLeaseSetLife)
 				c.NewVisitor().Await(c.site, "", time.Minute)
 			})
 		}
@@ -274,7 +281,7 @@ func TestMajorityIsLostAtEveryMoment(t *testing.T) {
 			time.Sleep(age)
 			c.separateAll(owner)
 			time.Sleep(20 * time.Second)
-			c.expectRenewed(duration)
+			c.expectRenewed(owner, duration)
 			c.expectPage(c.NewVisitor())
 			c.expectHandover(owner, c.LAN.Heal)
 		})
