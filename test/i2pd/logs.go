@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -35,6 +36,24 @@ func (r *Router) Mentions(text string) ([]string, error) {
 	for line := range strings.Lines(string(log)) {
 		if strings.Contains(line, text) {
 			found = append(found, strings.TrimSuffix(line, "\n"))
+		}
+	}
+	return found, nil
+}
+
+// StrayPackets returns the log lines about SSU2 packets between two of the network's routers that belong to no session.
+// On a busy machine, i2pd 2.45 sometimes sends on a session that its peer has given up, and loses those messages.
+func (n *Network) StrayPackets() (found []string, err error) {
+	for _, r := range n.routers {
+		lines, err := r.Mentions("SSU2: Unexpected message type")
+		if err != nil {
+			return nil, err
+		}
+		for _, line := range lines {
+			isSender := func(peer *Router) bool { return strings.Contains(line, " from "+peer.addr.String()+" ") }
+			if slices.ContainsFunc(n.routers, isSender) {
+				found = append(found, line)
+			}
 		}
 	}
 	return found, nil

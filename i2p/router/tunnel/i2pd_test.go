@@ -18,6 +18,7 @@ import (
 	"github.com/onelease/onelease/i2p/router/tunnel"
 	"github.com/onelease/onelease/test/i2pd"
 	"github.com/onelease/onelease/test/javai2p"
+	"github.com/onelease/onelease/test/testkit"
 )
 
 func TestMain(m *testing.M) { os.Exit(i2pd.Main(m)) }
@@ -50,9 +51,9 @@ func joinI2PD(t *testing.T, version string, others ...func(*i2pd.Network) string
 // TestI2PD checks that stock routers carry the router's messages through tunnels of one to three
 // hops, and that it carries theirs.
 func TestI2PD(t *testing.T) {
-	_, r := joinI2PD(t, "")
+	network, r := joinI2PD(t, "")
 	for length := 1; length <= 3; length++ {
-		checkRoundTrips(t, r, tunnel.PoolConfig{InboundLength: length, OutboundLength: length})
+		checkRoundTrips(t, network, r, tunnel.PoolConfig{InboundLength: length, OutboundLength: length})
 	}
 	start := time.Now()
 	for r.TunnelStats().Transit == 0 {
@@ -71,7 +72,7 @@ func TestSoakJavaI2P(t *testing.T) {
 		t.Skip("takes minutes: set ONELEASE_SOAK=1 to run it")
 	}
 	var hops []tunnel.Hop
-	_, r := joinI2PD(t, i2pd.Newest, func(network *i2pd.Network) string {
+	network, r := joinI2PD(t, i2pd.Newest, func(network *i2pd.Network) string {
 		dir := t.TempDir()
 		for i, java := range javai2p.Start(t, network, javai2p.Config{Routers: 3}) {
 			raw, err := java.RouterInfo()
@@ -90,13 +91,30 @@ func TestSoakJavaI2P(t *testing.T) {
 		}
 		return dir
 	})
-	checkRoundTrips(t, r, tunnel.PoolConfig{InboundHops: hops[:1], OutboundHops: hops[1:2]})
-	checkRoundTrips(t, r, tunnel.PoolConfig{InboundHops: hops[:2], OutboundHops: hops[1:]})
+	checkRoundTrips(t, network, r, tunnel.PoolConfig{InboundHops: hops[:1], OutboundHops: hops[1:2]})
+	checkRoundTrips(t, network, r, tunnel.PoolConfig{InboundHops: hops[:2], OutboundHops: hops[1:]})
 }
 
-// checkRoundTrips sends messages out through a pool's outbound tunnels, and checks that they come
-// back through its inbound ones.
-func checkRoundTrips(t *testing.T, r *router.Router, cfg tunnel.PoolConfig) {
+const roundTrips = 300
+
+// checkRoundTrips checks that nearly all messages come back. It repeats a failed round once if the stock routers have
+// logged losses between themselves meanwhile.
+func checkRoundTrips(t *testing.T, network *i2pd.Network, r *router.Router, cfg tunnel.PoolConfig) {
+	const maxLost = roundTrips / 50
+	before := len(testkit.Must(network.StrayPackets()))
+	lost := countLost(t, r, cfg)
+	if stray := len(testkit.Must(network.StrayPackets())) - before; lost > maxLost && stray > 0 {
+		t.Logf("the stock routers have dropped %d of each other's packets", stray)
+		lost = countLost(t, r, cfg)
+	}
+	if lost > maxLost {
+		t.Errorf("%d of %d messages were lost, want at most 2%%; this router's counts: %+v", lost, roundTrips, r.TunnelStats())
+	}
+}
+
+// countLost sends messages out through a pool's outbound tunnels, and counts those that do not come back through its
+// inbound ones.
+func countLost(t *testing.T, r *router.Router, cfg tunnel.PoolConfig) int {
 	var mu sync.Mutex
 	missing := map[uint32]bool{}
 	returned := make(chan struct{}, 1)
@@ -120,9 +138,8 @@ func checkRoundTrips(t *testing.T, r *router.Router, cfg tunnel.PoolConfig) {
 	if err := pool.Ready(ctx); err != nil {
 		t.Fatal(err)
 	}
-	const messages = 300
 	start, size := time.Now(), 0
-	for i := range messages {
+	for i := range roundTrips {
 		leases := pool.Leases()
 		lease := leases[rand.IntN(len(leases))]
 		m := i2np.New(i2np.TypeGarlic, nil)
@@ -140,14 +157,22 @@ func checkRoundTrips(t *testing.T, r *router.Router, cfg tunnel.PoolConfig) {
 		case <-time.After(200 * time.Millisecond):
 		}
 	}
-	mu.Lock()
-	defer mu.Unlock()
+
+	// On a busy machine, the last messages are still on their way.
+	countMissing := func() int {
+		mu.Lock()
+		defer mu.Unlock()
+		return len(missing)
+	}
+	for end := time.Now().Add(10 * time.Second); countMissing() > 1 && time.Now().Before(end); {
+		time.Sleep(10 * time.Millisecond)
+	}
+
+	lost := countMissing()
 	_, out := pool.Tunnels()
 	length := len(out[0].Hops())
-	t.Logf("%d hops: %d of %d messages missing, %d MB in %v", length, len(missing), messages, size/1_000_000, time.Since(start))
-	if len(missing) > messages/50 {
-		t.Errorf("%d hops: %d of %d messages were lost, want at most 2%%", length, len(missing), messages)
-	}
+	t.Logf("%d hops: %d of %d messages missing, %d MB in %v", length, lost, roundTrips, size/1_000_000, time.Since(start))
+	return lost
 }
 
 // TestSoakI2PD checks that nearly all messages come back and that the pool is never empty, while a
