@@ -5,22 +5,10 @@
 #	test/released/record.sh RELEASE
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-
-# replace FILE PATTERN TEXT edits the release's source, and fails if that lacks the pattern.
-replace() {
-	if ! grep -qE "$2" "$1"; then
-		echo "$1 has no match for '$2': update ${0##*/}" >&2
-		exit 1
-	fi
-	sed -i -E "s/$2/$3/" "$1"
-}
+# shellcheck source=test/released/recording.sh
+. "$here/recording.sh"
 
 build_programs() {
-	# The only change to the program: certificates last as long as their CA, and tokens 68 years, or the tests would expire.
-	replace cluster/pki/issue.go 'earlier\(now.Add\(lifetime\), ca.cert.NotAfter\)' 'ca.cert.NotAfter'
-	replace balancer/controlplane/admission.go 'maxInviteLifetime = .*' 'maxInviteLifetime = 71 * 365 * 24 * time.Hour'
-	replace balancer/controlplane/admission.go '\binviteLifetime += time.Hour' 'inviteLifetime = 600000 * time.Hour'
-
 	cp "$here/testdata/record-setup.go.txt" operator/setup/record_test.go
 	replace operator/setup/setup_linux_test.go 'root: t.TempDir\(\)' 'root: os.Getenv("ROOT")'
 	go test -vet=off -c -o bin/setup.test ./operator/setup
@@ -35,62 +23,15 @@ if [ "${1:-}" != --in-namespace ]; then
 		echo "release $release is unknown: add it to releases/releases.txt" >&2
 		exit 1
 	fi
-	if [ -e "$here/testdata/$release" ]; then
-		echo "release $release is already recorded, and its files must not change" >&2
-		exit 1
-	fi
-
-	export LC_ALL=C CGO_ENABLED=0 GOFLAGS='-trimpath -buildvcs=false -gcflags=all=-dwarf=false'
-	tree=$(mktemp -d)
-	trap 'rm -rf "$tree"' EXIT
-	git -C "$here/../.." archive "$commit" | tar -x -C "$tree"
-	cd "$tree"
-	mkdir files result
-
-	build_programs
-	unshare --net --mount --pid --fork --mount-proc "$here/${0##*/}" --in-namespace "$tree"
-	tar -c -C files --hard-dereference --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=u+rw,go=rX . | gzip -9n >result/files.tar.gz
-	mv result "$here/testdata/$release"
+	record_in_namespace "$release" "$commit"
 	exit
 fi
 
-tree=$2
-PATH=$tree/bin:$PATH
-umask 077
-ip link set lo up
-# The status files name the directory, so it gets a path that is the same everywhere.
-mount --bind "$tree/files" /mnt
-out=/mnt
+enter "$2"
 # The plugins' data links to this program. If it were writable, a backup would count it as data that it lacks.
 mount --bind -o ro "$tree"/bin/echo.plugin{,}
-cd "$out"
 
-# run NAME COMMAND... starts a command in the background, until stop NAME.
-declare -A pids
-run() {
-	"${@:2}" >"$tree/$1.log" 2>&1 &
-	pids[$1]=$!
-}
-stop() {
-	for name in "$@"; do
-		kill "${pids[$name]}"
-		wait "${pids[$name]}"
-	done
-}
-# await COMMAND... repeats a command until it succeeds.
-await() {
-	for _ in $(seq 240); do
-		if "$@" >/dev/null 2>&1; then return; fi
-		sleep 1
-	done
-	echo "timed out: $*"
-	tail -n 20 "$tree"/*.log
-	exit 1
-}
-
-mkdir network link sessions config
-TMPDIR=$tree run network record network
-await test -e network/network.toml
+mkdir link sessions config
 run router onelease router --dir router --network network/network.toml --clients 127.0.0.1:7670
 await onelease status --dir router
 onelease status --dir router --json >router-status.json
@@ -166,13 +107,6 @@ refuse_release() {
 }
 # mend_copy DIR lets version 2 run again after a refusal.
 mend_copy() { ln -sf "$tree/bin/echo.plugin" "$1/services/notes/data.undo/program"; }
-# crash NAME [CLIENT] kills a process, which leaves its cookies, and the command that waits for it.
-crash() {
-	local name victims=()
-	for name in "$@"; do victims+=("${pids[$name]}"); done
-	kill -KILL "${victims[@]}"
-	wait "${victims[@]}" || true
-}
 
 # small_disk DIR OPTIONS moves the plugin's directory to a file system with those limits, until leave_small_disk DIR.
 small_disk() {
@@ -469,17 +403,11 @@ find setup -type l -printf '/%P %l\n' -delete >setup-links.txt # the tests adapt
 rm -r setup/run
 grep -rlF "$out/setup" setup/etc setup-links.txt invitation | xargs sed -i "s|$out/setup||g"
 
-# start_machine CLUSTER NAME ADDRESS FLAG... starts a machine with one site. The recorded router must have stopped,
-# or it would know more routers than its status.
-start_machine() {
-	run "$2" onelease up --dir "$1/$2" --name "$2" --cluster "$3" --router own --network network/network.toml --hops 2 "${@:4}"
-}
+# The recorded router must have stopped, or it would know more routers than its status.
 run_machine() {
 	start_machine "$@" --echo
 	await onelease status --dir "$1/$2"
 }
-invite() { onelease cluster invite --dir "$1/one" --role node >"$tree/token"; }
-has_voters() { [ "$(onelease cluster members --dir "$1/one" --json | grep -c '"voter": true')" = "$2" ]; }
 
 # The two ways to wait for a vote. In "joined", two has never voted. In "demoted", it has lost its vote
 # with the removal of a third machine.

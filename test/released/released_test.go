@@ -45,7 +45,7 @@ func copyOf(t *testing.T, name string) string {
 			return err
 		case d.IsDir():
 			return os.Chmod(path, 0o700)
-		case filepath.Ext(path) == ".plugin" || d.Name() == "program":
+		case filepath.Ext(path) == ".plugin" || d.Name() == "program" || d.Name() == "command":
 			return os.Chmod(path, 0o555)
 		}
 		return os.Chmod(path, 0o600)
