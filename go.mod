@@ -2,6 +2,37 @@ module github.com/onelease/onelease
 
 go 1.26.0
 
+// "./..." omits these tests of whole systems, which take long to build. The Makefile names them.
+ignore (
+	./test/badinput
+	./test/changes
+	./test/clients
+	./test/cluster
+	./test/contract
+	./test/embedmodule
+	./test/faults
+	./test/lifecycle
+	./test/node
+	./test/observer
+	./test/oneleaserouters
+	./test/overload
+	./test/plugins
+	./test/protections
+	./test/released
+	./test/roles
+	./test/sambridge
+	./test/samclients
+	./test/samconform
+	./test/servers
+	./test/simulated
+	./test/stock
+	./test/stops
+	./test/testkit/machinetest
+	./test/transports
+	./test/visitors
+	./test/wan
+)
+
 require (
 	filippo.io/age v1.4.0
 	filippo.io/edwards25519 v1.2.0

@@ -23,16 +23,17 @@ test-upgrade: soak-upgrade
 test-all-changes: soak-changes
 test-cross: cross
 
-# This is the README's command. It adds the slow tests, so that no package is linked twice, and leaves vet to lint.
+# This is the README's command. It adds the slow tests, so that no package is linked twice, and the folders that go.mod hides.
+# It leaves vet to lint.
 .PHONY: test-quick
-test-quick: ## "go test ./..." with the slow tests, and those of the tools; needs only Go
-	$(SLOW) $(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $(EARLY) ./test/node ./...
+test-quick: ## "go test ./..." with the slow tests, all folders of test, and the tools; needs only Go
+	$(SLOW) $(COMPILER_GC) $(PROGRAM) go test $(QUICK) $(TESTFLAGS) $(EARLY) ./test/node $(ALL)
 	$(COMPILER_GC) $(PROGRAM) go -C tools test $(QUICK) $(TESTFLAGS) ./...
 
 # The user cannot add to root's build cache, which the later stages need, so root compiles first.
 .PHONY: test-quick-as-user
 test-quick-as-user: ## test-quick without root or IPv6, with the umask 077 and a long TMPDIR; needs root
-	$(COMPILER_GC) $(PROGRAM) go list -export -test ./... >/dev/null
+	$(COMPILER_GC) $(PROGRAM) go list -export -test $(ALL) >/dev/null
 	$(COMPILER_GC) $(PROGRAM) go -C tools list -export -test ./... >/dev/null
 	ONELEASE_TEST=tools test/asuser.sh --strict make test-quick TESTFLAGS='$(TESTFLAGS)'
 
@@ -44,7 +45,7 @@ test-privileged test-released-pages: test-%:
 
 .PHONY: test-promises
 test-promises: ## Programs and stored data of the releases
-	$(LONG) $(PROGRAM) go test -vet=off -count=1 -parallel 8 -timeout 30m $(TESTFLAGS) ./test/released/...
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -parallel 8 -timeout 30m $(TESTFLAGS) ./test/released
 
 # The packages whose goroutines share state, and those that run them as whole machines.
 CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate machine plugins/... assembly internal/... \
@@ -84,7 +85,7 @@ SIMULATIONS := $(addprefix ./test/,changes faults observer overload protections 
 .PHONY: test-race-others tests
 test-race-others: ## All other packages but the simulations with the race detector, one at a time
 	$(LONG) $(RACE) go test -vet=off -count=1 -p 1 -timeout 60m $(TESTFLAGS) \
-		$$(go list ./... | grep -vxF "$$(go list $(LONG_WITH_RACE) ./test/node $(SIMULATIONS))")
+		$$(go list $(ALL) | grep -vxF "$$(go list $(LONG_WITH_RACE) ./test/node $(SIMULATIONS))")
 tests: test-concurrent test-race test-race-others test-samconform
 
 # A simulation needs less processor time if it has one thread, and collects less garbage.
@@ -215,7 +216,7 @@ test-image: ## The image of the Containerfile, built and run by podman, which mu
 .PHONY: soak
 soak: routers soak-simulated soak-disturbances ## The long form of the tests: minutes where CI takes seconds
 	ONELEASE_SOAK=1 ONELEASE_TEST=i2pd $(RACE) go test -vet=off -count=1 -p 1 -timeout 180m -skip '^TestObserver$$' -v ./i2p/simnet ./raftstate ./i2p/router/tunnel \
-		$$(go list ./test/... | grep -v /test/simulated)
+		$(filter-out ./test/simulated,$(TEST_FOLDERS))
 
 .PHONY: soak-simulated
 soak-simulated: ## Seven days of the simulated network

@@ -40,6 +40,9 @@ func TestEveryPackageIsWatched(t *testing.T) {
 	switches.SkipUnlessSlow(t)
 	const format = `{{if not .ForTest}}{{.ImportPath}} {{join .Deps " "}}{{end}}`
 	list := exec.Command("go", "-C", root, "list", "-buildvcs=false", "-test", "-f", format, "./...")
+	for _, file := range testkit.Must(filepath.Glob(filepath.Join(root, "test/*/*_test.go"))) { // go.mod hides some from "./..."
+		list.Args = append(list.Args, "./test/"+filepath.Base(filepath.Dir(file)))
+	}
 	list.Env = append(list.Environ(), "GOCACHE="+t.TempDir()) // -test rewrites entries, which a shared cache may refuse
 	list.Stderr = t.Output()
 	out, err := list.Output()
