@@ -43,6 +43,9 @@ func copyDir(t *testing.T, from string) (dir string) {
 			return nil // skip the socket
 		}
 		content, err := os.ReadFile(path)
+		if errors.Is(err, fs.ErrNotExist) { // a running balancer has renamed its temporary file
+			return nil
+		}
 		return errors.Join(err, os.WriteFile(to, content, 0o600))
 	})
 	if err != nil {
