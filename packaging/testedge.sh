@@ -154,10 +154,12 @@ upgrade() {
 
 crash() { systemctl kill --signal KILL onelease-up@site; }
 
+stop_and_start() { systemctl stop onelease-up@site && systemctl start onelease-up@site; }
+
 # keeps_tunnels checks that the unit's runtime directory carries the tunnels to its next process.
 keeps_tunnels() {
 	local event before
-	for event in upgrade crash; do
+	for event in upgrade crash stop_and_start; do
 		before=$(resumptions)
 		"$event"
 		await "kept tunnels after the $event" resumed_after "$before"
