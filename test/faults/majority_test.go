@@ -132,8 +132,8 @@ func (y *tally) check() {
 }
 
 // expectRenewed checks for that long that the netDB has a LeaseSet which floodfills would keep, that its date only
-// rises, and that it never expires before one that has ended with a lease of the owner. The leader may withdraw a later
-// lease of a router that has only just returned.
+// rises, and that its expiry does not move back. The exception is an expiry set by another machine's lease, which the
+// leader may remove if that router has only just returned.
 func (c *webCluster) expectRenewed(owner *mt.Machine, duration time.Duration) {
 	c.t.Helper()
 	last := c.Lookup(c.site)
