@@ -249,5 +249,11 @@ func (c *candidate) handOver() {
 	for deadline := time.Now().Add(idleTimeout); !c.site.Host().Idle() && !c.streamsSurvive() && time.Now().Before(deadline); {
 		time.Sleep(idlePollInterval)
 	}
+
+	// A stream that opened from now on would be unknown to the successor, so nobody could reset it.
+	if c.sharing == nil && !c.exclusive() {
+		c.site.Host().IgnoreNewStreams(true)
+		defer c.site.Host().IgnoreNewStreams(false)
+	}
 	c.resign(context.Background())
 }

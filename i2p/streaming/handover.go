@@ -25,3 +25,6 @@ func (s *Stack) ResetAll() {
 		st.cut(ErrReset)
 	}
 }
+
+// IgnoreNewStreams makes the Stack drop the SYNs of new streams, or undoes that. Their peers repeat them.
+func (s *Stack) IgnoreNewStreams(on bool) { s.ignoresNewStreams.Store(on) }
