@@ -7,8 +7,9 @@
 # one, and NAME=4 runs alone. NAME=0 does not depend on real time, and takes the processor time that the others leave.
 CI_STAGES := long=0 quick=3 edges promises concurrent=3 changes privileged
 # The stages with three slots fill the processor, so a second network of real routers would starve their clusters.
-# Those with four mostly wait, so they come first, while the simulations can use that time.
-RELEASE_STAGES := simulations=0 i2pd-restarts=4 samconform=4 longrun whole=3 i2pd-own edge-units upgrade units \
+# Those with four mostly wait, so they come first, while the simulations can use that time. The stage upgrade runs
+# eight clusters at once. Beside other stages, their elections can outlast a permit.
+RELEASE_STAGES := simulations=0 i2pd-restarts=4 samconform=4 upgrade=4 longrun whole=3 i2pd-own edge-units units \
 	released-pages i2pd-protocols i2pd-machines i2pd-clients page samclients all-changes=3 race=3
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles

@@ -42,6 +42,7 @@ type rollingUpgrade struct {
 	client                   *http.Client // a visitor
 	running                  map[string]*process
 	fetched                  atomic.Int64
+	visiting                 sync.Mutex // held during each request of visit
 }
 
 func newRollingUpgrade(t *testing.T, old string) *rollingUpgrade {
@@ -93,6 +94,17 @@ func (r *rollingUpgrade) restart(name string) {
 // upgrade restarts a node with this version, and waits for ten more pages.
 func (r *rollingUpgrade) upgrade(name string) {
 	r.restart(name)
+	r.awaitTenPages()
+}
+
+// upgradeBetweenRequests is upgrade for a backend without --sam. In 0.13, a request hangs if it arrives during its handover.
+func (r *rollingUpgrade) upgradeBetweenRequests(name string) {
+	r.visiting.Lock()
+	resume := sync.OnceFunc(r.visiting.Unlock)
+	defer resume()
+
+	r.restart(name)
+	resume()
 	r.awaitTenPages()
 }
 
@@ -156,20 +168,22 @@ func (r *rollingUpgrade) awaitPage() (text string) {
 func (r *rollingUpgrade) visit() (stop func()) {
 	r.awaitPage()
 	var stopped atomic.Bool
-	var visiting sync.WaitGroup
-	visiting.Go(func() {
+	var visitor sync.WaitGroup
+	visitor.Go(func() {
 		var slowest time.Duration
 		for ; !stopped.Load(); time.Sleep(300 * time.Millisecond) {
+			r.visiting.Lock()
 			sentAt := time.Now()
 			if text, err := r.fetch(); text != "hello" {
 				r.t.Errorf("page at %s = %q, %v; want hello", sentAt.Format(time.TimeOnly), text, err)
 			}
 			slowest = max(slowest, time.Since(sentAt))
+			r.visiting.Unlock()
 			r.fetched.Add(1)
 		}
 		r.t.Logf("%d pages, the slowest in %v", r.fetched.Load(), slowest)
 	})
-	return func() { stopped.Store(true); visiting.Wait() }
+	return func() { stopped.Store(true); visitor.Wait() }
 }
 
 // startRouters starts the network, and returns the flags by which a backend uses the routers.
@@ -357,7 +371,11 @@ func testUpgrade(t *testing.T, old, kind, order string) {
 			r.command("", "drain", name, "--dir", r.path("b1"))
 			time.Sleep(160 * time.Second) // a visitor can be moved once its session is two minutes old
 		}
-		r.upgrade(name)
+		if kind == "routers" && strings.HasPrefix(name, "w") {
+			r.upgradeBetweenRequests(name)
+		} else {
+			r.upgrade(name)
+		}
 	}
 	awaitCommand(t, 0, []string{"of 2 routers", "w1", "w2", "MACHINE"}, "status", "--check", "--dir", r.path("b1"))
 }
