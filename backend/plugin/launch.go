@@ -65,7 +65,7 @@ func (i *instance) startWithin(ctx context.Context, setup func() error) error {
 	if err == nil {
 		err = setup()
 	}
-	if err != nil && context.Cause(i.ctx) == nil {
+	if err != nil && !namesItsCause(err) {
 		i.awaitExitBriefly() // err may be the first sign that the process is exiting
 	}
 	if cause := context.Cause(i.ctx); cause != nil {
@@ -77,13 +77,17 @@ func (i *instance) startWithin(ctx context.Context, setup func() error) error {
 	return i.mentionConfinement(err)
 }
 
-// awaitExitBriefly waits a short time for the process to exit.
+// awaitExitBriefly waits for the process to exit. On a busy machine, that is reported well after its connections have ended.
 func (i *instance) awaitExitBriefly() {
-	retry.Sleep(i.ctx, 50*time.Millisecond)
+	retry.Sleep(i.ctx, 2*time.Second)
+}
+
+// namesItsCause reports whether an error of a start says more than the process's exit would.
+func namesItsCause(err error) bool {
+	return errors.Is(err, ErrNotPlugin) || errors.Is(err, ErrVersion) || errors.Is(err, ErrSettings) || errors.Is(err, errViolation)
 }
 
 func (i *instance) earlyExitError(cause, err error) error {
-	known := errors.Is(err, ErrNotPlugin) || errors.Is(err, ErrVersion) || errors.Is(err, ErrSettings) || errors.Is(err, errViolation)
 	switch {
 	case errors.Is(cause, ErrStartLimit) && i.description.Load() == nil:
 		return fmt.Errorf("%s has not answered as a plugin within %v: it must call backend.Serve, or start-limit is too short: %w", i.spec.path, i.startLimit(), ErrStartLimit)
@@ -91,7 +95,7 @@ func (i *instance) earlyExitError(cause, err error) error {
 		return fmt.Errorf("%s was not ready within %v: the program hangs at startup, or start-limit is too short: %w", i.spec.path, i.startLimit(), ErrStartLimit)
 	case !errors.Is(cause, errDied):
 		return cause
-	case known:
+	case namesItsCause(err):
 		return err
 	}
 	return i.exitedEarly()
