@@ -17,7 +17,6 @@ import (
 	"github.com/onelease/onelease/i2p"
 	"github.com/onelease/onelease/internal/syncs"
 	"github.com/onelease/onelease/raftstate"
-	"github.com/onelease/onelease/test/switches"
 	"github.com/onelease/onelease/test/testkit"
 )
 
@@ -137,7 +136,6 @@ func startCluster(t *testing.T, n int) (context.Context, *controlplane.Local) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Slower than the default, so that a busy machine does not lose its leader.
 	relaxed := raftstate.Preset{Heartbeat: 500 * time.Millisecond, LeaderLease: 500 * time.Millisecond, Commit: 50 * time.Millisecond}
 	balancers, err := controlplane.StartLocal(ctx, controlplane.LocalConfig{
 		Dir: t.TempDir(), Balancers: n, Keys: keys, Preset: relaxed, Logger: slog.New(slog.DiscardHandler),
@@ -152,20 +150,20 @@ func startCluster(t *testing.T, n int) (context.Context, *controlplane.Local) {
 // TestIsolatedLeader checks that a leader that no backend can reach transfers leadership, after
 // which the owner has a planner again.
 func TestIsolatedLeader(t *testing.T) {
-	switches.SkipUnlessLong(t)
-	t.Parallel()
-	ctx, balancers := startCluster(t, 3)
-	m := join(ctx, t, balancers, "a")
-	await(ctx, t, "the backend owns the Destination", m.began)
-	m.mu.Lock()
-	m.unreachable = balancers.Leader().Address()
-	m.mu.Unlock()
-	m.disconnect(true)
-	m.disconnect(false)
-	testkit.Until(t, "the owner reaches another leader", m.hasPlanner)
-	if leader := m.Status().Leader; leader == m.unreachable || len(m.ended) > 0 {
-		t.Errorf("leader = %s, ownership ended %d times; want another leader and 0", leader, len(m.ended))
-	}
+	synctest.Test(t, func(t *testing.T) {
+		ctx, balancers := startCluster(t, 3)
+		m := join(ctx, t, balancers, "a")
+		await(ctx, t, "the backend owns the Destination", m.began)
+		m.mu.Lock()
+		m.unreachable = balancers.Leader().Address()
+		m.mu.Unlock()
+		m.disconnect(true)
+		m.disconnect(false)
+		testkit.Until(t, "the owner reaches another leader", m.hasPlanner)
+		if leader := m.Status().Leader; leader == m.unreachable || len(m.ended) > 0 {
+			t.Errorf("leader = %s, ownership ended %d times; want another leader and 0", leader, len(m.ended))
+		}
+	})
 }
 
 // TestOwner checks that only the owner gets the planner's orders, across failures of owners and leaders.
