@@ -282,6 +282,9 @@ func (c carriage) moveTo(ctx context.Context, to string, send func(*nodepb.Carry
 			if m.err != nil {
 				return m.err
 			}
+			if err := c.awaitStart(ctx, to, func() error { return send(progress(false)) }); err != nil {
+				return err
+			}
 			return send(progress(true))
 		}
 	}

@@ -179,6 +179,8 @@ func (o *owners) whyChosenWaitsLocked(e *election.Election, isPermitted bool) (_
 		return o.whyGroupWaitsLocked(e)
 	case c.Group.IsActive() && o.groupReportLocked(c.Chosen).GetBlocked():
 		return controlpb.Cause_CAUSE_REPLICAS, fmt.Sprintf("%s holds all replies back: %s", c.Chosen, o.groupReportLocked(c.Chosen).GetProblem())
+	case c.Group.IsActive() && o.startErrorLocked(c.Chosen) != nil:
+		return controlpb.Cause_CAUSE_REPLICAS, o.startErrorLocked(c.Chosen).Error()
 	case c.Missing:
 		const format = `waiting for the data that %s had, and cannot show: mount its volume or put its directory back, and restart it; ` +
 			`to give that data up, run "onelease plugin restore" on one machine, or "onelease cluster choose MACHINE --drop data"`

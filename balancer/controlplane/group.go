@@ -28,14 +28,15 @@ func groupReportOf(r *controlpb.GroupReport) *election.GroupReport {
 	}
 
 	report := &election.GroupReport{
-		Wanted:    r.GetWanted(),
-		Service:   r.GetService(),
-		Declines:  r.GetDeclines(),
-		Number:    r.GetNumber(),
-		ID:        r.GetId(),
-		Term:      r.GetTerm(),
-		Committed: r.GetCommitted(),
-		IsSynced:  r.GetSynced(),
+		Wanted:      r.GetWanted(),
+		Service:     r.GetService(),
+		Declines:    r.GetDeclines(),
+		Number:      r.GetNumber(),
+		ID:          r.GetId(),
+		Term:        r.GetTerm(),
+		Committed:   r.GetCommitted(),
+		IsSynced:    r.GetSynced(),
+		CannotStart: r.GetStartError() != "",
 	}
 	for _, m := range r.GetMembers() {
 		if m.GetVoter() {
@@ -51,6 +52,15 @@ func (o *owners) groupReportLocked(name string) *controlpb.GroupReport {
 		return l.health.GetPlacement().GetGroup()
 	}
 	return nil
+}
+
+// startErrorLocked returns why the plugin does not start on a holder, or nil.
+func (o *owners) startErrorLocked(holder string) error {
+	report := o.groupReportLocked(holder)
+	if report.GetStartError() == "" {
+		return nil
+	}
+	return fmt.Errorf("service %s fails on %s: %s", o.choiceLocked().Group.Service, holder, graphicText(report.GetStartError(), maxReasonLength))
 }
 
 // mayFoundLocked reports whether the chosen backend wants a group, and nothing else is happening to its data.

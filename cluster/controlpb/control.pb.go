@@ -3163,6 +3163,7 @@ type GroupReport struct {
 	Busiest       string         `protobuf:"bytes,12,opt,name=busiest,proto3" json:"busiest,omitempty"`                          // the file with the most changes
 	TooLarge      bool           `protobuf:"varint,13,opt,name=too_large,json=tooLarge,proto3" json:"too_large,omitempty"`       // the data has outgrown the tested limits
 	Blocked       bool           `protobuf:"varint,15,opt,name=blocked,proto3" json:"blocked,omitempty"`                         // its last cut has failed with that problem, so no reply leaves
+	StartError    string         `protobuf:"bytes,16,opt,name=start_error,json=startError,proto3" json:"start_error,omitempty"`  // why the plugin has failed again and again since the checkout
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3300,6 +3301,13 @@ func (x *GroupReport) GetBlocked() bool {
 		return x.Blocked
 	}
 	return false
+}
+
+func (x *GroupReport) GetStartError() string {
+	if x != nil {
+		return x.StartError
+	}
+	return ""
 }
 
 // GroupMember is a member as the holder sees it.
@@ -6529,7 +6537,7 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"\x0fSTATE_DISSOLVED\x10\x00\x12\x12\n" +
 	"\x0eSTATE_FOUNDING\x10\x01\x12\x10\n" +
 	"\fSTATE_FORMED\x10\x02\x12\x11\n" +
-	"\rSTATE_UNKNOWN\x10\x03\"\xb0\x03\n" +
+	"\rSTATE_UNKNOWN\x10\x03\"\xd1\x03\n" +
 	"\vGroupReport\x12\x16\n" +
 	"\x06wanted\x18\x01 \x01(\tR\x06wanted\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x1a\n" +
@@ -6547,7 +6555,9 @@ const file_cluster_controlpb_control_proto_rawDesc = "" +
 	"dailyBytes\x12\x18\n" +
 	"\abusiest\x18\f \x01(\tR\abusiest\x12\x1b\n" +
 	"\ttoo_large\x18\r \x01(\bR\btooLarge\x12\x18\n" +
-	"\ablocked\x18\x0f \x01(\bR\ablocked\"Q\n" +
+	"\ablocked\x18\x0f \x01(\bR\ablocked\x12\x1f\n" +
+	"\vstart_error\x18\x10 \x01(\tR\n" +
+	"startError\"Q\n" +
 	"\vGroupMember\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05voter\x18\x02 \x01(\bR\x05voter\x12\x18\n" +

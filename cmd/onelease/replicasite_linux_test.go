@@ -23,6 +23,16 @@ type replicaSite struct {
 // The release "refused" damages the data, and exits.
 const refusedRelease = "refused"
 
+// releaseFailingOn returns a release that does not start on one machine.
+func (s *replicaSite) releaseFailingOn(machine string) string {
+	return "not-on-" + s.machines[machine].dir
+}
+
+// journalStart runs before the journal's program.
+const journalStart = `case $STATE_DIRECTORY in "${RELEASE#not-on-}"/*) echo "a module is missing" >&2; exit 1;; esac
+echo $RELEASE >release
+[ $RELEASE != ` + refusedRelease + ` ] || { echo damage >>journal; sleep 3; exit 1; }`
+
 // newJournalSite starts a site without replicate-data.
 func newJournalSite(t *testing.T, names ...string) *replicaSite {
 	return startJournalSite(newDataCluster(t, names...))
@@ -31,7 +41,7 @@ func newJournalSite(t *testing.T, names ...string) *replicaSite {
 func startJournalSite(c *dataCluster) *replicaSite {
 	t := c.T
 	s := &replicaSite{dataCluster: c}
-	s.program = eagerJournal(t, `echo $RELEASE >release; [ $RELEASE != `+refusedRelease+` ] || { echo damage >>journal; sleep 3; exit 1; }`)
+	s.program = eagerJournal(t, journalStart)
 	t.Cleanup(s.logStatuses)
 	do(t, s.releasing("east", "1", false)...)
 	s.holder("east")

@@ -36,6 +36,8 @@ type Facts struct {
 	HasStopped bool
 	// IsStarting means that the plugins have been released, and do not serve yet.
 	IsStarting bool
+	// StartErr is why the plugin keeps failing since it was released, or nil.
+	StartErr error
 	// ShowsLiveCopy means that the state directory is the one for which this machine was chosen.
 	ShowsLiveCopy bool
 }

@@ -155,11 +155,16 @@ func (s *session) objection(f Facts) string {
 	return reason
 }
 
-// successor returns the best other voter that can hold the data now, or "".
+// successor returns the best other voter that can hold the data now, or "". If the plugin does not start here, the second
+// of two members will do, although it has no vote.
 func (s *session) successor(m *replica.Member) string {
+	f := s.agent.currentFacts()
 	members := m.Status().Members
-	for _, name := range s.agent.currentFacts().Group.GetEligible() {
-		if name != s.self && slices.Contains(members, replica.MemberStatus{Machine: name, IsVoter: true, IsCurrent: true}) {
+	for _, name := range f.Group.GetEligible() {
+		canHold := func(m replica.MemberStatus) bool {
+			return m.Machine == name && m.IsCurrent && (m.IsVoter || f.StartErr != nil)
+		}
+		if name != s.self && slices.ContainsFunc(members, canHold) {
 			return name
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/onelease/onelease/backend/fence"
 	"github.com/onelease/onelease/cluster/controlpb"
+	"github.com/onelease/onelease/cluster/ctlwire"
 	"github.com/onelease/onelease/internal/plaintext"
 	"github.com/onelease/onelease/raftstate/replica"
 )
@@ -37,6 +38,9 @@ func (a *Agent) reportLocked(f Facts, copies []copyDir) *controlpb.GroupReport {
 		problem = s.problem
 		if s.member != nil && r.Id == s.id {
 			problem = cmp.Or(s.describeMemberLocked(r), problem)
+		}
+		if r.Term != 0 {
+			r.StartError = ctlwire.Text(f.StartErr)
 		}
 	} else if f.Wanted != "" && f.Place == fence.Here && f.Group.GetState() == controlpb.Group_STATE_DISSOLVED {
 		problem = f.Obstacle

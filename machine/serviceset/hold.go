@@ -222,10 +222,7 @@ func (u *unit) isResuming() bool {
 		return false
 	}
 
-	h := &u.set.holder
-	h.mu.Lock()
-	releasedAt := h.releasedAt
-	h.mu.Unlock()
+	releasedAt := u.set.holder.lastRelease()
 	if time.Since(releasedAt) >= resumeTimeout {
 		return false
 	}
@@ -233,6 +230,31 @@ func (u *unit) isResuming() bool {
 	stats := u.plugin.Stats()
 	isRunning := func(i plugin.InstanceStats) bool { return i.State == plugin.Running }
 	return stats.LastExit.At.Before(releasedAt) && !slices.ContainsFunc(stats.Instances, isRunning)
+}
+
+func (h *holder) lastRelease() time.Time {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.releasedAt
+}
+
+// resumptionRestarts is how many restarts show that a plugin does not start. They take two seconds or more.
+const resumptionRestarts = 4
+
+// resumptionErr returns why a plugin keeps failing just after it was released, or nil.
+func (u *unit) resumptionErr() error {
+	if u.plugin == nil || u.isHeld() || u.hasProcess() || time.Since(u.set.holder.lastRelease()) >= resumeTimeout {
+		return nil
+	}
+	if err := u.startErr.Load(); err != nil {
+		return *err
+	}
+
+	stats := u.plugin.Stats()
+	if stats.Restarts-u.obsoleteRestarts.Load() < resumptionRestarts {
+		return nil
+	}
+	return exitError(stats.LastExit)
 }
 
 // wouldHold reports whether a Change would only install s.

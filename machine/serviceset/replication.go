@@ -133,6 +133,9 @@ func (g *dataGuard) followAgent(report *fence.DataReport, live fence.LiveCopy, h
 		if !isChanging && u.snapshot().ReplicateData {
 			r.wanted = u.Name
 		}
+		if !isChanging && u.Name == live.Group.GetService() {
+			facts.StartErr = u.resumptionErr()
+		}
 		if err := u.replicationErr.Load(); err != nil && *err != nil {
 			facts.Obstacle = *err
 		}

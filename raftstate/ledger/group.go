@@ -33,8 +33,8 @@ type Group struct {
 	Service string
 	// Term is that of the chosen backend's lead, and Floor an index that the group has committed.
 	Term, Floor uint64
-	// Failing is the holder that had to give way for a failed service, until a holder has been healthy again.
-	Failing string
+	// Failing are the holders on which the service has failed in the present outage. Each has to give way.
+	Failing []string
 	// HasFailover means that the group has three voters.
 	HasFailover bool
 }
@@ -80,8 +80,8 @@ func validGroup(pb *statepb.Group) error {
 		return fmt.Errorf("group %d has the state %d: %w", g.Number, g.State, ErrInvalid)
 	}
 
-	if g.Failing != "" {
-		if err := ValidName("backend", g.Failing); err != nil {
+	for _, name := range g.Failing {
+		if err := ValidName("backend", name); err != nil {
 			return err
 		}
 	}

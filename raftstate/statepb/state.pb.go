@@ -1213,7 +1213,7 @@ type Group struct {
 	Service       string                 `protobuf:"bytes,4,opt,name=service,proto3" json:"service,omitempty"`
 	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`
 	Floor         uint64                 `protobuf:"varint,6,opt,name=floor,proto3" json:"floor,omitempty"`
-	Failing       string                 `protobuf:"bytes,7,opt,name=failing,proto3" json:"failing,omitempty"`
+	Failing       []string               `protobuf:"bytes,7,rep,name=failing,proto3" json:"failing,omitempty"`
 	HasFailover   bool                   `protobuf:"varint,8,opt,name=has_failover,json=hasFailover,proto3" json:"has_failover,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1291,11 +1291,11 @@ func (x *Group) GetFloor() uint64 {
 	return 0
 }
 
-func (x *Group) GetFailing() string {
+func (x *Group) GetFailing() []string {
 	if x != nil {
 		return x.Failing
 	}
-	return ""
+	return nil
 }
 
 func (x *Group) GetHasFailover() bool {
@@ -3360,7 +3360,7 @@ const file_raftstate_statepb_state_proto_rawDesc = "" +
 	"\aservice\x18\x04 \x01(\tR\aservice\x12\x12\n" +
 	"\x04term\x18\x05 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05floor\x18\x06 \x01(\x04R\x05floor\x12\x18\n" +
-	"\afailing\x18\a \x01(\tR\afailing\x12!\n" +
+	"\afailing\x18\a \x03(\tR\afailing\x12!\n" +
 	"\fhas_failover\x18\b \x01(\bR\vhasFailover\"@\n" +
 	"\x05Block\x12\x18\n" +
 	"\avisitor\x18\x01 \x01(\fR\avisitor\x12\x1d\n" +

@@ -21,6 +21,8 @@ type GroupReport struct {
 	IsSynced        bool
 	// Voters counts the members with a vote.
 	Voters int
+	// CannotStart means that it has a start_error.
+	CannotStart bool
 }
 
 // fullGroup is the number of voters that survives the loss of one.
@@ -95,23 +97,13 @@ func (e *Election) newGroup(service string) ledger.Group {
 // followHolder records what the chosen backend reports of the group that it leads.
 func (e *Election) followHolder(c ledger.Choice, holder *Candidate) ledger.Choice {
 	g := &c.Group
+	g.Failing = e.failingWith(holder)
 	g.State = ledger.Formed
 	g.Term = holder.Group.Term
 	g.Floor = max(g.Floor, holder.Group.Committed)
 	g.HasFailover = holder.Group.Voters == fullGroup
 	if c.Copy == 0 && holder.IsLive && holder.Copy != nil {
 		c.Copy = *holder.Copy
-	}
-
-	delay := cmp.Or(c.FailoverDelay, defaultFailoverDelay)
-	isOutdone := slices.ContainsFunc(e.Candidates, func(other *Candidate) bool { return e.hasLasted(other.BetterSince, delay) })
-	// A new process counts as healthy until its first check.
-	isProven := holder.IsLive && !holder.Starting && holder.Failed == 0 && e.hasLasted(time.Unix(int64(c.MovedAt), 0), delay)
-	switch {
-	case g.Failing == "" && isOutdone:
-		g.Failing = holder.Name
-	case isProven, e.MoveTarget != "":
-		g.Failing = ""
 	}
 
 	// A takeover by a machine with an outdated file must not end the protection.
@@ -121,6 +113,31 @@ func (e *Election) followHolder(c ledger.Choice, holder *Candidate) ledger.Choic
 	}
 	return c
 }
+
+// failingWith returns the next Group.Failing. An outage ends with a holder that stays healthy, or with a change of the
+// holder that has another reason.
+func (e *Election) failingWith(holder *Candidate) []string {
+	c := e.Choice
+	failing := c.Group.Failing
+	delay := cmp.Or(c.FailoverDelay, defaultFailoverDelay)
+
+	// A new process counts as healthy until its first check.
+	isProven := holder.IsLive && !holder.Starting && holder.Failed == 0 && e.hasLasted(time.Unix(int64(c.MovedAt), 0), delay)
+	hasOtherReason := holder.Group.Term != c.Group.Term && !slices.Contains(failing, c.MovedFrom)
+	isMoving := e.MoveTarget != "" && e.MoveTarget != holder.Name
+	if isProven || hasOtherReason || isMoving {
+		failing = nil
+	}
+
+	isOutdone := slices.ContainsFunc(e.Candidates, func(other *Candidate) bool { return e.hasLasted(other.BetterSince, delay) })
+	if (isOutdone || holder.Group.CannotStart) && !isMoving && !slices.Contains(failing, holder.Name) {
+		return slices.Concat(failing, []string{holder.Name})
+	}
+	return failing
+}
+
+// isFailing reports whether the service has failed on a backend in the present outage.
+func (e *Election) isFailing(name string) bool { return slices.Contains(e.Choice.Group.Failing, name) }
 
 // FoundAnew returns the Choice after an operator has given up the group, in favour of the copy that a candidate has.
 func (e *Election) FoundAnew(founder *Candidate) ledger.Choice {
@@ -133,17 +150,27 @@ func (e *Election) FoundAnew(founder *Candidate) ledger.Choice {
 // Hosts returns the names of the candidates that can be members of the group, the best first, and those of them that
 // may hold the data.
 func (e *Election) Hosts() (hosts, eligible []string) {
-	var others []string
+	var failing, others []string
 	for _, c := range e.Ranked() {
 		switch {
 		case c.Group == nil || !slices.Contains(c.Services, e.Choice.Group.Service):
-		case c.Stopping, c.Name == e.Choice.Group.Failing, !e.IsListed(c.Name), slices.Contains(e.Drained, c.Name):
+		case c.Stopping, !e.IsListed(c.Name), slices.Contains(e.Drained, c.Name):
 			others = append(others, c.Name)
+		case e.isFailing(c.Name):
+			failing = append(failing, c.Name)
+		case c.Name == e.Choice.MovedFrom && e.isFailing(e.Choice.Chosen): // the service has run there
+			eligible = slices.Insert(eligible, 0, c.Name)
 		default:
 			eligible = append(eligible, c.Name)
 		}
 	}
-	return slices.Concat(eligible, others), eligible
+	hosts = slices.Concat(eligible, failing, others)
+
+	// A machine on which the service has failed is better than a leader that may not even try it.
+	if leader := e.GroupLeader(); len(eligible) == 0 && leader != nil && slices.Contains(others, leader.Name) {
+		return hosts, failing
+	}
+	return hosts, eligible
 }
 
 // decideReplicated decides for a site whose group is active.
@@ -173,7 +200,7 @@ func (e *Election) whyReplaced(chosen, leader *Candidate) Decision {
 		return ReplaceLost
 	case leader.Name == e.MoveTarget:
 		return ReplaceByCommand
-	case chosen.Name == e.Choice.Group.Failing:
+	case e.isFailing(chosen.Name):
 		return ReplaceFailed
 	}
 	return ReplaceResigned

@@ -2,6 +2,7 @@ package election
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -122,36 +123,76 @@ func TestFloorNeverFalls(t *testing.T) {
 	}
 }
 
-func TestFailingServiceIsPassedOnOnce(t *testing.T) {
-	e := replicatedSite()
-	isEligible := func(name string) bool {
-		e.Choice = e.step()
-		_, eligible := e.Hosts()
-		return slices.Contains(eligible, name)
-	}
+// eligibleAfterStep returns the machines that may hold the data, once the leader has acted on the reports.
+func (e *Election) eligibleAfterStep() string {
+	e.Choice = e.step()
+	e.Choice = e.step() // a new holder is followed only once it is chosen
+	_, eligible := e.Hosts()
+	return strings.Join(eligible, " ")
+}
 
+// passLead makes a machine the group's leader in the next term.
+func (e *Election) passLead(to string) *Candidate {
+	for _, c := range e.Candidates {
+		c.Group.Term, c.Group.CannotStart, c.BetterSince = 0, false, time.Time{}
+	}
+	next := e.Find(to)
+	next.Group.Term, next.IsLive = e.Choice.Group.Term+1, true
+	return next
+}
+
+func (e *Election) expectEligible(t *testing.T, when, want string) {
+	t.Helper()
+	if got := e.eligibleAfterStep(); got != want {
+		t.Fatalf("eligible %s = %q, want %q", when, got, want)
+	}
+}
+
+func TestEachMachineTriesAFailingServiceOnce(t *testing.T) {
+	e := replicatedSite()
 	e.Find("east").Failed = 1
 	e.Find("north").BetterSince = e.Now.Add(-defaultFailoverDelay / 2)
-	if !isEligible("east") {
-		t.Fatal("east has to give way before the delay")
-	}
+	e.expectEligible(t, "before the delay", "north west east")
 	e.Find("north").BetterSince = e.Now.Add(-defaultFailoverDelay)
-	if isEligible("east") {
-		t.Fatal("east need not give way after the delay")
-	}
+	e.expectEligible(t, "after the delay", "north west")
 
-	west := e.Find("west")
-	west.Group.Term, west.Failed, west.IsLive = 3, 1, true
-	e.Choice = e.step()
-	if !isEligible("west") {
-		t.Error("west has to give way too, although the service has not been healthy")
-	}
-	west.Failed = 0
-	if isEligible("east") {
-		t.Error("east is eligible again as soon as the service has started")
-	}
+	e.Find("east").Failed = 0
+	e.passLead("west").Group.CannotStart = true
+	e.expectEligible(t, "after the second failure", "north")
+	e.passLead("north").Group.CannotStart = true
+	e.expectEligible(t, "after the third failure", "")
+
+	e.Find("north").Group.CannotStart = false
+	e.expectEligible(t, "as soon as the service has started", "")
 	e.Now = e.Now.Add(defaultFailoverDelay)
-	if !isEligible("east") {
-		t.Error("east stays excluded, although the service is healthy")
-	}
+	e.expectEligible(t, "once it has stayed healthy", "east north west")
+}
+
+func TestFailedStartReturnsToThePreviousHolder(t *testing.T) {
+	e := replicatedSite()
+	e.passLead("west")
+	e.expectEligible(t, "after a move", "east north west")
+	e.passLead("north").Group.CannotStart = true
+	e.expectEligible(t, "after a failed start", "west east")
+}
+
+func TestLossOfTheHolderBeginsANewOutage(t *testing.T) {
+	e := replicatedSite()
+	e.passLead("west").Group.CannotStart = true
+	e.expectEligible(t, "after a failed start", "east north")
+	e.passLead("east")
+	e.expectEligible(t, "after the return", "east north")
+
+	e.disconnect("east")
+	e.passLead("north").Group.CannotStart = true
+	e.expectEligible(t, "after a further failed start", "west")
+}
+
+func TestDrainedLeaderGivesWayToAFailingMachine(t *testing.T) {
+	e := replicatedSite()
+	e.Choice.Group.Failing = []string{"north"}
+	e.Drained = []string{"west"}
+	e.disconnect("east")
+	e.passLead("west")
+	e.expectEligible(t, "beside a drained leader", "north")
 }
