@@ -13,15 +13,26 @@ import (
 	"github.com/onelease/onelease/raftstate/replica"
 )
 
-// refusalTime is how long a machine that has failed to found a group declines another. Each attempt stops the plugin.
-const refusalTime = time.Hour
+// A machine that has failed to found a group declines another for a time that doubles, since each attempt stops the plugin.
+const (
+	minRefusalTime = time.Minute
+	maxRefusalTime = time.Hour
+)
 
 // A refusal is the last failure to found a group, after which the site goes on without one.
 type refusal struct {
-	id  uint64
-	at  time.Time
-	err error
+	id    uint64
+	at    time.Time
+	lasts time.Duration
+	err   error
 }
+
+// next returns the refusal after a further failure.
+func (r refusal) next(id uint64, err error) refusal {
+	return refusal{id: id, at: time.Now(), lasts: min(max(2*r.lasts, minRefusalTime), maxRefusalTime), err: err}
+}
+
+func (r refusal) isInForce() bool { return time.Since(r.at) < r.lasts }
 
 func (a *Agent) hasRefused(id uint64) bool {
 	a.mu.Lock()
@@ -76,9 +87,14 @@ func (s *session) found(f Facts) error {
 	}
 
 	err := s.importFiles(program)
-	if err != nil && s.ctx.Err() == nil {
-		s.agent.update(func() { s.agent.refusal = refusal{s.id, time.Now(), err} })
-	}
+	s.agent.update(func() {
+		switch {
+		case err == nil:
+			s.agent.refusal = refusal{}
+		case s.ctx.Err() == nil:
+			s.agent.refusal = s.agent.refusal.next(s.id, err)
+		}
+	})
 	return err
 }
 

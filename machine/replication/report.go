@@ -44,7 +44,7 @@ func (a *Agent) reportLocked(f Facts, copies []copyDir) *controlpb.GroupReport {
 		}
 	} else if f.Wanted != "" && f.Place == fence.Here && f.Group.GetState() == controlpb.Group_STATE_DISSOLVED {
 		problem = f.Obstacle
-		if time.Since(a.refusal.at) < refusalTime {
+		if a.refusal.isInForce() {
 			problem = a.refusal.err
 		}
 		r.Declines = problem != nil

@@ -28,7 +28,7 @@ func (a *Agent) isSettledLocked(wanted string) bool {
 	case f.Place == fence.Elsewhere, f.Place == fence.Lost, f.Place == fence.Unknown:
 		return true
 	case !hasGroup:
-		return f.Obstacle != nil || time.Since(a.refusal.at) < refusalTime
+		return f.Obstacle != nil || a.refusal.isInForce()
 	case s == nil || !s.mayRunLocked() || !f.HasPermit:
 		return false
 	}
