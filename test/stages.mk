@@ -57,9 +57,10 @@ CONCURRENT := $(addprefix ./,backend/... balancer/... frontend/... raftstate mac
 test-concurrent: ## The quick tests of concurrent code with the race detector; needs a C compiler
 	GOGC=400 $(RACE) go test -vet=off -count=1 -p 3 -timeout 30m $(DEFAULT_GC) $(TESTFLAGS) $(CONCURRENT)
 
+# With three packages at a time, the machines of their clusters starve on two cores.
 .PHONY: test-whole
 test-whole: ## The long tests that have no other stage, without the race detector; needs root for some
-	$(LONG) $(PROGRAM) go test -vet=off -count=1 -p 3 -timeout 60m $(TESTFLAGS) $$($(TESTLOG) select whole .)
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -p 2 -timeout 2h $(TESTFLAGS) $$($(TESTLOG) select whole .)
 
 # The suite's routers are in its own process, and count as lost if that lags by 2 s.
 .PHONY: test-samconform

@@ -34,7 +34,9 @@ func TestRestoredPluginWaitsForItsGaps(t *testing.T) {
 	wantGaps(t, []string{"site app: service notes: "}, encrypted(t, "backup", backup+".waiting", "--dir", w.dir)...)
 
 	advice := strings.Fields(mustMatch(t, `run "onelease (plugin restore .*)"`, out)[1])
-	fails(t, exitFailed, []string{"the data has vanished from " + named}, "", advice...)
+	if got := try(t, "", advice...); got.code != exitFailed || !strings.Contains(got.stderr, "the data has vanished from "+named) {
+		t.Errorf("restore without %s = %+v, want a failure that names it", named, got)
+	}
 	testkit.WriteFile(t, named, "posts", 0o600)
 	fromBackup := encrypted(t, "plugin", "restore", "notes", backup, "--dir", w.dir)
 	fails(t, exitUsage, []string{"/missing/volume", "add --drop data"}, "", fromBackup...)

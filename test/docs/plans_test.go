@@ -280,6 +280,8 @@ var plans = map[string]Plan{
 	}},
 	"docs/troubleshooting.md": {Notes: []Note{
 		{Of: "sudo onelease doctor", Each: true, Not: "packaging/testedge.sh runs the doctor after setup"},
+		{Of: "onelease cluster remove west", Not: "TestLostMachineNeedsNoFlag removes a lost machine with data"},
+		{Of: "onelease plugin restore main/notes", Not: "TestLostMachineNeedsNoFlag restores that data"},
 		{Of: "ok    visit main", Not: "output of a skipped command"},
 		{Of: `"round_trip_seconds"`, Not: "a part of the report, which needs 50 visitors"},
 	}},

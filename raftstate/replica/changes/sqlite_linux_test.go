@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/onelease/onelease/test/switches"
@@ -42,6 +43,7 @@ func TestCutsOfABusySQLite(t *testing.T) {
 // startSQLite inserts rows until the test ends, and counts those that have been committed.
 func (s *site) startSQLite(journal string) (pid int, confirmed *atomic.Int64) {
 	cmd := exec.Command("sqlite3", s.path("db"))
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // passFrozen freezes a process group
 	in, out := testkit.Must(cmd.StdinPipe()), testkit.Must(cmd.StdoutPipe())
 	testkit.Check(s, cmd.Start())
 	s.Cleanup(func() {
