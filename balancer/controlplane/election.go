@@ -25,6 +25,8 @@ const (
 	reconnectTimeout = 300 * time.Millisecond
 	findTimeout      = time.Second
 	rejoinTimeout    = 1500 * time.Millisecond
+	// restartTimeout is how long any backend may take to restart, or to find a new leader.
+	restartTimeout = 30 * time.Second
 	// minRoundTrip is the least round-trip time that is assumed for a missing owner.
 	minRoundTrip = 50 * time.Millisecond
 	// recheckInterval is how often a pending decision is reconsidered.
@@ -102,6 +104,7 @@ func (o *owners) factsLocked(last ownership, now time.Time) *election.Election {
 		Choice:      o.choiceLocked(),
 		Requested:   o.requested,
 		NoNetwork:   o.allInDoubt,
+		MayReturn:   now.Sub(o.leaderSince) < restartTimeout || now.Sub(o.droppedAt) < restartTimeout,
 	}
 	for _, l := range o.conns {
 		c := l.candidate(last, now)

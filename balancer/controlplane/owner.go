@@ -89,6 +89,8 @@ type owners struct {
 	// owner, disconnected, and absentSince when it did that or began to stop. Each is zero while its
 	// condition does not hold.
 	leaderSince, lostAt, absentSince time.Time
+	// droppedAt is when any backend has last disconnected.
+	droppedAt time.Time
 	// appointedAt is when this balancer appointed the owner, which is unproven until it has shown that it
 	// can serve.
 	appointedAt time.Time
@@ -389,6 +391,7 @@ func (o *owners) dropLocked(l *backendConn) {
 	l.detachPlanLocked()
 	if o.conns[l.name] == l {
 		delete(o.conns, l.name)
+		o.droppedAt = time.Now()
 	}
 }
 

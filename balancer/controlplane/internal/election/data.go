@@ -77,8 +77,9 @@ func (e *Election) followChosen(c ledger.Choice) ledger.Choice {
 	}
 
 	// A snapshot may also have taken the services away, so only all backends together show that they were removed.
+	// A backend that is about to return may still have them.
 	isAbsent := func(name string) bool { return e.Find(name) == nil }
-	if !chosen.Shows(c) && slices.ContainsFunc(e.Known, isAbsent) {
+	if (!chosen.Shows(c) || e.MayReturn) && slices.ContainsFunc(e.Known, isAbsent) {
 		return c
 	}
 

@@ -192,16 +192,19 @@ func TestChoiceRecordsItsCopy(t *testing.T) {
 		before, want ledger.Choice
 		east         Candidate
 		absent       []string
+		mayReturn    bool
 	}{
 		"the first number":        {before: ledger.Choice{Chosen: "east"}, want: recorded, east: Candidate{HasData: true, Copy: new(uint64(7))}},
 		"another number":          {before: recorded, want: recorded, east: Candidate{HasData: true, Copy: new(uint64(9))}},
 		"a missing copy":          {before: recorded, want: missing, east: Candidate{HasData: true, IsMissing: true}},
 		"a removed plugin":        {before: recorded, east: Candidate{IsLive: true, Copy: new(uint64(7))}, absent: []string{"west"}},
+		"west may still have it":  {before: recorded, want: recorded, east: Candidate{IsLive: true, Copy: new(uint64(7))}, absent: []string{"west"}, mayReturn: true},
+		"all have removed it":     {before: recorded, east: Candidate{IsLive: true, Copy: new(uint64(7))}, mayReturn: true},
 		"no plugin, and no copy":  {before: recorded, want: recorded, east: Candidate{IsLive: true, Copy: new(uint64)}, absent: []string{"west"}},
 		"no plugin on any member": {before: recorded, east: Candidate{IsLive: true, Copy: new(uint64)}},
 	} {
 		c.east.Name = "east"
-		e := Election{Choice: c.before, Candidates: []*Candidate{&c.east}, Known: append(c.absent, "east")}
+		e := Election{Choice: c.before, Candidates: []*Candidate{&c.east}, Known: append(c.absent, "east"), MayReturn: c.mayReturn}
 		if got := e.Placed(); !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: choice = %+v, want %+v", name, got, c.want)
 		}

@@ -36,6 +36,8 @@ type Election struct {
 	// broken connection or a change of the leader can still explain its absence.
 	AbsentSince  time.Time
 	MayReconnect bool
+	// MayReturn means that an absent backend may merely be restarting, or looking for this leader.
+	MayReturn bool
 
 	// NoNetwork means that no router is known to reach the network. Only the owner would report that.
 	NoNetwork bool
