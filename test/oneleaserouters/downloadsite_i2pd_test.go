@@ -38,7 +38,7 @@ const (
 const fileServices = `service = [
   { builtin = "site", settings = { root = %[1]q } },
   { builtin = "proxy", settings = { target = "http://%[2]s", port = 8081 } },
-  { path = %[3]q, env = { FILES = %[1]q } },
+  { path = %[3]q, env = { FILES = %[1]q }, unmanaged-data = true },
 ]
 `
 
