@@ -15,11 +15,14 @@ import (
 // returnTimeout is how long a command waits for a holder to give way whose plugin does not start.
 const returnTimeout = 20 * time.Second
 
-// awaitStart waits until a holder of replicated data serves, and fails unless that is the move's target.
+// awaitStart waits until a holder of replicated data serves, and fails unless that is the move's target. A plugin that
+// starts slowly has until the failover delay makes its machine give way.
 func (c carriage) awaitStart(ctx context.Context, to string, sendProgress func() error) error {
 	o := c.dest.owners
+	notStarted := fmt.Errorf("the plugin has not started on %s", to)
+	deadline := time.Now().Add(takeoverTimeout + o.facts().FailoverDelay())
 	var failure error
-	for deadline := time.Now().Add(takeoverTimeout); ; {
+	for {
 		h := o.holderState()
 		if h.name == to && h.err != nil && failure == nil {
 			failure = h.err
@@ -30,9 +33,9 @@ func (c carriage) awaitStart(ctx context.Context, to string, sendProgress func()
 		case !h.isReplicated, h.serves && h.name == to:
 			return nil
 		case h.serves:
-			return fmt.Errorf("%w; %s serves the site", cmp.Or(failure, fmt.Errorf("%s has lost the data again", to)), h.name)
+			return fmt.Errorf("%w; %s serves the site", cmp.Or(failure, notStarted), h.name)
 		case time.Now().After(deadline):
-			return fmt.Errorf("%w; the site is not served: see onelease status", cmp.Or(failure, fmt.Errorf("the plugin has not started on %s", to)))
+			return fmt.Errorf("%w; the site is not served: see onelease status", cmp.Or(failure, notStarted))
 		case !o.node.store.Leader().Self:
 			return errLeaderLost
 		}

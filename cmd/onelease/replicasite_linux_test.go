@@ -28,8 +28,14 @@ func (s *replicaSite) releaseFailingOn(machine string) string {
 	return "not-on-" + s.machines[machine].dir
 }
 
+// releaseSlowOn returns a release that needs over a minute to start on one machine.
+func (s *replicaSite) releaseSlowOn(machine string) string {
+	return "slow-on-" + s.machines[machine].dir
+}
+
 // journalStart runs before the journal's program.
 const journalStart = `case $STATE_DIRECTORY in "${RELEASE#not-on-}"/*) echo "a module is missing" >&2; exit 1;; esac
+case $STATE_DIRECTORY in "${RELEASE#slow-on-}"/*) sleep 65;; esac
 echo $RELEASE >release
 [ $RELEASE != ` + refusedRelease + ` ] || { echo damage >>journal; sleep 3; exit 1; }`
 

@@ -35,6 +35,29 @@ func TestReplicatedSiteLeavesAMachineWhereItCannotStart(t *testing.T) {
 	s.expectNoUnmerged()
 }
 
+func TestDrainTriesTheNextMachine(t *testing.T) {
+	s, first := newReplicaSite(t)
+	broken, healthy := "west", "north" // in the order of their connections
+	do(t, s.releasing(first, s.releaseFailingOn(broken), true)...)
+	s.expectHolder(first)
+
+	do(t, s.via(first, "drain", first)...)
+	s.expectHolder(healthy)
+	if log := s.machines[broken].process.log(); !strings.Contains(log, "a module is missing") {
+		t.Errorf("%s was not the first target:\n%s", broken, log)
+	}
+}
+
+func TestMoveWaitsForASlowStart(t *testing.T) {
+	s, first := newReplicaSite(t)
+	slow := s.others(first)[0]
+	do(t, s.releasing(first, s.releaseSlowOn(slow), true)...)
+	s.expectHolder(first)
+
+	do(t, s.choosing(slow, first)...)
+	s.expectHolder(slow)
+}
+
 func TestSecondOfTwoGivesBackWhatItCannotStart(t *testing.T) {
 	s := newJournalSite(t, "east", "west")
 	do(t, s.releasing("east", s.releaseFailingOn("west"), true)...)

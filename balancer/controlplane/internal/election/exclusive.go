@@ -44,7 +44,7 @@ func (e *Election) decideExclusive() Result {
 	}
 
 	// Each candidate checks its own services while the chosen backend's fail.
-	delay := cmp.Or(e.Choice.FailoverDelay, defaultFailoverDelay)
+	delay := e.FailoverDelay()
 	if next := e.bestOf(func(c *Candidate) bool { return !c.NoRouter && e.hasLasted(c.BetterSince, delay) }); next != nil {
 		return appoint(next, ReplaceFailed)
 	}
@@ -148,4 +148,9 @@ func (e *Election) ChoiceAfter(r Result) ledger.Choice {
 		c.Awaited = false
 	}
 	return e.endLoss(c, r)
+}
+
+// FailoverDelay returns how long the chosen backend's service may fail.
+func (e *Election) FailoverDelay() time.Duration {
+	return cmp.Or(e.Choice.FailoverDelay, defaultFailoverDelay)
 }

@@ -119,7 +119,7 @@ func (e *Election) followHolder(c ledger.Choice, holder *Candidate) ledger.Choic
 func (e *Election) failingWith(holder *Candidate) []string {
 	c := e.Choice
 	failing := c.Group.Failing
-	delay := cmp.Or(c.FailoverDelay, defaultFailoverDelay)
+	delay := e.FailoverDelay()
 
 	// A new process counts as healthy until its first check.
 	isProven := holder.IsLive && !holder.Starting && holder.Failed == 0 && e.hasLasted(time.Unix(int64(c.MovedAt), 0), delay)
