@@ -91,11 +91,12 @@ test-race-others: ## All other packages but the simulations with the race detect
 tests: test-concurrent test-race test-race-others test-samconform
 
 # A simulation needs less processor time if it has one thread, and collects less garbage.
+# The timeout allows for a whole release check, in which the other stages take precedence.
 .PHONY: test-long test-simulations
 test-long: ## Faults, overload and hours of a simulated network, on a virtual clock
 test-simulations: ## The simulations that take too long for test-long
 test-long test-simulations: test-%:
-	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 3h -exec 'env GOMAXPROCS=1 GOGC=400' $(TESTFLAGS) $$($(TESTLOG) select $* .)
+	$(LONG) $(PROGRAM) go test -vet=off -count=1 -timeout 8h -exec 'env GOMAXPROCS=1 GOGC=400' $(TESTFLAGS) $$($(TESTLOG) select $* .)
 
 .PHONY: test-scale
 test-scale: ## A hundred machines, and the traffic of thirty machines and of ten sites, on a virtual clock; needs 5 GB
