@@ -146,16 +146,12 @@ func testReleaseLeadsAfterOutage(t *testing.T, old string) {
 	signal := func(s syscall.Signal) func(string) {
 		return func(name string) { testkit.Check(t, c.running[name].cmd.Process.Signal(s)) }
 	}
-	succession := c.checkOutage(stream, signal(syscall.SIGSTOP), signal(syscall.SIGCONT))
-	checkExpiries(t, succession)
-
-	succession = c.checkOutage(stream, func(name string) { c.running[name].kill() }, c.startAgain)
-	checkExpiries(t, succession)
+	c.checkOutage(stream, signal(syscall.SIGSTOP), signal(syscall.SIGCONT))
+	c.checkOutage(stream, func(name string) { c.running[name].kill() }, c.startAgain)
 }
 
-// checkOutage calls begin for the machines of the release, and end once m1 serves alone. It returns m1's last
-// LeaseSet, and those that the netDB has had since.
-func (c *mixedCluster) checkOutage(stream net.Conn, begin, end func(name string)) []*i2p.LeaseSet2 {
+// checkOutage calls begin for the machines of the release, and end once m1 serves alone.
+func (c *mixedCluster) checkOutage(stream net.Conn, begin, end func(name string)) {
 	t := c.t
 	c.seen = nil
 	c.awaitPublication()
@@ -196,7 +192,7 @@ func (c *mixedCluster) checkOutage(stream net.Conn, begin, end func(name string)
 	checkEcho(t, stream, "with all machines")
 	c.checkDates()
 	c.checkNoDuplicate()
-	return c.seen[lastAlone:]
+	c.checkExpiries(lastAlone)
 }
 
 // awaitPublication waits until all machines work, and the netDB has what the leader has signed.
@@ -217,11 +213,17 @@ func (c *mixedCluster) checkDates() {
 	}
 }
 
-func checkExpiries(t *testing.T, leaseSets []*i2p.LeaseSet2) {
-	t.Helper()
-	for i := 1; i < len(leaseSets); i++ {
-		if prev, next := leaseSets[i-1].Expires, leaseSets[i].Expires; next.Before(prev) {
-			t.Errorf("the LeaseSet's expiry has moved back from %v to %v", prev, next)
+// checkExpiries checks that no old lease has displaced a younger one after the LeaseSet with the given index. The expiry
+// alone proves nothing: if m1 has all leases, a leader withdraws some, for the returning routers to replace.
+func (c *mixedCluster) checkExpiries(lastAlone int) {
+	for i := lastAlone + 1; i < len(c.seen); i++ {
+		prev, next := c.seen[i-1], c.seen[i]
+		hasReturned := func(lease i2p.Lease) bool {
+			lists := func(ls *i2p.LeaseSet2) bool { return slices.ContainsFunc(ls.Leases, lease.SameTunnel) }
+			return !lists(prev) && slices.ContainsFunc(c.seen[:lastAlone], lists)
+		}
+		if next.Expires.Before(prev.Expires) && slices.ContainsFunc(next.Leases, hasReturned) {
+			c.t.Errorf("an old lease has moved the LeaseSet's expiry back from %v to %v", prev.Expires, next.Expires)
 		}
 	}
 }
