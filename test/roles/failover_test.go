@@ -104,6 +104,7 @@ func TestLeaderLoss(t *testing.T) {
 		v := w.newVisitor()
 		w.Kill("f3")
 		w.awaitPublished("f1:3 f2:2")
+		w.awaitReady("w1") // the first LeaseSet may have listed only f3, and a lookup must confirm the next
 		w.Kill(w.Leader().Name())
 		for range 30 {
 			w.expectPage(v, "w1", 5*time.Second)
