@@ -74,15 +74,23 @@ save_section() {
 
 # follow_section MACHINE HEADING also types its commands. The file "screen" gets the output of the last one.
 follow_section() {
-	local line lines
+	local line lines holder
 	save_section "$1" "$2"
 
 	mapfile -t lines < <(awk '/^```/ { inside = !inside } !inside && sub(/^    /, "")' <(section_of "$2"))
 	[ "${#lines[@]}" -gt 0 ] || fail "docs/servers.md has no commands under \"$2\""
 	for line in "${lines[@]}"; do
-		task "on $1: $line"
-		on "$1" type_at_home "$line" | tee "$tmp/screen" || fail "\"$line\" failed on $1"
+		type_on "$1" "$line" && continue
+
+		# Any machine may get the data of a new site.
+		holder=$(grep -oP 'machine \K\w+(?= has the live copy: run the command there)' "$tmp/screen") || fail "\"$line\" failed on $1"
+		type_on "$holder" "$line" || fail "\"$line\" failed on $holder"
 	done
+}
+
+type_on() {
+	task "on $1: $2"
+	on "$1" type_at_home "$2" | tee "$tmp/screen"
 }
 
 # ask_site URL [FLAG...] is a visitor's request.
