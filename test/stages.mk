@@ -8,9 +8,9 @@
 CI_STAGES := long=0 quick=3 edges promises concurrent=3 changes privileged
 # The stages with three slots fill the processor, so a second network of real routers would starve their clusters.
 # Those with four mostly wait, so they come first, while the simulations can use that time. The stage upgrade runs
-# eight clusters at once. Beside other stages, their elections can outlast a permit.
-RELEASE_STAGES := simulations=0 i2pd-restarts=4 samconform=4 upgrade=4 longrun whole=3 i2pd-own edge-units units \
-	released-pages i2pd-protocols i2pd-machines i2pd-clients page samclients all-changes=3 race=3
+# eight clusters at once. Beside other stages, their elections can outlast a permit. The stage edge-units runs two scenarios at a time.
+RELEASE_STAGES := simulations=0 i2pd-restarts=4 samconform=4 samclients=4 upgrade=4 longrun whole=3 edge-units=2 i2pd-own units \
+	released-pages i2pd-protocols i2pd-machines i2pd-clients page=3 all-changes=3 race=3
 # These test I2CP routers and separate processes.
 OTHER_MODE_STAGES := i2pd-patient i2pd-stock i2pd-mainjob roles
 FULL_STAGES := scale=0 cross=0 $(RELEASE_STAGES) race-others=4 $(OTHER_MODE_STAGES:%=%=4)
@@ -158,8 +158,9 @@ test-routers: routers ## Sites on i2pd and on Java I2P, visited from both: losse
 	ONELEASE_TEST=long,i2pd $(PROGRAM) go test -vet=off -count=1 -timeout 10m -v ./test/javai2p
 	ONELEASE_TEST=i2pd ONELEASE_SOAK=1 $(PROGRAM) go test -vet=off -count=1 -timeout 45m -v -run '^TestSoakRouters$$' ./test/stock
 
+# As in test-samconform, the routers are in one process. The examples of sam3 dial only once.
 .PHONY: test-samclients
-test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node, Python
+test-samclients: ## SAM clients of others against onelease demo --sam: Go, Node, Python; needs an idle machine
 	ONELEASE_TEST=long,clients,tools $(PROGRAM) go test -vet=off -count=1 -timeout 10m -v ./test/samclients
 
 .PHONY: test-page
