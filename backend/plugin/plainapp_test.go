@@ -54,6 +54,7 @@ func plainApp(version string) backend.Service {
 
 		if version == "stuck" {
 			context.AfterFunc(ctx, func() { sleep() }) // keeps its port open
+			defer sleep()                              // Accept fails if a stream arrives after the host's socket has gone
 		}
 		err := http.Serve(testkit.Must(node.Listen(webPort)), notes)
 		if file == "" {
