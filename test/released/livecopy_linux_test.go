@@ -163,10 +163,7 @@ func wantDataAwaited(t *testing.T, process *upprocess.Process, logs *logtest.Buf
 // chooseMachineOne lets the machine one serve the first site with the files that it has.
 func chooseMachineOne(t *testing.T, process *upprocess.Process) {
 	t.Helper()
-	machine, _ := process.Member()
-	operator := testkit.Must(machine.Node().Client().Commander(t.Context()))
-	leader := testkit.Must(operator.AwaitLeader(t.Context()))
-	defer leader.Close()
+	leader := connectToLeader(t, process)
 
 	testkit.Until(t, "the machine is chosen", func() bool {
 		_, err := leader.Nodes().Choose(t.Context(), &nodepb.ChooseRequest{Backend: "one"}) // it needs tunnels

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/onelease/onelease/balancer/controlplane"
 	"github.com/onelease/onelease/cluster/clusterpb"
 	"github.com/onelease/onelease/cluster/pki"
 	"github.com/onelease/onelease/i2p"
@@ -106,10 +107,25 @@ func testWaitingMembers(t *testing.T, dir string) {
 		t.Errorf("voters = %q, want only one", got)
 	}
 
-	operator := testkit.Must(machine.Node().Client().Commander(t.Context()))
-	leader := testkit.Must(operator.AwaitLeader(t.Context()))
-	defer leader.Close()
+	leader := connectToLeader(t, one)
 	invitation := testkit.Must(leader.Invite(t.Context(), &clusterpb.InviteRequest{Role: string(pki.Machine)}))
 	run("four", "127.0.0.1:7663", testkit.TempFile(t, "token", invitation.GetToken(), 0o600))
 	testkit.Until(t, "all three machines vote", func() bool { return len(voters()) == 3 })
+}
+
+// connectToLeader returns an operator's connection. An attempt has 10 s, which a starved machine can exceed.
+func connectToLeader(t *testing.T, process *upprocess.Process) (leader *controlplane.Conn) {
+	t.Helper()
+	machine, _ := process.Member()
+	operator := testkit.Must(machine.Node().Client().Commander(t.Context()))
+	testkit.Until(t, "the leader answers", func() bool {
+		var err error
+		leader, err = operator.AwaitLeader(t.Context())
+		if err != nil {
+			t.Log(err)
+		}
+		return err == nil
+	})
+	t.Cleanup(func() { leader.Close() })
+	return leader
 }
